@@ -57,8 +57,9 @@ function Watch:next_before(deadline_ms)
   local clock <const> = self.client.clock
   while self.at == #self.events do
     if self.why then return nil, self.why end
-    local left_ms <const> = deadline_ms - clock:now()
-    if left_ms <= 0 then return nil, "timeout" end
+    local left_ms <const> = math.max(0, deadline_ms - clock:now())
+    if left_ms == 0 and self.has_asked then return nil, "timeout" end
+    self.has_asked = true -- a watch asks at least once, even if its process has stalled until the deadline
     local news <const>, kind = self.client:changes {
       key = self.key, prefix = self.prefix, after = self.after, wait_ms = math.min(left_ms, LONG_POLL_MS),
       retry_ms = left_ms,

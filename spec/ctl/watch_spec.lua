@@ -100,6 +100,11 @@ describe("kvctl watch", function()
     assert.equal("put a/1 = x\nput a/2 = y\n", output_of(start("--prefix", "a/", "--after", 0, "--count", 2)))
   end)
 
+  it("asks the cluster once, however short the time of --for is", function()
+    c:put("k", "v")
+    assert.equal("put k = v\n", output_of(start("k", "--after", 0, "--for", "0s")))
+  end)
+
   it("begins with the current value of a key with --now, and does not count it", function()
     c:put("k", "old")
     local modified <const> = c:put("k", "current").modified
@@ -178,6 +183,35 @@ describe("kvctl watch", function()
         { process.is_gone(tonumber(command)), process.is_gone(tonumber(child)), dir:read "cleaned" })
     end)
   end
+
+  it("ends its command and the command's orphans if it is killed", function()
+    c:put("k", "v")
+    local command <const>, orphan <const> = start("k", "--now", "--", "sh", "-c", [[
+      echo "pids $$ $(sleep 600 >/dev/null & echo $!)"; exec sleep 600]]):wait_line "pids (%d+) (%d+)\n"
+    running:kill "sigkill"
+    wait_until(function() return process.is_gone(tonumber(command)) and process.is_gone(tonumber(orphan)) end)
+  end)
+
+  it("neither ends nor adopts a daemon that a finished command has started", function()
+    c:mput { k1 = "sleep 600 >/dev/null 2>&1 & echo daemon $!", k2 = "echo next" }
+    local daemon <const> = math.tointeger(start("--prefix", "k", "--now", "--", "sh"):wait_line "daemon (%d+)\n")
+    finally(function() uv.kill(daemon, "sigkill") end)
+    running:wait_line "next"
+    local state <const>, parent <const> = directory.read_file(("/proc/%d/stat"):format(daemon)):match "%) (%a) (%d+)"
+    assert.not_equal("Z", state)
+    assert.not_equal(running.pid, tonumber(parent))
+  end)
+
+  it("continues after a command that fails, but not if the command cannot be executed", function()
+    c:mput { k1 = "exit 127", k2 = "kill -KILL $$" }
+    local result = assert(start("--prefix", "k", "--after", 0, "--count", 2, "--", "sh"):wait())
+    assert.equal(0, result.code)
+    assert.matches("exit code 127, for the key k1\n.*ended by signal 9, for the key k2\n", result.stderr)
+    running:destroy()
+    result = assert(start("k1", "--now", "--", "./missing"):wait())
+    assert.equal(1, result.code)
+    assert.matches("./missing: No such file", result.stderr, 1, true)
+  end)
 
   it("refuses options that contradict each other or have no effect", function()
     assert.matches("--now and --after", select(2, ctl.read { "watch", "k", "--now", "--after", "1" }), 1, true)

@@ -135,15 +135,16 @@ static bool is_ignored(int number) {
   return sigaction(number, NULL, &action) == 0 && action.sa_handler == SIG_IGN;
 }
 
-static _Noreturn void execute(char *const arguments[], pid_t supervisor) {
+static _Noreturn void execute(char *const arguments[], int input, pid_t supervisor, int socket) {
   if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != supervisor) _exit(EXIT_CANNOT_EXECUTE);
   for (int number = 1; number < SIGRTMIN; number++)
     if (number != SIGHUP || !is_ignored(number)) signal(number, SIG_DFL); /* nohup applies to the command, too */
   sigset_t none;
   sigemptyset(&none);
   sigprocmask(SIG_SETMASK, &none, NULL);
-  execvp(arguments[0], arguments);
+  if (input == STDIN_FILENO || dup2(input, STDIN_FILENO) >= 0) execvp(arguments[0], arguments);
   int problem = errno;
+  send(socket, &(struct supervisor_state){.never_ran = true}, sizeof(struct supervisor_state), MSG_NOSIGNAL);
   dprintf(STDERR_FILENO, "kvserver: cannot execute %s: %s\n", arguments[0], strerror(problem));
   _exit(problem == ENOENT ? EXIT_NOT_FOUND : EXIT_CANNOT_EXECUTE);
 }
@@ -223,7 +224,8 @@ static uint64_t enforce_limits(struct supervision *self) {
 }
 
 /* The main function of the supervisor. All signals are blocked, so none of the caller's handlers runs here. */
-static _Noreturn void supervise(int socket, char *const arguments[], const struct supervisor_limits *limits) {
+static _Noreturn void supervise(int socket, char *const arguments[], int input,
+                                const struct supervisor_limits *limits) {
   struct supervision self = {.socket = socket, .limits = *limits};
   sigset_t wanted;
   sigemptyset(&wanted);
@@ -234,7 +236,7 @@ static _Noreturn void supervise(int socket, char *const arguments[], const struc
   int signals = signalfd(-1, &wanted, SFD_NONBLOCK | SFD_CLOEXEC);
   pid_t own = getpid();
   self.command = signals >= 0 && prctl(PR_SET_CHILD_SUBREAPER, 1) == 0 ? fork() : -1;
-  if (self.command == 0) execute(arguments, own);
+  if (self.command == 0) execute(arguments, input, own, socket);
   if (self.command < 0) {
     dprintf(STDERR_FILENO, "kvserver: cannot start %s: %s\n", arguments[0], strerror(errno));
     _exit(EXIT_CANNOT_EXECUTE);
@@ -266,20 +268,23 @@ struct supervisor {
   struct processes inherited; /* the descendants from before the command, such as `tee` in: ... > >(tee log) */
 };
 
-enum status supervisor_open(char *const arguments[], const struct supervisor_limits *limits, struct supervisor **out,
-                            struct error *err) {
+enum status supervisor_open(char *const arguments[], int input, const struct supervisor_limits *limits,
+                            struct supervisor **out, struct error *err) {
   int sockets[2];
   if (prctl(PR_SET_CHILD_SUBREAPER, 1) != 0 ||
       socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, sockets) != 0)
     return error_set(err, STATUS_IO, "cannot start %s: %s", arguments[0], strerror(errno));
-  struct processes inherited = find_descendants(getpid(), &(struct processes){0});
+  struct processes inherited = {0};
+  siginfo_t child;
+  if (waitid(P_ALL, 0, &child, WEXITED | WNOHANG | WNOWAIT) == 0) /* without any child, the slow search is needless */
+    inherited = find_descendants(getpid(), &(struct processes){0});
   sigset_t all, before;
   sigfillset(&all);
   CHECK(sigprocmask(SIG_SETMASK, &all, &before) == 0);
   pid_t pid = fork();
   if (pid == 0) {
     close(sockets[0]);
-    supervise(sockets[1], arguments, limits);
+    supervise(sockets[1], arguments, input, limits);
   }
   int problem = errno;
   CHECK(sigprocmask(SIG_SETMASK, &before, NULL) == 0);
@@ -313,10 +318,12 @@ struct supervisor_state supervisor_state(struct supervisor *supervisor) {
     ssize_t len = recv(supervisor->socket, &state, sizeof state, 0);
     if (len < 0 && errno == EAGAIN) break;
     if (len < 0 && errno == ECONNRESET) continue; /* the supervisor was killed; its report may follow */
-    if (len == sizeof state)
+    if (len == sizeof state) {
+      state.never_ran = state.never_ran || supervisor->state.never_ran; /* the command's process has reported this */
       supervisor->state = state;
-    else
+    } else {
       supervisor->state.is_gone = true;
+    }
   }
   if (supervisor->state.is_gone && !supervisor->state.has_ended)
     supervisor->state = (struct supervisor_state){
@@ -326,6 +333,7 @@ struct supervisor_state supervisor_state(struct supervisor *supervisor) {
 
 void supervisor_close(struct supervisor *supervisor, bool spares_descendants) {
   int status = 0;
+  if (spares_descendants) prctl(PR_SET_CHILD_SUBREAPER, 0); /* this process would leave them as zombies */
   if (!supervisor->state.is_gone) kill(supervisor->pid, SIGKILL);
   while (waitpid(supervisor->pid, &status, 0) < 0 && errno == EINTR)
     continue;

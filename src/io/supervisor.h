@@ -30,16 +30,17 @@ struct supervisor_limits {
 struct supervisor_state {
   int exit_code;       /* of the command, once it has ended: 128 + the number if a signal ended it */
   bool has_ended;      /* the command has ended; its descendants may still run */
+  bool never_ran;      /* the command could not be executed; standard error has the reason */
   bool was_signalled;  /* a signal has ended the command */
   bool was_terminated; /* the termination began before the command ended */
   bool is_gone; /* the supervisor has exited. Unless it was killed, all descendants have ended or survived SIGKILL */
 };
 
 /* Starts the command `arguments`, which is looked up in PATH. It inherits the environment and the descriptors without
- * close-on-exec. If it cannot be executed, it exits with 126 or 127, as in a shell. Borrows all arguments. `*out` is
- * owned. */
-enum status supervisor_open(char *const arguments[], const struct supervisor_limits *limits, struct supervisor **out,
-                            struct error *err);
+ * close-on-exec, and the descriptor `input` is its standard input. If it cannot be executed, it exits with 126 or 127,
+ * as in a shell. Borrows all arguments. `*out` is owned. A process can have one supervisor at a time. */
+enum status supervisor_open(char *const arguments[], int input, const struct supervisor_limits *limits,
+                            struct supervisor **out, struct error *err);
 /* Replaces the limits. Never blocks. */
 void supervisor_set_limits(struct supervisor *supervisor, const struct supervisor_limits *limits);
 /* Sends SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1 or SIGUSR2 to the command, unless it has ended. */

@@ -86,12 +86,16 @@ local function forward_signals(running)
   end
 end
 
--- Waits until a field of the supervisor's state is true. Returns the state.
-local function await(supervisor, field)
+--- Waits until a field of a supervisor's state is true.
+-- @param supervisor a result of program.supervise
+-- @tparam string field such as "has_ended"
+-- @treturn table the state
+function M.await(supervisor, field)
   while not supervisor:state()[field] do
     local changed <const>, poll <const> = task.event(), uv.new_poll(supervisor:descriptor())
+    local _ <close> = setmetatable({}, { __close = function() poll:close() end })
     poll:start("r", function()
-      poll:close()
+      poll:stop()
       changed:set()
     end)
     changed:wait()
@@ -163,12 +167,12 @@ function M.run(c, name, command, given)
   end
   running.supervisor = supervisor
   if running.early_signal then supervisor:signal(running.early_signal) end -- it came while the command was started
-  local ending <const> = await(supervisor, "has_ended")
+  local ending <const> = M.await(supervisor, "has_ended")
   if ending.was_terminated then on_lost "timeout" end -- the supervisor can be faster than the task that renews
   running.must_end = running.must_end or running.was_signalled or ending.was_signalled
   if running.must_end then
     update_limits()
-    await(supervisor, "is_gone")
+    M.await(supervisor, "is_gone")
   end
   running.supervisor = nil
   supervisor:close(not running.must_end)

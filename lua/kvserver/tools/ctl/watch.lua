@@ -5,72 +5,51 @@
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
-local process = require "kvserver.process"
+local lock = require "kvserver.tools.ctl.lock"
 local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
 local spool = require "kvserver.admin.transfer.spool"
-local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local values = require "kvserver.base.values"
 
 local expect <const> = common.expect
 
-local STDOUT <const>, STDERR <const> = 1, 2
+local SIGNAL_CODES <const> = 128
 local VARIABLE_BYTES_MAX <const> = 65536 -- Linux limits the size of an environment variable
-local KILL_AFTER_MS <const>, END_POLL_MS <const> = 5000, 20 -- for a command that runs when kvctl must end
+local KILL_AFTER_MS <const> = 5000 -- for a command that runs when kvctl must end
 local PAGE_KEYS <const> = 1000
 local CHANGE <const> = { columns = { "index", "op", "key", "value", "reason" } }
 
 -- ---- the command ----
 
--- Ends a process and its descendants: with SIGTERM, and later with SIGKILL.
-local function terminate(root)
-  local pids <const>, is_listed <const> = { root }, { [root] = true } -- parents first, so that they start nothing new
-  -- Adds the new descendants to the list. Returns the processes that still run.
-  local function running()
-    local left <const> = {}
-    for _, pid in ipairs(pids) do
-      if not process.is_gone(pid) then
-        left[#left + 1] = pid
-        for _, descendant in ipairs(program.descendants(pid)) do
-          if not is_listed[descendant] then pids[#pids + 1], is_listed[descendant] = descendant, true end
-        end
-      end
-    end
-    return left
-  end
-  for _, signal in ipairs { "sigterm", "sigkill" } do
-    for _, pid in ipairs(running()) do uv.kill(pid, signal) end
-    local deadline_ms <const> = task.now_ms() + KILL_AFTER_MS
-    while running()[1] and task.now_ms() < deadline_ms do task.sleep(END_POLL_MS) end
-  end
-end
-
 -- Runs the command for a change, and waits for its end. The change is never part of the command line.
+-- The supervisor (src/io/supervisor.h) ends the command if this process is killed.
 local function run_for(change, command)
   local input <close> = spool.open()
   input:write(change.value or "")
   input:rewind()
   local fits <const> = change.value and #change.value <= VARIABLE_BYTES_MAX and not change.value:find("\0", 1, true)
-  local variables <const> = process.environment(command[1], {
-    KVSERVER_KEY = change.key, KVSERVER_VALUE = fits and change.value or false, KVSERVER_OP = change.op,
-    KVSERVER_INDEX = change.index,
-  })
-  local ended <const> = task.event()
-  local child, pid
+  uv.os_setenv("KVSERVER_KEY", change.key)
+  uv.os_setenv("KVSERVER_OP", change.op)
+  uv.os_setenv("KVSERVER_INDEX", tostring(change.index))
+  if fits then uv.os_setenv("KVSERVER_VALUE", change.value) else uv.os_unsetenv "KVSERVER_VALUE" end
+  local supervisor <const>, why = program.supervise(command, math.huge, KILL_AFTER_MS, math.huge, input.fd)
+  if not supervisor then error(why, 0) end
+  local ending
   local _ <close> = setmetatable({}, { __close = function()
-    if child and not ended:is_set() then terminate(pid) end -- a signal has cancelled the task
+    if not ending then -- a signal has cancelled the task
+      supervisor:set_limits(0, KILL_AFTER_MS, math.huge)
+      lock.await(supervisor, "is_gone")
+    end
+    supervisor:close(ending ~= nil) -- a command that has ended by itself may have started a daemon
   end })
-  child, pid = uv.spawn(command[1], {
-    args = { table.unpack(command, 2) }, env = variables, stdio = { input.fd, STDOUT, STDERR },
-  }, function(code, signal) ended:set(code, signal) end)
-  if not child then error(("%s: %s"):format(command[1], pid), 0) end
-  local _, code <const>, signal <const> = ended:wait()
-  child:close()
-  if code == 0 and signal == 0 then return end
-  arguments.warn(("%s: %s %d, for the key %s"):format(command[1], signal == 0 and "exit code" or "ended by signal",
-    signal == 0 and code or signal, texts.terminal(change.key)))
+  ending = lock.await(supervisor, "has_ended")
+  if ending.never_ran then error(command[1] .. ": the command cannot run, so the watch ends", 0) end
+  if ending.exit_code == 0 then return end
+  local how <const> = ending.was_signalled and "ended by signal " .. ending.exit_code - SIGNAL_CODES
+    or "exit code " .. ending.exit_code
+  arguments.warn(("%s: %s, for the key %s"):format(command[1], how, texts.terminal(change.key)))
 end
 
 -- ---- the output ----

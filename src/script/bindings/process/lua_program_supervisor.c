@@ -1,6 +1,6 @@
 /* The functions of kvserver.program that run and find other processes.
  *
- *   supervise({name, argument...}, term_at_ms, grace_ms, kill_at_ms)
+ *   supervise({name, argument...}, term_at_ms, grace_ms, kill_at_ms [, input_fd])
  *                                  runs a command under a supervisor (io/supervisor.h). Returns a handle; or nil and a
  *                                  message. The handle has the methods set_limits(term_at_ms, grace_ms, kill_at_ms),
  *                                  signal(number), descriptor(), state() and close(spares_descendants)
@@ -11,6 +11,7 @@
 
 #include <lauxlib.h>
 #include <limits.h>
+#include <unistd.h>
 
 static const char *const supervisor_type = "kvserver.program.supervisor";
 
@@ -52,6 +53,7 @@ static int supervised_state(lua_State *L) {
   lua_newtable(L);
   lua_set_integer(L, "exit_code", (uint64_t)state.exit_code);
   lua_set_boolean(L, "has_ended", state.has_ended);
+  lua_set_boolean(L, "never_ran", state.never_ran);
   lua_set_boolean(L, "was_signalled", state.was_signalled);
   lua_set_boolean(L, "was_terminated", state.was_terminated);
   lua_set_boolean(L, "is_gone", state.is_gone);
@@ -75,6 +77,7 @@ static int supervise(lua_State *L) {
                                      {NULL, NULL}};
   luaL_checktype(L, 1, LUA_TTABLE);
   struct supervisor_limits limits = check_limits(L);
+  int input = (int)luaL_optinteger(L, 5, STDIN_FILENO);
   char **arguments = lua_program_push_arguments(L, 1);
   luaL_checkstack(L, LUA_MINSTACK, "too many arguments");
   struct supervisor **handle = lua_newuserdatauv(L, sizeof *handle, 0);
@@ -86,7 +89,7 @@ static int supervise(lua_State *L) {
   }
   lua_setmetatable(L, -2);
   struct error err;
-  if (supervisor_open(arguments, &limits, handle, &err) == STATUS_OK) return 1;
+  if (supervisor_open(arguments, input, &limits, handle, &err) == STATUS_OK) return 1;
   luaL_pushfail(L);
   lua_pushstring(L, err.text);
   return 2;
