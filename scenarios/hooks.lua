@@ -78,7 +78,7 @@ function Run:run_process(life)
   if math.random(4) == 1 and not self.is_over then return end
   for i, position in ipairs(positions.new(life.file):claim(PREFIXES)) do
     local reader <const> = life.readers[i]
-    table.insert(life.tasks, kv.spawn(position.follow, position, self.c.world:connect(life.address), {
+    table.insert(life.tasks, kv.spawn(position.follow, position, self.c.world:connect(life.address), self.c:client(), {
       changed = function(change)
         table.insert(reader.got, change)
         self:sleep(math.random(10) == 1 and math.random(150) or 1)
@@ -105,7 +105,7 @@ function Run:supervise(node, life)
     life.tasks = { kv.spawn(self.run_process, self, life) }
     local end_ms <const> = kv.now() + math.random(3000)
     repeat
-      kept:look(node:status())
+      kept:look(node:status(), life.first_status)
       self:sleep(TICK_MS)
     until kv.now() >= end_ms and not (self.is_over and life.is_loaded)
     end_process(life)
@@ -119,7 +119,9 @@ function Run:start_hooks(node)
   for _, entry in ipairs(node:raft_log(status.first_index)) do
     for _, item in ipairs(entry.entries or {}) do stored[item.key] = entry.index end
   end
-  local life <const> = { file = new_file(), readers = {}, tasks = {}, address = self.c.world.addresses[node.id] }
+  local life <const> = {
+    file = new_file(), first_status = status, readers = {}, tasks = {}, address = self.c.world.addresses[node.id],
+  }
   for i, prefix in ipairs(PREFIXES) do
     local name <const> = ("hook %d of %s since %.0f ms"):format(i, node.id, kv.now())
     life.readers[i] = self:add_reader(name, prefix, status.snapshot_index, stored)

@@ -66,6 +66,7 @@ describe("--hooks", function()
 
   it("runs the examples of its page", function()
     assert.equal(3, #EXAMPLES)
+    dir:write("app.conf", "port=0")
     start(EXAMPLES[1] .. EXAMPLES[3])
     c:put("config/app", "port=1")
     wait_value(c, "leader", "n1")
@@ -276,6 +277,15 @@ describe("--hooks", function()
     assert.equal(0, metric(c, "errors"))
   end)
 
+  it("takes a backup that is larger than the memory for Lua", function()
+    start('on("change", "go", function() print("keys " .. backup("kv.backup").keys) end)',
+      { "--memory", "--script-memory-bytes", "8000000" })
+    for i = 1, 32 do assert(c:put("k" .. i, ("v"):rep(500000)).ok) end
+    c:put("go", "")
+    assert.equal("33", wait_log(node, 'line="keys (%d+)'))
+    assert.equal(0, metric(c, "errors"))
+  end)
+
   it("changes neither the term nor the results of clients if a hook loops, allocates without end or crashes", function()
     local path <const> = dir.path .. "/hooks.lua"
     dir:write("hooks.lua", "")
@@ -341,7 +351,7 @@ describe("the process of the hooks", function()
     local config <const> = { id = "n1", hooks = file.path, election_ms = "300-600", script_memory_bytes = 0 }
     local socket <close> = assert(admin.listen { node = node, config = config })
     local limits <const> = setmetatable(changed, { __index = supervisor.LIMITS })
-    local hooks <close> = supervisor.start(node, config, socket, limits)
+    local hooks <close> = supervisor.start(node, config, socket, node:status(), limits)
     wait_until(function() return log.recent(1, "module=hooks event=failed .*" .. pattern)[1] end)
     hooks:stop()
   end

@@ -112,7 +112,8 @@ end
 local function follow_changes(hook, position)
   local options <const> = { max_body = BODY_BYTES_MAX }
   for name, value in pairs(node.access) do options[name] = value end
-  local _, why <const> = pcall(position.follow, position, client.connect(node.about.address, options), {
+  local http <const> = client.connect(node.about.address, options)
+  local _, why <const> = pcall(position.follow, position, http, http, {
     changed = function(change) call(hook, change) end,
     missed = function(first, last)
       send_error(hook.name, ("changes after index %d were missed, up to index %d, because they are no longer in the "

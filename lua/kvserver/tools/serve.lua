@@ -194,6 +194,7 @@ function M.run(config, executable)
   local over = stop_signal()
   local node <close> = start(config, over)
   if not node then return end
+  local first_status <const> = node:status() -- the log can change before the hooks have started
   local socket <close> = open_admin_socket(node, config, over, executable)
   task.spawn(function()
     local why <const>, kind = node:wait_failed()
@@ -203,7 +204,7 @@ function M.run(config, executable)
   certificates.watch(node, config)
   if config.join then task.spawn(join_cluster, node, config, over) end
   wait_until_serving(node, over)
-  local running_hooks <close> = config.hooks and hooks.start(node, config, socket)
+  local running_hooks <close> = config.hooks and hooks.start(node, config, socket, first_status)
   if not over:is_set() then
     task.spawn(retry_until_sent, log.print, ("kvserver %s ready on %s\n"):format(config.id, url(config, node:port())))
     task.spawn(retry_until_sent, notify, "READY=1")

@@ -1,14 +1,15 @@
 --- Keeps the position of each hook for changes, so that the hook misses no change and gets none twice.
 --
 --     local kept <const> = positions.new(positions.file(fd))
---     kept:look(node:status()) -- in the node, regularly
+--     kept:look(node:status(), first_status) -- in the node, regularly
 --     local position <const> = kept:claim({ "config/" })[1] -- in the process of the hooks
---     position:follow(c, { changed = print, missed = print, failed = print })
+--     position:follow(c, c, { changed = print, missed = print, failed = print })
 --
 -- The positions are in a file in memory. The node holds it open, so it outlives each process of the hooks, however that
 -- process ends. The file consists of records of four integers:
 --
 --   the first   the node's start index, whether it is known, the index for new hooks, whether hooks have been claimed
+--   the second  the last index of the node's log at its start
 --   the others  the id of a hook (0: the record is free), and its position: the hook has got all changes up to the
 --               index `after`, and `count` changes of the entry after it
 --
@@ -21,9 +22,11 @@ local M = {}
 local INTEGER_BYTES <const> = 8
 local RECORD_INTEGERS <const> = 4 -- so no record spans two pages, and SIGKILL cannot interrupt the write of a record
 local START <const>, HAS_START <const>, FOR_NEW_HOOKS <const>, WAS_CLAIMED <const> = 0, 1, 2, 3
+local LOG_END <const>, FIRST_POSITION <const> = RECORD_INTEGERS, 2 * RECORD_INTEGERS
 local FNV_BASIS <const>, FNV_PRIME <const> = 0xcbf29ce484222325, 0x100000001b3
 local WAIT_MS <const> = 2000 -- the position of a hook whose keys do not change advances at this interval
 local START_POLL_MS <const> = 20
+local GAP_WAIT <const> = "200ms" -- a gap without changes for a hook delays it by this time
 local PAUSE_MS <const> = 200 -- after a request has failed
 
 local Positions, Position = {}, {}
@@ -61,9 +64,14 @@ end
 --- Stores the start index as soon as it is known. Hooks get the changes after the entries that the node had before its
 -- start. But a leader can still replace the last of these entries with new changes, until they are committed.
 -- @tparam table status the result of node:status()
-function Positions:look(status)
+-- @tparam table first_status its result when the node had just started
+function Positions:look(status, first_status)
   if self.has_start or status.last_applied < status.kept_index then return end
-  set(self, START, status.kept_index)
+  -- A snapshot can replace the whole log. If it ends later in the same term, it contains all entries of this log.
+  local is_in_snapshot <const> = status.snapshot_term == first_status.last_term
+    and status.snapshot_index >= first_status.last_index
+  set(self, START, is_in_snapshot and first_status.last_index or status.kept_index)
+  set(self, LOG_END, first_status.last_index)
   set(self, HAS_START, 1) -- a separate write, so that a reader cannot see a part of the index
   self.has_start = true
 end
@@ -104,7 +112,7 @@ function Positions:claim(prefixes)
     list[i].id = id_of(uses[prefix] .. " " .. prefix)
     by_id[list[i].id] = list[i]
   end
-  local at = RECORD_INTEGERS
+  local at = FIRST_POSITION
   while get(self, at) do
     local known <const> = by_id[get(self, at)]
     if known then
@@ -145,16 +153,32 @@ local function deliver(self, news, changed)
   if news.index > self.after then self:move(news.index, 0) end
 end
 
+-- Passes on the changes up to the index `last` from the histories of the other members. Returns false if no member
+-- sends them.
+local function fill_gap(self, cluster, last, changed)
+  local changes <close> = cluster:watch { prefix = self.prefix, after = self.after }
+  if not changes then return false end
+  while self.after < last do
+    local event <const>, why = changes:next(GAP_WAIT)
+    if not event and why ~= "timeout" then return false end
+    local index <const> = event and event.index or changes.after
+    deliver(self, { events = { index <= last and event or nil }, index = math.min(index, last) }, changed)
+  end
+  return true
+end
+
 --- Passes on each change after the position, in the order of the log. Never returns.
 -- @param client a kvserver.client that asks only the node of the hooks, so that a hook can read from this node what it
 -- was told
+-- @param cluster a client whose `watch` asks all members. It is used for changes that the node has applied, but that
+-- its history lacks
 -- @tparam table on
 -- @tparam function on.changed gets each change
--- @tparam function on.missed gets the first and the last index of changes that the node's history no longer has
+-- @tparam function on.missed gets the first and the last index of changes that no member has sent
 -- @tparam function on.failed gets a message if the node refuses the requests; they are repeated
-function Position:follow(client, on)
+function Position:follow(client, cluster, on)
   while get(self.owner, HAS_START) ~= 1 do client.clock:sleep(START_POLL_MS) end
-  local start <const> = get(self.owner, START)
+  local start <const>, log_end <const> = get(self.owner, START), get(self.owner, LOG_END)
   if start > self.after then self:move(start, 0) end
   local last_problem
   while true do
@@ -163,8 +187,13 @@ function Position:follow(client, on)
       last_problem = nil
       deliver(self, news, on.changed)
     elseif news and news.err_code == "compacted" and news.first_index - 1 > self.after then
-      on.missed(self.after + 1, news.first_index - 1)
-      self:move(news.first_index - 1, 0)
+      -- Up to log_end, nobody knows which changes the hook has got before the node started. So they are not fetched.
+      local is_doubtful <const> = self.after < log_end
+      local last <const> = math.min(news.first_index - 1, is_doubtful and log_end or math.maxinteger)
+      if is_doubtful or not fill_gap(self, cluster, last, on.changed) then
+        on.missed(self.after + 1, last)
+        self:move(last, 0)
+      end
     else
       local problem <const> = ("%s: %s"):format(news and news.err_code or kind, news and news.err_msg or text)
       if not errors.can_retry(news, kind) and problem ~= last_problem then

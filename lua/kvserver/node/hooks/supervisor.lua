@@ -2,7 +2,7 @@
 -- events, logs its errors and its output, and starts it again when it ends. No code of the hooks runs in the node.
 --
 --     assert(supervisor.check(config.hooks))
---     local hooks <close> = supervisor.start(node, config, socket)
+--     local hooks <close> = supervisor.start(node, config, socket, first_status)
 --
 -- The node never waits for the child, and reads from it at a limited rate. The descriptors of the child are:
 --
@@ -184,7 +184,7 @@ local function attend(self, child)
   local bytes_max <const> = self.lua_bytes + limits.other_bytes
   repeat
     local status <const> = node:status()
-    self.positions:look(status)
+    self.positions:look(status, self.first_status)
     for _, event in ipairs(seen:look(status, node:raft().peers, task.now_ms())) do
       child.events:write(json.encode(event) .. "\n")
     end
@@ -257,13 +257,15 @@ end
 -- @param node the running node (see kvserver.server)
 -- @tparam table config the result of kvserver.node.config.complete
 -- @param socket the admin socket of the node (see kvserver.admin.socket)
+-- @tparam table first_status the result of node:status() when the node had just started
 -- @tparam[opt=M.LIMITS] table limits
 -- @return the hooks, a `<close>` value
-function M.start(node, config, socket, limits)
+function M.start(node, config, socket, first_status, limits)
   limits = limits or M.LIMITS
   local self <const> = setmetatable({
     node = node, config = config, socket = socket, limits = limits, reload = task.event(), signal = uv.new_signal(),
     lua_bytes = config.script_memory_bytes > 0 and config.script_memory_bytes or limits.lua_bytes,
+    first_status = first_status,
   }, Hooks)
   self.signal:start("sighup", function() task.spawn(self.load_again, self) end)
   self.task = task.spawn(supervise, self)
