@@ -177,7 +177,8 @@ local function connection_to(self, host, port, number)
   if not connection then
     local member <const> = self.members[(host:find ":" and "[%s]:%d" or "%s:%d"):format(host, port)]
     connection = self.open {
-      host = host, port = port, max_body = self.max_body, tls = self.tls, member = member, times_silence = true,
+      host = host, port = port, max_body = self.max_body, tls = self.tls, member = member,
+      times_silence = not self.has_deadlines,
     }
     self.connections[name] = connection
   end
@@ -201,9 +202,10 @@ function Client:http(method, path, options)
   local request = { method = method, target = path, headers = headers, body = options.body }
   local left_ms = options.timeout_ms or self.timeout_ms -- redirects extend it only for a large body
   local deadline_ms <const> = self.clock:now() + left_ms
-  for _ = 0, REDIRECTS_MAX do
+  for redirects = 0, REDIRECTS_MAX do
     request.timeout_ms = math.ceil(left_ms)
     local response, kind, text = connection_to(self, host, port, options.connection):request(request)
+    self.silent_leader = redirects > 0 and kind == "timeout" and host .. ":" .. port or nil
     if not response then return nil, kind, text end
     local location = response.headers.location
     if response.status ~= 307 or options.follow == false or not location then return response end
@@ -215,12 +217,16 @@ function Client:http(method, path, options)
   return nil, "bad_response", ("expected at most %d redirects"):format(REDIRECTS_MAX)
 end
 
---- Directs the next request to the next of the client's addresses.
+--- Directs the next request to the next of the client's addresses. Skips a leader at which the last request has timed
+-- out after a redirect.
 -- @treturn string the host and the port that the client has left
 function Client:leave_node()
   local left <const> = self.host .. ":" .. self.port
-  self.at = self.at % #self.targets + 1
-  self.host, self.port = self.targets[self.at].host, self.targets[self.at].port
+  for _ = 1, 2 do
+    self.at = self.at % #self.targets + 1
+    self.host, self.port = self.targets[self.at].host, self.targets[self.at].port
+    if self.host .. ":" .. self.port ~= self.silent_leader then break end
+  end
   return left
 end
 
@@ -452,7 +458,7 @@ end
 function Client:lock(name, options)
   local since_ms <const> = self.clock:now()
   local wait_ms <const> = texts.ms(options and (options.timeout or options.wait), "0s")
-  local own <const>, kind, text = dedicated.connect(self, M.connect, wait_ms)
+  local own <const>, kind, text = dedicated.connect(self, M.connect, wait_ms, true)
   if not own then return nil, kind, text end
   local lock <const>, why, explanation = locks.acquire(own, name, options, since_ms)
   if not lock then own:close() end

@@ -5,6 +5,7 @@ local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local ctl = require "kvserver.tools.ctl"
 local directory = require "spec.support.directory"
+local fake_server = require "spec.io.fake_server"
 local json = require "kvserver.json"
 local KVCTL = require("spec.support.kvctl").PATH
 local nodes = require "spec.support.nodes"
@@ -128,6 +129,35 @@ describe("kvctl", function()
     assert.is_true(elapsed_ms() >= 7000 and elapsed_ms() < 8000)
   end)
 
+  it("exits with 1 if the leader needs more than a second for each refusal", function()
+    local c <close> = nodes.cluster { election_ms = "400-700" }
+    local leader <const>, others <const> = c:wait_leader()
+    c:crash(others[1])
+    task.sleep(2000)
+    for _, case in ipairs {
+      { "member add n4 " .. c.peers[others[1]], "unreachable" }, { "member rm " .. others[2], "would_lose_quorum" },
+      { "raft transfer " .. others[1], "unreachable" },
+    } do
+      for _, timeout in ipairs { "", " --timeout 2s" } do
+        local code <const>, output = kvctl(c.peers[leader], case[1] .. timeout)
+        assert.same({ 1, case[2] }, { code, output:match ": ([%l_]+)" }, output)
+      end
+    end
+  end)
+
+  it("does not wait twice for a silent leader that is also the next endpoint", function()
+    local _ <close> = virtual_time.start()
+    local node <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local silent <close> = fake_server.start(function() end)
+    local follower <close> = fake_server.start(function(connection, input)
+      connection:write(input:match ".* (/%S*) HTTP/1" == "/healthz" and "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
+        or ("HTTP/1.1 307 Moved\r\nLocation: http://127.0.0.1:%d/\r\nContent-Length: 0\r\n\r\n"):format(silent.port))
+    end)
+    local endpoints <const> = ("127.0.0.1:%d"):rep(3, ","):format(follower.port, silent.port, node:port())
+    assert.same({ 0, "" }, { kvctl(endpoints, "put a 1") })
+    assert.same({ 0, "a = 1\n" }, { kvctl(endpoints, "get --prefix a") })
+  end)
+
   it("lets an attempt last as long as data flows, in both directions", function()
     local _ <close> = virtual_time.start()
     local node <close> = assert(server.start { listen = "127.0.0.1:0" })
@@ -208,6 +238,20 @@ describe("kvctl", function()
 end)
 
 describe("a lock", function()
+  it("is renewed in time at another address if responses trickle", function()
+    local _ <close> = virtual_time.start()
+    local node <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local lock
+    local slow <close> = relay.open("127.0.0.1:" .. node:port(), function(_, is_request)
+      return lock and not is_request and "trickle"
+    end)
+    local c <close> = client.connect(slow.address)
+    lock = assert(c:lock("l", { ttl = "6s" }))
+    task.sleep(10000)
+    assert.is_true(lock:is_held())
+    lock:release()
+  end)
+
   it("is not left behind if its task is cancelled before the response that grants it", function()
     local _ <close> = virtual_time.start()
     local node <close> = assert(server.start { listen = "127.0.0.1:0" })

@@ -8,7 +8,7 @@ local uv = require "luv"
 
 local M = {}
 
-local BACKLOG <const>, BUFFER_BYTES <const> = 64, 131072
+local BACKLOG <const>, BUFFER_BYTES <const>, TRICKLE_MS <const> = 64, 131072, 100
 
 local function close(socket)
   if not socket:is_closing() then socket:close() end
@@ -24,11 +24,23 @@ local function read(socket)
   return (select(2, arrived:wait()))
 end
 
+local function trickle(to, data)
+  for byte in data:gmatch "." do
+    if to:is_closing() then return end
+    to:write(byte)
+    task.sleep(TRICKLE_MS)
+  end
+end
+
 local function pump(from, to, on_data, is_request)
   for data in read, from do
     local verdict <const> = on_data(data, is_request)
     if verdict == "cut" or to:is_closing() then break end
-    if verdict ~= "drop" then to:write(data) end
+    if verdict == "trickle" then
+      trickle(to, data)
+    elseif verdict ~= "drop" then
+      to:write(data)
+    end
   end
   close(from)
   close(to)
@@ -37,7 +49,7 @@ end
 --- Starts a relay on a free port.
 -- @tparam string target HOST:PORT of the node
 -- @tparam function on_data (data, is_request), called in a task for each piece before it is passed on. It can wait, and
--- can return "drop" to discard the piece, or "cut" to close the connection instead
+-- can return "drop" to discard the piece, "trickle" to pass it byte by byte, or "cut" to close the connection instead
 -- @return a `<close>` value with the field `address`
 function M.open(target, on_data)
   local listener <const>, to <const>, tasks <const>, sockets <const> = uv.new_tcp(), endpoint.parse(target), {}, {}

@@ -41,8 +41,9 @@ end
 -- @param parent the kvserver.client whose addresses and rights the new client gets
 -- @tparam function connect kvserver.client.connect
 -- @tparam number wait_ms
+-- @tparam[opt] boolean has_deadlines true: data that flows does not extend a timeout, because a lease does not wait
 -- @return the client; or nil, an error kind and a message if no node responds
-function M.connect(parent, connect, wait_ms)
+function M.connect(parent, connect, wait_ms, has_deadlines)
   local timeout_ms <const> = math.min(parent.timeout_ms, TIMEOUT_MS)
   local client <const> = connect({ host = parent.host, port = parent.port }, {
     client_id = true, timeout_ms = timeout_ms, token = parent.token or false, max_body = BODY_BYTES_MAX,
@@ -51,7 +52,7 @@ function M.connect(parent, connect, wait_ms)
   })
   client.tls, client.members = parent.tls, parent.members
   client.given_targets, client.targets, client.at = parent.targets, parent.targets, parent.at
-  client.is_dedicated = true
+  client.is_dedicated, client.has_deadlines = true, has_deadlines
   client.misses = 0 -- the number of attempts since the last response of the client's own cluster
   local cluster <const>, kind, text = client:cluster { retry_ms = math.max(client.retry_ms, wait_ms) }
   if not cluster then

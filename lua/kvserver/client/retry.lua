@@ -30,6 +30,11 @@ local function clears_doubt(rules, response)
   return rules.effect == "numbered" and response and response.err_code == "lease_not_found"
 end
 
+-- Returns the longest timeout of an attempt that begins now, with the rule `is_bounded`.
+local function bound_of(clock, deadline_ms)
+  return math.max(deadline_ms - clock:now(), LAST_ATTEMPT_MS)
+end
+
 -- Adds the conclusions from all attempts to the last attempt.
 local function conclude(rules, last, class, doubt)
   local replay <const> = last.response and last.response.replay
@@ -76,8 +81,9 @@ function M.run(clock, transport, rules)
   local start_ms, timeout_ms, doubt, refusal = clock:now(), rules.timeout_ms, nil, nil
   for number = 1, math.maxinteger do
     if rules.is_bounded and number > 1 then
-      timeout_ms = math.min(timeout_ms, math.max(start_ms + rules.retry_ms - clock:now(), LAST_ATTEMPT_MS))
+      timeout_ms = math.min(timeout_ms, bound_of(clock, start_ms + rules.retry_ms))
     end
+    local sent_ms <const> = clock:now()
     local response <const>, kind, text = transport.send(timeout_ms)
     if rules.is_bounded and number == 1 and clock:now() > start_ms + timeout_ms then
       start_ms = clock:now() - (kind == "timeout" and timeout_ms or 0)
@@ -91,7 +97,12 @@ function M.run(clock, transport, rules)
       timeout_ms = math.min(2 * timeout_ms, rules.timeout_ms_max or math.huge)
     end
     local next_node <const> = transport.move_on(response, kind)
-    if not next_node or clock:now() >= start_ms + rules.retry_ms or doubt and rules.effect == "single" then
+    -- A leader can need seconds to refuse a change. An attempt that is cut short would hide this answer.
+    local is_last_answer <const> = rules.is_bounded and class == "temporary" and response and response.err_code
+      and not errors.is_outage(response.err_code)
+      and 2 * (clock:now() - sent_ms) > bound_of(clock, start_ms + rules.retry_ms)
+    local is_over <const> = is_last_answer or clock:now() >= start_ms + rules.retry_ms
+    if not next_node or is_over or doubt and rules.effect == "single" then
       attempt.refusal = refusal
       return conclude(rules, attempt, class, doubt)
     end

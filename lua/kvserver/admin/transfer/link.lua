@@ -99,6 +99,7 @@ function Link:send(method, path, request)
     local leader <const> = summary and summary.status == REDIRECT and endpoint.split(summary.whole.headers.location)
     if self.address == address then -- otherwise another task has chosen the next node
       self.at = leader and self.at or self.at % #self.targets + 1
+      if not leader and self.targets[self.at].address == address then self.at = self.at % #self.targets + 1 end
       self.address = (leader or self.targets[self.at]).address
     end
     local is_first <const> = not has_failed -- later redirects get a pause, because nodes can name each other
