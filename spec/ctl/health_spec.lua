@@ -29,7 +29,7 @@ describe("kvctl health", function()
     assert.same({ 3, "? no_response" }, (health({ endpoints = c.addresses.n1 }, "--node", c.addresses.n3)))
 
     local other <close> = assert(server.start { id = "x", listen = c.addresses.n3 })
-    local http <close> = client.connect(c.addresses.n3, { retry_ms = 60000 })
+    local http <close> = client.connect(c.addresses.n3, { timeout_ms = 60000, retry_ms = 60000 })
     assert(http:put("a", "1").ok and not other:status().not_ready)
     assert.same({ 1, "n1 ready, n2 ready, n3 other_node" }, (health { endpoints = c.addresses.n1 }))
   end)
@@ -50,12 +50,14 @@ describe("kvctl health", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tokens = true })))
     local address <const>, ca <const> = "127.0.0.1:" .. node:port(), pki:options("n1", {}).tls_ca
-    local http <close> = client.connect(address, { ca = ca, token = node:console_secret(), retry_ms = 60000 })
+    local http <close> = client.connect(address,
+      { ca = ca, token = node:console_secret(), timeout_ms = 60000, retry_ms = 60000 })
     local secret <const> = http:create_token({ id = "monitor", grants = { a = "r" } }).secret
     assert.same({ 0, "n1 ready" }, (health({ endpoints = address, token = secret }, "--ca", ca)))
     assert.same({ 0, "n1 ready" }, (health({ endpoints = address }, "--ca", ca, "--node", address)))
     local outcome <const>, message = health({ endpoints = address }, "--ca", ca)
-    assert.same({ 1, "" }, outcome)
-    assert.matches("Set KVSERVER_TOKEN", message)
+    assert.same({ 0, "n1 ready" }, outcome)
+    assert.matches("only the endpoints are asked; to ask all members, set KVSERVER_TOKEN", message)
+    assert.same({ 1, "" }, (health({ endpoints = address, token = "wrong" }, "--ca", ca)))
   end)
 end)

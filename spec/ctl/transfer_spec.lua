@@ -170,6 +170,15 @@ describe("pruning", function()
     assert.matches("line 1: the last line has no end", w.warnings[1], 1, true)
   end)
 
+  it("refuses a prefix whose / was forgotten, but accepts other prefixes without a /", function()
+    local w <close> = world()
+    w:import "app/A=1\napple/B=1\nAPP_A=1\nn1=1\n"
+    w:assert_refused("A=1\n", 'replace keys such as "app/A" by keys such as "appA"', { prefix = "app", prune = true })
+    assert.same({ "APP_A" }, w:import("B=1\n", { prefix = "APP_", prune = true }).removed)
+    assert.same({ "n1" }, w:import("2=1\n", { prefix = "n", prune = true }).removed)
+    assert.same({ "apple/B" }, w:import("/A=1\n", { prefix = "app", prune = true }).removed)
+  end)
+
   it("writes nothing if the token may not list the prefix, or remove one of its keys", function()
     local w <close> = world { tokens = true }
     w:use_token("writer", { ["p/"] = "w" })

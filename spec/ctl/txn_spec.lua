@@ -58,12 +58,20 @@ describe("kvctl txn", function()
     assert.same({ { 0, 0, 1 }, "1" }, { codes, value_of(node, "n") })
   end)
 
+  it("skips a byte order mark and fields that are null, as POST /txn does", function()
+    local node <close> = http.node()
+    local proxy <close> = kvctl.proxy(node.server:port(), '"succeeded"')
+    local result <const> = txn(proxy.address,
+      '\u{feff}{"if":null,"then":[{"get":null,"add":"n"}],"else":null,"client_id":null,"seq":null}\r\n')
+    assert.same({ true, 0, "1" }, { proxy.has_lost, result.code, value_of(node, "n") }, result.stderr)
+  end)
+
   it("refuses a file of which a part would be lost", function()
     local node <close> = http.node()
     local put <const> = '"then":[{"put":"a","value":"1"}]'
     for text, message in pairs {
       [""] = "stdin: expected a JSON object", ["[]"] = "expected a JSON object",
-      ["{" .. put] = "expected a JSON object",
+      ["{" .. put] = "expected a JSON object", ["\255\254{\0}\0"] = "UTF-16",
       ['{"otherwise":[],' .. put .. "}"] = "otherwise: unknown",
       ['{"if":[],"if":[],' .. put .. "}"] = "duplicate field",
       ['{"then":[{"put":"a","value":"1","colour":"red"}]}'] = "colour: unknown",

@@ -1,4 +1,5 @@
 --- The admin command that shows whether nodes are ready (see kvserver.admin.commands).
+local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
 local common = require "kvserver.admin.commands.common"
 local endpoint = require "kvserver.base.endpoint"
@@ -51,7 +52,8 @@ local function ask_for_members(access, address, timeout_ms)
 end
 
 -- Returns the best answer of the endpoints: one with a leader is up to date. Returns nil if no endpoint knows the
--- members. Raises an error if the reason is not an outage, but for example a wrong token.
+-- members, and nil and true if they need a token and there is none. Raises an error for any other reason than an
+-- outage, such as a wrong token.
 local function find_members(access, endpoints, timeout_ms)
   local answers <const> = ask_all(endpoints, timeout_ms, function(one)
     return ask_for_members(access, one.address, timeout_ms)
@@ -63,8 +65,9 @@ local function find_members(access, endpoints, timeout_ms)
     best = best or answer.members and answer
     refusal = refusal or answer.failure and not errors.is_outage(errors.kind_of(answer.failure)) and answer.failure
   end
-  if not best and refusal then error(refusal) end
-  return best
+  if best or not refusal then return best end
+  if errors.kind_of(refusal) == "unauthorized" and (client.default_token() or "") == "" then return nil, true end
+  error(refusal)
 end
 
 -- Returns the record of one node. If `member` has an id, the node must have this id, and belong to `cluster`.
@@ -86,7 +89,10 @@ local function run(shell, call)
   local deadline_ms <const> = task.now_ms() + timeout_ms
   local endpoints <const> = endpoint.parse_list(call.given.node or shell.node.path)
   if (call.given.node or ""):lower():find "^https:" and not access.ca then error("--node: https needs --ca", 0) end
-  local found <const> = not call.given.node and find_members(access, endpoints, math.ceil(timeout_ms / 2)) or {}
+  local found, lacks_token
+  if not call.given.node then found, lacks_token = find_members(access, endpoints, math.ceil(timeout_ms / 2)) end
+  if lacks_token then arguments.warn "health: only the endpoints are asked; to ask all members, set KVSERVER_TOKEN" end
+  found = found or {}
   local members <const>, left_ms <const> = found.members or endpoints, math.max(1, deadline_ms - task.now_ms())
   local answers <const> = ask_all(members, left_ms, function(member)
     return ask_member(access, member, found.cluster, left_ms)
@@ -103,7 +109,9 @@ local function run(shell, call)
   if problems[1] then
     error(errors.failure(not is_led and "no_leader" or nil, "not ready: " .. table.concat(problems, ", ")))
   end
-  if not found.members and not call.given.node then errors.raise("timeout", "no endpoint has listed the members") end
+  if not (found.members or call.given.node or lacks_token) then
+    errors.raise("timeout", "no endpoint has listed the members")
+  end
 end
 
 return {

@@ -4,6 +4,7 @@ local calls = require "kvserver.client.call"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
 local json = require "kvserver.json"
+local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
 local signatures = require "kvserver.client.signatures"
 local texts = require "kvserver.base.texts"
@@ -28,11 +29,22 @@ local BODY <const> = { fields = {
   ["if"] = with_any_values(signatures.IF), ["then"] = BRANCH, ["else"] = BRANCH, client_id = "string", seq = "number",
 } }
 
+-- In the HTTP API, a field that is null counts as absent.
+local function remove_nulls(value)
+  for name, field in pairs(value) do
+    if field == json.null and type(name) == "string" then value[name] = nil end
+    if type(field) == "table" then remove_nulls(field) end
+  end
+end
+
 local function decode(name, text)
   local txn <const>, why = json.decode(text)
   if type(txn) ~= "table" or not text:find "^%s*{" then
-    error(("%s: expected a JSON object with if, then and else%s"):format(name, why and ": " .. why or ""), 0)
+    local kind <const> = program.file_kind(text)
+    error(("%s: expected a JSON object with if, then and else%s")
+      :format(name, kind and ", got " .. kind or why and ": " .. why or ""), 0)
   end
+  remove_nulls(txn)
   local problem <const> = signature.problem({ signature.required(name, BODY) }, txn)
   if problem then error(("%s: %s"):format(name, problem), 0) end
   if (txn.client_id or txn.seq) and ((txn.client_id or "") == "" or (txn.seq or 0) < 1) then
@@ -80,7 +92,7 @@ end
 
 local function run(shell, call)
   local path <const> = call.values[1]
-  local text <const> = common.read_input(path)
+  local text <const> = common.read_input(path):gsub("^\u{feff}", "")
   local txn <const> = decode(path == "-" and "stdin" or path, text)
   local reply <const> = send(shell.node:http(), txn, text)
   local results <const> = type(reply.results) == "table" and json.array(reply.results) or nil

@@ -130,15 +130,27 @@ local function find_changes(plan, input, prunes, result)
   return needed
 end
 
+-- Returns a key that is to be removed from a folder, if the prefix ends inside a name, as "app" does.
+local function key_in_other_folder(prefix, removed)
+  if not prefix:find "[%w\x80-\xff]$" then return nil end
+  for _, key in ipairs(removed) do
+    if key:find("/", #prefix + 1, true) then return key end
+  end
+end
+
 -- Refuses to remove keys if the file is probably not the one that the user means.
 local function check_removal(plan, input, result)
   local prefix <const> = values.quote(plan.prefix)
+  local stray <const> = #result.added == result.keys and key_in_other_folder(plan.prefix, result.removed)
   if result.keys == 0 then
     error(("%s: the file has no keys, so pruning would remove all keys below %s; if you want that, delete the prefix")
       :format(input.name, prefix), 0)
   elseif plan.repeats_prefix and #result.added == result.keys then
     error(("%s: the keys already begin with %s, so pruning would replace all keys by keys such as %s; export the file "
       .. "without the prefix"):format(input.name, prefix, values.quote(result.added[1])), 0)
+  elseif stray then
+    error(("the prefix %s does not end with /, so pruning would replace keys such as %s by keys such as %s; add the /")
+      :format(prefix, values.quote(stray), values.quote(result.added[1])), 0)
   elseif input.open_line then
     input:note(input.open_line, "the last line has no end; if the file is cut, pruning removes the keys that it lost")
   end
