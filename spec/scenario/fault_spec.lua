@@ -60,6 +60,18 @@ describe("a fault of a request", function()
     end)
   end
 
+  it("finds a key inside a batch, with `*` for one part of it", function()
+    run(function(c, leader)
+      local fault <const> = c:fault { kind = "503", key = "user%73/*/full name", count = 2 }
+      local client <const> = c:client { via = leader, retry = "none" }
+      for _, key in ipairs { "users/1/full name", "users/1/2/full name", "users/1/full name/x", "users/1" } do
+        assert.is_true(client:put(key, "v").ok)
+      end
+      assert.equal("no_leader", responses(client:mdelete { "other", "users/2/full name" }))
+      assert.matches("request 5", fault.text)
+    end)
+  end)
+
   it("loses an asynchronous write that the leader has accepted", function()
     run(function(c, leader)
       local fault <const> = c:fault { kind = "kill_before_commit" }

@@ -16,6 +16,7 @@
 -- sender's leases can last, before and after the request).
 local execution = require "kvserver.scenario.run.execution"
 local http = require "kvserver.http"
+local key_patterns = require "kvserver.scenario.program.key_patterns"
 local kinds = require "kvserver.scenario.program.fault_kinds"
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
@@ -50,8 +51,9 @@ function M.story(sender)
 end
 
 local function describe(fault)
-  return ("%s for request %d%s"):format(fault.kind, fault.count, (fault.method or fault.path)
-    and (" to %s %s"):format(fault.method or "any method", fault.path or "*") or "")
+  return ("%s for request %d%s%s"):format(fault.kind, fault.count, (fault.method or fault.path)
+    and (" to %s %s"):format(fault.method or "any method", fault.path or "*") or "",
+    fault.key and " with the key " .. fault.key or "")
 end
 
 --- Returns the faults of a cluster.
@@ -82,10 +84,21 @@ local function decoded(path)
   return http.percent_decode(path) or path
 end
 
+local function has_key(request, pattern)
+  for _, key in ipairs(request.meaning.keys or {}) do
+    if key_patterns.matches(key, pattern) then return true end
+  end
+  for _, op in ipairs(request.meaning.keys and {} or request.operations) do -- of a client of c:client
+    if op.key and key_patterns.matches(op.key, pattern) then return true end
+  end
+  return false
+end
+
 local function matches(fault, request)
   if fault.is_stopped or fault.seen >= fault.count + fault.times - 1 then return false end
   if fault.sender and fault.sender ~= request.sender then return false end
   if fault.method and fault.method ~= request.method then return false end
+  if fault.key and not has_key(request, fault.key) then return false end
   if not fault.path then return true end
   local path <const>, prefix <const> = decoded(request.target:match "^[^?]*"), fault.path:match "^(.*)%*$"
   return prefix and path:sub(1, #decoded(prefix)) == decoded(prefix) or not prefix and path == decoded(fault.path)
@@ -220,12 +233,14 @@ end
 --- Injects a fault between a client and a node, for programs and for the clients of c:client. testing-programs.md lists
 -- the kinds. Requests count from now on, except those that a follower redirects or that go to a node that is down. If
 -- the fault never happens, the scenario is undecided.
--- @verb c:fault{kind=, method=, path=, count=1, times=1, client=, after=, lasts=, node=}
+-- @verb c:fault{kind=, method=, path=, key=, count=1, times=1, client=, after=, lasts=, node=}
 -- @tparam table cluster
 -- @tparam table spec
 -- @tparam string spec.kind such as "lose_response"
 -- @tparam string spec.method only requests with this method
 -- @tparam string spec.path only requests with this path, without the query. A `*` at the end stands for any rest
+-- @tparam string spec.key only requests with this key, also inside a transaction. It is percent-encoded like a path,
+-- and `*` stands for any one part between slashes
 -- @tparam integer spec.count the fault hits the request with this number among the matching ones
 -- @tparam number spec.times the number of matching requests in a row that the fault hits; can be math.huge
 -- @tparam table spec.client only the requests of this program or client

@@ -118,7 +118,7 @@ M.cluster = {
   } }) },
   fault = { required("spec", { needs = { "kind" }, fields = {
     kind = { choices = values.sorted_keys(fault_kinds) }, method = "string", path = "string", count = POSITIVE,
-    times = "number", client = "table", after = "count", lasts = "duration", node = "node",
+    key = "string", times = "number", client = "table", after = "count", lasts = "duration", node = "node",
   } }) },
 }
 

@@ -1,0 +1,56 @@
+--- The patterns with which a fault names a key. A pattern is a percent-encoded key, in which `*` can stand for a whole
+-- part between slashes. So a fault finds a key that has another random id in each run.
+--
+--     key_patterns.of "users/5f0c9a7e-03b1-4c52-9d1e-7a6b8c2f4e10/full name"   --> "users/*/full%20name"
+local traffic_http = require "kvserver.scenario.history.traffic.http"
+
+local M = {}
+
+local UUID <const> = ("%x"):rep(8) .. ("%-%x%x%x%x"):rep(4)
+local TIMESTAMP <const> = ("%d"):rep(10)
+local ID_BYTES_MIN <const> = 16
+
+--- Percent-encodes the characters that are special in a pattern, in a path or in a shell.
+-- @tparam string text
+-- @treturn string
+function M.encode(text)
+  return (text:gsub("[^%w/._-]", function(byte) return ("%%%02X"):format(byte:byte()) end))
+end
+
+--- Returns whether a part of a key or of a path seems to differ from run to run.
+-- @tparam string part
+-- @treturn boolean
+function M.has_id(part)
+  if part:find(UUID) or part:find(TIMESTAMP) then return true end
+  for word in part:gmatch "%w+" do
+    if #word >= ID_BYTES_MIN and word:find "%d" then return true end
+  end
+  return false
+end
+
+--- Returns the pattern that has `*` for each id in a key.
+-- @tparam string key
+-- @treturn string
+function M.of(key)
+  return (key:gsub("[^/]+", function(part) return M.has_id(part) and "*" or M.encode(part) end))
+end
+
+--- Returns the pattern for a key that has `*` in the same places as another pattern.
+-- @tparam string key
+-- @tparam string model
+-- @treturn string
+function M.like(key, model)
+  local next_part <const> = model:gmatch "[^/]+"
+  return (key:gsub("[^/]+", function(part) return next_part() == "*" and "*" or M.encode(part) end))
+end
+
+--- Returns whether a key matches a pattern. The pattern need not encode characters other than `*` and `%`.
+-- @tparam string key
+-- @tparam string pattern
+-- @treturn boolean
+function M.matches(key, pattern)
+  return M.like(key, pattern)
+    == pattern:gsub("[^/]+", function(part) return part ~= "*" and M.encode(traffic_http.unescape(part)) end)
+end
+
+return M
