@@ -162,6 +162,50 @@ describe("a fault of a request", function()
       assert.near(c.world:now(), next_holder:join(), 10)
     end)
   end)
+
+  it("of the kind fail_while_waiting spares requests that are answered at once, and hits one that waits", function()
+    run(function(c, leader)
+      local client <const>, fault <const> = c:client { via = leader }, c:fault { kind = "fail_while_waiting" }
+      local first <const> = client:put("k", "1").modified
+      local watch <const> = client:watch { key = "k", after = first - 1 }
+      assert.equal("1", watch:next().changes[1].value)
+      kv.sleep "1s"
+      assert.is_nil(fault.text)
+      local waiting <const> = kv.spawn(function() return watch:next() end)
+      fault:wait()
+      assert.matches("GET /watch, was waiting when the leader n1 failed$", fault.text)
+      assert.equal("down", leader:state())
+      c:client():put("k", "2")
+      assert.equal("2", waiting:join().changes[1].value)
+      kv.eventually("the restart", "5s", function() return leader:state() == "up" end)
+      assert.equal(1, c.counts.fail_while_waiting)
+    end)
+  end)
+
+  it("of the kind cut_off lets a holder notice the silence before the next one gets the lock", function()
+    run(function(c)
+      local holder <const>, lost_at = c:client(), nil
+      local fault <const> = c:fault { kind = "cut_off", client = holder }
+      assert(holder:lock("lock", { ttl = "3s", notice = "1s", on_lost = function() lost_at = c.world:now() end }))
+      assert.matches("PUT /kv/lock, was applied, and .* was cut off until its lease had ended$", fault.text)
+      local _ <const> = assert(c:client():lock("lock", { ttl = "3s" }))
+      local taken_at <const> = c.world:now()
+      assert.is_true(lost_at < taken_at)
+      assert.is_true(holder:put("k", "v").ok)
+      assert.near(1500, c.world:now() - taken_at, 700)
+    end)
+  end)
+
+  it("of the kind cut_off delivers a request late if its client still waits, and otherwise never", function()
+    run(function(c, leader)
+      c:fault { kind = "cut_off", lasts = "2s", path = "/kv/k", times = 2 }
+      assert.equal("timeout", responses(c:client { via = leader, retry = "none", timeout = "1s" }:put("k", "lost")))
+      kv.sleep "2s"
+      local began <const> = c.world:now()
+      assert.equal("not_found", responses(c:client { via = leader, retry = "none", timeout = "5s" }:get "k"))
+      assert.near(2000, c.world:now() - began, 50)
+    end)
+  end)
 end)
 
 describe("c:fault", function()

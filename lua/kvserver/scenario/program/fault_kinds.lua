@@ -1,8 +1,9 @@
 --- The kinds of faults between a client and a node: name -> kind. kvserver.scenario.verbs.fault describes the requests.
 --
 -- A kind has `apply(faults, fault, request)`, which returns what the sender gets: a response, or nil and a reason. Its
--- field `takes` names its option, if it has one.
+-- field `takes` names its option, if it has one. With `needs_wait`, it hits only a request that can wait for changes.
 local json = require "kvserver.json"
+local owners = require "kvserver.scenario.program.owners"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -12,6 +13,8 @@ local APPEND_MS <const> = 20 -- enough for a leader to append a request, and far
 local ELECTION_MS <const> = 10000
 local SLOW <const>, PAUSE_WITHOUT_LEASE <const> = "300ms", "1s"
 local LEASE_STEP_MS <const>, LEASE_MARGIN_MS <const> = 100, 500
+local WAITING_MS <const> = 50 -- a request that has no response after this time waits for a change
+local TAKEOVER_MS_MAX <const> = 6000 -- after a lock delay, Consul's clients try again every 5 s
 local QUIET_MS <const>, OTHERS_MS_MAX <const> = 300, 1500
 local LAG_MS_MAX <const>, LAG_AFTER_READ_MS <const>, LAG_BLOCKS_MS <const> = 3000, 200, 100
 
@@ -162,6 +165,36 @@ M.kill_after_commit = { apply = function(faults, fault, request)
   return nil, "closed"
 end }
 
+-- If the node answers the request at once, the fault hits the next one.
+M.fail_while_waiting = { needs_wait = true, apply = function(faults, fault, request)
+  local is_over = false
+  local function finish()
+    if not is_over and not request.fault then fault.seen = fault.seen - 1 end
+    is_over = true
+  end
+  request.fault = nil
+  faults.world:spawn(function()
+    faults.world:wait_until(function() return is_over end, WAITING_MS)
+    local leader <const> = not is_over and faults.cluster:wait_leader()
+    if is_over then return end
+    request.fault = fault.kind
+    faults:tell(fault, request, ("was waiting when the leader %s failed"):format(leader.id))
+    fail_over(faults.cluster, leader)
+  end)
+  local response <const>, why = faults:deliver(request)
+  local next_event <const> = response and response.next_event
+  if not next_event then
+    finish()
+  else
+    function response.next_event()
+      local event <const>, is_complete <const> = next_event()
+      if not event then finish() end
+      return event, is_complete
+    end
+  end
+  return response, why
+end }
+
 -- Returns whether a node keeps a request waiting that it would answer at once if it did not lag.
 local function blocks_request(faults, node)
   for request, since in pairs(faults.in_flight) do
@@ -266,6 +299,58 @@ M.pause_overlap = { takes = "lasts", apply = function(faults, fault, request)
     return is_taken or other == request
   end)
   faults.world:wait_until(function() return is_taken end, OTHERS_MS_MAX)
+  return response, why
+end }
+
+-- ---- silence ----
+
+-- Waits until another client has taken a lock and has begun its work, if there is another client.
+local function await_takeover(faults, others)
+  if not others.exist and not next(faults.in_flight) then return end
+  faults.world:wait_until(function() return others.have_lock end, TAKEOVER_MS_MAX)
+  if others.have_lock then faults.world:sleep(OTHERS_MS_MAX) end
+end
+
+-- Makes the connections of the request's sender silent, and starts the task that ends this.
+local function cut(faults, fault, request, lease_ms, moment)
+  local sender <const>, world <const> = request.sender, faults.world
+  local belongs, root
+  if request.process then belongs, root = owners.group(sender.owners, request.process) end
+  local function covers(other) return not (belongs and other.process) or belongs(other.process) end
+  local name <const>, others <const> = root and root.name or sender.name, {}
+  local lasts <const> = fault.lasts or not lease_ms and PAUSE_WITHOUT_LEASE
+  sender.cuts[covers] = true
+  faults:tell(fault, request, moment:format(name, lasts and "for " .. lasts or "until its lease had ended"))
+  table.insert(faults.observers, function(other, response)
+    if not sender.cuts[covers] then return true end
+    if other.sender == sender and covers(other) then return end
+    others.exist = true
+    others.have_lock = others.have_lock or other.takes_lock and response and response.status < 300
+      and (other.meaning.lease or not other.meaning.consul) -- Consul refuses a lock with the status 200
+  end)
+  world:spawn(function()
+    if lasts then
+      world:sleep(texts.ms(lasts))
+    else
+      await_expiry(faults.cluster, lease_ms)
+      await_takeover(faults, others)
+    end
+    sender.cuts[covers] = nil
+    faults.cluster.log("%s is connected again", name)
+  end)
+end
+
+-- The sender keeps running, so it can notice the silence, and stop its work in time. A request for a lock is still
+-- answered, because only a holder has work to stop.
+M.cut_off = { takes = "lasts", apply = function(faults, fault, request)
+  if not request.takes_lock then
+    cut(faults, fault, request, request.lease_ms, "got no response, because %s was cut off %s")
+    if not faults:await_network(request) then return nil, "timeout" end
+    return faults:deliver(request)
+  end
+  local response <const>, why = faults:deliver(request)
+  request.precedes_cut = true
+  cut(faults, fault, request, request.lease_ms_after, done(request, response) .. ", and %s was cut off %s")
   return response, why
 end }
 

@@ -14,7 +14,9 @@ local NAMES_NODES <const> = { "^/status$", "^/cluster", "^/v1/status/" } -- path
 
 -- ---- the way to the node ----
 
-local function remember_leases(sender, meaning)
+local function remember_leases(request)
+  local sender <const>, meaning <const> = request.sender, request.meaning
+  if meaning.lease and request.process then request.process.has_lease = true end
   if meaning.lease then sender.leases[meaning.lease.path] = meaning.lease.lasts_ms end
   if meaning.ends_lease then sender.leases[meaning.ends_lease] = nil end
 end
@@ -30,7 +32,7 @@ local function deliver(self, request, entry)
   local response <const>, why = request.upstream:response()
   entry:finish(response or why, request.fault)
   request.meaning = entry.meaning
-  remember_leases(request.sender, entry.meaning)
+  remember_leases(request)
   return response, why
 end
 
@@ -38,14 +40,18 @@ end
 local function begin(self, message)
   local sender <const> = self.sender
   sender.requests_count = sender.requests_count + 1
+  if self.process then self.process.requests_count = self.process.requests_count + 1 end
   local request <const> = {
     sender = sender, client = sender.name, number = sender.requests_count, node = self.node.id, method = message.method,
     target = message.path .. (message.query ~= "" and "?" .. message.query or ""), body = message.body,
+    process = self.process,
   }
   request.headers, request.header_lines = upstream.headers_of(message)
   local entry <const> = self.recorder:begin(request)
   request.meaning, request.operations = entry.meaning, entry.operations
+  request.takes_lock = entry.meaning.writes and entry.meaning.keys[1] ~= nil and not entry.meaning.overwrites
   function request.deliver() return deliver(self, request, entry) end
+  function request.has_given_up() return self.has_ended end
   function request.await_timeout()
     while not self.has_ended do self.signal:wait() end
   end
@@ -155,6 +161,7 @@ end
 -- @param self.world
 -- @param self.node the node to whose port the connection leads
 -- @param self.sender the program (see `sender` in kvserver.scenario.verbs.fault)
+-- @param self.process its process that has the connection, if that is known (kvserver.scenario.program.owners)
 -- @param self.ports a kvserver.scenario.program.ports
 -- @param self.recorder a recorder of kvserver.scenario.history.traffic
 -- @param self.faults the faults of the cluster

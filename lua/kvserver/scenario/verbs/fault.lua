@@ -5,12 +5,15 @@
 -- A request has these fields:
 --
 --   sender, number    who sends the request, and how many requests that sender has sent with this one
+--   process           the process of a program that sends it, if that is known (kvserver.scenario.program.owners)
 --   node              the id of the node
 --   method, target    as in HTTP
 --   meaning           writes, stale, waits and consul: see kvserver.scenario.history.traffic
+--   takes_lock        true if it is a request that can take a lock
 --   operations        its operations in the history
 --   deliver()         sends the request, and returns {status =, headers =, body =}; or nil and "closed", "timeout", ...
 --   await_timeout()   waits until the sender gives up
+--   has_given_up()    returns whether it has done so
 --
 -- `pass` adds `fault` (the kind), `status` (of the node's response), and `lease_ms` and `lease_ms_after` (how long the
 -- sender's leases can last, before and after the request).
@@ -34,9 +37,10 @@ local STORY_MAX <const> = 3 -- the number of faults that the failure of a progra
 
 --- Returns the fields that each sender has.
 -- @tparam string name
--- @treturn table name, requests_count, and leases (anything -> the longest time until another client can get its lock)
+-- @treturn table name, requests_count, leases (anything -> the longest time until another client can get its lock),
+-- owners (kvserver.scenario.program.owners), and cuts (a set of functions that tell whether a request is cut off)
 function M.sender(name)
-  return { name = name, requests_count = 0, leases = {}, story = {} }
+  return { name = name, requests_count = 0, leases = {}, owners = {}, cuts = {}, story = {} }
 end
 
 --- Returns what the latest faults have done to a sender.
@@ -112,12 +116,14 @@ local function is_served(self, request)
   return self.cluster.config.forward_writes or request.target:find "[?&]forward" ~= nil
 end
 
--- Counts a request for all faults that match it. Returns the first fault whose turn has come.
+-- Counts a request for all faults that match it. Returns the first fault whose turn has come. A fault that needs a
+-- waiting request keeps its turn until one comes.
 local function choose(self, request)
   local chosen, counts
   for _, fault in ipairs(self.list) do
     if counts == nil and matches(fault, request) then counts = is_served(self, request) end
-    if counts and matches(fault, request) and not (chosen and fault.seen + 1 >= fault.count) then
+    local must_pass <const> = chosen or kinds[fault.kind].needs_wait and not request.meaning.waits
+    if counts and matches(fault, request) and not (must_pass and fault.seen + 1 >= fault.count) then
       fault.seen = fault.seen + 1
       chosen = chosen or fault.seen >= fault.count and fault or nil
     end
@@ -141,6 +147,7 @@ end
 function Faults:tell(fault, request, what)
   local sender <const>, ids <const> = request.sender, {}
   if not request.told then
+    if request.fault == fault.kind then self.cluster:count(fault.kind) end
     request.told = {}
     table.insert(sender.story, request.told)
     if #sender.story > STORY_MAX then table.remove(sender.story, 1) end
@@ -151,6 +158,7 @@ function Faults:tell(fault, request, what)
   self.cluster.log("%s: %s", sender.name, fault.text)
   self.world:note("request_fault", {
     fault = fault.kind, client = sender.name, node = request.node, operations = ids[1] and ids, text = fault.text,
+    pid = request.process and request.process.pid,
   })
 end
 
@@ -162,6 +170,22 @@ end
 
 local function await_release(self, sender)
   if sender.is_held then self.world:wait_until(function() return not sender.is_held end, math.huge) end
+end
+
+local function is_cut_off(request)
+  for covers in pairs(request.sender.cuts) do
+    if covers(request) then return true end
+  end
+  return false
+end
+
+--- Waits while the connection of a request is silent, because its sender is cut off.
+-- @tparam table request
+-- @treturn boolean false if the sender has given up meanwhile
+function Faults:await_network(request)
+  if not is_cut_off(request) then return true end
+  self.world:wait_until(function() return request.has_given_up() or not is_cut_off(request) end, math.huge)
+  return not request.has_given_up()
 end
 
 --- Sends a request to its node.
@@ -182,13 +206,13 @@ end
 -- @treturn ?table the response that the sender gets; or nil and why it gets none
 function Faults:pass(request)
   await_release(self, request.sender)
+  if not self:await_network(request) then return nil, "timeout" end
   if self.log then table.insert(self.log, request) end
   request.lease_ms = lease_ms(request.sender)
   local fault <const> = choose(self, request)
   local response, why
   if fault then
     request.fault = fault.kind
-    self.cluster:count(fault.kind)
     response, why = kinds[fault.kind].apply(self, fault, request)
   else
     response, why = self:deliver(request)
@@ -201,6 +225,14 @@ function Faults:pass(request)
     end
   end
   await_release(self, request.sender)
+  if not request.precedes_cut and not self:await_network(request) then return nil, "timeout" end
+  local next_event <const> = response and response.next_event
+  if next_event then
+    function response.next_event()
+      local event <const>, is_complete <const> = next_event()
+      if self:await_network(request) then return event, is_complete end
+    end
+  end
   return response, why
 end
 
@@ -215,12 +247,15 @@ function M.interceptor(client, op, attempt, timeout_ms)
   sender.requests_count = sender.requests_count + 1
   if op.ttl_ms and (op.op == "lease" or op.if_none_match) then sender.leases[op.ttl_ms] = op.ttl_ms end
   return faults and function(method, target, deliver)
+    local end_ms <const> = faults.world:now() + timeout_ms
     local request <const> = {
       sender = sender, number = sender.requests_count, node = attempt.node, method = method,
       target = target:match "^[^?]*", -- the query has only options that the scenario did not write
       meaning = { writes = not op.is_read, stale = op.read == "stale", waits = op.op == "watch" },
+      takes_lock = op.ttl_ms ~= nil and op.if_none_match ~= nil,
       operations = op.operations or {}, deliver = deliver,
       await_timeout = function() faults.world:sleep(timeout_ms) end,
+      has_given_up = function() return faults.world:now() >= end_ms end,
     }
     local response <const>, why = faults:pass(request)
     attempt.number, attempt.fault = request.number, request.fault
