@@ -67,8 +67,9 @@ describe("kvserver --test", function()
 
   it("stops after --for, and says what is left", function()
     local done <const> = test(dir, { "--for", "1ms" }, ADD_ONCE)
-    assert.equal(0, done.code, done.stdout)
-    assert.matches("survived 0 of %d+ faults.*the time ran out with %d+ faults left", done.stdout)
+    assert.equal(3, done.code, done.stdout)
+    assert.matches("UNDECIDED: no run with a fault has finished; tried 0 of %d+ faults", done.stdout)
+    assert.matches("the time ran out with %d+ faults left", done.stdout)
   end)
 
   it("reports a program that fails without a fault, and one that sends no request", function()
@@ -77,7 +78,7 @@ describe("kvserver --test", function()
     assert.matches("exited with 2\n  this was the run without faults\n  run again: kvserver --test --fault none",
       done.stdout, 1, true)
     done = test(dir, {}, "true")
-    assert.equal(0, done.code)
+    assert.equal(3, done.code)
     assert.matches("nothing was tested", done.stdout)
   end)
 
@@ -101,6 +102,7 @@ describe("kvserver --test", function()
     assert.equal(1, done.code)
     assert.matches("your program did not end within 50ms", done.stdout)
     done = test(dir, { "--fault", "503:7", "--report", "r" }, "true")
+    assert.equal(3, done.code)
     assert.matches("UNDECIDED: the fault 503 for request 7 never happened", done.stdout)
   end)
 
@@ -115,6 +117,15 @@ describe("kvserver --test", function()
       wait_until(function() return not is_alive(tonumber(pid)) end)
     end)
   end
+
+  it("writes the report of a single run that is interrupted", function()
+    local run <close> = start(dir, { "--fault", "none", "--timeout", "5m", "--report", "r" },
+      "touch waiting; exec sleep 1000")
+    wait_until(function() return uv.fs_stat(dir.path .. "/waiting") end)
+    run:kill "sigterm"
+    assert.equal(143, run:wait().code)
+    assert.matches("the run was interrupted", dir:read "r/latest/verdict.json")
+  end)
 
   it("removes its temporary files if its output is closed after the first line", function()
     -- The first run passes. The later ones end only when the reader has gone.

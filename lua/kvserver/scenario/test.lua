@@ -1,18 +1,20 @@
 --- `kvserver --test -- COMMAND`: runs the user's command under each fault between a client and a node, and prints the
 -- first fault that makes it fail. src/manual/testing-programs.md is the guide.
 local arguments = require "kvserver.base.arguments"
-local children = require "kvserver.scenario.run.children"
+local execution = require "kvserver.scenario.run.execution"
 local files = require "kvserver.base.files"
+local loop = require "kvserver.loop"
 local program = require "kvserver.program"
 local progress = require "kvserver.base.progress"
 local report = require "kvserver.scenario.run.report"
 local run = require "kvserver.scenario.test.run"
 local searches = require "kvserver.scenario.test.search"
 local specs = require "kvserver.scenario.test.spec"
+local summary = require "kvserver.scenario.test.summary"
 local task = require "kvserver.task"
-local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local values = require "kvserver.base.values"
+local workers = require "kvserver.scenario.test.workers"
 
 local M = {}
 
@@ -20,15 +22,33 @@ local USAGE <const> = "kvserver --test [OPTIONS] -- COMMAND [ARG...]"
 local DESCRIPTION <const> = "Runs COMMAND once without faults, and then with each fault at each of its requests. Each "
   .. "run has a new simulated cluster, whose addresses are in KVSERVER_URL, KVSERVER_ENDPOINTS and CONSUL_HTTP_ADDR. "
   .. "COMMAND must exit with 0 if its result is right."
-local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong command line."
+local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong command line, 3 no run with a fault "
+  .. "has finished, 130 interrupted. CMD is a shell command."
 local FOR <const>, LIMIT <const> = "60s", "60s"
 local JOBS_MIN <const>, JOBS_MAX <const> = 4, 1024
 local JOBS_PER_PROCESSOR <const> = 2 -- a run mostly waits
-local EXIT_CODES <const> = { sighup = 129, sigterm = 143 }
+local EXIT_PASSED <const>, EXIT_FAILED <const>, EXIT_UNDECIDED <const> = 0, 1, 3
+local SIGNAL_EXITS <const> = { sighup = 129, sigint = 130, sigterm = 143 }
+
+local function shell_command(text)
+  if text:find "%S" then return text end
+  return nil, "a shell command"
+end
 
 M.options = {
+  { flag = "--setup", argument = "CMD", parse = shell_command, help = "Run CMD first in each run, without faults" },
+  { flag = "--daemon", argument = "CMD", parse = shell_command, repeatable = true,
+    help = "Run CMD beside COMMAND, and end it after the check. Its requests get faults, too" },
+  { flag = "--check", argument = "CMD", parse = shell_command,
+    help = "Run CMD last, without faults, and let it give the verdict. The exit code of COMMAND is in KVSERVER_EXIT, "
+      .. "and the path of its output in KVSERVER_OUTPUT" },
+  { flag = "--allow-exit", key = "allow-exit", argument = "N", parse = values.integer(1, 255), repeatable = true,
+    help = "Take this exit code for an honest error, not for a failure" },
+  { flag = "--retry",
+    help = "After an error under a fault, run COMMAND again on the same cluster without faults; it must pass then" },
+  { flag = "--keep-going", help = "Try all faults, and group the failures by how the program ended" },
   { flag = "--for", argument = "DURATION", parse = values.duration, default = FOR,
-    help = "Stop after this time, even if faults are left" },
+    help = "Start no further run after this time, even if faults are left" },
   { flag = "--fault", argument = "SPEC", parse = specs.parse, repeatable = true,
     help = "Run the command only once, with this fault: KIND:COUNT[:METHOD[:PATH]], or none" },
   { flag = "--timeout", argument = "DURATION", parse = values.duration,
@@ -37,7 +57,7 @@ M.options = {
   { flag = "--jobs", argument = "N", parse = values.integer(1, JOBS_MAX),
     help = "Number of runs at the same time (default: two per processor, and at least 4)" },
   { flag = "--report", argument = "DIR", completes = "directory",
-    help = "Write the report of the failed run to DIR; if none fails, that of the run without faults" },
+    help = "Write the report of each printed failure to DIR; if none fails, that of the run without faults" },
   { flag = "--junit", argument = "FILE", completes = "file", help = "Write the results to FILE, as JUnit XML" },
   { flag = "--help", help = "Print this text and exit" },
   { flag = "--worker", argument = "LIMIT", hidden = true, help = "Send the result of the run to the parent" },
@@ -52,9 +72,11 @@ local function read(list)
   if not options then arguments.fail(why, help()) end
   if options.help then return nil end
   if not options.words[1] then arguments.fail("--test: expected a command after --", help()) end
-  for i, given in ipairs(options.fault or {}) do options.fault[i] = given.text end
-  for _, name in ipairs(options.fault and { "for", "jobs" } or {}) do
-    if options[name] then arguments.warn(("--%s: has no effect with --fault"):format(name)) end
+  for _, name in ipairs { "fault", "daemon", "allow-exit" } do
+    for i, given in ipairs(options[name] or {}) do options[name][i] = given.text end
+  end
+  for _, name in ipairs(options.fault and { "for", "jobs", "keep_going" } or {}) do
+    if options[name] then arguments.warn(("--%s: has no effect with --fault"):format((name:gsub("_", "-")))) end
   end
   -- A wrong path must not be noticed only after a long search.
   if options.junit then
@@ -70,110 +92,81 @@ local function read(list)
   return options
 end
 
--- ---- printing ----
-
-local function counted(count, noun)
-  return ("%d %s%s"):format(count, noun, count == 1 and "" or "s")
-end
-
-local function print_failure(result, remark)
-  print("FAIL: " .. result.why:gsub("\n", "\n  "))
-  if remark then print("  " .. remark) end
-  print("  run again: " .. result.replay)
-  print("  report: " .. result.kept .. "/report.html")
-end
-
-local function coverage(search)
-  local requests_count = 0
-  for _ in pairs(search.covered) do requests_count = requests_count + 1 end
-  return ("%d of %s, at %d of %s"):format(search.tried - search.unreached, counted(#search.trials, "fault"),
-    requests_count, counted(search.requests_count, "request"))
-end
-
-local function print_coverage(search, wall_ms, has_failed)
-  print(("%s %s, in %.1f s"):format(has_failed and "tried" or "PASS: your program survived", coverage(search),
-    wall_ms / 1000))
-  if search.unreached > 0 then
-    print(("  %s did not happen, because the program sent other requests than without faults"):format(
-      counted(search.unreached, "fault")))
+-- Calls `stop` at the first SIGINT, SIGTERM or SIGHUP. A second signal ends this process at once. Returns a `<close>`
+-- value, whose field `code` becomes the exit code for the signal.
+local function catch_signals(stop)
+  local caught <const> = {}
+  local function on_signal(name)
+    if caught.code then os.exit(caught.code, true) end
+    caught.code = SIGNAL_EXITS[name]
+    stop()
   end
-  if search.queue[1] and not has_failed then
-    print(("  the time ran out with %s left; to try them, give a longer --for"):format(counted(#search.queue, "fault")))
+  for _, name in ipairs { "sigterm", not program.ignores_hangup() and "sighup" or nil } do
+    local signal <const> = uv.new_signal()
+    signal:start(name, function() task.spawn(on_signal, name) end)
+    signal:unref()
   end
-end
-
--- ---- the modes ----
-
--- Makes SIGTERM and SIGHUP act like Ctrl-C, which removes the temporary files.
-local function exit_on_signals()
-  for name, code in pairs(EXIT_CODES) do
-    if name ~= "sighup" or not program.ignores_hangup() then
-      local signal <const> = uv.new_signal()
-      signal:start(name, function() task.spawn(os.exit, code, true) end)
-      signal:unref()
-    end
-  end
-end
-
--- Moves the report of a worker's run to where the user expects it.
-local function publish(options, result)
-  local folder <close> = report.open({ report = options.report, world = "sim" }, result, run.SEED)
-  for _, name in ipairs(files.names(result.kept)) do
-    assert(uv.fs_copyfile(result.kept .. "/" .. name, folder.path .. "/" .. name))
-  end
-  report.close(folder, result)
-end
-
-local function find_with_progress(search, deadline_ms)
-  local _ <close> = progress.follow(function()
-    return ("tried %s; at most %d s left"):format(coverage(search), math.max(0, deadline_ms - task.now_ms()) // 1000)
+  local watcher <const> = task.spawn(function()
+    loop.wait_interrupt()
+    on_signal "sigint"
   end)
-  return search:find(deadline_ms)
+  return setmetatable(caught, { __close = function() watcher:cancel() end })
 end
 
-local function find_failure(options, search)
+local function write_junit(options, results)
+  if options.junit then report.junit(options.junit, { file = run.shell_line(options.words) }, results) end
+end
+
+local function find_with_progress(search)
+  local _ <close> = progress.follow(function()
+    local left_s <const> = math.max(0, search.deadline_ms - task.now_ms()) // 1000
+    return ("tried %s; %s"):format(summary.coverage(search),
+      left_s > 0 and ("%d s left"):format(left_s) or "waiting for the last runs")
+  end)
+  search:find()
+end
+
+local function run_search(options)
   local started_ms <const> = task.now_ms()
+  local pool <close> = workers.new(options)
+  local search <const> = searches.new(options, pool)
+  local signal <close> = catch_signals(function() search:interrupt() end)
   local first <const> = search:begin()
-  if first.verdict == "fail" then
-    publish(options, first)
-    search:close()
-    print_failure(first, "this was the run without faults")
-    return first
+  if first and first.verdict ~= "fail" then
+    print(("without faults: your program passed, with %s"):format(summary.counted(#first.requests, "request")))
+    find_with_progress(search)
   end
-  print(("without faults: your program passed, with %s"):format(counted(#first.requests, "request")))
-  local failure <const>, has_repeated <const> = find_with_progress(search, started_ms + texts.ms(options["for"]))
-  if failure or options.report then publish(options, failure or first) end
-  search:close() -- with `| head`, the next line of output ends this process
-  if failure then
-    print_failure(failure, not has_repeated and "the same run passed when it ran alone, so the failure depends on "
-      .. "timing, or on something that the runs share; try --jobs 1")
+  local findings <const> = search:findings()
+  for i = #findings, 1, -1 do -- the last one to be published is `latest`
+    local result <const> = findings[i].result
+    pool:publish(result, findings[2] and ("group %d %s"):format(i, result.name) or result.name)
   end
-  if search.trials[1] then
-    print_coverage(search, task.now_ms() - started_ms, failure ~= nil)
-  else
-    print "PASS, but nothing was tested: send the requests to KVSERVER_URL, KVSERVER_ENDPOINTS or CONSUL_HTTP_ADDR"
-  end
-  return failure
+  if first and options.report and not findings[1] then pool:publish(first, first.name) end
+  pool:close() -- with `| head`, the next line of output ends this process
+  write_junit(options, search.results)
+  print(summary.search(search, findings, task.now_ms() - started_ms))
+  return signal.code or findings[1] and EXIT_FAILED or search.survived > 0 and EXIT_PASSED or EXIT_UNDECIDED
+end
+
+-- Ends the active run such that it still has a report.
+local function interrupt_run()
+  local active <const> = execution.current()
+  local world <const> = active and active.cluster and active.cluster.world
+  if world then world:post(function() world:fail { skipped = "the run was interrupted" } end) end
 end
 
 local function run_with_fault(options)
+  local signal <close> = catch_signals(interrupt_run)
   local result <const> = run.once(options, function(line) print(report.line_text(line)) end)
+  write_junit(options, { result })
   if result.verdict == "fail" then
-    print_failure(result)
+    local is_early <const> = options.fault[1].kind and result.has_fault == false
+    print(summary.failure(result, { is_early and "no fault had happened in this run" or nil }))
   else
-    print(("%s: %s"):format(result.verdict:upper(), result.why or result.name))
+    print(("%s: %s"):format(signal.code and "INTERRUPTED" or result.verdict:upper(), result.why or result.name))
     if result.kept then print("  report: " .. result.kept .. "/report.html") end
   end
-  return result
-end
-
-local function work(options)
-  local result <const> = run.once(options)
-  children.send("result", {
-    name = result.name, world = result.world, verdict = result.verdict, why = result.why, wall_ms = result.wall_ms,
-    replay = result.replay, kept = result.kept, requests = not options.fault[1].kind and result.requests or nil,
-  })
-  return 0
+  return signal.code or ({ pass = EXIT_PASSED, fail = EXIT_FAILED })[result.verdict] or EXIT_UNDECIDED
 end
 
 --- Runs `kvserver --test`.
@@ -184,20 +177,12 @@ function M.run(list)
   local options <const> = read(list)
   if not options then
     print(help())
-    return 0
-  end
-  if options.worker then return work(options) end
-  exit_on_signals()
-  local results, has_failed
-  if options.fault then
-    results = { run_with_fault(options) }
-    has_failed = results[1].verdict == "fail"
+  elseif options.worker then
+    workers.serve(options)
   else
-    local search <close> = searches.new(options)
-    results, has_failed = search.results, find_failure(options, search) ~= nil
+    return (options.fault and run_with_fault or run_search)(options)
   end
-  if options.junit then report.junit(options.junit, { file = run.shell_line(options.words) }, results) end
-  return has_failed and 1 or 0
+  return EXIT_PASSED
 end
 
 return M

@@ -1,8 +1,19 @@
---- Searches for a fault that makes the user's command fail. Each run has a child process and a cluster of its own.
+--- Searches for the faults that make the user's command fail.
+--
+--     local search = searches.new(options, pool)
+--     search:begin()
+--     search:find()
+--     for _, finding in ipairs(search:findings()) do print(finding.result.why) end
+--
+-- A trial is a fault from kvserver.scenario.test.plan. A finding is a group of failed runs, with these fields:
+--
+--   title, count      how the runs have ended (kvserver.scenario.test.groups), and their number
+--   result, fault     the run that stands for the group
+--   position          the place of this run in the plan; 0 for a run that was planned without a fault
+--   has_passed_alone  true if this run has passed when it was repeated while no other run was active
 local children = require "kvserver.scenario.run.children"
-local files = require "kvserver.base.files"
+local groups = require "kvserver.scenario.test.groups"
 local plan = require "kvserver.scenario.test.plan"
-local run = require "kvserver.scenario.test.run"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 
@@ -12,131 +23,168 @@ local Search = {}
 Search.__index = Search
 
 local LIMIT_MS <const>, LIMIT_FACTOR <const> = 15000, 5 -- for the command, from its time without faults
-local WORKER_MARGIN_MS <const> = 120000
 local REPEATS <const> = 2
 local REPEATS_MS <const>, REPEATS_SHARE <const> = 5000, 0.1 -- they may take this time, or this share of --for
 
 --- Creates a search.
 -- @tparam table options the options of `kvserver --test`, with `limit` (the time for the first run), `for` and `jobs`
--- @return the search, a `<close>` value. `results` lists the runs that have ended, and `trials` the planned ones.
--- `tried` is the number of trials that are done, and `unreached` of those whose fault never happened
-function M.new(options)
+-- @tparam table pool of kvserver.scenario.test.workers
+-- @return the search. `results` lists the runs that have ended, and `trials` the planned ones. Of these, `tried` are
+-- done, `unreached` are done without their fault, and `survived` have passed. `covered` is the set of the requests
+-- that have had a fault
+function M.new(options, pool)
   return setmetatable({
-    options = options, limit = options.limit, folder = files.make_temporary "test", runs_count = 0, results = {},
-    trials = {}, queue = {}, tried = 0, unreached = 0, covered = {},
+    options = options, pool = pool, limit = options.limit, deadline_ms = task.now_ms() + texts.ms(options["for"]),
+    results = {}, trials = {}, queue = {}, groups = {}, tried = 0, unreached = 0, survived = 0, covered = {},
   }, Search)
 end
 
---- Removes the files of the runs.
-function Search:close()
-  files.remove_tree(self.folder)
+--- Ends the active runs, and starts no further ones.
+function Search:interrupt()
+  self.is_interrupted = true
 end
 
-Search.__close = Search.close
-
-local function worker_arguments(self, fault, folder)
-  local list <const> = {}
-  for _, part in ipairs {
-    run.arguments(self.options, { fault }), { "--worker", self.limit, "--report", folder .. "/report", "--" },
-    self.options.words,
-  } do
-    table.move(part, 1, #part, #list + 1, list)
-  end
-  return list
+-- Returns the result of a run, or nil if it is no longer needed.
+local function run(self, fault, position)
+  return self.pool:run(fault, self.limit, function()
+    return self.is_interrupted or position and self.suspect and self.suspect.position < position
+  end)
 end
 
--- Returns the result of a run; nil if `is_cancelled` has returned true before its end.
-local function run_worker(self, fault, is_cancelled)
-  self.runs_count = self.runs_count + 1
-  local folder <const> = ("%s/%d"):format(self.folder, self.runs_count)
-  assert(files.make_directory(folder))
-  assert(files.make_directory(folder .. "/tmp"))
-  local ended <const> = children.run {
-    arguments = worker_arguments(self, fault, folder), env = { TMPDIR = folder .. "/tmp" },
-    timeout_ms = texts.ms(self.limit) + WORKER_MARGIN_MS, is_cancelled = is_cancelled,
-  }
-  if not ended then return nil end
-  if ended.has_timed_out or not ended.messages[1] then
-    error(("the run of %s has failed: %s"):format(run.name { fault }, ended.why), 0)
+-- Adds a failed run to its group, and returns the group.
+local function add_failure(self, trial)
+  local key <const>, title <const> = groups.classify(trial.result)
+  local group <const> = self.groups[key] or { count = 0, position = math.huge }
+  self.groups[key], group.count = group, group.count + 1
+  local spare = trial.result
+  if trial.position < group.position then
+    spare = group.result
+    group.title, group.result, group.fault, group.position = title, trial.result, trial.fault, trial.position
+    group.has_passed_alone = nil
   end
-  local result <const> = ended.messages[1].value
-  if result.verdict ~= "fail" and fault.kind then files.remove_tree(folder) end
-  return result
+  if spare then self.pool:discard(spare) end
+  return group
+end
+
+local function count(self, trial)
+  local result <const> = trial.result
+  self.tried = self.tried + 1
+  table.insert(self.results, result)
+  if result.verdict == "pass" then self.survived = self.survived + 1 end
+  if result.verdict == "undecided" or result.has_fault == false then
+    self.unreached = self.unreached + 1
+  else
+    self.covered[trial.number] = true
+  end
 end
 
 --- Runs the command without faults, and plans the trials.
--- @treturn table the result of the run
+-- @treturn ?table the result of the run; nil after an interruption
 function Search:begin()
-  local result <const> = run_worker(self, {})
+  local result <const> = run(self, {})
+  if not result then return nil end
   self.results[1] = result
-  if result.verdict == "fail" then return result end
+  if result.verdict == "fail" then
+    add_failure(self, { result = result, fault = {}, position = 0 })
+    return result
+  end
   self.trials, self.requests_count = plan.trials(result.requests)
   for i, trial in ipairs(self.trials) do trial.position, self.queue[#self.trials - i + 1] = i, trial end
   self.limit = self.options.timeout or ("%ds"):format((LIMIT_MS + LIMIT_FACTOR * result.wall_ms) // 1000)
   return result
 end
 
-local function finish(self, trial, result)
-  self.tried = self.tried + 1
-  table.insert(self.results, result)
-  if result.verdict == "undecided" then self.unreached = self.unreached + 1 else self.covered[trial.number] = true end
+-- Returns the result of a trial, or nil if it is no longer needed.
+local function try(self, trial)
+  local result <const> = run(self, trial.fault, trial.position)
+  if not result or result.verdict ~= "undecided" or not trial.other_path then return result end
+  trial.fault, trial.other_path = trial.other_path, nil
+  return try(self, trial)
 end
 
 -- Of several trials that fail at the same time, the first one in the plan is the suspect. So the result of a search
 -- does not depend on which run is faster.
-local function accuse(self, trial, result)
+local function accuse(self, trial)
   local other <const> = self.suspect
-  trial.result = result
   if other and other.position < trial.position then return table.insert(self.queue, trial) end
   self.suspect = trial
   if other then table.insert(self.queue, other) end
 end
 
-local function work(self, deadline_ms)
-  while self.queue[1] and not self.suspect and task.now_ms() < deadline_ms do
+local function can_go_on(self)
+  return self.queue[1] and not self.is_interrupted and task.now_ms() < self.deadline_ms
+end
+
+-- A trial that has begun goes on after the deadline. Otherwise, the runs that hang would be the ones that never count.
+local function work(self)
+  while can_go_on(self) and not self.suspect do
     local trial <const> = table.remove(self.queue)
-    local result <const> = run_worker(self, trial.fault, function()
-      return self.suspect and self.suspect.position < trial.position or task.now_ms() >= deadline_ms
-    end)
-    if not result then
+    trial.result = try(self, trial)
+    if not trial.result then
       table.insert(self.queue, trial)
-    elseif result.verdict == "fail" then
-      accuse(self, trial, result)
-    elseif result.verdict == "undecided" and trial.other_path then
-      trial.fault, trial.other_path = trial.other_path, nil
-      table.insert(self.queue, trial)
+    elseif trial.result.verdict == "fail" and not self.options.keep_going then
+      accuse(self, trial)
     else
-      finish(self, trial, result)
+      count(self, trial)
+      if trial.result.verdict == "fail" then add_failure(self, trial) end
     end
   end
 end
 
--- Returns whether a failure happens again while no other run is active. A slow run is not repeated.
-local function repeats(self, suspect)
-  local budget_ms <const> = math.max(REPEATS_MS, REPEATS_SHARE * texts.ms(self.options["for"]))
-  for count = 1, REPEATS do
-    if count * suspect.result.wall_ms > budget_ms then break end
-    if run_worker(self, suspect.fault).verdict ~= "fail" then return false end
+-- Repeats the runs of findings while no other run is active. Slow runs are not repeated.
+local function repeat_alone(self, findings, times)
+  local left_ms = math.max(REPEATS_MS, REPEATS_SHARE * texts.ms(self.options["for"]))
+  for _, finding in ipairs(findings) do
+    for _ = 1, times do
+      if finding.result.wall_ms > left_ms then break end
+      left_ms = left_ms - finding.result.wall_ms
+      local again <const> = run(self, finding.fault)
+      if again then self.pool:discard(again) end
+      finding.has_passed_alone = again and again.verdict ~= "fail"
+      if finding.has_passed_alone then break end
+    end
   end
-  return true
 end
 
---- Tries the faults, until one makes the command fail again and again.
--- @tparam number deadline_ms on the clock of kvserver.task; runs that are active then do not count
--- @treturn ?table the result of a failed run
--- @treturn boolean whether this failure has repeated
-function Search:find(deadline_ms)
-  local chance_failure
-  while self.queue[1] and task.now_ms() < deadline_ms do
-    children.in_parallel(self.options.jobs, work, self, deadline_ms)
+-- Runs the command without faults once more. If it fails now, for example because of a file that the first run has
+-- left, the faults are not to blame for the failures that look the same.
+local function check_control(self)
+  local result <const> = run(self, {})
+  if not result or result.verdict ~= "fail" then return end
+  table.insert(self.results, result)
+  local key <const> = groups.classify(setmetatable({ has_fault = true }, { __index = result }))
+  local same <const> = self.groups[key]
+  self.groups[key] = nil
+  local group <const> = add_failure(self, { result = result, fault = {}, position = 0 })
+  group.count = group.count + (same and same.count or 0)
+end
+
+--- Tries the faults until one makes the command fail again and again; with --keep-going, tries all of them.
+function Search:find()
+  while can_go_on(self) do
+    children.in_parallel(self.options.jobs, work, self)
     local suspect <const> = self.suspect
+    self.suspect = nil
     if suspect then
-      finish(self, suspect, suspect.result)
-      if repeats(self, suspect) then return suspect.result, true end
-      chance_failure, self.suspect = chance_failure or suspect.result, nil
+      count(self, suspect)
+      repeat_alone(self, { suspect }, REPEATS)
+      if not suspect.has_passed_alone then self.groups = {} end -- a failure that repeats replaces those that did not
+      if not next(self.groups) then add_failure(self, suspect).has_passed_alone = suspect.has_passed_alone end
+      if not suspect.has_passed_alone then break end
     end
   end
-  return chance_failure, false
+  if not next(self.groups) then return end
+  if self.options.keep_going then repeat_alone(self, self:findings(), 1) end
+  check_control(self)
+end
+
+--- Returns the findings so far, in the order in which they are printed.
+-- @treturn table
+function Search:findings()
+  local list <const> = {}
+  for _, group in pairs(self.groups) do list[#list + 1] = group end
+  groups.sort(list)
+  return list
 end
 
 return M

@@ -1,0 +1,99 @@
+--- The texts with which `kvserver --test` ends: the failures, and how far the search has come.
+local groups = require "kvserver.scenario.test.groups"
+
+local M = {}
+
+--- Returns a number with its noun, such as "2 faults".
+-- @tparam integer count
+-- @tparam string noun in the singular
+-- @treturn string
+function M.counted(count, noun)
+  return ("%d %s%s"):format(count, noun, count == 1 and "" or "s")
+end
+
+local counted <const> = M.counted
+
+--- Returns the text for a failed run.
+-- @tparam table result of kvserver.scenario.test.run
+-- @tparam[opt] {string,...} remarks
+-- @treturn string
+function M.failure(result, remarks)
+  local lines <const> = { "FAIL: " .. result.why:gsub("\n", "\n  "), table.unpack(remarks or {}) }
+  lines[#lines + 1] = "run again: " .. result.replay
+  lines[#lines + 1] = "report: " .. result.kept .. "/report.html"
+  return table.concat(lines, "\n  ")
+end
+
+--- Returns how much of its plan a search has done.
+-- @tparam table search of kvserver.scenario.test.search
+-- @treturn string such as "3 of 31 faults, at 2 of 4 requests"
+function M.coverage(search)
+  local requests_count = 0
+  for _ in pairs(search.covered) do requests_count = requests_count + 1 end
+  return ("%d of %s, at %d of %s"):format(search.tried - search.unreached, counted(#search.trials, "fault"),
+    requests_count, counted(search.requests_count, "request"))
+end
+
+local function remarks_of(search, finding)
+  local remarks <const> = {}
+  if finding.result == search.results[1] then
+    remarks[1] = "this was the run without faults"
+  elseif finding.result.has_fault == false then
+    remarks[1] = "no fault had happened in this run, and the first run passed; so your program fails by chance, or "
+      .. "depends on something that the runs share, such as a file or a port"
+  end
+  if finding.has_passed_alone then
+    remarks[#remarks + 1] = "the same run passed when it ran alone, so the failure depends on timing, or on something "
+      .. "that the runs share; try --jobs 1"
+  end
+  return remarks
+end
+
+-- Returns which options get past a failure that can be an honest error; nil for any other failure.
+local function hint_of(options, result)
+  local ending <const> = result.ending or {}
+  if ending.kind ~= "exit" or not result.has_fault or groups.is_crash(result) or ending.tests then return nil end
+  return ("if exit code %d is an honest error, go on with --allow-exit %d, --retry or --check CMD%s"):format(
+    ending.code, ending.code, options.keep_going and "" or "; --keep-going tries all faults")
+end
+
+local function verdict_of(search, has_failed, wall_ms)
+  if not search.requests_count then return search.is_interrupted and "INTERRUPTED in the run without faults" or nil end
+  if not search.trials[1] then
+    return "UNDECIDED: nothing was tested; send the requests to KVSERVER_URL, KVSERVER_ENDPOINTS or CONSUL_HTTP_ADDR"
+  end
+  local start <const> = search.is_interrupted and "INTERRUPTED: tried" or has_failed and "tried"
+    or search.survived == 0 and "UNDECIDED: no run with a fault has finished; tried" or "PASS: your program survived"
+  return ("%s %s, in %.1f s"):format(start, M.coverage(search), wall_ms / 1000)
+end
+
+--- Returns the text with which a search ends.
+-- @tparam table search of kvserver.scenario.test.search
+-- @tparam table findings its findings
+-- @tparam number wall_ms how long it has taken
+-- @treturn string
+function M.search(search, findings, wall_ms)
+  local options <const>, lines <const>, failures_count, hint = search.options, {}, 0, nil
+  local has_groups <const> = options.keep_going and search.requests_count and findings[1]
+  local function add(line) lines[#lines + 1] = line end
+  for i, finding in ipairs(findings) do
+    if has_groups then
+      add(("\ngroup %d of %d, %s: %s"):format(i, #findings, counted(finding.count, "run"), finding.title))
+    end
+    add(M.failure(finding.result, remarks_of(search, finding)))
+    failures_count, hint = failures_count + finding.count, hint_of(options, finding.result) or hint
+  end
+  if has_groups then add(("\n%s failed, in %s"):format(counted(failures_count, "run"), counted(#findings, "group"))) end
+  add(verdict_of(search, findings[1] ~= nil, wall_ms))
+  if search.unreached > 0 then
+    add(("  %s did not happen, because the program sent other requests than without faults"):format(
+      counted(search.unreached, "fault")))
+  end
+  if search.queue[1] and not search.is_interrupted and (options.keep_going or not findings[1]) then
+    add(("  the time ran out with %s left; to try them, give a longer --for"):format(counted(#search.queue, "fault")))
+  end
+  add(hint and "  " .. hint)
+  return table.concat(lines, "\n")
+end
+
+return M

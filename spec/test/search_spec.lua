@@ -1,0 +1,150 @@
+-- Tests the search of `kvserver --test` and its summary, with runs that are only functions.
+local groups = require "kvserver.scenario.test.groups"
+local searches = require "kvserver.scenario.test.search"
+local specs = require "kvserver.scenario.test.spec"
+local summary = require "kvserver.scenario.test.summary"
+local task = require "kvserver.task"
+
+local REQUESTS <const> = {
+  { number = 1, method = "PUT", target = "/kv/a", node = "n1", status = 200, keys = { "a" }, writes = true },
+}
+
+local function exit(code, output)
+  return { kind = "exit", code = code, output = output or "" }
+end
+
+-- Runs a search. `program(fault, runs_count, search)` returns the ending of a run that fails, and optionally false if
+-- its fault has not happened. Returns the search, its findings and its summary.
+local function search_with(options, program)
+  local pool <const>, runs_count, search = { discard = function(_, result) result.kept = nil end }, 0, nil
+  function pool.run(_, fault, _, is_cancelled)
+    if is_cancelled() then return nil end
+    runs_count = runs_count + 1
+    local ending <const>, has_fault <const> = program(fault, runs_count, search)
+    if is_cancelled() then return nil end
+    return {
+      verdict = ending and "fail" or "pass", why = ending and "it failed", ending = ending, wall_ms = 1, kept = "r",
+      has_fault = fault.kind ~= nil and has_fault ~= false, replay = specs.text(fault), requests = REQUESTS,
+    }
+  end
+  options["for"], options.limit, options.jobs = "1h", "60s", options.jobs or 1
+  search = searches.new(options, pool)
+  if search:begin().verdict ~= "fail" then search:find() end
+  return search, search:findings(), summary.search(search, search:findings(), 0)
+end
+
+describe("the search of kvserver --test", function()
+  it("lets a run that has begun finish after the deadline", function()
+    local search <const>, findings <const> = search_with({}, function(fault, _, search)
+      if not fault.kind then return nil end
+      search.deadline_ms = task.now_ms() - 1
+      return { kind = "hang", output = "" }
+    end)
+    assert.equal(1, search.tried)
+    assert.equal("no end", findings[1].title)
+  end)
+
+  it("does not pass a program if no run with a fault has finished", function()
+    local search <const>, _, text <const> = search_with({}, function(_, _, search) search.deadline_ms = 0 end)
+    assert.equal(0, search.survived)
+    assert.matches("^UNDECIDED: no run with a fault has finished; tried 0 of %d+ faults.*the time ran out", text)
+  end)
+
+  it("ends at the first failure of the plan, even if a later one is faster", function()
+    local later_has_ended <const> = task.event()
+    local search <const>, findings <const> = search_with({ jobs = 2 }, function(fault, runs_count)
+      if runs_count == 2 then later_has_ended:wait() elseif runs_count == 3 then later_has_ended:set() end
+      return fault.kind and exit(1) or nil
+    end)
+    assert.same({ 1, 1 }, { #findings, search.tried })
+    assert.equal(search.trials[1].fault, findings[1].fault)
+  end)
+
+  it("names the options that go on after an error, but not after a crash", function()
+    local _, _, text = search_with({}, function(fault) return fault.kind and exit(7) end)
+    assert.matches("--allow-exit 7, --retry or --check CMD; --keep-going", text, 1, true)
+    _, _, text = search_with({}, function(fault) return fault.kind and { kind = "signal", code = 139, output = "" } end)
+    assert.is_nil((text:find("--allow-exit", 1, true)))
+  end)
+
+  it("says so if a run fails before its fault, and does not count the fault as tried", function()
+    local search <const>, findings <const>, text <const> = search_with({}, function(_, runs_count)
+      if runs_count == 2 then return exit(1), false end
+    end)
+    assert.same({ 1, 1 }, { #findings, search.unreached })
+    assert.matches("no fault had happened in this run.*passed when it ran alone", text)
+    assert.is_nil((text:find("--allow-exit", 1, true)))
+  end)
+
+  it("prefers a failure that repeats to an earlier one that does not", function()
+    local _, findings <const> = search_with({}, function(fault, runs_count)
+      return runs_count == 2 and exit(1) or fault.kind == "slow" and exit(2) or nil
+    end)
+    assert.same({ 1, "slow" }, { #findings, findings[1].fault.kind })
+  end)
+
+  for _, keep_going in ipairs { false, true } do
+    it("blames no fault if only the first run passes" .. (keep_going and ", with --keep-going" or ""), function()
+      local _, findings <const>, text <const> = search_with({ keep_going = keep_going }, function(_, runs_count)
+        return runs_count > 1 and exit(1, "the file exists") or nil
+      end)
+      assert.equal(1, #findings)
+      assert.matches("no fault had happened in this run[^\n]*\n  run again: none\n", text)
+    end)
+  end
+
+  it("tries all faults with --keep-going, and prints crashes first, then the rarest errors", function()
+    local search <const>, findings <const>, text <const> = search_with({ keep_going = true, jobs = 3 },
+      function(fault, runs_count)
+        if fault.kind == "503" or fault.kind == "504" then return { kind = "signal", code = 139, output = "" } end
+        if fault.kind == "slow" then return exit(1, "the sum is wrong\n") end
+        return fault.kind and exit(1, ("cannot save job %d\n"):format(runs_count))
+      end)
+    assert.equal(#search.trials, search.tried)
+    assert.same({ 2, 1, search.tried - 3 }, { findings[1].count, findings[2].count, findings[3].count })
+    assert.matches("group 1 of 3, 2 runs: signal 11\n.*group 2 of 3, 1 run: exit code 1: the sum is wrong\n", text)
+    assert.equal(3, select(2, text:gsub("\n  run again: ", "")))
+    assert.equal(search.trials[1].fault, findings[3].fault)
+  end)
+
+  it("keeps the failures so far when it is interrupted", function()
+    local _, findings <const>, text <const> = search_with({ keep_going = true }, function(fault, runs_count, search)
+      if runs_count == 4 then search:interrupt() end
+      return fault.kind and exit(1)
+    end)
+    assert.equal(2, findings[1].count)
+    assert.matches("\nINTERRUPTED: tried 2 of %d+ faults", text)
+  end)
+end)
+
+describe("the group of a failure", function()
+  local function key(ending)
+    return (groups.classify { ending = ending, has_fault = true, why = "it failed" })
+  end
+
+  it("does not depend on ids, numbers, ports, paths and the symptom of the fault", function()
+    for one, other in pairs {
+      ["lock 3f2a9c1e-77aa-abcd-9c0d-aabbccddeeff is held"] = "lock deadbeef-0000-4bcd-abcd-a1b2c3d4e5f6 is held",
+      ["12:00:01.5 cannot write /tmp/aXb/state"] = "9:13:59.25 cannot write /var/tmp/Qrs/state",
+      ['Error! Failed writing: Put "http://127.0.0.1:4711/v1/kv/a": EOF'] =
+        "Error! Failed writing: Unexpected response code: 500 (No cluster leader)",
+      ["step 1\nError: no lock\nbye"] = "step 1\nstep 2\n\27[31m│\27[0m Error: no lock\nError: no lock\nbye\n\n",
+    } do
+      assert.equal(key(exit(1, one)), key(exit(1, other)))
+    end
+  end)
+
+  it("depends on the exit code, on what has failed, and on the error", function()
+    local seen <const> = {}
+    for _, ending in ipairs {
+      exit(1), exit(2), exit(1, "Error: no lock\nbye"), exit(1, "Error: no state\nbye"), exit(1, "read: EOF"),
+      exit(1, "write: EOF"), { kind = "check", code = 1, output = "" }, { kind = "retry", code = 1, output = "" },
+      { kind = "hang", output = "" }, { kind = "exit", code = 1, output = "", crash = "panic: nil map" },
+      { kind = "exit", code = 1, output = "", tests = { "test_1" } },
+      { kind = "exit", code = 1, output = "", tests = { "test_2" } },
+    } do
+      assert.is_nil(seen[key(ending)], key(ending))
+      seen[key(ending)] = true
+    end
+  end)
+end)
