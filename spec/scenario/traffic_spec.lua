@@ -201,7 +201,7 @@ describe("the requests of a program", function()
       assert.equal(grant.meaning.lease.path, p:send("DELETE", grant.meaning.lease.path).meaning.ends_lease)
 
       local id <const> = select(2, p:send("PUT", "/v1/session/create", { ttl = "10s", LockDelay = "1s" })).ID
-      local session <const> = { path = "/v1/session/info/" .. id, lasts_ms = 21000 }
+      local session <const> = { path = "/v1/session/info/" .. id, lasts_ms = 21000, delay_ms = 1000 }
       assert.same(session, p:send("PUT", "/v1/kv/l?acquire=" .. id, "me").meaning.lease)
       assert.same(session, p:send("PUT", "/v1/session/renew/" .. id).meaning.lease)
       assert.equal(session.path, p:send("PUT", "/v1/session/destroy/" .. id).meaning.ends_lease)

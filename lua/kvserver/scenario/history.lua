@@ -31,6 +31,11 @@
 --   batch             a number that all operations of the same mput, mget, mdelete or transaction share
 --   request, response for a raw HTTP request, the request line and a summary of the response
 --   number            the number of a program's request; after retries, that of the first one
+--   process           the process of a program that sent the request: pid and name
+--   lock              "acquire" or "release" for a put that locks or unlocks the key in Consul's API
+--   lease             the lease or session that a program's request has created, renewed or used: id, ttl_ms (the time
+--                     from a renewal to its end), and for a session delay_ms (its lock delay)
+--   ends_lease        the id of the lease or session that a program's request has given up
 --   unchecked         true for a request that has changed keys in an unknown way
 --
 -- The field `watches` of the history lists the watches that c:load has started. Each has `prefix`, `after` (the index
@@ -64,7 +69,7 @@ end
 local FIELDS <const> = {
   "id", "client", "kind", "key", "value", "expected", "condition", "saw", "modified", "outcome", "called", "returned",
   "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more", "request", "response",
-  "number", "ends_with", "entries", "after", "last", "unchecked",
+  "number", "ends_with", "entries", "after", "last", "unchecked", "process", "lock", "lease", "ends_lease",
 }
 
 --- Returns those fields of an operation that are written to reports.

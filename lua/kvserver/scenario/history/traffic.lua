@@ -72,6 +72,7 @@ local function begin_call(self, given, request, action)
   for _, op in ipairs(call.ops) do
     op.client, op.number, op.request, op.attempts = given.client, given.number, request.line, call.attempts
     op.seq, op.batch, op.stale = action.seq, batch, action.stale or nil
+    op.process = given.process and { pid = given.process.pid, name = given.process.name }
     self.history:begin(op)
   end
   return call
@@ -118,12 +119,13 @@ end
 
 --- Records that a program has sent a request. Call this before the request can reach a node.
 -- @tparam table given client (the name of the program), node (an id), number (of the request), method, target, headers
--- (with names in lower case) and body
+-- (with names in lower case), body, and process (pid and name) if it is known
 -- @treturn table the entry of the request, with the method `finish`, `operations` (at least one) and `meaning`. The
 -- meaning has the booleans writes, stale, overwrites (an unconditional put or delete), has_seq, waits and consul, and
 -- the list keys. If the request succeeds, `finish` can add two fields. `lease` is something that expires and can act as
 -- a lock, which the request has created or used: `path` identifies it, and `lasts_ms` is the time from its last renewal
--- until another client can take the lock. `ends_lease` is the path of such a thing that the request has given up
+-- until another client can take the lock; `delay_ms` is the lock delay in this time. `ends_lease` is the path of such a
+-- thing that the request has given up
 function Recorder:begin(given)
   local request <const> = http.parse(given)
   local api <const> = request.path:find "^/v1/" and consul or native
@@ -157,6 +159,11 @@ local function note_leases(entry, reply)
     local lock <const> = op.kind == "delete" and not op.skipped and not op.is_prefix and known.locks[op.key]
     if lock then meaning.ends_lease = lock.path end
   end
+  local lease <const> = meaning.lease
+  for _, op in ipairs(entry.operations) do
+    op.lease = lease and { id = lease.path, ttl_ms = lease.lasts_ms - (lease.delay_ms or 0), delay_ms = lease.delay_ms }
+    op.ends_lease = meaning.ends_lease
+  end
 end
 
 local function see(call, reply)
@@ -179,15 +186,16 @@ local function settle(entry, reply, class, summary)
   -- A stored response is the result of this call only if no other request can have used the seq.
   local is_result <const> = class == "done"
     and (not replay or replay == "same" and call.open > 0 and not has_rival(self, call))
-  if call.ops[1].outcome == "ok" then
+  local is_known <const> = call.ops[1].outcome == "ok"
+  if is_result and not is_known then see(call, reply) end
+  if is_result and reply.ok then note_leases(entry, reply) end
+  if is_known then
     for _, op in ipairs(call.ops) do self.history:note(op) end
   elseif is_result then
-    see(call, reply)
     set_outcome(self, call, "ok", entry.attempt.node, summary)
   else
     set_outcome(self, call, call.open > 0 and "unknown" or "fail", reply and entry.attempt.node, summary)
   end
-  if is_result and reply.ok then note_leases(entry, reply) end
 end
 
 local function summary_of(reply, start)

@@ -50,8 +50,9 @@ local function keep_session(known, id, fields)
     delay_ms = fields.lockdelay < 1000 and fields.lockdelay * MS_PER_SECOND or math.ceil(fields.lockdelay / NS_PER_MS)
   end
   local ttl_ms <const> = http.text(fields.ttl) and types.duration_ms(fields.ttl)
+  delay_ms = math.min(delay_ms, DELAY_MS_MAX)
   local lease <const> = ttl_ms and ttl_ms > 0
-    and { path = session_path(id), lasts_ms = TTL_FACTOR * ttl_ms + math.min(delay_ms, DELAY_MS_MAX) } or nil
+    and { path = session_path(id), lasts_ms = TTL_FACTOR * ttl_ms + delay_ms, delay_ms = delay_ms } or nil
   known.sessions[id:lower()] = { lease = lease, keeps_keys = fields.behavior ~= "delete" }
   return lease
 end
@@ -90,11 +91,12 @@ end
 
 -- ---- writes and transactions ----
 
--- For each verb of a transaction: the kind of its operation in the history, the field with its condition, and whether
--- the response has no result for it.
+-- For each verb of a transaction: the kind of its operation in the history, the field with its condition, what it
+-- does to a lock, and whether the response has no result for it.
 local VERBS <const> = {
   set = { kind = "put" }, cas = { kind = "put", by = "index" },
-  lock = { kind = "put", by = "session" }, unlock = { kind = "put", by = "session" },
+  lock = { kind = "put", by = "session", lock = "acquire" },
+  unlock = { kind = "put", by = "session", lock = "release" },
   delete = { kind = "delete", is_silent = true }, ["delete-cas"] = { kind = "delete", by = "index", is_silent = true },
   ["delete-tree"] = { kind = "delete", is_prefix = true, is_silent = true },
   get = { kind = "get" }, ["get-or-empty"] = { kind = "get" }, ["get-tree"] = { kind = "get", is_prefix = true },
@@ -108,7 +110,7 @@ local function operation_of(item, known)
   if not verb.kind then return nil end
   local op <const> = {
     kind = verb.kind, key = item.key, is_prefix = verb.is_prefix, value = verb.kind == "put" and item.value or nil,
-    saw_any = verb.kind == "delete" or nil,
+    saw_any = verb.kind == "delete" or nil, lock = verb.lock,
   }
   if verb.by == "index" then op.condition = { modified = item.index or math.maxinteger } end
   if verb.by == "session" then op.condition = { session = item.session } end
