@@ -19,7 +19,7 @@ local Program = {}
 Program.__index = Program
 
 local WAIT_WITHIN <const>, STOP_WITHIN <const> = "60s", "10s"
-local SHOWN_LINES <const> = 8 -- of the output of a program that fails
+local SHOWN_TESTS <const> = 5 -- of a program that fails
 -- Settings of the user's shell that would lead a program away from the scenario's cluster.
 local REMOVED <const> = { "KVSERVER_CA", "CONSUL_HTTP_TOKEN_FILE", "CONSUL_HTTP_SSL" }
 
@@ -120,13 +120,23 @@ local function note(self, state, text)
   self.world:note("program", { client = self.name, state = state, text = self.name .. " " .. text })
 end
 
--- Returns the error that fails the scenario: what the faults did to the program, and what it did then.
-local function failure_of(self, what)
-  local story <const> = fault.story(self)
-  local headline <const> = ("%s%s %s"):format(story and story .. "; then " or "", self.name, what)
-    .. (self.redirected and ("\nits last write, %s, got a redirect to the leader (307)"):format(self.redirected) or "")
-  local lines <const> = self.out:last_lines(SHOWN_LINES)
-  return { failed = headline .. (lines[1] and "\n| " .. table.concat(lines, "\n| ") or ""), client = self.name }
+--- Returns the error that fails the scenario: what the faults did, and what the program did then.
+-- @param program
+-- @tparam string what the rest of a sentence that begins with the name of the program
+-- @tparam ?string story what has happened before (default: the faults of this program)
+-- @treturn table
+function M.failure(program, what, story)
+  story = story or fault.story(program)
+  local lines <const> = { ("%s%s %s"):format(story and story .. "; then " or "", program.name, what) }
+  if program.redirected then
+    lines[#lines + 1] = ("its last write, %s, got a redirect to the leader (307)"):format(program.redirected)
+  end
+  local excerpt <const> = program.out:excerpt()
+  local tests <const> = excerpt.tests or {}
+  for i = 1, math.min(#tests, SHOWN_TESTS) do lines[#lines + 1] = "failed test: " .. tests[i] end
+  if #tests > SHOWN_TESTS then lines[#lines + 1] = ("and %d more"):format(#tests - SHOWN_TESTS) end
+  for _, line in ipairs(excerpt.lines) do lines[#lines + 1] = "| " .. line end
+  return { failed = table.concat(lines, "\n"), client = program.name }
 end
 
 local function on_end(self, code)
@@ -134,7 +144,7 @@ local function on_end(self, code)
   update_clock(self.all)
   if self.is_killed then return end
   note(self, "ended", ("exits with %d"):format(code))
-  if code ~= 0 and not self.may_fail then self.world:fail(failure_of(self, ("exited with %d"):format(code))) end
+  if code ~= 0 and not self.may_fail then self.world:fail(M.failure(self, ("exited with %d"):format(code))) end
 end
 
 --- Starts a command, such as your own program. The command finds the cluster in the environment: KVSERVER_URL and
@@ -176,8 +186,10 @@ end
 
 -- ---- a program ----
 
--- Returns the time on the scenario's clock, without the pauses of the program.
-local function own_time(self)
+--- Returns the time on the scenario's clock, without the pauses of a program.
+-- @param self the program
+-- @treturn number
+function M.own_time(self)
   return (self.pauses > 0 and self.paused_at or self.world:now()) - self.paused_ms
 end
 
@@ -187,9 +199,9 @@ end
 -- @treturn integer the exit code; 128 plus the number of a signal that has ended the program
 function Program:wait(options)
   local within <const> = options and options.within or WAIT_WITHIN
-  local deadline <const> = own_time(self) + texts.ms(within) + self.cluster.slack_ms
-  self.world:wait_until(function() return self.code or own_time(self) >= deadline end, math.huge)
-  if not self.code then failure.raise(failure_of(self, "did not end within " .. within)) end
+  local deadline <const> = M.own_time(self) + texts.ms(within) + self.cluster.slack_ms
+  self.world:wait_until(function() return self.code or M.own_time(self) >= deadline end, math.huge)
+  if not self.code then failure.raise(M.failure(self, "did not end within " .. within)) end
   self.world:sleep(0) -- raises the failure of a program that has just ended
   return self.code
 end

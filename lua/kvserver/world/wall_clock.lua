@@ -34,16 +34,17 @@ local function wall_ms(self)
 end
 
 --- Calls a function as soon as the simulation has reached this moment. A libuv callback may call `post`.
+-- A callback that is already due can do so after the simulation was closed, so `post` does not touch the simulation.
 -- @tparam function f must not wait
 function Clock:post(f)
-  table.insert(self.posted, { at = self.origin_ms and wall_ms(self) or 0, f = f })
+  table.insert(self.posted, { real_ms = uv.hrtime() / NS_PER_MS, f = f })
   if self.news then self.news:set() end
 end
 
 -- Calls the functions that were posted up to this time. Returns whether there were any.
 local function call_posted(self, until_ms)
   local posted <const>, count = self.posted, 0
-  while posted[1] and posted[1].at <= until_ms do
+  while posted[1] and posted[1].real_ms - (self.origin_ms or math.huge) <= until_ms do
     table.remove(posted, 1).f()
     count = count + 1
   end
@@ -69,7 +70,8 @@ function Clock:advance(ms)
   end
   local end_ms <const> = inner:now() + ms
   await_work(self, end_ms)
-  local until_ms <const> = math.min(end_ms, self.posted[1] and self.posted[1].at or wall_ms(self))
+  local until_ms <const> = math.min(end_ms, wall_ms(self), self.posted[1] and self.posted[1].real_ms - self.origin_ms
+    or math.huge)
   local has_news <const>, why <const> = inner:run(math.max(0, until_ms - inner:now()), "response")
   if has_news ~= false or why then return has_news, why end
   return call_posted(self, until_ms)

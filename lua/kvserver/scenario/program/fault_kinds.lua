@@ -79,6 +79,7 @@ M.late = { takes = "after", apply = function(faults, fault, request)
   request.is_late = true
   faults:tell(fault, request, "got stuck on its way, and its connection broke")
   table.insert(faults.observers, function(other, response)
+    if faults.is_over then return true end
     if other == request or other.sender ~= request.sender or not response or response.status == REDIRECT then return end
     if fault.after or is_similar(request, other) then left = left - 1 else return end
     if left ~= 0 then return end
@@ -176,7 +177,7 @@ M.fail_while_waiting = { needs_wait = true, apply = function(faults, fault, requ
   faults.world:spawn(function()
     faults.world:wait_until(function() return is_over end, WAITING_MS)
     local leader <const> = not is_over and faults.cluster:wait_leader()
-    if is_over then return end
+    if is_over or faults.is_over then return end
     request.fault = fault.kind
     faults:tell(fault, request, ("was waiting when the leader %s failed"):format(leader.id))
     fail_over(faults.cluster, leader)

@@ -1,4 +1,5 @@
 --- The output of a program. It goes to the recording line by line, and to a file of the report as it is.
+local excerpt = require "kvserver.scenario.program.excerpt"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -67,13 +68,18 @@ function Output:text()
   return table.concat(self.pieces):sub(-KEPT_BYTES)
 end
 
---- Returns the last lines, in a form that is safe for a terminal.
--- @tparam integer count
--- @treturn {string,...}
-function Output:last_lines(count)
+--- Returns what matters in the output of a program that has failed, in a form that is safe for a terminal.
+-- @treturn table see kvserver.scenario.program.excerpt
+function Output:excerpt()
   local lines <const> = {}
-  for line in self:text():sub(-count * LINE_BYTES_MAX):gmatch "[^\n]+" do lines[#lines + 1] = shown(line) end
-  return table.move(lines, math.max(1, #lines - count + 1), #lines, 1, {})
+  for line in self:text():gsub("\27%[[%d;]*m", ""):gmatch "[^\n]+" do
+    if line:find "%S" then lines[#lines + 1] = line:sub(1, 2 * LINE_BYTES_MAX):gsub("\r$", "") end
+  end
+  local found <const> = excerpt.of(lines)
+  for i, line in ipairs(found.lines) do found.lines[i] = shown(line) end
+  for i, name in ipairs(found.tests or {}) do found.tests[i] = shown(name) end
+  found.crash = found.crash and shown(found.crash)
+  return found
 end
 
 return M

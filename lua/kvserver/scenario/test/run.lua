@@ -1,6 +1,9 @@
 --- One run of `kvserver --test`: a scenario that runs the user's command against three simulated nodes.
+local commands = require "kvserver.scenario.test.commands"
 local execution = require "kvserver.scenario.run.execution"
 local faults = require "kvserver.scenario.verbs.fault"
+local files = require "kvserver.base.files"
+local free_ports = require "kvserver.scenario.test.free_ports"
 local json = require "kvserver.json"
 local report = require "kvserver.scenario.run.report"
 local specs = require "kvserver.scenario.test.spec"
@@ -14,7 +17,10 @@ local M = {}
 --- The seed of the cluster in every run.
 M.SEED = 1
 
-local NAME <const> = "your program"
+--- Returns an upper bound for the real time of the commands of a run (see kvserver.scenario.test.commands).
+M.longest_ms = commands.longest_ms
+
+local PORTS_COUNT <const> = 8
 local BYTE_NS <const> = 4 -- as at a real node; with the simulator's default, a megabyte would take over a second
 local SCENARIO <const> = {
   timeout = "24h", -- the program has a limit of its own
@@ -22,13 +28,22 @@ local SCENARIO <const> = {
 }
 
 --- Returns the command line that runs the command with some faults.
--- @tparam table options `words` (the command) and `timeout`
+-- @tparam table options the options of `kvserver --test`
 -- @tparam table list faults of kvserver.scenario.test.spec
+-- @tparam[opt] string timeout replaces `options.timeout`
 -- @treturn {string,...} the arguments of kvserver, up to `--`
-function M.arguments(options, list)
+function M.arguments(options, list, timeout)
   local arguments <const> = { "--test" }
-  for _, fault in ipairs(list) do table.move({ "--fault", specs.text(fault) }, 1, 2, #arguments + 1, arguments) end
-  if options.timeout then table.move({ "--timeout", options.timeout }, 1, 2, #arguments + 1, arguments) end
+  local function add(flag, value)
+    if value then table.move({ flag, tostring(value) }, 1, 2, #arguments + 1, arguments) end
+  end
+  for _, fault in ipairs(list) do add("--fault", specs.text(fault)) end
+  add("--timeout", timeout or options.timeout)
+  add("--setup", options.setup)
+  for _, line in ipairs(options.daemon or {}) do add("--daemon", line) end
+  add("--check", options.check)
+  for _, code in ipairs(options["allow-exit"] or {}) do add("--allow-exit", code) end
+  if options.retry then arguments[#arguments + 1] = "--retry" end
   return arguments
 end
 
@@ -47,7 +62,7 @@ end
 function M.name(list)
   local parts <const> = {}
   for _, fault in ipairs(list) do parts[#parts + 1] = fault.kind and specs.text(fault) end
-  return NAME .. (parts[1] and " with " .. table.concat(parts, " and ") or " without faults")
+  return commands.NAME .. (parts[1] and " with " .. table.concat(parts, " and ") or " without faults")
 end
 
 local function summary_of(request)
@@ -62,33 +77,65 @@ local function summary_of(request)
   }
 end
 
+local function replay_of(options, timeout)
+  return ("kvserver %s -- %s"):format(M.shell_line(M.arguments(options, options.fault, timeout)),
+    M.shell_line(options.words))
+end
+
+-- Returns the TMPDIR of a run, as a `<close>` value with `path`. A worker has got its own from the search, which also
+-- removes it if the worker is killed.
+local function open_tmpdir(options)
+  if options.worker then return setmetatable({ path = os.getenv "TMPDIR" }, { __close = function() end }) end
+  local path <const> = files.make_temporary "run"
+  return setmetatable({ path = path }, { __close = function() files.remove_tree(path) end })
+end
+
+local function add_faults(cluster, list)
+  for _, fault in ipairs(list) do
+    if fault.kind then
+      cluster:fault {
+        kind = fault.kind, count = fault.count, method = fault.method, path = fault.path, key = fault.key,
+        after = fault.after, lasts = fault.lasts, node = fault.node and cluster:node(fault.node),
+      }
+    end
+  end
+end
+
 --- Runs the command once, and writes the report.
 -- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of
--- kvserver.scenario.test.spec, and `limit` (the time for the command)
+-- kvserver.scenario.test.spec, and `limit` (the time for each command)
 -- @tparam[opt] function listener gets each line of the run
--- @treturn table the result of kvserver.scenario.run.execution, with `wall_ms`, and `requests` for
--- kvserver.scenario.test.plan
+-- @treturn table the result of kvserver.scenario.run.execution, and:
+--
+--   wall_ms
+--   requests    for kvserver.scenario.test.plan
+--   has_fault   whether a fault had happened before the verdict
+--   ending      nil if the cluster itself has failed. Otherwise, the end of the command that decided:
+--     kind           "exit" or "signal" for COMMAND; "setup", "daemon", "retry" or "check"; "hang" for any of them
+--     code, output   its exit code, and the end of its output
+--     crash, tests   see kvserver.scenario.program.excerpt
+--     command_code   the exit code of COMMAND
+--     is_allowed     true if that code was accepted as an honest error
 function M.once(options, listener)
   local started <const>, log <const> = uv.hrtime(), {}
   local scenario <const> = { name = M.name(options.fault) }
   local folder <close> = report.open({ report = options.report, world = "sim" }, scenario, M.SEED)
+  local tmpdir <close> = open_tmpdir(options)
+  local ports <close> = free_ports.reserve(PORTS_COUNT)
+  local env <const> = { TMPDIR = tmpdir.path }
+  for i, port in ipairs(ports) do env["KVSERVER_PORT_" .. i] = tostring(port) end
+  local run <const> = commands.new(options, env, function(timeout) return replay_of(options, timeout) end)
   local result <const> = execution.run(scenario.name, SCENARIO, function(c)
     c:wait_converged()
-    faults.of(c).log = log
-    for _, fault in ipairs(options.fault) do
-      if fault.kind then
-        c:fault {
-          kind = fault.kind, count = fault.count, method = fault.method, path = fault.path, after = fault.after,
-          lasts = fault.lasts, node = fault.node and c:node(fault.node),
-        }
-      end
-    end
-    c:program { name = NAME, table.unpack(options.words) }:wait { within = options.limit }
+    run:play(c, function()
+      faults.of(c).log = log
+      add_faults(c, options.fault)
+    end)
   end, {
     world = "sim", seed = M.SEED, directory = folder.path, record = true, listener = listener,
-    replay = ("kvserver %s -- %s"):format(M.shell_line(M.arguments(options, options.fault)),
-      M.shell_line(options.words)),
+    replay = replay_of(options),
   })
+  result.ending, result.has_fault = run.ending, run.has_fault
   result.wall_ms, result.requests = (uv.hrtime() - started) / 1e6, json.array {}
   for i, request in ipairs(log) do result.requests[i] = summary_of(request) end
   if not options.worker or result.verdict == "fail" or not options.fault[1].kind then report.write(folder, result) end

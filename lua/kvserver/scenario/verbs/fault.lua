@@ -68,6 +68,7 @@ function M.of(cluster)
   local self <const> = setmetatable({
     cluster = cluster, world = cluster.world, list = {},
     in_flight = {}, -- request -> when it arrived
+    hit = {}, -- the requests that a fault is working on
     observers = {}, -- functions that get each request with its response, until they return true
     writes_count = 0, answered_at = 0,
   }, Faults)
@@ -209,11 +210,12 @@ function Faults:pass(request)
   if not self:await_network(request) then return nil, "timeout" end
   if self.log then table.insert(self.log, request) end
   request.lease_ms = lease_ms(request.sender)
-  local fault <const> = choose(self, request)
+  local fault <const> = not self.is_over and choose(self, request)
   local response, why
   if fault then
-    request.fault = fault.kind
+    request.fault, self.hit[request] = fault.kind, true
     response, why = kinds[fault.kind].apply(self, fault, request)
+    self.hit[request] = nil
   else
     response, why = self:deliver(request)
   end
@@ -234,6 +236,22 @@ function Faults:pass(request)
     end
   end
   return response, why
+end
+
+--- Keeps all faults from hitting further requests, and closes `log`. Unlike after fault:stop, a fault that has not
+-- happened still makes the run undecided.
+function Faults:finish()
+  self.is_over, self.log = true, nil
+end
+
+--- Returns whether a fault still affects a sender. That excludes a request that only waits for news or for a timeout.
+-- @tparam table sender
+-- @treturn boolean
+function Faults:affects(sender)
+  for request in pairs(self.hit) do
+    if request.sender == sender and not request.meaning.waits and request.fault ~= "time_out" then return true end
+  end
+  return sender.is_held or next(sender.cuts) ~= nil
 end
 
 --- Prepares one attempt of a client of c:client.

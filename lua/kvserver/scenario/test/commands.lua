@@ -1,0 +1,248 @@
+--- Runs the commands of one run of `kvserver --test` in their order, and judges how they end:
+--
+--     setup -> daemons and COMMAND, with faults -> the faults end -> retry -> check -> the daemons end
+--
+-- A crash or a hang always fails the run. An *honest error* is an exit code that the options accept.
+local failure = require "kvserver.world.failure"
+local faults = require "kvserver.scenario.verbs.fault"
+local leases = require "kvserver.scenario.test.leases"
+local programs = require "kvserver.scenario.program"
+local texts = require "kvserver.base.texts"
+
+local M = {}
+
+local Commands = {}
+Commands.__index = Commands
+
+--- The name of COMMAND in messages and in the report.
+M.NAME = "your program"
+
+local EXIT_SIGNALS <const>, SIGNAL_MAX <const> = 128, 64
+local CRASH_SIGNALS <const> = { [4] = true, [5] = true, [6] = true, [7] = true, [8] = true, [11] = true, [31] = true }
+local OUTPUT_BYTES <const> = 16 << 10
+local DAEMON_STOP_MS <const> = 3000
+local REAL_WAIT_MS <const> = 35000 -- a longer wait for a lease is skipped
+local LEASE_MARGIN_MS <const> = 500
+local AFTER_LEASE_SHARE <const> = 0.5 -- of its limit, which a command still gets when a lease has ended
+
+--- Returns an upper bound for the real time that the commands of a run take.
+-- @tparam table options the options of `kvserver --test`, with `limit`
+-- @treturn number
+function M.longest_ms(options)
+  local count <const> = 1 + (options.setup and 1 or 0) + (options.retry and 1 or 0) + (options.check and 1 or 0)
+  return count * (texts.ms(options.limit) * (1 + AFTER_LEASE_SHARE) + 2 * REAL_WAIT_MS)
+end
+
+--- Prepares the commands of a run.
+-- @tparam table options the options of `kvserver --test`, with `limit`
+-- @tparam table env the variables that all commands get
+-- @tparam function replay_of returns the command line that repeats the run with this value for --timeout
+-- @return the commands. `play` sets the fields `ending` and `has_fault` (see kvserver.scenario.test.run)
+function M.new(options, env, replay_of)
+  return setmetatable({
+    options = options, env = env, replay_of = replay_of, started = {}, daemons = {}, has_fault = false,
+  }, Commands)
+end
+
+-- ---- verdicts ----
+
+local function has_fault(self)
+  for _, fault in ipairs(faults.of(self.cluster).list) do
+    if fault.text then return true end
+  end
+  return false
+end
+
+local function set_ending(self, kind, program)
+  local excerpt <const> = program.code ~= 0 and program.out:excerpt() or {}
+  self.has_fault = has_fault(self)
+  self.ending = {
+    kind = kind, code = program.code, output = texts.printable(program:output():sub(-OUTPUT_BYTES)),
+    tests = excerpt.tests, crash = excerpt.crash, command_code = self.command and self.command.code,
+    is_allowed = self.is_allowed,
+  }
+end
+
+-- Returns what has happened before a failure: the faults, and an honest error of COMMAND.
+local function story_of(self, culprit)
+  local parts <const> = {}
+  for _, program in ipairs(self.started) do
+    local story <const> = faults.story(program)
+    if story then parts[#parts + 1] = program == self.command and story or ("%s: %s"):format(program.name, story) end
+  end
+  if self.is_allowed and culprit ~= self.command then
+    parts[#parts + 1] = ("%s exited with %d"):format(M.NAME, self.command.code)
+  end
+  return parts[1] and table.concat(parts, "; ")
+end
+
+local function fail(self, kind, program, what)
+  set_ending(self, kind, program)
+  failure.raise(programs.failure(program, what or ("exited with %d"):format(program.code), story_of(self, program)))
+end
+
+local function kind_of(code)
+  return code > EXIT_SIGNALS and code <= EXIT_SIGNALS + SIGNAL_MAX and "signal" or "exit"
+end
+
+-- Returns whether an exit code other than 0 is an honest error. --allow-exit names these codes; without it, the answer
+-- is `is_judged_later`.
+local function is_honest(self, program, is_judged_later)
+  local allowed <const> = self.options["allow-exit"] or {}
+  if program.out:excerpt().crash then return false end
+  for _, code in ipairs(allowed) do
+    if code == program.code then return true end
+  end
+  return not allowed[1] and is_judged_later and not CRASH_SIGNALS[program.code - EXIT_SIGNALS]
+end
+
+-- A daemon that fails before any fault is broken, whatever the options allow.
+local function judge_daemons(self)
+  for _, daemon in ipairs(self.daemons) do
+    if daemon.code and daemon.code ~= 0 and not daemon.is_judged then
+      daemon.is_judged = has_fault(self) and is_honest(self, daemon, self.options.check ~= nil)
+      if not daemon.is_judged then fail(self, "daemon", daemon) end
+    end
+  end
+end
+
+-- ---- one command ----
+
+local function start(self, name, words, more_env)
+  local env <const> = more_env or {}
+  for variable, value in pairs(self.env) do env[variable] = value end
+  local program <const> = self.cluster:program { name = name, env = env, may_fail = true, table.unpack(words) }
+  table.insert(self.started, program)
+  return program
+end
+
+local function shell(line)
+  return { "sh", "-c", line }
+end
+
+local function wait_until(self, condition)
+  self.world:wait_until(function()
+    judge_daemons(self)
+    return condition()
+  end, math.huge)
+end
+
+-- Waits until the leases that nobody renews have ended, or until `is_over` returns true. For a long lease, the programs
+-- are paused, so that the simulation runs at full speed.
+local function await_leases(self, since, is_over)
+  local function left_ms() return self.leases:end_ms(since) + LEASE_MARGIN_MS - self.world:now() end
+  if left_ms() <= 0 then return end
+  self.cluster.log("a lease can last another %s", texts.duration(left_ms()))
+  if left_ms() <= REAL_WAIT_MS then return wait_until(self, function() return is_over() or left_ms() <= 0 end) end
+  local paused <const> = {}
+  for _, program in ipairs(self.started) do paused[#paused + 1] = program:is_running() and program or nil end
+  for _, program in ipairs(paused) do program:pause() end
+  while left_ms() > 0 do self.world:sleep(left_ms()) end
+  for _, program in ipairs(paused) do program:resume() end
+end
+
+-- Waits for the end of a command. Unless --timeout is given, the time that it may have waited for a lease is added.
+local function await(self, program)
+  local world <const>, limit_ms <const> = self.world, texts.ms(self.options.limit)
+  local started_ms <const>, within = programs.own_time(program), self.options.limit
+  local function has_ended() return program.code ~= nil end
+  wait_until(self, function() return has_ended() or programs.own_time(program) >= started_ms + limit_ms end)
+  if not has_ended() and not self.options.timeout then
+    local since <const> = world:now()
+    await_leases(self, since, has_ended)
+    local end_ms <const> = self.leases:end_ms(since)
+    local deadline_ms <const> = end_ms > 0 and end_ms + AFTER_LEASE_SHARE * limit_ms or 0
+    wait_until(self, function() return has_ended() or world:now() >= deadline_ms end)
+    if deadline_ms > since then within = ("%ds"):format((programs.own_time(program) - started_ms) // 1000) end
+  end
+  if has_ended() then return program.code end
+  self.cluster.run.replay = self.replay_of(within)
+  fail(self, "hang", program, "did not end within " .. within)
+end
+
+-- ---- the run ----
+
+-- Returns a name such as "patroni" for `exec /usr/bin/patroni n1.yml`, which no other command has.
+local function daemon_name(self, line)
+  local word <const> = line:gsub("^%s*exec%s", ""):match "^%s*([%w_./-]+)%f[%s\0][^;&|\n]*$"
+  local name <const>, taken <const> = word and word:match "[^/]+$" or "daemon", { retry = true, check = true }
+  for _, program in ipairs(self.started) do taken[program.name] = true end
+  local unique, count = name, 1
+  while taken[unique] do unique, count = ("%s-%d"):format(name, count + 1), count + 1 end
+  return unique
+end
+
+local function stop_daemons(self)
+  local function have_ended()
+    for _, daemon in ipairs(self.daemons) do
+      if daemon:is_running() then return false end
+    end
+    return true
+  end
+  for _, daemon in ipairs(self.daemons) do
+    while daemon.pauses > 0 do daemon:resume() end
+    daemon.processes:terminate()
+  end
+  self.world:wait_until(have_ended, DAEMON_STOP_MS)
+  for _, daemon in ipairs(self.daemons) do daemon:kill() end
+end
+
+-- Lets the cluster recover, so that the retry and the check see no fault.
+local function recover(self)
+  local cluster <const> = self.cluster
+  wait_until(self, function()
+    for _, node in ipairs(cluster.list) do
+      if node:state() ~= "up" then return false end
+    end
+    for _, daemon in ipairs(self.daemons) do
+      if daemon:is_running() and faults.of(cluster):affects(daemon) then return false end
+    end
+    return true
+  end)
+  cluster:wait_converged()
+end
+
+local function run_retry(self)
+  await_leases(self, self.world:now(), function() return false end)
+  local retry <const> = start(self, "retry", self.options.words)
+  if await(self, retry) ~= 0 then fail(self, "retry", retry) end
+  return retry
+end
+
+local function run_check(self, last)
+  assert(io.open(last.out.path, "a")):close() -- a program without output has no file yet
+  local check <const> = start(self, "check", shell(self.options.check),
+    { KVSERVER_EXIT = tostring(last.code), KVSERVER_OUTPUT = last.out.path })
+  if await(self, check) ~= 0 then fail(self, "check", check) end
+end
+
+--- Runs the commands. Raises the failure of the run.
+-- @param cluster
+-- @tparam function begin_faults called after the setup
+function Commands:play(cluster, begin_faults)
+  local options <const> = self.options
+  self.cluster, self.world, self.leases = cluster, cluster.world, leases.follow(cluster)
+  if options.setup then
+    local setup <const> = start(self, "setup", shell(options.setup))
+    if await(self, setup) ~= 0 then fail(self, "setup", setup) end
+  end
+
+  begin_faults()
+  for i, line in ipairs(options.daemon or {}) do self.daemons[i] = start(self, daemon_name(self, line), shell(line)) end
+  self.command = start(self, M.NAME, options.words)
+  local code <const> = await(self, self.command)
+  faults.of(cluster):finish()
+  local is_retried <const> = code ~= 0 and options.retry and has_fault(self)
+  if code ~= 0 then
+    self.is_allowed = is_honest(self, self.command, is_retried or options.check ~= nil) or nil
+    if not self.is_allowed then fail(self, kind_of(code), self.command) end
+  end
+
+  if is_retried or options.check then recover(self) end
+  local last <const> = is_retried and run_retry(self) or self.command
+  if options.check then run_check(self, last) end
+  set_ending(self, kind_of(code), self.command)
+  stop_daemons(self)
+end
+
+return M

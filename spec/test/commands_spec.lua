@@ -1,0 +1,97 @@
+-- Tests the commands of one run of `kvserver --test`: setup, daemons, retry and check. The scripts wait for events.
+local directory = require "spec.support.directory"
+local is_alive = require "spec.support.is_alive"
+local process = require "kvserver.process"
+local uv = require "luv"
+
+local TIMEOUT_MS <const> = 600000
+local PUT <const> = "curl -sfLo /dev/null -X PUT $KVSERVER_URL/kv/k?raw -d v"
+local LOST <const> = "request 1, PUT /kv/k?raw, was applied and its response was lost"
+local PANIC <const> = [[printf 'panic: boom\n\ngoroutine 1 [running]:\nmain.main()\n'; exit 2]]
+
+describe("a run of kvserver --test", function()
+  local dir
+  before_each(function() dir = directory.new() end)
+  after_each(function() dir:remove() end)
+
+  -- Runs a script with one fault, and returns the output. `code` is the expected exit code.
+  local function run(code, fault, options, script)
+    local args <const> = { process.self(), "--test", "--report", "r", "--fault", fault, table.unpack(options) }
+    table.move({ "--", "sh", "-c", script }, 1, 4, #args + 1, args)
+    local done <const> = process.run { args = args, cwd = dir.path, timeout_ms = TIMEOUT_MS }
+    assert.equal(code, done.code, done.stdout .. done.stderr)
+    return done.stdout
+  end
+
+  local function has(text, part)
+    assert.matches(part, text, 1, true)
+  end
+
+  it("runs its commands in order, with one TMPDIR and the same ports, and removes the TMPDIR", function()
+    local function say(word) return ("echo %s $TMPDIR $KVSERVER_PORT_1 $KVSERVER_PORT_8 >>order"):format(word) end
+    run(0, "none", {
+      "--setup", say "setup", "--check", say "check",
+      "--daemon", ("trap '%s; exit 9' TERM; touch $TMPDIR/up; while :; do sleep 0.01; done"):format(say "daemon"),
+    }, "until test -e $TMPDIR/up; do sleep 0.01; done; " .. say "command")
+    local order <const> = dir:read "order"
+    local rest <const>, folder <const> = order:match "^setup( (/%S+) %d+ %d+\n)"
+    assert.equal(table.concat({ "setup", "command", "check", "daemon", "" }, rest), order)
+    assert.is_nil((uv.fs_stat(folder)))
+  end)
+
+  it("neither hits nor counts the requests of the setup and of the check", function()
+    has(run(1, "lose_response:1", { "--setup", PUT }, PUT), "FAIL: " .. LOST .. "; then your program exited with")
+    has(run(3, "lose_response:2", { "--setup", PUT, "--check", PUT }, PUT), "never happened; matching requests: 1")
+  end)
+
+  it("ends at a setup that fails", function()
+    has(run(1, "none", { "--setup", "echo no; exit 3", "--allow-exit", "3" }, "touch ran"),
+      "FAIL: setup exited with 3\n  | no\n")
+    assert.same({ "r" }, dir:names())
+  end)
+
+  it("lets the check judge the exit code and the output, on a cluster that has recovered", function()
+    run(0, "kill_after_commit:1", { "--check", [[test $KVSERVER_EXIT = 7 && grep -q sorry $KVSERVER_OUTPUT &&
+      for node in $(echo $KVSERVER_ENDPOINTS | tr , ' '); do curl -sf "$node/kv/k?read=stale" || exit; done]] },
+      PUT .. " || { echo sorry; exit 7; }")
+    has(run(1, "lose_response:1", { "--check", "cat $KVSERVER_OUTPUT && echo wrong; exit 4" }, PUT .. " || exit 7"),
+      "FAIL: " .. LOST .. "; your program exited with 7; then check exited with 4\n  | wrong\n")
+  end)
+
+  it("accepts only the exit codes of --allow-exit, also with a check", function()
+    run(0, "lose_response:1", { "--allow-exit", "6", "--allow-exit", "7" }, PUT .. " || exit 7")
+    has(run(1, "none", { "--allow-exit", "6", "--check", "true" }, "exit 7"), "FAIL: your program exited with 7")
+  end)
+
+  it("lets no option excuse a crash or a hang", function()
+    has(run(1, "lose_response:1", { "--allow-exit", "2" }, PUT .. " || " .. ("{ %s; }"):format(PANIC)), "| panic: boom")
+    has(run(1, "none", { "--check", "true" }, "ulimit -c 0; kill -SEGV $$"), "FAIL: your program exited with 139")
+    has(run(1, "none", { "--check", "true", "--timeout", "50ms" }, "sleep 1000"), "did not end within 50ms")
+  end)
+
+  it("retries after an error under a fault, when the leases of the first attempt have ended", function()
+    local lock <const> = "curl -sf -X PUT \"$KVSERVER_URL/kv/k?raw&ttl=$TTL\" -H 'If-None-Match: *' -d v || exit 7"
+    run(0, "lose_response:1", { "--retry", "--check", "test $KVSERVER_EXIT = 0" }, "TTL=20s; " .. lock)
+    has(run(1, "lose_response:1", { "--retry", "--allow-exit", "7" }, (lock:gsub("&ttl=$TTL", ""))),
+      "FAIL: " .. LOST .. "; your program exited with 7; then retry exited with 7")
+    has(run(1, "none", { "--retry" }, "test -e ran || { touch ran; exit 7; }"), "FAIL: your program exited with 7")
+  end)
+
+  it("gives faults to a daemon, and fails at once if the daemon fails", function()
+    has(run(1, "lose_response:1", { "--daemon", "true", "--daemon", PUT .. " || exit 7" }, "sleep 1000"),
+      "FAIL: daemon: " .. LOST .. "; then daemon exited with 7")
+    has(run(1, "none", { "--daemon", "false", "--allow-exit", "1" }, "sleep 1000"), "FAIL: false exited with 1")
+  end)
+
+  it("kills a daemon that ignores SIGTERM", function()
+    run(0, "none", { "--daemon", "trap '' TERM; echo $$ >pid; exec sleep 1000" },
+      "until test -s pid; do sleep 0.01; done")
+    assert.is_false(is_alive(tonumber(dir:read "pid")))
+  end)
+
+  it("repeats its options after `run again:`", function()
+    local options <const> = { "--retry", "--allow-exit", "3", "--check", "false", "--daemon", "true", "--setup", ": a" }
+    has(run(1, "none", options, ":"),
+      "run again: kvserver --test --fault none --setup ': a' --daemon true --check false --allow-exit 3 --retry -- sh")
+  end)
+end)
