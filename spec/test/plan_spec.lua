@@ -6,7 +6,7 @@ local function trials_of(requests)
   for i, request in ipairs(requests) do
     request.method, request.target = request[1]:match "(%S+) (.*)"
     request.number, request.status, request.node = i, request.status or 200, request.node or "n1"
-    request.writes, request.keys = request.method ~= "GET", { request.target:match "^/kv/([^?]*)" }
+    request.writes, request.keys = request.method ~= "GET", request.keys or { request.target:match "/kv/([^?]*)" }
   end
   local list <const> = {}
   for i, trial in ipairs((plan.trials(requests))) do
@@ -24,6 +24,47 @@ describe("the plan", function()
     assert.equal("lose_response:1:PUT:/kv/job/1", list[1])
     assert.is_true(list["lose_response:1:PUT:/kv/job/3"] < list["lose_response:1:PUT:/kv/job/2"])
     assert.is_true(list["lose_response:1:PUT:/kv/job/2"] < list["lose_request:1:GET:/kv/a"])
+  end)
+
+  it("tells transactions apart by the key that is used least, and still sees a loop in them", function()
+    local requests <const> = {}
+    for i, key in ipairs { "job/1", "job/2", "job/3", "keyring", "secret", "keyring" } do
+      requests[i] = { "PUT /v1/txn", keys = { "lock", key } }
+    end
+    local lost <const> = {}
+    for _, text in ipairs(trials_of(requests)) do lost[#lost + 1] = text:match "^lose_response:(.*)" end
+    assert.same({
+      "1:PUT:key=job/1", "1:PUT:key=keyring", "1:PUT:key=secret", "1:PUT:key=job/3", "2:PUT:key=keyring",
+      "1:PUT:key=job/2",
+    }, lost)
+  end)
+
+  it("loses a response of each write before any read gets a fault, but not of each renewal", function()
+    local requests <const> = { { "GET /kv/a", lease_ms_after = 1000 }, { "GET /kv/b", waits = true } }
+    for i = 1, 30 do
+      table.insert(requests, { "POST /txn", keys = { "job/" .. i }, has_seq = true })
+      table.insert(requests, { "POST /leases/7/renew" })
+    end
+    local list <const> = trials_of(requests)
+    local first_read = 1
+    while not list[first_read]:find ":GET:" do first_read = first_read + 1 end
+    for i = 1, 30 do assert.is_true(list["lose_response:1:POST:key=job/" .. i] < first_read) end
+    assert.is_true(list["lose_response:20:POST:/leases/*"] > first_read)
+    assert.is_true(list["late:1:POST:key=job/1"] < list["lose_response:1:POST:key=job/20"])
+  end)
+
+  it("writes `*` for a random id, and counts all keys that the pattern matches", function()
+    local id <const> = "5f0c9a7e-03b1-4c52-9d1e-7a6b8c2f4e10"
+    local list <const> = trials_of {
+      { "PUT /v1/kv/users/root/name" }, { "PUT /v1/kv/users/" .. id .. "/name" }, { "PUT /v1/session/renew/" .. id },
+      { "PUT /v1/txn", keys = { "token/h3a1f0c9a7e03b14c52", "a *" } }, { "PUT /v1/txn", keys = { "a *" } },
+    }
+    for _, text in ipairs {
+      "503:1:PUT:/v1/kv/users/root/name", "503:2:PUT:key=users/*/name", "503:1:PUT:/v1/session/renew/*",
+      "503:1:PUT:key=token/*", "503:2:PUT:key=a%20%2A",
+    } do
+      assert.truthy(list[text], text)
+    end
   end)
 
   it("does not count a redirect, and writes a path that is safe for c:fault", function()
@@ -47,6 +88,24 @@ describe("the plan", function()
     local pauses <const> = {}
     for _, text in ipairs(list) do pauses[#pauses + 1] = text:match "^pause.*" end
     assert.same({ "pause:1:PUT:/kv/b", "pause_after:1:PUT:/kv/a", "pause_overlap:1:PUT:/kv/a" }, pauses)
+  end)
+
+  it("fails the leader under those who wait, and cuts off the holder of a short lease at a few moments", function()
+    local requests <const> = {
+      { "PUT /kv/long", takes_lock = true, lease_ms_after = 61000 }, { "PUT /kv/lock", takes_lock = true, pid = 1 },
+      { "PUT /kv/lock", takes_lock = true, pid = 1 }, { "GET /kv/lock", waits = true }, { "POST /leases/7/renew" },
+      { "GET /watch", events = 0 }, { "POST /leases/7/renew" }, { "PUT /kv/a" },
+    }
+    for i = 2, #requests do requests[i].lease_ms, requests[i].lease_ms_after = i > 2 and 1000 or nil, 1000 end
+    local chosen <const> = {}
+    for _, text in ipairs(trials_of(requests)) do
+      chosen[#chosen + 1] = text:match "^cut_off.*" or text:match "^fail_while_waiting.*"
+    end
+    table.sort(chosen)
+    assert.same({
+      "cut_off:1:GET:/kv/lock", "cut_off:1:POST:/leases/*", "cut_off:1:PUT:/kv/lock",
+      "fail_while_waiting:1:GET:/kv/lock", "fail_while_waiting:1:GET:/watch",
+    }, chosen)
   end)
 
   it("makes the node of a stale read lag, breaks a stream at each event, and lets a write be overtaken", function()
@@ -78,11 +137,16 @@ describe("a fault on the command line", function()
     assert.same({ kind = "slow", lasts = "1s", count = 1, path = "/kv/a:b" }, specs.parse "slow=1s:1::/kv/a:b")
   end)
 
+  it("can name a key instead of a path", function()
+    assert.same({ kind = "503", count = 2, key = "/a:b/*" }, specs.parse "503:2::key=/a:b/*")
+  end)
+
   it("is refused with what was expected", function()
     for text, expected in pairs {
       ["lose_respons:1"] = "did you mean lose_response", ["503"] = "KIND:COUNT", ["503:0"] = "KIND:COUNT",
       ["503:1:PUT:kv"] = "KIND:COUNT", ["503=1:1"] = "503 without =", ["lag=n9:1"] = "n1, n2 or n3",
       ["late=soon:1"] = "a number after late=", ["late=0:1"] = "1 or more after late=",
+      ["503:1:PUT:key="] = "key=count",
     } do
       assert.matches(expected, select(2, specs.parse(text)), 1, true)
     end

@@ -2,15 +2,21 @@
 --
 -- Each pair of a fault and a request has a cost, and the cheapest pair comes first. A fault that often reveals a bug
 -- costs little. A loop sends many similar requests, so the cost grows with each further one of them.
+-- Requests are similar if their keys differ only in numbers and ids, even if all are transactions with the same path.
+-- Each write loses one response before any read gets a fault.
 local http = require "kvserver.http"
+local key_patterns = require "kvserver.scenario.program.key_patterns"
 
 local M = {}
 
 local REDIRECT <const> = 307
 local LEASE_MS_MAX <const> = 300000 -- simulating a longer pause would take seconds
+local CUT_OFF_MS_MAX <const> = 60000 -- a program is cut off in real time, for as long as its lease lasts
 local LOOK_AHEAD <const> = 100 -- requests; without a limit, a long program would take minutes to plan
 local PATH_BYTES_MAX <const> = 200
 local SEQ_FACTOR <const> = 1.5 -- a write with a seq is less likely to be mishandled
+local LOST_WRITE_MAX <const> = 5 -- the highest cost of the lost response of a write, even in a long loop
+local TIE_BREAK <const> = 1e-9 -- keeps the order of the reads that move behind these lost responses
 
 -- The costs of the faults that need no option, by the class of the request.
 local COSTS <const> = {
@@ -19,11 +25,14 @@ local COSTS <const> = {
     lose_request = 5, ["503"] = 5, slow = 6,
   },
   read = { lose_request = 6, ["503"] = 7, ["504"] = 8, slow = 9, kill_after_commit = 9 },
-  wait = { lose_response = 1, slow = 2, kill_after_commit = 4, ["503"] = 5, lose_request = 5 },
-  stream = { slow = 4, lose_response = 5, kill_after_commit = 5 },
+  wait = {
+    lose_response = 1, fail_while_waiting = 1.5, slow = 2, kill_after_commit = 4, ["503"] = 5, lose_request = 5,
+  },
+  stream = { fail_while_waiting = 1.5, slow = 4, lose_response = 5, kill_after_commit = 5 },
 }
 local PAUSE <const> = { write = 1.1, read = 5 }
 local PAUSE_AFTER <const> = { write = 2, read = 2 }
+local CUT_OFF <const> = { lock = 1.3, wait = 3, renewal = 3 }
 local LAG_BEFORE_STALE_READ <const>, LOSE_EVENT <const>, OVERLAP <const> = 1, 1, 2
 local LATE_AFTER_NEXT <const>, OVERTAKEN <const> = 4, 3
 
@@ -59,8 +68,17 @@ local function stale_readers(requests, at)
   return nodes
 end
 
--- Calls add(cost, kind, options) for each fault that can hit a request.
-local function add_faults(requests, at, add)
+-- Returns the key of CUT_OFF for a request of a program that has a lease; nil if there is none.
+local function cut_off_moment(request)
+  if (request.lease_ms_after or math.huge) > CUT_OFF_MS_MAX then return nil end
+  if request.takes_lock then return "lock" end
+  if request.waits or request.events then return "wait" end
+  return request.writes and request.lease_ms and not request.keys[1] and "renewal" or nil
+end
+
+-- Calls add(cost, kind, options) for each fault that can hit a request. `cut` has the moments at which the program is
+-- already cut off: such a run is slow, so each moment is tried once, and that of a lock once for each process.
+local function add_faults(requests, at, cut, add)
   local request <const> = requests[at]
   local class <const> = class_of(request)
   for kind, cost in pairs(COSTS[class]) do add(cost * (request.has_seq and SEQ_FACTOR or 1), kind) end
@@ -68,6 +86,12 @@ local function add_faults(requests, at, add)
   if (request.lease_ms_after or math.huge) <= LEASE_MS_MAX and PAUSE_AFTER[class] then
     add(PAUSE_AFTER[class], "pause_after")
     if request.takes_lock then add(OVERLAP, "pause_overlap") end
+  end
+  local moment <const> = cut_off_moment(request)
+  local name <const> = moment == "lock" and ("%s %s"):format(request.pid, request.keys[1]) or moment
+  if name and not cut[name] then
+    cut[name] = true
+    add(CUT_OFF[moment], "cut_off")
   end
   for after = 0, (request.events or 0) - 1 do
     add(LOSE_EVENT * (after == 0 and 2 or after), "lose_event", { after = after })
@@ -79,25 +103,94 @@ local function add_faults(requests, at, add)
   for node in pairs(stale_readers(requests, at)) do add(LAG_BEFORE_STALE_READ, "lag", { node = node }) end
 end
 
--- Returns the path in the form that c:fault takes, without characters that are special there or in a shell.
+local function count_up(counts, key)
+  counts[key] = (counts[key] or 0) + 1
+  return counts[key]
+end
+
+-- Returns the path in the form that c:fault takes. The id of a lease or of a session becomes `*`.
 -- Returns nil for a target such as `*`, and for a path that is too long for a command line that people copy.
 local function path_of(request)
   local path <const> = request.target:match "^/[^?]*"
   if not path or #path > PATH_BYTES_MAX then return nil end
-  return ((http.percent_decode(path) or path):gsub("[^%w/._-]", function(byte)
-    return ("%%%02X"):format(byte:byte())
-  end))
+  local encoded <const> = key_patterns.encode(http.percent_decode(path) or path)
+  for at, part in encoded:gmatch "()([^/]+)" do
+    if not request.keys[1] and (part:find "^%d+$" or key_patterns.has_id(part)) then
+      return encoded:sub(1, at - 1) .. "*"
+    end
+  end
+  return encoded
 end
 
--- Returns a text that similar requests share, such as the writes of job/1 and job/2.
-local function shape_of(request)
-  local path <const> = request.target:gsub("=[^&]*", ""):gsub("%x*%d[%x-]*", "0")
-  return ("%s %s %s"):format(request.method, path, request.status)
+-- Returns the pattern of the key that each request is about. In a transaction, this is the key that the program uses
+-- least, and not a lock that each transaction checks.
+local function subjects_of(requests)
+  local uses <const>, patterns <const>, subjects <const> = {}, {}, {}
+  for _, request in ipairs(requests) do
+    for _, key in ipairs(request.keys) do
+      patterns[key] = patterns[key] or key_patterns.of(key)
+      count_up(uses, patterns[key])
+    end
+  end
+  for at, request in ipairs(requests) do
+    for _, key in ipairs(request.keys) do
+      local pattern <const> = patterns[key]
+      local is_usable <const> = key ~= "" and #pattern <= PATH_BYTES_MAX and not key:find "\\x%x%x" -- not UTF-8
+      if is_usable and uses[pattern] < (uses[subjects[at]] or math.huge) then subjects[at] = pattern end
+    end
+  end
+  return subjects
 end
 
-local function count_up(counts, key)
-  counts[key] = (counts[key] or 0) + 1
-  return counts[key]
+-- Returns for each request with a subject how many requests of its method have matched that pattern so far.
+local function key_counts_of(requests, subjects)
+  local models <const>, seen <const>, counts <const> = {}, {}, {}
+  for _, subject in pairs(subjects) do models[subject:gsub("[^/*]+", "x"):match "^.*%*" or ""] = true end
+  for at, request in ipairs(requests) do
+    local matched <const> = {}
+    for _, key in ipairs(request.keys) do
+      for model in pairs(models) do matched[key_patterns.like(key, model)] = true end
+    end
+    for pattern in pairs(matched) do count_up(seen, request.method .. " " .. pattern) end
+    counts[at] = subjects[at] and seen[request.method .. " " .. subjects[at]]
+  end
+  return counts
+end
+
+-- Returns for each request the fields of c:fault that find it in another run. Heartbeats shift the count of a path
+-- that serves several keys, and a random id changes the path. In both cases, the fault names the key.
+local function addresses_of(requests, subjects)
+  local addresses <const>, of_path <const>, of_subject <const> = {}, {}, {}
+  local key_counts <const> = key_counts_of(requests, subjects)
+  for at, request in ipairs(requests) do
+    local path <const> = path_of(request)
+    local route <const> = ("%s %s"):format(request.method, path)
+    addresses[at] = { path = path, count = count_up(of_path, route), route = route }
+    count_up(of_subject, ("%s %s"):format(route, subjects[at]))
+  end
+  for at, address in ipairs(addresses) do
+    local subject <const> = subjects[at]
+    local is_shared <const> = of_subject[("%s %s"):format(address.route, subject)] < of_path[address.route]
+    if subject and (is_shared or not address.path or subject:find "%*") then
+      addresses[at] = { key = subject, count = key_counts[at] }
+    end
+  end
+  return addresses
+end
+
+-- Returns for each request its rank among similar requests, such as the writes of job/1, job/2 and job/3.
+local function ranks_of(requests, subjects)
+  local shapes <const>, totals <const>, places <const>, ranks <const> = {}, {}, {}, {}
+  for at, request in ipairs(requests) do
+    local text <const> = ("%s %s"):format(request.target:gsub("=[^&]*", ""), subjects[at])
+    shapes[at] = ("%s %s %s"):format(request.method, text:gsub("%x*%d[%x-]*", "0"), request.status)
+    count_up(totals, shapes[at])
+  end
+  for at, shape in ipairs(shapes) do
+    local place <const> = count_up(places, shape)
+    ranks[at] = place == 1 and 1 or place == totals[shape] and 2 or place + 0.5 -- the last one comes second
+  end
+  return ranks
 end
 
 local function without_redirects(all)
@@ -123,22 +216,34 @@ end
 -- @treturn integer the number of requests that have trials
 function M.trials(all)
   local requests <const>, trials <const> = without_redirects(all), {}
-  local of_method <const>, of_path <const>, of_shape <const>, totals <const> = {}, {}, {}, {}
-  for _, request in ipairs(requests) do count_up(totals, shape_of(request)) end
+  local subjects <const> = subjects_of(requests)
+  local addresses <const>, ranks <const> = addresses_of(requests, subjects), ranks_of(requests, subjects)
+  local of_method <const>, reads <const>, cut <const> = {}, {}, {}
+  local last_lost_write = 0
   for at, request in ipairs(requests) do
-    local method <const>, path <const>, shape <const> = request.method, path_of(request), shape_of(request)
+    local method <const>, address <const> = request.method, addresses[at]
     local method_count <const> = count_up(of_method, method)
-    local count <const> = path and count_up(of_path, method .. path) or method_count
-    local place <const> = count_up(of_shape, shape)
-    local rank <const> = place == 1 and 1 or place == totals[shape] and 2 or place + 0.5 -- the last one comes second
-    add_faults(requests, at, function(cost, kind, options)
+    add_faults(requests, at, cut, function(cost, kind, options)
       local after <const>, node <const> = options and options.after, options and options.node
-      trials[#trials + 1] = {
-        number = request.number, cost = cost * rank,
-        fault = { kind = kind, after = after, node = node, count = count, method = method, path = path },
-        other_path = { kind = kind, after = after, node = node, count = method_count, method = method },
+      local other <const> = { kind = kind, after = after, node = node, count = method_count, method = method }
+      local trial <const> = {
+        number = request.number, cost = cost * ranks[at], other_path = other,
+        fault = {
+          kind = kind, after = after, node = node, method = method, path = address.path, key = address.key,
+          count = (address.path or address.key) and address.count or method_count,
+        },
       }
+      if not request.writes then
+        reads[#reads + 1] = trial
+      elseif kind == "lose_response" and (request.keys[1] or ranks[at] == 1) then -- not each renewal of a lease
+        trial.cost = math.min(trial.cost, LOST_WRITE_MAX - 1 / trial.cost)
+        last_lost_write = math.max(last_lost_write, trial.cost)
+      end
+      trials[#trials + 1] = trial
     end)
+  end
+  for _, trial in ipairs(reads) do
+    if trial.cost <= last_lost_write then trial.cost = last_lost_write + trial.cost * TIE_BREAK end
   end
   table.sort(trials, is_before)
   return trials, #requests

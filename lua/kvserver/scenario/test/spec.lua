@@ -1,5 +1,5 @@
 --- The value of `kvserver --test --fault`: KIND[=OPTION]:COUNT[:METHOD[:PATH]], such as lose_response:2:PUT:/kv/count.
--- The parts are those of c:fault. OPTION is the one option that the kind takes.
+-- Instead of PATH, key=KEY names a key. The parts are those of c:fault. OPTION is the one option that the kind takes.
 local kinds = require "kvserver.scenario.program.fault_kinds"
 local mistake = require "kvserver.base.mistake"
 local types = require "kvserver.types"
@@ -10,7 +10,7 @@ local M = {}
 --- Stands for a run without a fault.
 M.NONE = "none"
 
-local FORM <const> = "KIND:COUNT[:METHOD[:PATH]], such as lose_response:1:PUT:/kv/count"
+local FORM <const> = "KIND:COUNT[:METHOD[:PATH]], such as lose_response:1:PUT:/kv/count or 503:1:PUT:key=count"
 local COUNT_MAX <const> = 1000000000
 
 local function count_of(text, min)
@@ -38,8 +38,9 @@ function M.parse(text)
   local count <const>, method <const>, path <const> = rest:match "^:([^:]*):?([^:]*):?(.*)$"
   local fault <const> = {
     kind = name, count = count and count_of(count, 1), method = method ~= "" and method or nil,
-    path = path ~= "" and path or nil,
+    key = path and path:match "^key=(.+)$",
   }
+  fault.path = not fault.key and path ~= "" and path or nil
   if not fault.count or not method:find "^[%a_-]*$" or fault.path and not path:find "^/[^?]*$" then return nil, FORM end
   if option == "" then return fault end
   if not kind.takes then return nil, ("%s without ="):format(name) end
@@ -55,8 +56,9 @@ end
 function M.text(fault)
   if not fault.kind then return M.NONE end
   local option <const> = fault[kinds[fault.kind].takes or ""]
+  local place <const> = fault.key and "key=" .. fault.key or fault.path
   return ("%s%s:%d%s%s"):format(fault.kind, option and "=" .. option or "", fault.count,
-    (fault.method or fault.path) and ":" .. (fault.method or "") or "", fault.path and ":" .. fault.path or "")
+    (fault.method or place) and ":" .. (fault.method or "") or "", place and ":" .. place or "")
 end
 
 return M
