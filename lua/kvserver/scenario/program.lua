@@ -4,6 +4,7 @@ local failure = require "kvserver.world.failure"
 local fault = require "kvserver.scenario.verbs.fault"
 local mistake = require "kvserver.base.mistake"
 local outputs = require "kvserver.scenario.program.output"
+local owners = require "kvserver.scenario.program.owners"
 local ports = require "kvserver.scenario.program.ports"
 local processes = require "kvserver.scenario.program.processes"
 local relay = require "kvserver.scenario.program.relay"
@@ -33,21 +34,19 @@ local function running(all)
   return list
 end
 
+-- Returns the program that has opened a connection, and its process if that is known.
 local function sender_of(all, tcp)
   local candidates <const> = running(all)
-  if #candidates < 2 then return candidates[1] or all.list[#all.list] or all.outside end
-  local inode <const> = ports.inode_of_peer(tcp)
-  for _, program in ipairs(inode and candidates or {}) do
-    if program.processes:has_socket(inode) then return program end
-  end
-  return all.outside
+  local program <const>, process <const> = owners.find(candidates, tcp)
+  if program then return program, process end
+  return #candidates < 2 and (candidates[1] or all.list[#all.list]) or all.outside
 end
 
 -- A simulation follows the wall clock while a program can notice the difference. Before the first program, the ports
 -- are open for a program that the user starts.
 local function update_clock(all)
   local follows = #all.list == 0
-  for _, program in ipairs(running(all)) do follows = follows or program.pauses == 0 end
+  for _, program in ipairs(running(all)) do follows = follows or program.pauses == 0 or program.keeps_time == true end
   all.cluster.world:follow_wall_clock(follows)
 end
 
@@ -56,8 +55,9 @@ local function programs_of(cluster)
   local all <const> = { cluster = cluster, list = {}, outside = fault.sender "outside" }
   local recorder <const>, faults <const> = traffic.new(cluster), fault.of(cluster)
   all.ports = ports.open(cluster, function(node, tcp)
+    local sender <const>, process <const> = sender_of(all, tcp)
     relay.start({
-      world = cluster.world, node = node, sender = sender_of(all, tcp), ports = all.ports, recorder = recorder,
+      world = cluster.world, node = node, sender = sender, process = process, ports = all.ports, recorder = recorder,
       faults = faults,
     }, tcp)
   end)

@@ -5,6 +5,7 @@
 local json = require "kvserver.json"
 local owners = require "kvserver.scenario.program.owners"
 local texts = require "kvserver.base.texts"
+local uv = require "luv"
 
 local M = {}
 
@@ -15,6 +16,7 @@ local SLOW <const>, PAUSE_WITHOUT_LEASE <const> = "300ms", "1s"
 local LEASE_STEP_MS <const>, LEASE_MARGIN_MS <const> = 100, 500
 local WAITING_MS <const> = 50 -- a request that has no response after this time waits for a change
 local TAKEOVER_MS_MAX <const> = 6000 -- after a lock delay, Consul's clients try again every 5 s
+local SKIPPED_MS_MIN <const> = 100 -- a simulation that follows the wall clock can catch up by this much
 local QUIET_MS <const>, OTHERS_MS_MAX <const> = 300, 1500
 local LAG_MS_MAX <const>, LAG_AFTER_READ_MS <const>, LAG_BLOCKS_MS <const> = 3000, 200, 100
 
@@ -256,11 +258,13 @@ local function pause(faults, fault, request, lease_ms, moment)
   local sender <const>, world <const> = request.sender, faults.world
   local lasts <const> = fault.lasts or not lease_ms and PAUSE_WITHOUT_LEASE
   faults:tell(fault, request, moment:format(sender.name, lasts and "for " .. lasts or "until its lease had ended"))
-  sender.is_held = true
+  local lead_ms <const> = world:now() - uv.hrtime() / 1e6
+  sender.is_held, sender.keeps_time = true, faults.pauses_in_real_time
   if sender.pause then sender:pause() end
   if lasts then world:sleep(texts.ms(lasts)) else await_expiry(faults.cluster, lease_ms) end
   if sender.resume then sender:resume() end
-  sender.is_held = false
+  sender.is_held, sender.keeps_time = false, nil
+  if world:now() - uv.hrtime() / 1e6 > lead_ms + SKIPPED_MS_MIN then faults.has_skipped_time = true end
 end
 
 -- After a pause, a request or its response still waits until other clients have had their turn, because they can be

@@ -82,23 +82,6 @@ function Ports:translate(text, pattern)
   end))
 end
 
---- Finds the other end of a connection to a port.
--- @param tcp the handle of the connection
--- @treturn ?string the number by which /proc knows that socket
-function M.inode_of_peer(tcp)
-  local peer <const>, own <const> = tcp:getpeername(), tcp:getsockname()
-  if not peer or not own then return nil end
-  local pattern <const> = ("^ *%%d+: %%x+:%04X %%x+:%04X"):format(peer.port, own.port) .. (" +%S+"):rep(6) .. " +(%d+)"
-  for _, path in ipairs { "/proc/net/tcp", "/proc/net/tcp6" } do
-    local file <close> = io.open(path)
-    for line in file and file:lines() or function() end do
-      local inode <const> = line:match(pattern)
-      if inode and inode ~= "0" then return inode end
-    end
-  end
-  return nil
-end
-
 --- Closes the ports.
 function Ports:close()
   for _, port in ipairs(self.list) do port.tcp:close() end

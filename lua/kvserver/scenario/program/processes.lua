@@ -5,7 +5,6 @@
 -- The supervisor adopts orphans, so it knows even a daemon that has left its session. The keeper gives the supervisor
 -- the environment and the pipes of the program. If this process dies, the kernel kills the keeper, and the supervisor
 -- then kills the rest.
-local files = require "kvserver.base.files"
 local mistake = require "kvserver.base.mistake"
 local process = require "kvserver.process"
 local program = require "kvserver.program"
@@ -123,19 +122,6 @@ end
 function Processes:terminate()
   local _, supervisor <const> = find(self)
   if supervisor then uv.kill(supervisor, "sigterm") end
-end
-
---- Returns whether one of the processes has a socket open.
--- @tparam string inode the number of the socket in /proc/net/tcp
--- @treturn boolean
-function Processes:has_socket(inode)
-  for _, pid in ipairs(self.code and {} or program.descendants(self.pid)) do
-    local folder <const> = ("/proc/%d/fd/"):format(pid)
-    for _, name in ipairs(files.names(folder)) do
-      if uv.fs_readlink(folder .. name) == ("socket:[%s]"):format(inode) then return true end
-    end
-  end
-  return false
 end
 
 --- Kills all processes, and blocks until they have ended. No callback runs afterwards.

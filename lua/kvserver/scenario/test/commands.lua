@@ -141,12 +141,26 @@ local function await_leases(self, since, is_over)
   for _, program in ipairs(paused) do program:resume() end
 end
 
--- Waits for the end of a command. Unless --timeout is given, the time that it may have waited for a lease is added.
+local function is_any_cut_off(self)
+  for _, program in ipairs(self.started) do
+    if next(program.cuts) and program:is_running() then return true end
+  end
+  return false
+end
+
+-- Waits for the end of a command. The time of a cut_off does not count. Unless --timeout is given, the time that the
+-- command may have waited for a lease is added.
 local function await(self, program)
   local world <const>, limit_ms <const> = self.world, texts.ms(self.options.limit)
-  local started_ms <const>, within = programs.own_time(program), self.options.limit
+  local started_ms, within = programs.own_time(program), self.options.limit
+  local checked_ms = started_ms
   local function has_ended() return program.code ~= nil end
-  wait_until(self, function() return has_ended() or programs.own_time(program) >= started_ms + limit_ms end)
+  wait_until(self, function()
+    local now_ms <const> = programs.own_time(program)
+    if is_any_cut_off(self) then started_ms = started_ms + now_ms - checked_ms end
+    checked_ms = now_ms
+    return has_ended() or now_ms >= started_ms + limit_ms
+  end)
   if not has_ended() and not self.options.timeout then
     local since <const> = world:now()
     await_leases(self, since, has_ended)

@@ -17,15 +17,20 @@ local M = {}
 --- The seed of the cluster in every run.
 M.SEED = 1
 
---- Returns an upper bound for the real time of the commands of a run (see kvserver.scenario.test.commands).
-M.longest_ms = commands.longest_ms
-
 local PORTS_COUNT <const> = 8
+local FAULT_MS_MAX <const> = 320000 -- the longest lease that the plan waits for, with a margin
 local BYTE_NS <const> = 4 -- as at a real node; with the simulator's default, a megabyte would take over a second
 local SCENARIO <const> = {
   timeout = "24h", -- the program has a limit of its own
   sim = function(seed) return { nodes = 3, seed = seed, connections = true, options = {}, byte_ns = BYTE_NS } end,
 }
+
+--- Returns an upper bound for the real time of M.once with a fault of the plan.
+-- @tparam table options the options of `kvserver --test`, with `limit`
+-- @treturn number
+function M.longest_ms(options)
+  return 2 * commands.longest_ms(options) + FAULT_MS_MAX
+end
 
 --- Returns the command line that runs the command with some faults.
 -- @tparam table options the options of `kvserver --test`
@@ -84,8 +89,8 @@ end
 
 -- Returns the TMPDIR of a run, as a `<close>` value with `path`. A worker has got its own from the search, which also
 -- removes it if the worker is killed.
-local function open_tmpdir(options)
-  if options.worker then return setmetatable({ path = os.getenv "TMPDIR" }, { __close = function() end }) end
+local function open_tmpdir(is_given)
+  if is_given then return setmetatable({ path = os.getenv "TMPDIR" }, { __close = function() end }) end
   local path <const> = files.make_temporary "run"
   return setmetatable({ path = path }, { __close = function() files.remove_tree(path) end })
 end
@@ -101,7 +106,37 @@ local function add_faults(cluster, list)
   end
 end
 
---- Runs the command once, and writes the report.
+local function play(options, listener, is_real_time)
+  local started <const>, log <const> = uv.hrtime(), {}
+  local scenario <const> = { name = M.name(options.fault) }
+  local folder <close> = report.open({ report = options.report, world = "sim" }, scenario, M.SEED)
+  local tmpdir <close> = open_tmpdir(options.worker and not is_real_time)
+  local ports <close> = free_ports.reserve(PORTS_COUNT)
+  local env <const> = { TMPDIR = tmpdir.path }
+  for i, port in ipairs(ports) do env["KVSERVER_PORT_" .. i] = tostring(port) end
+  local run <const> = commands.new(options, env, function(timeout) return replay_of(options, timeout) end)
+  local result <const> = execution.run(scenario.name, SCENARIO, function(c)
+    c:wait_converged()
+    run:play(c, function()
+      faults.of(c).log, faults.of(c).pauses_in_real_time = log, is_real_time
+      add_faults(c, options.fault)
+    end)
+  end, {
+    world = "sim", seed = M.SEED, directory = folder.path, record = true, listener = listener,
+    replay = replay_of(options),
+  })
+  result.ending, result.has_fault = run.ending, run.has_fault
+  result.has_skipped_time = result.cluster and (result.cluster.faults or {}).has_skipped_time
+  result.wall_ms, result.requests = (uv.hrtime() - started) / 1e6, json.array {}
+  for i, request in ipairs(log) do result.requests[i] = summary_of(request) end
+  if not options.worker or result.verdict == "fail" or not options.fault[1].kind then report.write(folder, result) end
+  if result.cluster then result.cluster:destroy() end
+  report.close(folder, result)
+  return result
+end
+
+--- Runs the command, and writes the report. A pause is simulated at full speed, so the program's clock misses it. A
+-- program that relies on its clock would be blamed wrongly. So if such a run fails, a second one in real time decides.
 -- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of
 -- kvserver.scenario.test.spec, and `limit` (the time for each command)
 -- @tparam[opt] function listener gets each line of the run
@@ -117,31 +152,11 @@ end
 --     command_code   the exit code of COMMAND
 --     is_allowed     true if that code was accepted as an honest error
 function M.once(options, listener)
-  local started <const>, log <const> = uv.hrtime(), {}
-  local scenario <const> = { name = M.name(options.fault) }
-  local folder <close> = report.open({ report = options.report, world = "sim" }, scenario, M.SEED)
-  local tmpdir <close> = open_tmpdir(options)
-  local ports <close> = free_ports.reserve(PORTS_COUNT)
-  local env <const> = { TMPDIR = tmpdir.path }
-  for i, port in ipairs(ports) do env["KVSERVER_PORT_" .. i] = tostring(port) end
-  local run <const> = commands.new(options, env, function(timeout) return replay_of(options, timeout) end)
-  local result <const> = execution.run(scenario.name, SCENARIO, function(c)
-    c:wait_converged()
-    run:play(c, function()
-      faults.of(c).log = log
-      add_faults(c, options.fault)
-    end)
-  end, {
-    world = "sim", seed = M.SEED, directory = folder.path, record = true, listener = listener,
-    replay = replay_of(options),
-  })
-  result.ending, result.has_fault = run.ending, run.has_fault
-  result.wall_ms, result.requests = (uv.hrtime() - started) / 1e6, json.array {}
-  for i, request in ipairs(log) do result.requests[i] = summary_of(request) end
-  if not options.worker or result.verdict == "fail" or not options.fault[1].kind then report.write(folder, result) end
-  if result.cluster then result.cluster:destroy() end
-  report.close(folder, result)
-  return result
+  local result <const> = play(options, listener, false)
+  if result.verdict ~= "fail" or not result.has_skipped_time then return result end
+  if not options.report and result.kept then files.remove_tree(result.kept) end
+  if listener then listener { at = result.ms, text = "failed; the run is repeated with the pause in real time" } end
+  return play(options, listener, true)
 end
 
 return M

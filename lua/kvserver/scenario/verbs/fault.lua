@@ -62,7 +62,9 @@ end
 
 --- Returns the faults of a cluster.
 -- @param cluster
--- @return the faults. If the caller sets their field `log` to a list, each request is added to it
+-- @return the faults. If the caller sets their field `log` to a list, each request is added to it.
+-- `has_skipped_time` tells that a program's clock has missed a part of a pause; setting `pauses_in_real_time` prevents
+-- that
 function M.of(cluster)
   if cluster.faults then return cluster.faults end
   local self <const> = setmetatable({
