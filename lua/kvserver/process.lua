@@ -89,6 +89,7 @@ end
 -- @tparam table spec
 -- @tparam {string,...} spec.args the program and its arguments
 -- @tparam string spec.stdin the input of the child (default: empty)
+-- @tparam boolean spec.keeps_stdin true: the input stays open for `write`
 -- @tparam table spec.env name -> value, added to the inherited environment; false removes a variable
 -- @tparam string spec.cwd the working directory
 -- @tparam string|table spec.stderr "inherit" uses the stderr of this process, and {path =} appends to a file. By
@@ -113,6 +114,7 @@ function M.spawn(spec)
   }, function(code, signal)
     self.exit_status = { code = code, signal = signal }
     self.handle:close()
+    if self.stdin then self.stdin:close() end
     self:changed()
   end)
   if stderr_file then uv.fs_close(stderr_file) end
@@ -123,8 +125,20 @@ function M.spawn(spec)
   self.handle, self.pid = handle, pid
   collect(self, stdout, "stdout")
   if stderr_pipe then collect(self, stderr_pipe, "stderr") end
-  feed(stdin, spec.stdin or "")
+  if spec.keeps_stdin then
+    self.stdin = stdin
+    if spec.stdin then self:write(spec.stdin) end
+  else
+    feed(stdin, spec.stdin or "")
+  end
   return self
+end
+
+--- Adds to the input of a child that was started with `keeps_stdin`, if it has not ended.
+-- @tparam string text
+function Process:write(text)
+  if not self.stdin then mistake.raise "Process:write: expected a child that was started with keeps_stdin" end
+  if not self.exit_status and text ~= "" then self.stdin:write(text) end
 end
 
 --- Sends a signal to the child, if it has not ended.
@@ -207,7 +221,7 @@ end
 local FIELDS <const> = {
   args = { items = "word" }, stdin = "string", env = { values = { any_of = { "word", "boolean" } } }, cwd = "string",
   stderr = { any_of = { { choices = { "inherit" } }, { fields = { path = "string" }, needs = { "path" } } } },
-  detached = "boolean", timeout_ms = "number",
+  detached = "boolean", keeps_stdin = "boolean", timeout_ms = "number",
 }
 local SPEC <const> = signature.required("spec", { fields = FIELDS, needs = { "args" } })
 local TIMEOUT <const> = signature.optional("timeout_ms", "number")
@@ -216,6 +230,7 @@ signature.functions(M, "process.", { spawn = { SPEC }, run = { SPEC } })
 signature.methods(Process, "Process:", {
   kill = { signature.optional("signal", "word") },
   wait = { TIMEOUT },
+  write = { signature.required("text", "string") },
   wait_line = { signature.required("pattern", "pattern"), TIMEOUT },
 })
 

@@ -25,6 +25,13 @@ describe("process.run", function()
     assert.are.equal("", process.run(sh("cat")).stdout)
   end)
 
+  it("keeps stdin open for later input if asked to", function()
+    local child <close> = process.spawn(sh("read a; echo got $a; head -n1", { stdin = "1\n", keeps_stdin = true }))
+    child:wait_line "got 1"
+    child:write "2\n"
+    assert.are.equal("got 1\n2\n", child:wait().stdout)
+  end)
+
   it("accepts a child that does not read its stdin", function()
     assert.are.equal(0, process.run(sh("exit 0", { stdin = ("x"):rep(1000000) })).code)
   end)

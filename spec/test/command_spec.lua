@@ -118,6 +118,22 @@ describe("kvserver --test", function()
     end)
   end
 
+  it("prints and writes the groups so far when it is interrupted", function()
+    dir:write("app.sh", [[
+      echo >>runs; curl -s $KVSERVER_URL/kv/k
+      case $(wc -l <runs) in 1) ;; 2) exit 4 ;; 3) exit 5 ;; *) touch waiting; exec sleep 1000 ;; esac]])
+    local run <close> = start(dir, with("--keep-going", "--jobs", "1", "--report", "r", "--junit", "j.xml"),
+      ". ./app.sh")
+    wait_until(function() return uv.fs_stat(dir.path .. "/waiting") end)
+    run:kill "sigint"
+    local done <const> = run:wait()
+    assert.equal(130, done.code, done.stderr)
+    assert.matches("group 1 of 2.*exited with 4.*group 2 of 2.*exited with 5.*INTERRUPTED: tried 2 of", done.stdout)
+    assert.matches('tests="3" failures="2"', dir:read "j.xml")
+    assert.matches("exited with 4", dir:read "r/latest/verdict.json")
+    assert.equal(3, #dir:names "r")
+  end)
+
   it("writes the report of a single run that is interrupted", function()
     local run <close> = start(dir, { "--fault", "none", "--timeout", "5m", "--report", "r" },
       "touch waiting; exec sleep 1000")

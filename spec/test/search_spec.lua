@@ -27,7 +27,9 @@ local function search_with(options, program)
       has_fault = fault.kind ~= nil and has_fault ~= false, replay = specs.text(fault), requests = REQUESTS,
     }
   end
-  options["for"], options.limit, options.jobs = "1h", "60s", options.jobs or 1
+  function pool.has_idle_processor() return options.is_idle end
+  options["for"], options.limit = "1h", "60s"
+  options.jobs, options.extra_jobs = options.jobs or 1, options.extra_jobs or 0
   search = searches.new(options, pool)
   if search:begin().verdict ~= "fail" then search:find() end
   return search, search:findings(), summary.search(search, search:findings(), 0)
@@ -59,6 +61,21 @@ describe("the search of kvserver --test", function()
     assert.same({ 1, 1 }, { #findings, search.tried })
     assert.equal(search.trials[1].fault, findings[1].fault)
   end)
+
+  for is_idle, expected in pairs { [true] = 3, [false] = 1 } do
+    it(is_idle and "starts extra runs while a processor is idle" or "starts no extra run on a busy machine", function()
+      local active, most, is_full = 0, 0, task.event()
+      search_with({ extra_jobs = 2, is_idle = is_idle }, function(fault, runs_count)
+        active = active + 1
+        most = math.max(most, active)
+        if active == expected and fault.kind then is_full:set() end
+        if fault.kind then is_full:wait() end
+        if runs_count == 2 then task.sleep(30) end -- time for a run that must not start
+        active = active - 1
+      end)
+      assert.equal(expected, most)
+    end)
+  end
 
   it("names the options that go on after an error, but not after a crash", function()
     local _, _, text = search_with({}, function(fault) return fault.kind and exit(7) end)

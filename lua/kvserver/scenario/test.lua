@@ -27,6 +27,7 @@ local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong 
 local FOR <const>, LIMIT <const> = "60s", "60s"
 local JOBS_MIN <const>, JOBS_MAX <const> = 4, 1024
 local JOBS_PER_PROCESSOR <const> = 2 -- a run mostly waits
+local EXTRA_JOBS <const> = 8 -- they start runs only while a processor is idle
 local EXIT_PASSED <const>, EXIT_FAILED <const>, EXIT_UNDECIDED <const> = 0, 1, 3
 local SIGNAL_EXITS <const> = { sighup = 129, sigint = 130, sigterm = 143 }
 
@@ -55,12 +56,13 @@ M.options = {
     help = "Fail a run that takes longer (default: 60s; with a fault from the search, 15s plus five times the first "
       .. "run)" },
   { flag = "--jobs", argument = "N", parse = values.integer(1, JOBS_MAX),
-    help = "Number of runs at the same time (default: two per processor, and at least 4)" },
+    help = "Number of runs at the same time (default: two per processor, at least 4, and up to 8 more while a "
+      .. "processor is idle)" },
   { flag = "--report", argument = "DIR", completes = "directory",
     help = "Write the report of each printed failure to DIR; if none fails, that of the run without faults" },
   { flag = "--junit", argument = "FILE", completes = "file", help = "Write the results to FILE, as JUnit XML" },
   { flag = "--help", help = "Print this text and exit" },
-  { flag = "--worker", argument = "LIMIT", hidden = true, help = "Send the result of the run to the parent" },
+  { flag = "--worker", hidden = true, help = "Do the runs that the parent asks for" },
 }
 
 local function help()
@@ -87,7 +89,8 @@ local function read(list)
     local ok, problem = files.make_directory(options.report)
     if not ok then arguments.fail("--report: " .. problem, help()) end
   end
-  options["for"], options.limit = options["for"] or FOR, options.worker or options.timeout or LIMIT
+  options["for"], options.limit = options["for"] or FOR, options.timeout or LIMIT
+  options.extra_jobs = options.jobs and 0 or EXTRA_JOBS
   options.jobs = options.jobs or math.max(JOBS_MIN, JOBS_PER_PROCESSOR * uv.available_parallelism())
   return options
 end

@@ -12,12 +12,14 @@ Clock.__index = Clock
 
 local NS_PER_MS <const> = 1e6
 local BEHIND_MS_MAX <const> = 100 -- a simulation that is further behind skips the rest instead of catching up
+local NAP_MS_MAX <const>, NAP_SHARE <const> = 20, 0.25 -- of the time since the last post
+local TURN_MS <const> = 2 -- how long a simulation may catch up without a turn of the event loop
 
 --- Creates the clock of a simulation. At first, it runs as fast as it can.
 -- @param inner a world of kvserver.sim
 -- @return the clock
 function M.new(inner)
-  return setmetatable({ inner = inner, posted = {} }, Clock)
+  return setmetatable({ inner = inner, posted = {}, posted_ms = 0, turned_ms = 0 }, Clock)
 end
 
 --- Sets whether the simulation follows the wall clock.
@@ -37,7 +39,8 @@ end
 -- A callback that is already due can do so after the simulation was closed, so `post` does not touch the simulation.
 -- @tparam function f must not wait
 function Clock:post(f)
-  table.insert(self.posted, { real_ms = uv.hrtime() / NS_PER_MS, f = f })
+  self.posted_ms = uv.hrtime() / NS_PER_MS
+  table.insert(self.posted, { real_ms = self.posted_ms, f = f })
   if self.news then self.news:set() end
 end
 
@@ -51,12 +54,18 @@ local function call_posted(self, until_ms)
   return count > 0
 end
 
--- Lets the event loop run until the simulation has something to do, but not beyond `end_ms`.
+-- Lets the event loop run until the simulation has something to do, or until `end_ms`. Waking up for each heartbeat
+-- and each poll would cost more than simulating them. So while the programs are quiet, the wait lasts a little longer,
+-- and the simulation then catches up.
 local function await_work(self, end_ms)
   if self.posted[1] then return end
+  local real_ms <const> = uv.hrtime() / NS_PER_MS
+  local wait_ms <const> = math.min(end_ms, self.inner:next_event()) - wall_ms(self)
+  if wait_ms <= 0 and real_ms - self.turned_ms < TURN_MS then return end
+  local nap_ms <const> = math.min(NAP_MS_MAX, NAP_SHARE * (real_ms - self.posted_ms))
   self.news = task.event()
-  self.news:wait(math.max(0, math.ceil(math.min(end_ms, self.inner:next_event()) - wall_ms(self))))
-  self.news = nil
+  self.news:wait(wait_ms > 0 and math.ceil(math.max(wait_ms, nap_ms)) or 0)
+  self.news, self.turned_ms = nil, uv.hrtime() / NS_PER_MS
 end
 
 --- Runs the simulation for at most this time, or until a request ends or something is posted.

@@ -8,15 +8,19 @@
 --       for _, message in ipairs(ended.messages) do print(message.event, message.value.verdict) end
 --     end)
 --
+-- A child that does many short jobs calls M.serve, and its parent M.start and M.ask. This saves a start for each job.
+--
 -- A child prints each message at once, as a line of JSON. So the parent also gets the messages from before a crash.
 local json = require "kvserver.json"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
+local uv = require "luv"
 
 local M = {}
 
 local PREFIX <const> = "\1child " -- distinguishes the messages from other lines that a scenario prints
 local MESSAGE <const> = PREFIX .. "([^\n]+)\n"
+local STDIN <const> = 0
 local POLL_MS <const> = 100 -- the interval at which `is_cancelled` is called
 
 --- Sends a message from a child to its parent.
@@ -71,10 +75,67 @@ function M.run(spec)
   }
 end
 
+--- In a child, answers each job of M.ask, until the parent ends.
+-- @tparam function answer gets a job, and returns the answer; both are values that kvserver.json can encode
+function M.serve(answer)
+  local input <const>, text, arrived, is_over = uv.new_pipe(false), "", task.event(), false
+  input:open(STDIN)
+  input:read_start(function(_, bytes)
+    text, is_over = text .. (bytes or ""), not bytes
+    if is_over or text:sub(-1) == "\n" then arrived:set() end
+  end)
+  while arrived:wait() and not is_over do
+    local job <const> = json.decode(text)
+    text, arrived = "", task.event()
+    M.send("answer", answer(job))
+    if is_over then break end
+  end
+  input:close()
+end
+
+--- Starts this program as a child that calls M.serve.
+-- @tparam {string,...} arguments
+-- @return the child (kvserver.process)
+function M.start(arguments)
+  return process.spawn { args = { process.self(), table.unpack(arguments) }, keeps_stdin = true, detached = true }
+end
+
+--- Gives a job to a child of M.start, and waits for its answer. If there is none, the child has ended.
+-- @param child
+-- @param job
+-- @tparam number timeout_ms the child is killed after this time
+-- @tparam function is_cancelled as for M.run
+-- @return the answer; nil if the job was cancelled; or nil and how the child has ended
+function M.ask(child, job, timeout_ms, is_cancelled)
+  local deadline_ms <const> = task.now_ms() + timeout_ms
+  child.stdout, child.stderr = "", ""
+  child:write(json.encode(job) .. "\n")
+  while task.now_ms() < deadline_ms do
+    if is_cancelled() then
+      child:kill "sigint"
+      child:wait()
+      child:destroy()
+      return nil
+    end
+    local has_answered <const>, line <const> = pcall(child.wait_line, child, MESSAGE, POLL_MS)
+    if has_answered then return json.decode(line).value end
+    local ended <const> = child:wait(0)
+    if ended then return nil, why_it_ended(ended) end
+  end
+  child:destroy()
+  return nil, ("the program did not end within %.0f s"):format(timeout_ms / 1000)
+end
+
 local Workers = {}
 
 function Workers:__close()
   for _, worker in ipairs(self) do worker:cancel() end
+end
+
+--- Returns an empty list for tasks, a `<close>` value that cancels them.
+-- @treturn table
+function M.tasks()
+  return setmetatable({}, Workers)
 end
 
 --- Calls a function in several tasks, and waits for all of them. They end with the calling task.
@@ -82,7 +143,7 @@ end
 -- @tparam function work runs one child after the other, as long as there is work
 -- @param ... the arguments of `work`
 function M.in_parallel(jobs, work, ...)
-  local workers <close> = setmetatable({}, Workers)
+  local workers <close> = M.tasks()
   for i = 1, jobs do workers[i] = task.spawn(work, ...) end
   for _, worker in ipairs(workers) do worker:join() end
 end

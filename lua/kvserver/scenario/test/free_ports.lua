@@ -11,6 +11,10 @@ local M = {}
 
 local LOWEST <const>, HIGHEST <const> = 10000, 65535
 local RANGE_MIN <const> = 1000
+local LISTING_MS <const> = 2000 -- the kernel needs many milliseconds to list the sockets, so a listing serves this long
+
+local listing, listed_ms
+local last_block = math.tointeger(uv.os_getpid()) * 101 -- processes with similar ids begin far apart
 
 local Block = {}
 
@@ -29,11 +33,13 @@ end
 
 -- Returns the set of ports that have a socket. That includes closed connections, whose ports stay blocked for a minute.
 local function ports_in_use()
+  if listing and uv.now() - listed_ms < LISTING_MS then return listing end
   local used <const> = {}
   for _, name in ipairs { "tcp", "tcp6", "udp", "udp6" } do
     local file <close> = io.open("/proc/net/" .. name)
     for digits in (file and file:read "a" or ""):gmatch "\n *%d+: %x+:(%x+)" do used[tonumber(digits, 16)] = true end
   end
+  listing, listed_ms = used, uv.now()
   return used
 end
 
@@ -43,8 +49,9 @@ end
 function M.reserve(count)
   local first <const>, last <const> = range()
   local used <const>, blocks_count <const> = ports_in_use(), (last - first + 1) // (count + 1)
-  for attempt = 1, blocks_count do
-    local start <const> = first + (math.tointeger(uv.os_getpid()) + attempt) % blocks_count * (count + 1)
+  for _ = 1, blocks_count do
+    last_block = last_block + 1
+    local start <const> = first + last_block % blocks_count * (count + 1)
     local block <const> = {}
     for port = start, start + count - 1 do block[#block + 1] = not used[port] and port or nil end
     if #block == count then

@@ -17,7 +17,9 @@ local M = {}
 --- The seed of the cluster in every run.
 M.SEED = 1
 
-local PORTS_COUNT <const> = 8
+--- The number of free ports that the commands of a run get.
+M.PORTS_COUNT = 8
+
 local FAULT_MS_MAX <const> = 320000 -- the longest lease that the plan waits for, with a margin
 local BYTE_NS <const> = 4 -- as at a real node; with the simulator's default, a megabyte would take over a second
 local SCENARIO <const> = {
@@ -111,9 +113,9 @@ local function play(options, listener, is_real_time)
   local scenario <const> = { name = M.name(options.fault) }
   local folder <close> = report.open({ report = options.report, world = "sim" }, scenario, M.SEED)
   local tmpdir <close> = open_tmpdir(options.worker and not is_real_time)
-  local ports <close> = free_ports.reserve(PORTS_COUNT)
+  local own_ports <close> = (is_real_time or not options.ports) and free_ports.reserve(M.PORTS_COUNT)
   local env <const> = { TMPDIR = tmpdir.path }
-  for i, port in ipairs(ports) do env["KVSERVER_PORT_" .. i] = tostring(port) end
+  for i, port in ipairs(own_ports or options.ports) do env["KVSERVER_PORT_" .. i] = ("%d"):format(port) end
   local run <const> = commands.new(options, env, function(timeout) return replay_of(options, timeout) end)
   local result <const> = execution.run(scenario.name, SCENARIO, function(c)
     c:wait_converged()
@@ -138,7 +140,7 @@ end
 --- Runs the command, and writes the report. A pause is simulated at full speed, so the program's clock misses it. A
 -- program that relies on its clock would be blamed wrongly. So if such a run fails, a second one in real time decides.
 -- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of
--- kvserver.scenario.test.spec, and `limit` (the time for each command)
+-- kvserver.scenario.test.spec, `limit` (the time for each command), and in a worker `ports` (reserved ones)
 -- @tparam[opt] function listener gets each line of the run
 -- @treturn table the result of kvserver.scenario.run.execution, and:
 --

@@ -23,11 +23,13 @@ local Search = {}
 Search.__index = Search
 
 local LIMIT_MS <const>, LIMIT_FACTOR <const> = 15000, 5 -- for the command, from its time without faults
+local IDLE_POLL_MS <const> = 10
 local REPEATS <const> = 2
 local REPEATS_MS <const>, REPEATS_SHARE <const> = 5000, 0.1 -- they may take this time, or this share of --for
 
 --- Creates a search.
--- @tparam table options the options of `kvserver --test`, with `limit` (the time for the first run), `for` and `jobs`
+-- @tparam table options the options of `kvserver --test`, with `limit` (the time for the first run), `for`, `jobs`
+-- and `extra_jobs`
 -- @tparam table pool of kvserver.scenario.test.workers
 -- @return the search. `results` lists the runs that have ended, and `trials` the planned ones. Of these, `tried` are
 -- done, `unreached` are done without their fault, and `survived` have passed. `covered` is the set of the requests
@@ -116,18 +118,43 @@ local function can_go_on(self)
 end
 
 -- A trial that has begun goes on after the deadline. Otherwise, the runs that hang would be the ones that never count.
+local function try_and_count(self, trial)
+  trial.result = try(self, trial)
+  if not trial.result then
+    table.insert(self.queue, trial)
+  elseif trial.result.verdict == "fail" and not self.options.keep_going then
+    accuse(self, trial)
+  else
+    count(self, trial)
+    if trial.result.verdict == "fail" then add_failure(self, trial) end
+  end
+end
+
+-- Tries faults until one is suspected, or none may start. Runs wait for elections, leases and the program's own timers,
+-- so extra runs start while a processor is idle. They start one by one, because each may be about to use it.
 local function work(self)
-  while can_go_on(self) and not self.suspect do
+  local options <const>, active_count, ended = self.options, 0, task.event()
+  local tasks <close> = children.tasks()
+  local function start()
     local trial <const> = table.remove(self.queue)
-    trial.result = try(self, trial)
-    if not trial.result then
-      table.insert(self.queue, trial)
-    elseif trial.result.verdict == "fail" and not self.options.keep_going then
-      accuse(self, trial)
-    else
-      count(self, trial)
-      if trial.result.verdict == "fail" then add_failure(self, trial) end
+    active_count = active_count + 1
+    table.insert(tasks, task.spawn(function()
+      local ok <const>, why <const> = pcall(try_and_count, self, trial)
+      active_count, self.error = active_count - 1, self.error or not ok and why
+      ended:set()
+    end))
+  end
+  local function is_wanted() return can_go_on(self) and not self.suspect end
+  while true do
+    while is_wanted() and active_count < options.jobs do start() end
+    if active_count == 0 then return end
+    local has_room <const> = is_wanted() and active_count < options.jobs + options.extra_jobs
+    if ended:wait(has_room and IDLE_POLL_MS or nil) then
+      ended = task.event()
+    elseif is_wanted() and self.pool:has_idle_processor() then
+      start()
     end
+    if self.error then error(self.error, 0) end
   end
 end
 
@@ -162,7 +189,7 @@ end
 --- Tries the faults until one makes the command fail again and again; with --keep-going, tries all of them.
 function Search:find()
   while can_go_on(self) do
-    children.in_parallel(self.options.jobs, work, self)
+    work(self)
     local suspect <const> = self.suspect
     self.suspect = nil
     if suspect then

@@ -1,14 +1,16 @@
---- Gives each run of a search a child process, so that runs can overlap, and that a crash ends only one of them.
+--- Does the runs of a search in child processes, so that they can overlap. A worker does one run after the other, each
+-- with a new cluster, because starting a worker costs as much as a short run.
 --
 --     local pool <close> = workers.new(options)   -- in the parent
 --     local result = pool:run(fault, "20s")
 --
---     workers.serve(options)                      -- in the child, which is `kvserver --test --worker LIMIT`
+--     workers.serve(options)                      -- in the child, which is `kvserver --test --worker`
 local children = require "kvserver.scenario.run.children"
 local files = require "kvserver.base.files"
+local free_ports = require "kvserver.scenario.test.free_ports"
 local report = require "kvserver.scenario.run.report"
 local run = require "kvserver.scenario.test.run"
-local texts = require "kvserver.base.texts"
+local specs = require "kvserver.scenario.test.spec"
 local uv = require "luv"
 
 local M = {}
@@ -16,28 +18,41 @@ local M = {}
 local Pool = {}
 Pool.__index = Pool
 
-local MARGIN_MS <const> = 120000
+local MARGIN_MS <const> = 120000 -- beyond the time for a run and its repetition in real time
 
---- The main function of a worker. Runs the command once, and sends the result to the parent.
--- @tparam table options as kvserver.scenario.test.run takes them
+--- The main function of a worker. Does the runs that the parent asks for.
+-- @tparam table options the options of `kvserver --test`
 function M.serve(options)
-  local result <const> = run.once(options)
-  children.send("result", {
-    name = result.name, world = result.world, verdict = result.verdict, why = result.why, wall_ms = result.wall_ms,
-    replay = result.replay, kept = result.kept, ending = result.ending, has_fault = result.has_fault,
-    requests = not options.fault[1].kind and result.requests or nil,
-  })
+  children.serve(function(job)
+    options.fault, options.limit, options.ports = { assert(specs.parse(job.fault)) }, job.limit, job.ports
+    options.report = job.folder .. "/report"
+    assert(uv.os_setenv("TMPDIR", job.folder .. "/tmp"))
+    local result <const> = run.once(options)
+    return {
+      name = result.name, world = result.world, verdict = result.verdict, why = result.why, wall_ms = result.wall_ms,
+      replay = result.replay, kept = result.kept, ending = result.ending, has_fault = result.has_fault,
+      requests = not options.fault[1].kind and result.requests or nil,
+    }
+  end)
 end
 
 --- Creates a pool, with a temporary folder for the files of its runs.
 -- @tparam table options the options of `kvserver --test`
 -- @return the pool, a `<close>` value
 function M.new(options)
-  return setmetatable({ options = options, folder = files.make_temporary "test", runs_count = 0 }, Pool)
+  local arguments <const> = run.arguments(options, {})
+  table.move({ "--worker", "--", table.unpack(options.words) }, 1, #options.words + 2, #arguments + 1, arguments)
+  return setmetatable({
+    options = options, arguments = arguments, folder = files.make_temporary "test", runs_count = 0, workers = {},
+    idle = {},
+  }, Pool)
 end
 
---- Removes the files of all runs.
+--- Ends the workers, and removes the files of all runs.
 function Pool:close()
+  for worker in pairs(self.workers) do worker:kill() end
+  for worker in pairs(self.workers) do worker:destroy() end
+  self.workers, self.idle = {}, {}
   files.remove_tree(self.folder)
 end
 
@@ -51,28 +66,31 @@ Pool.__close = Pool.close
 function Pool:run(fault, limit, is_cancelled)
   if is_cancelled() then return nil end
   self.runs_count = self.runs_count + 1
-  local folder <const>, list <const> = ("%s/%d"):format(self.folder, self.runs_count), {}
+  local folder <const> = ("%s/%d"):format(self.folder, self.runs_count)
   assert(files.make_directory(folder))
   assert(files.make_directory(folder .. "/tmp"))
-  for _, part in ipairs {
-    run.arguments(self.options, { fault }), { "--worker", limit, "--report", folder .. "/report", "--" },
-    self.options.words,
-  } do
-    table.move(part, 1, #part, #list + 1, list)
+  local ports <close> = free_ports.reserve(run.PORTS_COUNT)
+  local worker <const> = table.remove(self.idle) or children.start(self.arguments)
+  self.workers[worker] = true
+  local result <const>, why <const> = children.ask(worker,
+    { fault = specs.text(fault), limit = limit, folder = folder, ports = { table.unpack(ports) } },
+    2 * run.longest_ms(setmetatable({ limit = limit }, { __index = self.options })) + MARGIN_MS, is_cancelled)
+  if not result then
+    self.workers[worker] = nil
+    return why and error(("the run of %s has failed: %s"):format(run.name { fault }, why), 0)
   end
-  local ended <const> = children.run {
-    arguments = list, env = { TMPDIR = folder .. "/tmp" }, is_cancelled = is_cancelled,
-    timeout_ms = (run.longest_ms and run.longest_ms(setmetatable({ limit = limit }, { __index = self.options }))
-      or texts.ms(limit)) + MARGIN_MS,
-  }
-  if not ended then return nil end
-  if ended.has_timed_out or not ended.messages[1] then
-    error(("the run of %s has failed: %s"):format(run.name { fault }, ended.why), 0)
-  end
-  local result <const> = ended.messages[1].value
+  table.insert(self.idle, worker)
   result.folder = folder
   if result.verdict ~= "fail" and fault.kind then self:discard(result) end
   return result
+end
+
+--- Returns whether a processor has nothing to do at this moment.
+-- @treturn boolean
+function Pool.has_idle_processor()
+  local file <close> = io.open "/proc/loadavg"
+  local running <const> = tonumber((file and file:read "a" or ""):match "(%d+)/")
+  return running ~= nil and running - 1 < uv.available_parallelism() -- one of them is this process
 end
 
 --- Removes the files of a run whose report is not needed.
