@@ -204,7 +204,8 @@ describe("the requests of a program", function()
       local session <const> = { path = "/v1/session/info/" .. id, lasts_ms = 21000, delay_ms = 1000 }
       assert.same(session, p:send("PUT", "/v1/kv/l?acquire=" .. id, "me").meaning.lease)
       assert.same(session, p:send("PUT", "/v1/session/renew/" .. id).meaning.lease)
-      assert.equal(session.path, p:send("PUT", "/v1/session/destroy/" .. id).meaning.ends_lease)
+      local destroy <const> = p:send("PUT", "/v1/session/destroy/" .. id).meaning
+      assert.same({ session.path, 1000 }, { destroy.ends_lease, destroy.lock_delay_ms })
     end)
   end)
 end)

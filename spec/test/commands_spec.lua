@@ -83,6 +83,11 @@ describe("a run of kvserver --test", function()
     has(run(1, "none", { "--daemon", "false", "--allow-exit", "1" }, "sleep 1000"), "FAIL: false exited with 1")
   end)
 
+  it("shows the output of the command that the fault has hit, if another one fails", function()
+    has(run(1, "lose_response:1", { "--check", "false" }, PUT .. " || echo gave up"),
+      "then check exited with 1\n  the output of your program:\n  | gave up\n")
+  end)
+
   it("kills a daemon that ignores SIGTERM", function()
     run(0, "none", { "--daemon", "trap '' TERM; echo $$ >pid; exec sleep 1000" },
       "until test -s pid; do sleep 0.01; done")

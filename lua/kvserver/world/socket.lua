@@ -13,7 +13,9 @@ local function wrap(world, tcp, on_data)
   return self
 end
 
+-- luv calls the read callback once more after close_reset, when the world may already be closed.
 local function report(self, bytes)
+  if not self.tcp then return end
   self.world:post(function()
     if self.tcp then self.on_data(bytes) end
   end)

@@ -12,7 +12,7 @@
 --
 --   ops, is_batch     the operations on keys, and whether they are a batch
 --   see(reply)        records the result of an executed request in the operations
---   leases(reply, known)  after a success, returns `lease` and `ends_lease` of the meaning
+--   leases(reply, known)  after a success, returns `lease`, `ends_lease` and `lock_delay_ms` of the meaning
 --   writes, stale, waits, keys  as in the meaning (default for keys: the keys of the operations)
 --   is_conditional    true if a condition guards all operations
 --   is_unreadable     true for a write of keys that seems to be malformed
@@ -50,7 +50,7 @@ function M.new(cluster)
     known = {
       read_policy = cluster.config.read_policy,
       leases = {}, locks = {}, -- the `lease` of a meaning, by the number of the lease and by the key of the lock
-      sessions = {}, -- id -> lease and keeps_keys
+      sessions = {}, -- id -> lease, delay_ms and keeps_keys
     },
   }, Recorder)
 end
@@ -122,10 +122,10 @@ end
 -- (with names in lower case), body, and process (pid and name) if it is known
 -- @treturn table the entry of the request, with the method `finish`, `operations` (at least one) and `meaning`. The
 -- meaning has the booleans writes, stale, overwrites (an unconditional put or delete), has_seq, waits and consul, and
--- the list keys. If the request succeeds, `finish` can add two fields. `lease` is something that expires and can act as
+-- the list keys. If the request succeeds, `finish` can add fields. `lease` is something that expires and can act as
 -- a lock, which the request has created or used: `path` identifies it, and `lasts_ms` is the time from its last renewal
 -- until another client can take the lock; `delay_ms` is the lock delay in this time. `ends_lease` is the path of such a
--- thing that the request has given up
+-- thing that the request has given up, and `lock_delay_ms` the time for which its locks then stay blocked
 function Recorder:begin(given)
   local request <const> = http.parse(given)
   local api <const> = request.path:find "^/v1/" and consul or native
@@ -154,7 +154,9 @@ end
 
 local function note_leases(entry, reply)
   local known <const>, meaning <const> = entry.recorder.known, entry.meaning
-  if entry.action.leases then meaning.lease, meaning.ends_lease = entry.action.leases(reply, known) end
+  if entry.action.leases then
+    meaning.lease, meaning.ends_lease, meaning.lock_delay_ms = entry.action.leases(reply, known)
+  end
   for _, op in ipairs(entry.operations) do
     local lock <const> = op.kind == "delete" and not op.skipped and not op.is_prefix and known.locks[op.key]
     if lock then meaning.ends_lease = lock.path end

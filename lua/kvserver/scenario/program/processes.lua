@@ -49,7 +49,6 @@ local function open_output(self, name, on_output)
   pipe:open(ends.read)
   self.pipes[name] = pipe
   pipe:read_start(function(_, bytes)
-    if not self.pipes[name] then return end -- the callback was already due when `destroy` ran
     on_output(name, bytes)
     if bytes then return end
     pipe:close()

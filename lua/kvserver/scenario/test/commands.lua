@@ -78,7 +78,15 @@ end
 
 local function fail(self, kind, program, what)
   set_ending(self, kind, program)
-  failure.raise(programs.failure(program, what or ("exited with %d"):format(program.code), story_of(self, program)))
+  what = what or ("exited with %d"):format(program.code)
+  local why <const> = programs.failure(program, what, story_of(self, program))
+  for _, other in ipairs(self.started) do -- a check often fails silently, and the victim of the fault knows why
+    local lines <const> = other ~= program and faults.story(other) and other.out:excerpt().lines or {}
+    if lines[1] then
+      why.failed = ("%s\nthe output of %s:\n| %s"):format(why.failed, other.name, table.concat(lines, "\n| "))
+    end
+  end
+  failure.raise(why)
 end
 
 local function kind_of(code)

@@ -10,29 +10,26 @@ local Leases = {}
 Leases.__index = Leases
 
 local TERM_POLL_MS <const> = 200
-
---- A lease that lasts longer than this counts as one that never ends.
-M.LONGEST_MS = 3 * 3600 * 1000
+local LONGEST_MS <const> = 3 * 3600 * 1000 -- a longer lease counts as one that never ends
 
 local function observe(self, meaning)
-  local now <const> = self.world:now()
-  if meaning.lease then self.by_path[meaning.lease.path] = { used_at = now, lasts_ms = meaning.lease.lasts_ms } end
-  if meaning.ends_lease then
-    self.by_path[meaning.ends_lease] = meaning.lock_delay_ms and { used_at = now, lasts_ms = meaning.lock_delay_ms }
-  end
+  local now <const>, lease <const> = self.world:now(), meaning.lease
+  if lease then self.by_path[lease.path] = { used_at = now, from = now, lasts_ms = lease.lasts_ms } end
+  if not meaning.ends_lease then return end
+  local old <const> = self.by_path[meaning.ends_lease]
+  self.by_path[meaning.ends_lease] = meaning.lock_delay_ms
+    and { used_at = old and old.used_at or now, from = now, lasts_ms = meaning.lock_delay_ms }
 end
 
 local function follow_elections(self, cluster)
-  local _, last_term = cluster:leader()
+  local last_term, led_at = select(2, cluster:leader()), 0
   while true do
     self.world:sleep(TERM_POLL_MS)
     local leader <const>, term <const> = cluster:leader()
     for _, lease in pairs(leader and term ~= last_term and self.by_path or {}) do
-      if (lease.restarted_at or lease.used_at) + lease.lasts_ms > self.led_at then
-        lease.restarted_at = self.world:now()
-      end
+      if lease.from + lease.lasts_ms > led_at then lease.from = self.world:now() end
     end
-    if leader then last_term, self.led_at = term, self.world:now() end
+    if leader then last_term, led_at = term, self.world:now() end
   end
 end
 
@@ -40,7 +37,7 @@ end
 -- @param cluster
 -- @return the leases
 function M.follow(cluster)
-  local self <const> = setmetatable({ world = cluster.world, by_path = {}, led_at = 0 }, Leases)
+  local self <const> = setmetatable({ world = cluster.world, by_path = {} }, Leases)
   table.insert(faults.of(cluster).observers, function(request) observe(self, request.meaning) end)
   cluster.world:spawn(follow_elections, self, cluster)
   return self
@@ -52,8 +49,8 @@ end
 function Leases:end_ms(since)
   local latest = 0
   for _, lease in pairs(self.by_path) do
-    if lease.used_at <= since and lease.lasts_ms <= M.LONGEST_MS then
-      latest = math.max(latest, (lease.restarted_at or lease.used_at) + lease.lasts_ms)
+    if lease.used_at <= since and lease.lasts_ms <= LONGEST_MS then
+      latest = math.max(latest, lease.from + lease.lasts_ms)
     end
   end
   return latest

@@ -53,7 +53,7 @@ local function keep_session(known, id, fields)
   delay_ms = math.min(delay_ms, DELAY_MS_MAX)
   local lease <const> = ttl_ms and ttl_ms > 0
     and { path = session_path(id), lasts_ms = TTL_FACTOR * ttl_ms + delay_ms, delay_ms = delay_ms } or nil
-  known.sessions[id:lower()] = { lease = lease, keeps_keys = fields.behavior ~= "delete" }
+  known.sessions[id:lower()] = { lease = lease, delay_ms = delay_ms, keeps_keys = fields.behavior ~= "delete" }
   return lease
 end
 
@@ -68,7 +68,7 @@ local function renew(_, id)
 end
 
 local function destroy(_, id)
-  return { leases = function() return nil, session_path(id) end }
+  return { leases = function(_, known) return nil, session_path(id), (known.sessions[id:lower()] or {}).delay_ms end }
 end
 
 -- ---- reads ----

@@ -1,0 +1,95 @@
+-- Tests when a run of `kvserver --test` calls a program hung. The program is a fake, so all times are virtual.
+local commands = require "kvserver.scenario.test.commands"
+local execution = require "kvserver.scenario.run.execution"
+local faults = require "kvserver.scenario.verbs.fault"
+local outputs = require "kvserver.scenario.program.output"
+
+require "kvserver.scenario"
+
+local function fake_program(c, name)
+  local self <const> = faults.sender(name)
+  self.world, self.out, self.pauses, self.paused_ms = c.world, outputs.new(c.world, name), 0, 0
+  function self.output() return "" end
+  function self.is_running() return self.code == nil end
+  function self.pause() self.pauses, self.paused_at = 1, c.world:now() end
+  function self.resume() self.pauses, self.paused_ms = 0, self.paused_ms + c.world:now() - self.paused_at end
+  return self
+end
+
+-- Runs `body(c, send)` as the program, with a limit of 4 s. `send` takes the meaning of a request. Returns the reason
+-- of the failure, the command that repeats the run, and whether the program was paused.
+local function run(body, timeout)
+  local program
+  local result <const> = execution.run("hang", { timeout = "1h" }, function(c)
+    function c.program(_, spec)
+      program = fake_program(c, spec.name)
+      c.world:spawn(function()
+        body(c, function(meaning) faults.of(c).observers[1] { meaning = meaning } end)
+        program.code = 0
+      end)
+      return program
+    end
+    local options <const> = { words = { "fake" }, limit = timeout or "4s", timeout = timeout }
+    commands.new(options, {}, function(time) return "--timeout " .. time end):play(c, function() end)
+  end, { world = "sim", seed = 1 })
+  result.cluster:destroy()
+  return result.why, result.replay, program.paused_ms > 0
+end
+
+local function lease(seconds)
+  return { lease = { path = "/leases/1", lasts_ms = seconds * 1000 } }
+end
+
+local function waits(lease_s, wait_s)
+  return function(c, send)
+    send(lease(lease_s))
+    c.world:sleep(wait_s * 1000)
+  end
+end
+
+describe("the time limit of a command", function()
+  it("lets a program wait for a lease, in real time unless the lease is long", function()
+    assert.same({ [3] = false }, { run(waits(20, 21)) })
+    assert.same({ [3] = true }, { run(waits(120, 121)) })
+  end)
+
+  it("lets a program wait for a lock delay, also of a session without a TTL", function()
+    assert.is_nil((run(function(c, send)
+      send { ends_lease = "/v1/session/info/a", lock_delay_ms = 15000 }
+      c.world:sleep(16000)
+    end)))
+  end)
+
+  it("lets a program wait for a lease that an election has started again", function()
+    assert.is_nil((run(function(c, send)
+      send(lease(20))
+      c.world:sleep(10000)
+      c:leader():transfer(c:followers()[1])
+      c.world:sleep(20000)
+    end)))
+  end)
+
+  it("finds a hang soon after the lease, and repeats the time that it has waited", function()
+    assert.same({ "your program did not end within 22s", "--timeout 22s", false }, { run(waits(20, 1000)) })
+    assert.same({ "your program did not end within 5s", "--timeout 5s", true }, { run(waits(120, 1000)) })
+  end)
+
+  it("is not extended by a lease that has ended, was given up, or is still renewed", function()
+    assert.matches("within 4s$", (run(waits(1, 1000))))
+    assert.matches("within 4s$", (run(function(c, send)
+      send(lease(20))
+      send { ends_lease = "/leases/1" }
+      c.world:sleep(1000000)
+    end)))
+    assert.matches("within 4s$", (run(function(c, send)
+      while true do
+        send(lease(20))
+        c.world:sleep(5000)
+      end
+    end)))
+  end)
+
+  it("is exact with --timeout", function()
+    assert.matches("within 3s$", (run(waits(20, 21), "3s")))
+  end)
+end)
