@@ -62,6 +62,7 @@ local uv = require "luv"
 local watches = require "kvserver.watch"
 
 local call <const> = calls.send
+local tostring <const> = tostring -- the one in the sandbox of scenarios is slower
 
 local M = {}
 
@@ -70,6 +71,7 @@ local REDIRECTS_MAX <const> = 5
 local SMALL_BODY_BYTES <const> = 4096 -- a larger body can take a long time on a slow link
 local WAIT_MS <const> = 30000 -- default time for which the node waits for changes before it answers a watch request
 local READ_OPTIONS <const> = { "read", "min_index" }
+local WRITE_OPTIONS <const> = { "prefix", "limit", "mode" }
 
 local Client = {}
 Client.__index = Client
@@ -199,7 +201,7 @@ function Client:http(method, path, options)
     headers = { ["X-Token"] = self.token, ["X-Console-User"] = self.user, ["X-Cluster"] = self.own_cluster }
     for name, value in pairs(options.headers or {}) do headers[name] = value end
   end
-  local request = { method = method, target = path, headers = headers, body = options.body }
+  local request = { method = method, target = path, headers = headers, body = options.body, timeout_ms = nil }
   local left_ms = options.timeout_ms or self.timeout_ms -- redirects extend it only for a large body
   local deadline_ms <const> = self.clock:now() + left_ms
   for redirects = 0, REDIRECTS_MAX do
@@ -231,12 +233,14 @@ function Client:leave_node()
 end
 
 local function query(options, names)
-  local parts = {}
-  for _, name in ipairs(names) do
-    local value = options and options[name]
-    if value then parts[#parts + 1] = name .. "=" .. httpclient.percent_encode(tostring(value)) end
+  local text = ""
+  for i = 1, options and #names or 0 do
+    local value <const> = options[names[i]]
+    if value then
+      text = text .. (text == "" and "?" or "&") .. names[i] .. "=" .. httpclient.percent_encode(tostring(value))
+    end
   end
-  return #parts > 0 and "?" .. table.concat(parts, "&") or ""
+  return text
 end
 
 local function path_of(key)
@@ -258,7 +262,7 @@ local function write(self, method, path, body, options)
     self.seq = self.seq + 1
     body.seq = self.seq
   end
-  return call(self, method, path .. query(options, { "prefix", "limit", "mode" }), body, options,
+  return call(self, method, path .. query(options, WRITE_OPTIONS), body, options,
     { has_new_seq = not options.seq })
 end
 

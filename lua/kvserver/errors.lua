@@ -50,9 +50,9 @@ end
 -- @treturn string "done", "temporary", "refused" or "unknown"
 function M.class(response, kind)
   if not response then return KINDS[kind] or "unknown" end
-  local is_error <const> = response.err_code or math.type(response.status) == "integer" and response.status > 304
-  if not is_error then return "done" end
-  return M.CODES[response.err_code] or class_of_status(response.status)
+  local code <const>, status <const> = response.err_code, response.status
+  if not code and (status == 200 or math.type(status) ~= "integer" or status <= 304) then return "done" end
+  return M.CODES[code] or class_of_status(status)
 end
 
 --- Returns whether the same request can succeed later, or at another node. The caller must know that a retry is safe.

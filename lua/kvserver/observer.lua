@@ -11,19 +11,19 @@ local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
 
+local next <const> = next -- the order of the nodes does not matter, and the `next` of the sandbox is slower
+
 local READ_MS <const> = 30 -- the shortest time between two reads of the status
 
 -- Detects that a node has installed a snapshot: there is a gap between the previous last index of its log and the
 -- current first index.
-local function detect_snapshot(self, id, status)
-  local last <const> = self.last[id]
-  if last and status.first_index > last.last_index + 1 then self.seen.snapshot_installed = true end
+local function detect_snapshot(self, last, status)
+  if status.first_index > last.last_index + 1 then self.seen.snapshot_installed = true end
 end
 
 -- Detects that a node has truncated its log: the former last entry was removed or replaced, without a restart.
-local function detect_truncation(self, id, status)
-  local last <const> = self.last[id]
-  if self.seen.log_truncated or not last or last.starts ~= status.starts then return end
+local function detect_truncation(self, id, last, status)
+  if self.seen.log_truncated or last.starts ~= status.starts then return end
   local index <const> = last.last_index
   if status.last_index < index then
     self.seen.log_truncated = true
@@ -38,7 +38,7 @@ end
 local function detect_leaders(self, all)
   local leader, count
   count = 0
-  for _, status in pairs(all) do
+  for _, status in next, all do
     if status.role == "leader" then
       count = count + 1
       if not leader or status.term > leader.term then leader = status end
@@ -51,23 +51,24 @@ end
 -- Detects that a leader was elected while a node needed a snapshot. A node needs a snapshot if the leader's log no
 -- longer has the next entry for that node.
 local function detect_lagging(self, all, leader)
-  if not leader then return end
+  if not leader or self.seen.election_while_one_lags then return end
   if self.lagging_in_term and leader.term > self.lagging_in_term then self.seen.election_while_one_lags = true end
   self.lagging_in_term = nil
-  for _, status in pairs(all) do
+  for _, status in next, all do
     if status.last_index + 1 < leader.first_index then self.lagging_in_term = leader.term end
   end
 end
 
 local function read_status(self)
-  local now <const> = self.cluster.world:now()
-  if self.read_at and now < self.read_at + READ_MS then return end
-  self.read_at = now
-  local all <const> = self.cluster:status()
-  for id, status in pairs(all) do
-    detect_snapshot(self, id, status)
-    detect_truncation(self, id, status)
-    self.last[id] = status
+  local world <const>, last <const> = self.cluster.world, self.last
+  local all <const> = world.positions and world:positions() or self.cluster:status()
+  for id, status in next, all do
+    local before <const> = last[id]
+    if before then
+      detect_snapshot(self, before, status)
+      detect_truncation(self, id, before, status)
+    end
+    last[id] = status
   end
   detect_lagging(self, all, detect_leaders(self, all))
 end
@@ -81,11 +82,15 @@ end
 -- a node needed a snapshot)
 function M.watch(cluster)
   local self = { cluster = cluster, last = {}, seen = {} }
-  local conditions = {}
+  local world <const>, seen <const>, conditions <const>, read_at = cluster.world, self.seen, {}, -math.huge
   for _, name in ipairs { "snapshot_installed", "log_truncated", "two_leaders", "election_while_one_lags" } do
     conditions[name] = function()
+      if seen[name] then return true end
+      local now <const> = world:now()
+      if now < read_at + READ_MS then return false end
+      read_at = now
       read_status(self)
-      return self.seen[name] == true
+      return seen[name] == true
     end
   end
   return conditions

@@ -10,7 +10,8 @@ describe("json.encode", function()
     { { json.null, json.array {} }, "[null,[]]" }, { json.array { "x" }, '["x"]' }, { "a/b\\/", [["a/b\\/"]] },
     { 3.0, "3" }, { 1.5, "1.5" }, { 0.1, "0.1" }, { 1 / 3, "0.33333333333333331" }, { 1e300, "1e+300" },
     { math.maxinteger, "9223372036854775807" }, { math.mininteger, "-9223372036854775808" },
-    { { value = "\xff" }, '{"value_base64":"/w=="}' },
+    { { value = "\xff" }, '{"value_base64":"/w=="}' }, { 'a\127\1\n"', [["a\u007f\u0001\n\""]] },
+    { { 1, [3] = 3 }, "[1,null,3]" }, { { [1] = 1, [20] = 2, [0.5] = 3 }, '{"0.5":3,"1":1,"20":2}' },
   }
   for _, case in ipairs(written) do
     it("writes " .. case[2], function() assert.equal(case[2], json.encode(case[1])) end)
@@ -27,7 +28,8 @@ describe("json.encode", function()
   it("raises an error for a value that has no JSON form", function()
     local cycle <const> = {}
     cycle.again = cycle
-    for _, value in ipairs { "\xff", { "\xff" }, { ["\xff"] = 1 }, print, { a = print }, 0 / 0, math.huge, cycle } do
+    for _, value in ipairs { "\xff", { "\xff" }, { ["\xff"] = 1 }, print, { a = print }, 0 / 0, math.huge, cycle,
+      { [true] = 1 }, { [20] = 1, ["20"] = 2 }, { a = "\xff", a_base64 = "" } } do
       assert.is_false((pcall(json.encode, value)))
     end
   end)

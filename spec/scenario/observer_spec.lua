@@ -42,6 +42,25 @@ describe("kvserver.observer", function()
     assert.same({}, seen { calm, grown, grown })
   end)
 
+  it("gets the same values from the positions of a simulated world as from the status of its nodes", function()
+    local world <close> = require("kvserver.world").open("sim", { nodes = 3, seed = 1, config = {
+      snapshot_threshold = 2, segment_bytes = 4096,
+    } })
+    for round = 1, 100 do
+      if round == 50 then world:kill("n3", {}) end
+      world:sleep(LOOK_MS)
+      world:operate(world:leader() or "n1", { op = "put", key = "k", value = ("v"):rep(round * 10) }, 100)
+      local expected <const> = {}
+      for _, id in ipairs(world.ids) do
+        local status <const> = world:status(id)
+        expected[id] = status and status_with {}
+        for name in pairs(expected[id] or {}) do expected[id][name] = status[name] end
+      end
+      assert.same(expected, world:positions())
+    end
+    assert.is_true(world:positions().n1.last_index > 10)
+  end)
+
   it("detects that a snapshot has replaced the log of a node", function()
     assert.same({ "snapshot_installed" }, seen { { n2 = {} }, { n2 = { first_index = 12, last_index = 30 } } })
     assert.same({}, seen { { n2 = {} }, { n2 = { first_index = 11, last_index = 30 } } })

@@ -252,6 +252,18 @@ describe("SIGINT", function()
     end
   end)
 
+  it("ends an endless loop in a task of a simulation, which runs without the hook", function()
+    for _, body in ipairs { "spin()", "coroutine.wrap(spin)()", "coroutine.resume(coroutine.create(spin))" } do
+      local script <close> = child.spawn_script([[
+        local function spin() print "up" io.stdout:flush() while true do end end
+        local world <close> = require("kvserver.world").open("sim", { nodes = 1, seed = 1 })
+        world:run(function() ]] .. body .. " end)")
+      script:wait_line("up")
+      script:kill("sigint")
+      assert.are.equal(130, assert(script:wait(20000)).code)
+    end
+  end)
+
   it("does not end a script that has a SIGINT handler", function()
     local script <close> = child.spawn_script [[
       local uv, task = require "luv", require "kvserver.task"

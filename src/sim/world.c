@@ -249,6 +249,18 @@ void sim_world_node(struct sim_world *world, uint8_t number, struct sim_node_vie
   dkv_leader_hint(server_dkv(node->server), &out->hint);
 }
 
+struct sim_position sim_world_position(struct sim_world *world, uint8_t number) {
+  CHECK(number < world->config.nodes_count && world->nodes[number].up);
+  const struct raft *core = raft_node_core(world->nodes[number].raft);
+  struct log_store *log = &world->nodes[number].storage.log;
+  bool founds = core->role == RAFT_LEADER && !raft_leads(core);
+  return (struct sim_position){.role = raft_role_name(founds ? RAFT_CANDIDATE : core->role),
+                               .term = core->hard_state.term,
+                               .first_index = log->ops->first_index(log),
+                               .last_index = core->last_index,
+                               .last_term = core->last_term};
+}
+
 enum sim_state sim_world_state(const struct sim_world *world, uint8_t number) {
   CHECK(number < world->config.nodes_count);
   const struct sim_node *node = &world->nodes[number];

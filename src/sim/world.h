@@ -135,6 +135,14 @@ struct sim_node_view {
   uint64_t level;
 };
 void sim_world_node(struct sim_world *world, uint8_t number, struct sim_node_view *out);
+
+/* A part of the status of a node, which is much cheaper than the whole view. The node must be up. */
+struct sim_position {
+  const char *role;
+  uint64_t term, first_index, last_index, last_term;
+};
+struct sim_position sim_world_position(struct sim_world *world, uint8_t number);
+
 enum sim_state { SIM_DOWN, SIM_UP, SIM_PAUSED, SIM_FAILED };
 enum sim_state sim_world_state(const struct sim_world *world, uint8_t number);
 /* The role of a node in the newest committed configuration. */

@@ -6,6 +6,8 @@ local texts = require "kvserver.base.texts"
 
 local M = {}
 
+local next <const> = next -- for copies; the `next` of the sandbox sorts the keys
+
 local NAMES_BYTES_MAX <const> = 80 -- a longer list of keys is shortened in the output
 
 --- Returns a string that stands for a key together with a value or a version.
@@ -36,7 +38,7 @@ end
 -- `original` of the copy is the operation itself.
 local function changed(op, kind, expected, saw)
   local copy = { original = op }
-  for name, value in pairs(op) do copy[name] = value end
+  for name, value in next, op do copy[name] = value end
   copy.kind, copy.expected, copy.saw, copy.condition = kind, expected, saw, nil
   return copy
 end

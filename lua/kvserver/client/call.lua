@@ -10,14 +10,13 @@ local M = {}
 
 local NOT_MODIFIED <const> = 304
 local NO_CLUSTER <const> = "0000000000000000" -- X-Cluster of a node that belongs to no cluster yet
-local CONDITIONS <const> = { if_match = "If-Match", if_none_match = "If-None-Match" }
 local NONE <const> = {}
 
 -- ---- one attempt ----
 
 local function decode_response(response)
-  local result, why = { ok = true }, nil
-  if response.status ~= NOT_MODIFIED then result, why = json.decode(response.body) end
+  local result, why
+  if response.status == NOT_MODIFIED then result = { ok = true } else result, why = json.decode(response.body) end
   if type(result) ~= "table" then return nil, "bad_response", why or "expected a JSON object" end
   result.status = response.status
   result.modified = result.modified or math.tointeger(tonumber((response.headers.etag or ""):match '^"(%d+)"$'))
@@ -26,14 +25,17 @@ local function decode_response(response)
   return result
 end
 
+local function etag_of(version)
+  return version == "*" and version or ('"%d"'):format(version)
+end
+
 -- Returns the headers of a request with these options.
 local function headers_of(options)
+  if not options.if_match and not options.if_none_match then return options.headers or nil end
   local headers <const> = {}
-  for name, value in pairs(options.headers or {}) do headers[name] = value end
-  for option, name in pairs(CONDITIONS) do
-    local version <const> = options[option]
-    headers[name] = version and (version == "*" and version or ('"%d"'):format(version)) or headers[name]
-  end
+  for name, value in pairs(options.headers or NONE) do headers[name] = value end
+  if options.if_match then headers["If-Match"] = etag_of(options.if_match) end
+  if options.if_none_match then headers["If-None-Match"] = etag_of(options.if_none_match) end
   return headers
 end
 

@@ -57,13 +57,14 @@ end
 
 -- Returns the keys of the requests that have ended, and keeps the responses for which a task waits.
 local function take_responses(self)
-  local numbers <const> = {}
   self.streams:poll()
-  for i, ended in ipairs(self.inner:responses()) do
-    numbers[i] = ended[1]
+  local list <const> = self.inner:responses()
+  for i = 1, #list do
+    local ended <const> = list[i]
+    list[i] = ended[1]
     if self.responses[ended[1]] then self.responses[ended[1]] = ended end
   end
-  return numbers
+  return list
 end
 
 local function aim_at_next_stop(self)
@@ -107,8 +108,9 @@ function M.open(spec)
   self.requests = requests.new(self.addresses, function(id) return self.inner:console_secret(self.numbers[id]) end,
     function(address, given) return self:connect(address, given) end)
   if spec.record then self.inner:record() end
+  self.now = self.inner:clock()
   self.tasks = virtual.new {
-    now = function() return self.inner:now() end,
+    now = self.now,
     advance = function(ms) return self.pace:advance(ms) end,
     ended = function() return take_responses(self) end,
     on_stop = function() on_stop(self) end,
@@ -207,6 +209,20 @@ function World:status(id)
   return status
 end
 
+--- Returns the part of each node's status that kvserver.observer reads, at a small part of the cost.
+-- @treturn table id -> role, term, first_index, last_index, last_term, starts; only for the nodes that are up
+function World:positions()
+  local all <const>, ids <const> = {}, self.ids
+  for number = 1, #ids do
+    local role <const>, term, first_index, last_index, last_term = self.inner:position(number)
+    all[ids[number]] = role and {
+      role = role, term = term, first_index = first_index, last_index = last_index, last_term = last_term,
+      starts = self.starts[ids[number]],
+    }
+  end
+  return all
+end
+
 --- Returns whether the node has caught up and knows a leader. In this state, a real node answers GET /readyz with 200.
 function World:ready(id)
   if not self.inner:leader() then return false end -- avoids the slower check below while there is no leader
@@ -232,10 +248,11 @@ end
 function World:request(number, request)
   local key <const> = self.inner:send(request, number)
   self.responses[key] = true
-  self.tasks:wait { key = key }
+  self.tasks:wait { key = key, task = nil, is_over = false, value = nil }
   local ended <const> = self.responses[key]
   self.responses[key] = nil
-  return table.unpack(ended, 2, ended[2] and 2 or 4)
+  if ended[2] then return ended[2] end
+  return nil, ended[3], ended[4]
 end
 
 --- Returns a kvserver.client that uses the network and the time of the simulation. Takes the arguments of

@@ -8,6 +8,7 @@
 -- became ready. `wait` can also be called outside a task, or in another coroutine inside a task. In these cases, `wait`
 -- itself runs the other tasks and advances the clock.
 local failure = require "kvserver.world.failure"
+local loop = require "kvserver.loop"
 local mistake = require "kvserver.base.mistake"
 
 local M = {}
@@ -17,6 +18,8 @@ Virtual.__index = Virtual
 
 local Task = {}
 Task.__index = Task
+
+local resume <const>, running <const>, yield <const> = loop.resume, coroutine.running, coroutine.yield
 
 local US_PER_MS <const> = 1000 -- the clock has a resolution of 1 us
 local STEP_MS <const> = 1000 -- maximum time by which the clock advances in one step
@@ -57,32 +60,38 @@ local function begin(self, wait)
     table.insert(wait.ended.joiners, wait)
   end
   if wait.at then
-    local timers <const>, place = self.timers, #self.timers + 1
-    while place > 1 and timers[place - 1].at <= wait.at do place = place - 1 end
-    table.insert(timers, place, wait)
+    local timers <const>, at <const>, place = self.timers, wait.at, #self.timers
+    while place > 0 and timers[place].at <= at do timers[place + 1], place = timers[place], place - 1 end
+    timers[place + 1] = wait
   end
   if wait.key then self.by_key[wait.key] = wait end
 end
 
 local function take_ended(self)
-  for _, key in ipairs(self.ended()) do
-    local wait <const> = self.by_key[key]
+  local keys <const> = self.ended()
+  for i = 1, #keys do
+    local wait <const> = self.by_key[keys[i]]
     if wait then settle(self, wait, true) end
   end
 end
 
 local function next_moment(self)
-  while true do
-    local first <const> = self.timers[#self.timers]
-    if not first then return math.huge end
-    if not first.is_over then return first.at end
-    table.remove(self.timers)
+  local timers <const> = self.timers
+  for i = #timers, 1, -1 do
+    if not timers[i].is_over then return timers[i].at end
+    timers[i] = nil
   end
+  return math.huge
 end
 
 local function take_moments(self)
-  local now <const> = self.now()
-  while next_moment(self) <= now do settle(self, table.remove(self.timers)) end
+  local timers <const>, now <const> = self.timers, self.now()
+  for i = #timers, 1, -1 do
+    local wait <const> = timers[i]
+    if wait.at > now then return end
+    timers[i] = nil
+    settle(self, wait)
+  end
 end
 
 -- ---- tasks ----
@@ -107,25 +116,25 @@ local function end_task(self, task)
   for _, wait in ipairs(task.joiners) do settle(self, wait) end
 end
 
-local function step(self, task)
-  if task.is_over then return end
-  local given <const> = task.given
-  task.given = nil
-  local results
-  if given then
-    results = table.pack(coroutine.resume(task.co, table.unpack(given, 1, given.n)))
+-- Takes the results of `resume`.
+local function after_step(self, task, has_yielded, ok, ...)
+  if has_yielded or coroutine.status(task.co) ~= "dead" then return end
+  if ok then
+    task.results = table.pack(...)
   else
-    results = table.pack(coroutine.resume(task.co))
-  end
-  if coroutine.status(task.co) ~= "dead" then return end
-  if results[1] then
-    task.results = table.pack(table.unpack(results, 2, results.n))
-  else
-    task.error = mistake.recognize(results[2], task.co) or results[2]
+    task.error = mistake.recognize(..., task.co) or ...
     task.trace = mistake.trace(task.co)
     if task ~= self.main then self:fail(task.error, task.trace) end
   end
   end_task(self, task)
+end
+
+local function step(self, task)
+  if task.is_over then return end
+  local given <const> = task.given
+  if not given then return after_step(self, task, resume(task.co)) end
+  task.given = nil
+  return after_step(self, task, resume(task.co, table.unpack(given, 1, given.n)))
 end
 
 --- Ends the task at its current wait.
@@ -152,7 +161,7 @@ local function run_ready(self)
     if self.failure and main and main.wait then settle(self, main.wait) end
     if #list == 0 then return end
     self.ready = {}
-    for _, task in ipairs(list) do step(self, task) end
+    for i = 1, #list do step(self, list[i]) end
   end
 end
 
@@ -165,9 +174,9 @@ local function advance(self)
   self.stopped = nil
   local is_same <const> = stopped ~= nil and stopped.moment == moment
   local until_ms <const> = is_same and stopped.until_ms
-    or now + math.min(math.ceil((moment - now) * US_PER_MS) / US_PER_MS, STEP_MS)
+    or now + (moment - now < STEP_MS and math.ceil((moment - now) * US_PER_MS) / US_PER_MS or STEP_MS)
   if is_same or until_ms > now then
-    local ok, why = self.advance_clock(math.max(0, until_ms - now))
+    local ok, why = self.advance_clock(until_ms > now and until_ms - now or 0)
     if ok == nil then self:fail(why) end
     if why == "stopped" then
       self.stopped = { moment = moment, until_ms = until_ms }
@@ -197,13 +206,13 @@ end
 -- @treturn ?boolean true if the request has ended
 function Virtual:wait(wait)
   begin(self, wait)
-  local task <const> = self.tasks[coroutine.running()]
+  local task <const> = self.tasks[running()]
   if not task then
     local _ <close> = self.surround and self.surround() -- the sandbox of a kv.cluster
     drive(self, wait)
   elseif not wait.is_over then
     wait.task, task.wait = task, wait
-    coroutine.yield()
+    yield()
     task.wait = nil
     if task == self.main and self.failure then error(self.failure, 0) end
   end
@@ -211,7 +220,7 @@ function Virtual:wait(wait)
 end
 
 function Virtual:sleep(ms)
-  self:wait { at = self.now() + ms }
+  self:wait { at = self.now() + ms, task = nil, is_over = false } -- a table that grows later is slower
 end
 
 --- Makes the main task raise an error at its next wait. Later calls do nothing.

@@ -26,7 +26,9 @@ int luaopen_kvserver_editline(lua_State *L);   /* line editing at the terminal, 
 
 int luaopen_kvserver_processgroup(lua_State *L); /* a child process that ends with its parent */
 
-/* Adds the functions of lua_types_commands.c to the table at the top of the stack. */
+/* Add the functions of the files lua_types_NAME.c to the table at the top of the stack. */
 void lua_types_add_commands(lua_State *L);
+void lua_types_add_json(lua_State *L);
+void lua_types_add_shapes(lua_State *L);
 
 #endif

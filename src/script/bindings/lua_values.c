@@ -39,14 +39,20 @@ void lua_check_signature(lua_State *L, int arg, const char *name) {
     lua_pushnil(L);
   else
     lua_pushvalue(L, arg);
-  lua_getglobal(L, "require");
-  lua_pushliteral(L, "kvserver.base.bindings");
-  lua_call(L, 1, 1);
-  lua_getfield(L, -1, "checkers");
+  static const char checkers_key = 0;
+  if (lua_rawgetp(L, LUA_REGISTRYINDEX, &checkers_key) == LUA_TNIL) {
+    lua_getglobal(L, "require");
+    lua_pushliteral(L, "kvserver.base.bindings");
+    lua_call(L, 1, 1);
+    lua_getfield(L, -1, "checkers");
+    lua_copy(L, -1, -3);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &checkers_key);
+    lua_pop(L, 1);
+  }
   lua_getfield(L, -1, name);
-  lua_pushvalue(L, -4);
+  lua_pushvalue(L, -3);
   lua_call(L, 1, 0);
-  lua_pop(L, 3);
+  lua_pop(L, 2);
 }
 
 uint64_t lua_check_natural(lua_State *L, int arg) {

@@ -215,11 +215,13 @@ static void on_ending_signal(int number) {
   int none = 0;
   if (!atomic_compare_exchange_strong(&ending_signal, &none, number)) return;
   end_by_signal_within(BLOCKED_MS);
+  task_restore_hook();
   if (wake_up != NULL) uv_async_send(wake_up);
 }
 
 static void on_sigint(int number) {
   if (atomic_fetch_add(&interrupts, 1) > 0 || atomic_load(&is_cleaning_up)) end_by(number);
+  task_restore_hook();
   if (wake_up != NULL) uv_async_send(wake_up);
 }
 

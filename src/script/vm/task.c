@@ -90,6 +90,60 @@ static void on_count(lua_State *L, lua_Debug *activation) {
   }
 }
 
+/* ---- coroutines without the hook ---- */
+
+/* The coroutine that task_resume_unhooked runs, or NULL. A signal handler on another thread must not touch it. */
+static _Thread_local lua_State *volatile unhooked;
+static lua_CFunction lua_own_create, lua_own_wrap, lua_own_resume; /* the functions of Lua's module `coroutine` */
+
+void task_restore_hook(void) {
+  lua_State *co = unhooked;
+  if (co != NULL && lua_gethook(co) == NULL) lua_sethook(co, on_count, LUA_MASKCOUNT, HOOK_INSTRUCTIONS);
+}
+
+int task_resume_unhooked(lua_State *L) {
+  luaL_checktype(L, 1, LUA_TTHREAD);
+  lua_State *co = lua_tothread(L, 1), *outer = unhooked;
+  if (lua_gethook(co) == on_count) lua_sethook(co, NULL, 0, 0);
+  unhooked = co;
+  if (interrupt_pending()) task_restore_hook();
+  int count = lua_own_resume(L);
+  unhooked = outer;
+  if (interrupt_pending()) task_restore_hook();
+  luaL_checkstack(L, 1, "too many results");
+  lua_pushboolean(L, lua_status(co) == LUA_YIELD);
+  lua_insert(L, -(count + 1));
+  return count + 1;
+}
+
+/* A new coroutine inherits the hook of its creator. */
+static int create_with_hook(lua_State *L) {
+  task_restore_hook();
+  return lua_own_create(L);
+}
+
+static int wrap_with_hook(lua_State *L) {
+  task_restore_hook();
+  return lua_own_wrap(L);
+}
+
+static lua_CFunction function_of(lua_State *L, const char *name) {
+  lua_getfield(L, -1, name);
+  lua_CFunction function = lua_tocfunction(L, -1);
+  lua_pop(L, 1);
+  return function;
+}
+
+void scheduler_wrap_coroutines(lua_State *L) {
+  static const luaL_Reg functions[] = {{"create", create_with_hook}, {"wrap", wrap_with_hook}, {NULL, NULL}};
+  lua_getglobal(L, "coroutine");
+  lua_own_create = function_of(L, "create");
+  lua_own_wrap = function_of(L, "wrap");
+  lua_own_resume = function_of(L, "resume");
+  luaL_setfuncs(L, functions, 0);
+  lua_pop(L, 1);
+}
+
 /* ---- pending operations ---- */
 
 static void release_results(struct script_pending *pending) {
@@ -508,6 +562,7 @@ struct task *task_spawn(lua_State *L, int args_count) {
     lua_setfield(L, -2, "__gc");
   }
   lua_setmetatable(L, -2);
+  task_restore_hook();
   task->co = lua_newthread(L);
   lua_setiuservalue(L, -2, SLOT_COROUTINE);
   lua_insert(L, -(args_count + 2));

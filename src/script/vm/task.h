@@ -74,12 +74,20 @@ struct task *task_spawn(lua_State *L, int args_count);
 bool task_push_failure(lua_State *L, int handle_index);
 /* Lets the loop and the other tasks run. Use it as `return task_yield(L);` in a lua_CFunction. */
 int task_yield(lua_State *L);
+/* The Lua function loop.resume(co, ...) -> whether the coroutine has yielded, and the results of coroutine.resume.
+ * Any hook makes Lua check each instruction. A coroutine inside a task needs the hook only to notice a signal, so this
+ * function runs it without the hook until a signal arrives. */
+int task_resume_unhooked(lua_State *L);
+/* Gives the hook back to the coroutine that this function runs, if there is one. Safe in a signal handler. */
+void task_restore_hook(void);
 
 /* ---- for vm.c ---- */
 
 void scheduler_run_task(struct script_vm *vm, struct task *task);
 /* Installs the hook that interrupts long computations. Coroutines inherit the hook. */
 void scheduler_open(struct script_vm *vm);
+/* Makes coroutine.create and coroutine.wrap call task_restore_hook. */
+void scheduler_wrap_coroutines(lua_State *L);
 /* Cancels all tasks, and reports the errors of failed tasks that were never joined. */
 void scheduler_close(struct script_vm *vm);
 /* Frees the operations that were never completed. Call it after the loop was destroyed. */

@@ -1,6 +1,7 @@
 #include "script/vm/vm.h"
 
 #include "base/check.h"
+#include "script/vm/heap.h"
 #include "script/vm/interrupt.h"
 #include "script/vm/luv_bridge.h"
 #include "script/vm/task.h"
@@ -125,6 +126,7 @@ static int os_exit(lua_State *L) {
 static int boot(lua_State *L) {
   luaL_openlibs(L);
   preload_install(L);
+  scheduler_wrap_coroutines(L);
   lua_getglobal(L, "os");
   lua_pushcfunction(L, os_exit);
   lua_setfield(L, -2, "exit");
@@ -152,6 +154,7 @@ static struct script_vm *create_vm(void) {
   struct script_vm *vm = xcalloc(1, sizeof *vm);
   vm->L = luaL_newstate();
   CHECK(vm->L != NULL);
+  lua_setallocf(vm->L, heap_allocate, NULL);
   *(struct script_vm **)lua_getextraspace(vm->L) = vm; /* coroutines inherit it */
   vm->loop = io_loop_create();
   scheduler_open(vm);

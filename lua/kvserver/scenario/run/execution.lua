@@ -118,17 +118,20 @@ end
 
 -- Checks the declared conditions. Returns the error with which the run fails, or nil.
 local function broken(self)
-  for _, property in ipairs(self.properties) do
+  local properties <const> = self.properties
+  for i = 1, math.maxinteger do -- the list can change while a condition waits
+    local property <const> = properties[i]
+    if not property then return nil end
     local ok, holds, why = xpcall(property.f, with_trace)
-    local trace, text = property.trace, nil
+    local kind <const>, trace, text = property.kind, property.trace, nil
     if not ok then
       trace = holds.trace[1] and holds.trace or trace
       text = ("%s: %s"):format(property.name, verdict.message(holds.why, trace))
-    elseif property.kind == "always" and not holds then
+    elseif kind == "always" and not holds then
       text = ("%s: %s"):format(property.name, why or "does not hold")
-    elseif property.kind == "never" and holds then
+    elseif kind == "never" and holds then
       text = ("%s happened"):format(property.name)
-    elseif property.kind == "sometimes" and holds then
+    elseif kind == "sometimes" and holds then
       self.happened[property.name] = true
     end
     if text then
@@ -152,11 +155,12 @@ end
 -- A condition can be about any cluster, but a simulated cluster has a clock of its own, which stands still while the
 -- caller waits for another cluster. So its watcher also checks the conditions of the other runs.
 local function watch(self)
-  local world <const> = self.cluster.world
+  local world <const>, alone <const> = self.cluster.world, { self }
   while true do
     self.cluster:log_leader()
-    local is_idle = true
-    for _, run in ipairs(world.virtual and #open > 1 and M.runs() or { self }) do
+    local runs <const>, is_idle = #open > 1 and world.virtual and M.runs() or alone, true
+    for i = 1, #runs do
+      local run <const> = runs[i]
       local why <const> = check(run)
       if why then return world:fail(failure.new(why)) end
       is_idle = is_idle and #run.properties == 0

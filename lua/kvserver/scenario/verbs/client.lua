@@ -71,7 +71,7 @@ end
 local function transport_of(self, request, attempts, end_ms)
   return {
     send = function(timeout_ms)
-      local tried <const> = { node = choose_node(self), at = self.world:now() }
+      local tried <const> = { node = choose_node(self), at = self.world:now(), response = nil, answer = nil }
       local limit_ms <const> = math.max(1, math.min(end_ms - tried.at, timeout_ms + (request.wait_ms or 0)))
       attempts[#attempts + 1], request.token = tried, self.token
       request.intercept = fault.interceptor(self, request, tried, limit_ms)
@@ -99,7 +99,7 @@ local function ask(self, request)
   local rules <const> = {
     effect = request.is_read and "read" or request.seq and "numbered" or "repeatable",
     retry_ms = within_ms - retry.PAUSE_MS, -- the last attempt begins in time, even after a pause
-    timeout_ms = math.huge,
+    timeout_ms = math.huge, timeout_ms_max = nil,
   }
   if self.retry ~= "none" then
     rules.timeout_ms_max = timeout_ms_max or math.huge
@@ -116,17 +116,18 @@ local function ask(self, request)
 end
 
 local function finish(self, ops, outcome, node, attempts)
-  for _, op in ipairs(ops) do
+  for i = 1, #ops do
+    local op <const> = ops[i]
     op.outcome, op.node, op.attempts = outcome, node, attempts
     op.returned = outcome ~= "unknown" and self.world:now() or nil
     if self.is_recorded then self.history:note(op) end
   end
 end
 
--- Returns the result of a verb. `asked` has the fields outcome, response, kind, node and attempts.
+-- Returns the result of a verb, which is the response with more fields. `asked` has the fields outcome, response, kind,
+-- node and attempts.
 local function result_of(asked)
-  local result = {}
-  for name, value in pairs(asked.response or {}) do result[name] = value end
+  local result <const> = asked.response or {}
   result.outcome, result.node, result.attempts = asked.outcome, asked.node, asked.attempts
   if not asked.response then result.ok, result.err_code = false, asked.kind end
   return result
@@ -165,7 +166,8 @@ end
 local function begin(self, request)
   local ops <const>, see <const>, is_batch <const> = operations.of(request)
   local batch <const> = is_batch and self.history:batch() or nil
-  for _, op in ipairs(ops) do
+  for i = 1, #ops do
+    local op <const> = ops[i]
     op.client, op.batch = self.name, batch
     if self.is_recorded then self.history:begin(op) end
   end

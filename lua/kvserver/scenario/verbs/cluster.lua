@@ -249,15 +249,15 @@ function Cluster:count(name, times)
   self.counts[name] = (self.counts[name] or 0) + (times or 1)
 end
 
+local leader_of <const> = Cluster.leader -- without the check of the arguments; each run polls the leader
+
 --- Prints the leader if it has changed since the last call.
 function Cluster:log_leader()
-  local leader, term = self:leader()
-  local now <const> = leader and leader.id .. term
-  if leader and now ~= self.last_leader then
-    self:count "leader"
-    self.log("%s leads in term %d", leader.id, term)
-  end
-  self.last_leader = now or self.last_leader
+  local leader <const>, term <const> = leader_of(self)
+  if not leader or leader == self.last_leader and term == self.last_term then return end
+  self.last_leader, self.last_term = leader, term
+  self:count "leader"
+  self.log("%s leads in term %d", leader.id, term)
 end
 
 --- Returns a list of all running nodes except the leader.
@@ -278,7 +278,7 @@ function Cluster:await(within, failure_text, condition)
   local ms <const> = texts.ms(within) + self.slack_ms
   local function check()
     for _, member in ipairs(self.list) do
-      local state, why = member:state()
+      local state, why = self.world:state(member.id)
       if state == "dead" and not member.may_die then fail("%s ended by itself: %s", member.id, why) end
     end
     return condition()
@@ -318,7 +318,7 @@ function Cluster:wait_ready(options)
     function() return "not every node is ready (" .. describe(self) .. ")" end,
     function()
       for _, member in ipairs(self.list) do
-        local counts <const> = member.is_member and member:state() ~= "down"
+        local counts <const> = member.is_member and self.world:state(member.id) ~= "down"
         if counts and not self.world:ready(member.id) then return false end
       end
       return true

@@ -27,11 +27,11 @@ local LOCK_MS_MAX <const> = 500 -- the longest time for which a client holds a l
 
 local function draw(random, choices)
   local at = math.type(choices.sum) == "integer" and random(choices.sum) or (1 - random()) * choices.sum
-  local drawn
-  for _, choice in ipairs(choices) do
-    if at > 0 then drawn, at = choice, at - choice.weight end
+  for i = 1, #choices - 1 do
+    at = at - choices[i].weight
+    if at <= 0 then return choices[i] end
   end
-  return drawn
+  return choices[#choices]
 end
 
 -- Returns the operations of a mix that can be drawn, in a fixed order, and the `sum` of their weights. Each has `name`,

@@ -2,6 +2,7 @@
  *
  *   spawn(f, ...) -> task handle (join, cancel, status)
  *   sleep(ms), yield(), now_ms()
+ *   resume(co, ...)                  a faster coroutine.resume, for the tasks of a simulation (task_resume_unhooked)
  *   waker([timeout_ms]) -> waker     waker:await() waits until waker:wake() is called, and returns true; or returns
  *                                    false after the timeout
  *   wait_interrupt()                 waits for SIGINT, which then does not end the program */
@@ -153,9 +154,13 @@ static void create_waker_metatable(lua_State *L) {
 }
 
 int luaopen_kvserver_loop(lua_State *L) {
-  static const luaL_Reg functions[] = {{"spawn", loop_spawn}, {"sleep", loop_sleep},
-                                       {"yield", task_yield}, {"now_ms", loop_now_ms},
-                                       {"waker", loop_waker}, {"wait_interrupt", loop_wait_interrupt},
+  static const luaL_Reg functions[] = {{"spawn", loop_spawn},
+                                       {"sleep", loop_sleep},
+                                       {"yield", task_yield},
+                                       {"now_ms", loop_now_ms},
+                                       {"waker", loop_waker},
+                                       {"wait_interrupt", loop_wait_interrupt},
+                                       {"resume", task_resume_unhooked},
                                        {NULL, NULL}};
   create_waker_metatable(L);
   luaL_newlib(L, functions);

@@ -1,6 +1,6 @@
 /* kvserver.types: functions for base64, UTF-8, JSON strings, hashes and the words that people type (base/words.h). The
- * field `command_level` is the highest command level that this program supports (types/command.h). lua_types_commands.c
- * adds the other functions. */
+ * field `command_level` is the highest command level that this program supports (types/command.h). The files
+ * lua_types_NAME.c add the other functions. */
 #include <lauxlib.h>
 #include <lua.h>
 
@@ -124,5 +124,7 @@ int luaopen_kvserver_types(lua_State *L) {
   luaL_setfuncs(L, functions, 1);
   lua_set_integer(L, "command_level", COMMAND_LEVEL);
   lua_types_add_commands(L);
+  lua_types_add_json(L);
+  lua_types_add_shapes(L);
   return 1;
 }

@@ -14,6 +14,7 @@
  *   world:step([n])              handles the next n events (default 1) and ignores stop_at -> the number of handled
  *                                events; or nil and the text of a violation
  *   world:now() -> ms            world:random(n) -> 1 .. n
+ *   world:clock() -> a function that returns world:now(), and ignores its arguments
  *   world:next_event() -> the time of the next event
  *   world:violation() -> the text of the violation, or nil
  *   world:digest() -> 32 hex digits that identify everything that has happened
@@ -23,6 +24,7 @@
  *   world:leader() -> number, term; or nil  world:state(n) -> "up", "down", "paused" or "failed"
  *   world:membership(n) -> "voter", "learner", "reader", "lost", or nil
  *   world:status(n) -> {up =, role =, ...}  world:stats() -> {events =, ...}
+ *   world:position(n) -> role, term, first_index, last_index, last_term, as in the status; nothing unless "up"
  *   world:address(n) -> HOST:PORT           world:log(n) -> the newest lines of the node's log
  *   world:console_secret(n) -> the token of the node's console; nil without the option `tokens`
  *   world:entry_bytes(from, to) -> bytes of log entries that the node `from` has sent to the node `to`
@@ -56,6 +58,7 @@
 #include "script/bindings/lua_values.h"
 #include "script/bindings/node/lua_node_config.h"
 #include "script/bindings/parts/lua_command.h"
+#include "script/vm/heap.h"
 
 #define PRNG_TYPE "kvserver.sim.prng"
 
@@ -69,8 +72,18 @@ enum {
   TRACE_DEFAULT = 200
 };
 
+/* Like luaL_checkudata for argument 1, but without a search in the registry, which takes longer than most methods. */
+static void *check_self(lua_State *L, const void *metatable, const char *type) {
+  if (lua_type(L, 1) != LUA_TUSERDATA || !lua_getmetatable(L, 1) || lua_topointer(L, -1) != metatable)
+    luaL_typeerror(L, 1, type);
+  lua_pop(L, 1);
+  return lua_touserdata(L, 1);
+}
+
+static const void *world_metatable, *prng_metatable; /* a process has only one VM */
+
 struct sim_world *lua_sim_check(lua_State *L) {
-  const struct lua_sim_world *handle = luaL_checkudata(L, 1, LUA_SIM_WORLD_TYPE);
+  const struct lua_sim_world *handle = check_self(L, world_metatable, LUA_SIM_WORLD_TYPE);
   if (handle->world == NULL) luaL_error(L, "the world is closed");
   return handle->world;
 }
@@ -185,6 +198,7 @@ static void read_config(lua_State *L, struct sim_config *config) {
 static int make_world(lua_State *L) {
   struct sim_config config = {0};
   read_config(L, &config);
+  heap_prefer_speed(L);
   struct lua_sim_world *handle = lua_newuserdatauv(L, sizeof *handle, 1);
   lua_newtable(L); /* for the streams */
   lua_setiuservalue(L, -2, 1);
@@ -298,6 +312,20 @@ static int world_now(lua_State *L) {
   return 1;
 }
 
+static int read_clock(lua_State *L) {
+  const struct lua_sim_world *handle = lua_touserdata(L, lua_upvalueindex(1));
+  if (handle->world == NULL) return luaL_error(L, "the world is closed");
+  lua_pushnumber(L, (lua_Number)sim_world_now_us(handle->world) / US_PER_MS);
+  return 1;
+}
+
+static int world_clock(lua_State *L) {
+  (void)lua_sim_check(L);
+  lua_settop(L, 1);
+  lua_pushcclosure(L, read_clock, 1);
+  return 1;
+}
+
 static int world_next_event(lua_State *L) {
   lua_pushnumber(L, (lua_Number)sim_world_next_event_us(lua_sim_check(L)) / US_PER_MS);
   return 1;
@@ -335,11 +363,22 @@ static int world_leader(lua_State *L) {
   struct sim_world *world = lua_sim_check(L);
   uint8_t leader = sim_world_leader(world);
   if (leader == SIM_NO_NODE) return 0;
-  struct sim_node_view view;
-  sim_world_node(world, leader, &view);
   lua_pushinteger(L, leader + 1);
-  lua_pushinteger(L, (lua_Integer)view.status.term);
+  lua_pushinteger(L, (lua_Integer)sim_world_position(world, leader).term);
   return 2;
+}
+
+static int world_position(lua_State *L) {
+  struct sim_world *world = lua_sim_check(L);
+  uint8_t node = lua_sim_check_node(L, 2);
+  if (sim_world_state(world, node) != SIM_UP) return 0;
+  struct sim_position position = sim_world_position(world, node);
+  lua_pushstring(L, position.role);
+  lua_pushinteger(L, (lua_Integer)position.term);
+  lua_pushinteger(L, (lua_Integer)position.first_index);
+  lua_pushinteger(L, (lua_Integer)position.last_index);
+  lua_pushinteger(L, (lua_Integer)position.last_term);
+  return 5;
 }
 
 static void set_hint(lua_State *L, const struct leader_hint *hint) {
@@ -353,7 +392,7 @@ static int world_status(lua_State *L) {
   struct sim_world *world = lua_sim_check(L);
   struct sim_node_view view;
   sim_world_node(world, lua_sim_check_node(L, 2), &view);
-  lua_createtable(L, 0, 24);
+  lua_createtable(L, 0, 32);
   lua_set_boolean(L, "up", view.up);
   lua_set_boolean(L, "paused", view.paused);
   lua_set_boolean(L, "faulty", view.faulty);
@@ -584,7 +623,7 @@ static int make_prng(lua_State *L) {
 }
 
 static int prng_call(lua_State *L) {
-  struct prng *prng = luaL_checkudata(L, 1, PRNG_TYPE);
+  struct prng *prng = check_self(L, prng_metatable, PRNG_TYPE);
   if (lua_isnoneornil(L, 2)) {
     lua_pushnumber(L, (lua_Number)(prng_next(prng) >> 11) / (lua_Number)(UINT64_C(1) << 53));
     return 1;
@@ -605,6 +644,8 @@ static int prng_call(lua_State *L) {
 
 static const luaL_Reg world_methods[] = {{"run", world_run},
                                          {"now", world_now},
+                                         {"clock", world_clock},
+                                         {"position", world_position},
                                          {"next_event", world_next_event},
                                          {"stop_at", world_stop_at},
                                          {"step", world_step},
@@ -644,9 +685,11 @@ int luaopen_kvserver_sim(lua_State *L) {
                                        {"draw_thresholds", lua_sim_draw_thresholds},
                                        {NULL, NULL}};
   luaL_newmetatable(L, PRNG_TYPE);
+  prng_metatable = lua_topointer(L, -1);
   lua_pushcfunction(L, prng_call);
   lua_setfield(L, -2, "__call");
   luaL_newmetatable(L, LUA_SIM_WORLD_TYPE);
+  world_metatable = lua_topointer(L, -1);
   luaL_setfuncs(L, world_methods, 0);
   lua_sim_add_faults(L);
   lua_sim_add_clients(L);

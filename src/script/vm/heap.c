@@ -1,0 +1,80 @@
+#include "script/vm/heap.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+
+/* AddressSanitizer can only check blocks that come from malloc. */
+#if defined(__SANITIZE_ADDRESS__)
+#define USES_ARENA false
+#elif defined(__has_feature)
+#define USES_ARENA (!__has_feature(address_sanitizer))
+#else
+#define USES_ARENA true
+#endif
+
+enum {
+  ARENA_BYTES = 64 << 20, /* only the used pages take memory; when all are used, malloc serves the rest */
+  STEP_BYTES = 16,        /* the sizes of blocks are multiples of this, and so are their addresses */
+  SMALL_BYTES_MAX = 768,
+  GC_PAUSE_PERCENT = 300
+};
+
+static struct {
+  uint8_t *memory;
+  size_t bytes; /* 0: there is no arena */
+  size_t used_bytes;
+  void *freed[SMALL_BYTES_MAX / STEP_BYTES + 1]; /* by size: the last freed block, which points to the one before */
+} arena;
+
+static size_t steps_of(size_t bytes) {
+  return (bytes + STEP_BYTES - 1) / STEP_BYTES;
+}
+
+static void *take(size_t bytes) {
+  if (bytes > SMALL_BYTES_MAX) return malloc(bytes);
+  size_t steps = steps_of(bytes);
+  void *block = arena.freed[steps];
+  if (block != NULL) {
+    arena.freed[steps] = *(void **)block;
+    __builtin_prefetch(arena.freed[steps], 1);
+    return block;
+  }
+  if (arena.used_bytes + steps * STEP_BYTES > arena.bytes) return malloc(bytes);
+  block = arena.memory + arena.used_bytes;
+  arena.used_bytes += steps * STEP_BYTES;
+  return block;
+}
+
+void *heap_allocate(void *context, void *block, size_t old_bytes, size_t bytes) {
+  (void)context;
+  if (block == NULL) return bytes > 0 ? take(bytes) : NULL;
+  if ((uintptr_t)block - (uintptr_t)arena.memory >= arena.bytes) {
+    if (bytes > 0) return realloc(block, bytes);
+    free(block);
+    return NULL;
+  }
+  void *moved = NULL;
+  if (bytes > 0) {
+    moved = take(bytes);
+    if (moved == NULL) return NULL;
+    memcpy(moved, block, bytes < old_bytes ? bytes : old_bytes);
+  }
+  *(void **)block = arena.freed[steps_of(old_bytes)];
+  arena.freed[steps_of(old_bytes)] = block;
+  return moved;
+}
+
+void heap_prefer_speed(lua_State *L) {
+  static bool is_done;
+  if (is_done) return;
+  is_done = true;
+  lua_gc(L, LUA_GCSETPAUSE, GC_PAUSE_PERCENT);
+  if (!USES_ARENA) return;
+  void *memory = mmap(NULL, ARENA_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  if (memory == MAP_FAILED) return;
+  arena.memory = memory;
+  arena.bytes = ARENA_BYTES;
+}

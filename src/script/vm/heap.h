@@ -1,0 +1,15 @@
+/* The allocator of the Lua state. It is malloc, until a simulation begins: the Lua code of a scenario creates and drops
+ * millions of small tables, and malloc would take a tenth of its time. From then on, small blocks come from lists of
+ * free blocks, one per size. Their memory never returns to the system, so nodes and tools stay with malloc.
+ * All functions run on the loop thread. */
+#ifndef KV_SCRIPT_HEAP_H
+#define KV_SCRIPT_HEAP_H
+
+#include <lua.h>
+
+/* A lua_Alloc; ignores `context`. */
+void *heap_allocate(void *context, void *block, size_t old_bytes, size_t bytes);
+/* Lets Lua use more memory to save time, for the rest of the process. Later calls do nothing. */
+void heap_prefer_speed(lua_State *L);
+
+#endif
