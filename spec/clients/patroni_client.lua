@@ -1,5 +1,6 @@
 -- Runs Patroni with two PostgreSQL servers, over TLS and with a token. The specs continue each other's cluster.
 local clients = require "spec.support.clients"
+local findings = require "spec.support.findings"
 local json = require "cjson"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
@@ -156,5 +157,14 @@ describe("Patroni", function()
       "/usr/bin/patronictl", "-c", "pg1.yml", "list", "-f", "json",
     }, AS_USER))
     assert.same({ 1, "pg1", "Leader" }, { #members, members[1].Member, members[1].Role })
+  end)
+end)
+
+describe("kvserver --test finds that Patroni", function()
+  it("does not bootstrap after a lost response", function()
+    local found <close> = findings.show("bugs-found.md", "Patroni", {
+      user = AS_USER.user, edit = function(text) return (text:gsub("/usr/lib/postgresql/15/bin", BIN)) end,
+    })
+    assert.matches("failed to acquire initialize lock.*waiting for leader to bootstrap", found:log "daemon")
   end)
 end)

@@ -1,5 +1,6 @@
 -- Runs OpenTofu over TLS and with a token. The resource terraform_data is built in, so OpenTofu downloads nothing.
 local clients = require "spec.support.clients"
+local findings = require "spec.support.findings"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -73,5 +74,12 @@ describe("OpenTofu", function()
     site:run(APPLY)
     assert.matches('"chunks"', site.client:get("tofu/network").value)
     assert_state_has_input(site)
+  end)
+end)
+
+describe("kvserver --test finds that OpenTofu", function()
+  it("panics after a failed write, in a group of its own", function()
+    local found <close> = findings.show("testing-programs.md", "A real program")
+    assert.equal(1, select(2, found.output:gsub("\ngroup [^\n]*panic", "")), found.output)
   end)
 end)

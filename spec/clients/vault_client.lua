@@ -1,5 +1,6 @@
 -- Runs two Vault servers, over TLS and with a token. The specs continue each other's cluster.
 local clients = require "spec.support.clients"
+local findings = require "spec.support.findings"
 local json = require "cjson"
 
 local ACTIVE <const>, STANDBY <const> = 200, 429 -- statuses of /v1/sys/health
@@ -66,5 +67,12 @@ describe("Vault", function()
     assert.equal("two", vault(second, "read", "-field=word", "secret/during"))
     vault(second, "delete", "secret/before")
     assert.same({ "during" }, json.decode(vault(second, "list", "-format=json", "secret")))
+  end)
+end)
+
+describe("kvserver --test finds that Vault", function()
+  it("cannot repeat its initialization after a lost response", function()
+    local found <close> = findings.show("bugs-found.md", "Vault")
+    assert.matches("Error initializing", found:log "your-program")
   end)
 end)
