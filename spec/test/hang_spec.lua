@@ -17,11 +17,12 @@ local function fake_program(c, name)
 end
 
 -- Runs `body(c, send)` as the program, with a limit of 4 s. `send` takes the meaning of a request. Returns the reason
--- of the failure, the command that repeats the run, and whether the program was paused.
-local function run(body, timeout)
+-- of the failure, the command that repeats the run, and whether the program was paused. `daemon` starts a fake daemon.
+local function run(body, timeout, daemon)
   local program
   local result <const> = execution.run("hang", { timeout = "1h" }, function(c)
     function c.program(_, spec)
+      if spec.name ~= commands.NAME then return daemon(c, fake_program(c, spec.name)) end
       program = fake_program(c, spec.name)
       c.world:spawn(function()
         body(c, function(meaning) faults.of(c).observers[1] { meaning = meaning } end)
@@ -30,6 +31,7 @@ local function run(body, timeout)
       return program
     end
     local options <const> = { words = { "fake" }, limit = timeout or "4s", timeout = timeout }
+    options.daemon = daemon and { "cd x; A='b; c' exec ./bin/server --id 1 2>&1" }
     commands.new(options, {}, function(time) return "--timeout " .. time end):play(c, function() end)
   end, { world = "sim", seed = 1 })
   result.cluster:destroy()
@@ -50,7 +52,7 @@ end
 describe("the time limit of a command", function()
   it("lets a program wait for a lease, in real time unless the lease is long", function()
     assert.same({ [3] = false }, { run(waits(20, 21)) })
-    assert.same({ [3] = true }, { run(waits(120, 121)) })
+    assert.same({ [3] = true }, { run(waits(45, 46)) })
   end)
 
   it("lets a program wait for a lock delay, also of a session without a TTL", function()
@@ -71,7 +73,7 @@ describe("the time limit of a command", function()
 
   it("finds a hang soon after the lease, and repeats the time that it has waited", function()
     assert.same({ "your program did not end within 22s", "--timeout 22s", false }, { run(waits(20, 1000)) })
-    assert.same({ "your program did not end within 5s", "--timeout 5s", true }, { run(waits(120, 1000)) })
+    assert.same({ "your program did not end within 5s", "--timeout 5s", true }, { run(waits(45, 1000)) })
   end)
 
   it("is not extended by a lease that has ended, was given up, or is still renewed", function()
@@ -86,6 +88,19 @@ describe("the time limit of a command", function()
         send(lease(20))
         c.world:sleep(5000)
       end
+    end)))
+  end)
+
+  it("does not count the time in which a daemon is paused", function()
+    assert.matches("^server exited with 3", (run(waits(0, 1000), nil, function(c, daemon)
+      daemon.is_held = true
+      c.world:spawn(function()
+        c.world:sleep(10000)
+        daemon.is_held = false
+        c.world:sleep(3000)
+        daemon.code = 3
+      end)
+      return daemon
     end)))
   end)
 

@@ -36,7 +36,6 @@ local function wall_ms(self)
 end
 
 --- Calls a function as soon as the simulation has reached this moment. A libuv callback may call `post`.
--- A callback that is already due can do so after the simulation was closed, so `post` does not touch the simulation.
 -- @tparam function f must not wait
 function Clock:post(f)
   self.posted_ms = uv.hrtime() / NS_PER_MS

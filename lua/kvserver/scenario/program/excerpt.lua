@@ -20,18 +20,22 @@ local CRASHES <const> = {
 }
 
 -- A pattern in `failed` captures the name of a failed test. The excerpt begins at the first line that matches `details`
--- (%s stands for the name), or else at the line with the name.
+-- (%s stands for the name), or else at the line with the name. In both tables, it has no lines that match `noise`, and
+-- only those that match `only`.
 local RUNNERS <const> = {
   { -- pytest
-    failed = { "^FAILED (%S+%.py.-) %- ", "^FAILED (%S+%.py.*)$", "^ERROR (%S+%.py.-) %- ", "^ERROR (%S+%.py%S*)$" },
-    details = "^>   ", noise = { "^[-=_ ]+$", "^%-%-%-+ .* %-%-%-+$", "^===+ .* ===+$" },
+    failed = {
+      "^FAILED (%S+%.py::[%w_:]+%b[])", "^FAILED (%S+%.py::%S+)", "^ERROR (%S+%.py::[%w_:]+%b[])",
+      "^ERROR (%S+%.py::%S+)", "^ERROR (%S+%.py)$", "^ERROR (%S+%.py) %- ",
+    },
+    details = "^E   ", only = { "^E   ", "^%S+%.py:%d+: %u", "^FAILED ", "^ERROR " },
   },
   { -- node:test, and others that write TAP
     failed = { "^%s*not ok %d+ %- (.+)$", "^%s*not ok %d+ (.+)$" },
-    noise = { "^%s*%-%-%-$", "^%s*duration_ms:", "^%s*failureType:", "^%s*type:", "^%s*stack:", "node:internal" },
+    noise = { "^%s*%-%-%-$", "^%s*duration_ms:", "^%s*failureType:", "^%s*type:", "^%s*stack:", "[( ]node:%a" },
   },
   { -- node:test with --test-reporter=spec
-    failed = { "^%s*✖ (.+) %([%d.]+ms%)$" }, noise = { "^ℹ ", "node:internal", "node:async_hooks" },
+    failed = { "^%s*✖ (.+) %([%d.]+ms%)$" }, noise = { "^ℹ ", "[( ]node:%a" },
   },
   { -- go test; with -v, the messages of a test come before its result
     failed = { "^%s*%-%-%- FAIL: (%S+)" }, details = "^=== RUN +%s$", noise = { "^=== " },
@@ -54,11 +58,12 @@ local function find(lines, patterns)
   return nil
 end
 
-local function lines_from(lines, first, noise)
+local function lines_from(lines, first, row)
   local list <const> = {}
   for i = first, #lines do
     if #list == LINES_MAX then break end
-    if not match_any(lines[i], noise) then list[#list + 1] = lines[i] end
+    local line <const> = lines[i]
+    if not match_any(line, row.noise) and (not row.only or match_any(line, row.only)) then list[#list + 1] = line end
   end
   return list
 end
@@ -99,9 +104,7 @@ function M.of(lines)
   local tests <const>, first_of_tests <const>, runner <const> = find_tests(lines)
   local first_of_crash <const>, crash <const> = find_crash(lines)
   local first <const> = first_of_crash or first_of_tests or math.max(1, #lines - LINES_MAX + 1)
-  return {
-    lines = lines_from(lines, first, (crash or runner or {}).noise), crash = lines[first_of_crash], tests = tests,
-  }
+  return { lines = lines_from(lines, first, crash or runner or {}), crash = lines[first_of_crash], tests = tests }
 end
 
 return M

@@ -19,6 +19,7 @@ M.NAME = "your program"
 
 local EXIT_SIGNALS <const>, SIGNAL_MAX <const> = 128, 64
 local CRASH_SIGNALS <const> = { [4] = true, [5] = true, [6] = true, [7] = true, [8] = true, [11] = true, [31] = true }
+local NAMES_NO_PROGRAM <const> = { done = true, esac = true, exit = true, fi = true, wait = true }
 local OUTPUT_BYTES <const> = 16 << 10
 local DAEMON_STOP_MS <const> = 3000
 local REAL_WAIT_MS <const> = 35000 -- a longer wait for a lease is skipped
@@ -149,15 +150,15 @@ local function await_leases(self, since, is_over)
   for _, program in ipairs(paused) do program:resume() end
 end
 
-local function is_any_cut_off(self)
+local function is_any_held_up(self)
   for _, program in ipairs(self.started) do
-    if next(program.cuts) and program:is_running() then return true end
+    if (next(program.cuts) or program.is_held) and program:is_running() then return true end
   end
   return false
 end
 
--- Waits for the end of a command. The time of a cut_off does not count. Unless --timeout is given, the time that the
--- command may have waited for a lease is added.
+-- Waits for the end of a command. The time in which a fault pauses or cuts off any program does not count. Unless
+-- --timeout is given, the time that the command may have waited for a lease is added.
 local function await(self, program)
   local world <const>, limit_ms <const> = self.world, texts.ms(self.options.limit)
   local started_ms, within = programs.own_time(program), self.options.limit
@@ -165,7 +166,7 @@ local function await(self, program)
   local function has_ended() return program.code ~= nil end
   wait_until(self, function()
     local now_ms <const> = programs.own_time(program)
-    if is_any_cut_off(self) then started_ms = started_ms + now_ms - checked_ms end
+    if is_any_held_up(self) then started_ms = started_ms + now_ms - checked_ms end
     checked_ms = now_ms
     return has_ended() or now_ms >= started_ms + limit_ms
   end)
@@ -184,10 +185,15 @@ end
 
 -- ---- the run ----
 
--- Returns a name such as "patroni" for `exec /usr/bin/patroni n1.yml`, which no other command has.
+-- Returns a name such as "patroni" for `cd db && A=1 exec /usr/bin/patroni n1.yml`, which no other command has.
 local function daemon_name(self, line)
-  local word <const> = line:gsub("^%s*exec%s", ""):match "^%s*([%w_./-]+)%f[%s\0][^;&|\n]*$"
-  local name <const>, taken <const> = word and word:match "[^/]+$" or "daemon", { retry = true, check = true }
+  local plain <const> = line:gsub("%b''", "_"):gsub('%b""', "_"):gsub("%$%b()", "_"):gsub("[<>]&", ">"):gsub("%s+$", "")
+  local name
+  for word in plain:match "[^;&|\n]*$":gmatch "%S+" do
+    if not name and word ~= "exec" and word ~= "env" and not word:find "^[%w_]+=" then name = word:match "[^/]*$" end
+  end
+  if not name or not name:find "^%a[%w_.-]*$" or NAMES_NO_PROGRAM[name] then name = "daemon" end
+  local taken <const> = { retry = true, check = true }
   for _, program in ipairs(self.started) do taken[program.name] = true end
   local unique, count = name, 1
   while taken[unique] do unique, count = ("%s-%d"):format(name, count + 1), count + 1 end
