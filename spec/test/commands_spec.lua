@@ -63,6 +63,14 @@ describe("a run of kvserver --test", function()
     has(run(1, "none", { "--allow-exit", "6", "--check", "true" }, "exit 7"), "FAIL: your program exited with 7")
   end)
 
+  it("points out an honest error in the run without faults", function()
+    local done <const> = process.run {
+      args = { process.self(), "--test", "--allow-exit", "1", "--", "false" }, cwd = dir.path, timeout_ms = TIMEOUT_MS,
+    }
+    assert.equal(3, done.code)
+    has(done.stdout, "but it exited with 1, which only your options make a pass")
+  end)
+
   it("lets no option excuse a crash or a hang", function()
     has(run(1, "lose_response:1", { "--allow-exit", "2" }, PUT .. " || " .. ("{ %s; }"):format(PANIC)), "| panic: boom")
     has(run(1, "none", { "--check", "true" }, "ulimit -c 0; kill -SEGV $$"), "FAIL: your program exited with 139")

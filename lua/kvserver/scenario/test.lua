@@ -53,8 +53,8 @@ M.options = {
   { flag = "--fault", argument = "SPEC", parse = specs.parse, repeatable = true,
     help = "Run the command only once, with this fault: KIND:COUNT[:METHOD[:PATH]], or none" },
   { flag = "--timeout", argument = "DURATION", parse = values.duration,
-    help = "Fail a run that takes longer (default: 60s; with a fault from the search, 15s plus five times the first "
-      .. "run)" },
+    help = "Fail a command that takes longer (default: 60s; with a fault from the search, 15s plus five times the "
+      .. "first run; more while it can be waiting for a lease)" },
   { flag = "--jobs", argument = "N", parse = values.integer(1, JOBS_MAX),
     help = "Number of runs at the same time (default: two per processor, at least 4, and up to 8 more while a "
       .. "processor is idle)" },
@@ -137,6 +137,9 @@ local function run_search(options)
   local first <const> = search:begin()
   if first and first.verdict ~= "fail" then
     print(("without faults: your program passed, with %s"):format(summary.counted(#first.requests, "request")))
+    if first.ending and first.ending.is_allowed then
+      print(("  but it exited with %d, which only your options make a pass"):format(first.ending.code))
+    end
     find_with_progress(search)
   end
   local findings <const> = search:findings()
