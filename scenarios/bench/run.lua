@@ -15,7 +15,7 @@ local uv = require "luv"
 -- Each benchmark is a file that returns a list of parts (see rounds.lua).
 local BENCHMARKS <const> = {
   "durable", "restart", "members", "sizing", "http", "cluster", "failover", "leases", "watch", "catchup", "report",
-  "tls", "consul", "transfer", "search",
+  "tls", "consul", "transfer", "simulator", "search",
 }
 local MAIN <const> = { durable = true, restart = true, members = true, sizing = true }
 local USAGE <const> = "kvserver --script scenarios/bench/run.lua [OPTIONS]"
@@ -36,7 +36,7 @@ local OPTIONS <const> = {
   { flag = "--only", argument = "NAME,...", is_list = true,
     help = "Benchmarks, or parts of them. main stands for durable, restart, members and sizing (default: all)" },
   { flag = "--before", argument = "PROGRAM", parse = parse_program,
-    help = "Another build of kvserver, which takes part in each round of the main benchmarks, throughput and search" },
+    help = "Another build of kvserver, which takes part in each round of main, throughput, search and simulator" },
   { flag = "--rounds", argument = "N", parse = options.integer(1, 100), help = "Number of rounds (default: 5)" },
   { flag = "--seconds", argument = "N", parse = options.integer(1, 60),
     help = "Duration of a round that measures a rate (default: 2)" },

@@ -16,8 +16,8 @@ local function play(build, name, ...)
     timeout_ms = RUN_TIMEOUT_MS,
   }
   assert(ended.code == 0, ("%s has failed: %s%s"):format(name, ended.stdout, ended.stderr))
-  local seconds = 0
-  for minutes, rest in ended.stdout:match "[^\n]*\n$":gmatch "(%d+)m([%d.]+)s" do seconds = seconds + 60 * minutes + rest end
+  local of_children <const>, seconds = ended.stdout:match "\n([^\n]*)\n$", 0
+  for minutes, rest in of_children:gmatch "(%d+)m([%d.]+)s" do seconds = seconds + 60 * minutes + rest end
   return ended.stdout, seconds
 end
 

@@ -22,6 +22,17 @@ local function client_with_unknown_write(c, leader)
   return client
 end
 
+describe("a value of a megabyte", function()
+  it("is written and read in the first attempt, and in less than half a second", function()
+    in_cluster(function(c, leader)
+      local client <const>, value <const>, began <const> = c:client { via = leader }, ("v"):rep(1000000), c.world:now()
+      assert.equal(1, #client:put("k", value).attempts)
+      assert.is_true(client:get("k").value == value)
+      assert.is_true(c.world:now() - began < 500)
+    end)
+  end)
+end)
+
 local function attempts_of(response)
   local steps = {}
   for i, attempt in ipairs(response.attempts) do steps[i] = attempt.node .. " " .. attempt.response end

@@ -90,7 +90,9 @@ static void keep_line(struct machine *machine, struct bytes line) {
 }
 
 static void spend(struct sim_node *node, uint64_t bytes) {
-  node->spent_us += ITEM_US + bytes * node->world->config.byte_ns / 1000;
+  const struct sim_config *config = &node->world->config;
+  uint64_t slow = config->slow_bytes_max > 0 && bytes > config->slow_bytes_max ? config->slow_bytes_max : bytes;
+  node->spent_us += ITEM_US + (slow + (bytes - slow) / SIM_SCALE) * config->byte_ns / 1000;
 }
 
 /* ---- the host of the loop ---- */

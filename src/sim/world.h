@@ -27,6 +27,7 @@
 #include "sim/trace.h"
 
 enum { SIM_MILLION = 1000000 }; /* rates and probabilities are in parts per million */
+enum { SIM_SCALE = 256 };       /* by default, a byte of a simulation stands for this many real ones */
 
 struct sim_net {
   uint32_t delay_us;
@@ -54,6 +55,9 @@ struct sim_config {
   /* Time to read or write a byte of JSON. A byte of a log entry takes a quarter of this time. Simulations use small
    * values, so by default a byte is 256 times slower than in production: 4 kB take as long as 1 MiB does there. */
   uint32_t byte_ns;
+  /* Only this many bytes of a read, a write or a message are so slow, so that a value that is really large does not
+   * take seconds. The rest are SIM_SCALE times faster. 0: all bytes are slow. */
+  uint32_t slow_bytes_max;
   uint32_t key_ns;       /* time for each key that the loop thread visits (machine_count_work) */
   uint32_t copy_ns;      /* time for each byte that it copies */
   uint32_t turn_work_ms; /* the time that these keys and bytes may take in one turn; 0: any */

@@ -24,12 +24,16 @@ local place <const> = M.place
 -- results: whether the value is unknown, and the value. The value is nil if it is unknown, or if the key did not exist.
 local function versions_of(history)
   local values <const> = {}
-  for _, op in ipairs(history) do
+  for i = 1, #history do
+    local op <const> = history[i]
     local value <const> = op.kind == "get" and op.saw or op.saw ~= false and op.value
-    if op.key and op.modified and value then values[place(op.key, op.modified)] = value end
+    if value and op.modified and op.key then
+      values[op.key] = values[op.key] or {}
+      values[op.key][op.modified] = value
+    end
   end
   return function(key, modified)
-    local value <const> = values[place(key, modified)]
+    local value <const> = values[key] and values[key][modified]
     return modified ~= 0 and not value, value
   end
 end
@@ -91,18 +95,20 @@ end
 -- have had an empty value. Counters are left out, because the checks do not know sums.
 local function keys_of(history)
   local keys <const>, seen <const>, left_out <const>, emptied <const>, unchecked = {}, {}, {}, {}, nil
-  for _, op in ipairs(history) do
+  for i = 1, #history do
+    local op <const> = history[i]
     unchecked = unchecked or op.unchecked and op
-    if op.key and not op.is_prefix then
-      keys[#keys + 1], seen[op.key] = not seen[op.key] and op.key or nil, true
-      left_out[op.key] = left_out[op.key] or op.kind == "add" and op.outcome ~= "fail" and not op.skipped
-      emptied[op.key] = emptied[op.key] or op.value == ""
+    local key <const> = op.key
+    if key and not op.is_prefix then
+      if not seen[key] then keys[#keys + 1], seen[key] = key, true end
+      if op.kind == "add" and op.outcome ~= "fail" and not op.skipped then left_out[key] = true end
+      if op.value == "" then emptied[key] = true end
     end
   end
   local counters <const> = {}
   for _, key in ipairs(keys) do
     counters[#counters + 1] = left_out[key] and key or nil
-    left_out[key] = left_out[key] or unchecked ~= nil
+    if unchecked then left_out[key] = true end
   end
   if unchecked then
     execution.log("check: all keys are left out, because the effect of %s is unknown", unchecked.request)
@@ -135,7 +141,8 @@ end
 function M.of(history)
   local list <const>, value_of, held <const> = {}, versions_of(history), {}
   local keys <const>, left_out <const>, emptied <const> = keys_of(history)
-  for _, op in ipairs(history) do
+  for i = 1, #history do
+    local op <const> = history[i]
     local is_refused <const> = op.skipped or op.condition and op.saw == false or op.outcome == "fail"
     if op.is_prefix and not is_refused then
       add_expanded(list, keys, op)
@@ -151,6 +158,8 @@ function M.of(history)
       list[#list + 1] = { kind = "delete", key = op.key, client = "expiry", called = op.called, outcome = "unknown" }
     end
   end
+  list.cluster = history.cluster
+  if not next(left_out) then return list end
   local kept <const> = { cluster = history.cluster }
   for _, op in ipairs(list) do kept[#kept + 1] = not left_out[op.key] and op or nil end
   return kept

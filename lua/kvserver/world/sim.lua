@@ -21,6 +21,7 @@ World.__index = World
 
 local NODES_MAX <const> = 7
 local POLL_MS <const>, WALL_CLOCK_POLL_MS <const> = 1, 5
+local SLOW_BYTES_MAX <const> = 4096 -- the values of a scenario can be really large; see sim_config in src/sim/world.h
 local TRACE_RECORDS <const> = 4096
 local STOP_TIMEOUT_MS <const> = 2000 -- the time after which a real node exits, whatever it is doing
 -- The options that a simulation cannot follow, because it places the nodes, has its own faults, and has no TLS. They
@@ -34,6 +35,7 @@ local UNUSED <const> = {
 local function world_config(spec, unused)
   local config <const> = {
     nodes = spec.nodes, founders = spec.founders, seed = spec.seed, connections = true, options = {},
+    slow_bytes_max = SLOW_BYTES_MAX,
   }
   for _, key in ipairs(values.sorted_keys(spec.config or {})) do
     local value <const> = spec.config[key]

@@ -157,9 +157,9 @@ end
 -- Runs all tasks that are ready. After a failure, also wakes the main task, which raises the error.
 local function run_ready(self)
   while true do
-    local main <const>, list <const> = self.main, self.ready
-    if self.failure and main and main.wait then settle(self, main.wait) end
-    if #list == 0 then return end
+    if self.failure and self.main and self.main.wait then settle(self, self.main.wait) end
+    local list <const> = self.ready
+    if not list[1] then return end
     self.ready = {}
     for i = 1, #list do step(self, list[i]) end
   end

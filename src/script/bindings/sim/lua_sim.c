@@ -64,7 +64,6 @@
 
 enum {
   US_PER_MS = 1000,
-  SCALE = 256, /* by default, a byte of a simulation stands for this many real ones (sim_config.byte_ns) */
   SEGMENT_BYTES = 65536,
   SEGMENT_BYTES_MAX = 1 << 24,
   CACHE_BYTES = 16384,
@@ -162,10 +161,10 @@ static void read_sizes(lua_State *L, struct sim_config *config) {
   snapshots->tail_bytes = field_u64(L, "snapshot_tail_bytes", snapshots->tail_bytes);
   snapshots->catch_up_bytes = field_u64(L, "catch_up_bytes", snapshots->catch_up_bytes);
   uint64_t *values = config->thresholds;
-  values[THRESHOLD_MESSAGE_BYTES_MAX] = threshold(THRESHOLD_MESSAGE_BYTES_MAX) / SCALE;
+  values[THRESHOLD_MESSAGE_BYTES_MAX] = threshold(THRESHOLD_MESSAGE_BYTES_MAX) / SIM_SCALE;
   values[THRESHOLD_CACHE_BYTES] = CACHE_BYTES;
   values[THRESHOLD_INSTALL_BYTES] = INSTALL_BYTES;
-  values[THRESHOLD_INSTALL_WINDOW] = threshold(THRESHOLD_INSTALL_WINDOW) / SCALE;
+  values[THRESHOLD_INSTALL_WINDOW] = threshold(THRESHOLD_INSTALL_WINDOW) / SIM_SCALE;
   lua_sim_read_thresholds(L, 1, values);
 }
 
@@ -184,6 +183,7 @@ static void read_config(lua_State *L, struct sim_config *config) {
   read_sizes(L, config);
   config->turn_us = lua_sim_field_u32(L, 1, "turn_us", 100);
   config->byte_ns = lua_sim_field_u32(L, 1, "byte_ns", 1000);
+  config->slow_bytes_max = lua_sim_field_u32(L, 1, "slow_bytes_max", 0);
   config->key_ns = lua_sim_field_u32(L, 1, "key_ns", 0);
   config->copy_ns = lua_sim_field_u32(L, 1, "copy_ns", 0);
   config->turn_work_ms = lua_sim_field_u32(L, 1, "turn_work_ms", 0);
