@@ -13,6 +13,9 @@ local uv = require "luv"
 
 local M = {}
 
+local LISTING_MS <const> = 1000 -- too short for the kernel to use a pid twice
+local listings <const> = setmetatable({}, { __mode = "k" }) -- program -> at_ms, pids (its own), and names (of all)
+
 local function read(pid, name)
   local file <close> = io.open(("/proc/%d/%s"):format(pid, name))
   return file and file:read "a" or ""
@@ -34,11 +37,51 @@ local function inode_of_peer(tcp)
   return nil
 end
 
+-- Returns the ancestors of a process below the keeper, the parent first; and whether the keeper is an ancestor, which
+-- is nil if one of the processes has just ended.
+local function ancestors_of(pid, keeper)
+  local list <const> = {}
+  while true do
+    pid = tonumber(read(pid, "stat"):match ".*%) %a (%d+)")
+    if not pid or pid <= 1 or pid == keeper then return list, pid and pid == keeper end
+    list[#list + 1] = pid
+  end
+end
+
+-- Returns the processes of a program, parents first. Reading the parent of each process of the machine costs more than
+-- a request. So if there is a recent listing, only the processes that have started since then are examined.
+local function processes_of(candidate)
+  local keeper <const>, last <const> = candidate.processes.pid, listings[candidate]
+  local listing <const> = { at_ms = uv.now(), names = {}, pids = {} }
+  for _, name in ipairs(files.names "/proc") do listing.names[name] = true end
+  if last and listing.at_ms - last.at_ms < LISTING_MS then
+    for _, pid in ipairs(last.pids) do
+      if listing.names[tostring(pid)] then table.insert(listing.pids, pid) end
+    end
+    local depths <const>, new <const> = {}, {}
+    for name in pairs(listing.names) do
+      local pid <const> = not last.names[name] and math.tointeger(tonumber(name))
+      if pid then
+        local ancestors <const>, is_own <const> = ancestors_of(pid, keeper)
+        if is_own then new[#new + 1], depths[pid] = pid, #ancestors end
+        if is_own == nil then listing.names[name] = nil end
+      end
+    end
+    table.sort(new, function(a, b) return depths[a] < depths[b] end)
+    table.move(new, 1, #new, #listing.pids + 1, listing.pids)
+  else
+    listing.pids = program.descendants(keeper)
+    for _, pid in ipairs(listing.pids) do listing.names[tostring(pid)] = true end
+  end
+  listings[candidate] = listing
+  return listing.pids
+end
+
 -- Returns the processes that have sockets, parents first: a list of tables with `program`, `pid` and `inodes` (a set).
 local function with_sockets(programs)
   local list <const> = {}
   for _, candidate in ipairs(programs) do
-    local pids <const> = program.descendants(candidate.processes.pid)
+    local pids <const> = processes_of(candidate)
     for i = 2, #pids do -- the first one is the supervisor
       local folder <const>, inodes <const> = ("/proc/%d/fd/"):format(pids[i]), {}
       for _, name in ipairs(files.names(folder)) do
@@ -58,15 +101,6 @@ local function name_of(pid)
   local is_interpreter <const> = name:find "^python" or name:find "sh$" or name == "node" or name == "ruby"
   local script <const> = is_interpreter and argument:match "^[^-]" and argument:match "[^/]+$"
   return texts.printable(script or argument:find "^%l+$" and name .. " " .. argument or name)
-end
-
-local function ancestors_of(pid, keeper)
-  local list <const> = {}
-  while true do
-    pid = tonumber(read(pid, "stat"):match ".*%) %a (%d+)")
-    if not pid or pid <= 1 or pid == keeper then return list end
-    list[#list + 1] = pid
-  end
 end
 
 --- Finds the process at the other end of a connection.

@@ -67,14 +67,14 @@ function M.classify(result)
   if result.has_fault == false then how = how .. ", without a fault" end
   local lines <const> = ending.crash and { ending.crash } or ending.tests
     or telling_lines(form and ending.output or result.why:match "[^\n]*")
-  local parts <const>, is_listed <const> = {}, {}
+  local parts <const>, distinct <const>, is_listed <const> = {}, {}, {}
   for _, line in ipairs(lines) do
     local part <const> = lines == ending.tests and line or masked(line)
-    if not is_listed[part] then parts[#parts + 1], is_listed[part] = part, true end
+    if not is_listed[part] then parts[#parts + 1], distinct[#distinct + 1], is_listed[part] = part, line, true end
   end
   table.sort(parts)
-  local shown <const> = lines[1] and texts.terminal(texts.short(lines[1], SHOWN_BYTES_MAX, SHOWN_BYTES_MAX - 3), true)
-  return how .. "\n" .. table.concat(parts, "\n"), how .. (shown and ": " .. shown or "")
+  local shown <const> = texts.short(table.concat(distinct, " | "), SHOWN_BYTES_MAX, SHOWN_BYTES_MAX - 3)
+  return how .. "\n" .. table.concat(parts, "\n"), how .. (lines[1] and ": " .. texts.terminal(shown, true) or "")
 end
 
 --- Sorts groups: crashes before errors, then the rarest first, then as in the plan.

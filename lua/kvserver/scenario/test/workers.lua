@@ -48,15 +48,19 @@ function M.new(options)
   }, Pool)
 end
 
---- Ends the workers, and removes the files of all runs.
-function Pool:close()
-  for worker in pairs(self.workers) do worker:kill() end
+-- Does not use the event loop, because this process may be exiting.
+function Pool:__close()
   for worker in pairs(self.workers) do worker:destroy() end
   self.workers, self.idle = {}, {}
   files.remove_tree(self.folder)
 end
 
-Pool.__close = Pool.close
+--- Ends the workers, and removes the files of all runs. Waits for the workers, so that no zombie is left.
+function Pool:close()
+  for worker in pairs(self.workers) do worker:kill() end
+  for worker in pairs(self.workers) do worker:wait() end
+  self:__close()
+end
 
 --- Runs the command once.
 -- @tparam table fault of kvserver.scenario.test.spec
