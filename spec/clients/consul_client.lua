@@ -1,6 +1,6 @@
 -- Runs the command `consul` against kvserver, and compares kvserver with a real Consul server.
 local clients = require "spec.support.clients"
-local directory = require "spec.support.directory"
+local findings = require "spec.support.findings"
 local json = require "cjson"
 local process = require "kvserver.process"
 local uv = require "luv"
@@ -75,30 +75,15 @@ describe("consul lock", function()
   end)
 end)
 
--- These are bugs of Consul 1.7.3. Its session lasts for 45 s, in which many runs only wait; hence the many jobs.
 describe("kvserver --test finds that consul lock", function()
-  local function search(dir, check, ...)
-    local result <const> = process.run {
-      args = { process.self(), "--test", "--jobs", "16", "--report", dir.path, "--check", check, "--", ... },
-      env = { CHECKPOINT_DISABLE = 1 }, timeout_ms = 2 * clients.TIMEOUT_MS,
-    }
-    assert.equal(1, result.code, result.stdout .. result.stderr)
-    return result.stdout
-  end
-
   it("-child-exit-code reports success for a job that it has killed", function()
-    local dir <close> = directory.new()
-    local output <const> = search(dir, "[ $KVSERVER_EXIT != 0 ] || [ -e $TMPDIR/done ]",
-      "consul", "lock", "-child-exit-code", "job", "sleep 1; touch $TMPDIR/done")
-    assert.matches("then check exited with 1", output)
-    assert.matches("signal: terminated", dir:read "latest/your-program.log")
+    local found <close> = findings.show("bugs-found.md", "The exit code of consul lock")
+    assert.matches("signal: terminated", found:log "your-program")
   end)
 
   it("lets the job of a holder that is cut off run beside the next one", function()
-    local dir <close> = directory.new()
-    local output <const> = search(dir, '! grep "failed to get lock" $KVSERVER_OUTPUT', "sh", "-c",
-      'for i in 1 2; do consul lock job "flock -n --verbose $TMPDIR/busy consul kv put done $i" & done; wait')
-    assert.matches("consul lock was cut off until its lease had ended.*| flock: failed to get lock", output)
+    local found <close> = findings.show("bugs-found.md", "Two jobs under consul lock")
+    assert.matches("consul lock was cut off until its lease had ended.*| flock: failed to get lock", found.output)
   end)
 end)
 

@@ -56,11 +56,11 @@ describe("the plan", function()
   it("writes `*` for a random id, and counts all keys that the pattern matches", function()
     local id <const> = "5f0c9a7e-03b1-4c52-9d1e-7a6b8c2f4e10"
     local list <const> = trials_of {
-      { "PUT /v1/kv/users/root/name" }, { "PUT /v1/kv/users/" .. id .. "/name" }, { "PUT /v1/session/renew/" .. id },
+      { "PUT /v1/kv/users/ann/name" }, { "PUT /v1/kv/users/" .. id .. "/name" }, { "PUT /v1/session/renew/" .. id },
       { "PUT /v1/txn", keys = { "token/h3a1f0c9a7e03b14c52", "a *" } }, { "PUT /v1/txn", keys = { "a *" } },
     }
     for _, text in ipairs {
-      "503:1:PUT:/v1/kv/users/root/name", "503:2:PUT:key=users/*/name", "503:1:PUT:/v1/session/renew/*",
+      "503:1:PUT:/v1/kv/users/ann/name", "503:2:PUT:key=users/*/name", "503:1:PUT:/v1/session/renew/*",
       "503:1:PUT:key=token/*", "503:2:PUT:key=a%20%2A",
     } do
       assert.truthy(list[text], text)
