@@ -27,7 +27,7 @@ FAILED a.py::test_p[x - y] - AssertionError: assert 'x - y' == 2
 ERROR a.py::test_f - ValueError: fx
 ]] },
     ["node:test with TAP"] = { first = "    not ok 1 - inner", tests = { "inner", "suite # x" }, text = [[
-not ok 1 - later # TODO
+not ok 1 - later # ToDo
 # Subtest: suite \# x
     not ok 1 - inner
       ---
@@ -40,7 +40,7 @@ not ok 2 - suite \# x
 ✔ fine (0.29ms)
 ]] .. "\27[31m✖ saves (it) \27[90m(1.86ms)\27[39m\n" .. [[
   Error: boom
-✖ later (0.2ms) # TODO
+✖ later (0.2ms) # not yet
 ✖ failing tests:
 ✖ saves (it) (1.86ms)
 ]] },

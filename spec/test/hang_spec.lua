@@ -49,10 +49,20 @@ local function waits(lease_s, wait_s)
   end
 end
 
+local function polls(lease_s, wait_s)
+  return function(c, send)
+    send(lease(lease_s))
+    for _ = 1, wait_s do
+      c.world:sleep(1000)
+      send {}
+    end
+  end
+end
+
 describe("the time limit of a command", function()
   it("lets a program wait for a lease, in real time unless the lease is long", function()
     assert.same({ [3] = false }, { run(waits(20, 21)) })
-    assert.same({ [3] = true }, { run(waits(45, 46)) })
+    assert.same({ [3] = true }, { run(polls(45, 46)) })
   end)
 
   it("lets a program wait for a lock delay, also of a session without a TTL", function()
@@ -73,7 +83,11 @@ describe("the time limit of a command", function()
 
   it("finds a hang soon after the lease, and repeats the time that it has waited", function()
     assert.same({ "your program did not end within 22s", "--timeout 22s", false }, { run(waits(20, 1000)) })
-    assert.same({ "your program did not end within 5s", "--timeout 5s", true }, { run(waits(45, 1000)) })
+    assert.same({ "your program did not end within 5s", "--timeout 5s", true }, { run(polls(45, 1000)) })
+  end)
+
+  it("does not wait for a long lease if the program asks for no news", function()
+    assert.same({ "your program did not end within 4s", "--timeout 4s", false }, { run(waits(3600, 1000)) })
   end)
 
   it("is not extended by a lease that has ended, was given up, or is still renewed", function()

@@ -41,7 +41,7 @@ local RUNNERS <const> = {
     failed = { "^%s*%-%-%- FAIL: (%S+)" }, details = "^=== RUN +%s$", noise = { "^=== " },
   },
 }
-local IS_EXCUSED <const> = { " # TODO", " # SKIP" } -- the failure of such a test does not count
+local IS_EXCUSED <const> = { " # [Tt][Oo][Dd][Oo]", " # [Ss][Kk][Ii][Pp]" } -- directives of TAP: the test may fail
 
 local function match_any(line, patterns)
   for _, pattern in ipairs(patterns or {}) do

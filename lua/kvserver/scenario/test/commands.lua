@@ -31,7 +31,7 @@ local AFTER_LEASE_SHARE <const> = 0.5 -- of its limit, which a command still get
 -- @treturn number
 function M.longest_ms(options)
   local count <const> = 1 + (options.setup and 1 or 0) + (options.retry and 1 or 0) + (options.check and 1 or 0)
-  return count * (texts.ms(options.limit) * (1 + AFTER_LEASE_SHARE) + 2 * REAL_WAIT_MS)
+  return count * (texts.ms(options.limit) * (1 + 2 * AFTER_LEASE_SHARE) + 2 * REAL_WAIT_MS)
 end
 
 --- Prepares the commands of a run.
@@ -171,12 +171,19 @@ local function await(self, program)
     return has_ended() or now_ms >= started_ms + limit_ms
   end)
   if not has_ended() and not self.options.timeout then
-    local since <const> = world:now()
-    await_leases(self, since, has_ended)
-    local end_ms <const> = self.leases:end_ms(since)
-    local deadline_ms <const> = end_ms > 0 and end_ms + AFTER_LEASE_SHARE * limit_ms or 0
-    wait_until(self, function() return has_ended() or world:now() >= deadline_ms end)
-    if deadline_ms > since then within = ("%ds"):format((programs.own_time(program) - started_ms) // 1000) end
+    local since <const>, extra_ms <const> = world:now(), AFTER_LEASE_SHARE * limit_ms
+    -- The clock of a program misses skipped time, so skipping a long lease helps only a program that asks for news.
+    local function can_help()
+      return self.leases:end_ms(since) - since <= REAL_WAIT_MS or self.leases:are_watched(since - extra_ms)
+    end
+    wait_until(self, function() return has_ended() or can_help() or world:now() >= since + extra_ms end)
+    if not has_ended() and can_help() then
+      await_leases(self, since, has_ended)
+      local end_ms <const> = self.leases:end_ms(since)
+      local deadline_ms <const> = end_ms > 0 and end_ms + extra_ms or 0
+      wait_until(self, function() return has_ended() or world:now() >= deadline_ms end)
+      if deadline_ms > since then within = ("%ds"):format((programs.own_time(program) - started_ms) // 1000) end
+    end
   end
   if has_ended() then return program.code end
   self.cluster.run.replay = self.replay_of(within)

@@ -37,10 +37,22 @@ end
 -- @param cluster
 -- @return the leases
 function M.follow(cluster)
-  local self <const> = setmetatable({ world = cluster.world, by_path = {} }, Leases)
-  table.insert(faults.of(cluster).observers, function(request) observe(self, request.meaning) end)
+  local self <const> = setmetatable({
+    world = cluster.world, faults = faults.of(cluster), by_path = {}, answered_at = 0, has_stream = false,
+  }, Leases)
+  table.insert(self.faults.observers, function(request, response)
+    self.answered_at, self.has_stream = self.world:now(), self.has_stream or (response or {}).next_event ~= nil
+    observe(self, request.meaning)
+  end)
   cluster.world:spawn(follow_elections, self, cluster)
   return self
+end
+
+--- Returns whether a program would notice the end of a lease, because it polls, waits for a response, or has a watch.
+-- @tparam number since only requests after this time count as polling
+-- @treturn boolean
+function Leases:are_watched(since)
+  return self.answered_at > since or self.has_stream or next(self.faults.in_flight) ~= nil
 end
 
 --- Returns when the abandoned leases have ended. A lease that is still renewed never ends, so nobody can wait for it.
