@@ -51,7 +51,7 @@ M.options = {
   { flag = "--for", argument = "DURATION", parse = values.duration, default = FOR,
     help = "Start no further run after this time, even if faults are left" },
   { flag = "--fault", argument = "SPEC", parse = specs.parse, repeatable = true,
-    help = "Run the command only once, with this fault: KIND:COUNT[:METHOD[:PATH]], or none" },
+    help = "Run the command only once, with this fault: KIND:COUNT[:METHOD[:PATH]], or none. PATH can be key=KEY" },
   { flag = "--timeout", argument = "DURATION", parse = values.duration,
     help = "Fail a command that takes longer (default: 60s; with a fault from the search, 15s plus five times the "
       .. "first run; more while it can be waiting for a lease)" },
