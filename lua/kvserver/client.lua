@@ -174,7 +174,12 @@ end
 -- Returns a connection to a node, and opens it if necessary. Different values of `number` (default: 0) select different
 -- connections.
 local function connection_to(self, host, port, number)
-  local name = host .. " " .. port .. " " .. (number or 0)
+  local last = self.last_used -- building the name takes a while, and most requests go where the last one went
+  if not last or last.host ~= host or last.port ~= port or last.number ~= number then
+    last = { host = host, port = port, number = number, name = host .. " " .. port .. " " .. (number or 0) }
+    self.last_used = last
+  end
+  local name <const> = last.name
   local connection = self.connections[name]
   if not connection then
     local member <const> = self.members[(host:find ":" and "[%s]:%d" or "%s:%d"):format(host, port)]

@@ -97,7 +97,7 @@ local outside <const> = {
   { header = "^limits%.h$", allowed = anywhere },
   { header = "^inttypes%.h$", allowed = anywhere },
   { header = "^errno%.h$", allowed = anywhere },
-  { header = "^malloc%.h$", allowed = { "^base/check%.c$" } },
+  { header = "^malloc%.h$", allowed = { "^base/check%.c$", "^script/vm/heap%.c$" } },
   { header = "^ctype%.h$", allowed = {} }, -- the functions of this header depend on the locale
   { header = "^pthread%.h$",
     allowed = {

@@ -7,6 +7,8 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "base/machine.h"
+
 #ifndef MADV_POPULATE_WRITE
 #define MADV_POPULATE_WRITE 23 /* since Linux 5.14; the headers of some C libraries lack it */
 #endif
@@ -41,17 +43,39 @@ void *xrealloc(void *memory, size_t bytes) {
 
 /* Maps twice the size, and keeps the highest aligned part. That part usually touches the previous mapping, so the
  * kernel merges the two, and the process stays far below its limit of mappings. */
+/* Simulated nodes have little data and restart often, so their pages are kept instead of returned to the kernel. */
+static bool keeps_pages(void) {
+  return machine_current() != NULL;
+}
+
+/* The beginning of a mapping that was kept. */
+struct kept {
+  struct kept *next;
+  size_t bytes;
+};
+static _Thread_local struct kept *last_kept;
+
 void *memory_map(size_t bytes) {
+  struct kept *kept = last_kept;
+  if (kept != NULL && kept->bytes == bytes) {
+    last_kept = kept->next;
+    return kept;
+  }
   uint8_t *mapped = mmap(NULL, 2 * bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   CHECK(mapped != MAP_FAILED);
   size_t after = (uintptr_t)mapped % bytes, before = bytes - after;
-  memory_unmap(mapped, before);
-  if (after > 0) memory_unmap(mapped + before + bytes, after);
+  (void)munmap(mapped, before);
+  if (after > 0) (void)munmap(mapped + before + bytes, after);
   return mapped + before;
 }
 
 void memory_unmap(void *pages, size_t bytes) {
-  (void)munmap(pages, bytes);
+  if (!keeps_pages()) {
+    (void)munmap(pages, bytes);
+    return;
+  }
+  *(struct kept *)pages = (struct kept){last_kept, bytes};
+  last_kept = pages;
 }
 
 void memory_populate(void *pages, size_t bytes) {
@@ -61,12 +85,13 @@ void memory_populate(void *pages, size_t bytes) {
 void memory_discard(void *range, size_t bytes) {
   size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
   size_t skipped = (page_bytes - (uintptr_t)range % page_bytes) % page_bytes;
-  if (bytes < skipped + page_bytes) return;
+  if (bytes < skipped + page_bytes || keeps_pages()) return;
   (void)madvise((uint8_t *)range + skipped, (bytes - skipped) / page_bytes * page_bytes, MADV_DONTNEED);
 }
 
 /* Maps the pages of a large block, and frees the block. malloc then takes the next small blocks from this memory. */
 void memory_warm(void) {
+  if (keeps_pages()) return;
   uint8_t *block = malloc(MEMORY_WARM_BYTES);
   if (block == NULL) return;
   size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
@@ -78,6 +103,6 @@ void memory_warm(void) {
 
 void memory_trim(void) {
 #ifdef __GLIBC__ /* musl has no such function, and returns memory by itself */
-  (void)malloc_trim(0);
+  if (!keeps_pages()) (void)malloc_trim(0);
 #endif
 }

@@ -46,7 +46,8 @@ local function status_client_of(self, id)
 end
 
 local function headers_of(self, id, token)
-  return { ["X-Token"] = token == nil and self.token_of(id) or token or nil }
+  if token == nil then token = self.token_of(id) end
+  return token and { ["X-Token"] = token } or nil
 end
 
 local verbs = {}

@@ -59,7 +59,7 @@ end
 
 -- Returns the keys of the requests that have ended, and keeps the responses for which a task waits.
 local function take_responses(self)
-  self.streams:poll()
+  if self.streams.list[1] then self.streams:poll() end
   local list <const> = self.inner:responses()
   for i = 1, #list do
     local ended <const> = list[i]

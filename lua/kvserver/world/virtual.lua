@@ -20,6 +20,7 @@ local Task = {}
 Task.__index = Task
 
 local resume <const>, running <const>, yield <const> = loop.resume, coroutine.running, coroutine.yield
+local ceil <const> = math.ceil
 
 local US_PER_MS <const> = 1000 -- the clock has a resolution of 1 us
 local STEP_MS <const> = 1000 -- maximum time by which the clock advances in one step
@@ -48,9 +49,11 @@ end
 
 local function settle(self, wait, value)
   if wait.is_over then return end
-  wait.is_over, wait.value = true, value
+  wait.is_over = true
+  if value then wait.value = value end
   if wait.key then self.by_key[wait.key] = nil end
-  if wait.task then self.ready[#self.ready + 1] = wait.task end
+  local ready <const> = self.ready
+  ready[#ready + 1] = wait.task
 end
 
 -- Registers a wait. If the awaited task has already ended, the wait ends at once.
@@ -116,25 +119,25 @@ local function end_task(self, task)
   for _, wait in ipairs(task.joiners) do settle(self, wait) end
 end
 
--- Takes the results of `resume`.
-local function after_step(self, task, has_yielded, ok, ...)
-  if has_yielded or coroutine.status(task.co) ~= "dead" then return end
-  if ok then
-    task.results = table.pack(...)
+local function step(self, task)
+  if task.is_over then return end
+  local given <const> = task.given
+  local results
+  if given then
+    task.given = false
+    results = resume(task.co, table.unpack(given, 1, given.n))
   else
-    task.error = mistake.recognize(..., task.co) or ...
+    results = resume(task.co)
+  end
+  if not results or coroutine.status(task.co) ~= "dead" then return end
+  if results[1] then
+    task.results = table.pack(table.unpack(results, 2, results.n))
+  else
+    task.error = mistake.recognize(results[2], task.co) or results[2]
     task.trace = mistake.trace(task.co)
     if task ~= self.main then self:fail(task.error, task.trace) end
   end
   end_task(self, task)
-end
-
-local function step(self, task)
-  if task.is_over then return end
-  local given <const> = task.given
-  if not given then return after_step(self, task, resume(task.co)) end
-  task.given = nil
-  return after_step(self, task, resume(task.co, table.unpack(given, 1, given.n)))
 end
 
 --- Ends the task at its current wait.
@@ -160,8 +163,12 @@ local function run_ready(self)
     if self.failure and self.main and self.main.wait then settle(self, self.main.wait) end
     local list <const> = self.ready
     if not list[1] then return end
-    self.ready = {}
-    for i = 1, #list do step(self, list[i]) end
+    self.ready, self.spare = self.spare or {}, false
+    for i = 1, #list do
+      step(self, list[i])
+      list[i] = nil
+    end
+    self.spare = list
   end
 end
 
@@ -171,10 +178,10 @@ end
 -- to the same target time, unless the earliest wake-up time has changed.
 local function advance(self)
   local moment <const>, now <const>, stopped <const> = next_moment(self), self.now(), self.stopped
-  self.stopped = nil
-  local is_same <const> = stopped ~= nil and stopped.moment == moment
+  self.stopped = false
+  local is_same <const> = stopped and stopped.moment == moment
   local until_ms <const> = is_same and stopped.until_ms
-    or now + (moment - now < STEP_MS and math.ceil((moment - now) * US_PER_MS) / US_PER_MS or STEP_MS)
+    or now + (moment - now < STEP_MS and ceil((moment - now) * US_PER_MS) / US_PER_MS or STEP_MS)
   if is_same or until_ms > now then
     local ok, why = self.advance_clock(until_ms > now and until_ms - now or 0)
     if ok == nil then self:fail(why) end
@@ -213,7 +220,7 @@ function Virtual:wait(wait)
   elseif not wait.is_over then
     wait.task, task.wait = task, wait
     yield()
-    task.wait = nil
+    task.wait = false
     if task == self.main and self.failure then error(self.failure, 0) end
   end
   return wait.value

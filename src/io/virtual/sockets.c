@@ -23,7 +23,8 @@ struct virtual_socket {
   struct virtual_loop *loop;
   int watched;
   bool is_closed;
-  void *owner; /* freed with the socket */
+  bool is_quiet; /* there is nothing to read, not even on its way; saves a closer look at idle connections */
+  void *owner;   /* freed with the socket */
 
   /* A listener is in io_network.listeners. A connection that is not accepted yet is in the backlog of its listener. */
   struct list queued;
@@ -71,6 +72,7 @@ static uint64_t earlier(uint64_t a, uint64_t b) {
 /* Returns the time at which something that `sender` sends to `socket` now will arrive, and wakes the receiver then. */
 static uint64_t transmit(struct io_host *sender, struct virtual_socket *socket) {
   uint64_t at_us = now_us(socket) + sender->delay_us(sender);
+  socket->is_quiet = false;
   if (at_us > socket->newest_us) socket->newest_us = at_us;
   socket->loop->host->wake_at(socket->loop->host, socket->newest_us);
   return socket->newest_us;
@@ -94,7 +96,7 @@ static struct virtual_socket *create(struct virtual_loop *loop) {
 
 /* ---- readiness ---- */
 
-static uint64_t readable_us(const struct virtual_socket *socket) {
+static uint64_t look_for_input(const struct virtual_socket *socket) {
   uint64_t at_us = NEVER;
   for (struct list *link = socket->backlog.next; link != &socket->backlog; link = link->next)
     if (hears_peer(queued_at(link))) at_us = earlier(at_us, queued_at(link)->open_us);
@@ -102,6 +104,10 @@ static uint64_t readable_us(const struct virtual_socket *socket) {
   const struct segment *segment = first_segment(socket);
   uint64_t next_us = segment != NULL ? segment->at_us : earlier(socket->fin_us, socket->error_us);
   return next_us != NEVER && hears_peer(socket) ? next_us : at_us;
+}
+
+static uint64_t readable_us(const struct virtual_socket *socket) {
+  return socket->is_quiet ? NEVER : look_for_input(socket);
 }
 
 static uint64_t writable_us(const struct virtual_socket *socket) {
@@ -227,6 +233,7 @@ static ssize_t receive(struct io_socket *base, uint8_t *out, size_t bytes) {
   memcpy(out, socket->input.data, bytes);
   buffer_consume(&socket->input, bytes);
   socket->arrived -= bytes;
+  socket->is_quiet = socket->input.len == 0 && socket->fin_us == NEVER && socket->error_us == NEVER;
   if (socket->peer != NULL && (socket->peer->watched & IO_WRITABLE) != 0)
     socket->peer_host->wake_at(socket->peer_host, now_us(socket));
   return report_moved(socket, bytes);

@@ -83,8 +83,9 @@ static bool has_caught_up(struct changes *changes, uint8_t position) {
  * - The node is a learner that has caught up. */
 static bool make_due_change(struct changes *changes, uint8_t position, struct member *member) {
   const struct raft_context *context = changes->context;
-  struct seen_node own = discovery_self(changes->discovery);
   bool is_self = member->number == context->options.number;
+  struct seen_node own;
+  if (is_self) own = discovery_self(changes->discovery); /* each turn asks about each member */
   /* The count of a lone node's starts may have been reset (raft/members/rivals.c). */
   bool was_reset = is_self && context->members.count == 1 && member->start != own.start;
   const struct seen_node *seen = is_self ? &own : discovery_find(changes->discovery, member->at.id);

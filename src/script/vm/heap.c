@@ -1,5 +1,6 @@
 #include "script/vm/heap.h"
 
+#include <malloc.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -19,6 +20,7 @@ enum {
   ARENA_BYTES = 64 << 20, /* only the used pages take memory; when all are used, malloc serves the rest */
   STEP_BYTES = 16,        /* the sizes of blocks are multiples of this, and so are their addresses */
   SMALL_BYTES_MAX = 768,
+  MALLOC_KEPT_BYTES = 16 << 20, /* restarts of simulated nodes reuse this memory without page faults */
   GC_PAUSE_PERCENT = 300
 };
 
@@ -73,6 +75,10 @@ void heap_prefer_speed(lua_State *L) {
   is_done = true;
   lua_gc(L, LUA_GCSETPAUSE, GC_PAUSE_PERCENT);
   if (!USES_ARENA) return;
+#ifdef __GLIBC__
+  (void)mallopt(M_MMAP_THRESHOLD, MALLOC_KEPT_BYTES);
+  (void)mallopt(M_TRIM_THRESHOLD, 2 * MALLOC_KEPT_BYTES);
+#endif
   void *memory = mmap(NULL, ARENA_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   if (memory == MAP_FAILED) return;
   arena.memory = memory;

@@ -110,10 +110,15 @@ int task_resume_unhooked(lua_State *L) {
   int count = lua_own_resume(L);
   unhooked = outer;
   if (interrupt_pending()) task_restore_hook();
-  luaL_checkstack(L, 1, "too many results");
-  lua_pushboolean(L, lua_status(co) == LUA_YIELD);
+  if (lua_status(co) == LUA_YIELD) return 0;
+  luaL_checkstack(L, 2, "too many results");
+  lua_createtable(L, count, 1);
+  lua_pushinteger(L, count);
+  lua_setfield(L, -2, "n");
   lua_insert(L, -(count + 1));
-  return count + 1;
+  for (; count > 0; count--)
+    lua_rawseti(L, -(count + 1), count);
+  return 1;
 }
 
 /* A new coroutine inherits the hook of its creator. */

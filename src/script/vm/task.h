@@ -74,7 +74,7 @@ struct task *task_spawn(lua_State *L, int args_count);
 bool task_push_failure(lua_State *L, int handle_index);
 /* Lets the loop and the other tasks run. Use it as `return task_yield(L);` in a lua_CFunction. */
 int task_yield(lua_State *L);
-/* The Lua function loop.resume(co, ...) -> whether the coroutine has yielded, and the results of coroutine.resume.
+/* The Lua function loop.resume(co, ...) -> nothing after a yield; else table.pack(coroutine.resume(co, ...)).
  * Any hook makes Lua check each instruction. A coroutine inside a task needs the hook only to notice a signal, so this
  * function runs it without the hook until a signal arrives. */
 int task_resume_unhooked(lua_State *L);

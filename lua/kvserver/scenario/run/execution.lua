@@ -116,31 +116,31 @@ local function with_trace(why)
   return { why = why, trace = mistake.trace() }
 end
 
+-- Returns the error for a condition that has failed. The other arguments are the results of its xpcall.
+local function failure_of(property, ok, holds, why)
+  local trace, text = property.trace, ("%s happened"):format(property.name)
+  if not ok then
+    trace = holds.trace[1] and holds.trace or trace
+    text = ("%s: %s"):format(property.name, verdict.message(holds.why, trace))
+  elseif property.kind == "always" then
+    text = ("%s: %s"):format(property.name, why or "does not hold")
+  end
+  local details <const> = not ok and type(holds.why) == "table" and holds.why or {}
+  return { -- without the coroutine of the trace, because busted can write an error as JSON
+    failed = text, trace = { table.unpack(trace) }, rule = details.rule, guarantee = details.guarantee,
+    operations = details.operations,
+  }
+end
+
 -- Checks the declared conditions. Returns the error with which the run fails, or nil.
 local function broken(self)
   local properties <const> = self.properties
   for i = 1, math.maxinteger do -- the list can change while a condition waits
     local property <const> = properties[i]
     if not property then return nil end
-    local ok, holds, why = xpcall(property.f, with_trace)
-    local kind <const>, trace, text = property.kind, property.trace, nil
-    if not ok then
-      trace = holds.trace[1] and holds.trace or trace
-      text = ("%s: %s"):format(property.name, verdict.message(holds.why, trace))
-    elseif kind == "always" and not holds then
-      text = ("%s: %s"):format(property.name, why or "does not hold")
-    elseif kind == "never" and holds then
-      text = ("%s happened"):format(property.name)
-    elseif kind == "sometimes" and holds then
-      self.happened[property.name] = true
-    end
-    if text then
-      local details <const> = not ok and type(holds.why) == "table" and holds.why or {}
-      return { -- without the coroutine of the trace, because busted can write an error as JSON
-        failed = text, trace = { table.unpack(trace) }, rule = details.rule, guarantee = details.guarantee,
-        operations = details.operations,
-      }
-    end
+    local ok <const>, holds <const>, why <const> = xpcall(property.f, with_trace)
+    if not ok or property.kind == (holds and "never" or "always") then return failure_of(property, ok, holds, why) end
+    if holds and property.kind == "sometimes" then self.happened[property.name] = true end
   end
 end
 

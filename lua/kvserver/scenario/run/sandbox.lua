@@ -36,7 +36,7 @@ local time <const>, clock <const>, date <const> = os.time, os.clock, os.date
 local random <const>, randomseed <const> = math.random, math.randomseed
 local rawget <const>, select <const>, type <const> = rawget, select, type
 local getmetatable <const> = debug.getmetatable -- unlike the global function, this one ignores __metatable
-local quick_walk <const> = sim.walk
+local quick_walk <const>, have_address <const> = sim.walk, sim.have_address
 
 local current -- the state of the sandbox; nil if the sandbox is not active
 
@@ -94,13 +94,6 @@ local function numbered_tostring(...)
   end
   local name <const> = metatable and metatable.__name
   return (type(name) == "string" and name or type(value)) .. ": " .. number_of(value)
-end
-
-local function have_address(...)
-  for i = 1, select("#", ...) do
-    if HAS_ADDRESS[type((select(i, ...)))] then return true end
-  end
-  return false
 end
 
 -- Replaces string.format. %s uses the replaced tostring, and %p writes the number of an object instead of its address.

@@ -42,6 +42,7 @@
  *   world:leaders() -> {{term =, node =, at_ms =}, ...}      the newest 1000 elections, oldest first
  *
  *   sim.prng(seed) -> random; random(n) -> 1 .. n; random(a, b) -> a .. b; random() -> 0 <= x < 1
+ *   sim.have_address(...) -> whether a value is a table, a function, a userdata or a thread; for the sandbox
  *   sim.linear(operations [, steps]) -> verdict, report      for kvserver.linear
  *
  * Faults are in lua_sim_faults.c, clients and requests in lua_sim_clients.c, sim.walk in lua_sim_walk.c, and
@@ -642,6 +643,14 @@ static int prng_call(lua_State *L) {
 
 /* ---- the module ---- */
 
+static int have_address(lua_State *L) {
+  bool found = false;
+  for (int i = lua_gettop(L); i > 0; i--)
+    found = found || lua_type(L, i) >= LUA_TTABLE || lua_islightuserdata(L, i);
+  lua_pushboolean(L, found);
+  return 1;
+}
+
 static const luaL_Reg world_methods[] = {{"run", world_run},
                                          {"now", world_now},
                                          {"clock", world_clock},
@@ -681,6 +690,7 @@ int luaopen_kvserver_sim(lua_State *L) {
                                        {"prng", make_prng},
                                        {"linear", lua_sim_linear},
                                        {"walk", lua_sim_walk},
+                                       {"have_address", have_address},
                                        {"thresholds", lua_sim_thresholds},
                                        {"draw_thresholds", lua_sim_draw_thresholds},
                                        {NULL, NULL}};
