@@ -165,6 +165,6 @@ describe("kvserver --test finds that Patroni", function()
     local found <close> = findings.show("bugs-found.md", "Patroni", {
       user = AS_USER.user, edit = function(text) return (text:gsub("/usr/lib/postgresql/15/bin", BIN)) end,
     })
-    assert.matches("failed to acquire initialize lock.*waiting for leader to bootstrap", found:log "daemon")
+    assert.matches("failed to acquire initialize lock.*waiting for leader to bootstrap", found:log "patroni")
   end)
 end)

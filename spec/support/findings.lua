@@ -4,6 +4,7 @@
 --     assert.matches("Error initializing", found:log "your-program")
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
+local files = require "kvserver.base.files"
 local luassert = require "luassert"
 local process = require "kvserver.process"
 local uv = require "luv"
@@ -16,13 +17,14 @@ local Finding = {}
 Finding.__index = Finding
 
 --- Returns the output of a program in the first run that was printed.
--- @tparam string name such as "daemon"
+-- @tparam string name such as "patroni"
 -- @treturn string
 function Finding:log(name)
   return directory.read_file(("%s/%s.log"):format(self.output:match "report: (%S+)/report%.html", name))
 end
 
 function Finding:__close()
+  for folder in self.output:gmatch "report: (/tmp/kvserver%-%l+%-%w+)/" do files.remove_tree(folder) end
   self.home:remove()
 end
 
