@@ -13,6 +13,7 @@ struct virtual_loop {
   struct list timers;  /* the armed timers, the earliest one first */
   struct list sockets; /* all sockets, including closed ones that are not freed yet */
   bool is_killed;
+  bool is_quiet; /* no socket can become ready until one of them changes, so a turn need not look at them */
 };
 
 static inline struct virtual_loop *virtual_loop_of(struct io_loop *loop) {

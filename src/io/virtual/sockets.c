@@ -72,7 +72,7 @@ static uint64_t earlier(uint64_t a, uint64_t b) {
 /* Returns the time at which something that `sender` sends to `socket` now will arrive, and wakes the receiver then. */
 static uint64_t transmit(struct io_host *sender, struct virtual_socket *socket) {
   uint64_t at_us = now_us(socket) + sender->delay_us(sender);
-  socket->is_quiet = false;
+  socket->is_quiet = socket->loop->is_quiet = false;
   if (at_us > socket->newest_us) socket->newest_us = at_us;
   socket->loop->host->wake_at(socket->loop->host, socket->newest_us);
   return socket->newest_us;
@@ -117,7 +117,9 @@ static uint64_t writable_us(const struct virtual_socket *socket) {
 }
 
 uint64_t io_virtual_next_us(const struct io_loop *loop) {
-  const struct list *sockets = &((const struct virtual_loop *)(const void *)loop)->sockets;
+  const struct virtual_loop *virtual = (const struct virtual_loop *)(const void *)loop;
+  const struct list *sockets = &virtual->sockets;
+  if (virtual->is_quiet) return NEVER;
   uint64_t at_us = NEVER;
   for (struct list *link = sockets->next; link != sockets; link = link->next) {
     const struct virtual_socket *socket = CONTAINER_OF(link, struct virtual_socket, link);
@@ -127,7 +129,15 @@ uint64_t io_virtual_next_us(const struct io_loop *loop) {
   return at_us;
 }
 
+static bool can_become_ready(const struct virtual_socket *socket) {
+  if ((socket->watched & IO_WRITABLE) != 0) return true;
+  return (socket->watched & IO_READABLE) != 0 &&
+         (socket->port != 0 ? !list_empty(&socket->backlog) : !socket->is_quiet);
+}
+
 void io_virtual_poll_sockets(struct virtual_loop *loop) {
+  if (loop->is_quiet) return;
+  loop->is_quiet = true;
   uint64_t now = *loop->host->network->now_us;
   bool has_closed = false;
   for (struct list *link = loop->sockets.next; link != &loop->sockets; link = link->next) {
@@ -137,12 +147,14 @@ void io_virtual_poll_sockets(struct virtual_loop *loop) {
     if ((socket->watched & IO_WRITABLE) != 0 && writable_us(socket) <= now) events |= IO_WRITABLE;
     if (events != 0) socket->base.ready(socket->base.context, false, events);
     has_closed |= socket->is_closed;
+    if (can_become_ready(socket)) loop->is_quiet = false;
   }
   if (has_closed) io_virtual_free_sockets(loop);
 }
 
 static void watch(struct io_socket *socket, int events) {
   of(socket)->watched = events;
+  of(socket)->loop->is_quiet = false;
 }
 
 /* ---- opening ---- */
@@ -278,6 +290,7 @@ static void disconnect(struct virtual_socket *socket, bool reset) {
   socket->peer = NULL;
   socket->watched = 0;
   socket->is_closed = true;
+  socket->loop->is_quiet = false; /* the next turn frees the socket */
   list_remove(&socket->queued);
 }
 
