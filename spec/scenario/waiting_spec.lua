@@ -87,12 +87,15 @@ describe("cut_off", function()
   for _, world in ipairs { "sim", "inproc", "child" } do
     it("ends when the lease has ended, in the world " .. world, function()
       run(function(c)
-        c:fault { kind = "cut_off", method = "GET" }
+        local fault <const>, began <const> = c:fault { kind = "cut_off", method = "GET" }, c.world:now()
         local program <const> = c:program { "sh", "-c", [[
           curl -sS -X PUT $KVSERVER_URL/kv/lock -H 'If-None-Match: *' -d '{"value":"me","ttl_ms":1000}'
           curl -sS $KVSERVER_URL/kv/lock]] }
         program:wait()
-        assert.matches('"ok":true.*"not_found"', program:output())
+        assert.matches("was cut off until its lease had ended$", fault.text)
+        assert.is_true(c.world:now() - began > 1000)
+        -- A real node that stalls can answer the read before it has committed the end of the lease.
+        assert.matches(world == "sim" and '"ok":true.*"not_found"' or '"ok":true.*"ok":', program:output())
       end, world)
     end)
   end

@@ -1,4 +1,4 @@
--- Tests that `kvserver --test` judges pauses and cuts with the program's clock running.
+-- Tests that `kvserver --test` judges pauses with the program's clock running.
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 
@@ -28,12 +28,5 @@ describe("a pause", function()
     assert.equal(1, done.code, done.stdout)
     assert.matches("had been paused until its lease had ended; then your program exited with 1\n  | 42\n", done.stdout,
       1, true)
-  end)
-end)
-
-describe("the time of a cut_off", function()
-  it("does not count as a hang", function()
-    local done <const> = test("curl -s $KVSERVER_URL/kv/k", "--timeout", "5s", "--fault", "cut_off=6s:1")
-    assert.equal(0, done.code, done.stdout)
   end)
 end)

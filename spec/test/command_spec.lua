@@ -46,7 +46,7 @@ describe("kvserver --test", function()
     assert.equal(2, #dir:names "r")
     assert.matches('tests="2" failures="1".*&lt;wrong&gt;', dir:read "j.xml")
 
-    local command <const> = done.stdout:match "run again: kvserver( %-%-test %-%-fault .-)\n  report:"
+    local command <const> = done.stdout:match "run again: kvserver( %-%-test %-%-fault [^\n]*)\n  report:"
     local again <const> = process.run {
       args = { "sh", "-c", process.self() .. command:gsub("%-%-test", "%0 --report r", 1) }, cwd = dir.path,
       timeout_ms = TIMEOUT_MS,

@@ -2,11 +2,13 @@
 local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
 local process = require "kvserver.process"
+local test_run = require "kvserver.scenario.test.run"
 local uv = require "luv"
 
 local TIMEOUT_MS <const> = 600000
 local PUT <const> = "curl -sfLo /dev/null -X PUT $KVSERVER_URL/kv/k?raw -d v"
 local LOST <const> = "request 1, PUT /kv/k?raw, was applied and its response was lost"
+local SEGV <const> = "{ ulimit -c 0; kill -SEGV $$; }"
 local PANIC <const> = [[printf 'panic: boom\n\ngoroutine 1 [running]:\nmain.main()\n'; exit 2]]
 
 describe("a run of kvserver --test", function()
@@ -30,12 +32,12 @@ describe("a run of kvserver --test", function()
   it("runs its commands in order, with one TMPDIR and the same ports, and removes the TMPDIR", function()
     local function say(word) return ("echo %s $TMPDIR $KVSERVER_PORT_1 $KVSERVER_PORT_8 >>order"):format(word) end
     run(0, "none", {
-      "--setup", say "setup", "--check", say "check",
-      "--daemon", ("trap '%s; exit 9' TERM; touch $TMPDIR/up; while :; do sleep 0.01; done"):format(say "daemon"),
-    }, "until test -e $TMPDIR/up; do sleep 0.01; done; " .. say "command")
+      "--setup", say "setup", "--check", "kill -0 $(cat $TMPDIR/up) && " .. say "check",
+      "--daemon", say "daemon" .. "; echo $$ >$TMPDIR/up; exec sleep 1000",
+    }, "until test -s $TMPDIR/up; do sleep 0.01; done; " .. say "command")
     local order <const> = dir:read "order"
     local rest <const>, folder <const> = order:match "^setup( (/%S+) %d+ %d+\n)"
-    assert.equal(table.concat({ "setup", "command", "check", "daemon", "" }, rest), order)
+    assert.equal(table.concat({ "setup", "daemon", "command", "check", "" }, rest), order)
     assert.is_nil((uv.fs_stat(folder)))
   end)
 
@@ -71,10 +73,15 @@ describe("a run of kvserver --test", function()
     has(done.stdout, "but it exited with 1, which only your options make a pass")
   end)
 
-  it("lets no option excuse a crash or a hang", function()
+  it("takes no crash for an honest error, and lets no option excuse a hang", function()
     has(run(1, "lose_response:1", { "--allow-exit", "2" }, PUT .. " || " .. ("{ %s; }"):format(PANIC)), "| panic: boom")
-    has(run(1, "none", { "--check", "true" }, "ulimit -c 0; kill -SEGV $$"), "FAIL: your program exited with 139")
+    has(run(1, "lose_response:1", { "--retry" }, PUT .. " || " .. SEGV), "; then your program exited with 139")
     has(run(1, "none", { "--check", "true", "--timeout", "50ms" }, "sleep 1000"), "did not end within 50ms")
+  end)
+
+  it("lets the check judge a crash, and reports the crash if the check fails", function()
+    run(0, "lose_response:1", { "--retry", "--check", "test $KVSERVER_EXIT = 139" }, PUT .. " || " .. SEGV)
+    has(run(1, "none", { "--check", "false" }, SEGV), "FAIL: your program exited with 139")
   end)
 
   it("retries after an error under a fault, when the leases of the first attempt have ended", function()
@@ -106,5 +113,17 @@ describe("a run of kvserver --test", function()
     local options <const> = { "--retry", "--allow-exit", "3", "--check", "false", "--daemon", "true", "--setup", ": a" }
     has(run(1, "none", options, ":"),
       "run again: kvserver --test --fault none --setup ': a' --daemon true --check false --allow-exit 3 --retry -- sh")
+  end)
+end)
+
+describe("the command after `run again:`", function()
+  it("is one line, from which a shell gets the same words", function()
+    local words <const> = { "plain", "", "-n\n0", "\nit's 100%s \"$HOME\" `x`\\n\\c\\\n\n", "\n" }
+    local line <const> = test_run.shell_line(words)
+    assert.is_nil((line:find "\n"))
+    for _, shell in ipairs { "sh", "bash" } do
+      local done <const> = process.run { args = { shell, "-c", "printf '%s|' " .. line }, timeout_ms = TIMEOUT_MS }
+      assert.equal(table.concat(words, "|") .. "|", done.stdout)
+    end
   end)
 end)

@@ -16,8 +16,9 @@ local function fake_program(c, name)
   return self
 end
 
--- Runs `body(c, send)` as the program, with a limit of 4 s. `send` takes the meaning of a request. Returns the reason
--- of the failure, the command that repeats the run, and whether the program was paused. `daemon` starts a fake daemon.
+-- Runs `body(c, send, program)` as the program, with a limit of 4 s. `send` takes the meaning of a request. Returns the
+-- reason of the failure, the command that repeats the run, and whether the program was paused. `daemon` starts a fake
+-- daemon.
 local function run(body, timeout, daemon)
   local program
   local result <const> = execution.run("hang", { timeout = "1h" }, function(c)
@@ -25,7 +26,7 @@ local function run(body, timeout, daemon)
       if spec.name ~= commands.NAME then return daemon(c, fake_program(c, spec.name)) end
       program = fake_program(c, spec.name)
       c.world:spawn(function()
-        body(c, function(meaning) faults.of(c).observers[1] { meaning = meaning } end)
+        body(c, function(meaning) faults.of(c).observers[1] { meaning = meaning } end, program)
         program.code = 0
       end)
       return program
@@ -118,7 +119,36 @@ describe("the time limit of a command", function()
     end)))
   end)
 
+  it("does not count the time in which the program is cut off", function()
+    local function cut_then_works(work_ms)
+      return function(c, _, program)
+        program.cuts[function() return true end] = true
+        c.world:sleep(10000)
+        program.cuts = {}
+        c.world:sleep(work_ms)
+      end
+    end
+    assert.is_nil((run(cut_then_works(2000), "3s")))
+    assert.matches("within 3s$", (run(cut_then_works(4000), "3s")))
+  end)
+
   it("is exact with --timeout", function()
     assert.matches("within 3s$", (run(waits(20, 21), "3s")))
+  end)
+end)
+
+describe("a daemon that does not end", function()
+  it("gets SIGTERM after the program, and SIGKILL 3 s later", function()
+    local terminated_at, killed_at, ended_at
+    assert.is_nil((run(function(c)
+      c.world:sleep(1000)
+      ended_at = c.world:now()
+    end, nil, function(c, daemon)
+      daemon.processes = { terminate = function() terminated_at = c.world:now() end }
+      function daemon.kill() killed_at = c.world:now() end
+      return daemon
+    end)))
+    assert.is_true(terminated_at >= ended_at)
+    assert.near(3000, killed_at - terminated_at, 50)
   end)
 end)

@@ -84,6 +84,14 @@ describe("the search of kvserver --test", function()
     assert.is_nil((text:find("--allow-exit", 1, true)))
   end)
 
+  it("says so if the check has passed a crash", function()
+    local search <const> = search_with({ check = "true" }, function() end)
+    assert.is_nil((summary.search(search, {}, 0):find "crash"))
+    search.results[2].name, search.results[2].ending = "the second", { kind = "signal", code = 139 }
+    assert.matches("^PASS: .*\n  %-%-check passed 1 run that ended with a crash or a signal, such as the second$",
+      summary.search(search, {}, 0))
+  end)
+
   it("says so if a run fails before its fault, and does not count the fault as tried", function()
     local search <const>, findings <const>, text <const> = search_with({}, function(_, runs_count)
       if runs_count == 2 then return exit(1), false end

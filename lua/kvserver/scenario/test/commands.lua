@@ -2,7 +2,7 @@
 --
 --     setup -> daemons and COMMAND, with faults -> the faults end -> retry -> check -> the daemons end
 --
--- A crash or a hang always fails the run. An *honest error* is an exit code that the options accept.
+-- An *honest error* is an exit code that the options accept. A crash is none, so only the check can excuse it.
 local failure = require "kvserver.world.failure"
 local faults = require "kvserver.scenario.verbs.fault"
 local leases = require "kvserver.scenario.test.leases"
@@ -248,7 +248,9 @@ local function run_check(self, last)
   assert(io.open(last.out.path, "a")):close() -- a program without output has no file yet
   local check <const> = start(self, "check", shell(self.options.check),
     { KVSERVER_EXIT = tostring(last.code), KVSERVER_OUTPUT = last.out.path })
-  if await(self, check) ~= 0 then fail(self, "check", check) end
+  if await(self, check) == 0 then return end
+  if last.code ~= 0 and not self.is_allowed then fail(self, kind_of(last.code), last) end -- its crash says more
+  fail(self, "check", check)
 end
 
 --- Runs the commands. Raises the failure of the run.
@@ -267,12 +269,14 @@ function Commands:play(cluster, begin_faults)
   self.command = start(self, M.NAME, options.words)
   local code <const> = await(self, self.command)
   faults.of(cluster):finish()
-  local is_retried <const> = code ~= 0 and options.retry and has_fault(self)
+  local may_retry <const> = options.retry and has_fault(self)
   if code ~= 0 then
-    self.is_allowed = is_honest(self, self.command, is_retried or options.check ~= nil) or nil
-    if not self.is_allowed then fail(self, kind_of(code), self.command) end
+    self.is_allowed = is_honest(self, self.command, may_retry or options.check ~= nil) or nil
+    local is_left_to_check <const> = options.check and not (options["allow-exit"] or {})[1]
+    if not self.is_allowed and not is_left_to_check then fail(self, kind_of(code), self.command) end
   end
 
+  local is_retried <const> = may_retry and self.is_allowed
   if is_retried or options.check then recover(self) end
   local last <const> = is_retried and run_retry(self) or self.command
   if options.check then run_check(self, last) end

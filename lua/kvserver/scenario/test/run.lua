@@ -54,12 +54,20 @@ function M.arguments(options, list, timeout)
   return arguments
 end
 
---- Returns words as a line for a shell.
+-- Not every shell has $'\n'. $(...) drops the line ends at the end of a word; they are the last character of IFS.
+local function word_on_one_line(word)
+  if not word:find "\n" then return texts.shell_word(word) end
+  local text <const>, ends <const> = word:match "^(.-)(\n*)$"
+  local escaped <const> = text:gsub("[\\\n]", { ["\\"] = "\\\\", ["\n"] = "\\n" })
+  return ('"$(printf %%b %s)%s"'):format(texts.shell_word(escaped), ("${IFS#??}"):rep(#ends))
+end
+
+--- Returns words as one line for a shell.
 -- @tparam {string,...} words
 -- @treturn string
 function M.shell_line(words)
   local quoted <const> = {}
-  for i, word in ipairs(words) do quoted[i] = texts.shell_word(word) end
+  for i, word in ipairs(words) do quoted[i] = word_on_one_line(word) end
   return table.concat(quoted, " ")
 end
 

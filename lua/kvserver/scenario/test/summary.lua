@@ -57,6 +57,16 @@ local function hint_of(options, result)
     ending.code, ending.code, options.keep_going and "" or "; --keep-going tries all faults")
 end
 
+-- A check that does not look at the exit code must not hide a crash.
+local function accepted_crashes_of(search)
+  local names <const> = {}
+  for _, result in ipairs(search.options.check and search.results or {}) do
+    if result.verdict == "pass" and groups.is_crash(result) then names[#names + 1] = result.name end
+  end
+  return names[1] and ("  --check passed %s that ended with a crash or a signal, such as %s"):format(
+    counted(#names, "run"), names[1])
+end
+
 local function verdict_of(search, has_failed, wall_ms)
   if not search.requests_count then return search.is_interrupted and "INTERRUPTED in the run without faults" or nil end
   if not search.trials[1] then
@@ -85,6 +95,7 @@ function M.search(search, findings, wall_ms)
   end
   if has_groups then add(("\n%s failed, in %s"):format(counted(failures_count, "run"), counted(#findings, "group"))) end
   add(verdict_of(search, findings[1] ~= nil, wall_ms))
+  add(accepted_crashes_of(search))
   if search.unreached > 0 then
     add(("  %s did not happen, because the program sent other requests than without faults"):format(
       counted(search.unreached, "fault")))
