@@ -16,7 +16,7 @@ local task = require "kvserver.task"
 
 local SHOWN <const> = { -- maps the name of a picture in build/ui to its name in the documents
   ["cluster-1280-light"] = "cluster", ["data-1280-light"] = "data", ["lab-1280-light"] = "lab",
-  ["report-1280-light"] = "report",
+  ["report-1280-light"] = "report", ["program-1280-light"] = "program",
 }
 local BUILD <const>, DOCUMENTS <const> = "build/ui", "src/manual/pictures"
 local WRITES <const> = 6 -- tasks that write
@@ -85,13 +85,14 @@ b:click "JSON"
 take("data", b)
 for number = 1, WRITES do tasks[number]:join() end
 
--- Takes pictures of the report of a failed run.
-process.run {
-  args = { process.self(), "--script", "spec/ui/failures/stale_read.lua", "--seed", "1", "--report", dir.path },
-}
-b:go("file://" .. dir.path .. "/latest/report.html")
-b:find "body[data-ready]"
-take("report", b)
+-- Takes pictures of the reports of failed runs.
+for name, scenario in pairs { report = "stale_read", program = "two_holders" } do
+  local path <const> = ("spec/ui/failures/%s.lua"):format(scenario)
+  process.run { args = { process.self(), "--script", path, "--seed", "1", "--report", dir.path } }
+  b:go("file://" .. dir.path .. "/latest/report.html")
+  b:find "body[data-ready]"
+  take(name, b)
+end
 
 -- Takes pictures of the laboratory after a write, the failure of the leader, and an election.
 local lab <const> = process.spawn { args = { process.self(), "--lab" }, stderr = "inherit" }

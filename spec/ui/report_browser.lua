@@ -139,12 +139,12 @@ describe("report.html", function()
     open_file "spec/ui/failures/program.lua"
     assert.matches("^request 4, PUT /kv/count, was applied .* exited with 1$", texts "#headline"[1])
     assert_story {
-      "^2: PUT", "^3: GET /kv/count n%d: 200 the value 1$",
-      "^4: PUT /kv/count %(count = 2%) n%d: 200.* fault: lose response$",
-      "^request 4, .* was lost$", "^5: GET", "^6: PUT", "^7: GET", "^app.py exits with 1$",
+      "^app.py reads count: gets “1” request 3$", "^app.py writes “2” to count. This request .* was lost request 4$",
+      "^app.py reads count: gets “2”. This is the result of request 4", "^app.py writes “3” to count: applied",
+      "^app.py reads count: gets “3”", "^app.py exits with 1$",
     }
     assert.matches("counted <b>one</b> .* AssertionError: 3, expected 2$", texts "#last-output pre"[1])
-    assert.equal(2, select(2, texts "#programs"[1]:gsub("stdout counted", "")))
+    assert.equal(2, select(2, texts "#programs"[1]:gsub("stderr counted", "")))
     assert.same({ "app.py" }, texts ".diagram-clients")
     assert.is_true(b:run 'return document.querySelector(".diagram-stage").getBoundingClientRect().bottom < innerHeight')
     assert.same({}, b:errors())
@@ -248,7 +248,7 @@ describe("report.html", function()
     for _, width in ipairs { 1280, 390 } do
       for _, dark in ipairs { false, true } do
         b:show { width = width, dark = dark }
-        if dark then open(VIOLATION) else open_file "spec/ui/failures/program.lua" end
+        if dark then open(VIOLATION) else open_file "spec/ui/failures/two_holders.lua" end
         b:run(axe)
         assert.equal("", b:run [[return axe.run().then(({ violations }) =>
           violations.filter(({ impact }) => impact === "serious" || impact === "critical")

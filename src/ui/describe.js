@@ -47,8 +47,13 @@ export function messageText(message) {
   }
 }
 
+// Shortens each UUID, and each other long hexadecimal id, to its first 8 digits.
+export function shortIds(text) {
+  return text.replace(/\b([\da-f]{8})(?:(?:-[\da-f]{4}){3}-[\da-f]{12}|[\da-f]{24,})\b/gi, "$1");
+}
+
 export function valueText(value, lengthMax = 40) {
-  const text = value === undefined || value === null ? "nothing"
+  const text = value === undefined || value === null ? "nothing" : value === "" ? '""'
     : String(value).replace(/([a-z])\1{7,}$/, "$1$1…"); // the values of the simulator's load end with a filler
   return text.length > lengthMax ? text.slice(0, lengthMax - 3) + "..." : text;
 }
@@ -56,16 +61,20 @@ export function valueText(value, lengthMax = 40) {
 // Describes an operation, such as "put k3 = c1-7".
 export function operationText(fields) {
   const value = fields.value ?? fields.value_base64;
-  if (fields.request !== undefined) return fields.request;
+  if (fields.request !== undefined) return shortIds(fields.request);
   if (fields.kind === "put") return "put " + fields.key + " = " + valueText(value);
-  if (fields.kind === "cas")
-    return "cas " + fields.key + ": " + valueText(fields.expected ?? fields.expected_base64) + " → " +
+  if (fields.kind === "cas") {
+    const expected = fields.expected ?? fields.expected_base64;
+    return "cas " + fields.key + ": " + (expected === undefined ? "no key" : valueText(expected)) + " → " +
       valueText(value);
+  }
   return (fields.stale ? "stale " : "") + fields.kind + " " + fields.key + (fields.is_prefix ? "*" : "");
 }
 
 export function outcomeText(fields) {
   const where = fields.node ? " at " + fields.node : "";
+  if (fields.response === "connect") return "does not reach the node";
+  if (fields.response === "closed") return "no response";
   if (fields.response !== undefined) return valueText(fields.response) + where;
   if (fields.outcome === "fail") return "not applied";
   if (fields.outcome !== "ok") return fields.returned === undefined ? "no response yet" : "unknown outcome";
@@ -126,11 +135,12 @@ export function recordText(record) {
   case "operation": {
     const fields = (record.item ?? record).fields ?? record.operation;
     const now = record.operation ?? fields;
-    return now.client + ": " + operationText(now) + ": " +
+    return ((record.item ?? record).lane ?? now.client) + ": " + operationText(now) + ": " +
       (now.outcome === "unknown" && now.returned === undefined ? "begins" : outcomeText(now));
   }
   case "mark": case "program": return record.text;
-  case "request_fault": case "output": return record.client + ": " + record.text;
+  case "request_fault": return record.client + ": " + shortIds(record.text);
+  case "output": return record.client + ": " + record.text;
   case "violation": return "broken: " + violationText(record);
   case "run": return record.verdict ? "the scenario ends: " + record.verdict : "the scenario begins";
   default: return record.kind;

@@ -10,11 +10,13 @@ import { firstAfter } from "./run.js";
 import { setText } from "./dom.js";
 import { watchPointer } from "./pointer.js";
 import { recordText, timeText } from "./describe.js";
+import { keyText } from "./requests.js";
 import {
   drawAxis, drawFaults, drawLane, drawMarks, drawOverview, drawSelection, drawViolation,
 } from "./diagram_lanes.js";
+import { drawHolds } from "./diagram_locks.js";
 import { MESSAGE_GROUPS, drawMessages, groupOf, placeMessages } from "./diagram_messages.js";
-import { drawOperations, drawOwnLanes, placeOperations } from "./diagram_operations.js";
+import { drawOperations, drawOwnLanes, laneOfRecord, placeOperations } from "./diagram_operations.js";
 import { AXIS_HEIGHT, NEAR, OVERVIEW_HEIGHT, ROW_HEIGHT, drawText } from "./diagram_view.js";
 
 const LANE_HEIGHT = 78;
@@ -30,11 +32,13 @@ const LEGEND = [
     "request for a vote in term 2.",
   "A bar at the top is an operation of a client. Solid: it succeeded. Empty: it was not applied. Dashed: it has no " +
     "response. Red frames mark the operations of “How it happened”.",
+  "A purple bar is the time during which a program holds a lock. Red stripes: the lock has ended, but its holder " +
+    "does not know.",
 ];
 
 const COLOURS = [ // the custom properties of style.css and diagram.css that the canvas needs
   "panel", "ink", "muted", "line", "accent", "warn", "bad", "leader", "candidate", "follower", "operation-read",
-  "operation-write", "operation-text", ...MESSAGE_GROUPS.map((group) => "message-" + group.name),
+  "operation-write", "operation-text", "lock", ...MESSAGE_GROUPS.map((group) => "message-" + group.name),
 ];
 
 function element(name, className, parent) {
@@ -52,11 +56,12 @@ export class Diagram {
     this.from = 0;
     this.to = 1;
     this.selection = null;
-    this.hidden = new Set(); // names of message groups
+    this.hidden = new Set(); // names of message groups, and "repeats" for the heartbeats of programs
     this.hiddenNodes = new Set();
     this.isMatch = null; // a function record -> boolean; other operations are pale, other messages hidden
     this.marked = new Set(); // ids of operations that explain the violation
     this.ownLanes = []; // the names of the clients that have their own lanes
+    this.holds = []; // who held which lock (locks.js)
     this.root = element("div", "diagram", parent);
     this.overview = element("canvas", "diagram-overview", this.root);
     this.overview.setAttribute("aria-hidden", "true");
@@ -97,8 +102,9 @@ export class Diagram {
     this.#resize();
   }
 
-  // Gives some clients their own lanes, and marks some operations.
-  emphasize(clients, operations) {
+  // Gives some clients their own lanes, marks some operations, and shows who held which lock.
+  emphasize(clients, operations, holds = []) {
+    this.holds = holds;
     this.ownLanes = clients;
     this.marked = new Set(operations.map((operation) => operation.fields.id));
     this.update();
@@ -127,6 +133,10 @@ export class Diagram {
       label.style.top = this.rowY(row) - 2 + "px";
     };
     for (const [client, row] of this.firstRows) addLabel(client, row + 1, "diagram-clients own");
+    for (const { key, row, holders } of this.lockLanes) {
+      addLabel(`Lock “${keyText(key)}”`, row, "diagram-clients lock");
+      holders.forEach((holder, i) => addLabel(holder, row + 1 + i, "diagram-clients holder"));
+    }
     if (this.rows > this.sharedRow)
       addLabel(this.sharedRow > 0 ? "others" : "clients", this.sharedRow, "diagram-clients");
   }
@@ -182,6 +192,7 @@ export class Diagram {
       if (this.hidden.has(MESSAGE_GROUPS[groupOf(message)].name)) return false;
       if (this.hiddenNodes.has(message.from) || this.hiddenNodes.has(message.to)) return false;
     }
+    if (record.item?.isHeartbeat && this.hidden.has("repeats")) return false;
     if (record.node !== undefined && this.hiddenNodes.has(record.node)) return false;
     return this.isMatch === null || this.isMatch(record);
   }
@@ -208,7 +219,8 @@ export class Diagram {
     this.gutter = width < 600 ? 72 : 104;
     this.top = AXIS_HEIGHT + (this.rows > 0 ? this.rows * ROW_HEIGHT + 16 : 8);
     this.width = width;
-    this.laneHeight = innerHeight < LOW_WINDOW_HEIGHT ? LOW_LANE_HEIGHT : LANE_HEIGHT;
+    const isLow = innerHeight < LOW_WINDOW_HEIGHT || this.run.programs.length > 0;
+    this.laneHeight = isLow ? LOW_LANE_HEIGHT : LANE_HEIGHT;
     this.height = this.top + this.run.nodes.length * this.laneHeight + 8;
     this.stage.style.height = this.height + "px";
     for (const [canvas, height] of [[this.canvas, this.height], [this.overview, OVERVIEW_HEIGHT]]) {
@@ -276,6 +288,7 @@ export class Diagram {
     for (const [text, x, y, colour] of texts) drawText(this, context, text, x, y, colour);
     drawOperations(this, context);
     drawOwnLanes(this, context);
+    drawHolds(this, context);
     drawFaults(this, context);
     drawMarks(this, context);
     drawSelection(this, context);
@@ -318,11 +331,12 @@ export class Diagram {
     }
     if (y < this.top - 6) {
       for (const record of [...run.requestFaults, ...run.programs]) {
-        const isInRow = Math.abs(this.rowY(this.firstRows.get(record.client)) + 6 - y) < NEAR;
+        const isInRow = Math.abs(this.rowY(this.firstRows.get(laneOfRecord(run, record))) + 6 - y) < NEAR;
         if (isInRow) take(record, record.at, Math.abs(this.x(record.at) - x));
       }
       for (const operation of run.operations) {
         if (operation.at > this.to) break;
+        if (operation.row === undefined) continue;
         const top = this.rowY(operation.row);
         if (y < top - 1 || y > top + ROW_HEIGHT - 2) continue;
         const left = this.x(operation.at), right = Math.max(left + 2, this.x(operation.end));

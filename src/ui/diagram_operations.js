@@ -2,6 +2,8 @@
 // Draws the operations of the clients in the space-time diagram, as bars above the lanes of the nodes.
 
 import { operationText } from "./describe.js";
+import { placeHolds } from "./diagram_locks.js";
+import { askText } from "./requests.js";
 import { ROW_HEIGHT, contextOf, drawText, drawTriangle } from "./diagram_view.js";
 
 /** @typedef {import("./diagram_view.js").View} View */
@@ -15,26 +17,41 @@ const PALE = 0.12; // the opacity of operations that do not match the filter
 /** @type {Record<string, string>} */
 const OUTCOME_SIGNS = { unknown: " ?", fail: " ✗", ok: "" };
 
+/** @type {(operation: Item) => string} the process of a program (requests.js), or the client */
+const laneOf = (operation) => operation.lane ?? operation.fields.client;
+
+/**
+ * Returns the lane of a `request_fault` or of a `program` record.
+ * @param {View["run"]} run
+ * @param {Item} record
+ * @returns {string}
+ */
+export function laneOfRecord(run, record) {
+  return run.operationsById.get(record.operations?.[0])?.lane ?? record.client;
+}
+
 /**
  * Gives each operation an end and a row, so that concurrent operations do not cover each other. An operation without a
- * response ends when its client gives up, or begins the next one.
+ * response ends when its client gives up, or begins the next one. A hidden heartbeat has no row.
  * @param {View} view
  */
 export function placeOperations(view) {
   const newest = new Map(), ends = /** @type {number[]} */ ([]);
   const sharedRowsMax = view.ownLanes.length > 0 ? OTHER_ROWS_MAX : ROWS_MAX;
   for (const operation of view.run.operations) {
-    const { client, returned } = operation.fields, previous = newest.get(client);
+    const { returned } = operation.fields, client = laneOf(operation), previous = newest.get(client);
     operation.end = returned ?? (operation.noted > operation.at ? operation.noted : view.run.end);
     operation.isRead = operation.fields.kind === "get";
-    if (previous?.fields.returned === undefined && previous?.at < operation.at)
+    if (previous?.fields.returned === undefined && previous?.at < operation.at && previous.lane === undefined)
       previous.end = Math.min(previous.end, operation.at);
     newest.set(client, operation);
   }
   /** @type {Map<string, number[]>} like `ends`: the end of each row */
   const lanes = new Map(view.ownLanes.map((client) => [client, []]));
   for (const operation of view.run.operations) {
-    const own = lanes.get(operation.fields.client), rows = own ?? ends, rowsMax = own ? OWN_ROWS_MAX : sharedRowsMax;
+    operation.row = undefined;
+    if (operation.isHeartbeat && view.hidden.has("repeats") && !view.marked.has(operation.fields.id)) continue;
+    const own = lanes.get(laneOf(operation)), rows = own ?? ends, rowsMax = own ? OWN_ROWS_MAX : sharedRowsMax;
     let row = rows.findIndex((end) => end <= operation.at);
     if (row < 0) row = rows.length;
     rows[row] = operation.end;
@@ -47,8 +64,9 @@ export function placeOperations(view) {
     view.firstRows.set(client, view.sharedRow);
     view.sharedRow += 1 + Math.max(1, Math.min(OWN_ROWS_MAX, rows.length));
   }
+  view.sharedRow = placeHolds(view, view.sharedRow);
   for (const operation of view.run.operations)
-    operation.row += (view.firstRows.get(operation.fields.client) ?? view.sharedRow - 1) + 1;
+    if (operation.row !== undefined) operation.row += (view.firstRows.get(laneOf(operation)) ?? view.sharedRow - 1) + 1;
   view.rows = view.sharedRow + Math.min(sharedRowsMax, ends.length);
 }
 
@@ -80,7 +98,7 @@ export function drawOperations(view, context) {
   const scale = (width - gutter) / (to - from);
   for (const operation of run.operations) {
     if (operation.at > to) break;
-    if (operation.end < from) continue;
+    if (operation.end < from || operation.row === undefined) continue;
     const length = (operation.end - operation.at) * scale;
     if (length > NARROW) {
       if (!view.marked.has(operation.fields.id)) drawBar(view, context, operation);
@@ -153,15 +171,15 @@ function drawBarText(view, context, operation, x, y, width, isSolid) {
   context.font = "9.5px " + view.font;
   context.fillStyle = isSolid ? view.colours["operation-text"] : view.colours.ink;
   const sign = OUTCOME_SIGNS[operation.fields.outcome];
-  const { client, number } = operation.fields;
-  const name = !view.firstRows.has(client) ? client + " " : number ? number + ": " : "";
-  context.fillText(name + operationText(operation.fields) + sign, left + 3, y + 6.5);
+  const { fields } = operation, lane = laneOf(operation);
+  const name = !view.firstRows.has(lane) ? lane + " " : fields.number ? fields.number + ": " : "";
+  context.fillText(name + (operation.lane ? askText(fields) : operationText(fields)) + sign, left + 3, y + 6.5);
   context.restore();
 }
 
 /**
- * Draws what a client with its own lane has above its bars: the faults of its requests, the pauses and the end of a
- * program, and the texts of narrow bars. A text is left out if a more important one has its place.
+ * Draws what a client with its own lane has above its bars: the faults of its requests, the life of a program with its
+ * pauses, and the texts of narrow bars. A text is left out if a more important one has its place.
  * @param {View} view
  * @param {CanvasRenderingContext2D} context
  */
@@ -170,7 +188,7 @@ export function drawOwnLanes(view, context) {
   for (const [client, row] of view.firstRows) {
     const y = view.rowY(row) + 6, taken = /** @type {number[][]} */ ([]);
     /** @param {Item} record */
-    const isShown = (record) => record.client === client && record.at >= view.from && record.at <= view.to;
+    const isShown = (record) => laneOfRecord(run, record) === client && record.at >= view.from && record.at <= view.to;
     /** @type {(text: string, at: number, colour: string, offset: number) => void} */
     const write = (text, at, colour, offset) => {
       const width = context.measureText(text).width, x = view.x(at);
@@ -190,14 +208,19 @@ export function drawOwnLanes(view, context) {
     context.font = "bold 11px " + view.font;
     for (const { at, fault } of faults) write(String(fault).replaceAll("_", " "), at, colours.bad, 9);
     context.font = "11px " + view.font;
-    for (const { at, state } of run.programs.filter(isShown)) {
-      context.fillStyle = colours.ink;
-      context.fillRect(view.x(at) - 1, y + 6, 2, ROW_HEIGHT + 2);
-      if (state === "paused") write(state, at, colours.bad, 0);
-    }
+    const states = run.programs.filter((record) => record.client === client);
+    states.forEach((record, i) => {
+      const { at, state, text } = record, left = view.x(at), right = view.x(states[i + 1]?.at ?? run.end);
+      context.fillStyle = state === "paused" ? colours.bad : colours.muted;
+      if (state !== "ended") context.fillRect(left, y + 7, right - left, state === "paused" ? 2 : 1);
+      if (!isShown(record)) return;
+      context.fillRect(left - 1, y + 6, 2, ROW_HEIGHT + 2);
+      if (state === "paused") write(state, (at + Math.min(view.to, states[i + 1]?.at ?? run.end)) / 2, colours.bad, 0);
+      if (state === "ended") write(text.slice(client.length + 1), at, colours.ink, 4);
+    });
     for (const id of view.marked) {
-      const { fields, at, end } = run.operationsById.get(id);
-      if (!isShown({ client: fields.client, at }) || view.x(end) - view.x(at) > TEXT_WIDTH_MIN) continue;
+      const operation = run.operationsById.get(id), { fields, at, end } = operation;
+      if (!isShown({ client: laneOf(operation), at }) || view.x(end) - view.x(at) > TEXT_WIDTH_MIN) continue;
       if (fields.number) write(String(fields.number), at, colours.ink, 0); // the story has the same numbers
       else write(operationText(fields), at, colours.ink, 0);
     }

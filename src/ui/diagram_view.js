@@ -26,12 +26,14 @@
  * @property {number} to the last time in view
  * @property {number} at the chosen moment
  * @property {Item | null} selection
- * @property {Set<string>} hidden names of message groups
+ * @property {Set<string>} hidden names of message groups, and "repeats" for the heartbeats of programs
  * @property {Set<string>} hiddenNodes
  * @property {((record: Item) => boolean) | null} isMatch the filter
  * @property {(record: Item) => boolean} isVisible
  * @property {Set<number | string>} marked ids of operations that explain the violation
  * @property {string[]} ownLanes the clients that have their own lanes
+ * @property {import("./locks.js").Hold[]} holds
+ * @property {{key: string, row: number, holds: import("./locks.js").Hold[], holders: string[]}[]} lockLanes
  * @property {Record<string, string>} colours
  * @property {string} font
  * @property {number} ratio pixels of the device per pixel

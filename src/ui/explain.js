@@ -1,8 +1,9 @@
 // Finds the events that a failure depends on, and describes each in a sentence. The story begins with what the failure
 // names, and follows it:
 //
-// 1. The operations: those that prove a broken rule, the last requests of a failed program, or the last operations
-//    before an assertion (operations.js). For a rule of Raft: the elections and entries that its message names.
+// 1. The operations: those that prove a broken rule, or the last operations before an assertion (operations.js); the
+//    requests that decided the outcome of a program (programs.js). For a rule of Raft: the elections and entries that
+//    its message names.
 // 2. Each of these events concerns some nodes during some time. The story gets the faults that affected these nodes
 //    then, the elections of that time, and the fault that caused each election (faults.js).
 //
@@ -11,6 +12,7 @@
 import { timeText } from "./describe.js";
 import { findFaults } from "./faults.js";
 import { RANKS, tellOperations } from "./operations.js";
+import { tellPrograms } from "./programs.js";
 import { lastAfter, logLast, termAt } from "./run.js";
 
 const STEPS_MAX = 14, MINOR_STEPS_MAX = 5; // only a short story has space for minor faults
@@ -79,9 +81,12 @@ function addEntry(run, index, node, add) {
 }
 
 class Story {
-  constructor(run) {
+  constructor(run, requests, holds) {
     this.run = run;
-    this.steps = new Map(); // record -> {record, at, text, cells, tone, rank, order (among steps of the same time)}
+    this.requests = requests;
+    this.holds = holds;
+    this.steps = new Map(); // record -> {record, at, who, number, text, tone, rank, order (among steps of one time)}
+    this.findings = new Set(); // sentences that sum up the steps
     this.concerns = []; // {from, to, nodes, rank}; without `nodes`, all nodes are concerned
   }
 
@@ -153,21 +158,26 @@ function tellRaft(story) {
   return true;
 }
 
-// Returns the story of the violation:
-// - steps: [{record, at, text or cells, tone}], in the order of time;
+// Takes a run, the requests of its programs (requests.js) and their locks (locks.js). Returns the failure's story:
+// - steps: [{record, at, text, tone}], in the order of time. A step of a program also has `who`, and can have `number`;
+// - findings: sentences that sum up the steps;
 // - operations: the operations among the steps;
 // - from, to: the time that the diagram should show.
-export function explain(run) {
+export function explain(run, requests, holds) {
   const { violation } = run;
-  if (!violation) return { steps: [], operations: [] };
-  const story = new Story(run);
+  if (!violation) return { steps: [], findings: [], operations: [] };
+  const story = new Story(run, requests, holds);
+  if (run.programs.length > 0 && violation.rule === undefined) tellPrograms(story);
   const named = run.nodes.filter((id) => id === violation.node || new RegExp(`\\b${id}\\b`).test(violation.text));
   const isProven = tellOperations(story, namesIn(violation.text));
   const isOfRaft = !isProven && tellRaft(story);
   if (violation.from !== undefined) story.concern(violation.from, violation.to, undefined, RANKS.cause);
   else if (!isProven && !isOfRaft) story.concern(violation.at - RECENT_MS, violation.at, named[0] && named);
   tellFaults(story);
-  const steps = [...story.steps.values()].sort((a, b) => b.rank - a.rank || b.at - a.at)
+  const all = [...story.steps.values()]; // an assertion can lead to a request that the story of the programs has, too
+  const told = new Set(all.filter(({ who }) => who !== undefined).flatMap(({ record, fault }) => [record, fault]));
+  const steps = all.filter(({ who, record, tone }) => who !== undefined || tone === "cause" || !told.has(record))
+    .sort((a, b) => b.rank - a.rank || b.at - a.at)
     .filter(({ rank }, i) => i < (rank === RANKS.minor ? MINOR_STEPS_MAX : STEPS_MAX))
     .sort((a, b) => a.at - b.at || (a.order ?? 0) - (b.order ?? 0));
   const operations = [...new Set(steps.map(({ record }) => record).filter(({ kind }) => kind === "operation"))];
@@ -175,5 +185,6 @@ export function explain(run) {
   const from = Math.min(shown[0]?.record.at ?? violation.at - NEAR_MS / 4, violation.from ?? Infinity);
   const last = Math.max(from, violation.to ?? 0, ...shown.map(({ at, record }) => record.fields?.returned ?? at));
   const isEndNear = !violation.rule || violation.node !== undefined || violation.at - last < (last - from) / 2;
-  return { steps, operations, from, to: isEndNear || steps.length === 0 ? violation.at : last };
+  const to = isEndNear || steps.length === 0 ? violation.at : last;
+  return { steps, findings: [...story.findings], operations, from, to };
 }

@@ -2,7 +2,7 @@
 /// <reference lib="es2023" />
 // Chooses the operations that a failure depends on, and describes them. explain.js adds the faults and elections.
 
-import { operationText, outcomeText, timeText, valueText } from "./describe.js";
+import { operationText, outcomeText, recordText, timeText } from "./describe.js";
 import { termAt } from "./run.js";
 
 /** @typedef {{node: string, at: number, response?: string, number?: number, fault?: string}} Attempt */
@@ -30,7 +30,6 @@ import { termAt } from "./run.js";
 export const RANKS = { minor: 0, context: 1, related: 2, cause: 3, proof: 4 };
 
 const DOUBTFUL_MAX = 2; // the number of operations with a doubtful outcome that the story of an assertion shows
-const REQUESTS_BEFORE = 2, REQUESTS_AFTER = 4, REQUESTS_LAST = 2; // before and after a fault, and at the end
 const OLD_WRITE_MS = 2000; // an assertion is not about a write that succeeded longer ago
 const UNCERTAIN_RESPONSES = ["timeout", "closed"]; // after these, a client cannot know what the node has done
 
@@ -147,8 +146,7 @@ function tellOperation(story, operation, rank, remark) {
  * @param {number} rank
  */
 function tellRequestFault(story, fault, rank) {
-  const text = fault.client === story.run.violation.client ? fault.text : `${fault.client}: ${fault.text}`;
-  story.add(fault, rank, { text, tone: "fault cause", order: 1 });
+  story.add(fault, rank, { text: recordText(fault), tone: "fault cause", order: 1 });
 }
 
 /**
@@ -181,7 +179,7 @@ function tellRead(story, read, rank) {
   return true;
 }
 
-// ---- the three kinds of failures ----
+// ---- the failures of checks and of assertions ----
 
 /**
  * Returns the operations that prove a violation. The simulator names none, but its message names a request, or the
@@ -298,83 +296,6 @@ function tellAssertion(story, last) {
 }
 
 /**
- * Returns the requests of a program. One request can have several operations, and one operation several requests.
- * @param {Recording} run
- * @param {string} client
- * @returns {{operation: Operation, attempt: Partial<Attempt>, number: number, at: number}[]}
- */
-function requestsOf(run, client) {
-  const requests = new Map();
-  for (const operation of run.operations) {
-    if (operation.fields.client !== client) continue;
-    const attempts = attemptsOf(operation);
-    for (const attempt of attempts.length > 0 ? attempts : [{ at: operation.at, number: undefined }]) {
-      const number = attempt.number ?? operation.fields.number, at = Math.max(attempt.at, operation.at);
-      const known = requests.get(number ?? operation);
-      if (!known || known.operation === operation)
-        requests.set(number ?? operation, { operation, attempt, number, at: known?.at ?? at });
-    }
-  }
-  return [...requests.values()].sort((a, b) => a.at - b.at);
-}
-
-/**
- * Returns what a program sent, what the node did, and what the program saw.
- * @param {{operation: Operation, attempt: Partial<Attempt>, number: number}} request
- */
-function cellsOf({ operation, attempt, number }) {
-  const { fields } = operation, { node = fields.node, fault, response } = attempt;
-  const value = fields.kind === "add" ? undefined : writtenBy(operation);
-  const subject = value !== undefined ? `${fields.key} = ${valueText(value, 20)}`
-    : fields.request?.includes(fields.key) ? undefined : fields.key;
-  const sent = (number ? number + ": " : "") + operationText(fields) +
-    (fields.request !== undefined && subject !== undefined ? ` (${valueText(subject)})` : "");
-  const isLast = (attemptsOf(operation).at(-1) ?? attempt) === attempt;
-  const result = outcomeText({ ...fields, node: undefined, response: undefined });
-  const did = isLast ? fields.response ?? result : response ?? "no response";
-  const read = hasRead(operation) && isLast ? "the value " + valueText(seenBy(operation), 20) : undefined;
-  const saw = fault === undefined ? read ?? valueText(did) : "fault: " + String(fault).replaceAll("_", " ");
-  return [sent, (node ? node + ": " : "") + valueText(did, 60), saw];
-}
-
-/**
- * Adds the requests of a failed program, from just before its last fault to its end.
- * @param {Teller} story
- * @param {string} client
- */
-function tellProgram(story, client) {
-  const { run } = story, requests = requestsOf(run, client);
-  const keys = new Set(requests.map(({ operation }) => operation.fields.key ?? null));
-  /** @type {(fault: Item) => Operation[]} */
-  const operationsOf = (fault) => Array.isArray(fault.operations)
-    ? fault.operations.flatMap((id) => run.operationsById.get(id) ?? []) : [];
-  const faults = run.requestFaults.filter((fault) =>
-    fault.client === client || operationsOf(fault).some(({ fields }) => keys.has(fields.key)));
-  for (const fault of faults) tellRequestFault(story, fault, RANKS.proof);
-  const last = faults.at(-1);
-  let hit = requests.findLastIndex(({ attempt }) => attempt.fault !== undefined);
-  if (hit < 0) hit = requests.findLastIndex(({ at }) => at <= (last?.at ?? Infinity));
-  const first = Math.max(0, hit - (last ? REQUESTS_BEFORE : REQUESTS_BEFORE + REQUESTS_AFTER));
-  const leftOut = requests.slice(hit + 1 + REQUESTS_AFTER, -REQUESTS_LAST);
-  for (const request of requests.slice(first)) {
-    if (leftOut.includes(request)) continue;
-    story.add(request.operation, RANKS.cause, { key: request, at: request.at, cells: cellsOf(request) });
-  }
-  const late = requests[hit], next = requests[hit + 1], returned = late?.operation.fields.returned;
-  if (last && next && next.operation !== late.operation && next.at < returned) {
-    const text = `${cellsOf(late)[0]} ends only now, after later requests have begun`;
-    story.add(late.operation, RANKS.proof, { key: text, at: returned, text, tone: "cause" });
-  }
-  if (leftOut.length > 0) story.add(leftOut[0].operation, RANKS.cause,
-    { key: leftOut, at: leftOut[0].at, text: `… and ${leftOut.length} more, see the diagram` });
-  const from = requests[first]?.at ?? 0;
-  for (const record of run.programs)
-    if (record.client === client && record.at >= from && (record.state !== "running" || record.at > from))
-      story.add(record, RANKS.cause, { text: record.text, order: 2 });
-  story.concern(from, run.violation.at);
-}
-
-/**
  * Adds the operations that a violation depends on. Returns true if the story needs no other beginning.
  * @param {Teller} story
  * @param {{requests: {client: string, seq: number}[], indices: number[]}} names what the message of the violation names
@@ -382,7 +303,6 @@ function tellProgram(story, client) {
 export function tellOperations(story, names) {
   const { run } = story, { client, rule, text, source = "", at, from } = run.violation;
   const proof = proofOf(run, names);
-  if (client !== undefined) tellProgram(story, client);
   if (proof.length > 0) tellProof(story, proof, names.indices);
   if (client !== undefined || proof.length > 0) return true;
   if (from !== undefined) {
@@ -396,6 +316,7 @@ export function tellOperations(story, names) {
   const last = run.operationsById.get(run.violation.last_operation) ??
     run.operations.findLast((operation) => operation.at <= at && words.has(operation.fields.key));
   if (last) tellAssertion(story, last);
-  else for (const fault of run.requestFaults.slice(-DOUBTFUL_MAX)) tellRequestFault(story, fault, RANKS.related);
+  else if (run.programs.length === 0)
+    for (const fault of run.requestFaults.slice(-DOUBTFUL_MAX)) tellRequestFault(story, fault, RANKS.related);
   return last !== undefined && endOf(last) === at;
 }

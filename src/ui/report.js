@@ -4,13 +4,16 @@ import { Run } from "./run.js";
 import { Diagram } from "./diagram.js";
 import { MESSAGE_GROUPS } from "./diagram_messages.js";
 import { MomentTable } from "./moment.js";
-import { recordText, timeText, valueText, violationText } from "./describe.js";
-import { h } from "./dom.js";
+import { recordText, shortIds, timeText, valueText, violationText } from "./describe.js";
+import { h, plural } from "./dom.js";
 import { explain, namesIn } from "./explain.js";
+import { endingText, findHolds, unawareText } from "./locks.js";
+import { findRequests, keyText } from "./requests.js";
 
 const CONTEXT_MS = 25; // the time in view before and after the moment that a link names
 const MESSAGE_LINES = 6, OUTPUT_LINES = 5, OUTPUT_LINE_LENGTH = 160; // limits for the first screen
-const STORY_LANES_MAX = 3, LANES_MAX = 8; // limits for the clients that have their own lanes
+const STORY_LANES_MAX = 3, LANES_MAX = 12; // limits for the clients that have their own lanes
+const LOCK_LINES_MAX = 50;
 const PIECE_CHARACTERS = 65536; // a multiple of 4, so that each piece of the recording is valid base64
 const byId = (id) => document.getElementById(id);
 
@@ -65,7 +68,8 @@ async function copyText(button, text) {
 
 const run = await readRun();
 const { info, violation } = run;
-const story = explain(run);
+const { requests, lanes } = findRequests(run), holds = findHolds(run, requests);
+const story = explain(run, requests, holds);
 const namedIndex = violation ? namesIn(violation.text).indices[0] ?? 0 : 0;
 
 // ---- the head ----
@@ -119,10 +123,11 @@ const diagram = new Diagram(byId("diagram"), run, {
   },
 });
 
-function addStep(list, { record, at = record.at, text, cells, tone = "" }) {
+function addStep(list, { record, at = record.at, who, number, text, tone = "" }) {
   const button = h("button", { type: "button", className: tone, onclick: () => diagram.select(record, at) },
     h("time", {}, timeText(at, 3)),
-    cells ? h("span", { className: "request" }, cells.map((cell) => h("span", {}, cell))) : h("span", {}, text));
+    who === undefined ? h("span", {}, text) : h("span", { className: "request" },
+      h("span", { className: "who" }, who), h("span", {}, text), h("small", {}, number && "request " + number)));
   list.append(h("li", {}, button));
 }
 
@@ -143,7 +148,8 @@ function showHeadline() {
   const title = isAssertion ? `${file.split("/").at(-1)}:${line}: ${first.slice(position.length)}` : first;
   if (violation.client) rest.length = 0; // these lines are the last output of the program, which has its own place
   const details = rule ? [first.replace(/:$/, "")] : rest.slice(0, MESSAGE_LINES);
-  byId("headline").textContent = rule ? "Broken rule: " + rule : title;
+  byId("headline").textContent = rule ? "Broken rule: " + rule : violation.client ? shortIds(title) : title;
+  byId("findings").append(...story.findings.map((finding) => h("p", {}, finding)));
   byId("guarantee").textContent = violation.guarantee ?? "";
   byId("why").textContent = details.join("\n");
   if (rule && first.endsWith(":")) byId("why").append(":\n" + (rest[0] ?? "").trim());
@@ -164,22 +170,27 @@ function outputOf(client) {
 if (violation) {
   byId("violation").hidden = byId("to-violation").hidden = false;
   showHeadline();
-  const last = outputOf(violation.client).slice(-OUTPUT_LINES), [title, lines] = byId("last-output").children;
+  const last = outputOf(violation.client).filter(({ text }, i, all) => text !== all[i + 1]?.text).slice(-OUTPUT_LINES);
+  const [title, lines] = byId("last-output").children;
   byId("last-output").hidden = last.length === 0;
   title.textContent = "Last output of " + violation.client;
   lines.textContent = last.map((output) => valueText(output.text, OUTPUT_LINE_LENGTH)).join("\n");
   byId("story").hidden = story.steps.length === 0;
-  byId("request-titles").hidden = !story.steps.some((step) => step.cells);
   for (const step of story.steps) addStep(byId("steps"), step);
   byId("to-violation").addEventListener("click", showViolation);
 }
 
-// Programs, and clients with faults or with a part in the story, have their own lanes.
-const owners = [violation?.client, ...story.operations.map(({ fields }) => fields.client).reverse(),
-  ...[...run.programs, ...run.requestFaults].map(({ client }) => client)].filter(Boolean);
+// Programs and their processes have their own lanes. So have clients with faults or with a part in the story.
+const owners = [violation?.client, ...story.operations.map(({ lane, fields }) => lane ?? fields.client).reverse(),
+  ...run.requestFaults.map(({ client }) => client)].filter(Boolean);
 const laned = new Set([...new Set(owners)].slice(0, STORY_LANES_MAX));
-for (const { client } of [...run.programs, ...run.requestFaults]) if (laned.size < LANES_MAX) laned.add(client);
-diagram.emphasize([...laned].sort(), story.operations);
+for (const lane of [...lanes.keys(), ...run.requestFaults.map(({ client }) => client)])
+  if (laned.size < LANES_MAX) laned.add(lane);
+if (lanes.size > 0 && violation?.node === undefined) // the story is about programs, not about the messages of Raft
+  for (const { name } of MESSAGE_GROUPS) if (name !== "votes") diagram.hidden.add(name);
+diagram.hidden.add("repeats");
+diagram.emphasize([...new Set([...lanes.keys(), ...[...laned].sort()])].filter((lane) => laned.has(lane)),
+  story.operations, holds);
 
 function showAddress() {
   const at = Number(/at=([\d.]+)/.exec(location.hash)?.[1] ?? NaN);
@@ -212,27 +223,40 @@ byId("link").addEventListener("click", () =>
 
 byId("search").addEventListener("submit", (event) => {
   event.preventDefault();
-  const words = byId("words").value.trim().toLowerCase();
+  const words = shortIds(byId("words").value.trim().toLowerCase());
   if (words === "") return;
   const found = run.records.filter((record) =>
-    record.kind !== "run" && recordText(record).toLowerCase().includes(words));
+    record.kind !== "run" && shortIds(recordText(record).toLowerCase()).includes(words));
   const next = found.indexOf(diagram.selection) + 1 || found.findIndex((record) => record.at > diagram.moment);
   const chosen = Math.max(0, next) % found.length; // after the last one, begins again
   byId("matches").textContent = found.length === 0 ? "not found" : chosen + 1 + " of " + found.length;
   if (found.length > 0) diagram.select(found[chosen]);
 });
 
-function addFilter(parent, text, className, onchange) {
+function addFilter(parent, text, className, onchange, isOn = true) {
   const label = addItem(parent, "label");
   const box = addItem(label, "input");
   box.type = "checkbox";
-  box.checked = true;
+  box.checked = isOn;
   addItem(label, "i").className = className;
   label.append(text);
   box.addEventListener("change", () => {
     onchange(box.checked);
     diagram.draw();
   });
+}
+
+// ---- the locks ----
+
+// Of very many holds, the table has those whose holders went on, and the last ones.
+const notable = holds.filter((hold) => hold.unawareUntil > hold.until).slice(-LOCK_LINES_MAX / 2);
+const listed = new Set([...notable, ...holds.slice(notable.length - LOCK_LINES_MAX)]);
+byId("locks-section").hidden = holds.length === 0;
+byId("locks-rest").textContent = listed.size < holds.length ? `These are ${listed.size} of ${holds.length}.` : "";
+for (const hold of holds.filter((hold) => listed.has(hold))) {
+  const cells = [keyText(hold.key), hold.holder, timeText(hold.at, 3), timeText(hold.until, 3), endingText(hold)];
+  byId("locks").append(h("tr", {}, cells.map((cell) => h("td", {}, cell)),
+    h("td", { className: "unaware" }, unawareText(hold))));
 }
 
 // ---- the output of the scenario ----
@@ -252,8 +276,18 @@ for (const client of new Set(run.outputs.map((output) => output.client))) {
 const filters = byId("filters");
 const types = addItem(filters, "fieldset"), nodes = addItem(filters, "fieldset"), keys = addItem(filters, "fieldset");
 addItem(types, "legend", "Messages");
-for (const { name, title } of MESSAGE_GROUPS)
-  addFilter(types, title, "sample " + name, (isOn) => isOn ? diagram.hidden.delete(name) : diagram.hidden.add(name));
+for (const { name, title } of MESSAGE_GROUPS) {
+  addFilter(types, title, "sample " + name, (isOn) => isOn ? diagram.hidden.delete(name) : diagram.hidden.add(name),
+    !diagram.hidden.has(name));
+}
+const heartbeats = requests.filter(({ isHeartbeat }) => isHeartbeat).length;
+if (heartbeats > 0) {
+  addFilter(byId("repeats"), `Show ${plural(heartbeats, "heartbeat")}`, "", (isOn) => {
+    if (isOn) diagram.hidden.delete("repeats");
+    else diagram.hidden.add("repeats");
+    diagram.update();
+  }, false);
+}
 addItem(nodes, "legend", "Nodes");
 for (const id of run.nodes)
   addFilter(nodes, id, "", (isOn) => isOn ? diagram.hiddenNodes.delete(id) : diagram.hiddenNodes.add(id));

@@ -141,6 +141,7 @@ local MARGIN <const> = 0.15 -- time shown before and after the chosen operations
 
 local function shown(value)
   if value == nil then return "nothing" end
+  if value == "" then return '""' end
   return texts.short(value, VALUE_BYTES_MAX, VALUE_BYTES_MAX - 3)
 end
 
