@@ -255,7 +255,8 @@ describe("SIGINT", function()
   it("ends an endless loop in a task of a simulation, which runs without the hook", function()
     for _, body in ipairs { "spin()", "coroutine.wrap(spin)()", "coroutine.resume(coroutine.create(spin))" } do
       local script <close> = child.spawn_script([[
-        local function spin() print "up" io.stdout:flush() while true do end end
+        local hrtime = require("luv").hrtime -- ThreadSanitizer delivers a signal only in a call of the C library
+        local function spin() print "up" io.stdout:flush() while true do hrtime() end end
         local world <close> = require("kvserver.world").open("sim", { nodes = 1, seed = 1 })
         world:run(function() ]] .. body .. " end)")
       script:wait_line("up")

@@ -77,7 +77,7 @@ local FIELDS <const> = {
 -- @treturn table a record that can be written as JSON
 function M.fields(op)
   local fields, attempts = {}, {}
-  for _, name in ipairs(FIELDS) do fields[name] = op[name] end
+  for i = 1, #FIELDS do fields[FIELDS[i]] = op[FIELDS[i]] end
   for i, attempt in ipairs(op.attempts or {}) do
     attempts[i] = {
       node = attempt.node, at = attempt.at, response = attempt.response, answer = attempt.response,

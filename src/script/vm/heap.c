@@ -81,6 +81,7 @@ void heap_prefer_speed(lua_State *L) {
 #endif
   void *memory = mmap(NULL, ARENA_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   if (memory == MAP_FAILED) return;
+  (void)madvise(memory, ARENA_BYTES, MADV_HUGEPAGE); /* saves page faults */
   arena.memory = memory;
   arena.bytes = ARENA_BYTES;
 }
