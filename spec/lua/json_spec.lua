@@ -12,6 +12,7 @@ describe("json.encode", function()
     { math.maxinteger, "9223372036854775807" }, { math.mininteger, "-9223372036854775808" },
     { { value = "\xff" }, '{"value_base64":"/w=="}' }, { 'a\127\1\n"', [["a\u007f\u0001\n\""]] },
     { { 1, [3] = 3 }, "[1,null,3]" }, { { [1] = 1, [20] = 2, [0.5] = 3 }, '{"0.5":3,"1":1,"20":2}' },
+    { setmetatable({ [2] = 1 }, { __index = function() return 7 end }), "[7,1]" },
   }
   for _, case in ipairs(written) do
     it("writes " .. case[2], function() assert.equal(case[2], json.encode(case[1])) end)

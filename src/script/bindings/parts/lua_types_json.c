@@ -150,7 +150,7 @@ static void write_table(lua_State *L, int table, struct buffer *out, int depth) 
     buffer_append_byte(out, '[');
     for (lua_Integer i = 1; i <= length; i++) {
       if (i > 1) buffer_append_byte(out, ',');
-      lua_rawgeti(L, table, i);
+      lua_geti(L, table, i);
       write_value(L, lua_gettop(L), out, depth + 1);
       lua_pop(L, 1);
     }
