@@ -92,15 +92,17 @@ local function block_until(condition)
   end
 end
 
--- Returns the command and its descendants, and the supervisor. Waits for a command that is about to start.
+-- Returns the command and its descendants, and the supervisor. Waits for a command that is about to start. Other
+-- children of the keeper are left out: when it exits, it waits for ever for a sanitizer's process that was killed.
 local function find(self)
   local pids = {}
   block_until(function()
     if self.code or process.is_gone(self.pid) then return true end
-    pids = program.descendants(self.pid)
-    return #pids > 1
+    self.supervisor = self.supervisor or program.descendants(self.pid)[1]
+    pids = self.supervisor and program.descendants(self.supervisor) or {}
+    return pids[1] ~= nil
   end)
-  return pids, table.remove(pids, 1)
+  return pids, pids[1] and self.supervisor
 end
 
 --- Sends a signal to all processes, also to those that start meanwhile.
