@@ -21,7 +21,9 @@ describe("the example", function()
       local dir <close> = directory.new()
       local done <const> = kvserver("--test", "--report", dir.path, "--", interpreter, path)
       local fault <const> = done.stdout:match "run again: kvserver %-%-test %-%-fault (%S+)"
-      assert.equal(kind, fault and fault:match "^[^=:]*", done.stdout)
+      -- If the second thread of no_fencing.py is too slow for `pause`, a later kind of pause loses the same deposit.
+      assert.equal(kind, fault and (fault:match "^pause" or fault:match "^[^=:]*"), done.stdout)
+      if kind == "pause" then assert.matches("two deposits of 10 gave 10", done.stdout, 1, true) end
       assert.equal(1, kvserver("--test", "--report", dir.path, "--fault", fault, "--", interpreter, path).code)
     end)
 

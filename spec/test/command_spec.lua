@@ -3,6 +3,7 @@ local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
+local program = require "kvserver.program"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -132,6 +133,19 @@ describe("kvserver --test", function()
     assert.matches('tests="3" failures="2"', dir:read "j.xml")
     assert.matches("exited with 4", dir:read "r/latest/verdict.json")
     assert.equal(3, #dir:names "r")
+  end)
+
+  it("prints and writes the results so far when a worker dies, and does not pass", function()
+    local run <close> = start(dir, with("--jobs", "1", "--report", "r", "--junit", "j.xml"),
+      "echo >>runs; curl -s $KVSERVER_URL/kv/k; test $(wc -l <runs) != 3 || { touch waiting; exec sleep 1000; }")
+    wait_until(function() return uv.fs_stat(dir.path .. "/waiting") end)
+    uv.kill(program.descendants(run.pid)[1], "sigkill")
+    local done <const> = run:wait()
+    assert.equal(3, done.code, done.stderr)
+    assert.matches("\nABORTED: tried 1 of", done.stdout)
+    assert.matches("aborted: the worker process that ran your program with %S+ ended with .*signal 9\n$", done.stderr)
+    assert.matches('tests="3" failures="1".*signal 9', dir:read "j.xml")
+    assert.matches("without faults", dir:read "r/latest/verdict.json")
   end)
 
   it("writes the report of a single run that is interrupted", function()

@@ -23,12 +23,13 @@ local function search_with(options, program)
     local ending <const>, has_fault <const> = program(fault, runs_count, search)
     if is_cancelled() then return nil end
     return {
-      verdict = ending and "fail" or "pass", why = ending and "it failed", ending = ending, wall_ms = 1, kept = "r",
+      verdict = ending and "fail" or "pass", why = ending and "it failed", ending = ending, kept = "r",
       has_fault = fault.kind ~= nil and has_fault ~= false, replay = specs.text(fault), requests = REQUESTS,
+      wall_ms = options.run_ms or 1,
     }
   end
   function pool.has_idle_processor() return options.is_idle end
-  options["for"], options.limit = "1h", "60s"
+  options["for"], options.limit = options["for"] or "1h", "60s"
   options.jobs, options.extra_jobs = options.jobs or 1, options.extra_jobs or 0
   search = searches.new(options, pool)
   if search:begin().verdict ~= "fail" then search:find() end
@@ -108,7 +109,38 @@ describe("the search of kvserver --test", function()
     assert.same({ 1, "slow" }, { #findings, findings[1].fault.kind })
   end)
 
+  it("blames no fault for a slow run that fails only beside others", function()
+    local _, findings <const>, text <const> = search_with({ ["for"] = "10m", run_ms = 250000 },
+      function(fault, runs_count) return (runs_count == 2 or fault.kind == "slow") and exit(22) or nil end)
+    assert.same({ 1, "slow" }, { #findings, findings[1].fault.kind })
+    assert.is_nil((text:find "unconfirmed"))
+  end)
+
+  it("marks a failure as unconfirmed if its repeat ends in another way, or before the fault", function()
+    for code, has_fault in pairs { [1] = false, [2] = true } do
+      local _, _, text <const> = search_with({}, function(_, runs_count)
+        if runs_count == 2 then return exit(1) elseif runs_count == 3 then return exit(code), has_fault end
+      end)
+      assert.matches("\n  unconfirmed: the same run failed in another way when it ran alone\n", text)
+    end
+  end)
+
+  it("keeps the failures so far when a run cannot be done, and starts no further one", function()
+    local search <const>, findings <const>, text <const> = search_with({ keep_going = true }, function(fault, count)
+      if count >= 4 then error("no worker " .. count, 0) end
+      return fault.kind and exit(1)
+    end)
+    assert.same({ 2, "no worker 4" }, { findings[1].count, search.error })
+    assert.matches("\n  unconfirmed: .*\nABORTED: tried 2 of %d+ faults", text)
+  end)
+
   for _, keep_going in ipairs { false, true } do
+    it("marks a failure that is too slow to repeat" .. (keep_going and ", with --keep-going" or ""), function()
+      local _, _, text <const> = search_with({ keep_going = keep_going, ["for"] = "10m", run_ms = 301000 },
+        function(fault) return fault.kind and exit(1) end)
+      assert.matches("FAIL: it failed\n  unconfirmed: there was no time to repeat this run of 301.0 s", text, 1, true)
+    end)
+
     it("blames no fault if only the first run passes" .. (keep_going and ", with --keep-going" or ""), function()
       local _, findings <const>, text <const> = search_with({ keep_going = keep_going }, function(_, runs_count)
         return runs_count > 1 and exit(1, "the file exists") or nil

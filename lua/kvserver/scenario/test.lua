@@ -23,7 +23,7 @@ local DESCRIPTION <const> = "Runs COMMAND once without faults, and then with eac
   .. "run has a new simulated cluster, whose addresses are in KVSERVER_URL, KVSERVER_ENDPOINTS and CONSUL_HTTP_ADDR. "
   .. "COMMAND must exit with 0 if its result is right."
 local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong command line, 3 no run with a fault "
-  .. "has finished, 130 interrupted. CMD is a shell command."
+  .. "has finished or the search was aborted, 130 interrupted. CMD is a shell command."
 local FOR <const>, LIMIT <const> = "60s", "60s"
 local JOBS_MIN <const>, JOBS_MAX <const> = 4, 1024
 local JOBS_PER_PROCESSOR <const> = 2 -- a run mostly waits
@@ -149,9 +149,16 @@ local function run_search(options)
   end
   if first and options.report and not findings[1] then pool:publish(first, first.name) end
   pool:close() -- with `| head`, the next line of output ends this process
+  local wall_ms <const> = task.now_ms() - started_ms
+  if search.error then
+    table.insert(search.results,
+      { name = "the search", world = "sim", verdict = "fail", why = search.error, wall_ms = wall_ms })
+  end
   write_junit(options, search.results)
-  print(summary.search(search, findings, task.now_ms() - started_ms))
-  return signal.code or findings[1] and EXIT_FAILED or search.survived > 0 and EXIT_PASSED or EXIT_UNDECIDED
+  print(summary.search(search, findings, wall_ms))
+  if search.error then io.stderr:write("kvserver: the search was aborted: ", search.error, "\n") end
+  local has_passed <const> = search.survived > 0 and not search.error
+  return signal.code or findings[1] and EXIT_FAILED or has_passed and EXIT_PASSED or EXIT_UNDECIDED
 end
 
 -- Ends the active run such that it still has a report.

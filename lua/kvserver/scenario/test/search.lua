@@ -10,7 +10,8 @@
 --   title, count      how the runs have ended (kvserver.scenario.test.groups), and their number
 --   result, fault     the run that stands for the group
 --   position          the place of this run in the plan; 0 for a run that was planned without a fault
---   has_passed_alone  true if this run has passed when it was repeated while no other run was active
+--   alone             how this run has ended when it was repeated while no other run was active: "same" (which confirms
+--                     the finding), "passed" or "different"; nil if it was not repeated
 local children = require "kvserver.scenario.run.children"
 local groups = require "kvserver.scenario.test.groups"
 local plan = require "kvserver.scenario.test.plan"
@@ -24,8 +25,8 @@ Search.__index = Search
 
 local LIMIT_MS <const>, LIMIT_FACTOR <const> = 15000, 5 -- for the command, from its time without faults
 local IDLE_POLL_MS <const> = 10
-local REPEATS <const> = 2
-local REPEATS_MS <const>, REPEATS_SHARE <const> = 5000, 0.1 -- they may take this time, or this share of --for
+local QUICK_MS <const> = 3000 -- a failure that takes no longer is repeated twice
+local REPEATS_MS <const>, REPEATS_SHARE <const> = 6000, 0.5 -- all repeats may take this time, or this share of --for
 
 --- Creates a search.
 -- @tparam table options the options of `kvserver --test`, with `limit` (the time for the first run), `for`, `jobs`
@@ -33,7 +34,7 @@ local REPEATS_MS <const>, REPEATS_SHARE <const> = 5000, 0.1 -- they may take thi
 -- @tparam table pool of kvserver.scenario.test.workers
 -- @return the search. `results` lists the runs that have ended, and `trials` the planned ones. Of these, `tried` are
 -- done, `unreached` are done without their fault, and `survived` have passed. `covered` is the set of the requests
--- that have had a fault
+-- that have had a fault. `error` says why the search could not go on
 function M.new(options, pool)
   return setmetatable({
     options = options, pool = pool, limit = options.limit, deadline_ms = task.now_ms() + texts.ms(options["for"]),
@@ -46,11 +47,15 @@ function Search:interrupt()
   self.is_interrupted = true
 end
 
--- Returns the result of a run, or nil if it is no longer needed.
+-- Returns the result of a run, or nil if it is no longer needed. An error, such as the death of a worker, interrupts
+-- the search, so that the results so far are kept.
 local function run(self, fault, position)
-  return self.pool:run(fault, self.limit, function()
+  local ok <const>, result <const> = pcall(self.pool.run, self.pool, fault, self.limit, function()
     return self.is_interrupted or position and self.suspect and self.suspect.position < position
   end)
+  if ok then return result end
+  self.error = self.error or tostring(result)
+  self:interrupt()
 end
 
 -- Adds a failed run to its group, and returns the group.
@@ -62,7 +67,7 @@ local function add_failure(self, trial)
   if trial.position < group.position then
     spare = group.result
     group.title, group.result, group.fault, group.position = title, trial.result, trial.fault, trial.position
-    group.has_passed_alone = nil
+    group.alone = nil
   end
   if spare then self.pool:discard(spare) end
   return group
@@ -133,14 +138,14 @@ end
 -- Tries faults until one is suspected, or none may start. Runs wait for elections, leases and the program's own timers,
 -- so extra runs start while a processor is idle. They start one by one, because each may be about to use it.
 local function work(self)
-  local options <const>, active_count, ended = self.options, 0, task.event()
+  local options <const>, active_count, ended, problem = self.options, 0, task.event(), nil
   local tasks <close> = children.tasks()
   local function start()
     local trial <const> = table.remove(self.queue)
     active_count = active_count + 1
     table.insert(tasks, task.spawn(function()
       local ok <const>, why <const> = pcall(try_and_count, self, trial)
-      active_count, self.error = active_count - 1, self.error or not ok and why
+      active_count, problem = active_count - 1, problem or not ok and why
       ended:set()
     end))
   end
@@ -154,21 +159,29 @@ local function work(self)
     elseif is_wanted() and self.pool:has_idle_processor() then
       start()
     end
-    if self.error then error(self.error, 0) end
+    if problem then error(problem, 0) end
   end
 end
 
--- Repeats the runs of findings while no other run is active. Slow runs are not repeated.
+local function compare(result, again)
+  if again.verdict ~= "fail" then return "passed" end
+  local one <const>, other <const> = result.ending or {}, again.ending or {}
+  return one.kind == other.kind and one.code == other.code and result.has_fault == again.has_fault and "same"
+    or "different"
+end
+
+-- Repeats the runs of findings while no other run is active, as far as there is time. A program with a time limit of
+-- its own can fail only because the other runs have made it slow.
 local function repeat_alone(self, findings, times)
   local left_ms = math.max(REPEATS_MS, REPEATS_SHARE * texts.ms(self.options["for"]))
   for _, finding in ipairs(findings) do
     for _ = 1, times do
       if finding.result.wall_ms > left_ms then break end
-      left_ms = left_ms - finding.result.wall_ms
       local again <const> = run(self, finding.fault)
-      if again then self.pool:discard(again) end
-      finding.has_passed_alone = again and again.verdict ~= "fail"
-      if finding.has_passed_alone then break end
+      if not again then return end
+      self.pool:discard(again)
+      left_ms, finding.alone = left_ms - again.wall_ms, compare(finding.result, again)
+      if finding.alone ~= "same" then break end
     end
   end
 end
@@ -194,10 +207,10 @@ function Search:find()
     self.suspect = nil
     if suspect then
       count(self, suspect)
-      repeat_alone(self, { suspect }, REPEATS)
-      if not suspect.has_passed_alone then self.groups = {} end -- a failure that repeats replaces those that did not
-      if not next(self.groups) then add_failure(self, suspect).has_passed_alone = suspect.has_passed_alone end
-      if not suspect.has_passed_alone then break end
+      repeat_alone(self, { suspect }, suspect.result.wall_ms <= QUICK_MS and 2 or 1)
+      if suspect.alone ~= "passed" then self.groups = {} end -- it replaces a failure that did not repeat
+      if not next(self.groups) then add_failure(self, suspect).alone = suspect.alone end
+      if suspect.alone ~= "passed" then break end
     end
   end
   if not next(self.groups) then return end

@@ -3,6 +3,15 @@ local groups = require "kvserver.scenario.test.groups"
 
 local M = {}
 
+-- Why a finding is unconfirmed, by its field `alone`.
+local DOUBTS <const> = {
+  passed = "the same run passed when it ran alone, so the failure depends on timing, or on something that the runs "
+    .. "share; try --jobs 1",
+  different = "the same run failed in another way when it ran alone",
+}
+local NOT_REPEATED <const> = "there was no time to repeat this run of %.1f s, so the cause can also be a busy machine; "
+  .. "run it again to be sure"
+
 --- Returns a number with its noun, such as "2 faults".
 -- @tparam integer count
 -- @tparam string noun in the singular
@@ -42,10 +51,9 @@ local function remarks_of(search, finding)
     remarks[1] = "no fault had happened in this run, and the first run passed; so your program fails by chance, or "
       .. "depends on something that the runs share, such as a file or a port"
   end
-  if finding.has_passed_alone then
-    remarks[#remarks + 1] = "the same run passed when it ran alone, so the failure depends on timing, or on something "
-      .. "that the runs share; try --jobs 1"
-  end
+  local doubt <const> = DOUBTS[finding.alone]
+    or not finding.alone and not remarks[1] and NOT_REPEATED:format(finding.result.wall_ms / 1000)
+  if doubt then remarks[#remarks + 1] = "unconfirmed: " .. doubt end
   return remarks
 end
 
@@ -68,11 +76,12 @@ local function accepted_crashes_of(search)
 end
 
 local function verdict_of(search, has_failed, wall_ms)
-  if not search.requests_count then return search.is_interrupted and "INTERRUPTED in the run without faults" or nil end
+  local stop <const> = search.error and "ABORTED" or search.is_interrupted and "INTERRUPTED"
+  if not search.requests_count then return stop and stop .. " in the run without faults" or nil end
   if not search.trials[1] then
     return "UNDECIDED: nothing was tested; send the requests to KVSERVER_URL, KVSERVER_ENDPOINTS or CONSUL_HTTP_ADDR"
   end
-  local start <const> = search.is_interrupted and "INTERRUPTED: tried" or has_failed and "tried"
+  local start <const> = stop and stop .. ": tried" or has_failed and "tried"
     or search.survived == 0 and "UNDECIDED: no run with a fault has finished; tried" or "PASS: your program survived"
   return ("%s %s, in %.1f s"):format(start, M.coverage(search), wall_ms / 1000)
 end

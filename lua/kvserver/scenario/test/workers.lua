@@ -67,6 +67,7 @@ end
 -- @tparam string limit the time for the command
 -- @tparam function is_cancelled
 -- @treturn ?table the result of kvserver.scenario.test.run; nil if `is_cancelled` has returned true before the end
+-- @raise if the worker dies or hangs
 function Pool:run(fault, limit, is_cancelled)
   if is_cancelled() then return nil end
   self.runs_count = self.runs_count + 1
@@ -81,7 +82,8 @@ function Pool:run(fault, limit, is_cancelled)
     2 * run.longest_ms(setmetatable({ limit = limit }, { __index = self.options })) + MARGIN_MS, is_cancelled)
   if not result then
     self.workers[worker] = nil
-    return why and error(("the run of %s has failed: %s"):format(run.name { fault }, why), 0)
+    return why and error(("the worker process that ran %s %s"):format(run.name { fault },
+      why:match "^the program (.-)%s*$" or "has crashed: " .. why), 0)
   end
   table.insert(self.idle, worker)
   result.folder = folder
