@@ -156,8 +156,8 @@ describe("the report of a program", function()
     open_run("--test", "--fault", "lose_response:1", "--retry", "--", "sh", "-c",
       [[curl -sf -X PUT -H 'If-None-Match: *' -d 1 "$KVSERVER_URL/kv/job?raw" || exit 7]])
     assert.same({ "your program", "retry" }, texts ".diagram-clients.own")
-    assert.matches("your program tries to create job.*\nretry tries to create job: refused.*\nretry exits with 7",
-      table.concat(texts "#steps button > span", "\n"))
+    assert.matches("your program tries to create job.*\nretry tries to create job with “1”: refused.*\n"
+      .. "retry exits with 7", table.concat(texts "#steps button > span", "\n"))
   end)
 
   it("keeps the story and the list of locks short with 10,000 requests", function()
