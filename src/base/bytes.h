@@ -70,6 +70,40 @@ static inline bool bytes_take_le(struct bytes *rest, size_t bytes, uint64_t *out
   return true;
 }
 
+/* ---- varints: seven bits per byte, lowest first; the high bit says that another byte follows ---- */
+
+enum { VARINT_BYTES_MAX = 10 };
+
+static inline size_t varint_bytes(uint64_t value) {
+  return (size_t)(70 - __builtin_clzll(value | 1)) / 7;
+}
+
+/* Returns the address after the stored bytes. */
+static inline uint8_t *varint_store(uint8_t *at, uint64_t value) {
+  for (; value >= 0x80; value >>= 7)
+    *at++ = (uint8_t)(value | 0x80);
+  *at++ = (uint8_t)value;
+  return at;
+}
+
+static inline bool bytes_take_varint(struct bytes *rest, uint64_t *out) {
+  uint64_t value = 0;
+  for (size_t i = 0; i < rest->len && i < VARINT_BYTES_MAX; i++) {
+    value |= (uint64_t)(rest->data[i] & 0x7f) << (7 * i);
+    if (rest->data[i] >= 0x80) continue;
+    *rest = bytes_make(rest->data + i + 1, rest->len - i - 1);
+    *out = value;
+    return true;
+  }
+  return false;
+}
+
+/* Takes a varint, and then as many bytes. */
+static inline bool bytes_take_sized(struct bytes *rest, struct bytes *out) {
+  uint64_t len;
+  return bytes_take_varint(rest, &len) && len <= rest->len && bytes_take(rest, (size_t)len, out);
+}
+
 /* ---- buffers ---- */
 
 /* A buffer that grows when bytes are appended. Appending cannot fail: if memory runs out, the process ends (see
@@ -116,6 +150,11 @@ static inline void buffer_append_text(struct buffer *b, const char *text) {
 static inline void buffer_append_byte(struct buffer *b, uint8_t byte) {
   *buffer_reserve(b, 1) = byte;
   b->len++;
+}
+
+static inline void buffer_append_varint(struct buffer *b, uint64_t value) {
+  uint8_t *at = buffer_reserve(b, VARINT_BYTES_MAX);
+  b->len += (size_t)(varint_store(at, value) - at);
 }
 
 static inline struct bytes buffer_view(const struct buffer *b) {

@@ -45,6 +45,10 @@ struct kvsm_snapshot *gate_take_snapshot(struct gate_state *state) {
   return kvsm_snapshot_take(state->sm);
 }
 
+struct kvsm_view *gate_take_view_before(struct distributedkv *dkv) {
+  return kvsm_view_take_before(dkv->state.sm);
+}
+
 void gate_release_view(struct distributedkv *dkv, struct kvsm_view *view) {
   kvsm_view_release(dkv->state.sm, view);
 }
@@ -67,6 +71,10 @@ void gate_stats(struct distributedkv *dkv, struct kvsm_stats *out) {
 
 void gate_lease_stats(struct distributedkv *dkv, struct kvsm_lease_stats *out) {
   kvsm_lease_stats(dkv->state.sm, out);
+}
+
+struct revisions gate_revisions(struct distributedkv *dkv) {
+  return kvsm_revisions(dkv->state.sm);
 }
 
 uint64_t gate_sessions_index(struct distributedkv *dkv) {

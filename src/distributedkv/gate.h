@@ -10,6 +10,7 @@
 #define KV_DISTRIBUTEDKV_GATE_H
 
 #include "distributedkv/distributedkv.h"
+#include "kvsm/overlay.h"
 
 /* The greatest age that a read can accept. Only a node that has not caught up since its start is older. */
 #define GATE_ANY_AGE_MS (RAFT_AGE_UNKNOWN - 1)
@@ -44,6 +45,9 @@ void gate_lease_keys(struct gate_state *state, uint64_t lease, struct bytes afte
 struct kvsm_view *gate_take_view(struct gate_state *state);
 struct kvsm_snapshot *gate_take_snapshot(struct gate_state *state);
 
+/* A state that has just applied a write has its keys. Call this only in the callback `done` of this write. */
+struct kvsm_view *gate_take_view_before(struct distributedkv *dkv);
+
 /* A view or a snapshot has passed the gate. */
 void gate_release_view(struct distributedkv *dkv, struct kvsm_view *view);
 uint64_t gate_view_bytes(struct distributedkv *dkv, const struct kvsm_view *view);
@@ -53,6 +57,7 @@ uint64_t gate_snapshot_bytes(struct distributedkv *dkv, const struct kvsm_snapsh
 /* The figures about this node are right in any state. The history knows its own range. */
 void gate_stats(struct distributedkv *dkv, struct kvsm_stats *out);
 void gate_lease_stats(struct distributedkv *dkv, struct kvsm_lease_stats *out);
+struct revisions gate_revisions(struct distributedkv *dkv);
 uint64_t gate_sessions_index(struct distributedkv *dkv);
 const struct history *gate_history(struct distributedkv *dkv);
 

@@ -73,6 +73,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   api->config = config;
   api->options = *options;
   api->started_ms = options->now_ms(options->context);
+  api->read_memory.bytes_max = API_READ_MEMORY_BYTES + 2 * config->watch_history_bytes;
   collect_routes(api);
   name_routes(api);
   api->handler = (struct http_handler){.context = api,
@@ -95,6 +96,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
 void httpapi_destroy(struct httpapi *api) {
   CHECK(list_empty(&api->view_responses));
   calls_destroy(api);
+  read_memory_deinit(&api->read_memory);
   watchers_destroy(api->watchers);
   access_destroy(api->access);
   trust_destroy(api->trust);
@@ -144,7 +146,8 @@ bool httpapi_wake_watchers(struct httpapi *api) {
   if (contact != STATUS_OK) trust_give_up(api);
   for (const struct dialect *const *dialect = api->dialects; *dialect != NULL; dialect++)
     if ((*dialect)->after_apply != NULL) (*dialect)->after_apply(api);
-  return watchers_wake_changed(api);
+  bool has_garbage = read_memory_reclaim(&api->read_memory);
+  return watchers_wake_changed(api) || has_garbage;
 }
 
 void httpapi_end_turn(struct httpapi *api) {

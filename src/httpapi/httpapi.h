@@ -38,7 +38,7 @@ void httpapi_set_stopping(struct httpapi *api);
 void httpapi_end_turn(struct httpapi *api);
 
 /* Reloads the tokens if they have changed, and wakes the clients that watch changed keys. Call this after entries were
- * applied. Returns true if changes are left for the next turn. */
+ * applied. Also frees memory of reads that have ended. Returns true if work is left for the next turn. */
 bool httpapi_wake_watchers(struct httpapi *api);
 /* Returns the secret that gives the console of this node all rights; "" without --tokens. Borrowed from `api`. */
 const char *httpapi_console_secret(const struct httpapi *api);

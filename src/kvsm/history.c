@@ -1,191 +1,164 @@
+/* The numbers in both rings are varints:
+ *   a change          u8 kind, previous_at, key length, [versions, value length,] key, [value]     [..]: only a put
+ *   a previous entry  versions, modified - created, value length, value
+ *   versions          created, writes, lease
+ * A lease is stored as 1 + (lease XOR created), because the two are mostly close; 0 stands for none. */
 #include "kvsm/history.h"
 
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "kvsm/ring.h"
 
-enum {
-  RECORDS_MIN = 64, /* a power of two */
-  /* The buffer has at most this size until the changes need more. Sanitizers take time for each allocated byte, and
-   * most simulated nodes make few changes before they restart. */
-  FIRST_MEMORY_BYTES = 1 << 19,
-  /* Size of the header that precedes the key and the value of a change: u8 kind, u64 created, u32 key length, u32 value
-   * length. */
-  CHANGE_HEAD_BYTES = 17
-};
+enum { HEAD_BYTES_MAX = 1 + 6 * VARINT_BYTES_MAX };
 
-struct record {
-  uint64_t index;
-  size_t at; /* offset of the record's changes in history.memory */
-  size_t bytes;
-};
+static const struct bytes no_bytes;
 
-/* The arrays `records` and `memory` are ring buffers. Record number n is at index n % records_capacity. The
- * changes of one record are contiguous: if they do not fit before the end of `memory`, they begin at position 0. */
 struct history {
-  uint64_t bytes_max;
-  uint64_t bytes; /* size of all records */
-  uint64_t start; /* index after which the history is complete (history_start); older records may still exist */
+  struct ring changes;
+  struct ring previous;
+  uint64_t previous_bytes; /* what the current command has added to `previous`, even if it did not fit */
   uint64_t last;
-  uint8_t *memory;       /* owned; the system allocates its pages on first use */
-  uint64_t memory_bytes; /* size of `memory`; grows to bytes_max before the first record wraps around */
-  struct record *records;
-  uint64_t records_capacity; /* a power of two */
-  uint64_t first_number;
-  uint64_t next_number;
-  struct record pending; /* the record of the command that is being applied */
-  bool is_too_large;     /* the pending changes do not fit into `memory`, and are lost */
 };
-
-static struct record *record_at(const struct history *history, uint64_t number) {
-  return &history->records[number & (history->records_capacity - 1)];
-}
 
 struct history *history_create(uint64_t bytes_max) {
   struct history *history = xcalloc(1, sizeof *history);
-  history->bytes_max = bytes_max;
-  history->memory_bytes = bytes_max < FIRST_MEMORY_BYTES ? bytes_max : FIRST_MEMORY_BYTES;
-  history->memory = xmalloc(history->memory_bytes);
-  history->records_capacity = RECORDS_MIN;
-  history->records = xcalloc(RECORDS_MIN, sizeof *history->records);
+  ring_init(&history->changes, bytes_max);
+  ring_init(&history->previous, bytes_max);
   return history;
 }
 
 void history_destroy(struct history *history) {
-  free(history->memory);
-  free(history->records);
+  ring_deinit(&history->changes);
+  ring_deinit(&history->previous);
   free(history);
 }
 
-static bool is_empty(const struct history *history) {
-  return history->first_number == history->next_number;
+/* ---- writing ---- */
+
+static uint8_t *store_versions(uint8_t *at, uint64_t created, uint64_t writes, uint64_t lease) {
+  return varint_store(varint_store(varint_store(at, created), writes), lease == 0 ? 0 : 1 + (lease ^ created));
 }
 
-static void remove_oldest(struct history *history) {
-  const struct record *oldest = record_at(history, history->first_number++);
-  if (history->start < oldest->index) history->start = oldest->index;
-  history->bytes -= oldest->bytes + sizeof *oldest;
+static void add_previous(struct history *history, const struct entry *entry) {
+  const struct key_versions *versions = &entry->versions;
+  uint8_t head[HEAD_BYTES_MAX];
+  uint8_t *at = store_versions(head, versions->created, versions->writes, versions->lease);
+  at = varint_store(varint_store(at, versions->modified - versions->created), entry->value.len);
+  ring_add(&history->previous, bytes_make(head, (size_t)(at - head)), no_bytes, entry->value);
+  history->previous_bytes += (size_t)(at - head) + entry->value.len;
 }
 
-/* Removes the oldest record repeatedly, as long as its offset in `memory` is in the range [from, to). */
-static void clear_memory(struct history *history, size_t from, size_t to) {
-  while (!is_empty(history)) {
-    const struct record *oldest = record_at(history, history->first_number);
-    if (oldest->at < from || oldest->at >= to) return;
-    remove_oldest(history);
-  }
-}
-
-/* Makes room for `bytes` more bytes of the pending record. Returns false if the record is larger than the whole
- * memory. */
-static bool make_room(struct history *history, size_t bytes) {
-  struct record *pending = &history->pending;
-  if (bytes > history->bytes_max - pending->bytes) return false;
-  if (history->memory_bytes < history->bytes_max && bytes > history->memory_bytes - pending->at - pending->bytes) {
-    history->memory_bytes = history->bytes_max;
-    history->memory = xrealloc(history->memory, history->memory_bytes);
-  }
-  if (bytes > history->bytes_max - pending->at - pending->bytes) {
-    clear_memory(history, pending->at, history->bytes_max);
-    clear_memory(history, 0, pending->bytes + bytes);
-    memmove(history->memory, history->memory + pending->at, pending->bytes);
-    pending->at = 0;
-  }
-  clear_memory(history, pending->at, pending->at + pending->bytes + bytes);
-  return true;
-}
-
-void history_add(struct history *history, const struct change *change) {
-  size_t bytes = CHANGE_HEAD_BYTES + change->key.len + change->value.len;
-  if (history->is_too_large || !make_room(history, bytes)) {
-    history->is_too_large = true;
-    return;
-  }
-  uint8_t *at = history->memory + history->pending.at + history->pending.bytes;
-  *at++ = (uint8_t)change->kind;
-  at = le_store(le_store(le_store(at, change->created, 8), change->key.len, 4), change->value.len, 4);
-  memcpy(at, change->key.data, change->key.len);
-  if (change->value.len > 0) memcpy(at + change->key.len, change->value.data, change->value.len);
-  history->pending.bytes += bytes;
-}
-
-static void grow_records(struct history *history) {
-  struct history old = *history;
-  history->records_capacity *= 2;
-  history->records = xcalloc(history->records_capacity, sizeof *history->records);
-  for (uint64_t number = old.first_number; number < old.next_number; number++)
-    *record_at(history, number) = *record_at(&old, number);
-  free(old.records);
+void history_add(struct history *history, const struct change *change, const struct entry *previous) {
+  uint8_t head[HEAD_BYTES_MAX];
+  head[0] = (uint8_t)change->kind;
+  uint8_t *at = varint_store(head + 1, previous != NULL ? 1 + history->previous_bytes : 0);
+  at = varint_store(at, change->key.len);
+  if (change->kind == CHANGE_PUT)
+    at = varint_store(store_versions(at, change->created, change->writes, change->lease), change->value.len);
+  ring_add(&history->changes, bytes_make(head, (size_t)(at - head)), change->key, change->value);
+  if (previous != NULL) add_previous(history, previous);
 }
 
 void history_commit(struct history *history, uint64_t index) {
-  struct record *pending = &history->pending;
   history->last = index;
-  if (history->is_too_large) {
-    history_restart(history, index);
-  } else if (pending->bytes > 0) {
-    while (!is_empty(history) && history->bytes + pending->bytes + sizeof *pending > history->bytes_max)
-      remove_oldest(history);
-    if (history->next_number - history->first_number == history->records_capacity) grow_records(history);
-    pending->index = index;
-    *record_at(history, history->next_number++) = *pending;
-    history->bytes += pending->bytes + sizeof *pending;
-    *pending = (struct record){.at = pending->at + pending->bytes};
-  }
+  ring_commit(&history->changes, index);
+  if (history->previous_bytes > 0) ring_commit(&history->previous, index);
+  history->previous_bytes = 0;
 }
 
-void history_restart(struct history *history, uint64_t index) {
-  history->start = index;
+void history_restart(struct history *history, uint64_t last_change, uint64_t index) {
   history->last = index;
-  history->pending.bytes = 0;
-  history->is_too_large = false;
+  history->previous_bytes = 0;
+  ring_restart(&history->changes, last_change);
+  ring_restart(&history->previous, last_change);
 }
+
+/* ---- reading ---- */
 
 uint64_t history_last(const struct history *history) {
   return history->last;
 }
 
 uint64_t history_start(const struct history *history) {
-  return history->start;
+  return history->changes.start;
+}
+
+uint64_t history_past_start(const struct history *history) {
+  return history->previous.start > history->changes.start ? history->previous.start : history->changes.start;
 }
 
 uint64_t history_bytes(const struct history *history) {
-  return history->bytes;
+  return history->changes.bytes;
+}
+
+uint64_t history_previous_bytes(const struct history *history) {
+  return history->previous.bytes;
 }
 
 uint64_t history_find(const struct history *history, uint64_t index) {
-  uint64_t low = history->first_number;
-  uint64_t high = history->next_number;
-  while (low < high) {
-    uint64_t middle = low + (high - low) / 2;
-    if (record_at(history, middle)->index <= index)
-      low = middle + 1;
-    else
-      high = middle;
-  }
-  return low;
+  return ring_find(&history->changes, index);
 }
 
 bool history_get(const struct history *history, uint64_t number, struct history_record *out) {
-  CHECK(number >= history->first_number);
-  if (number >= history->next_number) return false;
-  const struct record *record = record_at(history, number);
-  *out = (struct history_record){.index = record->index,
-                                 .changes = bytes_make(history->memory + record->at, record->bytes)};
-  return true;
+  return ring_get(&history->changes, number, &out->index, &out->changes);
+}
+
+static inline uint64_t take_number(struct bytes *rest) {
+  uint64_t number = 0;
+  CHECK(bytes_take_varint(rest, &number));
+  return number;
+}
+
+static inline void take_versions(struct bytes *rest, uint64_t *created, uint64_t *writes, uint64_t *lease) {
+  *created = take_number(rest);
+  *writes = take_number(rest);
+  *lease = take_number(rest);
+  if (*lease != 0) *lease = (*lease - 1) ^ *created;
 }
 
 bool change_next(struct bytes *changes, struct change *out) {
+  uint64_t value_bytes = 0;
   if (changes->len == 0) return false;
-  const uint8_t *at = changes->data;
-  size_t key_bytes = (size_t)le_load(at + 9, 4);
-  size_t value_bytes = (size_t)le_load(at + 13, 4);
-  const uint8_t *key = at + CHANGE_HEAD_BYTES;
-  *out = (struct change){.kind = (enum change_kind)at[0],
-                         .created = le_load(at + 1, 8),
-                         .key = bytes_make(key, key_bytes),
-                         .value = bytes_make(key + key_bytes, value_bytes)};
-  size_t used = CHANGE_HEAD_BYTES + key_bytes + value_bytes;
-  *changes = bytes_make(at + used, changes->len - used);
+  *out = (struct change){.kind = (enum change_kind)take_number(changes)};
+  out->previous_at = take_number(changes);
+  uint64_t key_bytes = take_number(changes);
+  if (out->kind == CHANGE_PUT) {
+    take_versions(changes, &out->created, &out->writes, &out->lease);
+    value_bytes = take_number(changes);
+  }
+  CHECK(bytes_take(changes, key_bytes, &out->key) && bytes_take(changes, value_bytes, &out->value));
+  return true;
+}
+
+bool history_previous(const struct history *history, uint64_t index, const struct change *change, struct entry *out) {
+  const struct ring *ring = &history->previous;
+  struct key_versions *versions = &out->versions;
+  struct bytes rest, others;
+  uint64_t found;
+  *out = (struct entry){.key = change->key};
+  if (change->previous_at == 0) return true;
+  if (index <= ring->start) return false;
+  CHECK(ring_get(ring, ring_find(ring, index - 1), &found, &rest) && found == index);
+  CHECK(bytes_take(&rest, change->previous_at - 1, &others));
+  take_versions(&rest, &versions->created, &versions->writes, &versions->lease);
+  versions->modified = versions->created + take_number(&rest);
+  CHECK(bytes_take_sized(&rest, &out->value));
+  return true;
+}
+
+struct history_cursor history_seek(const struct history *history, uint64_t after) {
+  return (struct history_cursor){.passed = after, .number = history_find(history, after)};
+}
+
+bool history_next(const struct history *history, struct history_cursor *cursor, uint64_t until, struct change *out) {
+  struct history_record record;
+  if (!history_get(history, cursor->number, &record) || record.index > until) return false;
+  struct bytes rest = bytes_make(record.changes.data + cursor->at, record.changes.len - cursor->at);
+  CHECK(change_next(&rest, out));
+  cursor->index = record.index;
+  cursor->at = rest.len > 0 ? record.changes.len - rest.len : 0;
+  cursor->passed = rest.len > 0 ? record.index - 1 : record.index;
+  if (rest.len == 0) cursor->number++;
   return true;
 }

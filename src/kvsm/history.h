@@ -2,12 +2,15 @@
  * changed. When the history is full, the oldest records are removed. If the changes of a single command do not fit,
  * they are not recorded, and an empty history starts after this command.
  *
+ * The history also has the PREVIOUS entry that each change has replaced. These entries have their own memory of the same
+ * size, so that a deletion of large values does not push out the changes that watchers need.
+ *
  * Only the thread that applies commands may use a history. Returned bytes are borrowed until the next command is
  * applied. */
 #ifndef KV_KVSM_HISTORY_H
 #define KV_KVSM_HISTORY_H
 
-#include "base/bytes.h"
+#include "types/entry.h"
 
 struct history;
 
@@ -16,8 +19,11 @@ enum change_kind { CHANGE_PUT, CHANGE_DELETE, CHANGE_EXPIRE /* the lease or sess
 struct change {
   enum change_kind kind;
   uint64_t created; /* CHANGE_PUT: the log index at which the key was created */
+  uint64_t writes;  /* CHANGE_PUT: this and `lease` are as in struct key_versions */
+  uint64_t lease;
   struct bytes key;
   struct bytes value;
+  uint64_t previous_at; /* set by change_next, for history_previous; 0: the key did not exist */
 };
 
 /* All changes of one command, in the order in which they were made. */
@@ -31,25 +37,42 @@ void history_destroy(struct history *history);
 
 /* ---- for the state machine ---- */
 
-/* Adds a change of the command that is being applied. */
-void history_add(struct history *history, const struct change *change);
+/* Adds a change of the command that is being applied. `previous` is NULL if the key did not exist. */
+void history_add(struct history *history, const struct change *change, const struct entry *previous);
 /* Makes the changes of the command at `index` visible to readers. Call this after the command was applied. */
 void history_commit(struct history *history, uint64_t index);
-/* Starts an empty history after `index`. Call this after a snapshot at this index has replaced the state, because a
- * snapshot does not contain the changes that led to it. */
-void history_restart(struct history *history, uint64_t index);
+/* Starts an empty history after `last_change`. Call this after a snapshot at `index` has replaced the state, because
+ * a snapshot does not contain the changes that led to it. */
+void history_restart(struct history *history, uint64_t last_change, uint64_t index);
 
 /* ---- for readers ---- */
 
 uint64_t history_last(const struct history *history); /* the last applied index */
 /* Returns the index after which the history has all changes. Earlier changes can be missing. */
 uint64_t history_start(const struct history *history);
-uint64_t history_bytes(const struct history *history);
+/* Returns the index after which the history also has all previous entries. All keys can be read as they were then. */
+uint64_t history_past_start(const struct history *history);
+uint64_t history_bytes(const struct history *history); /* of the changes */
+uint64_t history_previous_bytes(const struct history *history);
 /* Returns the number of the first record after `index`. Records have consecutive numbers. */
 uint64_t history_find(const struct history *history, uint64_t index);
 /* Finds a record by its number. Returns false if there is no record with this number yet. */
 bool history_get(const struct history *history, uint64_t number, struct history_record *out);
 /* Removes the first change from `changes`, and returns it in `out`. Returns false if `changes` is empty. */
 bool change_next(struct bytes *changes, struct change *out);
+/* Finds the entry that a change of the command at `index` has replaced. Its versions are 0 if the key did not exist.
+ * Returns false if the history no longer has the entry. */
+bool history_previous(const struct history *history, uint64_t index, const struct change *change, struct entry *out);
+
+/* A position between two changes. It is valid while `passed` is not less than history_start. */
+struct history_cursor {
+  uint64_t passed; /* all changes up to this index are behind the cursor */
+  uint64_t index;  /* the index of the change that history_next has returned */
+  uint64_t number; /* the record of the next change */
+  size_t at;       /* its offset in this record */
+};
+struct history_cursor history_seek(const struct history *history, uint64_t after);
+/* Returns the next change, unless there is none up to the index `until`. */
+bool history_next(const struct history *history, struct history_cursor *cursor, uint64_t until, struct change *out);
 
 #endif

@@ -24,6 +24,7 @@ struct kvsm *kvsm_create(void) {
 
 void kvsm_destroy(struct kvsm *sm) {
   kvsm_end_parts(sm);
+  kvsm_end_response(sm);
   for (struct list *link; (link = list_pop_front(&sm->retired)) != NULL;)
     kvsm_state_destroy(retired_state(link));
   if (sm->state->history != NULL) history_destroy(sm->state->history);
@@ -56,16 +57,6 @@ const struct history *kvsm_history(struct kvsm *sm) {
 
 /* ---- views ---- */
 
-struct kvsm_view {
-  struct kvsm_state *state; /* the state from which the snapshot was taken */
-  struct kvmap_snapshot *entries;
-  struct leases_snapshot leases;
-  struct sessions_snapshot sessions;
-  uint64_t index;
-  uint64_t kept_bytes; /* kvmap_kept_bytes when the view was taken */
-  size_t users;
-};
-
 static struct kvsm_view *take_view(struct kvsm *sm) {
   struct kvsm_state *state = sm->state;
   CHECK(!state->lacks_keys);
@@ -77,7 +68,8 @@ static struct kvsm_view *take_view(struct kvsm *sm) {
                                .entries = kvmap_snapshot_take(state->entries),
                                .leases = leases_snapshot_take(&state->leases),
                                .sessions = sessions_snapshot_take(&state->sessions),
-                               .index = state->last_applied};
+                               .index = state->last_applied,
+                               .revisions = kvsm_state_revisions(state)};
     state->snapshots_count++;
     sm->view = view;
   }
@@ -100,6 +92,28 @@ struct kvsm_view *kvsm_view_take(struct kvsm *sm) {
   struct kvsm_view *view = take_view(sm);
   mutex_unlock(&sm->mutex);
   return view;
+}
+
+void kvsm_keep_for_response(struct kvsm *sm) {
+  sm->response_view = take_view(sm);
+}
+
+void kvsm_end_response(struct kvsm *sm) {
+  if (sm->response_view != NULL) release_view(sm, sm->response_view);
+  sm->response_view = NULL;
+}
+
+struct kvsm_view *kvsm_view_take_before(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  struct kvsm_view *view = sm->response_view;
+  CHECK(view != NULL);
+  view->users++;
+  mutex_unlock(&sm->mutex);
+  return view;
+}
+
+struct revisions kvsm_view_revisions(const struct kvsm_view *view) {
+  return view->revisions;
 }
 
 void kvsm_view_release(struct kvsm *sm, struct kvsm_view *view) {
@@ -152,6 +166,7 @@ uint64_t kvsm_view_changes_since(const struct kvsm_view *view) {
 void kvsm_restart_change_indices(struct kvsm *sm) {
   mutex_lock(&sm->mutex);
   deletions_restart(&sm->state->sessions, sm->state->last_applied);
+  sm->state->revisions.last_change = sm->state->last_applied;
   mutex_unlock(&sm->mutex);
 }
 
@@ -324,6 +339,13 @@ void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out) {
   mutex_unlock(&sm->mutex);
 }
 
+struct revisions kvsm_revisions(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  struct revisions revisions = sm->parts.before != NULL ? sm->parts.before->revisions : kvsm_state_revisions(sm->state);
+  mutex_unlock(&sm->mutex);
+  return revisions;
+}
+
 uint64_t kvsm_sessions_index(struct kvsm *sm) {
   mutex_lock(&sm->mutex);
   const struct kvsm_view *before = sm->parts.before;
@@ -388,6 +410,7 @@ struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm) {
       .members_index = state->members_index,
       .tokens_index = state->tokens_index,
       .level = state->level,
+      .revisions = state->revisions,
       .index = state->last_applied,
   };
   buffer_append_bytes(&snapshot->tokens, buffer_view(&state->tokens));
@@ -435,7 +458,8 @@ void kvsm_replace_state(struct kvsm *sm, struct kvsm_state *state) {
   kvsm_end_parts(sm);
   if (state->sessions.since == 0) sessions_set_indices(&state->sessions, 0, state->last_applied);
   state->history = sm->state->history;
-  if (state->history != NULL) history_restart(state->history, state->last_applied);
+  if (state->history != NULL)
+    history_restart(state->history, kvsm_state_revisions(state).last_change, state->last_applied);
   list_push_back(&sm->retired, &sm->state->link);
   sm->state = state;
   mutex_unlock(&sm->mutex);
@@ -458,6 +482,7 @@ static bool reclaim(struct kvsm *sm, size_t steps_max) {
 
 bool kvsm_reclaim(struct kvsm *sm, size_t steps_max) {
   mutex_lock(&sm->mutex);
+  if (sm->parts.index == 0) kvsm_end_response(sm);
   bool more = reclaim(sm, steps_max);
   mutex_unlock(&sm->mutex);
   return more;

@@ -60,14 +60,14 @@ bool kvsm_is_applying(struct kvsm *sm);
 /* Applies an entry without a command. */
 void kvsm_apply_noop(struct kvsm *sm, uint64_t index);
 
-/* The versions and the lease of a key. The versions are the log indices of the command that created the key, and of
- * the last command that wrote it. A key that was deleted and written again is a new key. */
-struct key_versions {
-  uint64_t created;
-  uint64_t modified;
-  uint64_t lease;         /* the lease of the key; 0: none */
-  uint64_t expires_in_ms; /* the time from the last OP_TIME until the lease ends; 0 without a lease */
+/* Two log indices that are part of the state from REVISIONS_LEVEL on. */
+struct revisions {
+  /* The last command that has changed a key, reached that level, or restored the cluster. Below that level, it is the
+   * last applied index. */
+  uint64_t last_change;
+  uint64_t mark; /* the compaction mark: etcd's API refuses to read before it; 0: none */
 };
+struct revisions kvsm_revisions(struct kvsm *sm);
 
 /* Appends the value of a key to `out`. Returns false if the key does not exist. `versions` may be NULL. */
 bool kvsm_get(struct kvsm *sm, struct bytes key, struct buffer *out, struct key_versions *versions);
@@ -78,6 +78,10 @@ struct kvsm_view;
 /* Takes a view of the current keys, in O(1). Readers at the same index share a view. Old values stay in memory until
  * the view is released. Returns owned. */
 struct kvsm_view *kvsm_view_take(struct kvsm *sm);
+/* Takes a view of the state before the last command, which must have executed an ETCD_READ (types/etcd.h). Call this
+ * while the result of that command is valid, and before kvsm_reclaim. Returns owned. */
+struct kvsm_view *kvsm_view_take_before(struct kvsm *sm);
+struct revisions kvsm_view_revisions(const struct kvsm_view *view);
 void kvsm_view_release(struct kvsm *sm, struct kvsm_view *view);
 uint64_t kvsm_view_index(const struct kvsm_view *view); /* the last applied index when the view was taken */
 /* Returns an upper bound on the memory for values that were overwritten or deleted after this view was taken. */
@@ -121,8 +125,9 @@ uint64_t kvsm_view_sessions_index(const struct kvsm_view *view);
 bool kvsm_view_has_change_indices(const struct kvsm_view *view); /* the cluster has reached that level */
 /* Returns the index at which the cluster has reached that level, or was restored later; 0: it is below that level. */
 uint64_t kvsm_view_changes_since(const struct kvsm_view *view);
-/* Counts all prefixes, missing keys and sessions as changed at the applied index. This is for a restore, which undoes
- * changes that clients have seen. It is no command, so the state must not be replicated yet. */
+/* Counts all prefixes, missing keys and sessions as changed at the applied index, which becomes the last change. This
+ * is for a restore, which undoes changes that clients have seen. It is no command, so the state must not be
+ * replicated yet. */
 void kvsm_restart_change_indices(struct kvsm *sm);
 /* Returns an applied index after which no session was created or has ended. */
 uint64_t kvsm_sessions_index(struct kvsm *sm);

@@ -46,13 +46,25 @@ struct parts {
   struct kvsm_lease_stats lease_stats;
 };
 
+struct kvsm_view {
+  struct kvsm_state *state; /* the state from which the snapshot was taken */
+  struct kvmap_snapshot *entries;
+  struct leases_snapshot leases;
+  struct sessions_snapshot sessions;
+  uint64_t index;
+  struct revisions revisions;
+  uint64_t kept_bytes; /* kvmap_kept_bytes when the view was taken */
+  size_t users;
+};
+
 struct kvsm {
   pthread_mutex_t mutex;    /* protects all members below */
   struct kvsm_state *state; /* owned */
   struct list retired;      /* replaced states, owned, oldest first */
   struct kvsm_view *view;   /* the newest view, while it is in use; NULL: none */
   struct parts parts;
-  struct buffer results; /* the encoded results of the last transaction */
+  struct buffer results;           /* the encoded results of the last transaction */
+  struct kvsm_view *response_view; /* see kvsm_view_take_before; NULL: none */
   uint64_t clients_max;
   uint64_t leases_ended;
   uint64_t sessions_expired;
@@ -61,6 +73,9 @@ struct kvsm {
 /* Keeps the current state for readers, until the command is complete. A command that changes the state in several
  * parts must call this before its first change. */
 void kvsm_keep_before(struct kvsm *sm);
+/* Keeps the current state for kvsm_view_take_before. Call this before the first change of a command. */
+void kvsm_keep_for_response(struct kvsm *sm);
+void kvsm_end_response(struct kvsm *sm);
 /* Ends the command that is being applied in parts, if there is one. */
 void kvsm_end_parts(struct kvsm *sm);
 /* Sets the fields of `versions` that describe the current lease of `key`. */
@@ -77,6 +92,6 @@ uint64_t kvsm_count_prefix(const struct kvmap *map, struct bytes prefix, uint64_
 typedef uint64_t kvsm_estimator(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
                                 uint64_t max);
 kvsm_estimator kvsm_delete_work, kvsm_mdelete_work, kvsm_delete_prefix_work, kvsm_release_work, kvsm_txn_work,
-    kvsm_consul_txn_work, kvsm_session_destroy_work;
+    kvsm_consul_txn_work, kvsm_session_destroy_work, kvsm_etcd_txn_work;
 
 #endif

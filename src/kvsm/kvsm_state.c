@@ -21,15 +21,29 @@ struct bytes client_key_decode(struct bytes key, uint64_t *token) {
   return mark != NULL ? bytes_make(key.data, (size_t)(mark - key.data)) : key;
 }
 
-void key_versions_encode(struct key_versions versions, uint8_t out[KEY_VERSIONS_BYTES]) {
-  le_store(le_store(out, versions.created, 8), versions.modified, 8);
+#define HAS_WRITES (UINT64_C(1) << 63)
+
+static bool has_writes(struct bytes stored) {
+  return (le_load(stored.data + 8, 8) & HAS_WRITES) != 0;
+}
+
+struct bytes key_versions_encode(struct key_versions versions, uint8_t out[KEY_VERSIONS_BYTES_MAX]) {
+  bool is_implied = versions.writes <= key_versions_implied_writes(versions);
+  uint8_t *at = le_store(le_store(out, versions.created, 8), versions.modified | (is_implied ? 0 : HAS_WRITES), 8);
+  le_store(at, versions.writes, 8);
+  return bytes_make(out, is_implied ? KEY_VERSIONS_BYTES : KEY_VERSIONS_BYTES_MAX);
 }
 
 struct bytes key_versions_split(struct bytes stored, struct key_versions *versions) {
   CHECK(stored.len >= KEY_VERSIONS_BYTES);
-  if (versions != NULL)
-    *versions = (struct key_versions){.created = le_load(stored.data, 8), .modified = le_load(stored.data + 8, 8)};
-  return bytes_make(stored.data + KEY_VERSIONS_BYTES, stored.len - KEY_VERSIONS_BYTES);
+  size_t head_bytes = has_writes(stored) ? KEY_VERSIONS_BYTES_MAX : KEY_VERSIONS_BYTES;
+  if (versions != NULL) {
+    *versions = (struct key_versions){.created = le_load(stored.data, 8),
+                                      .modified = le_load(stored.data + 8, 8) & ~HAS_WRITES};
+    versions->writes =
+        has_writes(stored) ? le_load(stored.data + KEY_VERSIONS_BYTES, 8) : key_versions_implied_writes(*versions);
+  }
+  return bytes_make(stored.data + head_bytes, stored.len - head_bytes);
 }
 
 /* ---- states ---- */
@@ -88,14 +102,16 @@ static struct hash128 *table_digest(struct kvsm_state *state, enum state_table t
   return table == STATE_ENTRIES ? &state->keys_digest : &state->rest_digest;
 }
 
-/* These two functions keep the digest and `string_bytes` up to date. `stored` is a value in the map. */
+/* These two functions keep the digest and the sizes up to date. `stored` is a value in the map. */
 static void count_added(struct kvsm_state *state, enum state_table table, size_t key_bytes, struct bytes stored) {
   hash128_add(table_digest(state, table), content_hash(table, key_bytes, stored));
+  if (table == STATE_ENTRIES && has_writes(stored)) state->counted_keys++;
   state->string_bytes += snapshot_size_of_strings(table, bytes_make(stored.data - key_bytes, key_bytes), stored);
 }
 
 void kvsm_state_count_removed(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes stored) {
   hash128_sub(table_digest(state, table), content_hash(table, key.len, stored));
+  if (table == STATE_ENTRIES && has_writes(stored)) state->counted_keys--;
   state->string_bytes -= snapshot_size_of_strings(table, key, stored);
 }
 
@@ -171,6 +187,10 @@ struct hash128 kvsm_state_digest(const struct kvsm_state *state) {
   hash128_add(&digest, state->rest_digest);
   hash128_add(&digest, state->leases.digest);
   hash128_add(&digest, state->sessions.digest);
+  if (state->level < REVISIONS_LEVEL) return digest;
+  uint8_t revisions[16];
+  le_store(le_store(revisions, state->revisions.last_change, 8), state->revisions.mark, 8);
+  hash128_add(&digest, hash128_of(bytes_make(revisions, sizeof revisions), UINT64_C(20) << 32));
   return digest;
 }
 
@@ -186,7 +206,8 @@ void kvsm_state_stats(const struct kvsm_state *state, struct kvsm_stats *out) {
       .last_applied = state->last_applied,
       .keys = keys,
       .clients = kvmap_count(state->clients) + state->skipped_clients,
-      .bytes = kvmap_bytes(state->entries) + state->skipped_bytes - keys * KEY_VERSIONS_BYTES,
+      .bytes = kvmap_bytes(state->entries) + state->skipped_bytes - keys * KEY_VERSIONS_BYTES -
+               state->counted_keys * (KEY_VERSIONS_BYTES_MAX - KEY_VERSIONS_BYTES),
       .snapshot_bytes_max = snapshot_size_max(state),
       .level = state->level,
       .digest = kvsm_state_digest(state),

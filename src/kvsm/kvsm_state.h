@@ -11,9 +11,10 @@
  *   the leases    see kvsm/leases.h                                    seeds: 5 << 32 to 7 << 32
  *   the tokens    u64 tokens_index, the encoded list (types/tokens.h)  seed: 8 << 32
  *   the sessions  see kvsm/sessions.h                                  seeds: 9 << 32 to 13 << 32
+ *   the revisions u64 last_change, u64 mark; from REVISIONS_LEVEL on   seed: 20 << 32
  * The seed distinguishes the tables, and marks the end of the key. The digest is a sum so that it does not depend on
- * the order of the entries, and can be updated for a single entry. When this definition changes, KVSM_DIGEST_VERSION
- * must change, too. */
+ * the order of the entries, and can be updated for a single entry. When this definition changes for an existing
+ * command level, KVSM_DIGEST_VERSION must change, too. */
 #ifndef KV_KVSM_KVSM_STATE_H
 #define KV_KVSM_KVSM_STATE_H
 
@@ -36,10 +37,15 @@ struct bytes client_key_encode(struct bytes client_id, uint64_t token, uint8_t o
 struct bytes client_key_decode(struct bytes key, uint64_t *token);
 
 /* The map of entries stores the versions of a key in front of its value, encoded as u64 created, u64 modified, little
- * endian. The size is fixed, so values of equal length are overwritten in place. */
-enum { KEY_VERSIONS_BYTES = 16 };
+ * endian. For a key with one or two writes, these numbers imply `writes`. Otherwise the top bit of `modified` is set,
+ * and u64 writes follows. The size is fixed from then on, so values of equal length are overwritten in place. */
+enum { KEY_VERSIONS_BYTES = 16, KEY_VERSIONS_BYTES_MAX = 24 };
 
-void key_versions_encode(struct key_versions versions, uint8_t out[KEY_VERSIONS_BYTES]);
+static inline uint64_t key_versions_implied_writes(struct key_versions versions) {
+  return versions.modified == versions.created ? 1 : 2;
+}
+/* Returns the used part of `out`. */
+struct bytes key_versions_encode(struct key_versions versions, uint8_t out[KEY_VERSIONS_BYTES_MAX]);
 /* Splits a value that is stored in `entries`: sets *versions, and returns the value of the key. `versions` may be
  * NULL. */
 struct bytes key_versions_split(struct bytes stored, struct key_versions *versions);
@@ -65,6 +71,8 @@ struct kvsm_state {
   struct buffer tokens_by_number; /* struct token: views of `tokens`, sorted by their numbers */
   uint64_t tokens_index;          /* log index of the command that last set `tokens`; 0: none */
   uint32_t level;                 /* level of the commands that the cluster uses; 1 at first */
+  struct revisions revisions;     /* read it with kvsm_state_revisions */
+  uint64_t counted_keys;          /* number of keys whose `writes` is stored */
   uint64_t last_applied;
   uint64_t applying;        /* log index of the command that is being applied */
   bool lacks_keys;          /* see kvsm_restore_skip_keys */
@@ -74,6 +82,10 @@ struct kvsm_state {
   uint64_t snapshots_count; /* number of snapshots that are not released yet */
   struct history *history;  /* the history of `entries`, owned by the state machine; NULL: changes are not recorded */
 };
+
+static inline struct revisions kvsm_state_revisions(const struct kvsm_state *state) {
+  return state->level >= REVISIONS_LEVEL ? state->revisions : (struct revisions){.last_change = state->last_applied};
+}
 
 struct kvsm_state *kvsm_state_create(void); /* returns owned */
 void kvsm_state_destroy(struct kvsm_state *state);
@@ -116,6 +128,7 @@ struct kvsm_snapshot {
   struct buffer tokens; /* a copy */
   uint64_t tokens_index;
   uint32_t level;
+  struct revisions revisions;
   uint64_t index;
 };
 

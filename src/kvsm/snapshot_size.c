@@ -4,10 +4,11 @@
 
 /* The longest forms of the lines in snapshot_format.h, without their strings, log indexes and deadlines. */
 enum {
-  FRAME_BYTES = 470,  /* the header, the lines of the tokens and of the time, and the last line */
+  FRAME_BYTES = 534,  /* the header, the lines of the tokens and of the time, and the last line */
   MEMBER_BYTES = 150, /* a member in the header */
   KEY_LINE_BYTES = 45,
   KEY_LEASE_BYTES = 25, /* the field "lease" of a key */
+  WRITES_BYTES = 15,    /* the field "writes", with five digits more than an index: an mput can repeat a key */
   GUEST_BYTES = 13,
   MARKS_BYTES = 112,
   LEASE_LINE_BYTES = 96,
@@ -42,6 +43,7 @@ uint64_t snapshot_size_max(const struct kvsm_state *state) {
     bytes += MEMBER_BYTES + json_text_bytes(bytes_of(member->at.id)) + json_text_bytes(bytes_of(member->at.host));
   }
   bytes += kvmap_count(state->entries) * (KEY_LINE_BYTES + 2 * index);
+  bytes += state->counted_keys * (WRITES_BYTES + index);
   bytes += kvmap_count(state->clients) * (CLIENT_LINE_BYTES + 3 * index);
   bytes += kvmap_count(leases->maps[LEASES_BY_ID]) * (LEASE_LINE_BYTES + time + index);
   bytes += kvmap_count(leases->maps[LEASES_OF_KEYS]) * KEY_LEASE_BYTES + leases->guests * GUEST_BYTES;

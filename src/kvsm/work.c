@@ -2,6 +2,7 @@
 
 #include "base/mutex.h"
 #include "kvsm/kvsm_internal.h"
+#include "types/etcd.h"
 
 uint64_t kvsm_count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max) {
   struct kvmap_cursor cursor;
@@ -99,6 +100,28 @@ uint64_t kvsm_consul_txn_work(const struct kvsm_state *state, const struct comma
     if (op.verb == VERB_DELETE_TREE) work += kvsm_count_prefix(state->entries, op.key, max - work);
     if (op.verb == VERB_GET || op.verb == VERB_GET_OR_EMPTY) work += read_value_work(state, op.key);
     if (op.verb == VERB_DELETE || op.verb == VERB_DELETE_CAS) work += count_guests(&state->leases, op.key);
+  }
+  return work;
+}
+
+static uint64_t delete_range_work(const struct kvsm_state *state, struct key_range range, uint64_t max) {
+  struct kvmap_cursor cursor;
+  struct bytes key, value;
+  uint64_t work = 0;
+  kvmap_seek(state->entries, range.first, &cursor);
+  while (work < max && kvmap_next(&cursor, &key, &value) && !key_range_ends_before(range, key))
+    work += 1 + count_guests(&state->leases, key);
+  return work;
+}
+
+uint64_t kvsm_etcd_txn_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+                            uint64_t max) {
+  struct bytes items = command->value;
+  (void)ahead;
+  uint64_t work = 0;
+  for (struct etcd_item item; work < max && etcd_next_item(&items, &item); work++) {
+    if (item.kind == ETCD_DELETE) work += delete_range_work(state, etcd_item_range(&item), max - work);
+    if (item.kind == ETCD_PUT && (item.flags & ETCD_KEEPS_VALUE) != 0) work += read_value_work(state, item.key);
   }
   return work;
 }

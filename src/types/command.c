@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "base/hash.h"
+#include "types/etcd.h"
 #include "types/members.h"
 #include "types/tokens.h"
 
@@ -101,6 +102,7 @@ static void append_operand(struct buffer *out, const struct command *command, en
   case OPERAND_MEMBERS:
   case OPERAND_TOKENS:
   case OPERAND_CONSUL_OPS:
+  case OPERAND_ETCD_ITEMS:
   case OPERAND_SESSION:
   case OPERAND_SESSION_ID:
     append_counted(out, command->value);
@@ -110,6 +112,9 @@ static void append_operand(struct buffer *out, const struct command *command, en
     return;
   case OPERAND_LIMIT:
     buffer_append_le(out, command->limit, 4);
+    return;
+  case OPERAND_MARK:
+    buffer_append_le(out, command->mark, 8);
     return;
   case OPERAND_LEASE:
     buffer_append_le(out, command->lease, 8);
@@ -227,6 +232,7 @@ static inline bool take_operand(struct bytes *cursor, struct command *command, e
   case OPERAND_MEMBERS:
   case OPERAND_TOKENS:
   case OPERAND_CONSUL_OPS:
+  case OPERAND_ETCD_ITEMS:
   case OPERAND_SESSION:
   case OPERAND_SESSION_ID:
     return take_counted(cursor, &command->value);
@@ -234,6 +240,8 @@ static inline bool take_operand(struct bytes *cursor, struct command *command, e
     return take_counted(cursor, &command->expected);
   case OPERAND_LIMIT:
     return bytes_take_le(cursor, 4, &command->limit);
+  case OPERAND_MARK:
+    return bytes_take_le(cursor, 8, &command->mark);
   case OPERAND_LEASE:
     return bytes_take_le(cursor, 8, &command->lease);
   case OPERAND_TTL_MS:
@@ -318,6 +326,8 @@ static bool operand_is_wellformed(const struct command *command, enum operand op
     return tokens_valid(command->value);
   case OPERAND_CONSUL_OPS:
     return consul_ops_decode(command->value);
+  case OPERAND_ETCD_ITEMS:
+    return etcd_items_decode(command->value);
   case OPERAND_SESSION:
     return session_decode(command->value, &(struct session){0});
   case OPERAND_SESSION_ID:
@@ -328,6 +338,7 @@ static bool operand_is_wellformed(const struct command *command, enum operand op
   case OPERAND_VALUE:
   case OPERAND_EXPECTED:
   case OPERAND_LIMIT:
+  case OPERAND_MARK:
   case OPERAND_LEASE:
   case OPERAND_TTL_MS:
   case OPERAND_OPTIONAL_TTL_MS:
@@ -443,11 +454,14 @@ static const char *operand_fault(const struct command *command, enum operand ope
     return command->value.len == ADDITION_BYTES ? NULL : "value: expected an encoded addition";
   case OPERAND_CONSUL_OPS:
     return consul_ops_validate(command->value);
+  case OPERAND_ETCD_ITEMS:
+    return etcd_items_validate(command->value);
   case OPERAND_SESSION:
     return session_decode(command->value, &session) ? session_validate(&session) : "value: expected an encoded session";
   case OPERAND_SESSION_ID:
     return command->value.len == SESSION_ID_BYTES ? NULL : "value: expected the id of a session";
   case OPERAND_NONE:
+  case OPERAND_MARK:
   case OPERAND_LEASE:
   case OPERAND_OPTIONAL_TTL_MS: /* see lease_fault */
   case OPERAND_MEMBERS:

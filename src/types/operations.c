@@ -37,6 +37,10 @@ const struct op_row op_rows[] = {
     /* The reply with the sum has the version of the key, too. */
     [OP_ADD] = {"add", ADD_LEVEL, RIGHTS_READ_WRITE, {OPERAND_OPTIONAL_TTL_MS, OPERAND_KEY, OPERAND_ADDITION},
                 OP_NEEDS_OUTCOME},
+
+    [OP_ETCD_TXN] = {"etcd_txn", REVISIONS_LEVEL, RIGHTS_OF_DIALECT, {OPERAND_ETCD_ITEMS},
+                     OP_HAS_NO_CLIENT | OP_NEEDS_OUTCOME},
+    [OP_COMPACT] = {"compact", REVISIONS_LEVEL, RIGHTS_OF_DIALECT, {OPERAND_MARK}, OP_HAS_NO_CLIENT | OP_NEEDS_OUTCOME},
 };
 /* clang-format on */
 _Static_assert(sizeof op_rows / sizeof *op_rows == OP_TYPES, "each operation needs a row");

@@ -31,8 +31,10 @@ enum op_type {
   OP_SESSION_CREATE,
   OP_SESSION_RENEW,
   OP_SESSION_DESTROY,
-  OP_ADD,  /* adds a number to the value of a key */
-  OP_TYPES /* not an operation */
+  OP_ADD, /* adds a number to the value of a key */
+  OP_ETCD_TXN,
+  OP_COMPACT, /* moves the compaction mark (struct revisions in kvsm/kvsm.h) */
+  OP_TYPES    /* not an operation */
 };
 
 /* The newest level of commands that this version understands. Increase it when you add an operation, or change the
@@ -40,8 +42,9 @@ enum op_type {
  * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
  * with an error message. The encoding and the effect of a command never change after its level was released
  * (spec/kvsm/level_*_spec.lua). */
-enum { COMMAND_LEVEL = 6 };
+enum { COMMAND_LEVEL = 7 };
 enum {
+  REVISIONS_LEVEL = 7,       /* the command level for etcd's API: key_versions.writes, and struct revisions */
   SHARED_USE_LEVEL = 6,      /* the command level from which its keys decide who may use a lease (kvsm/rights.h) */
   CHANGE_INDEX_LEVEL = 6,    /* the command level from which the state records deletions (kvsm/deletions.h) */
   CONSUL_LIMITS_LEVEL = 6,   /* the command level for more than 64 operations, and for a session without a TTL */
@@ -79,6 +82,8 @@ enum operand {
   OPERAND_TOKENS_INDEX, /* u64 condition.index: the log index of the list that the command replaces */
   OPERAND_TOKENS,       /* counted value: a list of access tokens (types/tokens.h) */
   OPERAND_CONSUL_OPS,   /* counted value: operations (types/consul.h); more than 64 need CONSUL_LIMITS_LEVEL */
+  OPERAND_ETCD_ITEMS,   /* counted value: items (types/etcd.h) */
+  OPERAND_MARK,         /* u64 mark */
   OPERAND_SESSION,      /* counted value: a session (types/consul.h); one without a TTL needs CONSUL_LIMITS_LEVEL */
   OPERAND_SESSION_ID    /* counted value: the 16 bytes of the id of a session */
 };

@@ -93,6 +93,8 @@ struct request {
 
 #define API_STEP_BYTES ((size_t)threshold(THRESHOLD_STEP_BYTES))
 enum { API_VIEW_BYTES_MAX = 1 << 26 }; /* maximum size of the overwritten values that all views together keep */
+/* The size of httpapi.read_memory, in addition to twice --watch-history-bytes. */
+enum { API_READ_MEMORY_BYTES = 1 << 26 };
 
 struct access_list;
 struct trust;
@@ -120,6 +122,7 @@ struct httpapi {
   uint64_t tokens_index;      /* the result of access_refresh in the last turn */
   enum status contact;        /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
   struct list view_responses; /* struct view_response: those that have a view, oldest first */
+  struct read_memory read_memory;
   struct access_list *access; /* owned; the access tokens; NULL without --tokens */
   struct trust *trust;        /* owned */
   struct watchers *watchers;  /* owned */

@@ -11,6 +11,13 @@
  * executor that fails must have changed nothing. */
 typedef bool kvsm_executor(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);
 
+/* Call this for every change of a key, before the map changes. `previous` is NULL if the key did not exist. */
+static inline void kvsm_record_change(struct kvsm_state *state, const struct change *change,
+                                      const struct entry *previous) {
+  state->revisions.last_change = state->applying;
+  if (state->history != NULL) history_add(state->history, change, previous);
+}
+
 /* ---- kvsm_execute.c ---- */
 
 /* Checks the lease and the condition of the command, and calls the executor of its operation. */
@@ -78,7 +85,8 @@ bool kvsm_end_emptied_part(struct kvsm *sm);
 kvsm_executor kvsm_execute_delete, kvsm_execute_delete_prefix;
 /* Deletes a key, if it exists. `kind` is CHANGE_DELETE or CHANGE_EXPIRE. Returns the number of deleted keys. */
 uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind);
-/* Deletes the first `max` keys with a prefix. Returns their number, and adds it to parts.deleted. */
+/* Deletes the first `max` keys of a range, or with a prefix. Returns their number, and adds it to parts.deleted. */
+uint64_t kvsm_delete_range(struct kvsm *sm, struct key_range range, uint64_t max);
 uint64_t kvsm_delete_prefix(struct kvsm *sm, struct bytes prefix, uint64_t max);
 /* Deletes up to PART_ITEMS keys of a lease, and adds their number to parts.deleted. Returns true if the lease has no
  * keys left, and has ended. */
@@ -103,5 +111,9 @@ kvsm_executor kvsm_execute_consul_txn, kvsm_execute_session_create, kvsm_execute
 bool kvsm_has_due_sessions(const struct kvsm_state *state, uint64_t time_ms);
 /* Ends up to PART_ITEMS sessions and lock delays whose deadline has passed. Returns false if there are more parts. */
 bool kvsm_end_due_sessions(struct kvsm *sm, uint64_t index);
+
+/* ---- kvsm_etcd.c ---- */
+
+kvsm_executor kvsm_execute_etcd_txn, kvsm_execute_compact;
 
 #endif

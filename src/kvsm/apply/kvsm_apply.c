@@ -64,6 +64,7 @@ bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *comm
   mutex_lock(&sm->mutex);
   CHECK(index > sm->state->last_applied && (sm->parts.index == 0 || sm->parts.index == index));
   if (sm->parts.index == 0) buffer_shrink(&sm->results, RESULTS_KEEP_BYTES);
+  if (sm->parts.index == 0) kvsm_end_response(sm);
   sm->state->applying = index;
   bool done = apply_part(sm, index, command, result);
   sm->parts.index = index;

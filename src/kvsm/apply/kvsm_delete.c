@@ -5,25 +5,30 @@
 #include "kvsm/deletions.h"
 
 /* The steps that are the same for every deleted key. */
-static void forget_key(struct kvsm_state *state, struct bytes key, enum change_kind kind) {
-  if (state->history != NULL) history_add(state->history, &(struct change){.kind = kind, .key = key});
+static void forget_key(struct kvsm_state *state, struct bytes key, struct bytes stored, uint64_t lease,
+                       enum change_kind kind) {
+  struct entry previous = {.key = key};
+  previous.value = key_versions_split(stored, &previous.versions);
+  previous.versions.lease = lease;
+  kvsm_record_change(state, &(struct change){.kind = kind, .key = key}, &previous);
   sessions_reset_marks(&state->sessions, key, true);
 }
 
 /* Deletes a key, but leaves its lease alone. Returns false if the key does not exist. */
-static bool delete_entry(struct kvsm_state *state, struct bytes key, enum change_kind kind) {
+static bool delete_entry(struct kvsm_state *state, struct bytes key, uint64_t lease, enum change_kind kind) {
   struct kvmap_cursor cursor;
   struct bytes old;
   if (!kvmap_find(state->entries, key, &cursor, &old)) return false;
+  forget_key(state, key, old, lease, kind);
   kvsm_state_delete(state, STATE_ENTRIES, &cursor, old, key);
-  forget_key(state, key, kind);
   deletions_add(&state->sessions, key, state->applying);
   return true;
 }
 
 uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind) {
-  if (!delete_entry(state, key, kind)) return 0;
-  leases_detach(&state->leases, key, true);
+  uint64_t lease = leases_of_key(&state->leases, key);
+  if (!delete_entry(state, key, lease, kind)) return 0;
+  if (lease != 0) leases_detach(&state->leases, key, true);
   return 1;
 }
 
@@ -37,22 +42,23 @@ bool kvsm_execute_delete(struct kvsm *sm, uint64_t index, const struct command *
 
 struct lease_deletion {
   struct kvsm *sm;
+  uint64_t lease;
   enum change_kind kind;
 };
 
 static void delete_leased_key(void *context, struct bytes key) {
   const struct lease_deletion *deletion = context;
-  CHECK(delete_entry(deletion->sm->state, key, deletion->kind));
+  CHECK(delete_entry(deletion->sm->state, key, deletion->lease, deletion->kind));
   deletion->sm->parts.deleted++;
 }
 
 bool kvsm_end_lease_part(struct kvsm *sm, uint64_t id, enum change_kind kind) {
-  return leases_end(&sm->state->leases, id, PART_ITEMS, delete_leased_key, &(struct lease_deletion){sm, kind});
+  return leases_end(&sm->state->leases, id, PART_ITEMS, delete_leased_key, &(struct lease_deletion){sm, id, kind});
 }
 
-/* ---- the keys with a prefix ---- */
+/* ---- the keys of a range ---- */
 
-struct prefix_deletion {
+struct range_deletion {
   struct kvsm_state *state;
   /* The keys are recorded as one range. This is for a command that has deleted more keys than the record has ranges:
    * their ranges would be joined anyway. */
@@ -61,11 +67,12 @@ struct prefix_deletion {
 };
 
 static void forget_entry(void *context, struct bytes key, struct bytes stored) {
-  struct prefix_deletion *deletion = context;
+  struct range_deletion *deletion = context;
   struct kvsm_state *state = deletion->state;
   kvsm_state_count_removed(state, STATE_ENTRIES, key, stored);
-  forget_key(state, key, CHANGE_DELETE);
-  leases_detach(&state->leases, key, true);
+  uint64_t lease = leases_of_key(&state->leases, key);
+  forget_key(state, key, stored, lease, CHANGE_DELETE);
+  if (lease != 0) leases_detach(&state->leases, key, true);
   if (!deletion->is_range) {
     deletions_add(&state->sessions, key, state->applying);
     return;
@@ -75,15 +82,22 @@ static void forget_entry(void *context, struct bytes key, struct bytes stored) {
   buffer_append_bytes(&deletion->last, key);
 }
 
-uint64_t kvsm_delete_prefix(struct kvsm *sm, struct bytes prefix, uint64_t max) {
+uint64_t kvsm_delete_range(struct kvsm *sm, struct key_range range, uint64_t max) {
   struct kvsm_state *state = sm->state;
-  struct prefix_deletion deletion = {.state = state, .is_range = sm->parts.deleted >= DELETIONS_MAX};
-  uint64_t count = kvmap_delete_prefix(state->entries, prefix, max, forget_entry, &deletion);
+  struct range_deletion deletion = {.state = state, .is_range = sm->parts.deleted >= DELETIONS_MAX};
+  uint64_t count = kvmap_delete_range(state->entries, range, max, forget_entry, &deletion);
   if (deletion.first.len > 0)
     deletions_add_range(&state->sessions, buffer_view(&deletion.first), buffer_view(&deletion.last), state->applying);
   buffer_deinit(&deletion.first);
   buffer_deinit(&deletion.last);
   sm->parts.deleted += count;
+  return count;
+}
+
+uint64_t kvsm_delete_prefix(struct kvsm *sm, struct bytes prefix, uint64_t max) {
+  struct buffer bounds = {0};
+  uint64_t count = kvsm_delete_range(sm, key_range_of_prefix(prefix, &bounds), max);
+  buffer_deinit(&bounds);
   return count;
 }
 

@@ -34,17 +34,26 @@ static bool becomes_guest(const struct kvsm_state *state, uint64_t id) {
 
 void kvsm_write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cursor *cursor, struct bytes old,
                     struct bytes key, struct bytes value, uint64_t lease) {
-  struct key_versions versions = {.created = index};
-  uint8_t head[KEY_VERSIONS_BYTES];
-  if (cursor->found) key_versions_split(old, &versions);
-  versions.modified = index;
-  key_versions_encode(versions, head);
-  kvsm_state_put(state, STATE_ENTRIES, cursor, old, key, bytes_make(head, sizeof head), value);
-  if (state->history != NULL)
-    history_add(state->history,
-                &(struct change){.kind = CHANGE_PUT, .created = versions.created, .key = key, .value = value});
+  struct key_versions versions = {.created = index, .modified = index, .writes = 1};
+  struct entry previous = {.key = key};
+  uint8_t head[KEY_VERSIONS_BYTES_MAX];
+  if (cursor->found) {
+    previous.value = key_versions_split(old, &previous.versions);
+    previous.versions.lease = leases_of_key(&state->leases, key);
+    versions.created = previous.versions.created;
+    versions.writes =
+        state->level >= REVISIONS_LEVEL ? previous.versions.writes + 1 : key_versions_implied_writes(versions);
+  }
+  struct change change = {.kind = CHANGE_PUT,
+                          .created = versions.created,
+                          .writes = versions.writes,
+                          .lease = lease,
+                          .key = key,
+                          .value = value};
+  kvsm_record_change(state, &change, cursor->found ? &previous : NULL);
+  kvsm_state_put(state, STATE_ENTRIES, cursor, old, key, key_versions_encode(versions, head), value);
   sessions_reset_marks(&state->sessions, key, false);
-  if (leases_of_key(&state->leases, key) == lease) return;
+  if (previous.versions.lease == lease) return;
   leases_detach(&state->leases, key, false);
   if (lease != 0) leases_attach(&state->leases, lease, key, becomes_guest(state, lease));
 }
@@ -94,6 +103,7 @@ static bool execute_members(struct kvsm *sm, uint64_t index, const struct comman
 /* Two leaders can propose the same level; the level never decreases. */
 static bool execute_level(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
   struct kvsm_state *state = sm->state;
+  if (state->level < REVISIONS_LEVEL) state->revisions.last_change = index;
   if (command->level > state->level) kvsm_state_set_level(state, (uint32_t)command->level);
   if (state->level >= CHANGE_INDEX_LEVEL && state->sessions.since == 0)
     sessions_set_indices(&state->sessions, index, index);
@@ -143,6 +153,8 @@ static const struct {
     [OP_SESSION_RENEW] = EXECUTOR(kvsm_execute_renew_or_destroy, NULL),
     [OP_SESSION_DESTROY] = EXECUTOR(kvsm_execute_renew_or_destroy, kvsm_session_destroy_work),
     [OP_ADD] = EXECUTOR(kvsm_execute_add, NULL),
+    [OP_ETCD_TXN] = EXECUTOR(kvsm_execute_etcd_txn, kvsm_etcd_txn_work),
+    [OP_COMPACT] = EXECUTOR(kvsm_execute_compact, NULL),
 };
 _Static_assert(sizeof executors / sizeof *executors == OP_TYPES, "each operation needs an executor");
 

@@ -35,7 +35,6 @@
 enum {
   NODE_SLOTS_LOW = 16,            /* number of slots below which a delete merges or refills a node */
   NODE_MERGED_MAX = 48,           /* maximum number of slots in a merged node; leaves room for inserts */
-  LENGTH_VARINT_MAX = 5,          /* maximum size of an encoded length: 32 bits, 7 in each byte */
   MOVED_KEPT_BYTES_MAX = 1 << 22, /* a compaction waits while a snapshot keeps more garbage than this */
   RECLAIMED_PER_KEPT = 2          /* number of steps of kvmap_reclaim for each item that is kept for a snapshot */
 };
@@ -144,18 +143,6 @@ static void entry_retire(struct kvmap *map, struct kvmap_entry *entry) {
 
 /* ---- entries and nodes ---- */
 
-static uint8_t *length_write(uint8_t *at, size_t length) {
-  for (; length >= 0x80; length >>= 7)
-    *at++ = (uint8_t)(length | 0x80);
-  *at++ = (uint8_t)length;
-  return at;
-}
-
-static size_t length_bytes(size_t length) {
-  uint8_t scratch[LENGTH_VARINT_MAX];
-  return (size_t)(length_write(scratch, length) - scratch);
-}
-
 static uint8_t *copy_bytes(uint8_t *to, struct bytes from) {
   if (from.len > 0) memcpy(to, from.data, from.len);
   return to + from.len;
@@ -165,10 +152,10 @@ static uint8_t *copy_bytes(uint8_t *to, struct bytes from) {
 static struct kvmap_entry *entry_create(const struct kvmap *map, struct bytes key, struct bytes head,
                                         struct bytes value) {
   size_t value_bytes = head.len + value.len;
-  size_t frame_bytes = sizeof(struct kvmap_entry) + length_bytes(key.len) + length_bytes(value_bytes);
+  size_t frame_bytes = sizeof(struct kvmap_entry) + varint_bytes(key.len) + varint_bytes(value_bytes);
   struct kvmap_entry *entry = allocate_item(map, frame_bytes + key.len + value_bytes);
   entry->birth = (uint32_t)map->generation;
-  uint8_t *at = length_write(length_write(entry->bytes, key.len), value_bytes);
+  uint8_t *at = varint_store(varint_store(entry->bytes, key.len), value_bytes);
   copy_bytes(copy_bytes(copy_bytes(at, key), head), value);
   return entry;
 }
@@ -594,14 +581,18 @@ void kvmap_delete_at(struct kvmap *map, struct kvmap_cursor *cursor) {
   delete_run(map, cursor, 1);
 }
 
-uint64_t kvmap_delete_prefix(struct kvmap *map, struct bytes prefix, uint64_t max, kvmap_visit *visit, void *context) {
+/* Deletes entries from range.first on. With `is_prefix`, they end with the keys that begin with range.first. */
+static uint64_t delete_from(struct kvmap *map, struct key_range range, bool is_prefix, uint64_t max, kvmap_visit *visit,
+                            void *context) {
   uint64_t deleted = 0;
   for (bool has_more = true; has_more && deleted < max;) {
     struct kvmap_cursor cursor;
     struct bytes key, value;
     uint32_t count = 0;
-    kvmap_seek(map, prefix, &cursor);
-    while ((has_more = kvmap_next(&cursor, &key, &value) && common_prefix(key, prefix) == prefix.len)) {
+    kvmap_seek(map, range.first, &cursor);
+    while (
+        (has_more = kvmap_next(&cursor, &key, &value) && (is_prefix ? common_prefix(key, range.first) == range.first.len
+                                                                    : !key_range_ends_before(range, key)))) {
       visit(context, key, value);
       count++;
       uint32_t leaf = cursor.depth - 1;
@@ -613,6 +604,15 @@ uint64_t kvmap_delete_prefix(struct kvmap *map, struct bytes prefix, uint64_t ma
     deleted += count;
   }
   return deleted;
+}
+
+uint64_t kvmap_delete_prefix(struct kvmap *map, struct bytes prefix, uint64_t max, kvmap_visit *visit, void *context) {
+  return delete_from(map, (struct key_range){.first = prefix}, true, max, visit, context);
+}
+
+uint64_t kvmap_delete_range(struct kvmap *map, struct key_range range, uint64_t max, kvmap_visit *visit,
+                            void *context) {
+  return delete_from(map, range, false, max, visit, context);
 }
 
 struct bytes kvmap_append(struct kvmap *map, struct bytes key, struct bytes head, struct bytes value) {

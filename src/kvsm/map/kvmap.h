@@ -7,6 +7,7 @@
 #define KV_KVSM_KVMAP_H
 
 #include "base/bytes.h"
+#include "types/key_range.h"
 
 struct kvmap;
 struct kvmap_snapshot;
@@ -34,6 +35,7 @@ bool kvmap_delete(struct kvmap *map, struct bytes key); /* returns false if the 
  * search for each leaf of the tree. `visit` borrows each entry before it is deleted, and must not use this map. */
 typedef void kvmap_visit(void *context, struct bytes key, struct bytes value);
 uint64_t kvmap_delete_prefix(struct kvmap *map, struct bytes prefix, uint64_t max, kvmap_visit *visit, void *context);
+uint64_t kvmap_delete_range(struct kvmap *map, struct key_range range, uint64_t max, kvmap_visit *visit, void *context);
 /* Finds the entry with the greatest key. Returns false if the map is empty. */
 bool kvmap_last(const struct kvmap *map, struct bytes *key, struct bytes *value);
 
@@ -70,6 +72,10 @@ void kvmap_seek(const struct kvmap *map, struct bytes key, struct kvmap_cursor *
 void kvmap_snapshot_seek(const struct kvmap_snapshot *snapshot, struct bytes key, struct kvmap_cursor *cursor);
 /* Returns the entry at the cursor, and moves to the next entry. Returns false at the end. */
 bool kvmap_next(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *value);
+/* Moves the cursor back, and returns the entry that it has passed. Returns false at the beginning. */
+bool kvmap_previous(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *value);
+/* Passes the rest of the cursor's leaf if all its keys are less than `end`. Returns the number of passed entries. */
+uint64_t kvmap_skip_leaf(struct kvmap_cursor *cursor, struct bytes end);
 
 /* The following functions let a caller read and then change a value with only one search. kvmap_find moves the cursor
  * to `key`, or to the position where `key` belongs, and returns whether the key exists. Pass this cursor to
@@ -77,7 +83,7 @@ bool kvmap_next(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *va
 bool kvmap_find(const struct kvmap *map, struct bytes key, struct kvmap_cursor *cursor, struct bytes *value);
 /* Stores `head` followed by `value` as the value of the key. So the caller can prepend up to KVMAP_HEAD_BYTES_MAX bytes
  * to a long value without copying the value first. Returns the stored value, borrowed until the map changes. */
-enum { KVMAP_HEAD_BYTES_MAX = 16 };
+enum { KVMAP_HEAD_BYTES_MAX = 32 };
 struct bytes kvmap_put_at(struct kvmap *map, struct kvmap_cursor *cursor, struct bytes key, struct bytes head,
                           struct bytes value);
 void kvmap_delete_at(struct kvmap *map, struct kvmap_cursor *cursor); /* the key must exist */

@@ -131,6 +131,29 @@ bool kvmap_next(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *va
   return true;
 }
 
+bool kvmap_previous(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *value) {
+  uint32_t depth = cursor->depth;
+  do {
+    if (depth-- == 0) return false;
+  } while (cursor->slot[depth] == 0);
+  for (cursor->slot[depth]--; depth + 1 < cursor->depth; depth++) {
+    cursor->node[depth + 1] = node_child(cursor_node(cursor, depth), cursor->slot[depth]);
+    cursor->slot[depth + 1] = cursor_node(cursor, depth + 1)->count - 1u;
+  }
+  machine_count_work(1, 0);
+  entry_view(cursor_node(cursor, depth)->entry[cursor->slot[depth]], key, value);
+  return true;
+}
+
+uint64_t kvmap_skip_leaf(struct kvmap_cursor *cursor, struct bytes end) {
+  if (cursor->depth == 0) return 0;
+  const struct kvmap_node *leaf = cursor_node(cursor, cursor->depth - 1);
+  if (bytes_compare(entry_key(leaf->entry[leaf->count - 1]), end) >= 0) return 0;
+  uint32_t count = leaf->count - cursor->slot[cursor->depth - 1];
+  cursor->slot[cursor->depth - 1] = leaf->count;
+  return count;
+}
+
 bool kvmap_get(const struct kvmap *map, struct bytes key, struct bytes *value) {
   struct kvmap_cursor cursor;
   return tree_find(map->root, key, &cursor, value);

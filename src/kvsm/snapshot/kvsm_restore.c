@@ -16,7 +16,7 @@
 enum {
   SNAPSHOT_VERSION = 2,
   ESCAPED_BYTES_MAX = 6,  /* \u0000 */
-  LINE_FRAME_BYTES = 320, /* upper limit for the size of the JSON around the key and the value */
+  LINE_FRAME_BYTES = 352, /* upper limit for the size of the JSON around the key and the value */
   LINE_BYTES_MAX = ESCAPED_BYTES_MAX * (KEY_BYTES_CAP + VALUE_BYTES_CAP) + LINE_FRAME_BYTES,
   KEEP_BYTES = 1048576, /* maximum capacity that a scratch buffer keeps after a long line */
 };
@@ -156,6 +156,13 @@ static bool take_indices(struct kvsm_state *state, struct line *line) {
   return true;
 }
 
+static bool take_revisions(struct kvsm_state *state, struct line *line) {
+  struct revisions *out = &state->revisions;
+  return line_take_text(line, ",\"last_change\":") && line_take_number(line, state->last_applied, &out->last_change) &&
+         out->last_change > 0 && line_take_text(line, ",\"mark\":") &&
+         line_take_number(line, out->last_change, &out->mark);
+}
+
 static const char no_line_end[] = "expected the end of the line after the last field";
 
 static const char *read_header(struct kvsm_restore *restore, struct line *line) {
@@ -180,6 +187,8 @@ static const char *read_header(struct kvsm_restore *restore, struct line *line) 
     return "members: expected a cluster, an index, and 1 to 16 valid members, sorted by id, with at least one voter";
   if (level >= CHANGE_INDEX_LEVEL && !take_indices(restore->state, line))
     return "since, sessions_index: expected two numbers in this order, from 1 to the last_index of the header";
+  if (level >= REVISIONS_LEVEL && !take_revisions(restore->state, line))
+    return "last_change, mark: expected a number from 1 to the last_index of the header, and one that is not greater";
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   restore->phase = PHASE_TOKENS;
   return NULL;
@@ -370,8 +379,9 @@ static const char *read_marks(struct kvsm_restore *restore, struct line *line, s
   return NULL;
 }
 
-static const char *read_versions(struct line *line, uint64_t index_max, uint8_t out[KEY_VERSIONS_BYTES]) {
-  struct key_versions versions;
+static const char *read_versions(struct line *line, const struct kvsm_state *state, struct key_versions *out) {
+  struct key_versions versions = {0};
+  uint64_t index_max = state->last_applied;
   if (!line_take_text(line, ",\"created\":") || !line_take_number(line, index_max, &versions.created) ||
       versions.created == 0) {
     return "created: expected a number from 1 to the last_index of the header";
@@ -380,13 +390,17 @@ static const char *read_versions(struct line *line, uint64_t index_max, uint8_t 
       versions.modified < versions.created) {
     return "modified: expected a number from `created` to the last_index of the header";
   }
-  key_versions_encode(versions, out);
+  if (state->level >= REVISIONS_LEVEL && line_take_text(line, ",\"writes\":") &&
+      (!line_take_number(line, INT64_MAX, &versions.writes) ||
+       versions.writes <= key_versions_implied_writes(versions)))
+    return "writes: expected a greater number than `created` and `modified` imply";
+  *out = versions;
   return NULL;
 }
 
 /* Adds an entry of version 1 to the digest, and sets its versions. */
 static const char *convert_entry(struct kvsm_restore *restore, struct bytes key, struct bytes value,
-                                 uint8_t out[KEY_VERSIONS_BYTES]) {
+                                 struct key_versions *out) {
   uint64_t index = restore->state->last_applied;
   if (index == 0) return "key: expected no keys if the last_index of the header is 0";
   struct buffer content = {0};
@@ -394,7 +408,7 @@ static const char *convert_entry(struct kvsm_restore *restore, struct bytes key,
   buffer_append_bytes(&content, value);
   hash128_add(&restore->digest_1, hash128_of(buffer_view(&content), (uint64_t)STATE_ENTRIES << 32 | key.len));
   buffer_deinit(&content);
-  key_versions_encode((struct key_versions){.created = index, .modified = index}, out);
+  *out = (struct key_versions){.created = index, .modified = index};
   return NULL;
 }
 
@@ -418,9 +432,10 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   if (bytes_compare(restore->last_key, key) >= 0) return "key: expected a greater key than in the previous line";
   fault = read_value(restore, line, &value);
   if (fault != NULL) return fault;
-  uint8_t versions[KEY_VERSIONS_BYTES];
-  fault = restore->is_version_1 ? convert_entry(restore, key, value, versions)
-                                : read_versions(line, restore->state->last_applied, versions);
+  struct key_versions versions;
+  uint8_t head[KEY_VERSIONS_BYTES_MAX];
+  fault = restore->is_version_1 ? convert_entry(restore, key, value, &versions)
+                                : read_versions(line, restore->state, &versions);
   if (fault != NULL) return fault;
   if (line_take_text(line, ",\"lease\":") &&
       (!line_take_number(line, INT64_MAX, &lease) || key.len > LEASED_KEY_BYTES_MAX || !has_lease(restore, lease)))
@@ -432,8 +447,7 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   if (lease != 0 && restore->is_check) packed_leases_attach(&restore->leases, lease, key, is_guest);
   if (lease != 0 && !restore->is_check) leases_attach(&restore->state->leases, lease, key, is_guest);
   skip_last_key(restore);
-  restore->last_key =
-      kvsm_state_append(restore->state, STATE_ENTRIES, key, bytes_make(versions, sizeof versions), value);
+  restore->last_key = kvsm_state_append(restore->state, STATE_ENTRIES, key, key_versions_encode(versions, head), value);
   return NULL;
 }
 

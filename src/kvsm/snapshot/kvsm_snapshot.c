@@ -51,6 +51,10 @@ static void append_header(struct buffer *out, const struct kvsm_snapshot *snapsh
     append_number(out, ",\"since\":", snapshot->sessions.since);
     append_number(out, ",\"sessions_index\":", snapshot->sessions.changed);
   }
+  if (snapshot->level >= REVISIONS_LEVEL) {
+    append_number(out, ",\"last_change\":", snapshot->revisions.last_change);
+    append_number(out, ",\"mark\":", snapshot->revisions.mark);
+  }
   buffer_append_text(out, "}\n");
 }
 
@@ -113,6 +117,7 @@ static void append_end_of_entry(const struct kvsm_writer *writer, struct buffer 
   struct key_versions versions = writer->versions;
   append_number(out, ",\"created\":", versions.created);
   append_number(out, ",\"modified\":", versions.modified);
+  if (versions.writes > key_versions_implied_writes(versions)) append_number(out, ",\"writes\":", versions.writes);
   if (versions.lease != 0) append_number(out, ",\"lease\":", versions.lease);
   if (writer->is_guest) buffer_append_text(out, guest);
   if (writer->marks.flags != 0) append_number(out, ",\"flags\":", writer->marks.flags);

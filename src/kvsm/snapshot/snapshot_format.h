@@ -22,12 +22,14 @@
  *
  * Optional fields:
  *   - From level 6 on, the header ends with "since":N,"sessions_index":N (struct sessions).
+ *   - From level 7 on, "last_change":N,"mark":N follow (struct revisions). If the versions of a key do not imply the
+ *     number of its writes (kvsm_state.h), "writes":N follows `modified`.
  *   - "deletion" is the last key of a range (kvsm/deletions.h), and "from" its first key, unless that is the same.
  *   - A session without a TTL has 0 as deadline_ms and ttl_ms.
  *   - If a client has an access token, "token":N follows its client_id.
  *   - If a lease belongs to an access token, "token":N follows its ttl_ms.
  *   - If a lease ends with its last key, the last field of its line is "ends_with_keys":true.
- *   - If a key has a lease, "lease":N follows `modified`. If the key is a guest of this lease, "guest":true follows.
+ *   - If a key has a lease, "lease":N comes next. If the key is a guest of this lease, "guest":true follows.
  *   - The marks of a key come last, each one only if it is not 0: "flags":N, "lock_index":N, "session":"UUID".
  *   - The line of a session can end with "token":N, and then with "deletes_keys":true.
  *   - If the last request of a client has a fingerprint, "fingerprint":"X" follows the reply.

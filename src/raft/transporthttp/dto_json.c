@@ -96,6 +96,7 @@ enum {
   TTL_MS,
   ELAPSED_MS,
   LIMIT,
+  MARK,
   TOKEN,
   IS_ADMIN,
   FINGERPRINT,
@@ -121,6 +122,7 @@ static const struct json_field command_fields[COMMAND_FIELDS] = {
     [LEASE] = {"lease", JSON_NUMBER, AT(command.lease), .max = UINT64_MAX},
     [TTL_MS] = {"ttl_ms", JSON_NUMBER, AT(command.ttl_ms), .max = UINT64_MAX},
     [ELAPSED_MS] = {"elapsed_ms", JSON_NUMBER, AT(command.elapsed_ms), .max = UINT32_MAX},
+    [MARK] = {"mark", JSON_NUMBER, AT(command.mark), .max = UINT64_MAX},
     [LIMIT] = {"limit", JSON_NUMBER, AT(command.limit), .max = UINT32_MAX},
     [TOKEN] = {"token", JSON_NUMBER, AT(command.token), .max = INT64_MAX},
     [IS_ADMIN] = {"is_admin", JSON_BOOLEAN, AT(command.is_admin)},
@@ -157,11 +159,14 @@ static uint64_t field_of_operand(enum operand operand) {
   case OPERAND_MEMBERS:
   case OPERAND_TOKENS:
   case OPERAND_CONSUL_OPS:
+  case OPERAND_ETCD_ITEMS:
   case OPERAND_SESSION:
   case OPERAND_SESSION_ID:
     return JSON_BIT(VALUE);
   case OPERAND_EXPECTED:
     return JSON_BIT(EXPECTED);
+  case OPERAND_MARK:
+    return JSON_BIT(MARK);
   case OPERAND_LIMIT:
     return JSON_BIT(LIMIT);
   case OPERAND_LEASE:
@@ -450,6 +455,7 @@ static void write_command(struct buffer *out, const struct command *command) {
   if ((fields & JSON_BIT(ELAPSED_MS)) != 0) write_number(out, "elapsed_ms", command->elapsed_ms);
   if ((fields & JSON_BIT(LEVEL)) != 0) write_number(out, "level", command->level);
   if ((fields & JSON_BIT(KEY)) != 0) write_text(out, "key", command->key);
+  if ((fields & JSON_BIT(MARK)) != 0) write_number(out, "mark", command->mark);
   if ((fields & JSON_BIT(LIMIT)) != 0) write_number(out, "limit", command->limit);
   if (command->condition.type == CONDITION_MODIFIED) write_number(out, "if_modified", command->condition.index);
   if (command->condition.type == CONDITION_EXISTS) write_flag(out, "if_exists", true);

@@ -104,7 +104,9 @@ static void apply_changes(struct sim_check *check, uint64_t index, struct bytes 
     buffer_clear(content);
     buffer_append_bytes(content, change.key);
     buffer_append_le(content, change.created, 8);
-    buffer_append_le(content, index, 8);
+    bool has_writes = change.writes > (change.created == index ? 1 : 2);
+    buffer_append_le(content, index | (uint64_t)has_writes << 63, 8);
+    if (has_writes) buffer_append_le(content, change.writes, 8);
     buffer_append_bytes(content, change.value);
     *part = hash128_of(buffer_view(content), UINT64_C(1) << 32 | change.key.len).low;
     check->keys_digest += *part;

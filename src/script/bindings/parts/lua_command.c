@@ -226,10 +226,14 @@ static void push_operand(lua_State *L, int table, struct command *command, enum 
   case OPERAND_VALUE:
   case OPERAND_MEMBERS:
   case OPERAND_TOKENS:
+  case OPERAND_ETCD_ITEMS:
     command->value = push_string_field(L, table, "value");
     return;
   case OPERAND_EXPECTED:
     command->expected = push_string_field(L, table, "expected");
+    return;
+  case OPERAND_MARK:
+    command->mark = opt_number(L, table, "mark");
     return;
   case OPERAND_LIMIT:
     command->limit = opt_number(L, table, "limit");
@@ -417,10 +421,14 @@ static void set_operand(lua_State *L, const struct command *command, enum operan
   case OPERAND_VALUE:
   case OPERAND_MEMBERS:
   case OPERAND_TOKENS:
+  case OPERAND_ETCD_ITEMS:
     set_bytes(L, "value", command->value);
     return;
   case OPERAND_EXPECTED:
     set_bytes(L, "expected", command->expected);
+    return;
+  case OPERAND_MARK:
+    lua_set_integer(L, "mark", command->mark);
     return;
   case OPERAND_LIMIT:
     lua_set_integer(L, "limit", command->limit);

@@ -1,0 +1,192 @@
+#include "kvsm/overlay.h"
+
+#include "base/check.h"
+#include "kvsm/kvsm_internal.h"
+
+enum {
+  HEAD_BYTES = 32,        /* before each value of an overlay: u64 created, modified, writes, lease */
+  ENTRY_FRAME_BYTES = 40, /* what the map and the allocator add to an entry */
+  CHANGE_WORK_BYTES = 16, /* the cost of passing a change, as a number of bytes copied */
+  ENTRY_WORK_BYTES = 128  /* the same for adding an entry */
+};
+
+/* ---- memory ---- */
+
+bool read_memory_take(struct read_memory *memory, uint64_t *held, uint64_t bytes) {
+  if (bytes > memory->bytes_max - memory->bytes) return false;
+  memory->bytes += bytes;
+  *held += bytes;
+  return true;
+}
+
+void read_memory_release(struct read_memory *memory, uint64_t *held) {
+  memory->bytes -= *held;
+  *held = 0;
+}
+
+bool read_memory_reclaim(struct read_memory *memory) {
+  struct buffer *retired = &memory->retired;
+  if (retired->len == 0) return false;
+  struct overlay *last = (struct overlay *)(void *)(retired->data + retired->len) - 1;
+  if (kvmap_dismantle(last->entries, (size_t)4 * PART_ITEMS)) return true;
+  kvmap_destroy(last->entries);
+  read_memory_release(memory, &last->bytes);
+  retired->len -= sizeof *last;
+  return retired->len > 0;
+}
+
+void read_memory_deinit(struct read_memory *memory) {
+  while (read_memory_reclaim(memory))
+    continue;
+  CHECK(memory->bytes == 0);
+  buffer_deinit(&memory->retired);
+}
+
+/* ---- overlays ---- */
+
+void overlay_deinit(struct overlay *overlay) {
+  buffer_deinit(&overlay->hidden);
+  if (overlay->entries == NULL) return;
+  if (kvmap_count(overlay->entries) > PART_ITEMS) {
+    buffer_append(&overlay->memory->retired, overlay, sizeof *overlay);
+  } else {
+    kvmap_destroy(overlay->entries);
+    read_memory_release(overlay->memory, &overlay->bytes);
+  }
+  *overlay = (struct overlay){.memory = overlay->memory};
+}
+
+bool overlay_add(struct overlay *overlay, const struct entry *entry) {
+  const struct key_versions *versions = &entry->versions;
+  struct kvmap_cursor cursor;
+  struct bytes old;
+  uint8_t head[HEAD_BYTES];
+  if (overlay->entries == NULL) overlay->entries = kvmap_create();
+  if (kvmap_find(overlay->entries, entry->key, &cursor, &old)) return true;
+  size_t head_bytes = versions->modified != 0 ? HEAD_BYTES : 0;
+  if (!read_memory_take(overlay->memory, &overlay->bytes,
+                        ENTRY_FRAME_BYTES + entry->key.len + head_bytes + entry->value.len))
+    return false;
+  uint8_t *at = le_store(le_store(head, versions->created, 8), versions->modified, 8);
+  le_store(le_store(at, versions->writes, 8), versions->lease, 8);
+  kvmap_put_at(overlay->entries, &cursor, entry->key, bytes_make(head, head_bytes), entry->value);
+  return true;
+}
+
+/* Returns whether the key exists. */
+static bool decode(struct bytes key, struct bytes stored, struct entry *out) {
+  struct key_versions *versions = &out->versions;
+  *out = (struct entry){.key = key, .value = stored};
+  return bytes_take_le(&out->value, 8, &versions->created) && bytes_take_le(&out->value, 8, &versions->modified) &&
+         bytes_take_le(&out->value, 8, &versions->writes) && bytes_take_le(&out->value, 8, &versions->lease);
+}
+
+void overlay_hide(struct overlay *overlay, struct key_range range) {
+  buffer_append(&overlay->hidden, &range, sizeof range);
+}
+
+static bool is_hidden(struct bytes hidden, struct bytes key) {
+  const struct key_range *ranges = (const void *)hidden.data;
+  for (size_t i = 0; i < hidden.len / sizeof *ranges; i++)
+    if (key_range_has(ranges[i], key)) return true;
+  return false;
+}
+
+bool overlay_get(const struct overlay *overlay, const struct kvsm_view *view, struct bytes key, struct entry *out) {
+  struct bytes stored;
+  if (overlay->entries != NULL && kvmap_get(overlay->entries, key, &stored)) return decode(key, stored, out);
+  *out = (struct entry){.key = key};
+  return !is_hidden(buffer_view(&overlay->hidden), key) && kvsm_view_get(view, key, &out->value, &out->versions);
+}
+
+/* ---- going back to an index ---- */
+
+struct rewind rewind_begin(const struct history *history, const struct kvsm_view *view, uint64_t index,
+                           struct key_range range) {
+  return (struct rewind){
+      .history = history, .cursor = history_seek(history, index), .until = view->revisions.last_change, .range = range};
+}
+
+/* The first change of a key after the index has replaced the entry that the key had at this index. */
+enum rewind_progress rewind_step(struct rewind *rewind, struct overlay *overlay, size_t *work_bytes) {
+  const size_t step_bytes = threshold(THRESHOLD_STEP_BYTES);
+  struct change change;
+  struct entry previous;
+  struct bytes known;
+  if (rewind->cursor.passed >= rewind->until) return REWIND_DONE;
+  if (rewind->cursor.passed < history_start(rewind->history)) return REWIND_COMPACTED;
+  if (read_memory_reclaim(overlay->memory)) *work_bytes += step_bytes; /* earlier reads must not use up the memory */
+  for (; *work_bytes < step_bytes; *work_bytes += CHANGE_WORK_BYTES) {
+    if (!history_next(rewind->history, &rewind->cursor, rewind->until, &change)) return REWIND_DONE;
+    if (!key_range_has(rewind->range, change.key)) continue;
+    *work_bytes += ENTRY_WORK_BYTES;
+    if (rewind->wants != NULL && !rewind->wants(rewind->context, change.key)) continue;
+    if (overlay->entries != NULL && kvmap_get(overlay->entries, change.key, &known)) continue;
+    if (!history_previous(rewind->history, rewind->cursor.index, &change, &previous)) return REWIND_COMPACTED;
+    if (!overlay_add(overlay, &previous)) return REWIND_NO_MEMORY;
+    *work_bytes += previous.key.len + previous.value.len;
+  }
+  return REWIND_MORE;
+}
+
+/* ---- reading a range ---- */
+
+static void advance(const struct key_walk *walk, struct key_walk_side *side) {
+  if (walk->is_descending)
+    side->has_next =
+        kvmap_previous(&side->cursor, &side->key, &side->stored) && bytes_compare(side->key, walk->range.first) >= 0;
+  else
+    side->has_next =
+        kvmap_next(&side->cursor, &side->key, &side->stored) && !key_range_ends_before(walk->range, side->key);
+}
+
+void key_walk_begin(struct key_walk *walk, const struct kvsm_view *view, const struct overlay *overlay,
+                    struct key_range range, bool is_descending) {
+  walk->view = view;
+  walk->hidden = buffer_view(&overlay->hidden);
+  walk->range = range;
+  walk->is_descending = is_descending && range.end.len > 0;
+  struct bytes start = walk->is_descending ? range.end : range.first;
+  kvmap_snapshot_seek(view->entries, start, &walk->of_view.cursor);
+  advance(walk, &walk->of_view);
+  walk->of_overlay.has_next = false;
+  if (overlay->entries == NULL) return;
+  kvmap_seek(overlay->entries, start, &walk->of_overlay.cursor);
+  advance(walk, &walk->of_overlay);
+}
+
+/* Returns a negative number if the next key is only in the view, a positive one if it is only in the overlay, and 0 if
+ * it is in both. */
+static int next_side(const struct key_walk *walk) {
+  const struct key_walk_side *view = &walk->of_view, *overlay = &walk->of_overlay;
+  if (!view->has_next || !overlay->has_next) return view->has_next ? -1 : 1;
+  return walk->is_descending ? bytes_compare(overlay->key, view->key) : bytes_compare(view->key, overlay->key);
+}
+
+enum key_walk_step key_walk_next(struct key_walk *walk, struct entry *out) {
+  struct key_walk_side *view = &walk->of_view, *overlay = &walk->of_overlay;
+  if (!view->has_next && !overlay->has_next) return WALK_END;
+  int side = next_side(walk);
+  bool exists = side >= 0 ? decode(overlay->key, overlay->stored, out) : !is_hidden(walk->hidden, view->key);
+  if (side < 0) {
+    out->key = view->key;
+    out->value = key_versions_split(view->stored, &out->versions);
+    out->versions.lease = leases_snapshot_of_key(&walk->view->leases, out->key, &out->versions.expires_in_ms);
+  }
+  if (side <= 0) advance(walk, view);
+  if (side >= 0) advance(walk, overlay);
+  return exists ? WALK_FOUND : WALK_SKIPPED;
+}
+
+bool key_walk_count(struct key_walk *walk, uint64_t *count) {
+  struct entry entry;
+  if (next_side(walk) < 0 && walk->hidden.len == 0) {
+    struct bytes end = walk->of_overlay.has_next ? walk->of_overlay.key : walk->range.end;
+    *count += 1 + kvmap_skip_leaf(&walk->of_view.cursor, end);
+    advance(walk, &walk->of_view);
+    return true;
+  }
+  enum key_walk_step step = key_walk_next(walk, &entry);
+  if (step == WALK_FOUND) ++*count;
+  return step != WALK_END;
+}
