@@ -27,6 +27,8 @@
 --   timeout_ms, headers      for every request. An attempt times out when no data has flowed for `timeout_ms`
 --   timeout_ms_max           after each attempt that times out, the timeout doubles, up to this limit
 --   read, min_index          for reads, as in the HTTP API
+--   at                       for get, mget and scan: reads the state at this log index. `err_code` is "compacted"
+--                            outside of the node's history, and "unsupported" if the node is too old
 --   client_id, seq, mode     for writes, as in the HTTP API. With `mode = "async"`, the leader responds as soon as it
 --                            has accepted the write. The function `operation` returns the outcome
 --   if_match, if_none_match  conditions for put and delete: the `modified` of an earlier response, or "*". If the
@@ -70,7 +72,7 @@ local TIMEOUT_MS <const> = 5000
 local REDIRECTS_MAX <const> = 5
 local SMALL_BODY_BYTES <const> = 4096 -- a larger body can take a long time on a slow link
 local WAIT_MS <const> = 30000 -- default time for which the node waits for changes before it answers a watch request
-local READ_OPTIONS <const> = { "read", "min_index" }
+local READ_OPTIONS <const> = { "read", "min_index", "at" }
 local WRITE_OPTIONS <const> = { "prefix", "limit", "mode" }
 
 local Client = {}
@@ -401,7 +403,7 @@ end
 -- there are more keys: call the function again with `after` = `next`.
 -- @tparam[opt] table options prefix, after, limit, keys_only (true: without the values), and the options of every read
 function Client:scan(options)
-  local path = "/kv" .. query(options, { "prefix", "after", "limit", "keys_only", "read", "min_index" })
+  local path = "/kv" .. query(options, { "prefix", "after", "limit", "keys_only", "read", "min_index", "at" })
   local result, kind, text = call(self, "GET", path, nil, options)
   if not result then return nil, kind, text end
   return json.restore_bytes(result)
@@ -410,7 +412,8 @@ end
 --- Sends one request for the changes of a key, or of all keys with a prefix. The function `watch` sends such requests
 -- in a loop. The node responds as soon as a key has changed: `events` = {{index=, changes={{op="put", key=,
 -- value=, created=, modified=} or {op="delete", key=, reason=}, ...}}, ...}. If no key changes during the time
--- `wait_ms`, `events` is empty. `index` is the value of `after` for the next request.
+-- `wait_ms`, `events` is empty. `index` is the value of `after` for the next request. With the option `previous`,
+-- a change of a key that existed also has `previous` = {key=, value=, created=, modified=}.
 -- @tparam table options key or prefix ("": all keys), after (default: from now on), wait_ms (default: 30000), and the
 -- options of every request; timeout_ms does not include `wait_ms`
 function Client:changes(options)
@@ -420,14 +423,20 @@ function Client:changes(options)
   local wait_ms <const> = math.ceil(options.wait_ms or WAIT_MS)
   local path <const> = "/watch" .. query({
     key = options.key, prefix = options.prefix, after = options.after, wait = wait_ms .. "ms",
-  }, { "key", "prefix", "after", "wait" })
+    previous = options.previous,
+  }, { "key", "prefix", "after", "wait", "previous" })
   local result, kind, text = call(self, "GET", path, nil, {
     headers = options.headers, timeout_ms = wait_ms + (options.timeout_ms or self.timeout_ms), connection = number,
-    retry_ms = options.retry_ms,
+    retry_ms = options.retry_ms, previous = options.previous,
   })
   self.watches[number] = nil
   if not result then return nil, kind, text end
   if result.ok then dedicated.refresh_members(self, self.timeout_ms) end
+  for _, event in ipairs(options.previous and result.events or {}) do
+    for _, change in ipairs(event.changes) do
+      if change.previous == json.null then change.previous = nil end
+    end
+  end
   return json.restore_bytes(result)
 end
 
@@ -443,7 +452,7 @@ end
 --       end
 --       task.sleep(1000) -- the cluster is unavailable or was replaced, or changes are missing: read all keys again
 --     end
--- @tparam string|table what a prefix; or a table with `key` or `prefix`, and `after` (default: from now on)
+-- @tparam string|table what a prefix; or a table with `key` or `prefix`, `after` (default: from now on), and `previous`
 -- @return the watch (see kvserver.watch); or nil, an error kind and a message
 function Client:watch(what)
   local read_from <const> = self.last_cluster

@@ -21,7 +21,7 @@ local M = {}
 local LONG_POLL_MS <const> = 2000
 
 --- The fields of the argument `what` of M.open: name -> kind (see kvserver.base.signature).
-M.FIELDS = { key = "word", prefix = "word", after = "index" }
+M.FIELDS = { key = "word", prefix = "word", after = "index", previous = "boolean" }
 
 local Watch = {}
 Watch.__index = Watch
@@ -32,6 +32,7 @@ Watch.__index = Watch
 --
 --   * key or prefix: the keys to watch
 --   * after: the watch reports the changes after this log index (default: the changes after this call)
+--   * previous: if true, a change of a key that existed has the replaced entry in its field `previous`
 -- @return the watch; or nil, an error kind and a message
 function M.open(client, what)
   if type(what) ~= "table" then what = { prefix = what } end
@@ -43,6 +44,7 @@ function M.open(client, what)
   end
   return setmetatable({
     client = client, key = what.key, prefix = what.prefix, after = after, events = {}, at = 0,
+    previous = what.previous,
     lacking = {}, -- the set of nodes that have lacked the changes after the index `after`
   }, Watch)
 end
@@ -62,7 +64,7 @@ function Watch:next_before(deadline_ms)
     self.has_asked = true -- a watch asks at least once, even if its process has stalled until the deadline
     local news <const>, kind = self.client:changes {
       key = self.key, prefix = self.prefix, after = self.after, wait_ms = math.min(left_ms, LONG_POLL_MS),
-      retry_ms = left_ms,
+      retry_ms = left_ms, previous = self.previous,
     }
     self.last_error = not (news and news.ok) and (news and news.err_code or kind) or nil
     if news and news.ok then
@@ -75,7 +77,7 @@ function Watch:next_before(deadline_ms)
       end
       self.lacking[node] = true
     elseif not errors.can_retry(news, kind) then
-      give_up(self, self.last_error)
+      give_up(self, self.last_error, self.last_error == "unsupported" and news.err_msg)
     end
   end
   self.at = self.at + 1

@@ -81,7 +81,7 @@ describe("every name of the API, in every place of every route,", function()
     return ({
       key = "a/9", prefix = "a/", after = "a/1", limit = 1, keys = { "b" }, entries = { { key = "b", value = "8" } },
       ttl = "2h", ttl_ms = 70000, expires_in_ms = 70000, lease = other_lease, mode = "async", read = "stale",
-      min_index = 1, wait = "1ms", by = 5, min = 100, max = -100,
+      min_index = 1, at = first_index, previous = true, wait = "1ms", by = 5, min = 100, max = -100,
       seq = 1, ["X-Seq"] = 1, ["Last-Event-ID"] = 1, ["If-Match"] = '"1"', ["If-None-Match"] = "*",
       ["if"] = { { key = "a", exists = false } }, ["then"] = { { delete = "b" } }, ["else"] = { { delete = "b" } },
       modified = 1, created = 1, grants = { b = "w" }, role = "reader", address = address,

@@ -59,7 +59,7 @@ end
 -- @param value decoded JSON
 -- @tparam string where the name of the value in the message
 function Api:validate(schema, value, where)
-  schema = self:resolve(schema)
+  schema = self:resolve(schema.anyOf and schema.anyOf[value == json.null and 2 or 1] or schema) -- an object, or null
   local types <const> = type(schema.type) == "table" and schema.type or { schema.type }
   assert(any(types, function(name) return has_type(value, name) end), where .. ": expected " .. types[1])
   assert(not schema.enum or any(schema.enum, function(item) return item == value end), where .. ": not in the enum")

@@ -8,7 +8,7 @@ local retry = require "kvserver.client.retry"
 
 local M = {}
 
-local NOT_MODIFIED <const> = 304
+local NOT_MODIFIED <const>, NOT_IMPLEMENTED <const> = 304, 501
 local NO_CLUSTER <const> = "0000000000000000" -- X-Cluster of a node that belongs to no cluster yet
 local NONE <const> = {}
 
@@ -23,6 +23,16 @@ local function decode_response(response)
   result.index = math.tointeger(tonumber(response.headers["x-raft-index"])) or result.index
   result.replay = response.headers["x-replay"]
   return result
+end
+
+-- Returns the option for the past that an older node has not obeyed. The oldest nodes do not send X-Ignored, so the
+-- result itself is checked, too.
+local function ignored_option(response, result, options)
+  local name <const> = options.at and "at" or options.previous and "previous"
+  if not name or errors.class(result) ~= "done" then return nil end
+  if (" %s,"):format(response.headers["x-ignored"]):find(" " .. name .. ",", 1, true) then return name end
+  if options.at then return result.index and result.index ~= tonumber(options.at) and name end
+  return result.events and result.events[1] and not result.events[1].changes[1].previous and name
 end
 
 local function etag_of(version)
@@ -62,6 +72,11 @@ function M.send_once(client, method, path, body, options, timeout_ms)
   local result, cluster
   if response then
     result, kind, text = decode_response(response)
+    local ignored <const> = result and options and ignored_option(response, result, options)
+    if ignored then
+      result = { ok = false, status = NOT_IMPLEMENTED, err_code = "unsupported",
+        err_msg = ignored .. ": the node is too old to show the past; upgrade it first" }
+    end
     cluster = response.headers["x-cluster"] -- nil if the node has an older version
   end
   if cluster ~= NO_CLUSTER and errors.class(result, kind) == "done" then

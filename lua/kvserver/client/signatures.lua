@@ -13,6 +13,7 @@ local VERSION <const> = { any_of = { "index", { choices = { "*" } } } }
 --- Groups of options: name -> kind.
 M.RETRIES = { timeout_ms = "number", timeout_ms_max = "number", retry_ms = "number" }
 M.READ = { read = "string", min_index = "word" }
+M.AT = { at = "index" }
 M.CONDITIONS = { if_match = VERSION, if_none_match = VERSION }
 M.EXPIRY = { ttl = "duration", ttl_ms = "integer", lease = "integer" }
 M.ADD = { min = "integer", max = "integer", ttl = "duration", ttl_ms = "integer" }
@@ -66,17 +67,17 @@ M.methods = {
   http = { required("method", "string"), required("path", "string"), M.HTTP },
   leave_node = {},
   operation = { required("op_id", "string"), request() },
-  get = { KEY, request(M.READ, M.CONDITIONS) },
+  get = { KEY, request(M.READ, M.AT, M.CONDITIONS) },
   put = { KEY, VALUE, write(M.CONDITIONS, M.EXPIRY) },
   delete = { KEY, write(M.CONDITIONS) },
   cas = { KEY, required("expected", "string"), VALUE, write() },
   add = { KEY, optional("by", "integer"), write(M.ADD) },
-  mget = { KEYS, request(M.READ) },
+  mget = { KEYS, request(M.READ, M.AT) },
   mput = { required("entries", { any_of = { M.ENTRIES, { values = "string" } } }), write() },
   mdelete = { KEYS, write() },
   delete_prefix = { required("prefix", "word"), write { limit = "word" } },
   txn = { required("txn", M.TXN), write() },
-  scan = { request(M.READ, PAGE, { prefix = "word", keys_only = "any" }) },
+  scan = { request(M.READ, M.AT, PAGE, { prefix = "word", keys_only = "any" }) },
   changes = { required("options", options(watches.FIELDS, {
     wait_ms = "number", timeout_ms = "number", retry_ms = "number", headers = "table",
   }).kind) },

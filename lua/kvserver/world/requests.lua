@@ -116,7 +116,7 @@ end
 function verbs.watch(c, op, options)
   return c:changes {
     key = op.key, prefix = op.prefix, after = op.after, wait_ms = op.wait_ms, headers = options.headers,
-    timeout_ms = math.max(1, options.timeout_ms - op.wait_ms),
+    timeout_ms = math.max(1, options.timeout_ms - op.wait_ms), previous = op.previous,
   }
 end
 
@@ -152,7 +152,7 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 -- @tparam table op the field `op` is the name of the request. The other fields are its arguments:
 --
 --   * get, put, cas, delete, mget, mput, mdelete, txn: the fields of the HTTP API, and client_id, seq, mode, read and
---     min_index. put and delete also take if_match and if_none_match
+--     min_index and at. put and delete also take if_match and if_none_match
 --   * any request: token (the secret of an access token; false: none)
 --   * any request: intercept (gets the method, the target and a function that sends the request; returns what that
 --     function returns)
@@ -170,7 +170,7 @@ function Requests:operate(id, op, timeout_ms)
   local c <const> = client_of(self, id, op.client_id or coroutine.running())
   local response, kind, text = verbs[op.op](op.intercept and intercepted(c, op.intercept) or c, op, {
     timeout_ms = math.ceil(timeout_ms), client_id = op.client_id, seq = op.seq, mode = op.mode, read = op.read,
-    min_index = op.min_index, headers = headers_of(self, id, op.token),
+    min_index = op.min_index, at = op.at, headers = headers_of(self, id, op.token),
   }, self.addresses)
   if not response and not NO_RESPONSE[kind] then
     failure.raise { failed = ("%s sent an invalid response to the request %s: %s, %s"):format(id, op.op, kind, text) }

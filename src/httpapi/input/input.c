@@ -183,6 +183,11 @@ static bool is_harmless(const struct route *route, const struct stem *stem) {
   return find_param(params, stem) != NULL && !takes(route, stem);
 }
 
+/* Programs use these common words for their own fields. Such a field is no mistake unless the route takes the name. */
+static bool is_own_field(const struct route *route, const struct stem *stem) {
+  return find_param((PARAM(AT) | PARAM(PREVIOUS)) & ~route->params, stem) != NULL;
+}
+
 /* ---- the fate of a name ---- */
 
 /* Returns what a client can do instead of sending a name that the route does not take; NULL: there is no advice. */
@@ -225,7 +230,7 @@ bool input_judge(const struct request *request, const struct json_shape *shape, 
   struct stem stem;
   set_stem(&stem, name);
   const char *meant = find_meant(request, &stem);
-  if (meant == NULL || is_harmless(request->route, &stem)) {
+  if (meant == NULL || is_harmless(request->route, &stem) || (shape != NULL && is_own_field(request->route, &stem))) {
     input_ignore(request, name);
     return true;
   }

@@ -139,6 +139,14 @@ static bool read_min_index(struct request *request) {
   return read_number(request, PARAM_MIN_INDEX, 0, UINT64_MAX, &request->params.min_index);
 }
 
+static bool read_at(struct request *request) {
+  return read_number(request, PARAM_AT, 0, UINT64_MAX, &request->params.at);
+}
+
+static bool read_previous(struct request *request) {
+  return read_bool(request, PARAM_PREVIOUS, &request->params.previous);
+}
+
 static bool read_raw(struct request *request) {
   if (route_writes(request->route)) return true;
   request->params.raw = http_prefers(request->http, "Accept", API_RAW, API_JSON);
@@ -366,6 +374,7 @@ const struct param_row param_rows[PARAMS] = {
     [PARAM_LAST_EVENT_ID] = {"Last-Event-ID", "", NULL,
                              .help = "For server-sent events: continues after this log index"},
     [PARAM_WAIT] = {"wait", "", read_wait, .help = "How long to wait for a change, such as 30s"},
+    [PARAM_PREVIOUS] = {"previous", "?", read_previous, .help = "Adds the entry that each change has replaced"},
     [PARAM_MODE] = {"mode", "=sync,async", read_mode,
                     .help = "sync or async; with async, the node responds before the write is durable"},
     [PARAM_CLIENT_ID] = {"X-Client-Id", "", read_client, .help = "The client_id of a write, if the body has none"},
@@ -379,6 +388,7 @@ const struct param_row param_rows[PARAMS] = {
                                      "then fails if the key exists"},
     [PARAM_READ] = {"read", "=readindex,stale", read_policy, .help = "readindex (linearizable) or stale"},
     [PARAM_MIN_INDEX] = {"min_index", "#", read_min_index, .help = "Waits until the node has applied this log index"},
+    [PARAM_AT] = {"at", "#", read_at, .help = "Reads the state as it was at this log index"},
     [PARAM_RAW] = {"raw", "?", read_raw, .help = "The body is the value itself, without JSON"},
     [PARAM_REDIRECTED] = {"redirected", "?", NULL, .help = "Another member has redirected the request"},
     [PARAM_FORWARD] = {"forward", "?", read_forward,

@@ -67,10 +67,12 @@ struct params {
   uint64_t limit;
   uint64_t wait_ms;
   uint64_t min_index;
+  uint64_t at;
   struct condition condition; /* from If-Match or If-None-Match of a write */
   enum read_policy policy;
   enum write_mode mode;
   bool keys_only;
+  bool previous;
   bool raw;       /* the body of the response is the value itself, without JSON */
   bool is_stream; /* the client wants server-sent events */
   bool forwards;  /* the node forwards the request instead of redirecting the client */

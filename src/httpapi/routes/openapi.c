@@ -12,7 +12,6 @@
  *   name#|        the type, or null
  *   ~name         the field can be absent
  * route.answer lists the fields besides `ok`. It can also be a media type, or a type without a name (":Status"). */
-#include "base/check.h"
 #include "httpapi/routes/routes.h"
 #include "types/json_object.h"
 
@@ -55,8 +54,9 @@ static void write_type(struct bytes type, struct buffer *out) {
   bool is_array = take_end(&type, "[]"), is_map = !is_array && take_end(&type, "{}");
   int mark = is_array || is_map || type.len == 0 ? 0 : type.data[0];
   if (mark == ':') {
-    CHECK(!is_nullable);
+    if (is_nullable) buffer_append_text(out, "{\"anyOf\":[");
     buffer_append_format(out, "{\"$ref\":\"#/components/schemas/%.*s\"}", (int)type.len - 1, type.data + 1);
+    if (is_nullable) buffer_append_text(out, ",{\"type\":\"null\"}]}");
     return;
   }
   const char *name = is_array ? "array" : is_map ? "object" : mark == '#' ? "integer" : "string";
@@ -250,7 +250,7 @@ static const struct {
     {"404", HAS_PATH | WRITES, ":Error", "X-Raft-Index", "The key, lease, member, token or result does not exist"},
     {"408", ANY, ":Error", "", "The request did not arrive in time"},
     {"409", ANY, ":Error", "X-Raft-Index X-Replay", "The request conflicts with the state, or names another cluster"},
-    {"410", 0, ":Error", "X-Accel-Buffering", "The node no longer has all requested changes"},
+    {"410", 0, ":Error", "X-Accel-Buffering", "The index is outside of the history of the node"},
     {"412", HAS_ETAG, ":Error", "X-Raft-Index X-Replay", "The condition in If-Match or If-None-Match is false"},
     {"413", ANY, ":Error", "X-Raft-Index", "The request exceeds a limit"},
     {"415", HAS_BODY, ":Error", "Accept-Encoding", "The encoding or the charset of the body is not supported"},

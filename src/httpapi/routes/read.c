@@ -7,9 +7,13 @@
  * responses lose their view:
  *   - A listing ends early, and its `next` says where the client can continue.
  *   - A response with a single value continues from a copy of the value's remaining bytes.
- *   - An unfinished mget fails, and its connection is reset. */
+ *   - An unfinished mget fails, and its connection is reset.
+ *
+ * A read with `at` is always sent in pieces. They are empty until the view is rewound (past.h), so the status can
+ * still change. */
 #include "base/check.h"
 #include "base/encoding.h"
+#include "httpapi/routes/past.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
 
@@ -22,10 +26,23 @@ enum {
   RUNS_MAX = BATCH_ITEMS_MAX / RUN_KEYS + 1
 };
 
+/* What a client has asked for. The bytes are views of call.kept. */
+struct read_call {
+  struct key_range range; /* contains all requested keys */
+  bool is_past;
+  uint64_t at;
+  struct bytes required; /* GET /kv/{key}: the ETags of If-Match */
+  struct bytes known;    /* the ETags of If-None-Match */
+  bool is_raw;           /* the body is the value itself, without JSON */
+  struct page page;      /* GET /kv */
+};
+
 /* A response that is built in pieces. */
 struct pieces {
   struct list link; /* link in native.pieces while `view` is set; must be the first member */
   struct httpapi *api;
+  struct http_exchange *exchange;
+  struct read_call read;
   struct kvsm_view *view; /* the state that the response shows; NULL after lose_view */
   struct buffer text;     /* call.kept: the requested key, keys or prefix */
   const char *start;      /* the text at the beginning of the body; NULL after it was written */
@@ -42,10 +59,12 @@ struct pieces {
   struct buffer kept;           /* after lose_view: a copy of the bytes that `value` points to */
   struct buffer first;          /* the first piece, if lose_view had to build it early */
 
-  struct bytes key; /* GET /kv/{key} */
-  bool is_raw;      /* the body is the value itself, without JSON */
+  struct past *past; /* owned; NULL without `at`, and after lose_view */
+  bool is_rewinding;
+  /* Optional. Runs when the view is rewound. Returns HTTP_NEXT_LAST if it has appended the whole body. */
+  enum http_next (*on_rewound)(struct pieces *pieces, struct buffer *out);
 
-  struct kvsm_scan scan; /* GET /kv */
+  struct key_walk walk; /* GET /kv */
   struct buffer last_key;
 
   struct bytes items;          /* POST /kv/mget: encoded keys that are not sorted yet */
@@ -58,16 +77,32 @@ struct pieces {
 
 /* ---- values ---- */
 
-static void end_entry(struct key_versions versions, struct buffer *out) {
+static bool find_entry(const struct pieces *pieces, struct bytes key, struct entry *out) {
+  if (pieces->past != NULL) return overlay_get(&pieces->past->overlay, pieces->view, key, out);
+  return kvsm_view_get(pieces->view, key, &out->value, &out->versions);
+}
+
+/* Like find_entry, but saves the search for the lease of a current key. */
+static bool find_value(const struct pieces *pieces, struct bytes key, struct bytes *out) {
+  struct entry entry;
+  if (pieces->past == NULL) return kvsm_view_get(pieces->view, key, out, NULL);
+  if (!find_entry(pieces, key, &entry)) return false;
+  *out = entry.value;
+  return true;
+}
+
+void entry_append_end(const struct key_versions *versions, bool is_past, struct buffer *out) {
   buffer_append_text(out, ",\"created\":");
-  buffer_append_u64_decimal(out, versions.created);
+  buffer_append_u64_decimal(out, versions->created);
   buffer_append_text(out, ",\"modified\":");
-  buffer_append_u64_decimal(out, versions.modified);
-  if (versions.lease > 0) {
+  buffer_append_u64_decimal(out, versions->modified);
+  if (versions->lease > 0) {
     buffer_append_text(out, ",\"lease\":");
-    buffer_append_u64_decimal(out, versions.lease);
+    buffer_append_u64_decimal(out, versions->lease);
+  }
+  if (versions->lease > 0 && !is_past) {
     buffer_append_text(out, ",\"expires_in_ms\":");
-    buffer_append_u64_decimal(out, versions.expires_in_ms);
+    buffer_append_u64_decimal(out, versions->expires_in_ms);
   }
   buffer_append_byte(out, '}');
 }
@@ -88,7 +123,7 @@ static void begin_value_field(struct pieces *pieces, struct bytes value, struct 
 
 static void write_value(struct pieces *pieces, struct buffer *out) {
   struct bytes part = api_next_part(&pieces->value);
-  if (pieces->is_raw)
+  if (pieces->read.is_raw)
     buffer_append_bytes(out, part);
   else if (pieces->is_text)
     json_write_text(out, part);
@@ -96,12 +131,23 @@ static void write_value(struct pieces *pieces, struct buffer *out) {
     base64_encode(part, out);
   if (pieces->value.len > 0) return;
   pieces->in_value = false;
-  if (pieces->is_raw) return;
+  if (pieces->read.is_raw) return;
   buffer_append_byte(out, '"');
-  if (pieces->versions.created > 0) end_entry(pieces->versions, out);
+  if (pieces->versions.created > 0) entry_append_end(&pieces->versions, pieces->read.is_past, out);
 }
 
 /* ---- pieces ---- */
+
+/* Takes a view. */
+static struct pieces pieces_of(struct call *call, struct gate_state *state, const char *start,
+                               enum http_next (*next_item)(struct pieces *pieces, struct buffer *out)) {
+  return (struct pieces){.api = call->api,
+                         .exchange = call->exchange,
+                         .read = *CALL_DATA(call, struct read_call),
+                         .view = gate_take_view(state),
+                         .start = start,
+                         .next_item = next_item};
+}
 
 static enum http_next make_piece(struct pieces *pieces, struct buffer *out) {
   enum http_next next = HTTP_NEXT_MORE;
@@ -126,8 +172,38 @@ static void free_buffers(struct pieces *pieces) {
   buffer_deinit(&pieces->binary);
 }
 
+static void sort_run(struct pieces *pieces);
+
+/* Does one step towards the state at the index `at`. After the last step, makes the first piece. */
+static enum http_next rewind_piece(struct pieces *pieces, struct buffer *out) {
+  pieces->work_bytes = 0;
+  if (pieces->items.len > 0) { /* an mget rewinds only its own keys, and must be able to search them */
+    sort_run(pieces);
+    return HTTP_NEXT_MORE;
+  }
+  switch (pieces->past != NULL ? past_step(pieces->past, &pieces->work_bytes) : REWIND_NO_MEMORY) {
+  case REWIND_MORE:
+    return HTTP_NEXT_MORE;
+  case REWIND_COMPACTED:
+    http_exchange_change_head(pieces->exchange, api_http_status(ERR_COMPACTED), API_JSON);
+    past_append_compacted(pieces->past, out);
+    return HTTP_NEXT_LAST;
+  case REWIND_NO_MEMORY:
+    http_exchange_add_headers(pieces->exchange, bytes_of(HTTP_RETRY_AFTER));
+    return api_fail_piece(pieces->api, pieces->exchange, ERR_OVERLOADED,
+                          "at: the memory for reads of the past is used up; try again, or read fewer keys", out);
+  case REWIND_DONE:
+    break;
+  }
+  pieces->is_rewinding = false;
+  http_exchange_add_headers(pieces->exchange, api_headers(pieces->api, pieces->read.at, ""));
+  if (pieces->on_rewound != NULL && pieces->on_rewound(pieces, out) == HTTP_NEXT_LAST) return HTTP_NEXT_LAST;
+  return make_piece(pieces, out);
+}
+
 static enum http_next next_piece(void *context, struct buffer *out) {
   struct pieces *pieces = context;
+  if (pieces->is_rewinding) return rewind_piece(pieces, out);
   if (pieces->first.len == 0) return make_piece(pieces, out);
   buffer_append_bytes(out, buffer_view(&pieces->first));
   buffer_deinit(&pieces->first);
@@ -138,6 +214,7 @@ static void end_pieces(void *context) {
   struct pieces *pieces = context;
   if (pieces->view != NULL) gate_release_view(pieces->api->dkv, pieces->view);
   list_remove(&pieces->link);
+  past_destroy(pieces->past);
   free_buffers(pieces);
   free(pieces);
 }
@@ -171,14 +248,28 @@ static void respond(struct call *call, const struct pieces *pieces, struct bytes
                        keep_pieces(call, pieces)); /* the stream starts over with the first piece */
 }
 
+/* Like respond, for a read with `at`. `wants` is that of struct rewind, and gets the pieces. */
+static void respond_from_past(struct call *call, const struct pieces *pieces, bool (*wants)(void *, struct bytes)) {
+  struct pieces *kept = keep_pieces(call, pieces);
+  kept->is_rewinding = true;
+  kept->past = past_create(call->api, kept->view, kept->read.at, kept->read.range);
+  kept->past->page = kept->read.page;
+  kept->past->rewind.wants = wants;
+  kept->past->rewind.context = kept;
+  http_exchange_stream(call->exchange, 200, API_JSON, bytes_make(NULL, 0), HTTP_LENGTH_UNKNOWN, &source_of_pieces,
+                       kept);
+}
+
 /* Releases the view of a response. Before that, builds the first piece if it does not exist yet. Without this piece, a
  * listing could end with no entries, and its client could not continue from `next`. */
 static void lose_view(struct pieces *pieces) {
-  if (pieces->start != NULL) make_piece(pieces, &pieces->first);
+  if (pieces->start != NULL && !pieces->is_rewinding) make_piece(pieces, &pieces->first);
   buffer_append_bytes(&pieces->kept, pieces->value);
   pieces->value = buffer_view(&pieces->kept);
   gate_release_view(pieces->api->dkv, pieces->view);
   pieces->view = NULL;
+  past_destroy(pieces->past);
+  pieces->past = NULL;
   list_remove(&pieces->link);
 }
 
@@ -191,10 +282,16 @@ void pieces_trim(struct httpapi *api) {
   }
 }
 
-/* A node that has not caught up since its start would report old keys as missing, unless the read has a min_index. */
+/* A node that has not caught up since its start would report old keys as missing, unless the read names an index. A
+ * node that has not applied the index `at` may only be behind, so it asks the leader before it refuses the index. */
 static void read_keys(struct call *call, const struct request *request) {
-  if (request->params.min_index == 0) call->read.need.age_ms_max = GATE_ANY_AGE_MS;
-  call_read(call, request->params.policy);
+  const struct params *params = &request->params;
+  struct read_call *read = CALL_DATA(call, struct read_call);
+  read->is_past = (params->present & PARAM(AT)) != 0;
+  read->at = params->at;
+  if (params->min_index == 0 && !read->is_past) call->read.need.age_ms_max = GATE_ANY_AGE_MS;
+  bool is_behind = read->is_past && read->at > history_last(gate_history(call->api->dkv));
+  call_read(call, is_behind ? READ_POLICY_READINDEX : params->policy);
 }
 
 /* ---- GET /kv/{key} ---- */
@@ -202,64 +299,86 @@ static void read_keys(struct call *call, const struct request *request) {
 #define KEY_HEADERS "Vary: Accept\r\n"
 
 static enum http_next next_of_one(struct pieces *pieces, struct buffer *out) {
-  struct bytes value;
+  struct entry entry;
   if (pieces->written++ > 0) return HTTP_NEXT_LAST;
-  CHECK(kvsm_view_get(pieces->view, pieces->key, &value, &pieces->versions));
-  if (pieces->is_raw)
-    begin_value(pieces, value, false);
+  CHECK(find_entry(pieces, pieces->read.range.first, &entry));
+  pieces->versions = entry.versions;
+  if (pieces->read.is_raw)
+    begin_value(pieces, entry.value, false);
   else
-    begin_value_field(pieces, value, out);
+    begin_value_field(pieces, entry.value, out);
   return HTTP_NEXT_MORE;
 }
 
-struct get_call {
-  struct bytes key;
-  struct bytes required; /* the ETags of If-Match */
-  struct bytes known;    /* the ETags of If-None-Match */
-  bool raw;
-};
+/* Returns the status of the response, and appends the body of an error. `versions` is NULL if the key is missing. */
+static int judge_get(struct httpapi *api, const struct read_call *get, const struct key_versions *versions,
+                     struct buffer *out) {
+  static const struct apply_result missing = {.err_code = ERR_NOT_FOUND, .err_msg = "key: does not exist"};
+  if (versions == NULL) {
+    api_append_result(api, &missing, out);
+    return 404;
+  }
+  if (get->required.len > 0 && !etags_include(get->required, versions->modified, false)) {
+    struct apply_result failure = {
+        .err_code = ERR_CONDITION_FAILED,
+        .err_msg = get->is_past ? "the condition is false; `modified` is the version at this index"
+                                : "the condition is false; `modified` is the current version of the key",
+        .modified = versions->modified};
+    api_append_result(api, &failure, out);
+    return 412;
+  }
+  return get->known.len > 0 && etags_include(get->known, versions->modified, true) ? 304 : 200;
+}
+
+static enum http_next begin_past_get(struct pieces *pieces, struct buffer *out) {
+  struct httpapi *api = pieces->api;
+  struct entry entry;
+  bool exists = find_entry(pieces, pieces->read.range.first, &entry);
+  int status = judge_get(api, &pieces->read, exists ? &entry.versions : NULL, out);
+  struct bytes headers = api_headers(api, 0, KEY_HEADERS);
+  http_exchange_add_headers(pieces->exchange, status < 400 ? api_add_etag(api, entry.versions.modified) : headers);
+  const char *type = status == 200 && pieces->read.is_raw ? API_RAW : API_JSON;
+  http_exchange_change_head(pieces->exchange, status, status == 304 ? NULL : type);
+  return status == 200 ? HTTP_NEXT_MORE : HTTP_NEXT_LAST;
+}
+
+static struct pieces pieces_of_one(struct call *call, struct gate_state *state) {
+  return pieces_of(call, state, CALL_DATA(call, struct read_call)->is_raw ? "" : "{\"ok\":true,", next_of_one);
+}
 
 static void finish_get(struct call *call, struct gate_state *state) {
-  static const struct apply_result missing = {.err_code = ERR_NOT_FOUND, .err_msg = "key: does not exist"};
   struct httpapi *api = call->api;
   struct key_versions versions;
-  const struct get_call *get = CALL_DATA(call, struct get_call);
-  struct bytes key = get->key, required = get->required, known = get->known;
-  buffer_clear(&api->value);
-  buffer_clear(&api->reply);
-  if (!gate_get(state, key, &api->value, &versions)) {
-    api_append_result(api, &missing, &api->reply);
-    api_write_json(api, call->exchange, 404, call->request.index, KEY_HEADERS, buffer_view(&api->reply));
+  const struct read_call *get = CALL_DATA(call, struct read_call);
+  if (get->is_past) {
+    struct pieces pieces = pieces_of_one(call, state);
+    pieces.on_rewound = begin_past_get;
+    respond_from_past(call, &pieces, NULL);
     return;
   }
-  if (required.len > 0 && !etags_include(required, versions.modified, false)) {
-    struct apply_result failure = {.err_code = ERR_CONDITION_FAILED,
-                                   .err_msg = "the condition is false; `modified` is the current version of the key",
-                                   .modified = versions.modified};
-    api_append_result(api, &failure, &api->reply);
-    api_write_json(api, call->exchange, 412, call->request.index, KEY_HEADERS, buffer_view(&api->reply));
+  buffer_clear(&api->value);
+  buffer_clear(&api->reply);
+  bool exists = gate_get(state, get->range.first, &api->value, &versions);
+  int status = judge_get(api, get, exists ? &versions : NULL, &api->reply);
+  if (status >= 400) {
+    api_write_json(api, call->exchange, status, call->request.index, KEY_HEADERS, buffer_view(&api->reply));
     return;
   }
   api_headers(api, call->request.index, KEY_HEADERS);
   struct bytes headers = api_add_etag(api, versions.modified);
   struct bytes value = buffer_view(&api->value);
-  if (known.len > 0 && etags_include(known, versions.modified, true)) {
+  if (status == 304) {
     http_exchange_reply(call->exchange, 304, NULL, headers, bytes_make(NULL, 0));
   } else if (value.len >= API_STEP_BYTES) {
-    struct pieces pieces = {.api = api,
-                            .view = gate_take_view(state),
-                            .start = get->raw ? "" : "{\"ok\":true,",
-                            .next_item = next_of_one,
-                            .key = key,
-                            .is_raw = get->raw};
-    http_exchange_stream(call->exchange, 200, get->raw ? API_RAW : API_JSON, headers,
-                         get->raw ? value.len : HTTP_LENGTH_UNKNOWN, &source_of_pieces, keep_pieces(call, &pieces));
-  } else if (get->raw) {
+    struct pieces pieces = pieces_of_one(call, state);
+    http_exchange_stream(call->exchange, 200, get->is_raw ? API_RAW : API_JSON, headers,
+                         get->is_raw ? value.len : HTTP_LENGTH_UNKNOWN, &source_of_pieces, keep_pieces(call, &pieces));
+  } else if (get->is_raw) {
     http_exchange_reply(call->exchange, 200, API_RAW, headers, value);
   } else {
     buffer_append_text(&api->reply, "{\"ok\":true,");
     json_write_bytes_field(&api->reply, "value", value);
-    end_entry(versions, &api->reply);
+    entry_append_end(&versions, false, &api->reply);
     http_exchange_reply(call->exchange, 200, API_JSON, headers, buffer_view(&api->reply));
   }
 }
@@ -272,63 +391,76 @@ void route_kv_get(struct request *request) {
   params_etags(request->http, "If-Match", kept);
   size_t required_end = kept->len;
   params_etags(request->http, "If-None-Match", kept);
-  *CALL_DATA(call, struct get_call) =
-      (struct get_call){bytes_make(kept->data, key_end), bytes_make(kept->data + key_end, required_end - key_end),
-                        bytes_make(kept->data + required_end, kept->len - required_end), request->params.raw};
-  call->read.need.key = CALL_DATA(call, struct get_call)->key;
+  call->read.need.key = bytes_make(kept->data, key_end);
+  *CALL_DATA(call, struct read_call) =
+      (struct read_call){.range = {.first = call->read.need.key},
+                         .required = bytes_make(kept->data + key_end, required_end - key_end),
+                         .known = bytes_make(kept->data + required_end, kept->len - required_end),
+                         .is_raw = request->params.raw};
   read_keys(call, request);
 }
 
 /* ---- GET /kv ---- */
 
 static enum http_next next_entry(struct pieces *pieces, struct buffer *out) {
-  struct bytes key, value;
-  if (pieces->view == NULL || !kvsm_scan_next(&pieces->scan, &key, &value, &pieces->versions)) {
-    bool more = pieces->view == NULL || pieces->scan.more;
+  struct entry entry;
+  if (pieces->view == NULL && pieces->written == 0) return HTTP_NEXT_FAILED; /* there is no key for `next` */
+  enum key_walk_step step = pieces->view != NULL ? key_walk_next(&pieces->walk, &entry) : WALK_END;
+  if (step == WALK_SKIPPED) {
+    pieces->work_bytes += KEY_WORK_BYTES;
+    return HTTP_NEXT_MORE;
+  }
+  if (step == WALK_END || !page_add(&pieces->read.page, &entry)) {
+    bool more = pieces->view == NULL || step == WALK_FOUND;
     buffer_append_text(out, "],\"next\":");
     json_write_string(out, more ? buffer_view(&pieces->last_key) : bytes_make(NULL, 0));
     buffer_append_byte(out, '}');
     return HTTP_NEXT_LAST;
   }
   buffer_append_text(out, pieces->written++ == 0 ? "{\"key\":" : ",{\"key\":");
-  json_write_string(out, key);
-  if (pieces->scan.keys_only) {
+  json_write_string(out, entry.key);
+  pieces->versions = entry.versions;
+  if (pieces->read.page.keys_only) {
     pieces->work_bytes += KEY_WORK_BYTES;
-    end_entry(pieces->versions, out);
+    entry_append_end(&pieces->versions, pieces->read.is_past, out);
   } else {
     buffer_append_byte(out, ',');
-    begin_value_field(pieces, value, out);
+    begin_value_field(pieces, entry.value, out);
   }
   buffer_clear(&pieces->last_key);
-  buffer_append_bytes(&pieces->last_key, key);
+  buffer_append_bytes(&pieces->last_key, entry.key);
   return HTTP_NEXT_MORE;
 }
 
-struct scan_call {
-  struct bytes prefix;
-  struct bytes after;
-  size_t limit;
-  bool keys_only;
-};
+static enum http_next begin_past_scan(struct pieces *pieces, struct buffer *out) {
+  (void)out;
+  key_walk_begin(&pieces->walk, pieces->view, &pieces->past->overlay, pieces->past->rewind.range, false);
+  return HTTP_NEXT_MORE;
+}
 
 static void finish_scan(struct call *call, struct gate_state *state) {
-  struct httpapi *api = call->api;
-  const struct scan_call *scan = CALL_DATA(call, struct scan_call);
-  struct pieces pieces = {
-      .api = api, .view = gate_take_view(state), .start = "{\"ok\":true,\"entries\":[", .next_item = next_entry};
-  kvsm_scan_begin(&pieces.scan, pieces.view, scan->prefix, scan->after, scan->limit, SCAN_BYTES_MAX);
-  pieces.scan.keys_only = scan->keys_only;
-  respond(call, &pieces, api_headers(api, kvsm_view_index(pieces.view), ""));
+  static const struct overlay no_overlay;
+  struct pieces pieces = pieces_of(call, state, "{\"ok\":true,\"entries\":[", next_entry);
+  if (pieces.read.is_past) {
+    pieces.on_rewound = begin_past_scan;
+    respond_from_past(call, &pieces, NULL);
+  } else {
+    key_walk_begin(&pieces.walk, pieces.view, &no_overlay, pieces.read.range, false);
+    respond(call, &pieces, api_headers(call->api, kvsm_view_index(pieces.view), ""));
+  }
 }
 
 void route_kv_scan(struct request *request) {
   const struct params *params = &request->params;
   struct call *call = call_begin_read(request, finish_scan);
-  buffer_append_bytes(&call->kept, params->key);
-  buffer_append_bytes(&call->kept, params->after);
-  *CALL_DATA(call, struct scan_call) = (struct scan_call){
-      bytes_make(call->kept.data, params->key.len), bytes_make(call->kept.data + params->key.len, params->after.len),
-      (size_t)params->limit, params->keys_only};
+  struct buffer *kept = &call->kept;
+  size_t end_bytes = key_range_of_prefix(params->key, kept).end.len;
+  bool continues = bytes_compare(params->after, params->key) >= 0;
+  buffer_append_bytes(kept, continues ? params->after : params->key);
+  if (continues) buffer_append_byte(kept, '\0'); /* the least text that is greater than `after` */
+  *CALL_DATA(call, struct read_call) = (struct read_call){
+      .range = {bytes_make(kept->data + end_bytes, kept->len - end_bytes), bytes_make(kept->data, end_bytes)},
+      .page = {.limit = (size_t)params->limit, .keys_only = params->keys_only}};
   read_keys(call, request);
 }
 
@@ -385,7 +517,7 @@ static enum http_next next_binary(struct pieces *pieces, struct buffer *out) {
   }
   struct bytes key = keys_of(&pieces->binary)[pieces->written];
   if (pieces->view == NULL) return HTTP_NEXT_FAILED;
-  CHECK(kvsm_view_get(pieces->view, key, &value, NULL));
+  CHECK(find_value(pieces, key, &value));
   write_found(pieces, key, value, out);
   return HTTP_NEXT_MORE;
 }
@@ -404,7 +536,7 @@ static enum http_next next_found(struct pieces *pieces, struct buffer *out) {
     pieces->previous_key = key;
     pieces->work_bytes += KEY_WORK_BYTES;
     if (pieces->view == NULL) return HTTP_NEXT_FAILED;
-    if (!kvsm_view_get(pieces->view, key, &value, NULL)) return HTTP_NEXT_MORE;
+    if (!find_value(pieces, key, &value)) return HTTP_NEXT_MORE;
     pieces->work_bytes += value.len;
     if (utf8_valid(value))
       write_found(pieces, key, value, out);
@@ -414,14 +546,23 @@ static enum http_next next_found(struct pieces *pieces, struct buffer *out) {
   return HTTP_NEXT_MORE;
 }
 
+static bool is_requested(void *context, struct bytes key) {
+  struct pieces *pieces = context;
+  size_t count = pieces->keys.len / sizeof key;
+  for (size_t first = 0; first < count; first += RUN_KEYS, pieces->work_bytes += KEY_WORK_BYTES) {
+    size_t run_keys = count - first < RUN_KEYS ? count - first : RUN_KEYS;
+    if (bsearch(&key, keys_of(&pieces->keys) + first, run_keys, sizeof key, order_of_keys) != NULL) return true;
+  }
+  return false;
+}
+
 static void finish_mget(struct call *call, struct gate_state *state) {
-  struct httpapi *api = call->api;
-  struct pieces pieces = {.api = api,
-                          .view = gate_take_view(state),
-                          .start = "{\"ok\":true,\"values\":{",
-                          .next_item = next_found,
-                          .items = buffer_view(&call->kept)};
-  respond(call, &pieces, api_headers(api, kvsm_view_index(pieces.view), ""));
+  struct pieces pieces = pieces_of(call, state, "{\"ok\":true,\"values\":{", next_found);
+  pieces.items = buffer_view(&call->kept);
+  if (pieces.read.is_past)
+    respond_from_past(call, &pieces, is_requested);
+  else
+    respond(call, &pieces, api_headers(call->api, kvsm_view_index(pieces.view), ""));
 }
 
 void route_kv_mget(struct request *request) {
@@ -429,5 +570,6 @@ void route_kv_mget(struct request *request) {
   struct buffer keys = request->body->items; /* swaps the buffers, because the keys can have many megabytes */
   request->body->items = call->kept;
   call->kept = keys;
+  *CALL_DATA(call, struct read_call) = (struct read_call){.range = {bytes_of(""), bytes_of(KEY_RANGE_TOP)}};
   read_keys(call, request);
 }

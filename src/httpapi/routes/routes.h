@@ -30,6 +30,8 @@ static inline struct native *native_of(const struct httpapi *api) {
   return api_dialect_state(api, &native_dialect);
 }
 
+/* Appends the fields that follow the value of an entry, and closes its object. A past entry has no expires_in_ms. */
+void entry_append_end(const struct key_versions *versions, bool is_past, struct buffer *out);
 /* Releases the views of the oldest responses in pieces if these keep too much memory. */
 void pieces_trim(struct httpapi *api);
 /* Continues the backups that have yielded to other requests, and ends the oldest backup if its client reads too

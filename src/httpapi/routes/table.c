@@ -16,12 +16,13 @@
 #define CONDITIONS (PARAM(IF_MATCH) | PARAM(IF_NONE_MATCH))
 #define CHANGES    (PARAMS_CLIENT | PARAM(FORWARD))
 #define WRITES     (CHANGES | PARAM(MODE))
+#define READS      (PARAMS_READ | PARAM(AT))
 #define TTLS       (PARAM(TTL) | PARAM(TTL_MS))
 #define PAGES      (PARAM(AFTER) | PARAM(LIMIT))
 
 static const struct route key_rows[] = {
     {ROUTE(GET, "/kv/", "{key}", KEYS, POLICY, route_kv_get, "Reads a key"),
-     .params = PARAM(PATH_KEY) | PARAMS_READ | PARAM(RAW) | CONDITIONS, .answer = VALUE, .sends = "304 ETag " API_RAW},
+     .params = PARAM(PATH_KEY) | READS | PARAM(RAW) | CONDITIONS, .answer = VALUE, .sends = "304 410 ETag " API_RAW},
     {ROUTE(PUT, "/kv/", "{key}", KEYS, LOG, route_kv_put, "Writes a key"),
      .params = PARAM(PATH_KEY) | WRITES | CONDITIONS | PARAM(RAW) | TTLS | PARAM(LEASE), .body = FORM_JSON_OR_RAW,
      .required = BODY(VALUE), .optional = BODY_CLIENT | BODY_EXPIRY, .answer = "~lease# ~expires_in_ms#",
@@ -36,15 +37,15 @@ static const struct route key_rows[] = {
      .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(KEY),
      .optional = BODY_CLIENT | BODY(BY) | BODY(MIN) | BODY(MAX) | BODY_TTLS,
      .instead_of_ttl = "use ttl_ms; a key that exists keeps its lease", .answer = "value", .sends = "ETag"},
-    {ROUTE(POST, "/kv/mget", "", KEYS, POLICY, route_kv_mget, "Reads several keys"), .params = PARAMS_READ,
-     .body = FORM_JSON, .required = BODY(KEYS), .answer = "values{} ~values_base64{}"},
+    {ROUTE(POST, "/kv/mget", "", KEYS, POLICY, route_kv_mget, "Reads several keys"), .params = READS, .body = FORM_JSON,
+     .required = BODY(KEYS), .answer = "values{} ~values_base64{}", .sends = "410"},
     {ROUTE(POST, "/kv/mput", "", KEYS, LOG, route_kv_mput, "Writes several keys, or none"), .params = WRITES,
      .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(ENTRIES), .optional = BODY_CLIENT,
      .instead_of_ttl = "set ttl_ms or lease in each entry"},
     {ROUTE(POST, "/kv/mdelete", "", KEYS, LOG, route_kv_mdelete, "Deletes several keys, or none"), .params = WRITES,
      .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(KEYS), .optional = BODY_CLIENT, .answer = "deleted#"},
     {ROUTE(GET, "/kv", "", KEYS, POLICY, route_kv_scan, "Lists keys in byte order"),
-     .params = PARAM(PREFIX) | PAGES | PARAM(KEYS_ONLY) | PARAMS_READ, .answer = "entries:Entry[] next"},
+     .params = PARAM(PREFIX) | PAGES | PARAM(KEYS_ONLY) | READS, .answer = "entries:Entry[] next", .sends = "410"},
     {ROUTE(DELETE, "/kv", "", KEYS, LOG, route_kv_delete_prefix, "Deletes the keys that have a prefix"),
      .params = PARAM(DELETED_PREFIX) | PARAM(LIMIT) | WRITES, .unlisted = CONDITIONS, .body = FORM_DELETION,
      .optional = BODY_CLIENT, .answer = "deleted# more?"},
@@ -54,7 +55,7 @@ static const struct route key_rows[] = {
      .answer = "succeeded? index# results:OperationResult[]|", .may_only_read = true},
     {ROUTE(GET, "/watch", "", KEYS, ANY, route_watch, "Waits for changes of a key, or of all keys with a prefix"),
      .params = PARAM(WATCHED_KEY) | PARAM(WATCHED_PREFIX) | PARAM(AFTER_INDEX) | PARAM(LAST_EVENT_ID) | PARAM(WAIT) |
-               PARAMS_READ,
+               PARAM(PREVIOUS) | PARAMS_READ,
      .answer = "events:Event[] index#", .sends = "410 X-Accel-Buffering text/event-stream"},
     {ROUTE(POST, "/leases", "", KEYS, LOG, route_lease_grant, "Grants a lease"), .params = WRITES | TTLS,
      .unlisted = CONDITIONS, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT | BODY_TTLS, .answer = LEASE},
@@ -141,7 +142,7 @@ const struct api_schema api_schemas[] = {
     {"Entry", "key " VALUE},
     {"Lease", LEASE " expires_in_ms# keys_count#"},
     {"Event", "index# changes:Change[]"},
-    {"Change", "op=put,delete key ~value ~value_base64 ~created# ~modified# ~reason=deleted,expired"},
+    {"Change", "op=put,delete key ~value ~value_base64 ~created# ~modified# ~reason=deleted,expired ~previous:Entry|"},
     {"Status", "id role term# voted_for leader_hint:LeaderHint commit_index# first_index# last_index# last_term# "
                "snapshot_index# snapshot_term# last_applied# ~state_digest ~keys_digest digest_version# keys# clients# "
                "leases# leases_late_ms# watchers# watch_events# watch_first_index# peers:Peer{} read_policy uptime_ms# "

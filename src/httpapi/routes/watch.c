@@ -33,15 +33,17 @@ struct watch_params {
   bool is_prefix;
   bool is_stream;
   bool has_after;
+  bool wants_previous;
   uint64_t after;
   uint64_t wait_ms; /* the longest time without an event */
 };
 
 /* The position in a record that is being written. */
 struct place {
-  size_t written; /* number of changes that were written */
-  bool in_value;  /* a part of the value of the current change was written */
-  bool is_text;   /* the current value is written as text; false: in Base64 */
+  size_t written;   /* number of changes that were written */
+  bool in_previous; /* the current change was written up to the value of its previous entry */
+  bool in_value;    /* a part of the current value was written */
+  bool is_text;     /* the current value is written as text; false: in Base64 */
   size_t value_at;
 };
 
@@ -49,9 +51,10 @@ struct watch {
   struct httpapi *api;
   struct watcher *watcher; /* owned; for a stream, its deadline is the time of the next progress event */
   struct watch_params params;
-  struct place place; /* position in the next record */
-  uint64_t events;    /* number of records that were written */
-  uint64_t bytes;     /* size of the body so far */
+  struct place place;  /* position in the next record */
+  uint64_t events;     /* number of records that were written */
+  uint64_t bytes;      /* size of the body so far */
+  bool lacks_previous; /* the history no longer has the previous entries of the next event */
 };
 
 /* ---- writing ---- */
@@ -66,37 +69,70 @@ static void begin_event(struct watch *watch, uint64_t index, struct buffer *out)
   watch->api->metrics.watch_events++;
 }
 
-/* Writes a change, or the next part of its value. Returns true when the change is complete. */
-static bool write_change(struct watch *watch, uint64_t index, const struct change *change, struct buffer *out) {
+static void write_text(const struct watch *watch, struct bytes text, struct buffer *out) {
+  (watch->params.is_stream ? events_write_text : json_write_text)(out, text);
+}
+
+static void write_key(const struct watch *watch, const char *before, struct bytes key, struct buffer *out) {
+  buffer_append_text(out, before);
+  buffer_append_text(out, "\"key\":\"");
+  write_text(watch, key, out);
+  buffer_append_byte(out, '"');
+}
+
+/* Writes the next part of the field with a value. Returns true when the field is complete. */
+static bool write_value(struct watch *watch, struct bytes value, struct buffer *out) {
   struct place *place = &watch->place;
-  void (*write_text)(struct buffer *, struct bytes) = watch->params.is_stream ? events_write_text : json_write_text;
   if (!place->in_value) {
-    if (place->written++ > 0) buffer_append_byte(out, ',');
-    buffer_append_text(out, change->kind == CHANGE_PUT ? "{\"op\":\"put\",\"key\":" : "{\"op\":\"delete\",\"key\":");
-    buffer_append_byte(out, '"');
-    write_text(out, change->key);
-    buffer_append_byte(out, '"');
-    if (change->kind != CHANGE_PUT) {
-      buffer_append_text(out, change->kind == CHANGE_EXPIRE ? ",\"reason\":\"expired\"}" : ",\"reason\":\"deleted\"}");
-      return true;
-    }
-    place->in_value = true;
-    place->is_text = utf8_valid(change->value);
+    place->is_text = utf8_valid(value);
     place->value_at = 0;
     buffer_append_text(out, place->is_text ? ",\"value\":\"" : ",\"value_base64\":\"");
   }
-  struct bytes rest = bytes_make(change->value.data + place->value_at, change->value.len - place->value_at);
+  struct bytes rest = bytes_make(value.data + place->value_at, value.len - place->value_at);
   struct bytes part = api_next_part(&rest);
   if (place->is_text) {
     if (rest.len > 0) part.len = utf8_valid_prefix(part); /* leaves an incomplete character for the next part */
-    write_text(out, part);
+    write_text(watch, part, out);
   } else {
     base64_encode(part, out);
   }
   place->value_at += part.len;
-  if (rest.len > 0) return false;
-  place->in_value = false;
-  buffer_append_format(out, "\",\"created\":%" PRIu64 ",\"modified\":%" PRIu64 "}", change->created, index);
+  place->in_value = rest.len > 0;
+  if (!place->in_value) buffer_append_byte(out, '"');
+  return !place->in_value;
+}
+
+/* Like write_value, for the field `previous`. */
+static bool write_previous(struct watch *watch, uint64_t index, const struct change *change, struct buffer *out) {
+  struct entry previous;
+  CHECK(history_previous(gate_history(watch->api->dkv), index, change, &previous));
+  if (previous.versions.modified == 0) {
+    buffer_append_text(out, ",\"previous\":null");
+    return true;
+  }
+  if (!watch->place.in_previous) write_key(watch, ",\"previous\":{", change->key, out);
+  watch->place.in_previous = !write_value(watch, previous.value, out);
+  if (watch->place.in_previous) return false;
+  entry_append_end(&previous.versions, true, out);
+  return true;
+}
+
+/* Writes a change, or its next part. Returns true when the change is complete. */
+static bool write_change(struct watch *watch, uint64_t index, const struct change *change, struct buffer *out) {
+  struct place *place = &watch->place;
+  bool is_put = change->kind == CHANGE_PUT;
+  if (!place->in_value) {
+    if (place->written++ > 0) buffer_append_byte(out, ',');
+    write_key(watch, is_put ? "{\"op\":\"put\"," : "{\"op\":\"delete\",", change->key, out);
+    if (!is_put)
+      buffer_append_text(out, change->kind == CHANGE_EXPIRE ? ",\"reason\":\"expired\"" : ",\"reason\":\"deleted\"");
+  }
+  if (is_put && !place->in_previous) {
+    if (!write_value(watch, change->value, out)) return false;
+    buffer_append_format(out, ",\"created\":%" PRIu64 ",\"modified\":%" PRIu64, change->created, index);
+  }
+  if (watch->params.wants_previous && !write_previous(watch, index, change, out)) return false;
+  buffer_append_byte(out, '}');
   return true;
 }
 
@@ -106,6 +142,9 @@ static bool write_record(struct watch *watch, struct watch_walk *walk, struct bu
   struct change change;
   enum watch_news news;
   while ((news = watch_walk_find(walk, out->len, &change)) == WATCH_CHANGED) {
+    /* This is decided for the whole record, because an event that has begun cannot become an error. */
+    watch->lacks_previous = watch->params.wants_previous && walk->record.index <= history_past_start(walk->history);
+    if (watch->lacks_previous) return false;
     if (watch->place.written == 0) begin_event(watch, walk->record.index, out);
     if (write_change(watch, walk->record.index, &change, out)) watch_walk_pass(walk);
   }
@@ -127,6 +166,8 @@ static enum http_next end_compacted(const struct watch *watch, struct buffer *ou
   const char *why = watch->watcher->seen > history_last(history)
                         ? "after: the cluster has not reached this index; read the keys again"
                         : "after: this node no longer has all changes since this index; read the keys again";
+  if (watch->lacks_previous) why = "after: this node no longer has all previous entries since this index";
+  uint64_t start = watch->params.wants_previous ? history_past_start(history) : history_start(history);
   if (watch->place.written > 0) return HTTP_NEXT_FAILED;
   if (watch->events > 0 && !watch->params.is_stream) return end_response(watch, out);
   if (watch->bytes > 0)
@@ -134,7 +175,7 @@ static enum http_next end_compacted(const struct watch *watch, struct buffer *ou
   else
     http_exchange_change_head(watch->watcher->exchange, api_http_status(ERR_COMPACTED), API_JSON);
   json_write_error(out, err_code_name(ERR_COMPACTED), why);
-  buffer_append_format(out, ",\"first_index\":%" PRIu64 "}", history_start(history) + 1);
+  buffer_append_format(out, ",\"first_index\":%" PRIu64 "}", start + 1);
   if (watch->bytes > 0) buffer_append_text(out, "\n\n");
   return HTTP_NEXT_LAST;
 }
@@ -179,7 +220,8 @@ static enum http_next write_piece(struct watch *watch, struct buffer *out) {
   struct watcher *watcher = watch->watcher;
   uint64_t until_ms = access_allowed_until_ms(watch->api, &watcher->pass, RIGHT_READ, watch_key(watcher));
   struct watch_walk walk;
-  if (!watch_walk_begin(&walk, watcher) || watcher->seen > history_last(walk.history)) return end_compacted(watch, out);
+  if (watch->lacks_previous || !watch_walk_begin(&walk, watcher) || watcher->seen > history_last(walk.history))
+    return end_compacted(watch, out);
   while (watch_walk_next_record(&walk)) {
     bool is_allowed = watcher->at > 0 || until_ms > dkv_now_ms(watch->api->dkv);
     if (!is_allowed) break;
@@ -244,6 +286,7 @@ void route_watch(struct request *request) {
   *watch = (struct watch_params){.is_prefix = (params->present & PARAM(WATCHED_PREFIX)) != 0,
                                  .is_stream = params->is_stream,
                                  .has_after = (params->present & PARAM(AFTER_INDEX)) != 0,
+                                 .wants_previous = params->previous,
                                  .after = params->after_index,
                                  .wait_ms = params->is_stream ? PROGRESS_MS_DEFAULT : WATCH_MS_DEFAULT};
   if ((params->present & PARAM(WAIT)) != 0) watch->wait_ms = params->wait_ms;

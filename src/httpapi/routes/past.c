@@ -1,0 +1,65 @@
+#include "httpapi/routes/past.h"
+
+#include "base/check.h"
+#include "httpapi/calls/view_response.h"
+#include "types/json.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+struct past *past_create(struct httpapi *api, const struct kvsm_view *view, uint64_t at, struct key_range range) {
+  struct past *past = xmalloc(sizeof *past);
+  *past = (struct past){.at = at,
+                        .view = view,
+                        .overlay = {.memory = &api->read_memory},
+                        .rewind = rewind_begin(gate_history(api->dkv), view, at, range)};
+  return past;
+}
+
+void past_destroy(struct past *past) {
+  if (past == NULL) return;
+  overlay_deinit(&past->overlay);
+  buffer_deinit(&past->end);
+  free(past);
+}
+
+/* Passes one key in the search for the end of the page. Returns false when the search is over.
+ *
+ * The overlay is not complete yet, but further steps can only add keys and bytes to those that are counted here. The
+ * first key that does not fit stays in the range, so that the listing sees that there is another page. */
+static bool search_end(struct past *past) {
+  struct entry entry;
+  enum key_walk_step step = key_walk_next(&past->walk, &entry);
+  if (step != WALK_FOUND || entry.versions.created > past->at) return step != WALK_END;
+  if (entry.versions.modified > past->at) entry.value.len = 0; /* the old value is not known yet */
+  if (page_add(&past->page, &entry)) return true;
+  buffer_clear(&past->end);
+  buffer_append_bytes(&past->end, entry.key);
+  buffer_append_byte(&past->end, '\0');
+  past->rewind.range.end = buffer_view(&past->end);
+  return false;
+}
+
+enum rewind_progress past_step(struct past *past, size_t *work_bytes) {
+  if (past->at > kvsm_view_index(past->view)) return REWIND_COMPACTED;
+  if (past->page.limit > 0 && past->overlay.bytes > 2 * past->searched_bytes) {
+    past->searched_bytes = past->overlay.bytes;
+    past->page.count = past->page.bytes = 0;
+    past->is_searching = true;
+    key_walk_begin(&past->walk, past->view, &past->overlay, past->rewind.range, false);
+  }
+  for (; past->is_searching && *work_bytes < API_STEP_BYTES; *work_bytes += VIEW_KEY_WORK_BYTES)
+    past->is_searching = search_end(past);
+  return past->is_searching ? REWIND_MORE : rewind_step(&past->rewind, &past->overlay, work_bytes);
+}
+
+void past_append_compacted(const struct past *past, struct buffer *out) {
+  const struct history *history = past->rewind.history;
+  struct error why;
+  error_set(&why, STATUS_INVALID, "at: %s; this node can read at the indices from %" PRIu64 " to %" PRIu64,
+            past->at > kvsm_view_index(past->view) ? "the cluster has not reached this index"
+                                                   : "the history does not reach back to this index",
+            history_past_start(history), history_last(history));
+  json_write_error(out, err_code_name(ERR_COMPACTED), why.text);
+  buffer_append_format(out, ",\"first_index\":%" PRIu64 "}", history_past_start(history) + 1);
+}
