@@ -7,6 +7,7 @@
 --   request    the request line and the body with which a client causes the operation; LEASE and SESSION stand for ids.
 --              Or `no_request`, which says why there is none.
 --   kvctl      the verb of kvctl for the operation. Or `no_kvctl`, which says why there is none.
+local etcd_txn = require "spec.support.etcd_txn"
 local members = require "native.members"
 local native = require "native.operations"
 local types = require "native.types"
@@ -19,6 +20,8 @@ local MEMBER <const> = {
 }
 local ONLY_LEADERS <const> = "only leaders propose it"
 local FOR_CONSUL <const> = "it serves the clients of Consul"
+local FOR_ETCD <const> = "it serves the clients of etcd"
+local OF_ETCD <const> = "only the routes of etcd's API cause it, and they have their own specs"
 
 local function session(id)
   return { session = id, ttl_ms = 10000, delay_ms = 5000, deletes_keys = false, name = "s", node = "n1", ttl = "10s" }
@@ -98,6 +101,8 @@ M.SAMPLES = {
   session_destroy = {
     command = { session = SESSION }, request = { "PUT /v1/session/destroy/SESSION" }, no_kvctl = FOR_CONSUL,
   },
+  etcd_txn = { command = etcd_txn { { put = "k", value = "v" } }, no_request = OF_ETCD, no_kvctl = FOR_ETCD },
+  compact = { command = { mark = 3 }, no_request = OF_ETCD, no_kvctl = FOR_ETCD },
 }
 
 --- Iterates over the rows of the table, and their samples. Raises an error if a row has no sample.
