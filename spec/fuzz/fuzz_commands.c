@@ -3,14 +3,16 @@
  * checks for every input:
  *
  *   - A command that can be decoded has exactly one encoding.
- *   - A transaction of Consul's API or an addition that fails changes no key.
+ *   - A transaction of Consul's or etcd's API, or an addition, that fails changes no key.
+ *   - A command that changes the keys becomes the last change.
  *   - The snapshot of the final state can be restored, which also checks its digest. */
 #include "base/check.h"
 #include "kvsm/kvsm.h"
+#include "types/etcd.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-enum step { STEP_BYTES, STEP_TXN, STEP_SESSION, STEP_NATIVE, STEP_TIME, STEP_ADD, STEPS };
+enum step { STEP_BYTES, STEP_TXN, STEP_SESSION, STEP_NATIVE, STEP_TIME, STEP_ADD, STEP_ETCD, STEP_COMPACT, STEPS };
 
 static const char *const keys[] = {"a", "a/b", "a/c", "b"};
 static const char *const sessions[] = {"01000000-0000-0000-0000-000000000000", "02000000-0000-0000-0000-000000000000",
@@ -28,7 +30,9 @@ static void apply(struct kvsm *sm, const struct command *command) {
   kvsm_stats(sm, &before);
   bool is_ok = kvsm_apply(sm, before.last_applied + 1, command).ok;
   kvsm_stats(sm, &after);
-  CHECK(is_ok || command->op != OP_CONSUL_TXN || hash128_equal(before.digest, after.digest));
+  CHECK(hash128_equal(before.keys_digest, after.keys_digest) || kvsm_revisions(sm).last_change == after.last_applied);
+  CHECK(is_ok || (command->op != OP_CONSUL_TXN && command->op != OP_ETCD_TXN) ||
+        hash128_equal(before.digest, after.digest));
   CHECK(is_ok || (command->op != OP_ADD && !command->has_adds) || hash128_equal(before.keys_digest, after.keys_digest));
 }
 
@@ -52,6 +56,22 @@ static void apply_txn(struct kvsm *sm, struct bytes *in, struct buffer *scratch)
     consul_append_op(scratch, &op);
   }
   apply(sm, &(struct command){.op = OP_CONSUL_TXN, .value = buffer_view(scratch)});
+}
+
+static void apply_etcd(struct kvsm *sm, struct bytes *in, struct buffer *scratch) {
+  for (enum txn_part part = TXN_IF; part <= TXN_ELSE; part++) {
+    for (unsigned count = choose(in, 4); count > 0; count--) {
+      struct etcd_item item = {.part = part};
+      item.kind =
+          (enum etcd_kind)(part == TXN_IF ? choose(in, ETCD_PUT) : ETCD_PUT + choose(in, ETCD_KINDS - ETCD_PUT));
+      item.flags = (uint8_t)choose(in, 4);
+      item.number = choose(in, 16);
+      item.key = bytes_of(keys[choose(in, 4)]);
+      item.operand = bytes_of(choose(in, 2) == 0 ? "" : keys[choose(in, 4)]);
+      etcd_append_item(scratch, &item);
+    }
+  }
+  apply(sm, &(struct command){.op = OP_ETCD_TXN, .value = buffer_view(scratch)});
 }
 
 static void apply_session(struct kvsm *sm, struct bytes *in, struct buffer *scratch) {
@@ -110,6 +130,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
   struct bytes in = bytes_make(data, size);
   struct buffer scratch = {0};
   struct kvsm *sm = kvsm_create();
+  kvsm_keep_history(sm, 256);
   apply(sm, &(struct command){.op = OP_LEVEL, .level = COMMAND_LEVEL});
   while (in.len > 0) {
     unsigned step = choose(&in, STEPS);
@@ -118,6 +139,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (step == STEP_TXN) apply_txn(sm, &in, &scratch);
     if (step == STEP_SESSION) apply_session(sm, &in, &scratch);
     if (step == STEP_ADD) apply_add(sm, &in, &scratch);
+    if (step == STEP_ETCD) apply_etcd(sm, &in, &scratch);
+    if (step == STEP_COMPACT) apply(sm, &(struct command){.op = OP_COMPACT, .mark = choose(&in, 16)});
     if (step == STEP_NATIVE) apply_native(sm, &in);
     for (unsigned seconds = step == STEP_TIME ? choose(&in, 22) : 0; seconds > 0; seconds--)
       apply(sm, &(struct command){.op = OP_TIME, .elapsed_ms = ELAPSED_MS_MAX});

@@ -160,6 +160,16 @@ describe("GET /watch", function()
     assert.equal(405, node:ask("POST /watch", "{}").status)
   end)
 
+  it("reports the memory and the reach of the previous entries apart from those of the changes", function()
+    local node <close> = http.node { watch_history_bytes = 4096 }
+    put_often(node, "a", ("x"):rep(5000), 1)
+    assert.equal(0, metric(node, "kvserver_watch_previous_bytes"))
+    put_often(node, "a", ("x"):rep(900), 2)
+    assert.equal(metric(node, "kvserver_watch_history_first_index") + 1,
+      metric(node, "kvserver_watch_previous_first_index"))
+    assert.near(930, metric(node, "kvserver_watch_previous_bytes"), 10)
+  end)
+
   it("responds with 410 if the history does not have the changes, or the cluster has not reached the index", function()
     local node <close> = http.node { watch_history_bytes = 4096 }
     put_often(node, "a", ("x"):rep(900), 10)

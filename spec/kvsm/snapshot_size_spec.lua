@@ -2,7 +2,7 @@
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
 
-local FRAME_BYTES <const> = 470
+local FRAME_BYTES <const> = 534
 local LONG_TTL_MS <const> = 10 * 365 * 24 * 3600 * 1000
 
 -- Asserts that the bound holds, and that it is at most `factor` times too high.
@@ -56,6 +56,15 @@ describe("the bound on the size of a snapshot", function()
     for_many(function(n)
       return { op = "put", key = "k", value = "", client_id = odd .. n, seq = math.maxinteger, fingerprint = 1 }
     end)
+  end)
+
+  it("holds for keys that store the number of their writes", function()
+    local sm <close>, apply = state_machine.open()
+    apply { op = "level", level = 7 }
+    local entries <const> = {}
+    for n = 1, 3000 do entries[n] = { key = "k" .. n % 300, value = "" } end
+    apply { op = "mput", entries = entries }
+    assert_bound(sm, 1.5)
   end)
 
   it("holds after random commands, and is the same after a restore", seeded.run(function(random)

@@ -1263,9 +1263,13 @@ local mutants = {
     bug = "clients that watch a key are not told that it has expired",
     expect = { "watch" },
     edits = { { "src/kvsm/apply/kvsm_delete.c",
-      "  if (state->history != NULL) history_add(state->history, &(struct change){.kind = kind",
-      "  if (state->history != NULL && kind == CHANGE_DELETE)\n" ..
-        "    history_add(state->history, &(struct change){.kind = kind" } },
+      "  kvsm_record_change(", "  if (kind == CHANGE_DELETE) kvsm_record_change(" } },
+  },
+  {
+    name = "previous-of-first-change", seen = "this project",
+    bug = "each change of a command reports the entry that its first change has replaced",
+    expect = { "watch" },
+    edits = { { "src/kvsm/history.c", "? 1 + history->previous_bytes : 0", "? 1 : 0" } },
   },
   {
     name = "reason-by-node", seen = "nats.py#966",
@@ -1301,7 +1305,7 @@ local mutants = {
     bug = "a watcher gets no error when a snapshot replaces the state, and misses changes",
     spec = "spec/httpapi/watch_spec.lua",
     expect = { "ends with 410 when the node gets a snapshot instead of the changes" },
-    edits = { { "src/kvsm/history.c", "  history->start = index;\n", "" } },
+    edits = { { "src/kvsm/history.c", "  ring_restart(&history->changes, last_change);\n", "" } },
   },
   {
     name = "watch-after-future-index", seen = "etcd#20221",

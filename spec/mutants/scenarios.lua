@@ -55,8 +55,7 @@ local VERSIONS_BEGIN_AGAIN <const> = {
       "  if (command->condition.type == CONDITION_MODIFIED) result->modified = command->condition.index + 1;" },
 }
 local HIDES_LEASED_KEYS <const> = {
-  { EXECUTE, "  if (state->history != NULL)\n    history_add(",
-    "  if (state->history != NULL && lease == 0)\n    history_add(" },
+  { EXECUTE, "  kvsm_record_change(", "  if (lease == 0) kvsm_record_change(" },
 }
 
 -- Turns off the comparison of the members' states. This comparison would find the bug before the scenario does.

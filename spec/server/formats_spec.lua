@@ -6,7 +6,10 @@ local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local inspect = require "kvserver.tools.inspect"
 local json = require "kvserver.json"
+local kvsm = require "native.kvsm"
+local past = require "native.past"
 local process = require "kvserver.process"
+local wait_until = require "spec.support.wait_until"
 
 local TIMEOUT_MS <const> = 60000
 local PEERS <const> = "n1=127.0.0.1:7302,n2=127.0.0.1:7301,n3=127.0.0.1:7303"
@@ -186,6 +189,31 @@ describe("the data of format 2", function()
   end)
 
   for _, source in ipairs { "stopped", "killed", "backup" } do
+    it(("is upgraded, and keeps write counts and the last change through a restore: %s"):format(source), function()
+      local dir <close> = unpacked "2-level-5"
+      local data <const> = source == "backup" and assert(restore(dir, source)) and "new" or source
+      local sm <close> = kvsm.new()
+      local function back_up(node)
+        dir:write("upgraded", node:ask("GET /backup").body)
+        assert(sm:restore(dir:read "upgraded"))
+        return past.read(sm, { first = "a/x" }).first
+      end
+      local node <close> = http.node { data = dir.path .. "/" .. data }
+      wait_until(function() return node.server:status().level >= 7 end)
+      local old <const> = json.decode(node:ask("GET /kv/a/x").body)
+      assert.is_true(old.modified > old.created)
+      assert.equal(200, node:ask("PUT /kv/a/x", '{"value":"v"}').status)
+      local index <const> = json.decode(node:ask("GET /kv/a/x").body).modified
+      local expected <const> = ("a/x=v %d %d 3 0"):format(old.created, index)
+      assert.equal(expected, back_up(node))
+      assert.equal(index, past.info(sm).last_change)
+      assert(datadir.restore({ data = dir.path .. "/again", listen = "127.0.0.1:7000" }, dir.path .. "/upgraded"))
+      assert.is_true(inspect.look(dir.path .. "/again").ok)
+      local restored <close> = http.node { data = dir.path .. "/again" }
+      assert.equal(expected, back_up(restored))
+      assert.is_true(past.info(sm).last_change > sm:stats().last_applied - 10 and past.info(sm).last_change > index)
+    end)
+
     it(("and command level 5 opens with its sessions, locks and lock delays: %s"):format(source), function()
       local dir <close> = unpacked "2-level-5"
       local data <const> = source == "backup" and assert(restore(dir, source)) and "new" or source

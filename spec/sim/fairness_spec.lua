@@ -343,7 +343,8 @@ describe("a lease that nobody renews", function()
 
   it("loses 150 ms for each long command, so that it ends although such commands never stop", function()
     local world <close>, client = start { key_ns = 400000 }
-    client:ask("PUT /kv/other?raw&ttl=1h", "") -- with leases, each write of a key costs more
+    client:ask("PUT /kv/other?raw&ttl=1h", "") -- with leases, each overwrite of a key costs more
+    client:ask("POST /kv/mput", entries("k/", 1000))
     local command_ms <const> = client:ask("POST /kv/mput", entries("k/", 1000)).ms
     assert.is_true(command_ms > 2 * STALL_MS)
     local lived_ms <const> = life_ms(world, client, "POST /kv/mput", entries("k/", 1000))

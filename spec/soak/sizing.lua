@@ -7,6 +7,7 @@ local MIB <const> = 1 << 20
 local SEGMENT_BYTES <const> = 64 * MIB
 -- The metrics do not show these sizes. In the soak, a lease or a session has one key, and no name is longer than this.
 local NAME_BYTES <const> = 40
+-- Nor do they show how often a key was written, so no key gets the bytes for the number of its writes.
 
 local function data_bytes(state)
   return state.bytes + 50 * state.keys + (130 + 2 * NAME_BYTES + 80) * state.leases
@@ -22,7 +23,7 @@ end
 -- @tparam table state `bytes` (of all keys and values), and the numbers of `keys`, `leases`, `sessions` and `clients`
 -- @treturn integer bytes
 function M.memory_bytes(state)
-  return 2 * data_bytes(state) + snapshot_bytes(state) // 4 + 256 * MIB
+  return 2 * data_bytes(state) + snapshot_bytes(state) // 4 + 384 * MIB
 end
 
 --- Returns the space that a data directory may use, if no value needs an escape in JSON.

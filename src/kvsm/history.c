@@ -1,16 +1,18 @@
 /* The numbers in both rings are varints:
- *   a change          u8 kind, previous_at, key length, [versions, value length,] key, [value]     [..]: only a put
+ *   a change          4 * key length + kind, previous_at, [versions, value length,] key, [value]   [..]: only a put
  *   a previous entry  versions, modified - created, value length, value
  *   versions          created, writes, lease
- * A lease is stored as 1 + (lease XOR created), because the two are mostly close; 0 stands for none. */
+ * A lease is mostly granted shortly before or after its key is created, so only the bits in which it differs from a
+ * lease of that command are stored: 1 + 2 * these bits, plus 1 for a further lease (types/command.h). 0: no lease. */
 #include "kvsm/history.h"
 
 #include <stdlib.h>
 
 #include "base/check.h"
 #include "kvsm/ring.h"
+#include "types/command.h"
 
-enum { HEAD_BYTES_MAX = 1 + 6 * VARINT_BYTES_MAX };
+enum { HEAD_BYTES_MAX = 6 * VARINT_BYTES_MAX, KINDS_MAX = 4 };
 
 static const struct bytes no_bytes;
 
@@ -34,10 +36,16 @@ void history_destroy(struct history *history) {
   free(history);
 }
 
+static uint64_t lease_of_index(uint64_t index, bool is_further) {
+  return is_further ? LEASE_FURTHER + index * LEASE_STEP % LEASE_FURTHER : index;
+}
+
 /* ---- writing ---- */
 
 static uint8_t *store_versions(uint8_t *at, uint64_t created, uint64_t writes, uint64_t lease) {
-  return varint_store(varint_store(varint_store(at, created), writes), lease == 0 ? 0 : 1 + (lease ^ created));
+  bool is_further = lease >= LEASE_FURTHER;
+  at = varint_store(varint_store(at, created), writes);
+  return varint_store(at, lease == 0 ? 0 : 1 + 2 * (lease ^ lease_of_index(created, is_further)) + is_further);
 }
 
 static void add_previous(struct history *history, const struct entry *entry) {
@@ -51,9 +59,8 @@ static void add_previous(struct history *history, const struct entry *entry) {
 
 void history_add(struct history *history, const struct change *change, const struct entry *previous) {
   uint8_t head[HEAD_BYTES_MAX];
-  head[0] = (uint8_t)change->kind;
-  uint8_t *at = varint_store(head + 1, previous != NULL ? 1 + history->previous_bytes : 0);
-  at = varint_store(at, change->key.len);
+  uint8_t *at = varint_store(head, KINDS_MAX * change->key.len + change->kind);
+  at = varint_store(at, previous != NULL ? 1 + history->previous_bytes : 0);
   if (change->kind == CHANGE_PUT)
     at = varint_store(store_versions(at, change->created, change->writes, change->lease), change->value.len);
   ring_add(&history->changes, bytes_make(head, (size_t)(at - head)), change->key, change->value);
@@ -63,6 +70,7 @@ void history_add(struct history *history, const struct change *change, const str
 void history_commit(struct history *history, uint64_t index) {
   history->last = index;
   ring_commit(&history->changes, index);
+  ring_remove_until(&history->previous, history->changes.start); /* no reader finds an entry without its change */
   if (history->previous_bytes > 0) ring_commit(&history->previous, index);
   history->previous_bytes = 0;
 }
@@ -114,15 +122,15 @@ static inline void take_versions(struct bytes *rest, uint64_t *created, uint64_t
   *created = take_number(rest);
   *writes = take_number(rest);
   *lease = take_number(rest);
-  if (*lease != 0) *lease = (*lease - 1) ^ *created;
+  if (*lease != 0) *lease = ((*lease - 1) / 2) ^ lease_of_index(*created, *lease % 2 == 0);
 }
 
 bool change_next(struct bytes *changes, struct change *out) {
   uint64_t value_bytes = 0;
   if (changes->len == 0) return false;
-  *out = (struct change){.kind = (enum change_kind)take_number(changes)};
+  uint64_t first = take_number(changes), key_bytes = first / KINDS_MAX;
+  *out = (struct change){.kind = (enum change_kind)(first % KINDS_MAX)};
   out->previous_at = take_number(changes);
-  uint64_t key_bytes = take_number(changes);
   if (out->kind == CHANGE_PUT) {
     take_versions(changes, &out->created, &out->writes, &out->lease);
     value_bytes = take_number(changes);
@@ -153,6 +161,9 @@ struct history_cursor history_seek(const struct history *history, uint64_t after
 
 bool history_next(const struct history *history, struct history_cursor *cursor, uint64_t until, struct change *out) {
   struct history_record record;
+  if (cursor->passed >= history->last) return false;
+  if (cursor->index != cursor->passed && cursor->at == 0) /* it may have been ahead of the history */
+    cursor->number = history_find(history, cursor->passed);
   if (!history_get(history, cursor->number, &record) || record.index > until) return false;
   struct bytes rest = bytes_make(record.changes.data + cursor->at, record.changes.len - cursor->at);
   CHECK(change_next(&rest, out));

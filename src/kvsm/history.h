@@ -71,6 +71,7 @@ struct history_cursor {
   uint64_t number; /* the record of the next change */
   size_t at;       /* its offset in this record */
 };
+/* `after` may be greater than history_last; the cursor then skips the coming changes up to this index. */
 struct history_cursor history_seek(const struct history *history, uint64_t after);
 /* Returns the next change, unless there is none up to the index `until`. */
 bool history_next(const struct history *history, struct history_cursor *cursor, uint64_t until, struct change *out);

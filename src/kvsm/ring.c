@@ -103,6 +103,11 @@ void ring_commit(struct ring *ring, uint64_t index) {
   }
 }
 
+void ring_remove_until(struct ring *ring, uint64_t index) {
+  while (!is_empty(ring) && record_at(ring, ring->first_number)->index <= index)
+    remove_oldest(ring);
+}
+
 void ring_restart(struct ring *ring, uint64_t index) {
   ring->start = index;
   ring->pending.bytes = 0;

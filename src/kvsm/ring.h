@@ -35,6 +35,8 @@ void ring_deinit(struct ring *ring);
 void ring_add(struct ring *ring, struct bytes head, struct bytes key, struct bytes value);
 /* Ends the pending record. An empty one is dropped. */
 void ring_commit(struct ring *ring, uint64_t index);
+/* Removes the records up to `index`. */
+void ring_remove_until(struct ring *ring, uint64_t index);
 /* Drops the pending record, and starts an empty queue after `index`. */
 void ring_restart(struct ring *ring, uint64_t index);
 

@@ -14,13 +14,14 @@ uint64_t kvsm_count_prefix(const struct kvmap *map, struct bytes prefix, uint64_
   return count;
 }
 
-/* Returns the work of copying the entries whose keys start with `prefix`. Stops counting at `max`. */
-static uint64_t read_tree_work(const struct kvsm_state *state, struct bytes prefix, uint64_t max) {
+/* Returns the work of copying the first `limit` entries whose keys start with `prefix`. A read copies them into its
+ * result, and a deletion into the history. Stops counting at `max`. */
+static uint64_t tree_work(const struct kvsm_state *state, struct bytes prefix, uint64_t limit, uint64_t max) {
   struct kvmap_cursor cursor;
   struct bytes key, value;
   uint64_t work = 0;
   kvmap_seek(state->entries, prefix, &cursor);
-  while (work < max && kvsm_next_with_prefix(&cursor, prefix, (struct bytes){0}, &key, &value))
+  for (; limit > 0 && work < max && kvsm_next_with_prefix(&cursor, prefix, (struct bytes){0}, &key, &value); limit--)
     work += 1 + (key.len + value.len) / WORK_UNIT_BYTES;
   return work;
 }
@@ -53,7 +54,7 @@ uint64_t kvsm_delete_work(const struct kvsm_state *state, const struct command *
 uint64_t kvsm_delete_prefix_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
                                  uint64_t max) {
   (void)ahead;
-  return kvsm_count_prefix(state->entries, command->key, command->limit < max ? command->limit : max);
+  return tree_work(state, command->key, command->limit, max);
 }
 
 uint64_t kvsm_release_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
@@ -96,8 +97,8 @@ uint64_t kvsm_consul_txn_work(const struct kvsm_state *state, const struct comma
   struct bytes ops = command->value;
   uint64_t work = 0;
   for (struct consul_op op; work < max && consul_next_op(&ops, &op); work++) {
-    if (op.verb == VERB_GET_TREE) work += ahead + read_tree_work(state, op.key, max - work);
-    if (op.verb == VERB_DELETE_TREE) work += kvsm_count_prefix(state->entries, op.key, max - work);
+    if (op.verb == VERB_GET_TREE) work += ahead + tree_work(state, op.key, UINT64_MAX, max - work);
+    if (op.verb == VERB_DELETE_TREE) work += tree_work(state, op.key, UINT64_MAX, max - work);
     if (op.verb == VERB_GET || op.verb == VERB_GET_OR_EMPTY) work += read_value_work(state, op.key);
     if (op.verb == VERB_DELETE || op.verb == VERB_DELETE_CAS) work += count_guests(&state->leases, op.key);
   }
@@ -110,7 +111,7 @@ static uint64_t delete_range_work(const struct kvsm_state *state, struct key_ran
   uint64_t work = 0;
   kvmap_seek(state->entries, range.first, &cursor);
   while (work < max && kvmap_next(&cursor, &key, &value) && !key_range_ends_before(range, key))
-    work += 1 + count_guests(&state->leases, key);
+    work += 1 + (key.len + value.len) / WORK_UNIT_BYTES + count_guests(&state->leases, key);
   return work;
 }
 

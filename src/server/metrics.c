@@ -198,6 +198,11 @@ static void write_watchers(const struct metrics_sources *sources, struct buffer 
                 history_start(history) + 1);
   metrics_gauge(out, "kvserver_watch_history_bytes", "Memory for the changes that watchers can still get.",
                 history_bytes(history));
+  metrics_gauge(out, "kvserver_watch_previous_first_index",
+                "The first log index from which the node has all entries that changes have replaced.",
+                history_past_start(history) + 1);
+  metrics_gauge(out, "kvserver_watch_previous_bytes", "Memory for the entries that the latest changes have replaced.",
+                history_previous_bytes(history));
 }
 
 static void write_connections(const struct metrics_sources *sources, struct buffer *out) {

@@ -7,6 +7,7 @@
 #include "base/encoding.h"
 #include "types/command.h"
 #include "types/consul.h"
+#include "types/etcd.h"
 #include "types/json.h"
 
 /* The recording consists of two parts. When the newer one is full, it replaces the older one. */
@@ -236,6 +237,30 @@ static void append_consul_ops(struct buffer *out, struct bytes ops) {
   if (count > OPS_SHOWN_MAX) buffer_append_format(out, "; and %u more", count - OPS_SHOWN_MAX);
 }
 
+/* Appends a text such as "if k version = 0; put k = v (lease 7); else delete a up to b". */
+static void append_etcd_items(struct buffer *out, struct bytes items) {
+  static const char *const kinds[ETCD_KINDS] = {"version", "created", "modified", "value", "lease", "put", "delete"};
+  static const char *const relations[] = {"=", ">", "<", "!="};
+  unsigned count = 0;
+  for (struct etcd_item item; etcd_next_item(&items, &item);) {
+    if (item.kind == ETCD_READ || ++count > OPS_SHOWN_MAX) continue;
+    buffer_append_format(out, "%s%s%s ", count > 1 ? "; " : "", item.part == TXN_ELSE ? "else " : "",
+                         item.part == TXN_IF ? "if" : kinds[item.kind]);
+    append_short(out, item.key);
+    if (item.part == TXN_IF)
+      buffer_append_format(out, " %s %s ", kinds[item.kind], relations[item.flags]);
+    else if (item.operand.len > 0)
+      buffer_append_text(out, item.kind == ETCD_PUT ? " = " : " up to ");
+    if (item.part == TXN_IF && item.kind != ETCD_IF_VALUE)
+      buffer_append_format(out, "%lld", (long long)item.number);
+    else
+      append_short(out, item.operand);
+    if (item.kind == ETCD_PUT && item.number != 0) buffer_append_format(out, " (lease %lld)", (long long)item.number);
+  }
+  if (count == 0) buffer_append_text(out, "etcd_txn");
+  if (count > OPS_SHOWN_MAX) buffer_append_format(out, "; and %u more", count - OPS_SHOWN_MAX);
+}
+
 /* Appends a command in words. The second word is the key or the session, by which a report filters entries. */
 static void append_command(struct buffer *out, const struct command *command) {
   struct session session;
@@ -245,7 +270,12 @@ static void append_command(struct buffer *out, const struct command *command) {
     append_consul_ops(out, command->value);
     return;
   }
+  if (op_has_operand(command->op, OPERAND_ETCD_ITEMS)) {
+    append_etcd_items(out, command->value);
+    return;
+  }
   buffer_append_text(out, op_type_name(command->op));
+  if (op_has_operand(command->op, OPERAND_MARK)) buffer_append_format(out, " %llu", (unsigned long long)command->mark);
   if (command->key.len > 0 || has_session || has_session_id) buffer_append_byte(out, ' ');
   append_short(out, command->key);
   if (op_has_operand(command->op, OPERAND_VALUE)) {

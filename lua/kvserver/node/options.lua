@@ -283,7 +283,8 @@ M.rows = {
     help = "Memory limit for the requests and responses of all clients together. At this limit, new requests wait" },
   { name = "watch-history-bytes", argument = "N", parse = values.integer(4096, 1024 * GIB), default = 64 * MIB,
     help = "Memory for the latest changes of keys. After an interruption, a client of GET /watch gets the missed "
-      .. "changes from this memory" },
+      .. "changes from this memory. The values that these changes have replaced get the same amount again, for reads "
+      .. "at an earlier index" },
   { name = "seed", argument = "N", parse = values.integer(0, math.maxinteger),
     help = "Seed of all random choices of this process (default: from the operating system)" },
   { name = "log-level", of_process = true, argument = "LEVEL", choices = { "debug", "info", "warn", "error" },

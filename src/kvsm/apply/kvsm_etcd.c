@@ -3,6 +3,10 @@
 #include "kvsm/apply/apply.h"
 #include "types/etcd.h"
 
+/* A part ends when its puts have kept this many bytes of old values, which the size of the command does not bound. The
+ * number affects the state, because each part records its own range of deleted keys. */
+enum { PART_KEPT_BYTES = 1 << 20 };
+
 static const struct apply_result done = {.ok = true, .err_msg = ""};
 
 static bool comparisons_are_true(struct kvsm_state *state, struct bytes items) {
@@ -21,12 +25,14 @@ static bool prepare_branch(struct kvsm *sm, const struct command *command, enum 
                            struct apply_result *failure) {
   struct kvsm_state *state = sm->state;
   struct bytes items = command->value, stored;
-  bool reads = false, can_take_parts = false;
+  bool reads = false, can_take_parts = false, has_guests = state->leases.guests > 0;
   for (struct etcd_item item; etcd_next_item(&items, &item);) {
     if (item.part != branch) continue;
     if (item.kind == ETCD_READ) reads = true;
-    if (item.kind == ETCD_DELETE && (item.operand.len > 0 || state->leases.guests > 0)) can_take_parts = true;
+    if (item.kind == ETCD_DELETE && (item.operand.len > 0 || has_guests)) can_take_parts = true;
     if (item.kind != ETCD_PUT) continue;
+    if (item.number != 0) has_guests = true; /* this key can become one */
+    if ((item.flags & ETCD_KEEPS_VALUE) != 0) can_take_parts = true;
     if (item.flags != 0 && !kvmap_get(state->entries, item.key, &stored)) {
       *failure = (struct apply_result){.err_code = ERR_NOT_FOUND, .err_msg = "key: does not exist"};
       return false;
@@ -42,13 +48,15 @@ static bool prepare_branch(struct kvsm *sm, const struct command *command, enum 
   return true;
 }
 
-static void put(struct kvsm_state *state, uint64_t index, const struct etcd_item *item) {
+/* Returns the size of the old value if the put has kept it, otherwise 0. */
+static size_t put(struct kvsm_state *state, uint64_t index, const struct etcd_item *item) {
   struct kvmap_cursor cursor;
   struct bytes old = {0};
   kvmap_find(state->entries, item->key, &cursor, &old);
   struct bytes value = (item->flags & ETCD_KEEPS_VALUE) != 0 ? key_versions_split(old, NULL) : item->operand;
   uint64_t lease = (item->flags & ETCD_KEEPS_LEASE) != 0 ? leases_of_key(&state->leases, item->key) : item->number;
   kvsm_write_key(state, index, &cursor, old, item->key, value, lease);
+  return (item->flags & ETCD_KEEPS_VALUE) != 0 ? value.len : 0;
 }
 
 /* Deletes keys of a range until *work reaches PART_ITEMS. Returns true if no such key is left. */
@@ -70,14 +78,15 @@ bool kvsm_execute_etcd_txn(struct kvsm *sm, uint64_t index, const struct command
   struct parts *parts = &sm->parts;
   struct bytes items = command->value;
   bool is_first = parts->index == 0;
-  uint64_t work = 0;
+  uint64_t work = 0, kept_bytes = 0;
   if (is_first) parts->has_failed = !comparisons_are_true(sm->state, items);
   enum txn_part branch = parts->has_failed ? TXN_ELSE : TXN_THEN;
   if (is_first && !prepare_branch(sm, command, branch, result)) return true;
   if (is_first) buffer_append_le(&sm->results, kvsm_state_revisions(sm->state).last_change, 8);
   struct bytes rest = bytes_make(items.data + parts->executed_bytes, items.len - parts->executed_bytes);
   for (struct etcd_item item; etcd_next_item(&rest, &item); parts->executed_bytes = items.len - rest.len) {
-    if (item.part == branch && item.kind == ETCD_PUT) put(sm->state, index, &item);
+    if (kept_bytes >= PART_KEPT_BYTES) return false;
+    if (item.part == branch && item.kind == ETCD_PUT) kept_bytes += put(sm->state, index, &item);
     if (item.part == branch && item.kind == ETCD_DELETE && !delete_part(sm, etcd_item_range(&item), &work))
       return false;
   }

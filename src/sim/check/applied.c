@@ -93,24 +93,34 @@ void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_e
   }
 }
 
-/* Applies the changes of the entry at `index` to check->keys. */
-static void apply_changes(struct sim_check *check, uint64_t index, struct bytes changes) {
-  struct buffer *content = &check->scratch;
+/* Returns what an entry adds to the digest of the keys (kvsm/kvsm_state.h); 0 for a missing key. */
+static uint64_t entry_hash(struct buffer *content, const struct entry *entry) {
+  const struct key_versions *versions = &entry->versions;
+  if (versions->created == 0) return 0;
+  bool has_writes = versions->writes > (versions->created == versions->modified ? 1 : 2);
+  buffer_clear(content);
+  buffer_append_bytes(content, entry->key);
+  buffer_append_le(content, versions->created, 8);
+  buffer_append_le(content, versions->modified | (uint64_t)has_writes << 63, 8);
+  if (has_writes) buffer_append_le(content, versions->writes, 8);
+  buffer_append_bytes(content, entry->value);
+  return hash128_of(buffer_view(content), UINT64_C(1) << 32 | entry->key.len).low;
+}
+
+/* Applies the changes of the entry at `index` to check->keys. Returns false if one has a wrong previous entry. */
+static bool apply_changes(struct sim_check *check, const struct history *history, uint64_t index,
+                          struct bytes changes) {
+  struct entry entry;
   for (struct change change; change_next(&changes, &change);) {
     uint64_t *part = sim_table_at(&check->keys, hash128_of(change.key, 0).low | 1);
+    if (history_previous(history, index, &change, &entry) && entry_hash(&check->scratch, &entry) != *part) return false;
+    entry = (struct entry){
+        change.key, change.value, {.created = change.created, .modified = index, .writes = change.writes}};
     check->keys_digest -= *part;
-    *part = 0;
-    if (change.kind != CHANGE_PUT) continue;
-    buffer_clear(content);
-    buffer_append_bytes(content, change.key);
-    buffer_append_le(content, change.created, 8);
-    bool has_writes = change.writes > (change.created == index ? 1 : 2);
-    buffer_append_le(content, index | (uint64_t)has_writes << 63, 8);
-    if (has_writes) buffer_append_le(content, change.writes, 8);
-    buffer_append_bytes(content, change.value);
-    *part = hash128_of(buffer_view(content), UINT64_C(1) << 32 | change.key.len).low;
+    *part = entry_hash(&check->scratch, &entry);
     check->keys_digest += *part;
   }
+  return true;
 }
 
 void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, const struct history *history,
@@ -129,8 +139,11 @@ void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, co
   }
   check->changes_last = index;
   check->committed[index].changes = hash;
-  apply_changes(check, index, changes);
-  if (check->keys_digest != keys_digest.low)
+  if (!apply_changes(check, history, index, changes))
+    sim_check_fail(check, SIM_RULE_WATCH, node,
+                   "watch: a previous entry at index %llu differs from the entry that the key had",
+                   (unsigned long long)index);
+  else if (check->keys_digest != keys_digest.low)
     sim_check_fail(check, SIM_RULE_WATCH, node,
                    "watch: replaying the changes up to index %llu does not produce the node's keys",
                    (unsigned long long)index);

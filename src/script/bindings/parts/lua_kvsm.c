@@ -21,6 +21,8 @@
  *   sm:reclaim(steps) -> more   frees memory in small steps; `more` is true if there is more to do
  *   sm:close()
  *   kvsm.map() -> map           see lua_kvmap.h */
+#include "script/bindings/parts/lua_kvsm.h"
+
 #include <lauxlib.h>
 #include <stdlib.h>
 
@@ -58,7 +60,7 @@ static void drop_user(struct shared_machine *shared) {
   free(shared);
 }
 
-static struct kvsm *check_machine(lua_State *L) {
+struct kvsm *lua_kvsm_check(lua_State *L) {
   struct machine_handle *handle = luaL_checkudata(L, 1, MACHINE_TYPE);
   if (handle->shared == NULL) luaL_error(L, "the state machine is closed");
   return handle->shared->sm;
@@ -101,6 +103,18 @@ static int machine_close(lua_State *L) {
 
 static const char *const replay_names[] = {[REPLAY_NONE] = NULL, [REPLAY_SAME] = "same", [REPLAY_OLDER] = "older"};
 
+/* Sets the fields `succeeded`, `last_change` and `deletions` from the result of an OP_ETCD_TXN (types/etcd.h). */
+static void set_etcd_results(lua_State *L, const struct apply_result *result) {
+  lua_set_boolean(L, "succeeded", result->succeeded);
+  lua_set_integer(L, "last_change", le_load(result->results.data, 8));
+  lua_newtable(L);
+  for (size_t at = 1; at < result->results.len / 8; at++) {
+    lua_pushinteger(L, (lua_Integer)le_load(result->results.data + 8 * at, 8));
+    lua_seti(L, -2, (lua_Integer)at);
+  }
+  lua_setfield(L, -2, "deletions");
+}
+
 static int push_result(lua_State *L, const struct command *command, const struct apply_result *result) {
   lua_createtable(L, 0, 4);
   lua_pushboolean(L, result->ok);
@@ -117,6 +131,7 @@ static int push_result(lua_State *L, const struct command *command, const struct
   }
   lua_command_set_txn(L, result);
   if (command->op == OP_CONSUL_TXN) lua_consul_set_results(L, result->results);
+  if (command->op == OP_ETCD_TXN && result->ok) set_etcd_results(L, result);
   if (result->lease > 0) lua_set_integer(L, "lease", result->lease);
   if (result->ttl_ms > 0) lua_set_integer(L, "ttl_ms", result->ttl_ms);
   if (result->expires_in_ms > 0) lua_set_integer(L, "expires_in_ms", result->expires_in_ms);
@@ -149,7 +164,7 @@ static void push_command(lua_State *L, int arg, struct command *out) {
 }
 
 static int machine_apply(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   uint64_t index = check_next_index(L, sm);
   struct command command;
   push_command(L, 3, &command);
@@ -160,7 +175,7 @@ static int machine_apply(lua_State *L) {
 /* apply_part(index, command) -> the result; or nil if the command is not completely applied yet. After nil, call
  * apply_part again. */
 static int machine_apply_part(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   uint64_t index = check_next_index(L, sm);
   struct command command;
   push_command(L, 3, &command);
@@ -171,7 +186,7 @@ static int machine_apply_part(lua_State *L) {
 }
 
 static int machine_apply_noop(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   kvsm_apply_noop(sm, check_next_index(L, sm));
   return 0;
 }
@@ -181,7 +196,7 @@ static int machine_apply_noop(lua_State *L) {
  * These functions copy the results while the state machine is locked, and push the copies to Lua after unlocking. */
 
 static int machine_get(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   struct bytes key = lua_check_bytes(L, 2);
   struct buffer *value = lua_buffer_push(L);
   struct key_versions versions;
@@ -215,7 +230,7 @@ static const struct bytes *push_keys(lua_State *L, int arg, size_t *count) {
 }
 
 static int machine_mget(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   size_t count;
   const struct bytes *keys = push_keys(L, 2, &count);
   struct buffer *copies = lua_buffer_push(L);
@@ -270,7 +285,7 @@ static void push_found_entries(lua_State *L, struct bytes copies, const struct k
 }
 
 static int machine_scan(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   luaL_checktype(L, 2, LUA_TTABLE);
   size_t limit = size_option(L, 2, "limit", SCAN_LIMIT_DEFAULT);
   size_t bytes_max = size_option(L, 2, "bytes_max", LUA_MAXINTEGER);
@@ -294,14 +309,14 @@ static int machine_scan(lua_State *L) {
 }
 
 static int machine_changes(lua_State *L) {
-  const struct history *history = kvsm_history(check_machine(L));
+  const struct history *history = kvsm_history(lua_kvsm_check(L));
   luaL_argcheck(L, history != NULL, 1, "expected a state machine with history_bytes");
   return lua_history_push(L, history, (uint64_t)luaL_checkinteger(L, 2));
 }
 
 static int machine_lease(lua_State *L) {
   struct kvsm_lease lease;
-  if (!kvsm_lease(check_machine(L), (uint64_t)luaL_checkinteger(L, 2), &lease)) {
+  if (!kvsm_lease(lua_kvsm_check(L), (uint64_t)luaL_checkinteger(L, 2), &lease)) {
     lua_pushnil(L);
     return 1;
   }
@@ -319,7 +334,7 @@ static bool add_lease_key(void *context, struct bytes key) {
 }
 
 static int machine_lease_keys(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   uint64_t lease = (uint64_t)luaL_checkinteger(L, 2);
   struct buffer *keys = lua_buffer_push(L);
   kvsm_lease_keys(sm, lease, bytes_make(NULL, 0), add_lease_key, keys);
@@ -332,7 +347,7 @@ static int machine_lease_keys(lua_State *L) {
 }
 
 static int machine_marks(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   struct bytes key = lua_check_bytes(L, 2);
   struct kvsm_view *view = kvsm_view_take(sm);
   struct key_marks marks = kvsm_view_marks(view, key);
@@ -343,13 +358,13 @@ static int machine_marks(lua_State *L) {
 }
 
 static int machine_sessions(lua_State *L) {
-  lua_consul_push_sessions(L, check_machine(L));
+  lua_consul_push_sessions(L, lua_kvsm_check(L));
   return 1;
 }
 
 static int machine_leases(lua_State *L) {
   struct kvsm_lease_stats stats;
-  kvsm_lease_stats(check_machine(L), &stats);
+  kvsm_lease_stats(lua_kvsm_check(L), &stats);
   lua_createtable(L, 0, 4);
   lua_set_integer(L, "time_ms", stats.time_ms);
   lua_set_integer(L, "leases", stats.leases);
@@ -360,7 +375,7 @@ static int machine_leases(lua_State *L) {
 
 static int machine_members(lua_State *L) {
   struct members members;
-  lua_pushinteger(L, (lua_Integer)kvsm_members(check_machine(L), &members));
+  lua_pushinteger(L, (lua_Integer)kvsm_members(lua_kvsm_check(L), &members));
   if (members.cluster == 0) return 1;
   struct buffer *encoded = lua_buffer_push(L);
   members_encode(&members, encoded);
@@ -370,7 +385,7 @@ static int machine_members(lua_State *L) {
 }
 
 static int machine_last_seen(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   uint64_t seq;
   if (kvsm_last_seen(sm, lua_check_bytes(L, 2), &seq)) {
     lua_pushinteger(L, (lua_Integer)seq);
@@ -383,7 +398,7 @@ static int machine_last_seen(lua_State *L) {
 static int machine_stats(lua_State *L) {
   struct kvsm_stats stats;
   char digest[HASH128_HEX_CHARS + 1];
-  kvsm_stats(check_machine(L), &stats);
+  kvsm_stats(lua_kvsm_check(L), &stats);
   lua_createtable(L, 0, 7);
   lua_set_integer(L, "last_applied", stats.last_applied);
   lua_set_integer(L, "keys", stats.keys);
@@ -403,7 +418,7 @@ static int machine_stats(lua_State *L) {
 
 static int machine_snapshot_bytes_max(lua_State *L) {
   struct kvsm_stats stats;
-  kvsm_stats(check_machine(L), &stats);
+  kvsm_stats(lua_kvsm_check(L), &stats);
   lua_pushinteger(L, (lua_Integer)stats.snapshot_bytes_max);
   return 1;
 }
@@ -414,7 +429,7 @@ static enum status append_chunk(void *context, struct bytes chunk) {
 }
 
 static int machine_snapshot(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   struct buffer *text = lua_buffer_push(L);
   struct kvsm_snapshot *snapshot = kvsm_snapshot_take(sm);
   CHECK(kvsm_snapshot_write(snapshot, append_chunk, text) == STATUS_OK);
@@ -424,7 +439,7 @@ static int machine_snapshot(lua_State *L) {
 }
 
 static int machine_snapshot_view(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   struct machine_handle *machine = lua_touserdata(L, 1);
   struct view_handle *view = lua_newuserdatauv(L, sizeof(*view), 0);
   view->snapshot = NULL;
@@ -477,7 +492,7 @@ static enum status restore_text(struct kvsm *sm, struct bytes text, size_t piece
 }
 
 static int machine_restore(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   struct bytes text = lua_check_bytes(L, 2);
   lua_Integer piece_bytes = luaL_optinteger(L, 3, LUA_MAXINTEGER);
   luaL_argcheck(L, piece_bytes > 0, 3, "expected a positive number");
@@ -492,7 +507,7 @@ static int machine_restore(lua_State *L) {
 }
 
 static int machine_reclaim(lua_State *L) {
-  struct kvsm *sm = check_machine(L);
+  struct kvsm *sm = lua_kvsm_check(L);
   lua_pushboolean(L, kvsm_reclaim(sm, (size_t)lua_check_natural(L, 2)));
   return 1;
 }
