@@ -42,9 +42,14 @@ local rows <const> = {
   { "httpapi/consul", {
     "base", "types", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls", "httpapi/watch",
   } },
+  { "httpapi/etcd/wire", { "base", "types" } },
+  { "httpapi/etcd", {
+    "base", "types", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls", "httpapi/watch",
+    "httpapi/etcd/wire",
+  } },
   { "httpapi", {
     "base", "types", "http", "distributedkv", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls",
-    "httpapi/watch", "httpapi/routes/routes.h", "httpapi/consul/consul.h",
+    "httpapi/watch", "httpapi/routes/routes.h", "httpapi/consul/consul.h", "httpapi/etcd/etcd.h",
   } },
   { "raft", {
     "base", "types", "metrics/histogram.h", "kvsm", "kvsm/map/kvmap.h", "raft/core", "raft/storage",

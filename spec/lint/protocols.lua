@@ -10,6 +10,7 @@ local walk = require "spec.lint.walk"
 local PROTOCOLS <const> = {
   { pattern = "native_", folder = "httpapi/routes/" },
   { pattern = "consul", folder = "httpapi/consul/" },
+  { pattern = "etcd", folder = "httpapi/etcd/" },
 }
 
 local function check(path, line)

@@ -47,8 +47,10 @@ static bool can_take_requests(const struct http_connection *connection) {
 
 /* ---- requests ---- */
 
-static void reply_error(struct http_exchange *exchange, int status, const char *text) {
+static void reply_error(struct http_exchange *exchange, bool has_head, int status, const char *text) {
   const struct http_handler *handler = exchange->connection->handler;
+  const struct http_message *head = http_parser_message(exchange->connection->parser);
+  if (has_head && handler->refuse != NULL && handler->refuse(handler->context, head, exchange, status, text)) return;
   struct buffer body;
   buffer_init(&body);
   handler->error_body(handler->context, status, text, &body);
@@ -69,10 +71,8 @@ static void refuse(struct http_connection *connection, int status, const char *t
   connection->owes_continue = false;
   struct http_exchange *exchange = http_responses_add(connection, HTTP_EFFECT_READ);
   exchange->head_only = http_parser_method_is_head(connection->parser);
-  /* If either of these conditions is true, on_path has run, so the head is valid. */
-  bool has_head = connection->must_refuse || connection->request_limits->refusal != NULL;
-  if (has_head) report_request(connection, exchange);
-  reply_error(exchange, status, text);
+  if (connection->must_refuse || connection->request_limits->refusal != NULL) report_request(connection, exchange);
+  reply_error(exchange, connection->has_head, status, text);
 }
 
 /* ---- memory ---- */
@@ -126,6 +126,7 @@ static uint64_t on_path(void *context, struct bytes path) {
   const struct http_handler *handler = connection->handler;
   const struct http_limits *limits =
       handler->limits_of == NULL ? NULL : handler->limits_of(handler->context, path, connection->member);
+  connection->has_head = true;
   connection->request_limits = limits == NULL ? connection->limits : limits;
   if (connection->request_limits->memory != connection->memory) {
     leave_memory(connection);
@@ -173,7 +174,7 @@ static void call_handler(struct http_connection *connection, enum http_effect ef
   exchange->lacks_body = lacks_body;
   report_request(connection, exchange);
   if (!connection->request_limits->is_member && http_usage_address_exceeds(&exchange->account)) {
-    reply_error(exchange, 429, "your address has too many requests in flight; nothing was done, try again later");
+    reply_error(exchange, true, 429, "your address has too many requests in flight; nothing was done, try again later");
     return;
   }
   exchange->route = connection->plan.route;
@@ -214,6 +215,7 @@ static void take_message(struct http_connection *connection) {
   connection->awaited = AWAIT_NOTHING;
   if (!connection->has_early_plan) resolve(connection, HTTP_BODY_ARRIVED);
   connection->has_early_plan = false;
+  connection->has_head = false;
   connection->has_pending_request = true;
   dispatch(connection);
 }

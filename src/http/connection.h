@@ -75,6 +75,9 @@ struct http_handler {
   /* Appends the JSON body of an error response to `out`, for errors that the connection detects (400, 408, 413,
    * ...). */
   void (*error_body)(void *context, int status, const char *text, struct buffer *out);
+  /* Optional. Runs before `error_body` if the head of the request is known. Returns true if it has replied itself. */
+  bool (*refuse)(void *context, const struct http_message *head, struct http_exchange *exchange, int status,
+                 const char *text);
   /* Optional. Returns the header lines that every final response has, including the errors that the connection
    * detects. The result is valid until the next call. */
   struct bytes (*common_headers)(void *context);

@@ -72,6 +72,7 @@ struct http_connection {
   struct http_exchange *yielded; /* the exchange whose request is read in steps; NULL: none */
   bool has_pending_request;      /* the parser holds a complete request that the handler has not received yet */
   struct http_plan plan;         /* the plan for the request in the parser */
+  bool has_head;                 /* the request in the parser is incomplete, but its head is valid */
   bool has_early_plan;           /* `plan` was made before the body of this request was read */
   bool owes_continue;            /* a 100 Continue must be sent after all earlier responses */
   bool closing;                  /* no more requests are parsed; the pending ones are still answered */

@@ -58,11 +58,21 @@ static bool has_path(const struct route *route, struct bytes path) {
   return memcmp(path.data, route->path, route->path_bytes) == 0;
 }
 
-static const struct route *find_route(const struct httpapi *api, const struct http_message *request) {
-  enum http_method method = request->method == HTTP_METHOD_HEAD ? HTTP_METHOD_GET : request->method;
+static const struct route *find_row(const struct httpapi *api, enum http_method method, struct bytes path) {
   for (size_t i = 0; i < api->routes_count; i++)
-    if (api->routes[i].method == method && has_path(&api->routes[i], request->path)) return &api->routes[i];
+    if (api->routes[i].method == method && has_path(&api->routes[i], path)) return &api->routes[i];
   return NULL;
+}
+
+static const struct route *find_route(struct httpapi *api, const struct http_message *request) {
+  enum http_method method = request->method == HTTP_METHOD_HEAD ? HTTP_METHOD_GET : request->method;
+  const struct route *route = find_row(api, method, request->path);
+  for (const struct dialect *const *dialect = api->dialects; route == NULL && *dialect != NULL; dialect++) {
+    buffer_clear(&api->value);
+    if ((*dialect)->rename_path != NULL && (*dialect)->rename_path(request->path, &api->value))
+      route = find_row(api, method, buffer_view(&api->value));
+  }
+  return route;
 }
 
 /* Responds with 404, or with 405 if the path exists with other methods. */
@@ -71,6 +81,9 @@ static void refuse_route(struct httpapi *api, struct bytes path, struct http_exc
   buffer_clear(allow);
   for (size_t i = 0; i < api->routes_count; i++) {
     if (!has_path(&api->routes[i], path)) continue;
+    if (allow->len > 0 &&
+        memmem(allow->data, allow->len, api->routes[i].method_name, strlen(api->routes[i].method_name)) != NULL)
+      continue;
     if (allow->len > 0) buffer_append_text(allow, ", ");
     buffer_append_text(allow, api->routes[i].method_name);
     if (api->routes[i].method == HTTP_METHOD_GET) buffer_append_text(allow, ", HEAD");
@@ -191,7 +204,8 @@ static void handle(void *context, const struct http_message *message, struct htt
   struct request request;
   uint32_t route = http_exchange_route(exchange);
   begin_exchange(&request, api, message, exchange);
-  http_exchange_set_route(exchange, ROUTE_OTHER); /* for a refusal by check_target */
+  if (request.route == NULL || !request.route->dialect->writes_all_errors)
+    http_exchange_set_route(exchange, ROUTE_OTHER); /* for a refusal by check_target */
   if (!check_target(&request)) return;
   http_exchange_set_route(exchange, route);
   if (route == ROUTE_MEMBERS)
@@ -200,6 +214,15 @@ static void handle(void *context, const struct http_message *message, struct htt
     refuse_route(api, message->path, exchange);
   else
     admit(&request);
+}
+
+static bool refuse(void *context, const struct http_message *head, struct http_exchange *exchange, int status,
+                   const char *text) {
+  struct httpapi *api = context;
+  const struct route *route = find_route(api, head);
+  if (route == NULL || !route->dialect->writes_all_errors) return false;
+  route->dialect->write_error(api, exchange, &(struct api_error){.code = api_code_of_status(status), .text = text});
+  return true;
 }
 
 /* Returns the limits for requests to this path; NULL: the limits for clients. With --tls-required, members must
@@ -220,6 +243,7 @@ void admission_init(struct httpapi *api) {
   api->admit_again = admit_again;
   api->handler.resolve = resolve;
   api->handler.handle = handle;
+  api->handler.refuse = refuse;
   api->handler.common_headers = cluster_line;
   api->handler.limits_of = member_limits != NULL ? limits_of : NULL;
 }

@@ -97,17 +97,21 @@ static bool find_cookie(const struct http_message *request, struct bytes *out) {
   return false;
 }
 
-/* Finds the credentials in `Authorization: Bearer`. Of several such headers, prefers one that can be a secret. */
-static bool find_bearer(const struct http_message *request, struct bytes *out) {
+/* Finds the credentials in `Authorization: Bearer`, or in an Authorization without a scheme. Of several such headers,
+ * prefers one that can be a secret. */
+static bool find_bearer(const struct http_message *request, bool takes_bare, struct bytes *out) {
   static const char scheme[] = "Bearer ";
   size_t len = sizeof scheme - 1;
   bool found = false;
   for (size_t i = 0; i < request->headers_count; i++) {
     struct bytes value = request->headers[i].value;
-    if (!http_text_equal(request->headers[i].name, "Authorization") || value.len <= len ||
-        !http_text_equal(bytes_make(value.data, len), scheme))
+    if (!http_text_equal(request->headers[i].name, "Authorization") || value.len == 0) continue;
+    if (value.len > len && http_text_equal(bytes_make(value.data, len), scheme))
+      *out = http_trim(bytes_make(value.data + len, value.len - len));
+    else if (takes_bare && memchr(value.data, ' ', value.len) == NULL)
+      *out = value;
+    else
       continue;
-    *out = http_trim(bytes_make(value.data + len, value.len - len));
     if (out->len == SECRET_CHARS) return true;
     found = true;
   }
@@ -131,7 +135,8 @@ static bool find_in_dialect(const struct request *request, const struct dialect 
  * credentials in Authorization: a password with the scheme Basic, or a bearer token that does not have the length of a
  * secret. Such credentials do not hide a secret in another place. */
 static bool find_secret(const struct request *request, struct bytes *out) {
-  bool has_bearer = find_bearer(request->http, out);
+  bool has_bearer =
+      find_bearer(request->http, request->route != NULL && request->route->dialect->takes_bare_token, out);
   if (has_bearer && out->len == SECRET_CHARS) return true;
   for (const struct dialect *const *dialect = request->api->dialects; *dialect != NULL; dialect++)
     if (find_in_dialect(request, *dialect, out)) return true;
@@ -201,6 +206,13 @@ void access_resume(struct request *request, void (*then)(struct request *request
   api->current = outer;
 }
 
+bool access_is_login(struct httpapi *api, struct bytes id, struct bytes secret) {
+  uint64_t expires_ms;
+  access_refresh(api);
+  const struct token *token = find_token(api, secret, &expires_ms);
+  return token != NULL && bytes_equal(token->id, id);
+}
+
 uint64_t access_unchecked_token(const struct request *request) {
   struct bytes secret;
   uint8_t hash[SECRET_HASH_BYTES];
@@ -268,8 +280,7 @@ bool access_check_route(const struct request *request) {
     if (request->has_secret)
       access_refuse_token(api, exchange);
     else
-      unauthorized(api, exchange,
-                   "token: missing; send the header `Authorization: Bearer SECRET` or `X-Token: SECRET`");
+      unauthorized(api, exchange, API_NO_TOKEN);
     return false;
   }
   if (token != NULL) audit_set_identity(exchange, request->http, token);

@@ -45,6 +45,8 @@ static inline bool access_has_token(const struct request *request) {
 }
 /* Returns whether the request has a well-formed secret or a certificate, so that a newer state could accept it. */
 bool access_has_credentials(const struct request *request);
+/* Returns whether the token with this id has this secret, and has not expired. Needs --tokens. */
+bool access_is_login(struct httpapi *api, struct bytes id, struct bytes secret);
 /* Returns the number of the token that a request carries; 0: none. A node without --tokens stores a seq under this
  * token, because a later leader with --tokens looks for the seq there. */
 uint64_t access_unchecked_token(const struct request *request);

@@ -108,4 +108,9 @@ static void end_record(const void *note, int status) {
     log_audit(LOG_AUDIT_ACT, "admin", fields, count);
 }
 
+void audit_refusal(struct http_exchange *exchange, int status) {
+  const struct record *record = http_exchange_note(exchange);
+  if (record != NULL) end_record(record, status);
+}
+
 const struct http_notes audit_notes = {sizeof(struct record), begin_record, end_record};

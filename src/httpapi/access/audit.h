@@ -24,5 +24,7 @@ void audit_set_administrative(struct http_exchange *exchange);
 void audit_set_target(struct http_exchange *exchange, struct bytes id);
 /* Records the options `admin` and `remove_others` of a new token. */
 void audit_set_token_options(struct http_exchange *exchange, bool admin, bool remove_others);
+/* Writes the line for a refusal with this status now, if the protocol reports the refusal with another status. */
+void audit_refusal(struct http_exchange *exchange, int status);
 
 #endif

@@ -25,6 +25,13 @@ static void free_relay(struct relay *relay) {
   free(relay);
 }
 
+static void note_index(struct httpapi *api, struct bytes headers) {
+  static const char name[] = "X-Raft-Index: ";
+  const char *line = headers.len > 0 ? memmem(headers.data, headers.len, name, strlen(name)) : NULL;
+  uint64_t index = line != NULL ? strtoull(line + strlen(name), NULL, 10) : 0; /* the line ends with CR LF */
+  if (index > api->relayed_index) api->relayed_index = index;
+}
+
 static void on_forwarded(struct forward_receiver *receiver, const struct forward_outcome *outcome) {
   struct relay *relay = (struct relay *)(void *)receiver;
   relay->has_ended = true;
@@ -35,6 +42,7 @@ static void on_forwarded(struct forward_receiver *receiver, const struct forward
     free_relay(relay);
     return;
   }
+  note_index(relay->api, outcome->headers);
   buffer_append_bytes(&relay->headers, outcome->headers);
   buffer_append_bytes(&relay->body, outcome->body);
   if (outcome->failure != ERR_NONE) buffer_append_byte(&relay->body, '\0');

@@ -42,6 +42,7 @@ static enum http_next next_piece(void *context, struct buffer *out) {
 }
 
 static void release_view(struct view_response *response) {
+  if (response->view != NULL && response->release != NULL) response->release(response);
   if (response->view != NULL) gate_release_view(response->api->dkv, response->view);
   response->view = NULL;
   list_remove(&response->link);
@@ -55,7 +56,7 @@ static void end(void *context) {
   free(response);
 }
 
-void view_response_send(struct call *call, struct view_response *response) {
+static void start(struct call *call, struct view_response *response, struct bytes headers) {
   static const struct http_source source = {next_piece, end};
   response->api = call->api;
   response->exchange = call->exchange;
@@ -63,14 +64,28 @@ void view_response_send(struct call *call, struct view_response *response) {
   response->need = call->read.need;
   response->input = call->kept;
   buffer_init(&call->kept);
+  http_exchange_stream(call->exchange, 200, response->content_type != NULL ? response->content_type : API_JSON, headers,
+                       HTTP_LENGTH_UNKNOWN, &source, response);
+}
+
+void view_response_send(struct call *call, struct view_response *response) {
   list_init(&response->link);
-  http_exchange_stream(call->exchange, 200, API_JSON, bytes_make(NULL, 0), HTTP_LENGTH_UNKNOWN, &source, response);
+  start(call, response, bytes_make(NULL, 0));
+}
+
+void view_response_send_written(struct call *call, struct view_response *response, struct kvsm_view *view) {
+  struct httpapi *api = call->api;
+  response->has_begun = true;
+  response->view = view;
+  response->own_bytes = gate_view_bytes(api->dkv, view);
+  list_push_back(&api->view_responses, &response->link);
+  start(call, response, api_headers(api, call->request.index, ""));
 }
 
 void view_responses_trim(struct httpapi *api) {
   while (!list_empty(&api->view_responses)) {
     struct view_response *oldest = CONTAINER_OF(api->view_responses.next, struct view_response, link);
-    if (gate_view_bytes(api->dkv, oldest->view) <= API_VIEW_BYTES_MAX) return;
+    if (gate_view_bytes(api->dkv, oldest->view) - oldest->own_bytes <= API_VIEW_BYTES_MAX) return;
     release_view(oldest);
   }
 }

@@ -11,9 +11,11 @@
 
 enum { VIEW_KEY_WORK_BYTES = 128 }; /* the cost of finding a key, as a number of bytes written */
 
-/* The first member of a route's own struct. The route sets `write`, and this module sets the rest. */
+/* The first member of a route's own struct. The route sets the first three members, and this module sets the rest. */
 struct view_response {
   enum http_next (*write)(struct view_response *response, struct buffer *out); /* appends the next piece */
+  void (*release)(struct view_response *response); /* optional; frees what the route owns, when the view goes */
+  const char *content_type;                        /* NULL: JSON */
   struct httpapi *api;
   struct http_exchange *exchange;
   struct access_pass pass;
@@ -22,14 +24,17 @@ struct view_response {
   struct buffer scratch; /* for `write` */
   bool has_begun;
   struct kvsm_view *view; /* NULL before the first piece, and after the view was taken away */
+  uint64_t own_bytes;     /* the part of gate_view_bytes that the request has caused itself */
   struct list link;       /* link in httpapi.view_responses while there is a view */
 };
 
 /* Does the checks of a read for a request that has come by the route of a write. Returns a call for call_read, or NULL
  * if the request was refused or is held. */
 struct call *view_response_admit(const struct request *request, const struct command *command, call_reader *finish);
-/* Starts the response, in the `finish` of such a call. Takes `response`, which must come from xcalloc. */
+/* Starts the response, in the `finish` of such a call. Takes `response`, which must come from the heap. */
 void view_response_send(struct call *call, struct view_response *response);
+/* The same in the `finish` of a write, for a view that the route has taken. Takes `view`. */
+void view_response_send_written(struct call *call, struct view_response *response, struct kvsm_view *view);
 /* Takes the views from the oldest responses if these keep too much memory. Call this once per turn. */
 void view_responses_trim(struct httpapi *api);
 

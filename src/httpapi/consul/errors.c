@@ -11,7 +11,9 @@ int consul_http_status(enum err_code code) {
   return code == ERR_UNAUTHORIZED ? 403 : api_http_status(code);
 }
 
-const char *consul_append_error(struct buffer *out, enum err_code code, const char *text) {
+const char *consul_append_error(struct http_exchange *exchange, struct buffer *out, enum err_code code,
+                                const char *text) {
+  (void)exchange;
   if (api_is_leaderless(code)) buffer_append_text(out, "No cluster leader: ");
   if (code == ERR_UNAUTHORIZED) buffer_append_text(out, "ACL not found: ");
   if (code == ERR_FORBIDDEN) buffer_append_text(out, "Permission denied: ");
@@ -24,7 +26,7 @@ void consul_write_error(struct httpapi *api, struct http_exchange *exchange, con
   /* Retry-After also tells a forwarding member that nothing was done; see calls/leader.c. */
   bool try_again = api_is_leaderless(code) || code == ERR_OVERLOADED || code == ERR_TOO_MANY_REQUESTS;
   buffer_clear(&api->reply);
-  consul_append_error(&api->reply, code, error->text);
+  consul_append_error(exchange, &api->reply, code, error->text);
   http_exchange_reply(exchange, consul_http_status(code), CONSUL_TEXT,
                       api_headers(api, 0, try_again ? HTTP_RETRY_AFTER : ""), buffer_view(&api->reply));
 }

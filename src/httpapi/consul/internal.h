@@ -90,7 +90,8 @@ void consul_write_error(struct httpapi *api, struct http_exchange *exchange, con
 void consul_refuse_path(struct httpapi *api, struct http_exchange *exchange);
 /* Appends the text of an error. It begins with the words that Consul has for this error, because clients look for
  * them. Returns the media type. */
-const char *consul_append_error(struct buffer *out, enum err_code code, const char *text);
+const char *consul_append_error(struct http_exchange *exchange, struct buffer *out, enum err_code code,
+                                const char *text);
 /* Appends Consul's text for the failure of an operation. */
 void consul_append_failure(struct buffer *out, const struct consul_op *op, const struct consul_result *result);
 

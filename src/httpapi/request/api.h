@@ -123,6 +123,7 @@ struct httpapi {
   size_t idle_count;
   uint64_t tokens_index;      /* the result of access_refresh in the last turn */
   enum status contact;        /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
+  uint64_t relayed_index;     /* the highest X-Raft-Index in the responses that this node has relayed */
   struct list view_responses; /* struct view_response: those that have a view, oldest first */
   struct read_memory read_memory;
   struct access_list *access; /* owned; the access tokens; NULL without --tokens */

@@ -29,10 +29,13 @@ struct dialect_guard {
 
 struct dialect {
   const char *path_prefix; /* the beginning of all its paths; NULL: it has the paths that no other dialect has */
+  /* Optional. If a path is another name for the path of a route, appends that path to `out`, and returns true. */
+  bool (*rename_path)(struct bytes path, struct buffer *out);
 
   /* The token. All routes also take it from Authorization and from the cookie; see access/access.h. */
   const char *token_header; /* valid for the routes of all dialects */
   const char *token_param;  /* a query parameter, valid below `path_prefix`; NULL: none */
+  bool takes_bare_token;    /* its routes also take the header Authorization without a scheme */
   /* Like access_check_command, for a command with RIGHTS_OF_DIALECT. NULL: its routes make no such commands. */
   bool (*check_rights)(const struct request *request, const struct command *command);
 
@@ -47,9 +50,11 @@ struct dialect {
   /* The errors. */
   int (*http_status)(enum err_code code);
   void (*write_error)(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error);
-  /* Appends the body of an error, and returns its media type. */
-  const char *(*append_error)(struct buffer *out, enum err_code code, const char *text);
+  /* Appends an error as the body of a response in pieces, and returns its media type. */
+  const char *(*append_error)(struct http_exchange *exchange, struct buffer *out, enum err_code code, const char *text);
   void (*refuse_path)(struct httpapi *api, struct http_exchange *exchange); /* responds to a path without a route */
+  /* Also the errors before the admission, such as a body that is too large. false: the first dialect writes these. */
+  bool writes_all_errors;
 
   /* The leader; see calls/leader.h. */
   /* true: clients know one address, and follow no redirects. A follower relays each write, and a request that finds no

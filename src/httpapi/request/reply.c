@@ -75,8 +75,7 @@ int api_http_status(enum err_code code) {
   return 500;
 }
 
-/* Returns the error code for an HTTP status, for errors that http/connection.c detects. */
-static enum err_code code_of_http_status(int status) {
+enum err_code api_code_of_status(int status) {
   switch (status) {
   case 403:
     return ERR_FORBIDDEN;
@@ -153,7 +152,7 @@ void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, e
 enum http_next api_fail_piece(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,
                               struct buffer *out) {
   const struct dialect *dialect = dialect_of(api, exchange);
-  http_exchange_change_head(exchange, dialect->http_status(code), dialect->append_error(out, code, text));
+  http_exchange_change_head(exchange, dialect->http_status(code), dialect->append_error(exchange, out, code, text));
   return HTTP_NEXT_LAST;
 }
 
@@ -171,6 +170,6 @@ void api_connection_error(void *context, int status, const char *text, struct bu
   (void)context;
   /* OpenTofu splits its state when it finds these words in a response. */
   error_set(&why, STATUS_INVALID, "%s%s", text, status == 413 ? "; the request is too large" : "");
-  json_write_error(out, err_code_name(code_of_http_status(status)), why.text);
+  json_write_error(out, err_code_name(api_code_of_status(status)), why.text);
   buffer_append_byte(out, '}');
 }

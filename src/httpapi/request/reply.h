@@ -11,6 +11,7 @@
 #define API_JSON    "application/json"
 #define API_RAW     "application/octet-stream"
 
+#define API_NO_TOKEN      "token: missing; send the header `Authorization: Bearer SECRET` or `X-Token: SECRET`"
 #define API_UNKNOWN_TOKEN "token: unknown or expired; check the secret, or ask an admin for a new one"
 #define API_EMPTY_RANGE   "is greater than max, so no sum would be allowed"
 #define API_NO_LEASE      "lease: does not exist; it may have expired or been released"
@@ -19,6 +20,8 @@
 bool request_refuse(const struct request *request, enum err_code code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 int api_http_status(enum err_code code);
+/* Returns the error code for an HTTP status, for errors that http/connection.c detects. */
+enum err_code api_code_of_status(int status);
 /* Returns whether an error says that nothing was done, because this node knows of no working leader. */
 static inline bool api_is_leaderless(enum err_code code) {
   return code == ERR_NO_LEADER || code == ERR_NOT_LEADER || code == ERR_NO_QUORUM;

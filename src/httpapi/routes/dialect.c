@@ -56,7 +56,9 @@ static void write_error(struct httpapi *api, struct http_exchange *exchange, con
     http_exchange_reply(exchange, status, API_JSON, buffer_view(&api->extra), buffer_view(&api->reply));
 }
 
-static const char *append_error(struct buffer *out, enum err_code code, const char *text) {
+static const char *append_error(struct http_exchange *exchange, struct buffer *out, enum err_code code,
+                                const char *text) {
+  (void)exchange;
   json_write_error(out, err_code_name(code), text);
   buffer_append_byte(out, '}');
   return API_JSON;

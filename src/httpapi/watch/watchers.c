@@ -5,11 +5,7 @@
 
 #include <stdlib.h>
 
-enum {
-  /* Deadlines are rounded up to a multiple of this time, so that connections are scanned less often. */
-  DEADLINE_STEP_MS = 250,
-  CHANGE_WORK_BYTES = 16 /* the cost of comparing a change with the filter, as a number of bytes written */
-};
+enum { CHANGE_WORK_BYTES = 16 }; /* the cost of comparing a change with the filter, as a number of bytes written */
 
 /* The number of changes for which one turn wakes the watchers. One command can have millions of changes. The number is
  * greater than what a turn can apply, so waking does not fall behind. */
@@ -45,6 +41,7 @@ static void end_wait(struct watcher *watcher, uint64_t seen) {
 
 static void wake(struct watcher *watcher, uint64_t seen) {
   end_wait(watcher, seen);
+  if (watcher->changed != NULL) watcher->changed(watcher->context);
   http_exchange_wake(watcher->exchange);
 }
 
@@ -95,22 +92,37 @@ bool watchers_wake_changed(struct httpapi *api) {
   return false;
 }
 
+bool watchers_are_woken(const struct httpapi *api) {
+  return api->watchers->woken_index == history_last(gate_history(api->dkv));
+}
+
 /* ---- one watcher ---- */
 
-struct watcher *watch_begin(const struct call *call, struct bytes key, bool is_prefix, uint64_t after,
-                            uint64_t wait_ms) {
-  struct httpapi *api = call->api;
+struct watcher *watch_open(struct httpapi *api, struct http_exchange *exchange, struct bytes key, bool is_prefix,
+                           uint64_t after) {
   struct watcher *watcher = xmalloc(sizeof *watcher);
   *watcher = (struct watcher){.api = api,
-                              .exchange = call->exchange,
+                              .exchange = exchange,
                               .filter = filters_use(api->watchers->filters, key, is_prefix),
-                              .pass = call->read.pass,
+                              .deadline_ms = UINT64_MAX,
                               .seen = after};
-  watch_set_deadline(watcher, wait_ms);
   list_push_back(&api->watchers->all, &watcher->link);
   list_init(&watcher->filter_link);
   api->metrics.watchers++;
   return watcher;
+}
+
+struct watcher *watch_begin(const struct call *call, struct bytes key, bool is_prefix, uint64_t after,
+                            uint64_t wait_ms) {
+  struct watcher *watcher = watch_open(call->api, call->exchange, key, is_prefix, after);
+  watcher->pass = call->read.pass;
+  watch_set_deadline(watcher, wait_ms);
+  return watcher;
+}
+
+void watch_on_change(struct watcher *watcher, void (*changed)(void *context), void *context) {
+  watcher->changed = changed;
+  watcher->context = context;
 }
 
 void watch_end(struct watcher *watcher) {
@@ -127,7 +139,8 @@ struct bytes watch_key(const struct watcher *watcher) {
 
 void watch_set_deadline(struct watcher *watcher, uint64_t wait_ms) {
   uint64_t at_ms = dkv_now_ms(watcher->api->dkv) + wait_ms;
-  watcher->deadline_ms = wait_ms == 0 ? at_ms : (at_ms + DEADLINE_STEP_MS - 1) / DEADLINE_STEP_MS * DEADLINE_STEP_MS;
+  watcher->deadline_ms =
+      wait_ms == 0 ? at_ms : (at_ms + WATCH_DEADLINE_STEP_MS - 1) / WATCH_DEADLINE_STEP_MS * WATCH_DEADLINE_STEP_MS;
 }
 
 bool watch_can_wait(const struct watcher *watcher) {
@@ -157,10 +170,14 @@ bool watch_skip_until(struct watcher *watcher, uint64_t index) {
 
 /* ---- reading the changes ---- */
 
+uint64_t watch_resume(struct watcher *watcher) {
+  if (!list_empty(&watcher->filter_link)) end_wait(watcher, watcher->api->watchers->woken_index);
+  return watcher->seen;
+}
+
 bool watch_walk_begin(struct watch_walk *walk, struct watcher *watcher) {
   const struct history *history = gate_history(watcher->api->dkv);
-  if (!list_empty(&watcher->filter_link)) end_wait(watcher, watcher->api->watchers->woken_index);
-  if (watcher->seen < history_start(history)) return false;
+  if (watch_resume(watcher) < history_start(history)) return false;
   *walk =
       (struct watch_walk){.watcher = watcher, .history = history, .next_number = history_find(history, watcher->seen)};
   return true;

@@ -11,6 +11,9 @@
 
 #include "httpapi/calls/call.h"
 
+/* Deadlines are rounded to a multiple of this time, so that connections are scanned less often. */
+enum { WATCH_DEADLINE_STEP_MS = 250 };
+
 /* ---- all watchers of a node ---- */
 
 struct watchers *watchers_create(uint64_t seed);  /* returns owned */
@@ -18,6 +21,8 @@ void watchers_destroy(struct watchers *watchers); /* end all watchers first */
 /* Wakes the watchers of the keys that have changed. Returns true if changes are left for the next turn. */
 bool watchers_wake_changed(struct httpapi *api);
 void watchers_wake_all(const struct httpapi *api);
+/* Returns whether the watchers of all applied changes were woken. */
+bool watchers_are_woken(const struct httpapi *api);
 
 /* ---- one watcher ---- */
 
@@ -29,14 +34,21 @@ struct watcher {
   struct http_exchange *exchange;
   struct filter *filter;
   struct access_pass pass;
-  uint64_t seen;        /* log index up to which the watcher has passed all changes */
-  size_t at;            /* offset of the current change in the next record */
-  uint64_t deadline_ms; /* end of the wait */
+  uint64_t seen;                  /* log index up to which the watcher has passed all changes */
+  size_t at;                      /* offset of the current change in the next record */
+  uint64_t deadline_ms;           /* end of the wait */
+  void (*changed)(void *context); /* see watch_on_change */
+  void *context;
 };
 
 /* Begins to watch for changes after the index `after`, for the exchange and the token of a read. Returns owned. */
 struct watcher *watch_begin(const struct call *call, struct bytes key, bool is_prefix, uint64_t after,
                             uint64_t wait_ms);
+/* Like watch_begin, for one of several watchers of a response. It has no token and no deadline. */
+struct watcher *watch_open(struct httpapi *api, struct http_exchange *exchange, struct bytes key, bool is_prefix,
+                           uint64_t after);
+/* Sets a function that runs when a change, or a gap in the history, ends the wait of this watcher. */
+void watch_on_change(struct watcher *watcher, void (*changed)(void *context), void *context);
 void watch_end(struct watcher *watcher);               /* takes */
 struct bytes watch_key(const struct watcher *watcher); /* the key or prefix; borrowed */
 void watch_set_deadline(struct watcher *watcher, uint64_t wait_ms);
@@ -61,6 +73,9 @@ void watch_skip_history(struct watcher *watcher);
 bool watch_skip_until(struct watcher *watcher, uint64_t index);
 
 /* ---- reading the changes ---- */
+
+/* Ends the wait of a watcher, if it waits. Returns the index up to which it has passed all changes. */
+uint64_t watch_resume(struct watcher *watcher);
 
 /* Moves a watcher through the history, during one piece of its response. */
 struct watch_walk {

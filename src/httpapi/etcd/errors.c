@@ -1,0 +1,128 @@
+/* Errors in the form that etcd's clients understand. They decide by the code and the exact text whether to retry, to
+ * log in again, or to read all keys again. Where etcd's text replaces ours, the header X-Cause has ours. */
+#include "base/encoding.h"
+#include "httpapi/access/audit.h"
+#include "httpapi/etcd/internal.h"
+
+enum grpc_code {
+  GRPC_INVALID_ARGUMENT = 3,
+  GRPC_DEADLINE_EXCEEDED = 4,
+  GRPC_NOT_FOUND = 5,
+  GRPC_PERMISSION_DENIED = 7,
+  GRPC_RESOURCE_EXHAUSTED = 8,
+  GRPC_FAILED_PRECONDITION = 9,
+  GRPC_OUT_OF_RANGE = 11,
+  GRPC_UNIMPLEMENTED = 12,
+  GRPC_INTERNAL = 13,
+  GRPC_UNAVAILABLE = 14,
+  GRPC_UNAUTHENTICATED = 16
+};
+
+static const struct error_row {
+  enum grpc_code code;
+  int status;
+  const char *text; /* NULL: our text */
+} error_rows[ERR_INTERNAL + 1] = {
+    [ERR_BAD_REQUEST] = {GRPC_INVALID_ARGUMENT, 400, NULL},
+    [ERR_NOT_FOUND] = {GRPC_INVALID_ARGUMENT, 400, ETCD_TEXT "key not found"},
+    [ERR_TOO_LARGE] = {GRPC_INVALID_ARGUMENT, 400, ETCD_TEXT "request is too large"},
+    [ERR_REQUEST_TIMEOUT] = {GRPC_DEADLINE_EXCEEDED, 408, NULL},
+    [ERR_LEASE_NOT_FOUND] = {GRPC_NOT_FOUND, 404, ETCD_TEXT "requested lease not found"},
+    [ERR_FORBIDDEN] = {GRPC_PERMISSION_DENIED, 403, ETCD_TEXT "permission denied"},
+    [ERR_FOREIGN_SITE] = {GRPC_PERMISSION_DENIED, 403, NULL},
+    [ERR_TOO_MANY_REQUESTS] = {GRPC_RESOURCE_EXHAUSTED, 429, ETCD_TEXT "too many requests"},
+    /* A 429 would throttle the client, although these two are not its fault. */
+    [ERR_OVERLOADED] = {GRPC_RESOURCE_EXHAUSTED, 503, ETCD_TEXT "too many requests"},
+    [ERR_DISK_FULL] = {GRPC_RESOURCE_EXHAUSTED, 507, ETCD_TEXT "mvcc: database space exceeded"},
+    [ERR_CONDITION_FAILED] = {GRPC_FAILED_PRECONDITION, 412, NULL},
+    [ERR_OTHER_CLUSTER] = {GRPC_FAILED_PRECONDITION, 412, NULL},
+    [ERR_COMPACTED] = {GRPC_OUT_OF_RANGE, 400, ETCD_TEXT "mvcc: required revision has been compacted"},
+    [ERR_OUT_OF_RANGE] = {GRPC_OUT_OF_RANGE, 400, ETCD_TEXT "mvcc: required revision is a future revision"},
+    [ERR_UNSUPPORTED] = {GRPC_UNIMPLEMENTED, 501, NULL},
+    [ERR_NO_LEADER] = {GRPC_UNAVAILABLE, 503, ETCD_TEXT "no leader"},
+    [ERR_NOT_LEADER] = {GRPC_UNAVAILABLE, 503, ETCD_TEXT "no leader"},
+    [ERR_NO_QUORUM] = {GRPC_UNAVAILABLE, 503, ETCD_TEXT "no leader"},
+    [ERR_TIMEOUT] = {GRPC_UNAVAILABLE, 503, ETCD_TEXT "request timed out"},
+    [ERR_NOT_READY] = {GRPC_UNAVAILABLE, 503, NULL},
+    [ERR_REMOVED] = {GRPC_UNAVAILABLE, 503, NULL},
+    [ERR_UNAUTHORIZED] = {GRPC_UNAUTHENTICATED, 401, ETCD_TEXT "invalid auth token"},
+    [ERR_INTERNAL] = {GRPC_INTERNAL, 500, NULL},
+};
+
+static struct error_row translate(enum err_code code, const char *text) {
+  struct error_row row = error_rows[error_rows[code].status != 0 ? code : ERR_INTERNAL];
+  if (row.text == NULL || strncmp(text, ETCD_TEXT, strlen(ETCD_TEXT)) == 0) row.text = text;
+  return row;
+}
+
+int etcd_http_status(enum err_code code) {
+  return translate(code, "").status;
+}
+
+static void append_text(struct buffer *out, const char *before, const char *text) {
+  buffer_append_text(out, before);
+  json_write_string(out, bytes_make(text, utf8_valid_prefix(bytes_of(text))));
+}
+
+static void append_row(struct buffer *out, struct error_row row) {
+  append_text(out, "{\"error\":", row.text);
+  append_text(out, ",\"message\":", row.text);
+  buffer_append_format(out, ",\"code\":%d}", row.code);
+}
+
+/* Appends a header line. The text can have a client's key, so all but printable ASCII is percent-encoded. */
+static void append_line(struct buffer *out, const char *before, const char *text) {
+  buffer_append_text(out, before);
+  for (const uint8_t *at = (const uint8_t *)text; *at != '\0'; at++) {
+    if (*at < ' ' || *at > '~' || *at == '%')
+      buffer_append_format(out, "%%%02X", *at);
+    else
+      buffer_append_byte(out, *at);
+  }
+  buffer_append_text(out, "\r\n");
+}
+
+const char *etcd_append_error(struct http_exchange *exchange, struct buffer *out, enum err_code code,
+                              const char *text) {
+  struct error_row row = translate(code, text);
+  struct buffer lines = {0};
+  if (row.text != text) append_line(&lines, "X-Cause: ", text);
+  http_exchange_add_headers(exchange, buffer_view(&lines));
+  buffer_deinit(&lines);
+  append_row(out, row);
+  return API_JSON;
+}
+
+static void reply_row(struct httpapi *api, struct http_exchange *exchange, struct error_row row, const char *cause,
+                      const char *extra) {
+  api_headers(api, 0, extra);
+  if (row.text != cause) append_line(&api->extra, "X-Cause: ", cause);
+  buffer_clear(&api->reply);
+  append_row(&api->reply, row);
+  http_exchange_reply(exchange, row.status, API_JSON, buffer_view(&api->extra), buffer_view(&api->reply));
+}
+
+void etcd_write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error) {
+  struct error_row row = translate(error->code, error->text);
+  if (error->code == ERR_UNAUTHORIZED && strcmp(error->text, API_NO_TOKEN) == 0) {
+    row = translate(ERR_BAD_REQUEST, ETCD_TEXT "user name is empty");
+    audit_refusal(exchange, 401);
+  }
+  /* With 503, Retry-After also tells a forwarding member that there is no leader; see calls/leader.c. */
+  bool try_again = api_is_leaderless(error->code) || error->code == ERR_TOO_MANY_REQUESTS;
+  reply_row(api, exchange, row, error->text, try_again ? HTTP_RETRY_AFTER : "");
+}
+
+void etcd_refuse_path(struct httpapi *api, struct http_exchange *exchange) {
+  static const char text[] = "kvserver does not know this call; etcd.md in the manual lists the supported ones";
+  reply_row(api, exchange, (struct error_row){GRPC_UNIMPLEMENTED, 404, text}, text, "");
+}
+
+enum http_next etcd_fail_stream(enum err_code code, const char *text, struct buffer *out) {
+  struct error_row row = translate(code, text);
+  buffer_append_format(out, "{\"error\":{\"grpc_code\":%d,\"http_code\":%d", row.code, row.status);
+  append_text(out, ",\"message\":", row.text);
+  append_text(out, ",\"http_status\":", http_reason(row.status));
+  buffer_append_text(out, "}}\n");
+  return HTTP_NEXT_LAST;
+}

@@ -1,0 +1,101 @@
+#include "httpapi/etcd/events.h"
+
+enum { CHANGE_WORK_BYTES = 16 }; /* the cost of passing a change, as a number of bytes written */
+
+/* A batch of up to this size is written in one piece, because etcd3gw parses each chunk of the response by itself. It
+ * has room for a value of 1 MiB with its previous value. */
+#define WHOLE_BYTES_MAX (40 * API_STEP_BYTES)
+
+struct event {
+  uint64_t type;
+  struct entry entry;
+  struct entry previous; /* its versions are 0 if the event has none */
+  uint64_t bytes;
+};
+
+static bool matches(const struct event_filter *filter, const struct change *change) {
+  return !(change->kind == CHANGE_PUT ? filter->skips_puts : filter->skips_deletes) &&
+         key_range_has(filter->range, change->key);
+}
+
+/* Returns false if the history no longer has the previous entry. */
+static bool make_event(const struct batch *batch, uint64_t index, const struct change *change, struct event *out) {
+  *out = (struct event){
+      .type = change->kind == CHANGE_PUT ? EVENT_TYPE_PUT : EVENT_TYPE_DELETE,
+      .entry = {change->key,
+                change->value,
+                {.created = change->created, .modified = index, .writes = change->writes, .lease = change->lease}}};
+  if (index > batch->filter->previous_after && !history_previous(batch->history, index, change, &out->previous))
+    return false;
+  out->bytes = pb_number_bytes(out->type) + etcd_entry_bytes(&out->entry);
+  if (out->previous.versions.modified != 0) out->bytes += etcd_entry_bytes(&out->previous);
+  return true;
+}
+
+static bool is_lost(const struct batch *batch, const struct history_cursor *cursor) {
+  return cursor->passed < history_start(batch->history);
+}
+
+uint64_t batch_first_revision(const struct history *history, const struct event_filter *filter) {
+  return 1 + (filter->previous_after != UINT64_MAX ? history_past_start(history) : history_start(history));
+}
+
+void batch_begin(struct batch *batch, const struct history *history, const struct event_filter *filter,
+                 uint64_t after) {
+  *batch = (struct batch){
+      .history = history, .filter = filter, .until = history_last(history), .measured = history_seek(history, after)};
+}
+
+enum batch_progress batch_measure(struct batch *batch, size_t *work_bytes) {
+  const size_t step_bytes = API_STEP_BYTES;
+  struct history_cursor *cursor = &batch->measured;
+  struct change change;
+  struct event event;
+  if (is_lost(batch, batch->bytes > 0 ? &batch->written : cursor)) return BATCH_COMPACTED;
+  do {
+    if (batch->bytes == 0) batch->written = *cursor;
+    if (!history_next(batch->history, cursor, batch->until, &change)) return BATCH_DONE;
+    if (matches(batch->filter, &change)) {
+      if (!make_event(batch, cursor->index, &change, &event)) return BATCH_COMPACTED;
+      batch->bytes += pb_sized_bytes(event.bytes);
+      batch->revision = cursor->index;
+    }
+    *work_bytes += CHANGE_WORK_BYTES;
+    if (batch->bytes >= step_bytes || *work_bytes >= step_bytes) batch->until = cursor->index;
+  } while (*work_bytes < step_bytes);
+  return BATCH_MORE;
+}
+
+/* Returns false if the message is full before the end of the event. */
+static bool write_event(struct batch *batch, const struct event *event, struct buffer *message, size_t bytes_max) {
+  if (batch->next == EVENT_HEAD) {
+    pb_append_head(message, F_WATCH_REPLY_EVENTS, PB_SIZED, event->bytes);
+    pb_append_number(message, F_EVENT_TYPE, event->type);
+    batch->next = EVENT_ENTRY;
+  }
+  if (batch->next == EVENT_ENTRY && !etcd_append_entry(message, F_EVENT_KV, &event->entry, &batch->entry_at, bytes_max))
+    return false;
+  batch->next = EVENT_PREVIOUS;
+  if (event->previous.versions.modified != 0 &&
+      !etcd_append_entry(message, F_EVENT_PREV_KV, &event->previous, &batch->entry_at, bytes_max))
+    return false;
+  batch->next = EVENT_HEAD;
+  return true;
+}
+
+enum batch_progress batch_write(struct batch *batch, struct buffer *message) {
+  const size_t step_bytes = batch->bytes <= WHOLE_BYTES_MAX ? 2 * WHOLE_BYTES_MAX : API_STEP_BYTES;
+  struct change change;
+  struct event event;
+  if (is_lost(batch, &batch->written)) return BATCH_COMPACTED;
+  for (size_t work_bytes = 0; message->len + work_bytes < step_bytes; work_bytes += CHANGE_WORK_BYTES) {
+    struct history_cursor next = batch->written;
+    if (!history_next(batch->history, &next, batch->revision, &change)) return BATCH_DONE;
+    if (matches(batch->filter, &change)) {
+      if (!make_event(batch, next.index, &change, &event)) return BATCH_COMPACTED;
+      if (!write_event(batch, &event, message, step_bytes)) break;
+    }
+    batch->written = next;
+  }
+  return BATCH_MORE;
+}

@@ -1,0 +1,39 @@
+/* A batch is the events of one watch that go into one message: those of one or more whole revisions. It is measured and
+ * then written, both in steps from the history, so a revision of any size needs no memory. Only the loop thread may use
+ * this module. */
+#ifndef KV_HTTPAPI_ETCD_EVENTS_H
+#define KV_HTTPAPI_ETCD_EVENTS_H
+
+#include "httpapi/etcd/internal.h"
+
+/* Which events a watch gets. */
+struct event_filter {
+  struct key_range range;
+  bool skips_puts, skips_deletes;
+  uint64_t previous_after; /* events after this revision have prev_kv; UINT64_MAX: none has */
+};
+
+struct batch {
+  const struct history *history;
+  const struct event_filter *filter;
+  uint64_t until;                                        /* the batch covers all changes up to this index */
+  uint64_t bytes;                                        /* of the events, as fields; 0: there are none */
+  uint64_t revision;                                     /* of the last event */
+  struct history_cursor measured;                        /* before the next change to measure */
+  struct history_cursor written;                         /* before the next change to write */
+  enum { EVENT_HEAD, EVENT_ENTRY, EVENT_PREVIOUS } next; /* the next part of this change */
+  size_t entry_at;
+};
+
+enum batch_progress { BATCH_MORE, BATCH_DONE, BATCH_COMPACTED /* the history no longer has what the batch needs */ };
+
+/* Begins a batch for the changes after an index. Keeps `history` and `filter`. */
+void batch_begin(struct batch *batch, const struct history *history, const struct event_filter *filter, uint64_t after);
+/* Sets `until`, `bytes` and `revision`. Adds its cost to *work_bytes, and stops when that has reached API_STEP_BYTES. */
+enum batch_progress batch_measure(struct batch *batch, size_t *work_bytes);
+/* Appends the next events. */
+enum batch_progress batch_write(struct batch *batch, struct buffer *message);
+/* Returns the first revision at which a watch with this filter is sure to find its events. */
+uint64_t batch_first_revision(const struct history *history, const struct event_filter *filter);
+
+#endif

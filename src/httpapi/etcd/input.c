@@ -1,0 +1,126 @@
+/* Makes a checked protobuf message from the body of a request, and calls the function of its route. */
+#include "httpapi/input/input.h"
+#include "base/check.h"
+#include "httpapi/etcd/internal.h"
+
+#include <stdlib.h>
+
+enum { STREAM_BODY_BYTES_MAX = 1 << 20 };
+
+void etcd_read(const struct request *request, struct pb_fields *out) {
+  const struct etcd_call *call = request->route->details;
+  pb_read(call->request, etcd_of(request->api)->message, out);
+}
+
+struct key_range etcd_range(struct bytes key, struct bytes range_end) {
+  bool is_endless = range_end.len == 1 && range_end.data[0] == 0;
+  return (struct key_range){key, is_endless ? bytes_of(KEY_RANGE_TOP) : range_end};
+}
+
+/* ---- JSON ---- */
+
+struct json_input {
+  struct request request;
+  const struct etcd_call *call;
+  struct bytes rest;        /* the text after the current object */
+  struct json_reader *json; /* owned; reads the current object; NULL: none */
+  struct gateway_reader reader;
+  struct buffer messages;
+  size_t begun; /* where the current message begins */
+};
+
+/* etcd ignores unknown fields. But a write must not lose its lease or its condition to a typing error. */
+static const char *judge_field(struct gateway_reader *reader, enum message_type type, struct bytes name) {
+  const struct request *request = &CONTAINER_OF(reader, struct json_input, reader)->request;
+  bool writes = route_writes(request->route);
+  char shown[INPUT_SHOWN_BYTES];
+  input_show(name, shown);
+  for (const struct field_row *row = field_rows[type]; row < field_rows[type] + FIELD_SLOTS; row++) {
+    if (row->name == NULL || name_distance(name, bytes_of(row->name)) > (writes ? 1 : 0)) continue;
+    error_set(&reader->message, STATUS_INVALID, "%s: unknown field (did you mean %s?)", shown, row->name);
+    return reader->message.text;
+  }
+  if (!writes || field_by_name(MESSAGE_COMPARE, name) != NULL) { /* Patroni repeats its comparison in a put */
+    input_ignore(request, name);
+  } else if (!input_judge(request, NULL, name, &reader->message)) {
+    error_set(&reader->message, STATUS_INVALID, "%s: not a field of this call; see etcd.md in the manual", shown);
+    return reader->message.text;
+  }
+  return NULL;
+}
+
+/* Returns false if the body has no further object. */
+static bool begin_object(struct json_input *input, size_t *read_bytes) {
+  struct bytes text = input->rest;
+  if (input->call->kind == CALL_STREAM)
+    text = gateway_next_object(&input->rest);
+  else
+    input->rest.len = 0;
+  if (text.len == 0) return false;
+  *read_bytes += text.len;
+  input->begun = input->call->kind == CALL_STREAM ? pb_begin(&input->messages, 1) : 0;
+  input->reader =
+      (struct gateway_reader){.type = input->call->request, .out = &input->messages, .unknown = judge_field};
+  input->json = json_reader_create(text, &gateway_events, &input->reader);
+  return true;
+}
+
+static enum json_progress read_objects(struct json_input *input, struct error *why) {
+  struct buffer *messages = &input->messages;
+  for (size_t read_bytes = 0; read_bytes < API_STEP_BYTES;) {
+    if (input->json == NULL && !begin_object(input, &read_bytes)) return JSON_DONE;
+    enum json_progress progress = json_reader_run(input->json, API_STEP_BYTES, why);
+    if (progress != JSON_DONE) return progress;
+    json_reader_destroy(input->json);
+    input->json = NULL;
+    const char *fault =
+        pb_check(input->call->request, bytes_make(messages->data + input->begun, messages->len - input->begun));
+    if (fault != NULL) {
+      error_set(why, STATUS_INVALID, "%s", fault);
+      return JSON_FAILED;
+    }
+    if (input->call->kind == CALL_STREAM) pb_end(messages, input->begun);
+  }
+  return JSON_MORE;
+}
+
+/* Reads a part of the body. A large body takes several steps, so that other connections are served in between. */
+static void read_step(void *context, const struct http_message *message) {
+  struct json_input *input = context;
+  struct request *request = &input->request;
+  struct error why = {"the connection is closed"};
+  enum json_progress progress = message != NULL ? read_objects(input, &why) : JSON_FAILED;
+  if (progress == JSON_MORE) {
+    http_exchange_yield(request->exchange, read_step, input);
+    return;
+  }
+  etcd_of(request->api)->message = buffer_view(&input->messages);
+  if (progress == JSON_DONE)
+    access_resume(request, request->route->handle);
+  else
+    request_refuse(request, ERR_BAD_REQUEST, "%s", message != NULL ? body_json_fault(message->body, &why) : why.text);
+  json_reader_destroy(input->json);
+  buffer_deinit(&input->messages);
+  free(input);
+}
+
+static void decode_json(struct request *request, const struct etcd_call *call) {
+  if (call->kind == CALL_STREAM && request->http->body.len > STREAM_BODY_BYTES_MAX) {
+    request_refuse(request, ERR_TOO_LARGE, "the requests of a stream are longer than %d bytes", STREAM_BODY_BYTES_MAX);
+    return;
+  }
+  struct json_input *input = xcalloc(1, sizeof *input);
+  input->request = *request;
+  input->call = call;
+  input->rest = body_json_text(request->http->body);
+  buffer_reserve(&input->messages, 0);
+  read_step(input, request->http);
+}
+
+void etcd_decode(struct request *request) {
+  const struct etcd_call *call = request->route->details;
+  if (call == NULL)
+    request->route->handle(request);
+  else if (input_check_query(request))
+    decode_json(request, call);
+}

@@ -1,0 +1,99 @@
+/* What the files of etcd's API share; see etcd.h. */
+#ifndef KV_HTTPAPI_ETCD_INTERNAL_H
+#define KV_HTTPAPI_ETCD_INTERNAL_H
+
+#include "httpapi/calls/call.h"
+#include "httpapi/etcd/etcd.h"
+#include "httpapi/etcd/wire/gateway.h"
+
+/* Kubernetes asks for progress, and so can list from its cache, only from 3.5.13 on. */
+#define ETCD_VERSION         "3.5.21"
+#define ETCD_CLUSTER_VERSION "3.5.0"
+
+/* Clients compare the texts of errors. A text with this beginning reaches the client unchanged. */
+#define ETCD_TEXT      "etcdserver: "
+#define ETCD_NO_MEMORY "the reads of this node need too much memory; ask for fewer keys, or try again later"
+
+/* route.details of a call. */
+struct etcd_call {
+  enum message_type request;
+  enum message_type response;
+  enum { CALL_UNARY, CALL_REPEATED /* a stream with one response for each request */, CALL_STREAM } kind;
+};
+
+/* The state of the dialect. */
+struct etcd {
+  /* The message of the request whose route is running. For CALL_STREAM: its messages, each as a field of protobuf. */
+  struct bytes message;
+  struct buffer scratch; /* for a response, until it is passed to output.c */
+
+  bool knows_node; /* the next three numbers were read in this turn */
+  uint64_t cluster, member, term;
+
+  size_t watches; /* their total weight; see watch.c */
+  uint32_t client_watches[CLIENT_HASHES];
+};
+
+static inline struct etcd *etcd_of(const struct httpapi *api) {
+  return api_dialect_state(api, &etcd_dialect);
+}
+
+/* ---- input.c ---- */
+
+void etcd_decode(struct request *request);
+/* Reads the fields of the request's message. */
+void etcd_read(const struct request *request, struct pb_fields *out);
+/* Returns the range that a key and a range_end stand for. */
+struct key_range etcd_range(struct bytes key, struct bytes range_end);
+
+/* ---- output.c ---- */
+
+/* Returns etcd.scratch, empty. */
+struct buffer *etcd_scratch(struct httpapi *api);
+void etcd_append_header(struct httpapi *api, uint64_t revision, struct buffer *message);
+/* Returns etcd.scratch, with a header for the last change. */
+struct buffer *etcd_begin_message(struct httpapi *api);
+/* Responds with a whole message. `index` is the log index of a write, or 0. */
+void etcd_reply(struct httpapi *api, struct http_exchange *exchange, uint64_t index, const struct buffer *message);
+
+/* Writes the messages of a response in pieces. */
+struct etcd_output {
+  const struct etcd_call *call;
+  const char *content_type;
+  uint64_t left; /* the bytes of the current message that are still to come */
+  struct gateway_writer json;
+};
+void etcd_output_init(struct etcd_output *output, struct httpapi *api, const struct http_exchange *exchange);
+void etcd_output_begin(struct etcd_output *output, uint64_t message_bytes, struct buffer *out);
+/* Writes the next part of the message; gateway_write says where a part can end. */
+void etcd_output_write(struct etcd_output *output, struct bytes part, struct buffer *out);
+
+/* Returns the size of an entry as a field. */
+uint64_t etcd_entry_bytes(const struct entry *entry);
+/* Appends an entry as a field. A long value is interrupted when `message` has `bytes_max` bytes: then the result is
+ * false, and the next call continues at *at. *at is 0 before and after an entry. */
+bool etcd_append_entry(struct buffer *message, uint32_t number, const struct entry *entry, size_t *at,
+                       size_t bytes_max);
+
+/* ---- errors.c ---- */
+
+int etcd_http_status(enum err_code code);
+const char *etcd_append_error(struct http_exchange *exchange, struct buffer *out, enum err_code code, const char *text);
+void etcd_write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error);
+void etcd_refuse_path(struct httpapi *api, struct http_exchange *exchange);
+/* Ends a stream between two messages. Returns HTTP_NEXT_LAST. */
+enum http_next etcd_fail_stream(enum err_code code, const char *text, struct buffer *out);
+
+/* ---- the routes ---- */
+
+bool etcd_check_rights(const struct request *request, const struct command *command);
+/* A write.finish: responds with the error of the result, or with only a header. */
+void etcd_finish_write(struct call *call, const struct apply_result *result);
+
+api_route route_etcd_range, route_etcd_put, route_etcd_delete, route_etcd_txn, route_etcd_compact;
+api_route route_etcd_watch;
+api_route route_etcd_grant, route_etcd_revoke, route_etcd_keep_alive, route_etcd_time_to_live, route_etcd_leases;
+api_route route_etcd_status, route_etcd_members, route_etcd_alarm, route_etcd_defragment, route_etcd_authenticate;
+api_route route_etcd_version, route_etcd_health;
+
+#endif

@@ -1,0 +1,252 @@
+#include "httpapi/etcd/keys.h"
+
+#include "httpapi/calls/leader.h"
+#include "httpapi/calls/view_response.h"
+
+#include <inttypes.h>
+
+#define NO_KEY       ETCD_TEXT "key is not provided"
+#define TOO_MANY_OPS ETCD_TEXT "too many operations in txn request"
+
+/* ---- reading a request ---- */
+
+bool keys_next_op(struct keys_branch *branch, struct keys_op *out) {
+  struct pb_fields *fields = &out->fields;
+  struct pb_field field = {.bytes = branch->rest};
+  out->kind = branch->kind;
+  if (branch->kind == KEYS_TXN) {
+    if (!pb_find(&branch->rest, branch->part == TXN_THEN ? F_TXN_SUCCESS : F_TXN_FAILURE, &field)) return false;
+    pb_read(MESSAGE_OP, field.bytes, fields);
+    out->kind = (enum keys_kind)pb_only_field(fields);
+    if (out->kind == KEYS_INVALID) return true;
+    field.bytes = pb_bytes(fields, out->kind);
+  } else {
+    if (branch->kind == KEYS_INVALID || branch->part != TXN_THEN) return false;
+    branch->kind = KEYS_INVALID;
+  }
+  pb_read(field_rows[MESSAGE_OP][out->kind].inside, field.bytes, fields);
+  /* The three operations have the same numbers for the key and for the end. */
+  out->range = etcd_range(pb_bytes(fields, F_RANGE_KEY),
+                          out->kind == KEYS_PUT ? bytes_make(NULL, 0) : pb_bytes(fields, F_RANGE_RANGE_END));
+  out->reads = out->kind == KEYS_RANGE || pb_bool(fields, out->kind == KEYS_PUT ? F_PUT_PREV_KV : F_DELETE_PREV_KV);
+  return true;
+}
+
+struct etcd_item keys_comparison(const struct pb_fields *fields) {
+  struct etcd_item item = {.part = TXN_IF,
+                           .kind = (enum etcd_kind)pb_int(fields, F_COMPARE_TARGET),
+                           .flags = (uint8_t)pb_int(fields, F_COMPARE_RESULT),
+                           .key = pb_bytes(fields, F_COMPARE_KEY)};
+  if (item.kind == ETCD_IF_VALUE)
+    item.operand = pb_bytes(fields, F_COMPARE_VALUE);
+  else
+    item.number =
+        (uint64_t)pb_int(fields, F_COMPARE_VERSION + item.kind); /* the fields are in the order of the kinds */
+  return item;
+}
+
+/* ---- checking a request; each function that returns false has refused it ---- */
+
+/* What the operations of both branches need. */
+struct plan {
+  const struct request *request;
+  struct buffer *items; /* of the command */
+  bool reads, writes;
+  bool is_linearizable; /* a range is not serializable */
+  int64_t revision_max; /* of all ranges */
+};
+
+static bool check_counts(const struct request *request, struct bytes message) {
+  uint32_t counts[FIELD_SLOTS] = {0};
+  for (struct pb_field field; pb_next(&message, &field);)
+    if (field.number <= F_TXN_FAILURE && ++counts[field.number] > ETCD_ITEMS_MAX)
+      return request_refuse(request, ERR_BAD_REQUEST, TOO_MANY_OPS);
+  return true;
+}
+
+static bool add_comparisons(struct plan *plan, struct bytes message) {
+  const struct request *request = plan->request;
+  struct pb_fields fields;
+  for (struct pb_field field; pb_find(&message, F_TXN_COMPARE, &field);) {
+    pb_read(MESSAGE_COMPARE, field.bytes, &fields);
+    if (pb_bytes(&fields, F_COMPARE_KEY).len == 0) return request_refuse(request, ERR_BAD_REQUEST, NO_KEY);
+    if ((uint64_t)pb_int(&fields, F_COMPARE_TARGET) > ETCD_IF_LEASE ||
+        (uint64_t)pb_int(&fields, F_COMPARE_RESULT) > ETCD_NOT_EQUAL)
+      return request_refuse(request, ERR_BAD_REQUEST, "compare: unknown target or result");
+    if (pb_bytes(&fields, F_COMPARE_RANGE_END).len > 0)
+      return request_refuse(request, ERR_UNSUPPORTED,
+                            "kvserver does not support a compare with range_end; compare single keys");
+    struct etcd_item item = keys_comparison(&fields);
+    etcd_append_item(plan->items, &item);
+  }
+  return true;
+}
+
+static bool add_range(struct plan *plan, const struct pb_fields *fields) {
+  if ((uint64_t)pb_int(fields, F_RANGE_SORT_ORDER) > ORDER_DESCEND ||
+      (uint64_t)pb_int(fields, F_RANGE_SORT_TARGET) > SORT_VALUE)
+    return request_refuse(plan->request, ERR_BAD_REQUEST, ETCD_TEXT "invalid sort option");
+  if (!pb_bool(fields, F_RANGE_SERIALIZABLE)) plan->is_linearizable = true;
+  if (pb_int(fields, F_RANGE_REVISION) > plan->revision_max) plan->revision_max = pb_int(fields, F_RANGE_REVISION);
+  return true;
+}
+
+static bool add_put(struct plan *plan, enum txn_part part, const struct pb_fields *fields) {
+  const struct request *request = plan->request;
+  const struct config *config = request->api->config;
+  bool keeps_value = pb_bool(fields, F_PUT_IGNORE_VALUE), keeps_lease = pb_bool(fields, F_PUT_IGNORE_LEASE);
+  struct etcd_item item = {.part = part,
+                           .kind = ETCD_PUT,
+                           .flags = (keeps_value ? ETCD_KEEPS_VALUE : 0) | (keeps_lease ? ETCD_KEEPS_LEASE : 0),
+                           .number = (uint64_t)pb_int(fields, F_PUT_LEASE),
+                           .key = pb_bytes(fields, F_PUT_KEY),
+                           .operand = pb_bytes(fields, F_PUT_VALUE)};
+  if (keeps_value && item.operand.len > 0)
+    return request_refuse(request, ERR_BAD_REQUEST, ETCD_TEXT "value is provided");
+  if (keeps_lease && item.number != 0) return request_refuse(request, ERR_BAD_REQUEST, ETCD_TEXT "lease is provided");
+  if (item.key.len > config->key_bytes_max)
+    return request_refuse(request, ERR_TOO_LARGE, "key: longer than --max-key-bytes %" PRIu64, config->key_bytes_max);
+  if (item.operand.len > config->value_bytes_max)
+    return request_refuse(request, ERR_TOO_LARGE, "value: longer than --max-value-bytes %" PRIu64,
+                          config->value_bytes_max);
+  if (key_validate(item.key) != NULL)
+    return request_refuse(request, ERR_BAD_REQUEST,
+                          "key: expected UTF-8 without NUL, because all APIs of kvserver share the keys; encode a "
+                          "binary key, for example in hex");
+  etcd_append_item(plan->items, &item);
+  return true;
+}
+
+static bool add_op(struct plan *plan, enum txn_part part, const struct keys_op *op) {
+  const struct request *request = plan->request;
+  if (op->kind == KEYS_INVALID)
+    return request_refuse(request, op->fields.present == 0 ? ERR_NOT_FOUND : ERR_BAD_REQUEST,
+                          "expected exactly one of request_range, request_put and request_delete_range");
+  if (op->kind == KEYS_TXN)
+    return request_refuse(request, ERR_UNSUPPORTED,
+                          "kvserver does not support nested transactions; put all compares into one transaction");
+  if (op->range.first.len == 0) return request_refuse(request, ERR_BAD_REQUEST, NO_KEY);
+  if (op->reads && !access_check_prefix(request, RIGHT_READ, key_range_prefix(op->range))) return false;
+  if (op->kind == KEYS_RANGE) return add_range(plan, &op->fields);
+  plan->writes = true;
+  if (op->kind == KEYS_PUT) return add_put(plan, part, &op->fields);
+  etcd_append_item(
+      plan->items,
+      &(struct etcd_item){.part = part, .kind = ETCD_DELETE, .key = op->range.first, .operand = op->range.end});
+  return true;
+}
+
+static bool add_branch(struct plan *plan, struct keys_branch branch) {
+  bool reads = false;
+  for (struct keys_op op; keys_next_op(&branch, &op); reads |= op.reads)
+    if (!add_op(plan, branch.part, &op)) return false;
+  if (reads) etcd_append_item(plan->items, &(struct etcd_item){.part = branch.part, .kind = ETCD_READ});
+  plan->reads |= reads;
+  return true;
+}
+
+static bool make_plan(struct plan *plan, enum keys_kind kind, struct bytes message) {
+  const struct request *request = plan->request;
+  if (kind != KEYS_TXN) return add_branch(plan, (struct keys_branch){kind, TXN_THEN, message});
+  if (!check_counts(request, message) || !add_comparisons(plan, message) ||
+      !add_branch(plan, (struct keys_branch){kind, TXN_THEN, message}) ||
+      !add_branch(plan, (struct keys_branch){kind, TXN_ELSE, message}))
+    return false;
+  if (etcd_items_overlap(buffer_view(plan->items)))
+    return request_refuse(request, ERR_BAD_REQUEST, ETCD_TEXT "duplicate key given in txn request");
+  if (plan->writes && plan->revision_max > 0)
+    return request_refuse(
+        request, ERR_UNSUPPORTED,
+        "kvserver does not support a range with a revision in a transaction that writes; send the range by itself");
+  return true;
+}
+
+/* The reads of a transaction are not part of its command; add_op has checked them. */
+bool etcd_check_rights(const struct request *request, const struct command *command) {
+  struct bytes items = command->value;
+  if (command->op == OP_COMPACT) return access_check_prefix(request, RIGHT_WRITE, bytes_of(""));
+  for (struct etcd_item item; etcd_next_item(&items, &item);) {
+    enum token_right right = item.part == TXN_IF ? RIGHT_READ : RIGHT_WRITE;
+    if (item.kind != ETCD_READ && !access_check_prefix(request, right, key_range_prefix(etcd_item_range(&item))))
+      return false;
+  }
+  return true;
+}
+
+/* ---- executing a request ---- */
+
+/* A member of etcd has applied each write that it has answered, so its clients see their writes even in serializable
+ * reads. Here, such a read asks the leader if this node lacks a write that it has relayed, or the wanted revision. */
+static enum read_policy choose_policy(const struct httpapi *api, const struct plan *plan) {
+  if (plan->is_linearizable || !plan->reads) return READ_POLICY_READINDEX;
+  uint64_t applied = history_last(gate_history(api->dkv));
+  bool is_behind = applied < api->relayed_index || applied < (uint64_t)plan->revision_max;
+  return is_behind && api->contact == STATUS_OK ? READ_POLICY_READINDEX : READ_POLICY_STALE;
+}
+
+static void keep_request(struct call *call, enum keys_kind kind, struct bytes message) {
+  *CALL_DATA(call, enum keys_kind) = kind;
+  buffer_clear(&call->kept);
+  buffer_append_bytes(&call->kept, message);
+}
+
+static void execute(struct request *request, enum keys_kind kind) {
+  struct httpapi *api = request->api;
+  struct bytes message = etcd_of(api)->message;
+  struct plan plan = {.request = request, .items = etcd_scratch(api)};
+  if (!make_plan(&plan, kind, message)) return;
+  struct command command = {.op = OP_ETCD_TXN, .value = buffer_view(plan.items)};
+  if (!plan.writes) {
+    struct call *call = kind == KEYS_TXN ? view_response_admit(request, &command, keys_finish_read)
+                                         : call_begin_read(request, keys_finish_read);
+    if (call == NULL) return;
+    keep_request(call, kind, message);
+    call->read.need.age_ms_max = GATE_ANY_AGE_MS;
+    call_read(call, choose_policy(api, &plan));
+  } else if (api_is_for_leader(api, request->route)) {
+    leader_pass(request);
+  } else {
+    struct call *call = call_begin_write(request);
+    bool needs_request = kind != KEYS_PUT || plan.reads;
+    if (needs_request) keep_request(call, kind, message);
+    call->write.finish = needs_request ? keys_finish_write : etcd_finish_write;
+    call_write(call, request, &command);
+  }
+}
+
+void route_etcd_range(struct request *request) {
+  execute(request, KEYS_RANGE);
+}
+
+void route_etcd_put(struct request *request) {
+  execute(request, KEYS_PUT);
+}
+
+void route_etcd_delete(struct request *request) {
+  execute(request, KEYS_DELETE);
+}
+
+void route_etcd_txn(struct request *request) {
+  execute(request, KEYS_TXN);
+}
+
+void etcd_finish_write(struct call *call, const struct apply_result *result) {
+  if (result->ok)
+    etcd_reply(call->api, call->exchange, call->request.index, etcd_begin_message(call->api));
+  else
+    api_write_error(call->api, call->exchange, result->err_code, result->err_msg);
+  call_end(call);
+}
+
+void route_etcd_compact(struct request *request) {
+  struct pb_fields fields;
+  etcd_read(request, &fields);
+  int64_t revision = pb_int(&fields, F_COMPACT_REVISION);
+  if (revision < 0) {
+    request_refuse(request, ERR_COMPACTED, "revision: is negative");
+    return;
+  }
+  struct call *call = call_begin_write(request);
+  call->write.finish = etcd_finish_write;
+  call_write(call, request, &(struct command){.op = OP_COMPACT, .mark = (uint64_t)revision});
+}

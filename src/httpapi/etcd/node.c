@@ -1,0 +1,140 @@
+/* What this node knows about itself and its cluster, in etcd's terms, and the login. */
+#include "httpapi/access/audit.h"
+#include "httpapi/etcd/internal.h"
+
+void route_etcd_version(struct request *request) {
+  api_write_json(request->api, request->exchange, 200, 0, "",
+                 bytes_of("{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION "\"}"));
+}
+
+/* With ?serializable=true, as in liveness probes, a running node is healthy. Otherwise it must be ready. */
+void route_etcd_health(struct request *request) {
+  struct httpapi *api = request->api;
+  struct raft_status raft;
+  struct kvsm_stats stats;
+  struct leader_hint hint;
+  struct bytes local;
+  dkv_status(api->dkv, &raft, &stats);
+  dkv_leader_hint(api->dkv, &hint);
+  const char *reason = hint.leader_id[0] == '\0' ? "RAFT NO LEADER" : raft.unready != NULL ? raft.unready->text : "";
+  if (api->stopping) reason = "the node is stopping";
+  if (http_query_find(request->http->query, "serializable", &local) && bytes_equal(local, bytes_of("true")))
+    reason = "";
+  buffer_clear(&api->reply);
+  buffer_append_format(&api->reply, "{\"health\":\"%s\",\"reason\":", reason[0] == '\0' ? "true" : "false");
+  json_write_string(&api->reply, bytes_of(reason));
+  buffer_append_byte(&api->reply, '}');
+  api_write_json(api, request->exchange, reason[0] == '\0' ? 200 : 503, 0, "", buffer_view(&api->reply));
+}
+
+void route_etcd_status(struct request *request) {
+  struct httpapi *api = request->api;
+  struct raft_status raft;
+  struct kvsm_stats stats;
+  struct leader_hint hint;
+  dkv_status(api->dkv, &raft, &stats);
+  dkv_leader_hint(api->dkv, &hint);
+  const struct member *leader = members_find(dkv_members(api->dkv), hint.leader_id);
+  const struct member *self = members_find(dkv_members(api->dkv), api->config->id);
+  struct buffer *message = etcd_begin_message(api);
+  pb_append_bytes(message, F_STATUS_REPLY_VERSION, bytes_of(ETCD_VERSION));
+  pb_append_number(message, F_STATUS_REPLY_DB_SIZE, stats.snapshot_bytes_max);
+  pb_append_number(message, F_STATUS_REPLY_LEADER, leader != NULL ? leader->number : 0);
+  pb_append_number(message, F_STATUS_REPLY_RAFT_INDEX, raft.commit_index);
+  pb_append_number(message, F_STATUS_REPLY_RAFT_TERM, raft.term);
+  pb_append_number(message, F_STATUS_REPLY_RAFT_APPLIED_INDEX, raft.last_applied);
+  if (leader == NULL) pb_append_bytes(message, F_STATUS_REPLY_ERRORS, bytes_of(ETCD_TEXT "no leader"));
+  pb_append_number(message, F_STATUS_REPLY_DB_SIZE_IN_USE, stats.snapshot_bytes_max);
+  pb_append_number(message, F_STATUS_REPLY_IS_LEARNER, self != NULL && self->role != MEMBER_VOTER);
+  etcd_reply(api, request->exchange, 0, message);
+}
+
+static void reply_members(struct httpapi *api, struct http_exchange *exchange) {
+  const struct members *members = dkv_members(api->dkv);
+  struct buffer *message = etcd_scratch(api), *url = &api->value;
+  etcd_append_header(api, 0, message);
+  for (const struct member *member = members->list; member < members->list + members->count; member++) {
+    char address[ADDRESS_CHARS_MAX];
+    node_address_format(&member->at, address);
+    buffer_clear(url);
+    buffer_append_format(url, "%s://%s", http_exchange_scheme(exchange), address);
+    size_t begun = pb_begin(message, F_MEMBERS_REPLY_MEMBERS);
+    pb_append_number(message, F_MEMBER_ID, member->number);
+    pb_append_bytes(message, F_MEMBER_NAME, bytes_of(member->at.id));
+    pb_append_bytes(message, F_MEMBER_PEER_URLS, buffer_view(url));
+    pb_append_bytes(message, F_MEMBER_CLIENT_URLS, buffer_view(url));
+    pb_append_number(message, F_MEMBER_IS_LEARNER, member->role != MEMBER_VOTER);
+    pb_end(message, begun);
+  }
+  etcd_reply(api, exchange, 0, message);
+}
+
+static void finish_members(struct call *call, struct gate_state *state) {
+  (void)state;
+  reply_members(call->api, call->exchange);
+}
+
+/* Begins a read that needs no token. A client can still send its old one. */
+static struct call *begin_open_read(const struct request *request, call_reader *finish) {
+  struct call *call = call_begin_read(request, finish);
+  call->read.pass = (struct access_pass){0};
+  return call;
+}
+
+void route_etcd_members(struct request *request) {
+  struct pb_fields fields;
+  etcd_read(request, &fields);
+  if (pb_bool(&fields, F_MEMBERS_LINEARIZABLE))
+    call_read(begin_open_read(request, finish_members), READ_POLICY_READINDEX);
+  else
+    reply_members(request->api, request->exchange);
+}
+
+void route_etcd_alarm(struct request *request) {
+  struct pb_fields fields;
+  etcd_read(request, &fields);
+  if (pb_int(&fields, F_ALARM_ACTION) == ALARM_GET || pb_int(&fields, F_ALARM_ACTION) == ALARM_DEACTIVATE)
+    etcd_reply(request->api, request->exchange, 0, etcd_begin_message(request->api));
+  else
+    request_refuse(request, ERR_UNSUPPORTED,
+                   "kvserver has no alarms; it refuses writes by itself while its disks are full");
+}
+
+void route_etcd_defragment(struct request *request) {
+  etcd_reply(request->api, request->exchange, 0, etcd_begin_message(request->api));
+}
+
+/* ---- the login: the user is the name of an access token, and its secret is both the password and the result ---- */
+
+static void refuse_login(struct httpapi *api, struct http_exchange *exchange) {
+  audit_refusal(exchange, 401);
+  api_write_error(api, exchange, ERR_BAD_REQUEST, ETCD_TEXT "authentication failed, invalid user ID or password");
+}
+
+static void finish_login(struct call *call, struct gate_state *state) {
+  struct bytes secret = bytes_make(call->kept.data, SECRET_CHARS);
+  (void)state;
+  if (!access_is_login(call->api, bytes_make(call->kept.data + SECRET_CHARS, call->kept.len - SECRET_CHARS), secret)) {
+    refuse_login(call->api, call->exchange);
+    return;
+  }
+  struct buffer *message = etcd_begin_message(call->api);
+  pb_append_bytes(message, F_LOGIN_REPLY_TOKEN, secret);
+  etcd_reply(call->api, call->exchange, 0, message);
+}
+
+void route_etcd_authenticate(struct request *request) {
+  struct pb_fields fields;
+  etcd_read(request, &fields);
+  struct bytes name = pb_bytes(&fields, F_LOGIN_NAME), secret = pb_bytes(&fields, F_LOGIN_PASSWORD);
+  if (!request->api->config->tokens) {
+    request_refuse(request, ERR_CONDITION_FAILED, ETCD_TEXT "authentication is not enabled");
+  } else if (secret.len != SECRET_CHARS || !node_id_valid(name)) {
+    refuse_login(request->api, request->exchange);
+  } else {
+    struct call *call = begin_open_read(request, finish_login);
+    buffer_append_bytes(&call->kept, secret);
+    buffer_append_bytes(&call->kept, name);
+    call_read(call, READ_POLICY_READINDEX);
+  }
+}

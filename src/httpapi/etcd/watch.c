@@ -1,0 +1,384 @@
+/* The call Watch: a stream of requests that create and cancel watches, and a stream of their events.
+ *
+ * Each watch is a watcher (watch/watchers.h): a position in the history. It either waits for a change, or is in the list
+ * `ready` of its stream. The ready watches take turns, with one batch each (events.h). Each piece of the response has at
+ * most one message.
+ *
+ * A client continues after the revision in the last header that it has seen. So the header of a batch has the revision
+ * of its last event, and progress is reported only for watches that have passed all changes. */
+#include "base/check.h"
+#include "httpapi/access/audit.h"
+#include "httpapi/etcd/events.h"
+#include "httpapi/watch/watchers.h"
+
+#include <stdlib.h>
+
+enum {
+  STREAM_WATCHES_MAX = 1 << 14,
+  WATCHES_MAX = 1 << 17,    /* the total weight of the watches of a node; each client gets a share (exceeds_share) */
+  WATCH_WEIGHT_BYTES = 256, /* a watch weighs 1, and 1 more for this many bytes of its bounds */
+  PROGRESS_MS = 5000,       /* far less than in etcd, because a revision leaves the history sooner */
+  STEP_WORK_BYTES = 256,    /* the cost of a request or a batch, as a number of bytes written */
+  NO_WATCH = -1             /* the id in a message about the whole stream, or about a watch that was refused */
+};
+
+struct watch {
+  struct list link;       /* in stream.watches */
+  struct list ready_link; /* in stream.ready */
+  struct stream *stream;
+  struct watcher *watcher; /* owned */
+  int64_t id;
+  struct event_filter filter;
+  uint64_t after; /* it gets the events after this revision */
+  uint32_t weight;
+  bool is_before_mark;
+  bool wants_progress; /* progress_notify */
+  bool is_quiet;       /* it has had no event in this period of PROGRESS_MS */
+  bool owes_progress;
+  uint8_t bounds[];
+};
+
+struct stream {
+  struct httpapi *api;
+  struct http_exchange *exchange;
+  struct access_pass pass;
+  uint32_t client;
+  bool needs_leader;
+  struct etcd_output output;
+  struct buffer requests; /* as etcd.message */
+  size_t requests_at;     /* the offset of the next one */
+
+  struct list watches;
+  struct list ready;
+  struct kvmap *by_id; /* owned; maps an id to the address of its watch */
+  int64_t next_id;
+  uint64_t progress_requests; /* that have no answer yet */
+  uint64_t progress_at_ms;    /* the end of this period */
+
+  struct watch *current; /* the watch of `batch`; NULL: none */
+  struct batch batch;
+  size_t work_bytes; /* the cost of this piece so far */
+};
+
+/* ---- messages ---- */
+
+static uint64_t last_change(const struct stream *stream) {
+  return gate_revisions(stream->api->dkv).last_change;
+}
+
+static struct buffer *begin_message(struct stream *stream, uint64_t revision, int64_t id) {
+  struct buffer *message = etcd_scratch(stream->api);
+  etcd_append_header(stream->api, revision, message);
+  pb_append_number(message, F_WATCH_REPLY_WATCH_ID, (uint64_t)id);
+  return message;
+}
+
+static void send_message(struct stream *stream, const struct buffer *message, struct buffer *out) {
+  etcd_output_begin(&stream->output, message->len, out);
+  etcd_output_write(&stream->output, buffer_view(message), out);
+}
+
+/* ---- the life of a watch ---- */
+
+static struct watch *find_watch(const struct stream *stream, int64_t id) {
+  struct bytes found;
+  void *watch = NULL;
+  if (kvmap_get(stream->by_id, bytes_make(&id, sizeof id), &found)) memcpy(&watch, found.data, sizeof watch);
+  return watch;
+}
+
+static void make_ready(void *context) {
+  struct watch *watch = context;
+  if (list_empty(&watch->ready_link)) list_push_back(&watch->stream->ready, &watch->ready_link);
+}
+
+static uint32_t weight_of(struct key_range range) {
+  return (uint32_t)(1 + (range.first.len + range.end.len) / WATCH_WEIGHT_BYTES);
+}
+
+static struct watch *add_watch(struct stream *stream, int64_t id, struct key_range range, uint64_t after) {
+  struct etcd *etcd = etcd_of(stream->api);
+  void *address = xmalloc(sizeof(struct watch) + range.first.len + range.end.len);
+  struct watch *watch = address;
+  *watch = (struct watch){.stream = stream, .id = id, .after = after, .weight = weight_of(range), .is_quiet = true};
+  memcpy(watch->bounds, range.first.data, range.first.len);
+  if (range.end.len > 0) memcpy(watch->bounds + range.first.len, range.end.data, range.end.len);
+  watch->filter.range = (struct key_range){bytes_make(watch->bounds, range.first.len),
+                                           bytes_make(watch->bounds + range.first.len, range.end.len)};
+  watch->watcher = watch_open(stream->api, stream->exchange, key_range_prefix(range), range.end.len > 0, after);
+  watch_on_change(watch->watcher, make_ready, watch);
+  list_push_back(&stream->watches, &watch->link);
+  list_push_back(&stream->ready, &watch->ready_link);
+  kvmap_put(stream->by_id, bytes_make(&id, sizeof id), bytes_make(&address, sizeof address));
+  etcd->watches += watch->weight;
+  etcd->client_watches[stream->client] += watch->weight;
+  return watch;
+}
+
+static void free_watch(struct stream *stream, struct watch *watch) {
+  struct etcd *etcd = etcd_of(stream->api);
+  etcd->watches -= watch->weight;
+  etcd->client_watches[stream->client] -= watch->weight;
+  list_remove(&watch->link);
+  list_remove(&watch->ready_link);
+  watch_end(watch->watcher);
+  free(watch);
+}
+
+/* `first_revision` is 0 if the client has asked for the end. */
+static void cancel_watch(struct stream *stream, struct watch *watch, uint64_t first_revision, struct buffer *out) {
+  struct buffer *message = begin_message(stream, first_revision == 0 ? last_change(stream) : 0, watch->id);
+  pb_append_number(message, F_WATCH_REPLY_CANCELED, true);
+  pb_append_number(message, F_WATCH_REPLY_COMPACT_REVISION, first_revision);
+  send_message(stream, message, out);
+  kvmap_delete(stream->by_id, bytes_make(&watch->id, sizeof watch->id));
+  free_watch(stream, watch);
+}
+
+/* ---- requests ---- */
+
+/* Returns why a watch cannot be created; NULL if it can. */
+static const char *find_refusal(struct stream *stream, int64_t id, struct key_range range) {
+  const struct etcd *etcd = etcd_of(stream->api);
+  size_t weight = weight_of(range);
+  if (access_allowed_until_ms(stream->api, &stream->pass, RIGHT_READ, key_range_prefix(range)) == 0) {
+    audit_set_key(stream->exchange, key_range_prefix(range));
+    audit_refusal(stream->exchange, 403);
+    return "rpc error: code = PermissionDenied desc = " ETCD_TEXT "permission denied";
+  }
+  if (key_range_ends_before(range, range.first)) return "mvcc: watcher range is empty";
+  if (id == NO_WATCH) return "watch_id: -1 stands for the whole stream; choose another one";
+  if (id != 0 && find_watch(stream, id) != NULL) return "mvcc: duplicate watch ID provided on the WatchStream";
+  if (kvmap_count(stream->by_id) == STREAM_WATCHES_MAX)
+    return "the stream has 16384 watches, the maximum; open another one";
+  if (etcd->watches + weight > WATCHES_MAX ||
+      exceeds_share(etcd->client_watches[stream->client] + weight, etcd->watches + weight, WATCHES_MAX))
+    return "the node, or your token or address, has too many watches; cancel some, or use another node";
+  return NULL;
+}
+
+static void add_filter(struct event_filter *filter, uint64_t type) {
+  if (type == FILTER_NO_PUT) filter->skips_puts = true;
+  if (type == FILTER_NO_DELETE) filter->skips_deletes = true;
+}
+
+static void read_filters(struct event_filter *filter, struct bytes request) {
+  for (struct pb_field field; pb_find(&request, F_CREATE_FILTERS, &field);) {
+    if (field.form == PB_VARINT) add_filter(filter, field.value);
+    for (uint64_t packed; bytes_take_varint(&field.bytes, &packed);)
+      add_filter(filter, packed);
+  }
+}
+
+static void create_watch(struct stream *stream, struct bytes request, struct buffer *out) {
+  struct revisions revisions = gate_revisions(stream->api->dkv);
+  struct pb_fields fields;
+  pb_read(MESSAGE_CREATE, request, &fields);
+  struct bytes key = pb_bytes(&fields, F_CREATE_KEY);
+  struct key_range range = etcd_range(key.len > 0 ? key : bytes_make("", 1), pb_bytes(&fields, F_CREATE_RANGE_END));
+  int64_t id = pb_int(&fields, F_CREATE_WATCH_ID), start = pb_int(&fields, F_CREATE_START_REVISION);
+  const char *refusal = find_refusal(stream, id, range);
+  if (refusal == NULL) {
+    for (bool is_chosen = id != 0; !is_chosen; is_chosen = find_watch(stream, id) == NULL)
+      id = stream->next_id++;
+    struct watch *watch = add_watch(stream, id, range, start > 0 ? (uint64_t)start - 1 : revisions.last_change);
+    watch->is_before_mark = start != 0 && start < (int64_t)revisions.mark;
+    watch->wants_progress = pb_bool(&fields, F_CREATE_PROGRESS_NOTIFY);
+    watch->filter.previous_after = pb_bool(&fields, F_CREATE_PREV_KV) ? revisions.mark : UINT64_MAX;
+    read_filters(&watch->filter, request);
+  }
+  struct buffer *message = begin_message(stream, revisions.last_change, refusal == NULL ? id : NO_WATCH);
+  pb_append_number(message, F_WATCH_REPLY_CREATED, true);
+  pb_append_number(message, F_WATCH_REPLY_CANCELED, refusal != NULL);
+  if (refusal != NULL) pb_append_bytes(message, F_WATCH_REPLY_CANCEL_REASON, bytes_of(refusal));
+  send_message(stream, message, out);
+}
+
+/* As in etcd, a request without content and the end of an unknown watch get no answer. Returns false if the request has
+ * several parts. */
+static bool handle_request(struct stream *stream, struct bytes request, struct buffer *out) {
+  struct pb_fields fields, cancel;
+  pb_read(MESSAGE_WATCH, request, &fields);
+  uint32_t kind = pb_only_field(&fields);
+  if (kind == F_WATCH_CREATE_REQUEST) create_watch(stream, pb_bytes(&fields, kind), out);
+  if (kind == F_WATCH_PROGRESS_REQUEST) stream->progress_requests++;
+  if (kind == F_WATCH_CANCEL_REQUEST) {
+    pb_read(MESSAGE_CANCEL, pb_bytes(&fields, kind), &cancel);
+    struct watch *watch = find_watch(stream, pb_int(&cancel, F_CANCEL_WATCH_ID));
+    if (watch != NULL) cancel_watch(stream, watch, 0, out);
+  }
+  return kind != 0 || fields.present == 0;
+}
+
+static enum http_next take_request(struct stream *stream, struct buffer *out) {
+  struct buffer *requests = &stream->requests;
+  struct bytes rest = bytes_make(requests->data + stream->requests_at, requests->len - stream->requests_at);
+  struct pb_field field;
+  CHECK(pb_next(&rest, &field));
+  if (!handle_request(stream, field.bytes, out))
+    return etcd_fail_stream(ERR_BAD_REQUEST, "expected only one of create_request, cancel_request and progress_request",
+                            out);
+  stream->requests_at = rest.len > 0 ? requests->len - rest.len : 0;
+  if (rest.len == 0) buffer_deinit(requests);
+  return HTTP_NEXT_MORE;
+}
+
+/* ---- events ---- */
+
+static void end_batch(struct stream *stream, struct buffer *out) {
+  const struct batch *batch = &stream->batch;
+  struct watch *watch = stream->current;
+  stream->current = NULL;
+  watch_skip_until(watch->watcher, batch->until);
+  if (batch->bytes > 0) watch->is_quiet = watch->owes_progress = false;
+  if (batch->until < history_last(batch->history)) {
+    make_ready(watch);
+    return;
+  }
+  if (watch->owes_progress && watch->after <= last_change(stream))
+    send_message(stream, begin_message(stream, last_change(stream), watch->id), out);
+  watch->owes_progress = false;
+  watch_pause(watch->watcher, UINT64_MAX);
+}
+
+static enum http_next continue_batch(struct stream *stream, struct buffer *out) {
+  struct batch *batch = &stream->batch;
+  struct watch *watch = stream->current;
+  bool is_new = stream->output.left == 0;
+  enum batch_progress progress = is_new ? batch_measure(batch, &stream->work_bytes) : BATCH_DONE;
+  if (watch->is_before_mark) progress = BATCH_COMPACTED;
+  if (progress == BATCH_MORE) return HTTP_NEXT_MORE;
+  if (progress == BATCH_DONE && batch->bytes > 0) {
+    struct buffer *message = is_new ? begin_message(stream, batch->revision, watch->id) : etcd_scratch(stream->api);
+    uint64_t message_bytes = message->len + batch->bytes;
+    progress = batch_write(batch, message);
+    if (progress != BATCH_COMPACTED) {
+      if (is_new) etcd_output_begin(&stream->output, message_bytes, out);
+      if (is_new) stream->api->metrics.watch_events++;
+      etcd_output_write(&stream->output, buffer_view(message), out);
+      stream->work_bytes += API_STEP_BYTES;
+    }
+  }
+  if (stream->output.left > 0) return progress == BATCH_MORE ? HTTP_NEXT_MORE : HTTP_NEXT_FAILED;
+  if (progress != BATCH_COMPACTED) {
+    end_batch(stream, out);
+    return HTTP_NEXT_MORE;
+  }
+  uint64_t first = batch_first_revision(batch->history, &watch->filter), mark = gate_revisions(stream->api->dkv).mark;
+  stream->current = NULL;
+  cancel_watch(stream, watch, first > mark ? first : mark, out);
+  return HTTP_NEXT_MORE;
+}
+
+static enum http_next begin_batch(struct stream *stream, struct buffer *out) {
+  struct watch *watch = CONTAINER_OF(list_pop_front(&stream->ready), struct watch, ready_link);
+  stream->current = watch;
+  batch_begin(&stream->batch, gate_history(stream->api->dkv), &watch->filter, watch_resume(watch->watcher));
+  return continue_batch(stream, out);
+}
+
+/* ---- progress ---- */
+
+/* Call this when no watch is ready, and none will be woken for the changes so far. As in etcd, a request is dropped
+ * while a watch starts in the future. */
+static void answer_progress(struct stream *stream, struct buffer *out) {
+  uint64_t revision = last_change(stream);
+  stream->progress_requests--;
+  stream->work_bytes += kvmap_count(stream->by_id);
+  for (const struct list *link = stream->watches.next; link != &stream->watches; link = link->next)
+    if (((const struct watch *)link)->after > revision) return;
+  send_message(stream, begin_message(stream, revision, NO_WATCH), out);
+}
+
+static void begin_period(struct stream *stream, uint64_t now_ms) {
+  stream->progress_at_ms = (now_ms + PROGRESS_MS) / WATCH_DEADLINE_STEP_MS * WATCH_DEADLINE_STEP_MS;
+  for (struct list *link = stream->watches.next; link != &stream->watches; link = link->next) {
+    struct watch *watch = (struct watch *)link;
+    watch->owes_progress = watch->wants_progress && watch->is_quiet && stream->api->contact == STATUS_OK;
+    watch->is_quiet = true;
+    if (watch->owes_progress) make_ready(watch);
+  }
+}
+
+/* ---- the stream ---- */
+
+static enum http_next take_step(struct stream *stream, struct buffer *out) {
+  struct httpapi *api = stream->api;
+  if (stream->current != NULL) return continue_batch(stream, out);
+  uint64_t now_ms = dkv_now_ms(api->dkv), valid_until_ms = access_valid_until_ms(api, &stream->pass);
+  if (now_ms >= valid_until_ms) return etcd_fail_stream(ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
+  if (api->stopping) return etcd_fail_stream(ERR_NOT_READY, ETCD_TEXT "server stopped", out);
+  if (api->contact == STATUS_REMOVED || (api->contact != STATUS_OK && stream->needs_leader)) {
+    struct apply_result failure = dkv_write_failure(api->contact, false);
+    return etcd_fail_stream(failure.err_code, failure.err_msg, out);
+  }
+  if (stream->requests.len > 0) return take_request(stream, out);
+  if (now_ms >= stream->progress_at_ms) begin_period(stream, now_ms);
+  if (!list_empty(&stream->ready)) return begin_batch(stream, out);
+  if (stream->progress_requests > 0 && watchers_are_woken(api)) {
+    answer_progress(stream, out);
+    return HTTP_NEXT_MORE;
+  }
+  /* Patroni overlooks `canceled`, but notices the end of the stream. */
+  if (list_empty(&stream->watches) || http_exchange_input_ended(stream->exchange)) return HTTP_NEXT_LAST;
+  uint64_t due_ms = stream->progress_requests > 0 ? now_ms + 1 : stream->progress_at_ms;
+  http_exchange_wake_at(stream->exchange, due_ms < valid_until_ms ? due_ms : valid_until_ms);
+  return HTTP_NEXT_LATER;
+}
+
+static enum http_next next_piece(void *context, struct buffer *out) {
+  struct stream *stream = context;
+  enum http_next next = HTTP_NEXT_MORE;
+  for (stream->work_bytes = 0; next == HTTP_NEXT_MORE && out->len == 0 && stream->work_bytes < API_STEP_BYTES;
+       stream->work_bytes += STEP_WORK_BYTES)
+    next = take_step(stream, out);
+  return next;
+}
+
+static void end_stream(void *context) {
+  struct stream *stream = context;
+  for (struct list *link; (link = list_pop_front(&stream->watches)) != NULL;)
+    free_watch(stream, (struct watch *)link);
+  kvmap_destroy(stream->by_id);
+  buffer_deinit(&stream->requests);
+  free(stream);
+}
+
+static void begin_stream(struct call *call, struct gate_state *state) {
+  static const struct http_source source = {next_piece, end_stream};
+  struct stream *stream = xmalloc(sizeof *stream);
+  (void)state; /* a watch reads only the history */
+  *stream = (struct stream){.api = call->api,
+                            .exchange = call->exchange,
+                            .pass = call->read.pass,
+                            .client = http_exchange_client(call->exchange),
+                            .needs_leader = *CALL_DATA(call, bool),
+                            .requests = call->kept,
+                            .by_id = kvmap_create()};
+  buffer_init(&call->kept);
+  list_init(&stream->watches);
+  list_init(&stream->ready);
+  begin_period(stream, dkv_now_ms(call->api->dkv));
+  etcd_output_init(&stream->output, call->api, call->exchange);
+  http_exchange_stream(call->exchange, 200, stream->output.content_type, bytes_of("X-Accel-Buffering: no\r\n"),
+                       HTTP_LENGTH_UNKNOWN, &source, stream);
+}
+
+static bool needs_leader(const struct http_message *request) {
+  struct bytes value;
+  return (http_header_find(request, "hasleader", &value) ||
+          http_header_find(request, "Grpc-Metadata-hasleader", &value)) &&
+         http_text_equal(value, "true");
+}
+
+/* The stream begins with a linearizable read, so that a watch without a revision gets no write from before it. */
+void route_etcd_watch(struct request *request) {
+  if (request->api->contact == STATUS_NO_LEADER) { /* the read would only time out */
+    api_write_old_state(request->api, request->exchange);
+    return;
+  }
+  struct call *call = call_begin_read(request, begin_stream);
+  *CALL_DATA(call, bool) = needs_leader(request->http);
+  buffer_append_bytes(&call->kept, etcd_of(request->api)->message);
+  call_read(call, READ_POLICY_READINDEX);
+}
