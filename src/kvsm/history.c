@@ -21,6 +21,8 @@ struct history {
   struct ring previous;
   uint64_t previous_bytes; /* what the current command has added to `previous`, even if it did not fit */
   uint64_t last;
+  uint64_t rebuilt_index; /* of the rebuilt record, which can be empty; 0: there is none */
+  uint64_t rebuilt_number;
 };
 
 struct history *history_create(uint64_t bytes_max) {
@@ -78,8 +80,18 @@ void history_commit(struct history *history, uint64_t index) {
 void history_restart(struct history *history, uint64_t last_change, uint64_t index) {
   history->last = index;
   history->previous_bytes = 0;
+  history->rebuilt_index = 0;
   ring_restart(&history->changes, last_change);
   ring_restart(&history->previous, last_change);
+}
+
+void history_commit_rebuilt(struct history *history) {
+  uint64_t index = history->changes.start;
+  bool fits = !history->changes.is_too_large;
+  ring_commit(&history->changes, index);
+  history_restart(history, index, history->last);
+  history->rebuilt_index = fits ? index : 0;
+  history->rebuilt_number = ring_find(&history->changes, index - 1);
 }
 
 /* ---- reading ---- */
@@ -90,6 +102,13 @@ uint64_t history_last(const struct history *history) {
 
 uint64_t history_start(const struct history *history) {
   return history->changes.start;
+}
+
+uint64_t history_rebuilt_start(const struct history *history) {
+  const struct ring *ring = &history->changes;
+  bool has_record =
+      ring->start != 0 && ring->start == history->rebuilt_index && ring->first_number <= history->rebuilt_number;
+  return has_record ? ring->start - 1 : ring->start;
 }
 
 uint64_t history_past_start(const struct history *history) {

@@ -44,12 +44,16 @@ void history_commit(struct history *history, uint64_t index);
 /* Starts an empty history after `last_change`. Call this after a snapshot at `index` has replaced the state, because
  * a snapshot does not contain the changes that led to it. */
 void history_restart(struct history *history, uint64_t last_change, uint64_t index);
+/* Makes the changes that were added since history_restart the record of its `last_change` (kvsm/last_change.h). */
+void history_commit_rebuilt(struct history *history);
 
 /* ---- for readers ---- */
 
 uint64_t history_last(const struct history *history); /* the last applied index */
 /* Returns the index after which the history has all changes. Earlier changes can be missing. */
 uint64_t history_start(const struct history *history);
+/* The same for a reader that also accepts a rebuilt record. */
+uint64_t history_rebuilt_start(const struct history *history);
 /* Returns the index after which the history also has all previous entries. All keys can be read as they were then. */
 uint64_t history_past_start(const struct history *history);
 uint64_t history_bytes(const struct history *history); /* of the changes */
@@ -64,7 +68,7 @@ bool change_next(struct bytes *changes, struct change *out);
  * Returns false if the history no longer has the entry. */
 bool history_previous(const struct history *history, uint64_t index, const struct change *change, struct entry *out);
 
-/* A position between two changes. It is valid while `passed` is not less than history_start. */
+/* A position between two changes. It is valid while `passed` is not less than history_rebuilt_start. */
 struct history_cursor {
   uint64_t passed; /* all changes up to this index are behind the cursor */
   uint64_t index;  /* the index of the change that history_next has returned */

@@ -33,7 +33,7 @@ static bool make_event(const struct batch *batch, uint64_t index, const struct c
 }
 
 static bool is_lost(const struct batch *batch, const struct history_cursor *cursor) {
-  return cursor->passed < history_start(batch->history);
+  return cursor->passed < history_rebuilt_start(batch->history);
 }
 
 uint64_t batch_first_revision(const struct history *history, const struct event_filter *filter) {
