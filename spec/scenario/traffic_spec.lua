@@ -81,6 +81,17 @@ local function outcome(entry)
 end
 
 describe("the requests of a program", function()
+  it("does not judge a read of the past as a current read", function()
+    with_program(function(program, c)
+      local at <const> = select(3, program:send("PUT", "/kv/k", { value = "old" })).headers["x-raft-index"]
+      program:send("PUT", "/kv/k", { value = "new" })
+      assert.equal("old", select(2, program:send("GET", "/kv/k?at=" .. at)).value)
+      program:send("GET", "/kv?at=" .. at)
+      program:send("POST", "/kv/mget?at=" .. at, { keys = { "k" } })
+      check_all(c)
+    end)
+  end)
+
   it("have the same operations in all spellings", function()
     with_program(function(p, c)
       for _, request in ipairs {

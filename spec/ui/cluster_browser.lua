@@ -189,6 +189,26 @@ describe("the page of a cluster", function()
       assert.equal("new text", c:get("a").value)
     end)
 
+    it("the recent changes of a key, as short texts, also after its deletion", function()
+      for i = 1, 25 do assert(c:put("a", "value " .. i).ok) end
+      for _, value in ipairs { ("x"):rep(5000), "\xff", HTML } do assert(c:put("a", value).ok) end
+      b:go(node:url "/ui/#key=a")
+      b:click "Recent changes"
+      b:wait("changed before (not text) after " .. HTML)
+      b:wait("before value 25 after " .. ("x"):rep(200) .. "…")
+      b:wait(("Recent changes Version %d: deleted before %s"):format(c:delete("a").index, HTML))
+      assert.equal(20, b:run 'return document.querySelectorAll(".changes li, .changes img").length')
+    end)
+
+    it("the changes that remain in a full history", function()
+      local small <close> = http.node { watch_history_bytes = 4096 }
+      for i = 1, 9 do small:put("a", i .. ("x"):rep(900)) end
+      b:go(small:url "/ui/#key=a")
+      b:click "Recent changes"
+      b:wait "changed before 8x"
+      assert.is_nil(b:text():find("before 1x", 1, true))
+    end)
+
     it("a value that keeps its line endings when it is edited", function()
       assert(c:put("a", "1\r\n2\r\n").ok)
       b:go(node:url "/ui/#key=a")

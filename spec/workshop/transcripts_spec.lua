@@ -3,6 +3,7 @@ local child = require "spec.support.child"
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
+local http = require "spec.support.http"
 local uv = require "luv"
 
 local TIMEOUT_MS <const> = 60000
@@ -56,6 +57,10 @@ local PREPARE <const> = {
   ["src/manual/security.md"] = function(dir)
     local node <const> = node_with_greeting(dir, "data")
     return node, { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }
+  end,
+  ["src/manual/past.md"] = function()
+    local node <const> = http.node()
+    return node, { KVSERVER_ENDPOINTS = node:url() }
   end,
   ["src/manual/busted.md"] = function(dir)
     dir:write("bank.lua", examples.open("src/manual/scenarios.md").text:match "`bank.lua`:\n\n```lua\n(.-)```")

@@ -1,5 +1,6 @@
 // Shows and edits the value of one key. A change is saved only if nobody else has changed the key since it was read.
 import { get, may, pathOf, put, remove } from "./api.js";
+import { createChanges } from "./changes.js";
 import { ask, bytesText, h, setText } from "./dom.js";
 import { describeMarks, readMarks } from "./sessions.js";
 
@@ -18,6 +19,7 @@ let draft = null; // the textarea while the value is edited
 let lineEnd = "\n"; // of the edited value; a textarea replaces all line ends with "\n"
 let reload = null; // the timer that reads the value again
 let controls = null; // the elements above the value, while it is shown
+let changes = null; // the section with the recent changes
 const body = h("div", { className: "value-body" });
 const facts = h("p", { className: "muted" });
 const marks = h("p");
@@ -147,12 +149,14 @@ export async function showValue(wanted) {
   body.replaceChildren();
   clearFacts();
   const back = h("a", { className: "back", href: "#data" }, "← All keys");
-  root.replaceChildren(back, h("h2", { className: "mono" }, key), facts, marks, message, body);
+  changes = createChanges(key);
+  root.replaceChildren(back, h("h2", { className: "mono" }, key), facts, marks, message, body, changes.element);
   await load().catch(error => error.status !== 401 && showMessage("bad", error.message));
 }
 
 async function load() {
   const wanted = key;
+  changes?.update();
   try {
     const found = await get(pathOf(wanted));
     if (wanted !== key) return;
@@ -168,7 +172,7 @@ async function load() {
 }
 
 export function closeValue() {
-  key = entry = draft = controls = null;
+  key = entry = draft = controls = changes = null;
   root.replaceChildren(h("p", { className: "muted empty" }, "Choose a key to see its value."));
 }
 
@@ -257,7 +261,7 @@ function askDelete() {
     title: "Delete this key",
     explanation: [
       h("p", { className: "mono" }, key),
-      "The key and its value are removed from all members. This cannot be undone.",
+      "The key and its value are removed from all members. This page cannot undo that.",
     ],
     button: "Delete",
     danger: true,

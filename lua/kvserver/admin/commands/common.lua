@@ -114,4 +114,13 @@ function M.check_key_or_prefix(call)
   if (call.values[1] == nil) == (call.options.prefix == nil) then return "expected either KEY or --prefix PREFIX" end
 end
 
+--- Describes a change of a watch, such as "put colour = red (was blue)". Control characters are not escaped.
+-- @tparam table change
+-- @treturn string
+function M.change_text(change)
+  return ("%s %s%s%s"):format(change.op, change.key,
+    change.value and " = " .. change.value or change.reason == "expired" and " (expired)" or "",
+    change.previous and " (was " .. change.previous.value .. ")" or "")
+end
+
 return M

@@ -22,9 +22,10 @@ end
 return {
   {
     name = "export", output = "part",
-    takes = { PATH, with { prefix = "string", strip_prefix = "boolean", format = EXPORTED } },
+    takes = { PATH, with { prefix = "string", strip_prefix = "boolean", format = EXPORTED, at = "index" } },
     summary = "Writes keys and values to a file, as they are at one moment",
-    help = "format: jsonl (default), csv, env or consul. The file appears only when it is complete. It has no TTLs.",
+    help = "format: jsonl (default), csv, env or consul. The file appears only when it is complete. It has no TTLs. "
+      .. "at: the log index of the moment; such an export lacks Consul's flags.",
     returns = "a record with the number of keys, and the log index of the moment",
     example = "export('/var/backups/keys.jsonl', { prefix = 'greet' })",
     columns = { "keys", "format", "index" },
@@ -34,6 +35,7 @@ return {
       options = {
         format = "The format: jsonl (default), csv, env or consul", prefix = "The same as PREFIX",
         strip_prefix = "Write the keys without PREFIX",
+        at = "Print the keys as they were at this log index, without Consul's flags",
       },
       summary = "Prints keys and values, as they are at one moment",
       help = "kvctl import gives back the same bytes. An export has no TTLs; only jsonl and consul have Consul's "

@@ -21,6 +21,7 @@ local CONDITIONS <const> = "if_match: the command fails unless the key has this 
 
 -- The help of kvctl for the options that several commands have.
 local FLAGS <const> = {
+  at = "Read the state as it was at this log index",
   if_match = "Fail unless the key has this version (`modified` in get -o table), or with * unless it exists",
   if_none_match = "With *: fail if the key exists",
   lease = "Delete the key when this lease ends",
@@ -84,10 +85,10 @@ end
 return {
   {
     name = "kv.get",
-    takes = { KEY, with(signatures.READ) },
+    takes = { KEY, with(signatures.READ, signatures.AT) },
     summary = "Reads the value of a key",
     help = "The read is linearizable, even if the node was started with --read-policy stale. With read='stale', the "
-      .. "node answers from its own state, after it has applied min_index.",
+      .. "node answers from its own state, after it has applied min_index. at: read the state at this log index.",
     returns = "the value; nil if the key does not exist",
     example = "kv.get('greeting')",
     in_console = get,
@@ -221,11 +222,13 @@ return {
   {
     name = "kv.scan",
     takes = {
-      common.prefix_or(signatures.READ, { prefix = "word", after = "word", limit = "index", keys_only = "boolean" }),
+      common.prefix_or(signatures.READ, signatures.AT,
+        { prefix = "word", after = "word", limit = "index", keys_only = "boolean" }),
     },
     summary = "Lists keys and values in byte order",
     help = "limit is 100 by default, and 10000 at most. If the list is cut, the console says so on standard error. "
-      .. "created and modified: the log indices at which the key was created and last written.",
+      .. "created and modified: the log indices at which the key was created and last written. "
+      .. "at: list the state at this log index.",
     returns = "a list of records. If there are more keys, also the last key: pass it as after= in the next call",
     example = "kv.scan('greet')",
     columns = { "key", "value", "created", "modified" },
@@ -238,14 +241,16 @@ return {
     cut = function(results, what)
       local prefix <const> = type(what) == "table" and what.prefix or type(what) == "string" and what or ""
       local after <const> = results[2]
+      local at <const> = type(what) == "table" and what.at and ", at = " .. what.at or ""
       return prefix, after and ("the list is cut after %d keys; raise limit, or continue with kv.scan { prefix = %s, "
-        .. "after = %s }"):format(#results[1], texts.lua_string(tostring(prefix)), texts.lua_string(after))
+        .. "after = %s%s }"):format(#results[1], texts.lua_string(tostring(prefix)), texts.lua_string(after), at)
     end,
     kvctl = {
       name = "ls", aliases = { "list" }, run = listing.ls, summary = "Lists all keys, or those with a prefix",
       options = flags { prefix = "The same as PREFIX", after = false, limit = false, keys_only = false },
       help = "The command prints one key per line, in byte order. A key with a line end is printed as a JSON string. "
-        .. "With -o, the output also has values and versions. A long list is read in pages, each from another moment.",
+        .. "With -o, the output also has values and versions. A long list is read in pages, each from another moment "
+        .. "unless there is --at.",
       more_flags = { {
         flag = "--folders", help = "List one level, at one moment: each name ends at the next / after the prefix",
       } },

@@ -105,6 +105,17 @@ local function print_moment(shell, options, query, layout, record_of)
   end)
 end
 
+-- Prints a listing at an index, which Consul's API cannot do. `record_of` returns nil for an entry that is left out.
+local function print_past(shell, options, layout, record_of)
+  options.limit, options.keys_only = PAGE_KEYS, layout == KEYS
+  local next_page <const> = M.pages(shell, "kv.scan", options)
+  M.print(shell, layout, function()
+    local entries <const>, records <const> = next_page(), {}
+    for _, entry in ipairs(entries or {}) do records[#records + 1] = record_of(entry) end
+    return entries and records
+  end)
+end
+
 --- Checks that a listing of one moment can obey the options for reads.
 -- @tparam table call
 -- @tparam string flag the flag that has asked for this listing
@@ -120,7 +131,15 @@ end
 -- @tparam table call
 function M.ls(shell, call)
   local options <const> = call.options
-  if call.given.folders then
+  if call.given.folders and options.at then
+    local last
+    return print_past(shell, options, KEYS, function(entry)
+      local name <const> = entry.key:sub(1, entry.key:find("/", #(options.prefix or "") + 1, true) or -1)
+      if name == last then return nil end
+      last = name
+      return { key = name }
+    end)
+  elseif call.given.folders then
     return print_moment(shell, options, "keys&separator=/", KEYS, function(key) return { key = key } end)
   end
   options.limit, options.keys_only = PAGE_KEYS, not shell.format
@@ -131,8 +150,14 @@ end
 
 --- Runs kvctl get --prefix.
 -- @param shell see kvserver.tools.ctl
--- @tparam table options `prefix`, `read`
+-- @tparam table options `prefix`, `read`, `at`
 function M.values(shell, options)
+  if options.at then
+    return print_past(shell, options, VALUES, function(entry)
+      entry.lease = nil
+      return entry
+    end)
+  end
   print_moment(shell, options, "recurse", VALUES, function(entry)
     return {
       key = entry.Key, value = entry.Value ~= json.null and types.base64_decode(entry.Value) or "",

@@ -14,7 +14,8 @@ return {
     takes = { common.prefix_or(watches.FIELDS, FOR) },
     summary = "Shows the changes of keys as they happen",
     help = "The command runs until Ctrl-C, or until the duration for_ is over. after: show the changes after this log "
-      .. "index (default: only new changes). If this node fails, the command continues at another node.",
+      .. "index (default: only new changes). previous: also show the replaced values. If this node fails, "
+      .. "the command continues at another node.",
     returns = "nothing",
     example = "kv.watch { prefix = 'greet', for_ = '10ms' }",
     -- Shows changes as they happen. On a terminal, each change is a line of text. Without a terminal, or if the user
@@ -23,6 +24,7 @@ return {
       what = type(what) == "string" and { prefix = what } or what or {}
       local changes <close> = expect(node:http():watch {
         key = what.key, prefix = what.prefix or not what.key and "" or nil, after = what.after,
+        previous = what.previous,
       })
       local deadline_ms <const> = task.now_ms() + (what.for_ and math.ceil(texts.ms(what.for_)) or math.huge)
       while true do
@@ -33,8 +35,7 @@ return {
         for _, change in ipairs(event.changes) do
           change.index, change.created, change.modified = event.index, nil, nil
           if session.style.terminal and session.style.format == "auto" then
-            session:print(("%d  %s %s%s"):format(change.index, change.op, change.key,
-              change.value and " = " .. change.value or change.reason == "expired" and " (expired)" or ""))
+            session:print(change.index .. "  " .. common.change_text(change))
           else
             session:show(change)
           end

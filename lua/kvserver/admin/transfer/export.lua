@@ -45,14 +45,15 @@ end
 --- Writes an export. Raises an error if it fails; then the file is unchanged.
 -- @param node the connection of a console (see kvserver.tools.console.node)
 -- @tparam string path a file, or "-" for standard output
--- @tparam[opt] table options `prefix`, `strip_prefix`, `format`
+-- @tparam[opt] table options `prefix`, `strip_prefix`, `format`, `at`
 -- @treturn table `keys`, `format`, `index`
 function M.run(node, path, options)
   options = options or {}
   local prefix <const>, name <const> = options.prefix or "", options.format or "jsonl"
   local out <close> = spool.destination(path)
   local file <close> = spool.open()
-  local index <const> = listing.download(node, prefix, file)
+  local had_leases <const> = options.at and listing.download_past(node, prefix, file, options.at)
+  local index <const> = options.at or listing.download(node, prefix, file)
   local format <const>, skipped_bytes <const> = formats.by_name[name], options.strip_prefix and #prefix or 0
   local done = convert(file, format, skipped_bytes, out)
   if not done then
@@ -70,7 +71,7 @@ function M.run(node, path, options)
       done.flagged))
   end
   local to <close> = link.open(node)
-  if done.count > 0 and listing.expiring_keys(to, prefix)() then
+  if had_leases or not options.at and done.count > 0 and listing.expiring_keys(to, prefix)() then
     arguments.warn "some of the keys have a TTL or a lease; an import makes them permanent, but a backup keeps both"
   end
   out:publish()

@@ -7,6 +7,7 @@
 -- The keys come from GET /v1/kv?recurse, because this is the only listing that shows any number of keys at one moment,
 -- and that has Consul's flags. The response goes to a temporary file first, so a slow reader does not make the node
 -- keep old values, and a retry after a failure can begin again.
+local common = require "kvserver.admin.commands.common"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local json_stream = require "kvserver.admin.transfer.json_stream"
@@ -33,6 +34,30 @@ function M.download(node, prefix, file)
     error(link.failure(response))
   end
   return index
+end
+
+--- Like `download`, for the keys at a log index. They come from pages of GET /kv, and have no flags.
+-- @param node the connection of a console
+-- @tparam string prefix
+-- @param file an empty file of kvserver.admin.transfer.spool
+-- @tparam integer at
+-- @treturn boolean whether one of the keys had a TTL or a lease
+function M.download_past(node, prefix, file, at)
+  local after, has_leases, separator = nil, false, ""
+  file:write "["
+  repeat
+    local page <const> = common.expect(node:http():scan { prefix = prefix, after = after, limit = PAGE_KEYS, at = at })
+    local items <const> = {}
+    for i, entry in ipairs(page.entries) do
+      items[i] = ('%s{"LockIndex":0,"Key":%s,"Flags":0,"Value":"%s","CreateIndex":%d,"ModifyIndex":%d}'):format(
+        separator, json.encode(entry.key), types.base64_encode(entry.value), entry.created, entry.modified)
+      separator, has_leases = ",", has_leases or entry.lease ~= nil
+    end
+    file:write(table.concat(items))
+    after = page.next
+  until after == ""
+  file:write "]"
+  return has_leases
 end
 
 --- Reads a download from its beginning.

@@ -334,7 +334,7 @@ end
 function Client:changes(options)
   return ask_unrecorded(self, {
     op = "watch", key = options.key, prefix = options.prefix, after = options.after, wait_ms = options.wait_ms,
-    is_read = true,
+    previous = options.previous, is_read = true,
   }, options)
 end
 

@@ -5,6 +5,7 @@
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
+local json = require "kvserver.json"
 local lock = require "kvserver.tools.ctl.lock"
 local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
@@ -20,8 +21,15 @@ local VARIABLE_BYTES_MAX <const> = 65536 -- Linux limits the size of an environm
 local KILL_AFTER_MS <const> = 5000 -- for a command that runs when kvctl must end
 local PAGE_KEYS <const> = 1000
 local CHANGE <const> = { columns = { "index", "op", "key", "value", "reason" } }
+local WITH_PREVIOUS <const> = { columns = { "index", "op", "key", "value", "reason", "previous" } }
 
 -- ---- the command ----
+
+-- Removes the variable if there is no value, or if a variable cannot hold it.
+local function set_variable(name, value)
+  local fits <const> = value and #value <= VARIABLE_BYTES_MAX and not value:find("\0", 1, true)
+  if fits then uv.os_setenv(name, value) else uv.os_unsetenv(name) end
+end
 
 -- Runs the command for a change, and waits for its end. The change is never part of the command line.
 -- The supervisor (src/io/supervisor.h) ends the command if this process is killed.
@@ -29,11 +37,11 @@ local function run_for(change, command)
   local input <close> = spool.open()
   input:write(change.value or "")
   input:rewind()
-  local fits <const> = change.value and #change.value <= VARIABLE_BYTES_MAX and not change.value:find("\0", 1, true)
   uv.os_setenv("KVSERVER_KEY", change.key)
   uv.os_setenv("KVSERVER_OP", change.op)
   uv.os_setenv("KVSERVER_INDEX", tostring(change.index))
-  if fits then uv.os_setenv("KVSERVER_VALUE", change.value) else uv.os_unsetenv "KVSERVER_VALUE" end
+  set_variable("KVSERVER_VALUE", change.value)
+  set_variable("KVSERVER_PREVIOUS", change.previous and change.previous.value)
   local supervisor <const>, why = program.supervise(command, math.huge, KILL_AFTER_MS, math.huge, input.fd)
   if not supervisor then error(why, 0) end
   local ending
@@ -60,17 +68,19 @@ Output.__index = Output
 
 function Output:emit(change)
   local shell <const> = self.shell
-  setmetatable(change, CHANGE)
+  local layout <const> = self.has_previous and WITH_PREVIOUS or CHANGE
+  setmetatable(change, layout)
   if self.command then
     run_for(change, self.command)
   elseif shell.format == "json" then
+    if self.has_previous then change.previous = change.previous or json.null end
     shell:print(shell:text(change))
   elseif shell.format == "csv" then
-    shell:write(shell:piece({ change }, CHANGE, not self.has_header))
+    change.previous = change.previous and change.previous.value
+    shell:write(shell:piece({ change }, layout, not self.has_header))
     self.has_header = true
   else
-    shell:print(texts.terminal(("%d %s %s%s"):format(change.index, change.op, change.key,
-      change.value and " = " .. change.value or change.reason == "expired" and " (expired)" or "")))
+    shell:print(texts.terminal(change.index .. " " .. common.change_text(change)))
   end
 end
 
@@ -119,9 +129,12 @@ end
 
 local function run(shell, call)
   local http <const>, given <const> = shell.node:http(), call.given
-  local what <const> = { key = call.values[1], prefix = call.options.prefix, after = call.options.after }
+  local what <const> = {
+    key = call.values[1], prefix = call.options.prefix, after = call.options.after, previous = call.options.previous,
+  }
   local output <const> = setmetatable({
     shell = shell, command = call.command, settle_ms = given.settle and texts.ms(given.settle), burst = {}, added = 0,
+    has_previous = what.previous,
   }, Output)
   local first_page <const> = given.now and read_page(http, what)
   if first_page then what.after = first_page.index end
@@ -154,6 +167,7 @@ return {
   options = {
     after = "Begin with the changes after this log index (default: only new changes)", for_ = "End after this time",
     key = false, prefix = "Watch all keys with this prefix",
+    previous = "Also show the value that each change has replaced; COMMAND gets it in KVSERVER_PREVIOUS",
   },
   more_flags = {
     { flag = "--now", key = "now", help = "Begin with the current values, each as a put" },

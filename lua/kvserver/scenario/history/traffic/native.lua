@@ -232,6 +232,9 @@ function M.describe(request, known)
   local read <const>, name <const> = http.route(READS, request)
   if read or request.method == "GET" then
     local action <const> = read and read(request, body, name) or {}
+    if request.query.at and action.ops then -- a read of the past says nothing about the current values
+      return { keys = http.map(action.ops, function(op) return op.key end), sees_heads = action.sees_heads }
+    end
     action.stale = (request.query.read or action.ops and known.read_policy) == "stale"
     return action
   end

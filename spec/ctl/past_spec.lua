@@ -1,0 +1,89 @@
+-- Tests `at` and `previous` in kvctl and in the Lua client. spec/workshop/transcripts_spec.lua runs the undo recipe.
+local client = require "kvserver.client"
+local http = require "spec.support.http"
+local json = require "kvserver.json"
+local kvctl = require "spec.support.kvctl"
+
+describe("kvctl", function()
+  local node, c
+  before_each(function()
+    node = http.node()
+    c = client.connect(node:url(), { timeout_ms = 60000 })
+  end)
+  after_each(function()
+    c:close()
+    node:__close()
+  end)
+
+  local function run(line, ...)
+    local words <const> = {}
+    for word in line:gmatch "%S+" do words[#words + 1] = word end
+    return kvctl.run({ endpoints = node:url() }, table.unpack(table.move({ ... }, 1, 1, #words + 1, words)))
+  end
+
+  local function output(...)
+    local result <const> = run(...)
+    assert.equal(0, result.code, result.stderr)
+    return result.stdout
+  end
+
+  it("prints with --at what it printed at this index, and fails outside of the history", function()
+    local index <const> = c:mput({ ["p/a"] = "1", ['p/b/"'] = "\xff", ["p/b/d"] = "", q = "2" }).index
+    local printed <const> = {}
+    for _, line in ipairs { "get p/a", "get p/a -o json", "get p/new --default 0", "get --prefix p/", "ls",
+      "ls p/ --folders", "export p/", "export none/" } do
+      printed[line] = output(line)
+    end
+    assert(c:delete_prefix("").ok and c:put("p/new", "1").ok)
+    assert.same({ q = "2" }, c:mget({ "q", "p/new" }, { at = index }).values)
+    for line, text in pairs(printed) do
+      assert.equal(text, output(line .. " --at " .. index), line)
+      local failed <const> = run(line .. " --at 999")
+      assert.same({ 1, "" }, { failed.code, failed.stdout })
+      assert.matches("has not reached this index", failed.stderr)
+    end
+  end)
+
+  it("exports several pages of the past, and warns of the TTLs that the keys had", function()
+    local entries <const> = { { key = "ttl", value = "", ttl_ms = 3600000 } }
+    for i = 2, 10001 do entries[i] = { key = "k" .. i, value = "" } end
+    local index <const>, before <const> = c:mput(entries).index, output "export"
+    assert(c:delete_prefix("k").ok and c:delete("ttl").ok)
+    local result <const> = run("export --at " .. index)
+    assert.equal(before, result.stdout)
+    assert.matches("have a TTL", result.stderr)
+  end)
+
+  it("passes on the replaced values with watch --previous", function()
+    assert(c:put("a", "old").ok and c:delete("a").ok)
+    local line <const> = "watch a --after 0 --count 2 --previous "
+    assert.equal("3 put a = old\n4 delete a (was old)\n", output(line))
+    assert.equal("index,op,key,value,reason,previous\n3,put,a,old,,\n4,delete,a,,deleted,old\n",
+      output(line .. "-o csv"))
+    local first <const>, second <const> = output(line .. "-o json"):match "^(.-)\n(.*)$"
+    assert.same({ json.null, "old" }, { json.decode(first).previous, json.decode(second).previous.value })
+    assert.equal("none\nold\n", output(line .. "-- sh -c", 'echo "${KVSERVER_PREVIOUS-none}"'))
+  end)
+end)
+
+describe("the client of an older node", function()
+  local function answered(status, headers, body)
+    local connection <const> = { request = function() return { status = status, headers = headers, body = body } end }
+    return client.connect("127.0.0.1:1", { open = function() return connection end })
+  end
+
+  it("does not take the current state for the past", function()
+    for _, headers in ipairs { { ["x-ignored"] = "other, at" }, { ["x-raft-index"] = "9" } } do
+      local c <const>, at <const> = answered(200, headers, '{"ok":true,"value":"now"}'), { at = 5 }
+      local missing <const> = answered(404, headers, '{"ok":false,"err_code":"not_found"}')
+      for _, result in ipairs { c:get("a", at), c:mget({ "a" }, at), c:scan(at), missing:get("a", at) } do
+        assert.same({ false, "unsupported" }, { result.ok, result.err_code, result.value })
+      end
+    end
+  end)
+
+  it("does not take a change without `previous` for a creation", function()
+    local c <const> = answered(200, {}, '{"ok":true,"events":[{"changes":[{"op":"put"}]}]}')
+    assert.equal("unsupported", c:changes({ key = "a", previous = true }).err_code)
+  end)
+end)

@@ -1,0 +1,86 @@
+// Shows the recent changes of one key. The node must search its whole history for them, so they are read only while
+// the section is open.
+import { get } from "./api.js";
+import { h, setText } from "./dom.js";
+
+const CHANGES_MAX = 20;
+const TEXT_CHARS_MAX = 200; // longer values are cut
+const REQUESTS_MAX = 32; // for one update; a response has up to 4 MiB
+
+/**
+ * @typedef {{value?: string, value_base64?: string}} Value
+ * @typedef {Value & {op: string, reason?: string, previous?: ?Value}} Change
+ */
+
+/**
+ * @param {string} label
+ * @param {Value} entry
+ * @returns {HTMLElement}
+ */
+function valueLine(label, { value }) {
+  const text = value?.length > TEXT_CHARS_MAX ? value.slice(0, TEXT_CHARS_MAX) + "…" : value;
+  return h("p", {}, h("span", { className: "muted" }, label),
+    text ? h("code", {}, text) : h("span", { className: "muted" }, text === "" ? "(empty)" : "(not text)"));
+}
+
+/**
+ * @param {Change & {index: number}} change
+ * @returns {HTMLElement}
+ */
+function itemOf(change) {
+  const verb = change.reason ?? (change.previous ? "changed" : "created");
+  return h("li", {}, h("b", {}, `Version ${change.index}: ${verb}`),
+    change.previous && valueLine("before", change.previous), change.op === "put" && valueLine("after", change));
+}
+
+/**
+ * Creates the section for a key. Call `update` when the key has changed.
+ * @param {string} key
+ * @returns {{element: HTMLElement, update: () => Promise<void>}}
+ */
+export function createChanges(key) {
+  const list = h("ul");
+  const note = h("p", { className: "muted" }, "Loading…");
+  const element = h("details", { className: "changes", ontoggle: update },
+    h("summary", {}, "Recent changes"), list, note);
+  let after = 0, isReading = false, isBehind = false;
+
+  async function readMore() {
+    try {
+      const { events, index } = await get(`/watch?key=${encodeURIComponent(key)}&after=${after}&previous=true&wait=0s`);
+      const changes = events.flatMap(event => event.changes.map(change => ({ ...change, index: event.index })));
+      list.prepend(...changes.slice(-CHANGES_MAX).reverse().map(itemOf));
+      while (list.children.length > CHANGES_MAX) list.lastChild.remove();
+      after = index;
+      return events.length > 0;
+    } catch (error) {
+      if (error.code !== "compacted") throw error;
+      // A busy node drops its oldest changes all the time, so a repeated attempt aims ahead of them.
+      const oldest = error.body.first_index - 1;
+      const last = after > 0 ? (await get("/status")).last_applied : oldest;
+      after = oldest + Math.ceil((last - oldest) / 4);
+      list.replaceChildren(); // the list must have no gap
+      return true;
+    }
+  }
+
+  async function update() {
+    isBehind = true;
+    if (isReading || !element.open) return;
+    isReading = true;
+    try {
+      for (let requests = 0; isBehind && requests < REQUESTS_MAX && element.isConnected; requests++) {
+        isBehind = false;
+        if (await readMore()) isBehind = true;
+      }
+      if (isBehind) setText(note, "There are newer changes. Close and open this section to read them.");
+      else if (list.children.length === 0) setText(note, "The history of this node has no change of this key.");
+      else setText(note, `The latest changes in the history of this node, at most ${CHANGES_MAX}.`);
+    } catch (error) {
+      setText(note, `The changes could not be read: ${error.message}`);
+    }
+    isReading = false;
+  }
+
+  return { element, update };
+}
