@@ -466,13 +466,16 @@ describe("a large response", function()
     local _, entries, keys = fill(node, "a")
     local value <const> = ("v"):rep(1000000)
     local index <const> = node:put("one", value)
-    for i = 1, 5 do node:put("x" .. i, ("x"):rep(16000000)) end
+    local last_index
+    for i = 1, 5 do last_index = node:put("x" .. i, ("x"):rep(16000000)) end
     local listing <close> = node:connect()
     local mget <close> = node:connect()
     local one <close> = node:connect()
     listing:start(http.request "GET /kv?prefix=k&limit=1000")
     mget:start(http.request("POST /kv/mget", keys))
     one:start(http.request "GET /kv/one")
+    local past <close> = node:connect() -- the second read loses its view before it has begun
+    past:start(http.request("GET /kv?prefix=k&limit=1000&at=" .. last_index):rep(2))
     node:ask("POST /kv/mdelete", '{"keys":["one","x1","x2","x3","x4","x5"]}')
     local body = listing:receive().body
     local last = body:match '"next":"(k%d%d)"}$'
@@ -480,5 +483,7 @@ describe("a large response", function()
     assert.equal(last, body:match '.*"key":"(k%d%d)"')
     assert.equal("closed", select(2, mget:rest()))
     assert.equal(http.value_body(value, index), one:receive().body)
+    assert.matches('"next":"k%d%d"}$', past:receive().body)
+    assert.equal(503, past:receive().status)
   end)
 end)

@@ -1,6 +1,7 @@
+// @ts-check
 // Shows the recent changes of one key. The node must search its whole history for them, so they are read only while
 // the section is open.
-import { get } from "./api.js";
+import { ApiError, get } from "./api.js";
 import { h, setText } from "./dom.js";
 
 const CHANGES_MAX = 20;
@@ -18,7 +19,7 @@ const REQUESTS_MAX = 32; // for one update; a response has up to 4 MiB
  * @returns {HTMLElement}
  */
 function valueLine(label, { value }) {
-  const text = value?.length > TEXT_CHARS_MAX ? value.slice(0, TEXT_CHARS_MAX) + "…" : value;
+  const text = value && value.length > TEXT_CHARS_MAX ? value.slice(0, TEXT_CHARS_MAX) + "…" : value;
   return h("p", {}, h("span", { className: "muted" }, label),
     text ? h("code", {}, text) : h("span", { className: "muted" }, text === "" ? "(empty)" : "(not text)"));
 }
@@ -41,20 +42,21 @@ function itemOf(change) {
 export function createChanges(key) {
   const list = h("ul");
   const note = h("p", { className: "muted" }, "Loading…");
-  const element = h("details", { className: "changes", ontoggle: update },
-    h("summary", {}, "Recent changes"), list, note);
+  const element = /** @type {HTMLDetailsElement} */ (h("details", { className: "changes", ontoggle: update },
+    h("summary", {}, "Recent changes"), list, note));
   let after = 0, isReading = false, isBehind = false;
 
   async function readMore() {
     try {
+      /** @type {{events: {index: number, changes: Change[]}[], index: number}} */
       const { events, index } = await get(`/watch?key=${encodeURIComponent(key)}&after=${after}&previous=true&wait=0s`);
       const changes = events.flatMap(event => event.changes.map(change => ({ ...change, index: event.index })));
       list.prepend(...changes.slice(-CHANGES_MAX).reverse().map(itemOf));
-      while (list.children.length > CHANGES_MAX) list.lastChild.remove();
+      while (list.children.length > CHANGES_MAX) list.lastChild?.remove();
       after = index;
       return events.length > 0;
     } catch (error) {
-      if (error.code !== "compacted") throw error;
+      if (!(error instanceof ApiError) || error.code !== "compacted") throw error;
       // A busy node drops its oldest changes all the time, so a repeated attempt aims ahead of them.
       const oldest = error.body.first_index - 1;
       const last = after > 0 ? (await get("/status")).last_applied : oldest;
@@ -77,7 +79,7 @@ export function createChanges(key) {
       else if (list.children.length === 0) setText(note, "The history of this node has no change of this key.");
       else setText(note, `The latest changes in the history of this node, at most ${CHANGES_MAX}.`);
     } catch (error) {
-      setText(note, `The changes could not be read: ${error.message}`);
+      setText(note, `The changes could not be read: ${/** @type {Error} */ (error).message}`);
     }
     isReading = false;
   }
