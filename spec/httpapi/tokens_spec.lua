@@ -104,7 +104,43 @@ local REQUESTS <const> = {
   ["GET /ui"] = { { "nothing", "GET /ui" } },
   ["GET /openapi.json"] = { { "nothing", "GET /openapi.json" } },
   ["GET /ui/{file}"] = { { "nothing", "GET /ui/" }, { "nothing", "GET /ui/style.css" } },
+  ["GET /version"] = { { "nothing", "GET /version" } },
+  ["GET /health"] = { { "nothing", "GET /health" } },
 }
+
+-- The calls of etcd's API, each with a body for each permission. KEY stands for the field with the key app/a.
+for call, bodies in pairs {
+  ["kv/range"] = { read = "{KEY}" },
+  ["kv/put"] = { write = "{KEY}", both = '{KEY,"prev_kv":true}' },
+  ["kv/deleterange"] = { write = "{KEY}", both = '{KEY,"prev_kv":true}' },
+  ["kv/txn"] = {
+    read = '{"compare":[{KEY}]}', write = '{"failure":[{"request_put":{KEY}}]}',
+    both = '{"compare":[{KEY}],"success":[{"request_delete_range":{KEY}}]}',
+  },
+  ["kv/compaction"] = { admin = '{"revision":1}' }, -- no other token below may write all keys
+  ["watch"] = { token = "{}" }, -- a watch is refused inside the stream: etcd/tokens_spec.lua
+  ["lease/grant"] = { writer = '{"TTL":60}' },
+  ["lease/keepalive"] = { writer = '{"ID":1}' },
+  ["lease/revoke"] = { writer = '{"ID":1}' },
+  ["lease/timetolive"] = { token = '{"ID":1}' },
+  ["lease/leases"] = { token = "{}" },
+  ["cluster/member/list"] = { nothing = "{}" },
+  ["maintenance/status"] = { token = "{}" },
+  ["maintenance/alarm"] = { token = "{}" },
+  ["maintenance/defragment"] = { token = "{}" },
+  ["auth/authenticate"] = { nothing = "{}" },
+  ["auth/{call}"] = { nothing = "{}" },
+  ["cluster/{call}"] = { nothing = "{}" },
+  ["maintenance/{call}"] = { nothing = "{}" },
+  ["lock/{call}"] = { nothing = "{}" },
+  ["election/{call}"] = { nothing = "{}" },
+} do
+  local route <const> = "POST /v3/" .. call
+  REQUESTS[route] = {}
+  for needs, body in pairs(bodies) do
+    table.insert(REQUESTS[route], { needs, (route:gsub("{call}", "any")), (body:gsub("KEY", '"key":"YXBwL2E="')) })
+  end
+end
 
 local TOKENS <const> = {
   { name = "no token" },
@@ -143,7 +179,9 @@ describe("with --tokens,", function()
     end
     local headers <const> = { header }
     if secret then headers[#headers + 1] = "Authorization: Bearer " .. secret end
-    return node:ask(line, body, headers).status
+    local response <const> = node:ask(line, body, headers)
+    local lacks_token <const> = response.status == 400 and response.body:find "etcdserver: user name is empty"
+    return lacks_token and NO_TOKEN or response.status
   end
 
   for _, token in ipairs(TOKENS) do
