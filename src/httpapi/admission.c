@@ -210,7 +210,7 @@ static void handle(void *context, const struct http_message *message, struct htt
   http_exchange_set_route(exchange, route);
   if (route == ROUTE_MEMBERS)
     api->options.handle_member(api->options.context, message, exchange);
-  else if (route == ROUTE_OTHER)
+  else if (request.route == NULL)
     refuse_route(api, message->path, exchange);
   else
     admit(&request);
