@@ -60,6 +60,17 @@ describe("level 7", function()
     end
   end)
 
+  it("records one range of deleted keys for each part of a large deletion, and counts values in a part", function()
+    local sm <close> = kvsm.new()
+    sm:apply(1, { op = "level", level = 7 })
+    for n = 1, 4096 + 600 do
+      sm:apply(1 + n, { op = "put", key = ("k%04d"):format(n), value = ("x"):rep(n > 4096 and 2032 or 0) })
+    end
+    sm:apply(5000, etcd_txn { { delete = "k", before = "l" } })
+    assert.matches('"deletion":"azQ2OTY=","from":"azQ2MDk="', sm:snapshot(), 1, true) -- k4609 to k4696
+    assert.equal("c149cf619c4a06a7eb993bf6ceb67cc7", sm:stats().digest)
+  end)
+
   it("refuses a snapshot in which any byte of what it adds is changed", function()
     local sm <close> = kvsm.new()
     assert(sm:restore(SNAPSHOT))

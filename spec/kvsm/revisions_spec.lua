@@ -178,10 +178,27 @@ describe("a transaction for etcd's API", function()
   end)
 end)
 
-describe("the estimated work of deleting a range", function()
-  open(7)
+describe("the deletion of a range", function()
+  open(6)
 
-  it("includes the values, which are copied into the history", function()
+  for _, command in ipairs {
+    { op = "delete_prefix", prefix = "k", limit = 7 },
+    { op = "consul_txn", ops = { { verb = "delete-tree", key = "k" } } },
+  } do
+    it("takes a part for each MiB of values, from level 7 on: " .. command.op, function()
+      for _, case in ipairs { { level = 6, parts = 1 }, { level = 7, parts = 4 } } do
+        apply { op = "level", level = case.level }
+        for n = 1, 7 do put("k" .. n, ("x"):rep(1 << 19)) end
+        for part = 1, case.parts do
+          assert.equal(7, sm:stats().keys)
+          assert.equal(part == case.parts, sm:apply_part(sm:stats().last_applied + 1, command) ~= nil)
+        end
+        assert.equal(0, sm:stats().keys)
+      end
+    end)
+  end
+
+  it("is estimated with its values, which are copied into the history", function()
     for n = 1, 4 do put("k" .. n, ("x"):rep(100 * 2048)) end
     for command, work in pairs {
       [etcd_txn { { delete = "k", before = "k4" } }] = 300, [{ op = "delete_prefix", prefix = "k", limit = 2 }] = 200,

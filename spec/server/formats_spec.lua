@@ -199,7 +199,7 @@ describe("the data of format 2", function()
         return past.read(sm, { first = "a/x" }).first
       end
       local node <close> = http.node { data = dir.path .. "/" .. data }
-      wait_until(function() return node.server:status().level >= 7 end)
+      wait_until(function() return back_up(node) and sm:stats().level >= 7 end)
       local old <const> = json.decode(node:ask("GET /kv/a/x").body)
       assert.is_true(old.modified > old.created)
       assert.equal(200, node:ask("PUT /kv/a/x", '{"value":"v"}').status)

@@ -21,7 +21,6 @@ local MEMBER <const> = {
 local ONLY_LEADERS <const> = "only leaders propose it"
 local FOR_CONSUL <const> = "it serves the clients of Consul"
 local FOR_ETCD <const> = "it serves the clients of etcd"
-local OF_ETCD <const> = "only the routes of etcd's API cause it, and they have their own specs"
 
 local function session(id)
   return { session = id, ttl_ms = 10000, delay_ms = 5000, deletes_keys = false, name = "s", node = "n1", ttl = "10s" }
@@ -101,8 +100,11 @@ M.SAMPLES = {
   session_destroy = {
     command = { session = SESSION }, request = { "PUT /v1/session/destroy/SESSION" }, no_kvctl = FOR_CONSUL,
   },
-  etcd_txn = { command = etcd_txn { { put = "k", value = "v" } }, no_request = OF_ETCD, no_kvctl = FOR_ETCD },
-  compact = { command = { mark = 3 }, no_request = OF_ETCD, no_kvctl = FOR_ETCD },
+  etcd_txn = {
+    command = etcd_txn { { put = "k", value = "v" } }, request = { "POST /v3/kv/put", '{"key":"aw==","value":"dg=="}' },
+    no_kvctl = FOR_ETCD,
+  },
+  compact = { command = { mark = 3 }, request = { "POST /v3/kv/compaction", '{"revision":2}' }, no_kvctl = FOR_ETCD },
 }
 
 --- Iterates over the rows of the table, and their samples. Raises an error if a row has no sample.

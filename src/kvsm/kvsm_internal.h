@@ -85,9 +85,6 @@ void kvsm_add_lease(const struct leases *leases, struct bytes key, struct key_ve
 bool kvsm_next_with_prefix(struct kvmap_cursor *cursor, struct bytes prefix, struct bytes after, struct bytes *key,
                            struct bytes *value);
 
-/* Counts the keys of a map that start with `prefix`. Stops counting at `max`. */
-uint64_t kvsm_count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max);
-
 /* These functions return the part of a command's work that depends on the state; see kvsm_command_work. */
 typedef uint64_t kvsm_estimator(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
                                 uint64_t max);

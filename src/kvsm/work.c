@@ -4,7 +4,7 @@
 #include "kvsm/kvsm_internal.h"
 #include "types/etcd.h"
 
-uint64_t kvsm_count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max) {
+static uint64_t count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max) {
   struct kvmap_cursor cursor;
   struct bytes key, value;
   uint64_t count = 0;
@@ -38,7 +38,7 @@ static uint64_t count_guests(const struct leases *leases, struct bytes key) {
 }
 
 static uint64_t count_held_keys(const struct kvsm_state *state, struct bytes session_id, uint64_t max) {
-  return kvsm_count_prefix(state->sessions.maps[SESSIONS_KEYS], session_id, max);
+  return count_prefix(state->sessions.maps[SESSIONS_KEYS], session_id, max);
 }
 
 /* ---- the work that depends on the state ----

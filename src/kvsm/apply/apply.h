@@ -18,6 +18,13 @@ static inline void kvsm_record_change(struct kvsm_state *state, const struct cha
   if (state->history != NULL) history_add(state->history, change, previous);
 }
 
+/* Returns as how many further items of a part an old value counts, because it is hashed and copied into the history.
+ * This rule affects the state: each part of a large deletion records its own range of deleted keys. */
+enum { PART_ITEM_BYTES = 2048 };
+static inline uint64_t kvsm_value_items(const struct kvsm_state *state, struct bytes stored) {
+  return state->level >= REVISIONS_LEVEL ? stored.len / PART_ITEM_BYTES : 0;
+}
+
 /* ---- kvsm_execute.c ---- */
 
 /* Checks the lease and the condition of the command, and calls the executor of its operation. */
@@ -85,9 +92,9 @@ bool kvsm_end_emptied_part(struct kvsm *sm);
 kvsm_executor kvsm_execute_delete, kvsm_execute_delete_prefix;
 /* Deletes a key, if it exists. `kind` is CHANGE_DELETE or CHANGE_EXPIRE. Returns the number of deleted keys. */
 uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind);
-/* Deletes the first `max` keys of a range, or with a prefix. Returns their number, and adds it to parts.deleted. */
-uint64_t kvsm_delete_range(struct kvsm *sm, struct key_range range, uint64_t max);
-uint64_t kvsm_delete_prefix(struct kvsm *sm, struct bytes prefix, uint64_t max);
+/* Deletes keys of a range until *work reaches PART_ITEMS, and adds their number to parts.deleted. Returns false if the
+ * next part must continue with this range. Call kvsm_keep_before first. */
+bool kvsm_delete_range_part(struct kvsm *sm, struct key_range range, uint64_t *work);
 /* Deletes up to PART_ITEMS keys of a lease, and adds their number to parts.deleted. Returns true if the lease has no
  * keys left, and has ended. */
 bool kvsm_end_lease_part(struct kvsm *sm, uint64_t id, enum change_kind kind);

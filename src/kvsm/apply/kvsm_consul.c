@@ -277,9 +277,11 @@ static void try_transaction(struct kvsm *sm, uint64_t index, const struct comman
 /* ---- executing a transaction ---- */
 
 /* Deletes keys with a prefix until *work reaches PART_ITEMS. Returns true if no such key is left. */
-static bool delete_tree_part(struct kvsm *sm, struct bytes prefix, uint32_t *work) {
-  *work += (uint32_t)kvsm_delete_prefix(sm, prefix, PART_ITEMS - *work);
-  return *work < PART_ITEMS;
+static bool delete_tree_part(struct kvsm *sm, struct bytes prefix, uint64_t *work) {
+  struct buffer bounds = {0};
+  bool is_done = kvsm_delete_range_part(sm, key_range_of_prefix(prefix, &bounds), work);
+  buffer_deinit(&bounds);
+  return is_done;
 }
 
 static void read_tree(struct kvsm *sm, uint32_t position, struct bytes prefix) {
@@ -333,7 +335,7 @@ bool kvsm_execute_consul_txn(struct kvsm *sm, uint64_t index, const struct comma
   struct parts *parts = &sm->parts;
   struct bytes ops = command->value;
   struct consul_op op;
-  uint32_t work = 0;
+  uint64_t work = 0;
   bool is_ok = true;
   if (parts->index == 0) {
     if (!needs_no_trial(ops)) try_transaction(sm, index, command);

@@ -60,6 +60,8 @@ bool kvsm_end_lease_part(struct kvsm *sm, uint64_t id, enum change_kind kind) {
 
 struct range_deletion {
   struct kvsm_state *state;
+  uint64_t work;
+  uint64_t keys_max;
   /* The keys are recorded as one range. This is for a command that has deleted more keys than the record has ranges:
    * their ranges would be joined anyway. */
   bool is_range;
@@ -69,6 +71,8 @@ struct range_deletion {
 static void forget_entry(void *context, struct bytes key, struct bytes stored) {
   struct range_deletion *deletion = context;
   struct kvsm_state *state = deletion->state;
+  deletion->work += 1 + kvsm_value_items(state, stored);
+  if (deletion->work >= PART_ITEMS) deletion->keys_max = 0;
   kvsm_state_count_removed(state, STATE_ENTRIES, key, stored);
   uint64_t lease = leases_of_key(&state->leases, key);
   forget_key(state, key, stored, lease, CHANGE_DELETE);
@@ -82,36 +86,44 @@ static void forget_entry(void *context, struct bytes key, struct bytes stored) {
   buffer_append_bytes(&deletion->last, key);
 }
 
-uint64_t kvsm_delete_range(struct kvsm *sm, struct key_range range, uint64_t max) {
+/* Deletes up to `max` keys of a range, until the work of the part has reached PART_ITEMS. Returns this work. */
+static uint64_t delete_part(struct kvsm *sm, struct key_range range, uint64_t max, uint64_t work) {
   struct kvsm_state *state = sm->state;
-  struct range_deletion deletion = {.state = state, .is_range = sm->parts.deleted >= DELETIONS_MAX};
-  uint64_t count = kvmap_delete_range(state->entries, range, max, forget_entry, &deletion);
+  struct range_deletion deletion = {
+      .state = state, .work = work, .keys_max = max, .is_range = sm->parts.deleted >= DELETIONS_MAX};
+  uint64_t count = kvmap_delete_range(state->entries, range, &deletion.keys_max, forget_entry, &deletion);
   if (deletion.first.len > 0)
     deletions_add_range(&state->sessions, buffer_view(&deletion.first), buffer_view(&deletion.last), state->applying);
   buffer_deinit(&deletion.first);
   buffer_deinit(&deletion.last);
   sm->parts.deleted += count;
-  return count;
+  return deletion.work;
 }
 
-uint64_t kvsm_delete_prefix(struct kvsm *sm, struct bytes prefix, uint64_t max) {
-  struct buffer bounds = {0};
-  uint64_t count = kvsm_delete_range(sm, key_range_of_prefix(prefix, &bounds), max);
-  buffer_deinit(&bounds);
-  return count;
+bool kvsm_delete_range_part(struct kvsm *sm, struct key_range range, uint64_t *work) {
+  *work = delete_part(sm, range, UINT64_MAX, *work);
+  return *work < PART_ITEMS;
 }
 
-/* Each part deletes up to PART_ITEMS keys. */
+/* Looks ahead, so that a deletion of only one part needs no view for readers. */
 bool kvsm_execute_delete_prefix(struct kvsm *sm, uint64_t index, const struct command *command,
                                 struct apply_result *result) {
   (void)index;
-  struct kvsm_state *state = sm->state;
-  struct parts *parts = &sm->parts;
-  uint64_t rest = command->limit - parts->deleted;
-  uint64_t count = kvsm_count_prefix(state->entries, command->key, rest < PART_ITEMS ? rest + 1 : PART_ITEMS + 1);
-  bool is_last = rest <= PART_ITEMS || count <= PART_ITEMS, more = count > rest;
+  struct kvmap_cursor cursor;
+  struct bytes key, stored;
+  struct buffer bounds = {0};
+  uint64_t rest = command->limit - sm->parts.deleted, count = 0;
+  bool more;
+  kvmap_seek(sm->state->entries, command->key, &cursor);
+  for (uint64_t work = 0;; count++) {
+    more = kvsm_next_with_prefix(&cursor, command->key, (struct bytes){0}, &key, &stored);
+    if (!more || count == rest || work >= PART_ITEMS) break;
+    work += 1 + kvsm_value_items(sm->state, stored);
+  }
+  bool is_last = !more || count == rest;
   if (!is_last) kvsm_keep_before(sm);
-  kvsm_delete_prefix(sm, command->key, rest < PART_ITEMS ? rest : PART_ITEMS);
-  *result = reply_result(more ? CLIENT_REPLY_PREFIX_MORE : CLIENT_REPLY_PREFIX_LAST, parts->deleted);
+  delete_part(sm, key_range_of_prefix(command->key, &bounds), rest, 0);
+  buffer_deinit(&bounds);
+  *result = reply_result(more ? CLIENT_REPLY_PREFIX_MORE : CLIENT_REPLY_PREFIX_LAST, sm->parts.deleted);
   return is_last;
 }

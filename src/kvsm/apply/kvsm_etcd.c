@@ -3,10 +3,6 @@
 #include "kvsm/apply/apply.h"
 #include "types/etcd.h"
 
-/* A part ends when its puts have kept this many bytes of old values, which the size of the command does not bound. The
- * number affects the state, because each part records its own range of deleted keys. */
-enum { PART_KEPT_BYTES = 1 << 20 };
-
 static const struct apply_result done = {.ok = true, .err_msg = ""};
 
 static bool comparisons_are_true(struct kvsm_state *state, struct bytes items) {
@@ -48,15 +44,15 @@ static bool prepare_branch(struct kvsm *sm, const struct command *command, enum 
   return true;
 }
 
-/* Returns the size of the old value if the put has kept it, otherwise 0. */
-static size_t put(struct kvsm_state *state, uint64_t index, const struct etcd_item *item) {
+/* Returns the work for a value that the put keeps, which the size of the command does not bound. */
+static uint64_t put(struct kvsm_state *state, uint64_t index, const struct etcd_item *item) {
   struct kvmap_cursor cursor;
   struct bytes old = {0};
   kvmap_find(state->entries, item->key, &cursor, &old);
   struct bytes value = (item->flags & ETCD_KEEPS_VALUE) != 0 ? key_versions_split(old, NULL) : item->operand;
   uint64_t lease = (item->flags & ETCD_KEEPS_LEASE) != 0 ? leases_of_key(&state->leases, item->key) : item->number;
   kvsm_write_key(state, index, &cursor, old, item->key, value, lease);
-  return (item->flags & ETCD_KEEPS_VALUE) != 0 ? value.len : 0;
+  return (item->flags & ETCD_KEEPS_VALUE) != 0 ? kvsm_value_items(state, old) : 0;
 }
 
 /* Deletes keys of a range until *work reaches PART_ITEMS. Returns true if no such key is left. */
@@ -64,9 +60,8 @@ static bool delete_part(struct kvsm *sm, struct key_range range, uint64_t *work)
   struct parts *parts = &sm->parts;
   if (range.end.len == 0) {
     parts->deleted = kvsm_delete_key(sm->state, range.first, CHANGE_DELETE);
-  } else {
-    *work += kvsm_delete_range(sm, range, PART_ITEMS - *work);
-    if (*work == PART_ITEMS) return false;
+  } else if (!kvsm_delete_range_part(sm, range, work)) {
+    return false;
   }
   buffer_append_le(&sm->results, parts->deleted, 8);
   parts->deleted = 0;
@@ -78,15 +73,15 @@ bool kvsm_execute_etcd_txn(struct kvsm *sm, uint64_t index, const struct command
   struct parts *parts = &sm->parts;
   struct bytes items = command->value;
   bool is_first = parts->index == 0;
-  uint64_t work = 0, kept_bytes = 0;
+  uint64_t work = 0;
   if (is_first) parts->has_failed = !comparisons_are_true(sm->state, items);
   enum txn_part branch = parts->has_failed ? TXN_ELSE : TXN_THEN;
   if (is_first && !prepare_branch(sm, command, branch, result)) return true;
   if (is_first) buffer_append_le(&sm->results, kvsm_state_revisions(sm->state).last_change, 8);
   struct bytes rest = bytes_make(items.data + parts->executed_bytes, items.len - parts->executed_bytes);
   for (struct etcd_item item; etcd_next_item(&rest, &item); parts->executed_bytes = items.len - rest.len) {
-    if (kept_bytes >= PART_KEPT_BYTES) return false;
-    if (item.part == branch && item.kind == ETCD_PUT) kept_bytes += put(sm->state, index, &item);
+    if (work >= PART_ITEMS) return false;
+    if (item.part == branch && item.kind == ETCD_PUT) work += put(sm->state, index, &item);
     if (item.part == branch && item.kind == ETCD_DELETE && !delete_part(sm, etcd_item_range(&item), &work))
       return false;
   }

@@ -582,10 +582,10 @@ void kvmap_delete_at(struct kvmap *map, struct kvmap_cursor *cursor) {
 }
 
 /* Deletes entries from range.first on. With `is_prefix`, they end with the keys that begin with range.first. */
-static uint64_t delete_from(struct kvmap *map, struct key_range range, bool is_prefix, uint64_t max, kvmap_visit *visit,
-                            void *context) {
+static uint64_t delete_from(struct kvmap *map, struct key_range range, bool is_prefix, const uint64_t *max,
+                            kvmap_visit *visit, void *context) {
   uint64_t deleted = 0;
-  for (bool has_more = true; has_more && deleted < max;) {
+  for (bool has_more = true; has_more && deleted < *max;) {
     struct kvmap_cursor cursor;
     struct bytes key, value;
     uint32_t count = 0;
@@ -596,7 +596,7 @@ static uint64_t delete_from(struct kvmap *map, struct key_range range, bool is_p
       visit(context, key, value);
       count++;
       uint32_t leaf = cursor.depth - 1;
-      if (deleted + count == max || cursor.slot[leaf] == cursor_node(&cursor, leaf)->count) break;
+      if (deleted + count >= *max || cursor.slot[leaf] == cursor_node(&cursor, leaf)->count) break;
     }
     if (count == 0) break;
     cursor.slot[cursor.depth - 1] -= has_more ? count : count + 1; /* without more, it has passed another key */
@@ -607,10 +607,10 @@ static uint64_t delete_from(struct kvmap *map, struct key_range range, bool is_p
 }
 
 uint64_t kvmap_delete_prefix(struct kvmap *map, struct bytes prefix, uint64_t max, kvmap_visit *visit, void *context) {
-  return delete_from(map, (struct key_range){.first = prefix}, true, max, visit, context);
+  return delete_from(map, (struct key_range){.first = prefix}, true, &max, visit, context);
 }
 
-uint64_t kvmap_delete_range(struct kvmap *map, struct key_range range, uint64_t max, kvmap_visit *visit,
+uint64_t kvmap_delete_range(struct kvmap *map, struct key_range range, const uint64_t *max, kvmap_visit *visit,
                             void *context) {
   return delete_from(map, range, false, max, visit, context);
 }

@@ -35,7 +35,9 @@ bool kvmap_delete(struct kvmap *map, struct bytes key); /* returns false if the 
  * search for each leaf of the tree. `visit` borrows each entry before it is deleted, and must not use this map. */
 typedef void kvmap_visit(void *context, struct bytes key, struct bytes value);
 uint64_t kvmap_delete_prefix(struct kvmap *map, struct bytes prefix, uint64_t max, kvmap_visit *visit, void *context);
-uint64_t kvmap_delete_range(struct kvmap *map, struct key_range range, uint64_t max, kvmap_visit *visit, void *context);
+/* The same for a range. `visit` may lower *max; its own entry is deleted in any case. */
+uint64_t kvmap_delete_range(struct kvmap *map, struct key_range range, const uint64_t *max, kvmap_visit *visit,
+                            void *context);
 /* Finds the entry with the greatest key. Returns false if the map is empty. */
 bool kvmap_last(const struct kvmap *map, struct bytes *key, struct bytes *value);
 
