@@ -38,13 +38,14 @@ static const char *judge_field(struct gateway_reader *reader, enum message_type 
   char shown[INPUT_SHOWN_BYTES];
   input_show(name, shown);
   for (const struct field_row *row = field_rows[type]; row < field_rows[type] + FIELD_SLOTS; row++) {
-    if (row->name == NULL || name_distance(name, bytes_of(row->name)) > (writes ? 1 : 0)) continue;
+    if (row->name == NULL || name_distance(name, bytes_of(row->name)) > 1) continue;
     error_set(&reader->message, STATUS_INVALID, "%s: unknown field (did you mean %s?)", shown, row->name);
     return reader->message.text;
   }
-  if (!writes || field_by_name(MESSAGE_COMPARE, name) != NULL) { /* Patroni repeats its comparison in a put */
+  if (!writes) {
     input_ignore(request, name);
-  } else if (!input_judge(request, NULL, name, &reader->message)) {
+  } else if (field_by_name(MESSAGE_COMPARE, name) != NULL || field_by_name(MESSAGE_RANGE, name) != NULL ||
+             !input_judge(request, NULL, name, &reader->message)) {
     error_set(&reader->message, STATUS_INVALID, "%s: not a field of this call; see etcd.md in the manual", shown);
     return reader->message.text;
   }
