@@ -1,0 +1,111 @@
+-- Tests which input etcd's API accepts, and that a refused call changes nothing.
+local etcd = require "spec.support.etcd"
+
+local PUT <const> = { request_put = { key = "a", value = "new" } }
+
+local function repeated(item, count)
+  local list <const> = {}
+  for i = 1, count do list[i] = item end
+  return list
+end
+
+describe("etcd's API", function()
+  local c
+  before_each(function()
+    c = etcd.cluster { nodes = 3, options = { max_key_bytes = 100, max_value_bytes = 1000, max_body_bytes = 20000 } }
+    c:put("a", "old")
+  end)
+  after_each(function() c:__close() end)
+
+  -- Each case has a path, a message, and a part of the error's text.
+  local function assert_refused(status, code, cases)
+    local position <const> = { c.world:position(c.leader) }
+    for _, case in ipairs(cases) do
+      for _, node in ipairs { c.leader, c.follower } do
+        local text <const>, response <const> = c:try(case[1], case[2], { node = node })
+        assert.matches(case[3], text, 1, true)
+        assert.same({ status, code }, { response.status, response.json.code }, text)
+      end
+    end
+    assert.same(position, { c.world:position(c.leader) })
+    assert.equal("a=old", c:list())
+  end
+
+  it("refuses what it does not support, and names the alternative", function()
+    assert_refused(501, 12, {
+      { "auth/enable", {}, "--tokens" }, { "auth/user/add", {}, "kvctl token" }, { "auth/role/add", {}, "kvctl token" },
+      { "cluster/member/add", {}, "kvctl member" }, { "cluster/member/remove", {}, "kvctl member" },
+      { "maintenance/snapshot", {}, "kvctl backup" }, { "maintenance/hash", {}, "state_digest" },
+      { "maintenance/transfer-leadership", {}, "/cluster/leader" },
+      { "maintenance/alarm", { action = "ACTIVATE" }, "no alarms" },
+      { "lock/lock", {}, "kvctl lock" }, { "election/campaign", {}, "client library" },
+      { "lease/grant", { TTL = 5, ID = 7 }, "send 0" },
+      { "kv/txn", { success = { PUT }, failure = { { request_txn = {} } } }, "into one transaction" },
+      { "kv/txn", { compare = { etcd.prefix "a" }, failure = { PUT } }, "compare single keys" },
+      { "kv/txn", { success = { PUT, { request_range = { key = "a", revision = 1 } } } }, "the range by itself" },
+    })
+  end)
+
+  it("refuses invalid requests with etcd's texts", function()
+    local no_key <const> = "etcdserver: key is not provided"
+    assert_refused(400, 3, {
+      { "kv/put", "", no_key }, { "kv/range", "null", no_key }, { "kv/deleterange", { range_end = "\0" }, no_key },
+      { "kv/txn", { compare = { {} }, success = { PUT } }, no_key },
+      { "kv/txn", { success = { PUT, {} } }, "etcdserver: key not found" },
+      { "kv/put", { key = "a", value = "1", ignore_value = true }, "etcdserver: value is provided" },
+      { "kv/put", { key = "a", lease = 1, ignore_lease = true }, "etcdserver: lease is provided" },
+      { "kv/range", '{"key":"YQ==","sort_target":9}', "etcdserver: invalid sort option" },
+    })
+  end)
+
+  it("refuses malformed JSON, wrong types, misspelled fields and binary keys", function()
+    assert_refused(400, 3, {
+      { "kv/put", '{"key":"YQ=="', "the text ends" }, { "kv/put", "[]", "expected a JSON object" },
+      { "kv/put", '{"key":"YQ==","value":"a b!"}', "value: expected a string in Base64" },
+      { "kv/put", '{"key":"YQ==","lease":1.5}', "lease: expected an integer" },
+      { "kv/put", '{"key":"YQ==","lease":"9223372036854775808"}', "lease: expected an integer" },
+      { "kv/put", { key = "a", prev_kv = "true" }, "prev_kv: expected true or false" },
+      { "kv/put", { key = "a", prev_kv = true, prevKv = false }, "two spellings" },
+      { "kv/put", { key = "a", valu = "" }, "did you mean value?" }, { "kv/put", { key = "a", ttl = 5 }, "ttl: " },
+      { "kv/put", { key = "a\0" }, "UTF-8 without NUL" }, { "kv/put", { key = "\xFF" }, "UTF-8 without NUL" },
+      { "kv/txn", { success = PUT }, "success: expected a list" },
+      { "kv/txn", '{"compare":[{"key":"YQ==","target":-1}]}', "unknown target" },
+      { "kv/txn", { success = { { request_put = { key = "a" }, request_range = { key = "a" } } } }, "exactly one" },
+      { "kv/txn", ('{"success":[{"request_txn":'):rep(50) .. "{}" .. ("}]}"):rep(50), "nested" },
+      { "watch", '{"create_request":{}}{"create_request":5}', "create_request: expected an object" },
+    })
+  end)
+
+  it("refuses a condition that it would not check", function()
+    assert_refused(400, 3, {
+      { "kv/put", { key = "a", cas = 1 }, "cas: " },
+      { "kv/put", { key = "a", compare = { { key = "a", version = 9 } } }, "compare: " },
+      { "kv/deleterange", { key = "a", if_match = 1 }, "if_match: " },
+      { "kv/txn", { compares = { { key = "a" } }, success = { PUT } }, "did you mean compare?" },
+      { "kv/put?prevExist=false", { key = "a" }, "prevExist" },
+    })
+  end)
+
+  it("takes requests up to its limits, and refuses larger ones", function()
+    local large <const>, many <const> = "etcdserver: request is too large", "etcdserver: too many operations in txn"
+    local read <const> = { request_range = { key = "a" } }
+    assert_refused(400, 3, {
+      { "kv/put", { key = ("k"):rep(101) }, large }, { "kv/put", { key = "a", value = ("v"):rep(1001) }, large },
+      { "kv/put", '{"key":"YQ=="}' .. (" "):rep(20000), large },
+      { "kv/txn", { compare = repeated({ key = "a" }, 129) }, many },
+      { "kv/txn", { success = { PUT }, failure = repeated(read, 129) }, many },
+    })
+    c:put(("k"):rep(100), ("v"):rep(1000))
+    local most <const> = { compare = repeated({ key = "a" }, 128), success = { PUT }, failure = repeated(read, 128) }
+    assert.equal(128, #c:call("kv/txn", most).responses)
+  end)
+
+  it("takes older paths, both spellings of a field and null, and lists unknown fields", function()
+    for _, start in ipairs { "v3", "v3beta", "v3alpha" } do
+      local response <const> = c:ask(("POST /%s/kv/put"):format(start),
+        '{"key":"YQ==","value":"b2xk","prevKv":true,"lease":null,"retry":{"a":[1]}}', { node = c.follower })
+      assert.same({ "b2xk", "retry" }, { response.json.prev_kv.value, response.headers["x-ignored"] })
+    end
+    assert.same({ 405, 404 }, { c:ask("GET /v3/kv/range").status, c:ask("POST /v3/kv/get").status })
+  end)
+end)

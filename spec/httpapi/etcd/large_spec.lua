@@ -1,0 +1,139 @@
+-- Tests etcd's API with much data, with slow clients, and at its quotas. Small thresholds make a little data large.
+local etcd = require "spec.support.etcd"
+
+local prefix <const> = etcd.prefix
+
+local function start(config)
+  config.step_bytes, config.part_items, config.output_bytes_max = 1024, 8, 4096
+  return etcd.cluster(config)
+end
+
+describe("etcd's API, in pieces,", function()
+  it("returns long values of each length modulo 3 in ranges, previous entries and events", function()
+    local c <close>, previous = start { nodes = 3 }, nil
+    local at <const> = { node = c.follower }
+    local watch <const> = c:watch({ key = "a", prev_kv = true }, at)
+    for extra = 0, 2 do
+      local value <const> = ("\0\1\2\253\254\255\n"):rep(7000) .. ("x"):rep(extra)
+      assert.same(previous, c:call("kv/put", { key = "a", value = value, prev_kv = true }, at).prev_kv)
+      local entry <const> = c:get("a", at)
+      assert.equal(value, entry.value)
+      assert.same({ { kv = entry, prev_kv = previous } }, watch:read(500)[1].events)
+      previous = entry
+    end
+    assert.is_true(watch.chunks > 10)
+  end)
+
+  it("reads, sorts, deletes and watches many keys with bounded work in each turn", function()
+    local c <close> = start { key_ns = 20000, turn_work_ms = 20, pending_work_max = 128 } -- a turn may visit 1000 keys
+    for i = 10, 39 do c:fill("k" .. i, 100, 99 - i) end
+    local watch <const>, all <const> = c:watch(prefix("k", { prev_kv = true })), c:call("kv/range", prefix "k")
+    assert.same({ 3000, 3000 }, { #all.kvs, all.count })
+    assert.equal("k39000001=60", c:list(prefix("k", { sort_target = "VALUE", limit = 1 })))
+    local expected <const> = etcd.shown(all.kvs)
+    assert.equal(expected, c:list(prefix("k", { sort_target = "MOD" })))
+    assert.equal(expected, etcd.shown(c:call("kv/deleterange", prefix("k", { prev_kv = true })).prev_kvs))
+    assert.equal(expected, c:list(prefix("k", { revision = all.header.revision })))
+    local messages <const> = watch:read(2000)
+    assert.same({ 1, 3000, all.kvs[3000] }, { #messages, #messages[1].events, messages[1].events[3000].prev_kv })
+  end)
+
+  it("returns the reads of a write that does not fit into the history, and cancels its watch", function()
+    local c <close> = start { options = { watch_history_bytes = 65536 } }
+    for i = 0, 9 do c:fill("k" .. i, 10, ("v"):rep(2000)) end
+    local plain <const>, full <const> = c:watch(prefix "k"), c:watch(prefix("k", { prev_kv = true }))
+    local deleted <const> = c:call("kv/deleterange", prefix("k", { prev_kv = true }))
+    assert.same({ 100, 100, deleted.header.revision + 1 },
+      { #deleted.prev_kvs, #plain:read()[1].events, full:read()[1].compact_revision })
+  end)
+
+  it("lists many leases, and many keys of a lease", function()
+    local c <close>, leases <const>, keys <const> = start {}, {}, {}
+    for i = 1, 100 do
+      leases[i], keys[i] = { ID = c:call("lease/grant", { TTL = 60 }).ID }, ("%050d"):format(i)
+      c:call("kv/put", { key = keys[i], lease = leases[1].ID })
+    end
+    assert.same(leases, c:call("lease/leases").leases)
+    assert.same(keys, c:call("lease/timetolive", { ID = leases[1].ID, keys = true }).keys)
+  end)
+end)
+
+describe("a slow client of etcd's API", function()
+  local VALUE <const> = ("v"):rep(6000)
+
+  it("gets its range from one moment", function()
+    local c <close> = start {}
+    c:fill("k", 100, VALUE)
+    local _ <const>, expected <const> = c:call("kv/range", prefix "k")
+    local slow <const> = c:stream("kv/range", { prefix "k" })
+    c:run(1)
+    slow.connection:control "pause"
+    c:run(200)
+    c:call("kv/deleterange", prefix "k")
+    slow.connection:control "resume"
+    slow:read(2000)
+    assert.is_true(expected.body == slow.line)
+  end)
+
+  it("gets events without a gap until the history has left it behind", function()
+    local c <close> = start { options = { watch_history_bytes = 65536 } }
+    local slow <const>, version = c:watch { key = "a" }, 0
+    slow.connection:control "pause"
+    for _ = 1, 100 do c:put("a", VALUE) end
+    slow.connection:control "resume"
+    local messages <const> = slow:read(2000)
+    assert.is_true(table.remove(messages).canceled)
+    for _, message in ipairs(messages) do
+      version = version + 1
+      assert.equal(version, message.events[1].kv.version)
+    end
+    assert.is_true(version > 0)
+  end)
+
+  it("can leave at any moment, and its node can still stop", function()
+    local c <close> = start { nodes = 3 }
+    for _, node in ipairs { c.leader, c.follower } do
+      for _, ms in ipairs { 1, 2, 4, 8, 100 } do
+        c:fill("k", 20, VALUE)
+        local revision <const>, at <const> = c:put "other", { node = node }
+        local streams <const> = {
+          c:stream("kv/range", { prefix("k", { sort_target = "VALUE", revision = revision }) }, at),
+          c:stream("watch", { { create_request = prefix("k", { start_revision = 1, prev_kv = true }) } }, at),
+          c:stream("kv/deleterange", { prefix("k", { prev_kv = true }) }, at),
+          c:stream("kv/put", { { key = "a", value = VALUE } }, at),
+        }
+        for _, action in ipairs { "pause", "reset" } do
+          c:run(action == "pause" and 1 or ms)
+          for _, stream in ipairs(streams) do stream.connection:control(action) end
+        end
+      end
+    end
+    c:run(500)
+    for node = 1, 3 do
+      assert.matches("\nkvserver_watch_watchers 0\n", c:ask("GET /metrics", nil, { node = node }).body)
+      c.world:stop(node)
+      assert.is_true(c.world:run(5000, function() return c.world:state(node) == "down" end))
+    end
+  end)
+end)
+
+describe("the watches of etcd's API", function()
+  it("are limited for a stream and for a token, which leaves room for other tokens", function()
+    local c <close>, streams <const> = etcd.cluster { options = { tokens = true } }, {}
+    local greedy <const> = { token = c:ask("POST /tokens", '{"id":"greedy","grants":{"":"r"}}').json.secret }
+    local function refusal(count)
+      streams[#streams + 1] = c:stream("watch", { ('{"create_request":{"key":"YQ=="}}'):rep(count) }, greedy)
+      c:run(2000)
+      local text <const> = streams[#streams].connection:read()
+      local at <const> = text:find("cancel_reason", 1, true)
+      return at and text:match(':"(.-)"', at)
+    end
+    assert.matches("the stream has 16384 watches", refusal(16385))
+    for _ = 2, 7 do assert.is_nil(refusal(16384)) end
+    assert.matches("has too many watches", refusal(2000))
+    c:watch { key = "a" }
+    streams[1].connection:control "reset"
+    c:run(100)
+    assert.is_nil(refusal(2000))
+  end)
+end)

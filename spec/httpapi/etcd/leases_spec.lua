@@ -1,0 +1,56 @@
+-- Tests the leases of etcd's API.
+local etcd = require "spec.support.etcd"
+
+describe("a lease of etcd's API", function()
+  it("lasts while it is kept alive, and then deletes its keys in one revision", function()
+    local c <close> = etcd.cluster { nodes = 3 }
+    local at <const> = { node = c.follower }
+    local id <const> = c:call("lease/grant", { TTL = 3 }, at).ID
+    for _, key in ipairs { "ka", "kb" } do c:call("kv/put", { key = key, lease = id }, at) end
+    local watch <const> = c:watch(etcd.prefix "k", at)
+    for _ = 1, 3 do
+      assert.equal("", watch:events(2000))
+      assert.equal(3, c:call("lease/keepalive", { ID = id }, at).TTL)
+    end
+    local left <const> = c:call("lease/timetolive", { ID = id, keys = true }, at)
+    assert.same({ id, 2, 3, { "ka", "kb" } }, { left.ID, left.TTL, left.grantedTTL, left.keys })
+    assert.equal("", watch:events(2900))
+    local message <const> = watch:read(500)[1]
+    assert.same({ 2, message.header.revision }, { #message.events, message.events[1].kv.mod_revision })
+    assert.equal("", c:list())
+  end)
+
+  it("that is unknown has the TTL 0 in KeepAlive and -1 in TimeToLive, and cannot be revoked", function()
+    local c <close> = etcd.cluster()
+    for _, id in ipairs { 999, 0, -1, math.maxinteger, math.mininteger } do
+      local kept <const> = c:call("lease/keepalive", { ID = id })
+      assert.same({ id, 0 }, { kept.ID or 0, kept.TTL or 0 })
+      assert.equal(-1, c:call("lease/timetolive", { ID = id, keys = true }).TTL)
+      assert.equal("5 etcdserver: requested lease not found", c:try("lease/revoke", { ID = id }))
+    end
+  end)
+
+  it("has a TTL from 2 s to 10 years", function()
+    local c <close>, most <const> = etcd.cluster(), 3650 * 86400
+    for asked, granted in pairs { [-1] = 2, [0] = 2, [1] = 2, [most] = most } do
+      assert.equal(granted, c:call("lease/grant", { TTL = asked }).TTL)
+    end
+    for _, asked in ipairs { most + 7 * 86400, math.maxinteger } do
+      assert.equal("11 etcdserver: too large lease TTL", c:try("lease/grant", { TTL = asked }))
+    end
+  end)
+
+  it("is a lease of the native API, and the reverse", function()
+    local c <close> = etcd.cluster()
+    local native <const> = math.tointeger(c:ask("POST /leases?ttl=900ms").json.lease)
+    local own <const> = c:call("lease/grant", { TTL = 60 }).ID
+    c:ask("PUT /kv/a?raw&lease=" .. own, "1")
+    c:call("kv/put", { key = "b", lease = native })
+    assert.same({ { ID = native }, { ID = own } }, c:call("lease/leases").leases)
+    assert.equal(1, c:call("lease/keepalive", { ID = native }).TTL)
+    c:call("kv/lease/revoke", { ID = native })
+    assert.equal("a=1", c:list())
+    c:ask("DELETE /leases/" .. own)
+    assert.equal("", c:list())
+  end)
+end)
