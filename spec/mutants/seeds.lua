@@ -78,6 +78,7 @@ return {
   ["other-cluster-served"] = 3,
   ["pre-candidates-refuse"] = 1,
   ["prefix-removed-early"] = 1,
+  ["previous-of-first-change"] = 1,
   ["quorum-is-not-enough"] = 1,
   ["reads-before-applied"] = 1,
   ["reads-before-noop"] = 1,

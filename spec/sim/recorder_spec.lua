@@ -1,7 +1,9 @@
 -- Tests the recording of a simulated world. Web pages display such recordings (src/manual/recording.md).
 local consul = require "spec.support.consul"
+local http = require "spec.support.http"
 local json = require "kvserver.json"
 local sim = require "kvserver.sim"
+local sim_worlds = require "spec.support.sim_worlds"
 
 local function records_of(text)
   local list = {}
@@ -61,6 +63,21 @@ describe("the recording of a simulated world", function()
       for _, entry in ipairs(world:raft_log(number)) do assert.equal(entry.term, node.terms[entry.index]) end
       assert.same({ n1 = "voter", n2 = "voter", n3 = "voter" }, node.members)
     end
+  end)
+
+  it("describes the commands of etcd's API in words", function()
+    local world <close> = sim.world { nodes = 1, seed = 1 }
+    local stream <const> = world:connect(sim_worlds.await_start(world), true)
+    world:run(500)
+    world:record()
+    stream:write(http.request("POST /v3/kv/txn", json.encode {
+      compare = { { key = "aw==", target = "VERSION", result = "LESS", version = 2 } },
+      success = { { request_put = { key = "aw==", value = "dg==" } } },
+      failure = { { request_delete_range = { key = "aw==", range_end = "dg==" } } },
+    }) .. http.request("POST /v3/kv/compaction", '{"revision":2}'))
+    world:run(500)
+    local text <const> = world:recording()
+    assert.matches('"text":"if k version < 2; put k = v; else delete k up to v".*"text":"compact 2"', text)
   end)
 
   it("records whether each message has arrived, was duplicated or was lost", function()
