@@ -516,6 +516,7 @@ install: program $(DOCUMENTS)
 	@install -D -m 644 -t $(DOC)/examples/scenarios $(EXAMPLE_SCENARIOS)
 	install -D -m 644 -t $(DOC)/examples/scenarios/campaign scenarios/campaign/*.lua
 	install -D -m 644 -t $(DOC)/examples/scenarios/consul scenarios/consul/*.lua
+	install -D -m 644 -t $(DOC)/examples/scenarios/etcd scenarios/etcd/*.lua
 	install -D -m 644 -t $(DOC) lua/install/cluster.lua lua/install/backup-hooks.lua
 	install -D -m 755 $(BUILD)/kvserver $(DESTDIR)$(PREFIX)/bin/kvserver
 	install -D -m 644 $(BUILD)/kvserver.1 $(DESTDIR)$(PREFIX)/share/man/man1/kvserver.1

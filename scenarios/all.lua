@@ -33,7 +33,8 @@ local SCENARIOS <const> = {
   { "duplicate_requests" }, { "slow_disk" }, { "chaos", long = true },
   { "lock" }, { "watch" }, { "lease_failover" }, { "counter" }, { "add_failover" }, { "consul", long = true },
   { "replace_node" }, { "grow_and_shrink" }, { "kill_during_changes" }, { "two_clusters" }, { "members", long = true },
-  { "reads", long = true }, { "hooks", long = true }, { "fairness", long = true }, { "campaign", long = true },
+  { "reads", long = true }, { "hooks", long = true }, { "fairness", long = true }, { "etcd", long = true },
+  { "campaign", long = true },
 }
 
 local DIRECTORY <const> = arg[0]:match "^(.*)/[^/]*$" or "."

@@ -1,5 +1,6 @@
 --- Runs three real nodes through a long life, with real sizes: imports and deletions, values of changing sizes, keys
--- that expire, backups, restarts, a new member, and a slow disk. Clients write, read and hold a lock all the time.
+-- that expire, etcd's API, backups, restarts, a new member, and a slow disk. Clients write, read and hold a lock all
+-- the time.
 --
 --     make soak ARGS="[--for 30m] [--megabytes 1000] [--only STEP,...] [--election-ms A-B] [--folder DIR]"
 --

@@ -2,6 +2,7 @@
 -- remark. The keys below "import/" stay until the next import. Each other workload has a prefix of its own.
 --
 --     for _, step in ipairs(steps.ALL) do step.run(cluster, data) end
+local etcd = require "spec.soak.etcd"
 local fill = require "scenarios.bench.fill"
 local nodes = require "spec.soak.nodes"
 local process = require "kvserver.process"
@@ -205,6 +206,7 @@ M.ALL = {
   { name = "stop_leader", run = restart("leader", "stop", 0.02) },
   { name = "overwrite", run = overwrite },
   { name = "sessions", run = sessions },
+  { name = "etcd", run = etcd.run },
   { name = "new_member", run = new_member },
   { name = "slow_disk", run = slow_disk },
   { name = "kill_leader", run = restart("leader", "kill", 0.1) },

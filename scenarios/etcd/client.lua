@@ -1,0 +1,217 @@
+--- A client of scenarios/etcd.lua. It records each request in the history, in the form that rules.lua describes, and
+-- changes to another node after an error. It never repeats a request.
+--
+--     local client <const> = clients.new(c, judge, gateway, "worker1")
+--     local response = client:call("Put", { key = "a", value = "1" })
+local json = require "kvserver.json"
+local kv = require "kvserver.scenario"
+
+local M = {}
+
+local REQUEST_MS <const> = 1500
+local POLL_MS <const> = 100
+local STEPS <const> = { Range = "range", Put = "put", DeleteRange = "delete_range" }
+local PROGRESS_ID <const> = -1
+local COMPACTED <const> = "etcdserver: mvcc: required revision has been compacted"
+local FUTURE <const> = "etcdserver: mvcc: required revision is a future revision"
+local UNAVAILABLE <const> = 14
+-- The errors that a valid call can get, and their outcomes. Any other text with the code UNAVAILABLE means "fail".
+local OUTCOMES <const> = {
+  connect = "fail", closed = "unknown", timeout = "unknown", ["etcdserver: request timed out"] = "unknown",
+  [COMPACTED] = "fail", [FUTURE] = "fail", ["etcdserver: key not found"] = "fail",
+  ["etcdserver: requested lease not found"] = "fail", ["etcdserver: mvcc: database space exceeded"] = "fail",
+  ["etcdserver: too many requests"] = "fail",
+}
+
+local Client = {}
+Client.__index = Client
+
+--- Creates a client.
+-- @tparam table c the cluster
+-- @tparam table judge see rules.lua
+-- @tparam table transport a module with the functions `call` and `watch` of gateway.lua
+-- @tparam string name
+-- @treturn table the client. Its requests go to the node in its field `node`
+function M.new(c, judge, transport, name)
+  local self <const> = setmetatable({ c = c, judge = judge, transport = transport, name = name }, Client)
+  self:move()
+  return self
+end
+
+--- Changes to a random node.
+function Client:move()
+  local nodes <const> = self.c:nodes()
+  self.node = nodes[math.random(#nodes)]
+end
+
+--- Waits.
+-- @tparam number ms
+function Client:sleep(ms)
+  self.c.world:sleep(ms)
+end
+
+local function begin(self, text, txn, is_read)
+  return self.c.history:begin {
+    client = self.name, kind = "request", node = self.node.id, request = text, txn = txn, is_read = is_read,
+    floor = self.judge.revision,
+  }
+end
+
+local function finish(self, op, outcome, text)
+  op.returned, op.outcome, op.response = kv.now(), outcome, text
+  self.c.history:note(op)
+  if outcome ~= "ok" then self:move() end
+end
+
+-- ---- etcd's API ----
+
+local function has_changed(result)
+  for _, response in ipairs(result.responses or {}) do
+    if response.response_put or (response.response_delete_range or {}).deleted then return true end
+  end
+  return false
+end
+
+--- Sends a call. Sometimes the client gives up so early that only the response is lost.
+-- @tparam string method
+-- @tparam table request
+-- @treturn ?table the response
+-- @treturn table the operation in the history
+function Client:call(method, request)
+  local judge <const>, step <const>, mark <const> = self.judge, STEPS[method], self.judge.mark
+  local txn <const> = step and { success = { { ["request_" .. step] = request } } } or method == "Txn" and request
+  local op <const> = begin(self, method .. " " .. json.encode(request), txn, method == "Range")
+  local response <const>, why <const>, code <const> = self.transport.call(self.node, method, request,
+    math.random(30) == 1 and math.random(10) or REQUEST_MS)
+  op.stale = request.serializable
+  finish(self, op, response and "ok" or OUTCOMES[why] or code == UNAVAILABLE and "fail",
+    why or "revision " .. (response.header.revision or 0))
+  judge:require(op.outcome and (request.revision or why ~= COMPACTED and why ~= FUTURE), "answers", op,
+    "a valid call gets the error %s", why)
+  if request.revision and not op.stale then
+    judge:require(why ~= FUTURE or request.revision > op.floor, "old revision", op, "a past revision counts as future")
+    judge:require(not response or request.revision >= mark, "old revision", op, "the compaction at %d is ignored", mark)
+    judge:saw("compacted read", op.is_read and why == COMPACTED)
+  end
+  if response and txn then
+    op.result = step and { succeeded = true, responses = { { ["response_" .. step] = response } } } or response
+    judge:answered(op, response.header.revision, has_changed(op.result))
+  end
+  return response, op
+end
+
+local function dispatch(judge, op, requests, watches, response)
+  local id <const>, revision <const> = response.watch_id or 0, response.header.revision
+  local watch <const> = watches[id]
+  if response.created then
+    local request <const> = requests[#watches + 1].create_request
+    judge:require(id == request.watch_id and not response.canceled, "answers", op, "watch %d is not created: %s",
+      request.watch_id, response.cancel_reason)
+    judge:answered(op, revision, false)
+    watches[id] = judge:created(op, request, request.start_revision or revision + 1)
+  elseif id == PROGRESS_ID then
+    for _, each in ipairs(watches) do
+      if not each.is_canceled then judge:progressed(each, revision) end
+      judge:saw("progress after catching up", not each.is_canceled and each.last_event >= each.first)
+    end
+  elseif not watch or watch.is_canceled then
+    judge:require(watch and response.canceled, "watch", op, "a response is for watch %d, which does not exist", id)
+  elseif response.canceled then
+    watch.is_canceled, watch.is_compacted = true, response.compact_revision ~= nil
+    judge:saw("compacted watch", watch.is_compacted)
+  elseif response.events then
+    judge:notified(watch, response.events)
+  else
+    judge:progressed(watch, revision)
+    judge:saw("periodic progress", true)
+  end
+end
+
+--- Runs a stream of watches until it ends, or until a condition holds.
+-- @tparam table requests the WatchRequests. The first ones create watches, and get their position as watch_id
+-- @tparam function is_done gets the list of the created watches (see Judge:created). These have the additional fields
+-- `is_canceled` and `is_compacted`
+-- @treturn table this list
+function Client:watch(requests, is_done)
+  for id, request in ipairs(requests) do
+    if request.create_request then request.create_request.watch_id = id end
+  end
+  local op <const>, watches <const> = begin(self, "Watch " .. json.encode(requests)), {}
+  local stream <close> = self.transport.watch(self.node, requests, math.random(2) == 1)
+  repeat
+    self:sleep(POLL_MS - kv.now() % POLL_MS) -- the simulation stops only once for all streams
+    local responses <const>, is_open <const> = stream:read()
+    for _, response in ipairs(responses) do dispatch(self.judge, op, requests, watches, response) end
+  until not is_open or is_done(watches) or not watches[1] and kv.now() > op.called + REQUEST_MS
+  finish(self, op, watches[1] and "ok" or "fail", #watches .. " watches")
+  return watches
+end
+
+-- ---- the other APIs ----
+
+-- Returns the decoded body of a response that is no error, the operation, and the response.
+local function send(self, method, target, body, step)
+  local op <const> = begin(self, method .. " " .. target, step and { success = { step } }, method == "GET")
+  local response <const>, why <const> = self.node:http(method, target, { body = body, timeout_ms = REQUEST_MS })
+  local status <const> = response and response.status
+  local is_ok <const> = status == 200 or status == 404
+  finish(self, op, is_ok and "ok" or why == "connect" and "fail" or "unknown", why or tostring(status))
+  self.judge:require(status ~= 400, "answers", op, "a valid request gets %s", status and response.body)
+  return is_ok and json.decode(response.body), op, response
+end
+
+local function key_value(key, entry)
+  if entry == json.null then return nil end
+  return { key = key, value = entry.value, create_revision = entry.created, mod_revision = entry.modified }
+end
+
+--- Writes or deletes a key through the native API or Consul's.
+-- @tparam string api "native" or "consul"
+-- @tparam string key
+-- @tparam ?string value nil deletes the key
+function Client:write(api, key, value)
+  local is_native <const> = api == "native"
+  local body <const>, op <const>, response <const> = send(self, value and "PUT" or "DELETE",
+    (is_native and "/kv/%s?forward=true" or "/v1/kv/%s"):format(key),
+    value and is_native and json.encode { value = value } or value,
+    { [value and "request_put" or "request_delete_range"] = { key = key, value = value } })
+  if body and is_native and value then self.judge:answered(op, tonumber(response.headers.etag:match "%d+"), true) end
+end
+
+--- Reads a key, or lists a prefix, at an old index through the native API.
+-- @tparam table request a RangeRequest for a key or a prefix, with `revision`, and for a prefix with `limit`
+function Client:read_natively(request)
+  local target <const> = request.range_end and "/kv?prefix=%s&at=%d&limit=%d" or "/kv/%s?at=%d"
+  local body <const>, op <const> = send(self, "GET", target:format(request.key, request.revision, request.limit), nil,
+    { request_range = request })
+  if not body then return end
+  local kvs <const> = { body.value and key_value(request.key, body) }
+  for i, entry in ipairs(body.entries or {}) do kvs[i] = key_value(entry.key, entry) end
+  request.is_native = true
+  op.result = { succeeded = true, responses = { { response_range = { kvs = kvs, more = (body.next or "") ~= "" } } } }
+end
+
+--- Asks the native API once for past changes with their previous values.
+-- @tparam table request key and range_end of a prefix
+-- @tparam integer after a revision
+function Client:watch_natively(request, after)
+  local body <const>, op <const> = send(self, "GET",
+    ("/watch?prefix=%s&after=%d&previous=true&wait=0ms"):format(request.key, after))
+  if not body then return end
+  request.is_native, request.prev_kv = true, true
+  local watch <const> = self.judge:created(op, request, after + 1)
+  for _, command in ipairs(body.events) do
+    local events <const> = {}
+    for i, change in ipairs(command.changes) do
+      change.modified = change.modified or command.index
+      events[i] = {
+        type = change.op == "delete" and "DELETE" or nil, kv = key_value(change.key, change),
+        prev_kv = key_value(change.key, change.previous),
+      }
+    end
+    self.judge:notified(watch, events)
+  end
+  self.judge:progressed(watch, body.index)
+end
+
+return M
