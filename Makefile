@@ -33,7 +33,7 @@ LLHTTP_PACKAGE := $(if $(filter 12,$(DEBIAN)),node-llhttp,libllhttp-dev)
 # Each library is PACKAGE:NAME,NAME,...: its Debian package, and its names for pkg-config on various systems.
 LIBRARIES := liblua5.4-dev:lua5.4,lua-5.4,lua54 lua-luv-dev:lua5.4-luv,libluv lua-cjson-dev:lua5.4-cjson,lua-cjson \
              libuv1-dev:libuv libssl-dev:openssl zlib1g-dev:zlib libxxhash-dev:libxxhash libedit-dev:libedit \
-             $(LLHTTP_PACKAGE):libllhttp
+             libnghttp2-dev:libnghttp2 $(LLHTTP_PACKAGE):libllhttp
 comma := ,
 package_of = $(firstword $(subst :, ,$(1)))
 names_of = $(subst $(comma), ,$(lastword $(subst :, ,$(1))))

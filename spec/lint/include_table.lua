@@ -26,6 +26,8 @@ local rows <const> = {
   { "io", { "base", "types/limits.h", "metrics/histogram.h", "tls", "raft/storage/disk.h" } },
   { "io/uv", { "base", "io" } },
   { "io/virtual", { "base", "io" } },
+  { "http/h1", { "base", "types/limits.h", "http" } },
+  { "http/h2", { "base", "types/limits.h", "http" } },
   { "http/client", { "base", "types/limits.h", "http", "io" } },
   { "http/server", { "base", "http", "io" } },
   { "httpapi/request", {
@@ -45,7 +47,7 @@ local rows <const> = {
   { "httpapi/etcd/wire", { "base", "types" } },
   { "httpapi/etcd", {
     "base", "types", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls", "httpapi/watch",
-    "httpapi/etcd/wire",
+    "httpapi/etcd/wire", "http/grpc.h",
   } },
   { "httpapi", {
     "base", "types", "http", "distributedkv", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls",
@@ -129,6 +131,7 @@ local outside <const> = {
   { header = "^openssl/", allowed = { "^tls/" } },
   { header = "^zlib%.h$", allowed = { "^ui/ui%.c$", "^server/backup_file%.c$" } },
   { header = "^llhttp%.h$", allowed = { "^http/parser%.c$" } },
+  { header = "^nghttp2/", allowed = { "^http/h2/" } },
   { header = "^xxhash%.h$", allowed = { "^base/hash%.c$" } },
   { header = "^luv/", allowed = { "^script/vm/luv_bridge%.c$" } },
   { header = "^histedit%.h$", allowed = { "^script/terminal/line_editor%.c$" } },

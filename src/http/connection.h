@@ -8,6 +8,10 @@
  *   - http_exchange_wait_for_space delays a large response until the output buffer has space for it.
  *   - http_exchange_stream sends the response in pieces while the client reads it.
  *
+ * A client that begins with the preface of HTTP/2 gets that framing (h2/internal.h). Its requests run at the same time,
+ * in no order. For the handler, the reset of a stream is the same as a closed connection. The rest of this comment is
+ * about HTTP/1.1.
+ *
  * Order: responses are sent in the order of the requests. Consecutive reads run at the same time, and so do
  * consecutive writes. A read waits until all earlier writes are answered, and a write until all earlier reads are
  * answered.
@@ -58,6 +62,7 @@ struct http_plan {
   enum http_body body;
   uint32_t route;          /* see http_exchange_route; default: 0 */
   enum http_effect effect; /* default: HTTP_EFFECT_READ */
+  enum http_input input;   /* default: HTTP_INPUT_WHOLE */
   /* The last two fields count only if the body has not arrived. */
   uint32_t client; /* the client whose quota pays for the body; default: the address; see http_exchange_set_token */
   /* `handle` is called at once without the body. The connection closes after the response (RFC 9110, section
@@ -67,8 +72,9 @@ struct http_plan {
 
 struct http_handler {
   void *context;
-  /* Optional. Runs once per request: before its body is read if the body is large or the client waits, otherwise when
-   * the request is complete. `member` is the id of the sender (see http_exchange_member). */
+  /* Optional. Runs before the body of a request is read if the body is large or the client waits, otherwise when the
+   * request is complete. In HTTP/2, it first runs for each head, as if the body had arrived.
+   * `member` is the id of the sender (see http_exchange_member). */
   void (*resolve)(void *context, const struct http_message *head, const char *member, struct http_plan *plan);
   /* Handles a request. Must reply exactly once, during the call or later. Borrows `request`. */
   void (*handle)(void *context, const struct http_message *request, struct http_exchange *exchange);
@@ -165,7 +171,8 @@ bool http_connection_is_member(const struct http_connection *connection);
 /* Returns whether the owner should throttle the connection. Cluster members are never throttled, even if they
  * forward the requests of clients. Other connections are throttled in these cases:
  *   - The address or the token of the connection got a 429, and the time in Retry-After has not passed.
- *   - The connection has had HTTP_STRANGER_REQUESTS requests or more, and all were from a stranger. */
+ *   - The connection has had HTTP_STRANGER_REQUESTS requests or more, and all were from a stranger.
+ *   - The client floods the connection with resets or other frames of HTTP/2. */
 bool http_connection_is_throttled(const struct http_connection *connection, uint64_t now_ms);
 /* Returns the hash of the connection's token (http_exchange_bind_token); without a token, the hash of the address. */
 uint32_t http_connection_client(const struct http_connection *connection);
@@ -214,6 +221,7 @@ struct http_event_client {
 };
 /* Returns this record of the request, which is all zeros until the handler changes it. */
 struct http_event_client *http_exchange_event_client(struct http_exchange *exchange);
+bool http_exchange_is_grpc(const struct http_exchange *exchange); /* see grpc_is_request */
 /* Returns the scheme of the request's URL: "http" or "https". */
 const char *http_exchange_scheme(const struct http_exchange *exchange);
 /* Counts a request against its access token, which many addresses can share. `token` is a hash from 1 to
@@ -303,5 +311,13 @@ bool http_exchange_input_ended(const struct http_exchange *exchange);
 void http_exchange_change_head(struct http_exchange *exchange, int status, const char *content_type);
 /* Adds complete header lines to a response in pieces, at the same moments as http_exchange_change_head. */
 void http_exchange_add_headers(struct http_exchange *exchange, struct bytes lines);
+/* Adds lines to the head if it was not sent yet, otherwise to the trailers of gRPC. Call this in the last `next`. */
+void http_exchange_add_trailers(struct http_exchange *exchange, struct bytes lines);
+
+/* ---- requests with HTTP_INPUT_STREAM ---- */
+
+/* Moves all complete messages that have arrived to `out`, with their prefixes. Returns false if no further ones can
+ * come. A new message, and the end of the messages, continue a paused response. */
+bool http_exchange_receive(struct http_exchange *exchange, struct buffer *out);
 
 #endif

@@ -1,14 +1,37 @@
-/* The state of a connection. connection.c reads the requests, and responses.c writes the responses. No other file may
- * include this header. */
+/* What the two framings of a connection share: h1/ for HTTP/1.1, and h2/ for HTTP/2. A framing turns bytes into
+ * exchanges, and their responses into bytes. Only the files of a connection may include this header. */
 #ifndef KV_HTTP_CONNECTION_INTERNAL_H
 #define KV_HTTP_CONNECTION_INTERNAL_H
 
 #include "base/list.h"
 #include "http/connection.h"
 
+enum {
+  KEEP_BYTES = 2048,       /* memory that each buffer of an idle connection keeps */
+  SHORT_READ_BYTES = 4096, /* maximum size of one read while memory is short */
+  REFUSAL_TEXT_MAX = 128
+};
+
+/* A response that is sent in pieces. */
+struct piecewise {
+  const struct http_source *source;
+  void *context;
+  int status;
+  const char *content_type;
+  struct buffer extra;
+  struct buffer trailers;
+  struct buffer piece;
+  uint64_t length_left; /* bytes of the body that are left, or HTTP_LENGTH_UNKNOWN */
+  bool begun;           /* the head was written */
+  bool chunked;
+  bool is_paused;      /* there is nothing to send until http_exchange_wake or `wake_at_ms` */
+  uint64_t wake_at_ms; /* loop time at which a paused response continues; UINT64_MAX: none */
+};
+
 struct http_exchange {
-  struct list link;                   /* element of connection->exchanges; must be the first member */
+  struct list link;                   /* element of a list of the framing; must be the first member */
   struct http_connection *connection; /* the connection of the request; NULL: the connection is closed */
+  struct h2_stream *h2;               /* its stream in HTTP/2; otherwise NULL */
   enum http_effect effect;
   uint32_t route;
   struct http_account account;
@@ -17,14 +40,16 @@ struct http_exchange {
   bool head_only;
   bool close; /* the connection closes after this response */
   bool http_1_0;
+  bool is_grpc;
   struct http_event_client event_client;
   struct buffer headers;         /* see http_exchange_headers */
+  struct buffer message;         /* the request, with HTTP_INPUT_EACH */
   struct buffer held;            /* the complete response, kept until all earlier responses are complete */
-  struct list space_link;        /* element of connection->space_queue */
+  struct list space_link;        /* element of h1.space_queue */
   void (*answer)(void *context); /* must reply; runs once, when `output` has space or the connection closes */
   void *answer_context;
-  struct stream *stream; /* state of a response in pieces, owned; NULL: the response is sent as a whole */
-  http_step *step;       /* reads the next part of the request; see http_exchange_yield */
+  struct piecewise *pieces; /* state of a response in pieces, owned; NULL: the response is sent as a whole */
+  http_step *step;          /* reads the next part of the request; see http_exchange_yield; NULL: none */
   void *step_context;
   bool is_held;                   /* `step` waits for http_exchange_continue */
   bool lacks_body;                /* the handler was called before the body was read */
@@ -32,15 +57,40 @@ struct http_exchange {
   max_align_t note[];
 };
 
-/* What the client must send next. The deadline of the connection depends on it. */
-enum awaited {
-  AWAIT_NOTHING,
-  AWAIT_REST,   /* the rest of an incomplete request */
-  AWAIT_REQUEST /* the next request, while no request is in flight */
+/* Most functions do the work of http_connection_NAME or http_exchange_NAME. The time is connection->entered_ms. */
+struct http_framing {
+  void (*open)(struct http_connection *connection);
+  void (*close)(struct http_connection *connection); /* abandons all exchanges */
+  void (*feed)(struct http_connection *connection, struct bytes in);
+  void (*end)(struct http_connection *connection);
+  void (*resume)(struct http_connection *connection);
+  void (*tick)(struct http_connection *connection);
+  void (*settle)(struct http_connection *connection); /* runs after each of the four functions above */
+  void (*drain)(struct http_connection *connection);
+  uint64_t (*deadline_ms)(const struct http_connection *connection);
+  bool (*wants_input)(const struct http_connection *connection);
+  bool (*wants_resume)(const struct http_connection *connection);
+  bool (*is_done)(const struct http_connection *connection); /* all responses are in `output` */
+  bool (*is_idle)(const struct http_connection *connection);
+  size_t (*read_bytes)(const struct http_connection *connection);
+  size_t (*memory)(const struct http_connection *connection);         /* without `output` */
+  size_t (*counted_memory)(const struct http_connection *connection); /* the same for the budget: with the bodies */
+
+  void (*reply)(struct http_exchange *exchange, int status, const char *content_type, struct bytes extra,
+                struct bytes body);
+  bool (*wait_for_space)(struct http_exchange *exchange);
+  void (*wake)(struct http_exchange *exchange); /* the exchange has a step, or can make a piece */
 };
+extern const struct http_framing http_framing_1, http_framing_2;
 
 struct http_connection {
-  uint64_t number; /* see http_exchange_connection; 0: not drawn yet */
+  const struct http_framing *framing;
+  union { /* the state of the framing, owned */
+    struct h1 *h1;
+    struct h2 *h2;
+  };
+  size_t preface_bytes; /* how many of the first bytes were compared with the preface of HTTP/2 */
+  uint64_t number;      /* see http_exchange_connection; 0: not drawn yet */
   const struct http_handler *handler;
   const struct http_limits *limits;
   const struct http_limits *request_limits;   /* the limits of the current or last request */
@@ -49,39 +99,25 @@ struct http_connection {
   struct http_connection_usage usage;
   const char *member; /* id of the cluster member at the other end; see http_exchange_member */
   bool encrypted;
-  int refusal;      /* HTTP status for refusing requests from non-members; 0: such requests are accepted */
-  bool must_refuse; /* `refusal` is set, and the current request does not come from a member */
-  struct http_parser *parser;
+  int refusal; /* HTTP status for refusing requests from non-members; 0: such requests are accepted */
 
-  struct list exchanges; /* exchanges whose responses are not in `output` yet, oldest first */
-  size_t exchanges_count;
-  size_t inflight[HTTP_EFFECTS_COUNT]; /* numbers of unanswered reads and writes; at most one of them is above 0 */
-  size_t held_bytes;                   /* bytes in http_exchange.held of all exchanges */
-  struct list space_queue;             /* exchanges whose response needs space in `output`, oldest first */
+  size_t inflight[HTTP_EFFECTS_COUNT]; /* numbers of unanswered reads and writes */
 
   struct http_memory *memory;       /* the shared memory budget, request_limits->memory; NULL: no limit */
   struct http_share memory_share;   /* the bytes that `memory` counts for this connection */
-  struct http_claim body_claim;     /* memory for the current body; while the claim waits, nothing is parsed */
+  struct http_claim body_claim;     /* memory for the current body */
   struct http_claim response_claim; /* claim of HTTP_STEP_BYTES for responses; no response is made while it waits */
   bool response_granted;
 
   struct buffer output;
   size_t output_sent;
-  struct buffer backlog; /* input that cannot be parsed yet */
 
-  struct http_exchange *yielded; /* the exchange whose request is read in steps; NULL: none */
-  bool has_pending_request;      /* the parser holds a complete request that the handler has not received yet */
-  struct http_plan plan;         /* the plan for the request in the parser */
-  bool has_head;                 /* the request in the parser is incomplete, but its head is valid */
-  bool has_early_plan;           /* `plan` was made before the body of this request was read */
-  bool owes_continue;            /* a 100 Continue must be sent after all earlier responses */
-  bool closing;                  /* no more requests are parsed; the pending ones are still answered */
-  bool failed;                   /* the rest of a partly sent response cannot be produced */
-  bool input_ended;              /* the client has sent its FIN */
-  bool entered;                  /* a call from the owner is in progress, so `ready` must not be called */
+  bool closing;     /* no more requests are parsed; the pending ones are still answered */
+  bool failed;      /* the rest of a partly sent response cannot be produced */
+  bool input_ended; /* the client has sent its FIN */
+  bool entered;     /* a call from the owner is in progress, so `ready` must not be called */
 
-  enum awaited awaited;
-  uint64_t awaited_since_ms;
+  uint64_t throttled_until_ms; /* loop time; for a flood of frames */
   uint64_t received_ms;
   uint64_t entered_ms; /* the time of the last call from the owner */
 
@@ -98,22 +134,37 @@ static inline void wake_owner(const struct http_connection *connection) {
   if (!connection->entered && connection->ready != NULL) connection->ready(connection->ready_context);
 }
 
-/* ---- responses.c ---- */
+/* ---- connection.c ---- */
 
-void http_responses_init(struct http_connection *connection);
-/* Adds the exchange for a new request. The reply frees it. */
-struct http_exchange *http_responses_add(struct http_connection *connection, enum http_effect effect);
-/* Sends the 100 Continue that the connection owes, if all earlier responses are complete and the body has memory. */
-void http_responses_send_continue(struct http_connection *connection);
-/* Returns whether http_responses_make has work. */
-bool http_responses_can_make(const struct http_connection *connection);
-/* Makes about HTTP_STEP_BYTES of the responses that have waited for space, or that are sent in pieces. */
-void http_responses_make(struct http_connection *connection);
-/* Returns the loop time at which the paused response continues; UINT64_MAX if there is no such time. */
-uint64_t http_responses_wake_at_ms(const struct http_connection *connection);
-/* Continues the oldest response, if it is paused. */
-void http_responses_wake(struct http_connection *connection);
-/* Detaches all exchanges from a connection that is being destroyed. The handler must still reply to them. */
-void http_responses_abandon(struct http_connection *connection);
+void connection_leave_memory(struct http_connection *connection);
+/* Counts the memory of the connection for this client. Its `body_claim` must not wait. */
+void connection_charge(struct http_connection *connection, uint32_t client);
+bool connection_has_memory(const struct http_connection *connection);
+/* Returns whether the connection has memory for responses, until `response_granted` is cleared. */
+bool connection_claim_response(struct http_connection *connection);
+struct bytes connection_common_headers(const struct http_connection *connection);
+uint64_t connection_request_deadline_ms(const struct http_connection *connection, uint64_t since_ms, size_t body_bytes);
+void connection_explain_timeout(const struct http_connection *connection, char out[REFUSAL_TEXT_MAX]);
+
+/* ---- exchange.c ---- */
+
+/* Counts a new request. The caller adds the result to its list. */
+struct http_exchange *exchange_create(struct http_connection *connection, enum http_effect effect);
+/* Stops counting a request as in flight. Call this once, when the request is answered or will never be answered. */
+void exchange_uncount(const struct http_exchange *exchange);
+void exchange_destroy(struct http_exchange *exchange);
+/* Takes an exchange out of its list and its connection. The handler must still reply to it. */
+void exchange_abandon(struct http_exchange *exchange);
+void exchange_report_request(struct http_exchange *exchange, const struct http_message *head);
+void exchange_report_response(const struct http_exchange *exchange, int status);
+
+/* The handler can reply in the following functions, so they can free the exchange. */
+void exchange_handle(struct http_exchange *exchange, const struct http_message *request, uint32_t route);
+/* `head` is NULL if it is not known. */
+void exchange_refuse(struct http_exchange *exchange, const struct http_message *head, int status, const char *text);
+void exchange_run_step(struct http_exchange *exchange, const struct http_message *request);
+void exchange_run_answer(struct http_exchange *exchange);
+
+enum http_next exchange_next_piece(struct http_exchange *exchange, struct buffer *piece);
 
 #endif

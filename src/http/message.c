@@ -277,3 +277,14 @@ bool http_query_find(struct bytes query, const char *name, struct bytes *raw) {
   }
   return false;
 }
+
+enum http_method http_method_parse(struct bytes name) {
+  static const char *const names[] = {[HTTP_METHOD_GET] = "GET",
+                                      [HTTP_METHOD_PUT] = "PUT",
+                                      [HTTP_METHOD_POST] = "POST",
+                                      [HTTP_METHOD_HEAD] = "HEAD",
+                                      [HTTP_METHOD_DELETE] = "DELETE"};
+  for (size_t i = HTTP_METHOD_OTHER + 1; i < sizeof names / sizeof *names; i++)
+    if (bytes_equal(name, bytes_of(names[i]))) return (enum http_method)i;
+  return HTTP_METHOD_OTHER;
+}

@@ -13,6 +13,15 @@ enum http_method {
   HTTP_METHOD_DELETE
 };
 
+enum http_method http_method_parse(struct bytes name);
+
+/* How the handler gets the body of a gRPC request in HTTP/2 (http/grpc.h). All other bodies arrive whole. */
+enum http_input {
+  HTTP_INPUT_WHOLE,
+  HTTP_INPUT_EACH,  /* each message is a request of its own, which must get its response from http_exchange_reply */
+  HTTP_INPUT_STREAM /* the request has no body; its response in pieces calls http_exchange_receive */
+};
+
 struct http_header {
   struct bytes name;  /* the name as sent; to look up a name regardless of case, use http_header_find */
   struct bytes value; /* the value, without surrounding spaces */

@@ -100,6 +100,15 @@ static bool has_control(const uint8_t *at) {
   return ((((word - EACH_BYTE(' ')) & ~word) | ((del - EACH_BYTE(1)) & ~del)) & EACH_BYTE(0x80)) != 0;
 }
 
+bool http_has_control(struct bytes text) {
+  for (size_t at = 0; at < text.len; at++) {
+    while (text.len - at > 8 && !has_control(text.data + at))
+      at += 8;
+    if ((text.data[at] < ' ' && text.data[at] != '\t') || text.data[at] == 0x7F) return true;
+  }
+  return false;
+}
+
 /* Moves bytes from `in` to `lines` until a line is complete. Then sets *line to a view of the line, without CRLF.
  * Returns false if more bytes are needed or the line is invalid. */
 static bool take_line(struct http_parser *parser, struct buffer *lines, struct bytes *in, struct bytes *line) {
@@ -280,23 +289,12 @@ static bool read_target(struct http_parser *parser, struct bytes target) {
   return true;
 }
 
-static enum http_method method_of(struct bytes name) {
-  static const char *const names[] = {[HTTP_METHOD_GET] = "GET",
-                                      [HTTP_METHOD_PUT] = "PUT",
-                                      [HTTP_METHOD_POST] = "POST",
-                                      [HTTP_METHOD_HEAD] = "HEAD",
-                                      [HTTP_METHOD_DELETE] = "DELETE"};
-  for (size_t i = HTTP_METHOD_OTHER + 1; i < sizeof names / sizeof *names; i++)
-    if (bytes_equal(name, bytes_of(names[i]))) return (enum http_method)i;
-  return HTTP_METHOD_OTHER;
-}
-
 static bool read_request(struct http_parser *parser) {
   struct http_message *message = &parser->message;
   struct bytes host = {0};
   struct bytes expectation = {0};
   message->method_name = bytes_make(parser->head.data, parser->method_bytes);
-  message->method = method_of(message->method_name);
+  message->method = http_method_parse(message->method_name);
   if (!read_target(parser, bytes_make(parser->head.data + parser->method_bytes + 1, parser->target_bytes)))
     return false;
   if (parser->limit != NULL) parser->message_bytes_max = parser->limit(parser->limit_context, message->path);

@@ -33,6 +33,9 @@ enum http_progress {
   HTTP_FAILED         /* the input is invalid, and the parser cannot continue; see http_parser_fail_text */
 };
 
+/* Returns whether a text has a control character other than a tab. No head may have one. */
+bool http_has_control(struct bytes text);
+
 struct http_parser;
 
 struct http_parser *http_parser_create(enum http_kind kind, uint64_t body_bytes_max); /* returns owned */

@@ -31,6 +31,15 @@ static int check_security(const SSL *ssl, const SSL_CTX *context, int operation,
   return atomic_load(&default_check)(ssl, context, operation, bits, nid, subject, data);
 }
 
+/* Prefers HTTP/2 (ALPN, RFC 7301). A client that offers neither protocol gets no answer, and can speak both. */
+static int choose_protocol(SSL *ssl, const unsigned char **out, unsigned char *out_len, const unsigned char *offered,
+                           unsigned int offered_len, void *context) {
+  static const unsigned char own[] = "\x02h2\x08http/1.1";
+  (void)ssl, (void)context;
+  int found = SSL_select_next_proto((unsigned char **)out, out_len, own, sizeof own - 1, offered, offered_len);
+  return found == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_NOACK;
+}
+
 /* Session resumption is disabled: connections are long-lived, and a resumed session would keep an old certificate in
  * use. */
 static SSL_CTX *create_context(void) {
@@ -49,6 +58,7 @@ static SSL_CTX *create_context(void) {
   SSL_CTX_set_read_ahead(context, 1); /* reads the header and the content of a record together */
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
   SSL_CTX_set_cert_verify_callback(context, tls_verify_peer, NULL);
+  SSL_CTX_set_alpn_select_cb(context, choose_protocol, NULL);
   return context;
 }
 

@@ -75,15 +75,8 @@ static bool secrets_equal(const char *a, const uint8_t *b) {
   return difference == 0;
 }
 
-/* Finds the secret in the cookie of the web page. Another page of the same site, such as one on another port, can make
- * a browser send a request with this cookie, but not with the header X-Requested-With. Requests other than GET and HEAD
- * need this header, so such a page cannot change anything. */
-static bool find_cookie(const struct http_message *request, struct bytes *out) {
+static bool find_in_cookies(struct bytes rest, struct bytes *out) {
   static const char name[] = SESSION_COOKIE "=";
-  struct bytes rest, ignored;
-  bool reads = request->method == HTTP_METHOD_GET || request->method == HTTP_METHOD_HEAD;
-  if (!http_header_find(request, "Cookie", &rest)) return false;
-  if (!reads && !http_header_find(request, "X-Requested-With", &ignored)) return false;
   while (rest.len > 0) { /* "a=1; b=2": RFC 6265, section 4.2.1 */
     const uint8_t *end = memchr(rest.data, ';', rest.len);
     struct bytes cookie = bytes_make(rest.data, end != NULL ? (size_t)(end - rest.data) : rest.len);
@@ -94,6 +87,19 @@ static bool find_cookie(const struct http_message *request, struct bytes *out) {
     *out = bytes_make(cookie.data + sizeof name - 1, cookie.len - (sizeof name - 1));
     return true;
   }
+  return false;
+}
+
+/* Finds the secret in the cookie of the web page. Another page of the same site, such as one on another port, can make
+ * a browser send a request with this cookie, but not with the header X-Requested-With. Requests other than GET and HEAD
+ * need this header, so such a page cannot change anything. */
+static bool find_cookie(const struct http_message *request, struct bytes *out) {
+  struct bytes ignored;
+  bool reads = request->method == HTTP_METHOD_GET || request->method == HTTP_METHOD_HEAD;
+  if (!reads && !http_header_find(request, "X-Requested-With", &ignored)) return false;
+  for (size_t i = 0; i < request->headers_count; i++) /* in HTTP/2, each cookie has a header of its own */
+    if (http_text_equal(request->headers[i].name, "Cookie") && find_in_cookies(request->headers[i].value, out))
+      return true;
   return false;
 }
 

@@ -4,20 +4,6 @@
 #include "httpapi/access/audit.h"
 #include "httpapi/etcd/internal.h"
 
-enum grpc_code {
-  GRPC_INVALID_ARGUMENT = 3,
-  GRPC_DEADLINE_EXCEEDED = 4,
-  GRPC_NOT_FOUND = 5,
-  GRPC_PERMISSION_DENIED = 7,
-  GRPC_RESOURCE_EXHAUSTED = 8,
-  GRPC_FAILED_PRECONDITION = 9,
-  GRPC_OUT_OF_RANGE = 11,
-  GRPC_UNIMPLEMENTED = 12,
-  GRPC_INTERNAL = 13,
-  GRPC_UNAVAILABLE = 14,
-  GRPC_UNAUTHENTICATED = 16
-};
-
 static const struct error_row {
   enum grpc_code code;
   int status;
@@ -64,42 +50,35 @@ static void append_text(struct buffer *out, const char *before, const char *text
   json_write_string(out, bytes_make(text, utf8_valid_prefix(bytes_of(text))));
 }
 
-static void append_row(struct buffer *out, struct error_row row) {
-  append_text(out, "{\"error\":", row.text);
-  append_text(out, ",\"message\":", row.text);
-  buffer_append_format(out, ",\"code\":%d}", row.code);
-}
-
-/* Appends a header line. The text can have a client's key, so all but printable ASCII is percent-encoded. */
-static void append_line(struct buffer *out, const char *before, const char *text) {
-  buffer_append_text(out, before);
-  for (const uint8_t *at = (const uint8_t *)text; *at != '\0'; at++) {
-    if (*at < ' ' || *at > '~' || *at == '%')
-      buffer_append_format(out, "%%%02X", *at);
-    else
-      buffer_append_byte(out, *at);
+/* Appends the header lines and the body of an error, and returns its media type. */
+static const char *append_row(const struct http_exchange *exchange, struct error_row row, const char *cause,
+                              struct buffer *lines, struct buffer *body) {
+  if (row.text != cause) grpc_append_line(lines, "X-Cause: ", bytes_of(cause));
+  if (http_exchange_is_grpc(exchange)) {
+    grpc_append_status(lines, row.code, bytes_of(row.text));
+    return GRPC_TYPE;
   }
-  buffer_append_text(out, "\r\n");
+  append_text(body, "{\"error\":", row.text);
+  append_text(body, ",\"message\":", row.text);
+  buffer_append_format(body, ",\"code\":%d}", row.code);
+  return API_JSON;
 }
 
 const char *etcd_append_error(struct http_exchange *exchange, struct buffer *out, enum err_code code,
                               const char *text) {
-  struct error_row row = translate(code, text);
   struct buffer lines = {0};
-  if (row.text != text) append_line(&lines, "X-Cause: ", text);
-  http_exchange_add_headers(exchange, buffer_view(&lines));
+  const char *type = append_row(exchange, translate(code, text), text, &lines, out);
+  http_exchange_add_trailers(exchange, buffer_view(&lines));
   buffer_deinit(&lines);
-  append_row(out, row);
-  return API_JSON;
+  return type;
 }
 
 static void reply_row(struct httpapi *api, struct http_exchange *exchange, struct error_row row, const char *cause,
                       const char *extra) {
   api_headers(api, 0, extra);
-  if (row.text != cause) append_line(&api->extra, "X-Cause: ", cause);
   buffer_clear(&api->reply);
-  append_row(&api->reply, row);
-  http_exchange_reply(exchange, row.status, API_JSON, buffer_view(&api->extra), buffer_view(&api->reply));
+  const char *type = append_row(exchange, row, cause, &api->extra, &api->reply);
+  http_exchange_reply(exchange, row.status, type, buffer_view(&api->extra), buffer_view(&api->reply));
 }
 
 void etcd_write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error) {
@@ -118,7 +97,12 @@ void etcd_refuse_path(struct httpapi *api, struct http_exchange *exchange) {
   reply_row(api, exchange, (struct error_row){GRPC_UNIMPLEMENTED, 404, text}, text, "");
 }
 
-enum http_next etcd_fail_stream(enum err_code code, const char *text, struct buffer *out) {
+enum http_next etcd_fail_stream(struct http_exchange *exchange, enum err_code code, const char *text,
+                                struct buffer *out) {
+  if (http_exchange_is_grpc(exchange)) {
+    etcd_append_error(exchange, out, code, text);
+    return HTTP_NEXT_LAST;
+  }
   struct error_row row = translate(code, text);
   buffer_append_format(out, "{\"error\":{\"grpc_code\":%d,\"http_code\":%d", row.code, row.status);
   append_text(out, ",\"message\":", row.text);

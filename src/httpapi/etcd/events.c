@@ -1,9 +1,10 @@
 #include "httpapi/etcd/events.h"
 
-enum { CHANGE_WORK_BYTES = 16 }; /* the cost of passing a change, as a number of bytes written */
+enum { CHANGE_WORK_BYTES = 16 };              /* the cost of passing a change, as a number of bytes written */
+enum { EVENTS_BYTES_MAX = INT32_MAX - 1024 }; /* a message of protobuf has less than 2 GiB */
 
-/* A batch of up to this size is written in one piece, because etcd3gw parses each chunk of the response by itself. It
- * has room for a value of 1 MiB with its previous value. */
+/* In JSON, a batch of up to this size is written in one piece, because etcd3gw parses each chunk of the response by
+ * itself. It has room for a value of 1 MiB with its previous value. */
 #define WHOLE_BYTES_MAX (40 * API_STEP_BYTES)
 
 struct event {
@@ -59,6 +60,7 @@ enum batch_progress batch_measure(struct batch *batch, size_t *work_bytes) {
       if (!make_event(batch, cursor->index, &change, &event)) return BATCH_COMPACTED;
       batch->bytes += pb_sized_bytes(event.bytes);
       batch->revision = cursor->index;
+      if (batch->bytes > EVENTS_BYTES_MAX) return BATCH_COMPACTED;
     }
     *work_bytes += CHANGE_WORK_BYTES;
     if (batch->bytes >= step_bytes || *work_bytes >= step_bytes) batch->until = cursor->index;
@@ -83,8 +85,8 @@ static bool write_event(struct batch *batch, const struct event *event, struct b
   return true;
 }
 
-enum batch_progress batch_write(struct batch *batch, struct buffer *message) {
-  const size_t step_bytes = batch->bytes <= WHOLE_BYTES_MAX ? 2 * WHOLE_BYTES_MAX : API_STEP_BYTES;
+enum batch_progress batch_write(struct batch *batch, bool prefers_whole, struct buffer *message) {
+  const size_t step_bytes = prefers_whole && batch->bytes <= WHOLE_BYTES_MAX ? 2 * WHOLE_BYTES_MAX : API_STEP_BYTES;
   struct change change;
   struct event event;
   if (is_lost(batch, &batch->written)) return BATCH_COMPACTED;

@@ -31,8 +31,8 @@ enum batch_progress { BATCH_MORE, BATCH_DONE, BATCH_COMPACTED /* the history no 
 void batch_begin(struct batch *batch, const struct history *history, const struct event_filter *filter, uint64_t after);
 /* Sets `until`, `bytes` and `revision`. Adds its cost to *work_bytes, and stops when that has reached API_STEP_BYTES. */
 enum batch_progress batch_measure(struct batch *batch, size_t *work_bytes);
-/* Appends the next events. */
-enum batch_progress batch_write(struct batch *batch, struct buffer *message);
+/* Appends the next events. With `prefers_whole`, a batch of a few MiB is not interrupted. */
+enum batch_progress batch_write(struct batch *batch, bool prefers_whole, struct buffer *message);
 /* Returns the first revision at which a watch with this filter is sure to find its events. */
 uint64_t batch_first_revision(const struct history *history, const struct event_filter *filter);
 

@@ -24,6 +24,7 @@ struct key_range etcd_range(struct bytes key, struct bytes range_end) {
 struct json_input {
   struct request request;
   const struct etcd_call *call;
+  bool is_stream;
   struct bytes rest;        /* the text after the current object */
   struct json_reader *json; /* owned; reads the current object; NULL: none */
   struct gateway_reader reader;
@@ -55,13 +56,14 @@ static const char *judge_field(struct gateway_reader *reader, enum message_type 
 /* Returns false if the body has no further object. */
 static bool begin_object(struct json_input *input, size_t *read_bytes) {
   struct bytes text = input->rest;
-  if (input->call->kind == CALL_STREAM)
+  if (input->is_stream)
     text = gateway_next_object(&input->rest);
   else
     input->rest.len = 0;
   if (text.len == 0) return false;
   *read_bytes += text.len;
-  input->begun = input->call->kind == CALL_STREAM ? pb_begin(&input->messages, 1) : 0;
+  if (input->is_stream) buffer_append(&input->messages, (uint8_t[GRPC_PREFIX_BYTES]){0}, GRPC_PREFIX_BYTES);
+  input->begun = input->messages.len;
   input->reader =
       (struct gateway_reader){.type = input->call->request, .out = &input->messages, .unknown = judge_field};
   input->json = json_reader_create(text, &gateway_events, &input->reader);
@@ -82,7 +84,8 @@ static enum json_progress read_objects(struct json_input *input, struct error *w
       error_set(why, STATUS_INVALID, "%s", fault);
       return JSON_FAILED;
     }
-    if (input->call->kind == CALL_STREAM) pb_end(messages, input->begun);
+    if (input->is_stream)
+      grpc_store_prefix(messages->data + input->begun - GRPC_PREFIX_BYTES, (uint32_t)(messages->len - input->begun));
   }
   return JSON_MORE;
 }
@@ -108,22 +111,62 @@ static void read_step(void *context, const struct http_message *message) {
 }
 
 static void decode_json(struct request *request, const struct etcd_call *call) {
-  if (call->kind == CALL_STREAM && request->http->body.len > STREAM_BODY_BYTES_MAX) {
+  bool is_stream = request->route->input == HTTP_INPUT_STREAM;
+  if (is_stream && request->http->body.len > STREAM_BODY_BYTES_MAX) {
     request_refuse(request, ERR_TOO_LARGE, "the requests of a stream are longer than %d bytes", STREAM_BODY_BYTES_MAX);
     return;
   }
   struct json_input *input = xcalloc(1, sizeof *input);
   input->request = *request;
   input->call = call;
+  input->is_stream = is_stream;
   input->rest = body_json_text(request->http->body);
   buffer_reserve(&input->messages, 0);
   read_step(input, request->http);
 }
 
+/* ---- gRPC ---- */
+
+struct api_error etcd_take_message(struct bytes *body, enum message_type type, struct bytes *message) {
+  struct bytes prefix;
+  if (!grpc_take_message(body, message) || !bytes_take(message, GRPC_PREFIX_BYTES, &prefix))
+    return (struct api_error){.code = ERR_BAD_REQUEST, .text = "the body: expected a whole message of gRPC"};
+  if (prefix.data[0] != 0)
+    return (struct api_error){.code = ERR_UNSUPPORTED,
+                              .text = "kvserver does not support compressed messages; turn compression off"};
+  const char *fault = pb_check(type, *message);
+  return (struct api_error){.code = fault != NULL ? ERR_BAD_REQUEST : ERR_NONE, .text = fault};
+}
+
+static void decode_grpc(struct request *request, const struct etcd_call *call) {
+  struct bytes body = request->http->body, *message = &etcd_of(request->api)->message;
+  struct api_error error = {.code = ERR_NONE};
+  *message = bytes_make(NULL, 0);
+  if (request->route->input != HTTP_INPUT_STREAM) error = etcd_take_message(&body, call->request, message);
+  if (error.code != ERR_NONE)
+    request_refuse(request, error.code, "%s", error.text);
+  else if (body.len > 0)
+    request_refuse(request, ERR_BAD_REQUEST, "the body: expected one message; a stream of gRPC needs HTTP/2");
+  else
+    request->route->handle(request);
+}
+
+/* ---- both ---- */
+
+bool etcd_needs_leader(const struct http_message *request) {
+  struct bytes value;
+  return (http_header_find(request, "hasleader", &value) ||
+          http_header_find(request, "Grpc-Metadata-hasleader", &value)) &&
+         http_text_equal(value, "true");
+}
+
 void etcd_decode(struct request *request) {
   const struct etcd_call *call = request->route->details;
-  if (call == NULL)
+  if (call == NULL || request->route->has_parameter)
     request->route->handle(request);
+  else if (request->api->contact == STATUS_NO_LEADER && etcd_needs_leader(request->http))
+    etcd_write_error(request->api, request->exchange,
+                     &(struct api_error){.code = ERR_NO_LEADER, .text = API_OLD_STATE});
   else if (input_check_query(request))
-    decode_json(request, call);
+    (http_exchange_is_grpc(request->exchange) ? decode_grpc : decode_json)(request, call);
 }

@@ -2,6 +2,7 @@
 #ifndef KV_HTTPAPI_ETCD_INTERNAL_H
 #define KV_HTTPAPI_ETCD_INTERNAL_H
 
+#include "http/grpc.h"
 #include "httpapi/calls/call.h"
 #include "httpapi/etcd/etcd.h"
 #include "httpapi/etcd/wire/gateway.h"
@@ -16,20 +17,27 @@
 
 /* route.details of a call. */
 struct etcd_call {
+  struct bytes grpc_path; /* for a route with a parameter: the beginning of the path */
   enum message_type request;
   enum message_type response;
-  enum { CALL_UNARY, CALL_REPEATED /* a stream with one response for each request */, CALL_STREAM } kind;
 };
 
 /* The state of the dialect. */
 struct etcd {
-  /* The message of the request whose route is running. For CALL_STREAM: its messages, each as a field of protobuf. */
+  /* The message of the request whose route is running. With HTTP_INPUT_STREAM: the messages of a JSON body, each with
+   * the prefix of gRPC. */
   struct bytes message;
   struct buffer scratch; /* for a response, until it is passed to output.c */
 
   bool knows_node; /* the next three numbers were read in this turn */
   uint64_t cluster, member, term;
 
+  struct list streams;       /* of the call Watch */
+  struct stream_conditions { /* what these streams were last woken for */
+    bool stopping;
+    enum status contact;
+    uint64_t tokens_index;
+  } conditions;
   size_t watches; /* their total weight; see watch.c */
   uint32_t client_watches[CLIENT_HASHES];
 };
@@ -41,6 +49,10 @@ static inline struct etcd *etcd_of(const struct httpapi *api) {
 /* ---- input.c ---- */
 
 void etcd_decode(struct request *request);
+/* Removes the first message from a body of gRPC, and checks it. Returns an error with the code ERR_NONE if it is valid. */
+struct api_error etcd_take_message(struct bytes *body, enum message_type type, struct bytes *message);
+/* Returns whether the client would rather have an error than wait at a node without a leader. */
+bool etcd_needs_leader(const struct http_message *request);
 /* Reads the fields of the request's message. */
 void etcd_read(const struct request *request, struct pb_fields *out);
 /* Returns the range that a key and a range_end stand for. */
@@ -60,6 +72,8 @@ void etcd_reply(struct httpapi *api, struct http_exchange *exchange, uint64_t in
 struct etcd_output {
   const struct etcd_call *call;
   const char *content_type;
+  bool is_grpc;
+  bool is_stream;
   uint64_t left; /* the bytes of the current message that are still to come */
   struct gateway_writer json;
 };
@@ -82,13 +96,16 @@ const char *etcd_append_error(struct http_exchange *exchange, struct buffer *out
 void etcd_write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error);
 void etcd_refuse_path(struct httpapi *api, struct http_exchange *exchange);
 /* Ends a stream between two messages. Returns HTTP_NEXT_LAST. */
-enum http_next etcd_fail_stream(enum err_code code, const char *text, struct buffer *out);
+enum http_next etcd_fail_stream(struct http_exchange *exchange, enum err_code code, const char *text,
+                                struct buffer *out);
 
 /* ---- the routes ---- */
 
 bool etcd_check_rights(const struct request *request, const struct command *command);
 /* A write.finish: responds with the error of the result, or with only a header. */
 void etcd_finish_write(struct call *call, const struct apply_result *result);
+/* Wakes the streams of watches if one of them may have to end. */
+void etcd_review_streams(struct httpapi *api);
 
 api_route route_etcd_range, route_etcd_put, route_etcd_delete, route_etcd_txn, route_etcd_compact;
 api_route route_etcd_watch;

@@ -6,22 +6,33 @@ void etcd_output_init(struct etcd_output *output, struct httpapi *api, const str
   const struct route *route = api_route_of(api, exchange);
   CHECK(route != NULL);
   output->call = route->details;
-  output->content_type = API_JSON;
+  output->is_grpc = http_exchange_is_grpc(exchange);
+  output->is_stream = route->input != HTTP_INPUT_WHOLE;
+  output->content_type = output->is_grpc ? GRPC_TYPE : API_JSON;
   output->left = 0;
 }
 
 void etcd_output_begin(struct etcd_output *output, uint64_t message_bytes, struct buffer *out) {
   CHECK(output->left == 0 && message_bytes > 0);
   output->left = message_bytes;
-  if (output->call->kind != CALL_UNARY) buffer_append_text(out, "{\"result\":");
+  if (output->is_grpc) {
+    grpc_store_prefix(buffer_reserve(out, GRPC_PREFIX_BYTES), (uint32_t)message_bytes);
+    out->len += GRPC_PREFIX_BYTES;
+    return;
+  }
+  if (output->is_stream) buffer_append_text(out, "{\"result\":");
   gateway_begin(&output->json, output->call->response, message_bytes, out);
 }
 
 void etcd_output_write(struct etcd_output *output, struct bytes part, struct buffer *out) {
   CHECK(part.len <= output->left);
   output->left -= part.len;
+  if (output->is_grpc) {
+    buffer_append_bytes(out, part);
+    return;
+  }
   gateway_write(&output->json, part, out);
-  if (part.len > 0 && output->left == 0 && output->call->kind != CALL_UNARY) buffer_append_text(out, "}\n");
+  if (part.len > 0 && output->left == 0 && output->is_stream) buffer_append_text(out, "}\n");
 }
 
 void etcd_reply(struct httpapi *api, struct http_exchange *exchange, uint64_t index, const struct buffer *message) {

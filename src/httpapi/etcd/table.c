@@ -5,45 +5,52 @@
 #include <stdlib.h>
 
 #define ROUTE(...) ROUTE_OF(etcd_dialect, __VA_ARGS__)
-#define CALL(path, right, state, function, in, out, form)                                                              \
-  ROUTE(POST, "/v3/" path, "", right, state, route_etcd_##function, NULL), .body = FORM_OWN,                           \
-                                                                           .details = &(const struct etcd_call) {      \
-    MESSAGE_##in, MESSAGE_##out, CALL_##form                                                                           \
+#define DETAILS(grpc, in, out)                                                                                         \
+  .details = &(const struct etcd_call) {                                                                               \
+    {(const uint8_t *)(grpc), sizeof(grpc) - 1}, MESSAGE_##in, MESSAGE_##out                                           \
   }
+#define CALL(path, grpc, right, state, function, in, out)                                                              \
+  ROUTE(POST, "/v3/" path, "", right, state, route_etcd_##function, NULL), .body = FORM_OWN,                           \
+                                                                           DETAILS("/etcdserverpb." grpc, in, out)
 /* All further paths that begin like this one. The summary says what to do instead. */
-#define UNSUPPORTED(path, advice) ROUTE(POST, "/v3/" path, "{call}", OPEN, ANY, refuse_call, advice)
+#define UNSUPPORTED(path, grpc, advice)                                                                                \
+  ROUTE(POST, "/v3/" path, "{call}", OPEN, ANY, refuse_call, advice), DETAILS(grpc, EMPTY, EMPTY)
 
 static void refuse_call(struct request *request) {
   request_refuse(request, ERR_UNSUPPORTED, "kvserver does not support this call; %s", request->route->summary);
 }
 
 static const struct route rows[] = {
-    {CALL("kv/range", KEYS, POLICY, range, RANGE, RANGE_REPLY, UNARY)},
-    {CALL("kv/put", KEYS, LOG, put, PUT, PUT_REPLY, UNARY)},
-    {CALL("kv/txn", KEYS, LOG, txn, TXN, TXN_REPLY, UNARY), .may_only_read = true},
-    {CALL("kv/deleterange", KEYS, LOG, delete, DELETE, DELETE_REPLY, UNARY)},
-    {CALL("kv/compaction", KEYS, LOG, compact, COMPACT, ONLY_HEADER, UNARY)},
-    {CALL("watch", KEYS, POLICY, watch, WATCH, WATCH_REPLY, STREAM)},
-    {CALL("lease/grant", KEYS, LOG, grant, GRANT, LEASE_REPLY, UNARY)},
-    {CALL("lease/keepalive", KEYS, LOG, keep_alive, LEASE, LEASE_REPLY, REPEATED)},
-    {CALL("lease/revoke", KEYS, LOG, revoke, LEASE, ONLY_HEADER, UNARY)},
-    {CALL("lease/timetolive", KEYS, POLICY, time_to_live, LIFETIME, LEASE_REPLY, UNARY)},
-    {CALL("lease/leases", TOKEN, POLICY, leases, EMPTY, LEASES_REPLY, UNARY)},
+    {CALL("kv/range", "KV/Range", KEYS, POLICY, range, RANGE, RANGE_REPLY)},
+    {CALL("kv/put", "KV/Put", KEYS, LOG, put, PUT, PUT_REPLY)},
+    {CALL("kv/txn", "KV/Txn", KEYS, LOG, txn, TXN, TXN_REPLY), .may_only_read = true},
+    {CALL("kv/deleterange", "KV/DeleteRange", KEYS, LOG, delete, DELETE, DELETE_REPLY)},
+    {CALL("kv/compaction", "KV/Compact", KEYS, LOG, compact, COMPACT, ONLY_HEADER)},
+    {CALL("watch", "Watch/Watch", KEYS, POLICY, watch, WATCH, WATCH_REPLY), .input = HTTP_INPUT_STREAM},
+    {CALL("lease/grant", "Lease/LeaseGrant", KEYS, LOG, grant, GRANT, LEASE_REPLY)},
+    {CALL("lease/keepalive", "Lease/LeaseKeepAlive", KEYS, LOG, keep_alive, LEASE, LEASE_REPLY),
+     .input = HTTP_INPUT_EACH},
+    {CALL("lease/revoke", "Lease/LeaseRevoke", KEYS, LOG, revoke, LEASE, ONLY_HEADER)},
+    {CALL("lease/timetolive", "Lease/LeaseTimeToLive", KEYS, POLICY, time_to_live, LIFETIME, LEASE_REPLY)},
+    {CALL("lease/leases", "Lease/LeaseLeases", TOKEN, POLICY, leases, EMPTY, LEASES_REPLY)},
     /* Patroni asks for the members before it logs in. */
-    {CALL("cluster/member/list", OPEN, ANY, members, MEMBERS, MEMBERS_REPLY, UNARY)},
-    {CALL("maintenance/status", TOKEN, ANY, status, EMPTY, STATUS_REPLY, UNARY)},
-    {CALL("maintenance/alarm", TOKEN, ANY, alarm, ALARM, ONLY_HEADER, UNARY)},
-    {CALL("maintenance/defragment", TOKEN, ANY, defragment, EMPTY, ONLY_HEADER, UNARY)},
-    {CALL("auth/authenticate", OPEN, POLICY, authenticate, LOGIN, LOGIN_REPLY, UNARY)},
+    {CALL("cluster/member/list", "Cluster/MemberList", OPEN, ANY, members, MEMBERS, MEMBERS_REPLY)},
+    {CALL("maintenance/status", "Maintenance/Status", TOKEN, ANY, status, EMPTY, STATUS_REPLY)},
+    {CALL("maintenance/alarm", "Maintenance/Alarm", TOKEN, ANY, alarm, ALARM, ONLY_HEADER)},
+    {CALL("maintenance/defragment", "Maintenance/Defragment", TOKEN, ANY, defragment, EMPTY, ONLY_HEADER)},
+    {CALL("auth/authenticate", "Auth/Authenticate", OPEN, POLICY, authenticate, LOGIN, LOGIN_REPLY)},
     {ROUTE(GET, "/version", "", OPEN, ANY, route_etcd_version, NULL)},
     {ROUTE(GET, "/health", "", OPEN, ANY, route_etcd_health, NULL)},
 
-    {UNSUPPORTED("auth/", "start the nodes with --tokens, and use `kvctl token` for users and roles")},
-    {UNSUPPORTED("cluster/", "change the members with `kvctl member`")},
-    {UNSUPPORTED("maintenance/", "use `kvctl backup` for a snapshot, state_digest of GET /status for a hash, and "
-                                 "POST /cluster/leader to move the leader")},
-    {UNSUPPORTED("lock/", "use the lock of your client library, or `kvctl lock`")},
-    {UNSUPPORTED("election/", "use the election of your client library, or `kvctl lock`")},
+    {UNSUPPORTED("kv/rangestream", "/etcdserverpb.KV/RangeStream", "use Range, with a limit")},
+    {UNSUPPORTED("auth/", "/etcdserverpb.Auth/",
+                 "start the nodes with --tokens, and use `kvctl token` for users and roles")},
+    {UNSUPPORTED("cluster/", "/etcdserverpb.Cluster/", "change the members with `kvctl member`")},
+    {UNSUPPORTED("maintenance/", "/etcdserverpb.Maintenance/",
+                 "use `kvctl backup` for a snapshot, state_digest of GET /status for a hash, and "
+                 "POST /cluster/leader to move the leader")},
+    {UNSUPPORTED("lock/", "/v3lockpb.Lock/", "use the lock of your client library, or `kvctl lock`")},
+    {UNSUPPORTED("election/", "/v3electionpb.Election/", "use the election of your client library, or `kvctl lock`")},
 };
 const struct route_table etcd_routes = {rows, sizeof rows / sizeof *rows};
 
@@ -54,8 +61,16 @@ static bool take_start(struct bytes *path, const char *start) {
   return true;
 }
 
-/* Older clients have other beginnings of the paths. */
+/* A call has another path in gRPC, and older clients have other beginnings of the paths. */
 static bool rename_path(struct bytes path, struct buffer *out) {
+  for (const struct route *row = rows; row < rows + etcd_routes.count; row++) {
+    const struct etcd_call *call = row->details;
+    if (call == NULL || path.len < call->grpc_path.len) continue;
+    if (!bytes_equal(bytes_make(path.data, row->has_parameter ? call->grpc_path.len : path.len), call->grpc_path))
+      continue;
+    buffer_append(out, row->path, row->path_bytes);
+    return true;
+  }
   if (!take_start(&path, "/v3/") && !take_start(&path, "/v3beta/") && !take_start(&path, "/v3alpha/")) return false;
   buffer_append_text(out, take_start(&path, "kv/lease/") ? "/v3/lease/" : "/v3/");
   buffer_append_bytes(out, path);
@@ -68,13 +83,15 @@ static bool is_linearizable(const struct request *request) {
 }
 
 static void *create(struct httpapi *api) {
+  struct etcd *etcd = xcalloc(1, sizeof *etcd);
   (void)api;
-  return xcalloc(1, sizeof(struct etcd));
+  list_init(&etcd->streams);
+  return etcd;
 }
 
 static void destroy(void *state) {
   struct etcd *etcd = state;
-  CHECK(etcd->watches == 0);
+  CHECK(list_empty(&etcd->streams));
   buffer_deinit(&etcd->scratch);
   free(etcd);
 }
@@ -102,5 +119,6 @@ const struct dialect etcd_dialect = {
     .level = REVISIONS_LEVEL,
     .create = create,
     .destroy = destroy,
+    .after_apply = etcd_review_streams,
     .end_turn = end_turn,
 };

@@ -39,6 +39,9 @@ struct watch {
 };
 
 struct stream {
+  struct dkv_request confirmation; /* must be the first member */
+  bool is_confirming;              /* `requests` wait for it */
+  struct list link;                /* in etcd.streams */
   struct httpapi *api;
   struct http_exchange *exchange;
   struct access_pass pass;
@@ -213,14 +216,34 @@ static bool handle_request(struct stream *stream, struct bytes request, struct b
 static enum http_next take_request(struct stream *stream, struct buffer *out) {
   struct buffer *requests = &stream->requests;
   struct bytes rest = bytes_make(requests->data + stream->requests_at, requests->len - stream->requests_at);
-  struct pb_field field;
-  CHECK(pb_next(&rest, &field));
-  if (!handle_request(stream, field.bytes, out))
-    return etcd_fail_stream(ERR_BAD_REQUEST, "expected only one of create_request, cancel_request and progress_request",
-                            out);
+  struct bytes request;
+  struct api_error error = etcd_take_message(&rest, MESSAGE_WATCH, &request);
+  if (error.code != ERR_NONE) return etcd_fail_stream(stream->exchange, error.code, error.text, out);
+  if (!handle_request(stream, request, out))
+    return etcd_fail_stream(stream->exchange, ERR_BAD_REQUEST,
+                            "expected only one of create_request, cancel_request and progress_request", out);
   stream->requests_at = rest.len > 0 ? requests->len - rest.len : 0;
   if (rest.len == 0) buffer_deinit(requests);
   return HTTP_NEXT_MORE;
+}
+
+static void on_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct stream *stream = (struct stream *)(void *)request;
+  (void)status, (void)result;
+  stream->is_confirming = false;
+  http_exchange_wake(stream->exchange);
+}
+
+/* Fetches the requests that have arrived after the beginning of the stream. They wait for a linearizable read, like the
+ * first ones. If that fails, they see the state of this node, as in etcd. Returns false if no further ones can come. */
+static bool receive_requests(struct stream *stream) {
+  struct httpapi *api = stream->api;
+  bool has_more = http_exchange_receive(stream->exchange, &stream->requests);
+  if (stream->requests.len == 0 || api->contact != STATUS_OK) return has_more;
+  stream->confirmation = (struct dkv_request){
+      .done = on_confirmed, .wait.deadline_ms = dkv_now_ms(api->dkv) + api->config->request_timeout_ms};
+  stream->is_confirming = dkv_read(api->dkv, &stream->confirmation, READ_POLICY_READINDEX) == STATUS_OK;
+  return true;
 }
 
 /* ---- events ---- */
@@ -251,7 +274,7 @@ static enum http_next continue_batch(struct stream *stream, struct buffer *out) 
   if (progress == BATCH_DONE && batch->bytes > 0) {
     struct buffer *message = is_new ? begin_message(stream, batch->revision, watch->id) : etcd_scratch(stream->api);
     uint64_t message_bytes = message->len + batch->bytes;
-    progress = batch_write(batch, message);
+    progress = batch_write(batch, !stream->output.is_grpc, message);
     if (progress != BATCH_COMPACTED) {
       if (is_new) etcd_output_begin(&stream->output, message_bytes, out);
       if (is_new) stream->api->metrics.watch_events++;
@@ -306,13 +329,14 @@ static enum http_next take_step(struct stream *stream, struct buffer *out) {
   struct httpapi *api = stream->api;
   if (stream->current != NULL) return continue_batch(stream, out);
   uint64_t now_ms = dkv_now_ms(api->dkv), valid_until_ms = access_valid_until_ms(api, &stream->pass);
-  if (now_ms >= valid_until_ms) return etcd_fail_stream(ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
-  if (api->stopping) return etcd_fail_stream(ERR_NOT_READY, ETCD_TEXT "server stopped", out);
+  if (now_ms >= valid_until_ms) return etcd_fail_stream(stream->exchange, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
+  if (api->stopping) return etcd_fail_stream(stream->exchange, ERR_NOT_READY, ETCD_TEXT "server stopped", out);
   if (api->contact == STATUS_REMOVED || (api->contact != STATUS_OK && stream->needs_leader)) {
     struct apply_result failure = dkv_write_failure(api->contact, false);
-    return etcd_fail_stream(failure.err_code, failure.err_msg, out);
+    return etcd_fail_stream(stream->exchange, failure.err_code, failure.err_msg, out);
   }
-  if (stream->requests.len > 0) return take_request(stream, out);
+  bool has_requests = stream->requests.len > 0 || receive_requests(stream);
+  if (stream->requests.len > 0 && !stream->is_confirming) return take_request(stream, out);
   if (now_ms >= stream->progress_at_ms) begin_period(stream, now_ms);
   if (!list_empty(&stream->ready)) return begin_batch(stream, out);
   if (stream->progress_requests > 0 && watchers_are_woken(api)) {
@@ -320,7 +344,8 @@ static enum http_next take_step(struct stream *stream, struct buffer *out) {
     return HTTP_NEXT_MORE;
   }
   /* Patroni overlooks `canceled`, but notices the end of the stream. */
-  if (list_empty(&stream->watches) || http_exchange_input_ended(stream->exchange)) return HTTP_NEXT_LAST;
+  if ((list_empty(&stream->watches) && !has_requests) || http_exchange_input_ended(stream->exchange))
+    return HTTP_NEXT_LAST;
   uint64_t due_ms = stream->progress_requests > 0 ? now_ms + 1 : stream->progress_at_ms;
   http_exchange_wake_at(stream->exchange, due_ms < valid_until_ms ? due_ms : valid_until_ms);
   return HTTP_NEXT_LATER;
@@ -339,6 +364,8 @@ static void end_stream(void *context) {
   struct stream *stream = context;
   for (struct list *link; (link = list_pop_front(&stream->watches)) != NULL;)
     free_watch(stream, (struct watch *)link);
+  if (stream->is_confirming) dkv_cancel(&stream->confirmation);
+  list_remove(&stream->link);
   kvmap_destroy(stream->by_id);
   buffer_deinit(&stream->requests);
   free(stream);
@@ -356,6 +383,7 @@ static void begin_stream(struct call *call, struct gate_state *state) {
                             .requests = call->kept,
                             .by_id = kvmap_create()};
   buffer_init(&call->kept);
+  list_push_back(&etcd_of(call->api)->streams, &stream->link);
   list_init(&stream->watches);
   list_init(&stream->ready);
   begin_period(stream, dkv_now_ms(call->api->dkv));
@@ -364,11 +392,14 @@ static void begin_stream(struct call *call, struct gate_state *state) {
                        HTTP_LENGTH_UNKNOWN, &source, stream);
 }
 
-static bool needs_leader(const struct http_message *request) {
-  struct bytes value;
-  return (http_header_find(request, "hasleader", &value) ||
-          http_header_find(request, "Grpc-Metadata-hasleader", &value)) &&
-         http_text_equal(value, "true");
+void etcd_review_streams(struct httpapi *api) {
+  struct etcd *etcd = etcd_of(api);
+  struct stream_conditions *known = &etcd->conditions;
+  if (known->stopping == api->stopping && known->contact == api->contact && known->tokens_index == api->tokens_index)
+    return;
+  *known = (struct stream_conditions){api->stopping, api->contact, api->tokens_index};
+  for (struct list *link = etcd->streams.next; link != &etcd->streams; link = link->next)
+    http_exchange_wake(CONTAINER_OF(link, struct stream, link)->exchange);
 }
 
 /* The stream begins with a linearizable read, so that a watch without a revision gets no write from before it. */
@@ -378,7 +409,7 @@ void route_etcd_watch(struct request *request) {
     return;
   }
   struct call *call = call_begin_read(request, begin_stream);
-  *CALL_DATA(call, bool) = needs_leader(request->http);
+  *CALL_DATA(call, bool) = etcd_needs_leader(request->http);
   buffer_append_bytes(&call->kept, etcd_of(request->api)->message);
   call_read(call, READ_POLICY_READINDEX);
 }

@@ -1,0 +1,466 @@
+#include "base/check.h"
+#include "http/h2/internal.h"
+
+#include <stdlib.h>
+
+enum {
+  CONNECTION_WINDOW_BYTES = 1 << 24, /* is renewed at once; the windows of the streams are the limit */
+  READ_BYTES = 16384,                /* a request can have as few as 15 bytes */
+  THROTTLED_READ_BYTES = 1024,
+  QUEUED_FRAMES_MAX = 4 * H2_STREAMS_MAX, /* in nghttp2; at this number, reading pauses */
+  LIBRARY_STREAM_BYTES = 512,             /* about what nghttp2 and the exchange need for a stream */
+  SERVED_MAX = 512,                       /* streams in one call */
+  SERVED_PER_CLOCK = 8,
+  SERVING_US = 1000,
+  LINGER_MS = 2000, /* for how long the rest of an answered request is dropped */
+
+  /* A connection that exceeds one of two numbers within a period is throttled for another period. */
+  PERIOD_MS = 1000,
+  RESETS_MAX = H2_STREAMS_MAX,
+  IDLE_FRAMES_MAX = 4 * H2_STREAMS_MAX,
+  FRAMES_PER_SENT = 4,       /* each frame of a response excuses this many received ones */
+  DATA_BYTES_PER_FRAME = 256 /* so do this many bytes of a request for one */
+};
+
+static uint64_t earlier(uint64_t a_ms, uint64_t b_ms) {
+  return a_ms < b_ms ? a_ms : b_ms;
+}
+
+/* ---- streams ---- */
+
+void h2_make_ready(struct h2_stream *stream) {
+  list_remove(&stream->ready_link);
+  list_push_back(&stream->connection->h2->ready, &stream->ready_link);
+  wake_owner(stream->connection);
+}
+
+/* Returns the response of a stream if it is paused; otherwise NULL. */
+static struct piecewise *paused_of(const struct h2_stream *stream) {
+  if (list_empty(&stream->exchanges)) return NULL;
+  struct piecewise *pieces = ((struct http_exchange *)stream->exchanges.next)->pieces;
+  return pieces != NULL && pieces->is_paused ? pieces : NULL;
+}
+
+static void wake_stream(struct h2_stream *stream) {
+  struct piecewise *paused = paused_of(stream);
+  if (paused != NULL) paused->is_paused = false;
+  h2_make_ready(stream);
+}
+
+static void wake_streams(struct http_connection *connection) {
+  struct list *streams = &connection->h2->streams;
+  for (struct list *link = streams->next; link != streams; link = link->next)
+    wake_stream((struct h2_stream *)link);
+}
+
+static void free_stream(struct h2 *h2, struct h2_stream *stream) {
+  stream->is_closed = true;
+  h2_reset(stream, NGHTTP2_NO_ERROR);
+  h2->bytes -= stream->counted_bytes;
+  h2->active_ms = stream->connection->entered_ms;
+  list_remove(&stream->link);
+  list_remove(&stream->ready_link);
+  h2_head_deinit(&stream->head);
+  buffer_deinit(&stream->trailers);
+  free(stream);
+}
+
+/* ---- deadlines; UINT64_MAX: none ---- */
+
+static uint64_t request_deadline_ms(const struct h2_stream *stream) {
+  const struct http_connection *connection = stream->connection;
+  if (stream->request > REQUEST_IN_BODY || stream->has_ended || stream->body_since_ms == UINT64_MAX) return UINT64_MAX;
+  if (!list_empty(&stream->claim_link)) return stream->body_since_ms + connection->limits->idle_timeout_ms;
+  return connection_request_deadline_ms(connection, stream->body_since_ms, stream->body.len);
+}
+
+/* The client must read some of the response. It gets less time while other responses wait for the memory. */
+static uint64_t reading_deadline_ms(const struct h2_stream *stream, bool is_urgent) {
+  const struct http_limits *limits = stream->connection->limits;
+  if ((h2_unsent(stream) == 0 && stream->response != RESPONSE_COMPLETE) || stream->moved_ms == UINT64_MAX)
+    return UINT64_MAX;
+  return stream->moved_ms + earlier(limits->idle_timeout_ms, is_urgent ? limits->request_timeout_ms : UINT64_MAX);
+}
+
+static uint64_t call_deadline_ms(const struct h2_stream *stream) {
+  bool has_one = stream->head.is_grpc && stream->head.timeout_ms != UINT64_MAX && stream->response < RESPONSE_COMPLETE;
+  return has_one ? stream->begun_ms + stream->head.timeout_ms : UINT64_MAX;
+}
+
+void h2_update(struct h2_stream *stream) {
+  const struct http_connection *connection = stream->connection;
+  struct h2 *h2 = connection->h2;
+  const struct piecewise *paused = paused_of(stream);
+  size_t bytes = sizeof *stream + LIBRARY_STREAM_BYTES + stream->head.text.capacity + stream->head.headers.capacity +
+                 stream->unsent.capacity + (stream->granted_bytes == 0 ? stream->body.capacity : 0);
+  for (struct list *link = stream->exchanges.next; link != &stream->exchanges; link = link->next)
+    bytes += ((struct http_exchange *)link)->message.capacity;
+  h2->bytes += bytes - stream->counted_bytes;
+  stream->counted_bytes = bytes;
+  if (stream->moved_ms == UINT64_MAX) stream->moved_ms = connection->entered_ms;
+  uint64_t reading_ms = reading_deadline_ms(stream, true);
+  if (reading_ms <= connection->entered_ms)
+    reading_ms = earlier(reading_deadline_ms(stream, false), connection->entered_ms + PERIOD_MS);
+  h2->due_ms = earlier(earlier(h2->due_ms, reading_ms), earlier(request_deadline_ms(stream), call_deadline_ms(stream)));
+  if (stream->reset_at_ms != 0) h2->due_ms = earlier(h2->due_ms, stream->reset_at_ms);
+  if (paused != NULL) h2->due_ms = earlier(h2->due_ms, paused->wake_at_ms);
+}
+
+/* A stream whose window is open only waits for the socket, which the owner watches. */
+static bool is_stalled(const struct h2_stream *stream, bool is_urgent) {
+  const struct http_connection *connection = stream->connection;
+  nghttp2_session *session = connection->h2->session;
+  if (reading_deadline_ms(stream, is_urgent) > connection->entered_ms) return false;
+  if (nghttp2_session_get_stream_remote_window_size(session, stream->id) <= 0) return true;
+  return nghttp2_session_get_remote_window_size(session) <= 0 &&
+         reading_deadline_ms(stream, false) <= connection->entered_ms;
+}
+
+static void tick_stream(struct h2_stream *stream, bool is_urgent) {
+  struct http_connection *connection = stream->connection;
+  const struct piecewise *paused = paused_of(stream);
+  uint64_t now_ms = connection->entered_ms;
+  char text[REFUSAL_TEXT_MAX];
+  if (is_stalled(stream, is_urgent)) {
+    h2_reset(stream, NGHTTP2_INTERNAL_ERROR);
+  } else if (stream->reset_at_ms != 0 && stream->reset_at_ms <= now_ms) {
+    stream->reset_at_ms = 0;
+    h2_reset(stream, NGHTTP2_NO_ERROR);
+  } else if (call_deadline_ms(stream) <= now_ms) {
+    h2_end_call(stream, GRPC_DEADLINE_EXCEEDED, "context deadline exceeded");
+  } else if (request_deadline_ms(stream) <= now_ms && stream->request == REQUEST_IN_HEAD) {
+    connection->failed = true; /* no other frame can come before the rest of a head */
+  } else if (request_deadline_ms(stream) <= now_ms) {
+    connection_explain_timeout(connection, text);
+    h2_refuse(stream, 408, text);
+  } else if (paused != NULL && paused->wake_at_ms <= now_ms) {
+    wake_stream(stream);
+  }
+  h2_update(stream);
+}
+
+static uint64_t idle_deadline_ms(const struct http_connection *connection) {
+  const struct http_limits *limits = connection->limits;
+  const struct h2 *h2 = connection->h2;
+  if (connection->closing || !list_empty(&h2->streams)) return UINT64_MAX;
+  if (connection->refusal != 0) return h2->active_ms + limits->request_timeout_ms;
+  return (h2->active_ms > connection->received_ms ? h2->active_ms : connection->received_ms) + limits->idle_timeout_ms;
+}
+
+static uint64_t deadline_ms(const struct http_connection *connection) {
+  return list_empty(&connection->h2->streams) ? idle_deadline_ms(connection) : connection->h2->due_ms;
+}
+
+static void tick(struct http_connection *connection) {
+  struct h2 *h2 = connection->h2;
+  bool is_urgent = (h2_is_congested(connection) && !list_empty(&h2->blocked)) ||
+                   (connection->memory != NULL && http_memory_is_short(connection->memory));
+  if (idle_deadline_ms(connection) <= connection->entered_ms) connection->closing = true;
+  h2->due_ms = UINT64_MAX;
+  for (struct list *link = h2->streams.next; link != &h2->streams; link = link->next)
+    tick_stream((struct h2_stream *)link, is_urgent);
+}
+
+/* ---- the callbacks of nghttp2 ---- */
+
+static int on_begin_frame(nghttp2_session *session, const nghttp2_frame_hd *frame, void *context) {
+  struct h2 *h2 = ((struct http_connection *)context)->h2;
+  h2->idle_frames++;
+  if (frame->type == NGHTTP2_RST_STREAM && nghttp2_session_get_stream_user_data(session, frame->stream_id) != NULL)
+    h2->resets++;
+  return 0;
+}
+
+static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame, void *context) {
+  struct http_connection *connection = context;
+  connection->h2->in_head = NULL;
+  if (frame->hd.type != NGHTTP2_HEADERS || frame->headers.cat != NGHTTP2_HCAT_REQUEST)
+    return 0; /* trailers are dropped */
+  struct h2_stream *stream = xmalloc(sizeof *stream);
+  *stream = (struct h2_stream){.connection = connection,
+                               .id = frame->hd.stream_id,
+                               .begun_ms = connection->entered_ms,
+                               .body_since_ms = connection->entered_ms};
+  list_push_back(&connection->h2->streams, &stream->link);
+  list_push_back(&connection->h2->ready, &stream->ready_link);
+  list_init(&stream->claim_link);
+  list_init(&stream->exchanges);
+  connection->h2->in_head = stream;
+  return nghttp2_session_set_stream_user_data(session, stream->id, stream);
+}
+
+static int on_header(nghttp2_session *session, const nghttp2_frame *frame, const uint8_t *name, size_t name_bytes,
+                     const uint8_t *value, size_t value_bytes, uint8_t flags, void *context) {
+  struct h2_stream *stream = ((struct http_connection *)context)->h2->in_head;
+  (void)session, (void)frame, (void)flags;
+  if (stream != NULL) h2_head_add(&stream->head, bytes_make(name, name_bytes), bytes_make(value, value_bytes));
+  return 0;
+}
+
+static int on_data(nghttp2_session *session, uint8_t flags, int32_t id, const uint8_t *data, size_t len,
+                   void *context) {
+  struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, id);
+  (void)flags;
+  if (stream != NULL && stream->request != REQUEST_TAKEN) {
+    ((struct http_connection *)context)->h2->idle_frames -= (int64_t)(len / DATA_BYTES_PER_FRAME);
+    buffer_append(&stream->body, data, len);
+  }
+  return nghttp2_session_consume_connection(session, len);
+}
+
+static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *context) {
+  struct h2 *h2 = ((struct http_connection *)context)->h2;
+  if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
+  struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
+  if (stream == NULL) return 0;
+  if (stream == h2->in_head && stream->request == REQUEST_IN_HEAD) {
+    h2_head_finish(&stream->head);
+    stream->request = REQUEST_NEW;
+    h2_update(stream); /* a few bytes can stand for a large head */
+  }
+  h2->in_head = NULL;
+  if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0) stream->has_ended = true;
+  wake_stream(stream);
+  return 0;
+}
+
+/* The response is complete before the request. A reset tells the client to stop sending (RFC 9113, section 8.1). But curl
+ * 7.88 then drops the response, so only gRPC gets the reset at once. */
+static void end_early(nghttp2_session *session, struct h2_stream *stream) {
+  if (stream->head.is_grpc) {
+    nghttp2_submit_rst_stream(session, NGHTTP2_FLAG_NONE, stream->id, NGHTTP2_NO_ERROR);
+    return;
+  }
+  nghttp2_session_set_local_window_size(session, NGHTTP2_FLAG_NONE, stream->id, BODY_BYTES_CAP);
+  stream->reset_at_ms = stream->connection->entered_ms + LINGER_MS;
+  h2_update(stream);
+}
+
+static int on_frame_sent(nghttp2_session *session, const nghttp2_frame *frame, void *context) {
+  struct h2 *h2 = ((struct http_connection *)context)->h2;
+  if (frame->hd.type == NGHTTP2_RST_STREAM && frame->rst_stream.error_code != NGHTTP2_NO_ERROR) h2->resets++;
+  if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
+  h2->idle_frames -= FRAMES_PER_SENT;
+  if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0 &&
+      nghttp2_session_get_stream_remote_close(session, frame->hd.stream_id) == 0)
+    end_early(session, nghttp2_session_get_stream_user_data(session, frame->hd.stream_id));
+  return 0;
+}
+
+/* A head that cannot be sent would leave its stream open for ever. */
+static int on_frame_not_sent(nghttp2_session *session, const nghttp2_frame *frame, int error, void *context) {
+  (void)context;
+  if (frame->hd.type == NGHTTP2_HEADERS && error == NGHTTP2_ERR_FRAME_SIZE_ERROR)
+    nghttp2_submit_rst_stream(session, NGHTTP2_FLAG_NONE, frame->hd.stream_id, NGHTTP2_INTERNAL_ERROR);
+  return 0;
+}
+
+static int on_stream_close(nghttp2_session *session, int32_t id, uint32_t error, void *context) {
+  struct h2 *h2 = ((struct http_connection *)context)->h2;
+  struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, id);
+  (void)error;
+  if (stream == NULL) return 0;
+  if (h2->in_head == stream) h2->in_head = NULL;
+  stream->is_closed = true;
+  if (stream->exchanges_count == 0)
+    free_stream(h2, stream);
+  else
+    h2_make_ready(stream); /* the handler must not run here */
+  return 0;
+}
+
+/* ---- the framing ---- */
+
+static void open_framing(struct http_connection *connection) {
+  static const nghttp2_settings_entry settings[] = {{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, H2_STREAMS_MAX},
+                                                    {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, H2_WINDOW_BYTES},
+                                                    {NGHTTP2_SETTINGS_NO_RFC7540_PRIORITIES, 1}};
+  struct h2 *h2 = connection->h2 = xcalloc(1, sizeof *h2);
+  nghttp2_session_callbacks *callbacks = NULL;
+  nghttp2_option *options = NULL;
+  list_init(&h2->streams);
+  list_init(&h2->ready);
+  list_init(&h2->blocked);
+  list_init(&h2->claimants);
+  h2->due_ms = UINT64_MAX;
+  h2->active_ms = h2->period_ms = connection->entered_ms;
+  connection->body_claim.granted = h2_on_body_granted;
+  CHECK(nghttp2_session_callbacks_new(&callbacks) == 0 && nghttp2_option_new(&options) == 0);
+  nghttp2_session_callbacks_set_on_begin_frame_callback(callbacks, on_begin_frame);
+  nghttp2_session_callbacks_set_on_begin_headers_callback(callbacks, on_begin_headers);
+  nghttp2_session_callbacks_set_on_header_callback(callbacks, on_header);
+  nghttp2_session_callbacks_set_on_data_chunk_recv_callback(callbacks, on_data);
+  nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, on_frame);
+  nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, on_frame_sent);
+  nghttp2_session_callbacks_set_on_frame_not_send_callback(callbacks, on_frame_not_sent);
+  nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, on_stream_close);
+  nghttp2_option_set_no_http_messaging(options, 1); /* see head.h */
+  nghttp2_option_set_no_closed_streams(options, 1);
+  nghttp2_option_set_no_auto_window_update(options, 1);
+  nghttp2_option_set_stream_reset_rate_limit(options, UINT64_MAX, 0); /* it uses the real clock; see RESETS_MAX */
+  CHECK(nghttp2_session_server_new2(&h2->session, callbacks, connection, options) == 0);
+  nghttp2_session_callbacks_del(callbacks);
+  nghttp2_option_del(options);
+  CHECK(nghttp2_submit_settings(h2->session, NGHTTP2_FLAG_NONE, settings, sizeof settings / sizeof *settings) == 0);
+  CHECK(nghttp2_session_set_local_window_size(h2->session, NGHTTP2_FLAG_NONE, 0, CONNECTION_WINDOW_BYTES) == 0);
+}
+
+static void close_framing(struct http_connection *connection) {
+  struct h2 *h2 = connection->h2;
+  for (struct list *link; (link = list_pop_front(&h2->streams)) != NULL;)
+    free_stream(h2, (struct h2_stream *)link);
+  nghttp2_session_del(h2->session);
+  free(h2);
+}
+
+static void serve_stream(struct h2 *h2, struct h2_stream *stream) {
+  if (stream->is_closed) {
+    free_stream(h2, stream);
+    return;
+  }
+  if (stream->response < RESPONSE_COMPLETE) h2_take_input(stream);
+  h2_make_response(stream);
+  h2_update(stream);
+}
+
+/* The streams that have waited for space go first. */
+static struct list *next_to_serve(const struct http_connection *connection) {
+  struct h2 *h2 = connection->h2;
+  if (!list_empty(&h2->blocked) && h2_has_space(connection)) return &h2->blocked;
+  return list_empty(&h2->ready) ? NULL : &h2->ready;
+}
+
+static void serve_streams(struct http_connection *connection) {
+  const struct http_handler *handler = connection->handler;
+  uint64_t until_us = 0;
+  struct list *from;
+  for (int served = 0; served < SERVED_MAX && (from = next_to_serve(connection)) != NULL; served++) {
+    if (served % SERVED_PER_CLOCK == 2 && handler->clock_us != NULL) {
+      uint64_t now_us = handler->clock_us(handler->context);
+      if (until_us == 0) until_us = now_us + SERVING_US;
+      if (now_us >= until_us) break;
+    }
+    serve_stream(connection->h2, CONTAINER_OF(list_pop_front(from), struct h2_stream, ready_link));
+  }
+}
+
+static void feed(struct http_connection *connection, struct bytes in) {
+  struct h2 *h2 = connection->h2;
+  uint64_t now_ms = connection->entered_ms;
+  if (now_ms >= h2->period_ms + PERIOD_MS && now_ms >= connection->throttled_until_ms) {
+    h2->period_ms = now_ms;
+    h2->idle_frames = h2->resets = 0;
+  }
+  if (!connection->failed && nghttp2_session_mem_recv(h2->session, in.data, in.len) < 0) connection->failed = true;
+  if (connection->failed) return;
+  if (h2->resets > RESETS_MAX || h2->idle_frames > IDLE_FRAMES_MAX) {
+    connection->throttled_until_ms = now_ms + PERIOD_MS;
+    h2->idle_frames = h2->resets = 0;
+  }
+  if (nghttp2_session_want_write(h2->session) != 0) h2->needs_writing = true;
+  serve_streams(connection);
+}
+
+static void write_frames(struct http_connection *connection) {
+  struct h2 *h2 = connection->h2;
+  h2->made_bytes = 0;
+  while (h2->needs_writing && unsent_bytes(connection) < H2_OUTPUT_BYTES) {
+    const uint8_t *frame;
+    ssize_t bytes = nghttp2_session_mem_send(h2->session, &frame);
+    if (bytes > 0) buffer_append(&connection->output, frame, (size_t)bytes);
+    if (bytes < 0) connection->failed = true;
+    if (bytes <= 0) h2->needs_writing = false;
+  }
+}
+
+static void resume(struct http_connection *connection) {
+  serve_streams(connection);
+  write_frames(connection);
+  connection->response_granted = false;
+}
+
+/* The client repeats the requests that it sends from now on at another node. */
+static void drain(struct http_connection *connection) {
+  struct h2 *h2 = connection->h2;
+  if (connection->failed) return;
+  h2->has_said_goaway = h2->needs_writing = true;
+  nghttp2_submit_goaway(h2->session, NGHTTP2_FLAG_NONE, nghttp2_session_get_last_proc_stream_id(h2->session),
+                        NGHTTP2_NO_ERROR, NULL, 0);
+  wake_streams(connection);
+}
+
+static void end(struct http_connection *connection) {
+  struct list *streams = &connection->h2->streams;
+  connection->closing = true;
+  for (struct list *link = streams->next; link != streams; link = link->next)
+    if (!((struct h2_stream *)link)->has_ended) h2_reset((struct h2_stream *)link, NGHTTP2_CANCEL);
+  wake_streams(connection);
+}
+
+static bool is_done(const struct http_connection *connection) {
+  return !connection->h2->needs_writing && nghttp2_session_want_read(connection->h2->session) == 0;
+}
+
+static void settle(struct http_connection *connection) {
+  h2_claim_bodies(connection);
+  if (is_done(connection))
+    connection->closing = true; /* after a GOAWAY of either side */
+  else if (connection->closing && !connection->h2->has_said_goaway)
+    drain(connection);
+}
+
+static bool wants_input(const struct http_connection *connection) {
+  return nghttp2_session_get_outbound_queue_size(connection->h2->session) < QUEUED_FRAMES_MAX;
+}
+
+static bool wants_resume(const struct http_connection *connection) {
+  return next_to_serve(connection) != NULL || connection->response_granted ||
+         (connection->h2->needs_writing && unsent_bytes(connection) < H2_OUTPUT_BYTES);
+}
+
+/* A stream of messages is idle between them. */
+static bool is_idle(const struct http_connection *connection) {
+  const struct h2 *h2 = connection->h2;
+  return http_connection_inflight(connection) == 0 && h2->unsent_bytes == 0 && h2->granted_bytes == 0 &&
+         !wants_resume(connection);
+}
+
+static size_t read_bytes(const struct http_connection *connection) {
+  if (http_connection_is_throttled(connection, connection->entered_ms)) return THROTTLED_READ_BYTES;
+  if (connection->h2->granted_bytes > 0) return HTTP_STEP_BYTES;
+  return connection->memory != NULL && http_memory_is_short(connection->memory) ? SHORT_READ_BYTES : READ_BYTES;
+}
+
+static size_t memory(const struct http_connection *connection) {
+  return connection->h2->bytes;
+}
+
+static size_t counted_memory(const struct http_connection *connection) {
+  return connection->h2->bytes + connection->h2->granted_bytes;
+}
+
+static void wake(struct http_exchange *exchange) {
+  h2_make_ready(exchange->h2);
+}
+
+const struct http_framing http_framing_2 = {
+    .open = open_framing,
+    .close = close_framing,
+    .feed = feed,
+    .end = end,
+    .resume = resume,
+    .tick = tick,
+    .drain = drain,
+    .settle = settle,
+    .deadline_ms = deadline_ms,
+    .wants_input = wants_input,
+    .wants_resume = wants_resume,
+    .is_done = is_done,
+    .is_idle = is_idle,
+    .read_bytes = read_bytes,
+    .memory = memory,
+    .counted_memory = counted_memory,
+    .reply = h2_reply,
+    .wait_for_space = h2_wait_for_space,
+    .wake = wake,
+};
