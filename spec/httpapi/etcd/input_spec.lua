@@ -82,6 +82,11 @@ describe("etcd's API", function()
       { "kv/put", { key = "a", compare = { { key = "a", version = 9 } } }, "compare: " },
       { "kv/deleterange", { key = "a", if_match = 1 }, "if_match: " },
       { "kv/txn", { compares = { { key = "a" } }, success = { PUT } }, "did you mean compare?" },
+      { "kv/put", { key = "a", version = 0 }, "version: " },
+      { "kv/deleterange", { key = "a", mod_revision = 1 }, "mod_revision: " },
+      { "kv/deleterange", { key = "a", max_mod_revision = 1 }, "max_mod_revision: " },
+      { "kv/deleterange", { key = "a", count_only = true }, "count_only: " },
+      { "kv/range", { key = "a", revison = 1 }, "did you mean revision?" },
       { "kv/put?prevExist=false", { key = "a" }, "prevExist" },
     })
   end)
