@@ -26,7 +26,6 @@ local function put(b)
   local got <const> = b:rounds {
     warm_up = true,
     { "json", needs = { "etcd" }, run = wrk.runner(kept "etcd", { method = "ETCD_PUT" }) },
-    { "grpc", needs = { "etcd", "h2load" }, run = function(s) return h2load.puts(kept "etcd"(), CONNECTIONS, s) end },
     { "own", per_build = true, run = wrk.runner(nodes_of(b), { method = "PUT" }) },
     { "nginx", needs = { "nginx" }, run = wrk.runner(kept "nginx", { method = "PUT" }) },
     { "consul", needs = { "consul" }, run = wrk.runner(kept "consul", { method = "CONSUL_PUT" }) },
@@ -36,11 +35,32 @@ local function put(b)
   }
   local figure <const> = "PUT, three durable nodes, 64 connections"
   b:row { figure, "/s", got.own.rate, "etcd, JSON gateway", got.json.rate, at_least = 8 }
-  b:row { figure, "/s", got.own.rate, "etcd, gRPC", got.grpc.rate, at_least = 5.5 }
   b:row { figure, "/s", got.own.rate, "Consul", got.consul.rate }
   b:row { figure, "/s", got.own.rate, "one Redis", got.redis.rate }
   b:row { "p99 of these PUTs", "ms", got.own.p99_ms, "etcd, JSON gateway", got.json.p99_ms }
   b:row { "CPU of the three nodes per PUT", "us", got.own.cpu_us, "nginx", got.nginx.cpu_us, at_most = 3 }
+end
+
+local function grpc(b)
+  local many <const>, few <const> = { connections = CONNECTIONS, streams = 1 }, { connections = 4, streams = 64 }
+  for _, case in ipairs {
+    { "gRPC Put, three durable nodes, 64 connections", h2load.puts, many, 5 },
+    { "gRPC Put, 4 connections of 64 streams", h2load.puts, few, 5 },
+    { "gRPC Range, linearizable, 64 connections", h2load.ranges, many, 8 },
+    { "gRPC Range, linearizable, 4 connections of 64 streams", h2load.ranges, few, 8 },
+  } do
+    local figure <const>, measure <const>, load <const>, goal <const> = table.unpack(case)
+    local got <const> = b:rounds {
+      warm_up = true,
+      { "own", needs = { "h2load" }, run = function(seconds, build)
+        return measure(nodes_of(b)(build), load, seconds)
+      end },
+      { "etcd", needs = { "etcd", "h2load" }, run = function(seconds)
+        return measure(b:keep("etcd", peers.etcd), load, seconds)
+      end },
+    }
+    b:row { figure, "/s", got.own.rate, "etcd", got.etcd.rate, at_least = goal }
+  end
 end
 
 -- Runs three instances of appender.lua at the same time, and returns the median of their medians.
@@ -68,4 +88,4 @@ local function latency(b)
     at_most = 1.3 }
 end
 
-return { { "put", put }, { "latency", latency } }
+return { { "put", put }, { "grpc", grpc }, { "latency", latency } }

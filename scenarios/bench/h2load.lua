@@ -1,13 +1,13 @@
---- Uses the program h2load to measure puts to etcd over gRPC. h2load always sends the same request.
+--- Uses the program h2load to measure gRPC calls to etcd or kvserver. h2load always sends the same request.
 --
---     print(h2load.puts(etcd, 64, 2).rate)
+--     print(h2load.puts(server, { connections = 4, streams = 64 }, 2).rate)
 
 local fill = require "scenarios.bench.fill"
 local peers = require "scenarios.bench.peers"
 
 local M = {}
 
-local UNCOUNTED_MAX <const> = 4 -- maximum number of puts per connection that etcd applies but h2load does not count
+local UNCOUNTED_MAX <const> = 4 -- maximum number of puts per stream that a server applies but h2load does not count
 
 local function varint(number)
   local out = ""
@@ -23,40 +23,58 @@ local function field(number, bytes)
   return varint(number * 8 + 2) .. varint(#bytes) .. bytes
 end
 
--- Returns a PutRequest as a gRPC message: a flag (0: not compressed), the length, and the request.
-local function put_call()
-  local message <const> = field(1, fill.key(0)) .. field(2, fill.value(0))
-  return string.pack(">I1 I4", 0, #message) .. message
-end
-
--- Returns the current revision of etcd. Each put increments the revision.
+-- Returns the current revision of a server. Each put increments the revision.
 local function revision(url)
   local client <close> = fill.connect(url)
   local response = assert(client:request { method = "POST", target = "/v3/kv/range", body = '{"key":"YQ=="}' })
   return math.tointeger(tonumber(response.body:match('"revision":"(%d+)"')))
 end
 
---- Measures puts, and checks that etcd has applied all of them.
--- @param etcd a server of peers.lua
--- @tparam integer connections
--- @tparam integer seconds
--- @treturn table rate (per second)
-function M.puts(etcd, connections, seconds)
-  local body <const> = etcd.directory .. "/put"
+-- Sends a message for as long as the option `extent` says. Returns the number of responses, and their size.
+local function run(server, method, message, load, extent)
+  local body <const> = server.directory .. "/request"
   do
     local file <close> = assert(io.open(body, "wb"))
-    file:write(put_call())
+    file:write(string.pack(">I1 s4", 0, message))
   end
-  local before <const> = revision(etcd.url)
-  local output <const> = peers.execute("h2load", "-t1", "-c" .. connections, "-m1", "-D" .. seconds, "-d", body, "-H",
-    "content-type: application/grpc", "-H", "te: trailers", etcd.url .. "/etcdserverpb.KV/Put")
+  local output <const> = peers.execute("h2load", "-t1", "-c" .. load.connections, "-m" .. load.streams, extent, "-d",
+    body, "-H", "content-type: application/grpc", "-H", "te: trailers", server.url .. "/etcdserverpb.KV/" .. method)
   local counted <const> = tonumber(output:match "(%d+) succeeded, 0 failed, 0 errored")
-  assert(counted and counted > 0, "puts to etcd have failed: " .. output)
-  -- A failed gRPC call has the HTTP status 200, too.
-  local applied <const> = revision(etcd.url) - before
-  assert(applied >= counted and applied <= counted + UNCOUNTED_MAX * connections,
-    ("h2load counted %d puts, but etcd applied %d"):format(counted, applied))
-  etcd:check()
+  assert(counted and counted > 0, ("calls to %s have failed: %s"):format(server.name, output))
+  server:check()
+  return counted, tonumber(output:match "%((%d+)%) data")
+end
+
+local function put_request(number)
+  return field(1, fill.key(number)) .. field(2, fill.value(number))
+end
+
+--- Measures puts, and checks that the server has applied all of them. A failed gRPC call has the HTTP status 200, too.
+-- @param server a server of peers.lua
+-- @tparam table load the number of `connections`, and of `streams` in each
+-- @tparam integer seconds
+-- @treturn table rate (per second)
+function M.puts(server, load, seconds)
+  local before <const> = revision(server.url)
+  local counted <const> = run(server, "Put", put_request(0), load, "-D" .. seconds)
+  local applied <const> = revision(server.url) - before
+  assert(applied >= counted and applied <= counted + UNCOUNTED_MAX * load.connections * load.streams,
+    ("h2load counted %d puts, but %s applied %d"):format(counted, server.name, applied))
+  return { rate = counted / seconds }
+end
+
+--- Measures linearizable ranges of one key, and checks the size of the responses.
+-- @param server a server of peers.lua
+-- @tparam table load as for `puts`
+-- @tparam integer seconds
+-- @treturn table rate (per second)
+function M.ranges(server, load, seconds)
+  local one <const>, request <const> = { connections = 1, streams = 1 }, field(1, fill.key(1))
+  run(server, "Put", put_request(1), one, "-n1")
+  local _, response_bytes <const> = run(server, "Range", request, one, "-n1")
+  local counted <const>, bytes <const> = run(server, "Range", request, load, "-D" .. seconds)
+  assert(response_bytes > fill.VALUE_BYTES and bytes >= counted * response_bytes,
+    ("%d ranges of %s had %d bytes, expected %d each"):format(counted, server.name, bytes, response_bytes))
   return { rate = counted / seconds }
 end
 
