@@ -253,6 +253,8 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
  * reply now. If the result is true, `answer` runs once, when the output buffer has space or the connection is closed.
  * `answer` must then reply. */
 bool http_exchange_wait_for_space(struct http_exchange *exchange, void (*answer)(void *context), void *context);
+/* Returns whether most of the memory for all connections is free, so that a piece of a few MiB delays nobody. */
+bool http_exchange_has_spare_memory(const struct http_exchange *exchange);
 /* Returns whether the client is still connected. If not, stop the work for its request. */
 bool http_exchange_alive(const struct http_exchange *exchange);
 

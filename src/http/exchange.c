@@ -208,6 +208,11 @@ bool http_exchange_alive(const struct http_exchange *exchange) {
   return exchange->connection != NULL;
 }
 
+bool http_exchange_has_spare_memory(const struct http_exchange *exchange) {
+  const struct http_memory *memory = exchange->connection->memory;
+  return memory == NULL || memory->used < memory->bytes_max / 4;
+}
+
 bool http_exchange_is_grpc(const struct http_exchange *exchange) {
   return exchange->is_grpc;
 }

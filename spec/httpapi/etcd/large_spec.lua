@@ -118,6 +118,17 @@ describe("a slow client of etcd's API", function()
 end)
 
 describe("the watches of etcd's API", function()
+  it("leave memory for other clients when nobody reads a large event", function()
+    local c <close> = etcd.cluster { options = { connections_bytes = 16 << 20 } }
+    for _ = 1, 20 do c:watch({ key = "a" }).connection:control "pause" end
+    c:put("a", ("v"):rep(1 << 20))
+    c:run(100)
+    local other <const> = c:stream("kv/range", { { key = "a", count_only = true } })
+    c:run(100)
+    assert.matches('"count":"1"', (other.connection:read()))
+    assert.matches("\nkvserver_watch_watchers 20\n", c:ask("GET /metrics").body)
+  end)
+
   it("are limited for a stream and for a token, which leaves room for other tokens", function()
     local c <close>, streams <const> = etcd.cluster { options = { tokens = true } }, {}
     local greedy <const> = { token = c:ask("POST /tokens", '{"id":"greedy","grants":{"":"r"}}').json.secret }

@@ -274,7 +274,8 @@ static enum http_next continue_batch(struct stream *stream, struct buffer *out) 
   if (progress == BATCH_DONE && batch->bytes > 0) {
     struct buffer *message = is_new ? begin_message(stream, batch->revision, watch->id) : etcd_scratch(stream->api);
     uint64_t message_bytes = message->len + batch->bytes;
-    progress = batch_write(batch, !stream->output.is_grpc, message);
+    bool prefers_whole = is_new && !stream->output.is_grpc && http_exchange_has_spare_memory(stream->exchange);
+    progress = batch_write(batch, prefers_whole, message);
     if (progress != BATCH_COMPACTED) {
       if (is_new) etcd_output_begin(&stream->output, message_bytes, out);
       if (is_new) stream->api->metrics.watch_events++;
