@@ -81,7 +81,7 @@ static void read_target(struct h2_head *head, struct bytes target) {
 void h2_head_finish(struct h2_head *head) {
   struct http_message *message = &head->message;
   struct http_header *headers = (struct http_header *)(void *)head->headers.data;
-  struct bytes text = buffer_view(&head->text), target = {0}, scheme = {0}, te;
+  struct bytes text = buffer_view(&head->text), target = {0}, scheme = {0}, found;
   head->length = head->timeout_ms = UINT64_MAX;
   message->keep_alive = true;
   if (http_has_control(text)) fail(head, 400, "header: contains a control character");
@@ -106,8 +106,9 @@ void h2_head_finish(struct h2_head *head) {
   message->method = http_method_parse(method);
   read_target(head, target);
   head->is_grpc = grpc_is_request(message);
-  /* The host protects against web pages, which cannot send the header TE. Clients of gRPC name any text as the host. */
-  if (head->is_grpc && http_header_find(message, "te", &te)) message->host.len = 0;
+  /* The host protects against web pages, whose POST has an Origin. Clients of gRPC name any text as the host. */
+  if (head->is_grpc && http_header_find(message, "te", &found) && !http_header_find(message, "origin", &found))
+    message->host.len = 0;
   if (http_prefix_bytes(message->host, HTTP_HOST) != message->host.len)
     fail(head, 400, ":authority: expected HOST or HOST:PORT");
 }

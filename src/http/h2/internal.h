@@ -52,7 +52,8 @@ struct h2_stream {
   uint64_t bytes_max;  /* of the body */
   size_t wanted_bytes; /* the memory that the body needs; 0: it is small so far */
   size_t granted_bytes;
-  uint64_t body_since_ms; /* the time limit of the request runs from here */
+  uint64_t body_since_ms; /* the time limit of the request, or of its next message, runs from here; UINT64_MAX: none */
+  bool was_handled;       /* the handler has seen the sender */
   uint64_t reset_at_ms;   /* for a request that is answered, but has not ended; otherwise 0 */
 
   /* The response. */
@@ -61,6 +62,7 @@ struct h2_stream {
   size_t unsent_at;
   bool is_deferred;       /* nghttp2 waits for more of the body */
   uint64_t moved_ms;      /* when `unsent` last got its first bytes, or lost some */
+  uint64_t paced_ms;      /* like `moved_ms`, but it falls behind if the client reads slowly; see h2_note_reading */
   struct buffer trailers; /* lines; for gRPC, empty stands for success */
 };
 
@@ -77,6 +79,8 @@ struct h2 {
   size_t made_bytes;   /* of responses, since the frames were last written */
   uint64_t due_ms;     /* no stream has an earlier deadline */
   uint64_t active_ms;  /* when a stream last ended */
+  uint64_t granted_ms; /* when a body last had granted memory */
+  uint64_t paced_ms;   /* as in a stream, for all streams together */
   bool has_said_goaway;
   bool needs_writing; /* nghttp2 may have frames */
 
@@ -94,6 +98,8 @@ static inline size_t h2_unsent(const struct h2_stream *stream) {
 void h2_make_ready(struct h2_stream *stream);
 /* Counts the memory of a stream, and notes its deadline. Call this after it has changed. */
 void h2_update(struct h2_stream *stream);
+/* Postpones the deadlines for reading, because the client's window has taken these bytes. */
+void h2_note_reading(struct h2_stream *stream, size_t bytes);
 
 /* ---- requests.c ---- */
 

@@ -23,6 +23,7 @@ const struct http_message *h2_request_of(const struct http_exchange *exchange) {
 }
 
 static void call_handler(struct http_exchange *exchange) {
+  exchange->h2->was_handled = true;
   exchange_handle(exchange, h2_request_of(exchange), exchange->h2->plan.route);
 }
 
@@ -47,6 +48,8 @@ static void resolve(struct h2_stream *stream, enum http_body body) {
 static void open_window(const struct h2_stream *stream, size_t bytes) {
   struct h2 *h2 = stream->connection->h2;
   if (bytes <= H2_WINDOW_BYTES) return;
+  /* Each window shrinks by this much when the client acknowledges our settings. */
+  bytes += nghttp2_session_get_local_settings(h2->session, NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE) - H2_WINDOW_BYTES;
   nghttp2_session_set_local_window_size(h2->session, NGHTTP2_FLAG_NONE, stream->id,
                                         (int32_t)(bytes < INT32_MAX ? bytes : INT32_MAX));
   h2->needs_writing = true;
@@ -87,6 +90,7 @@ void h2_drop_body(struct h2_stream *stream) {
     http_memory_withdraw(connection->memory, &connection->body_claim);
     http_memory_hold(connection->memory, &connection->memory_share, connection->memory_share.bytes);
   }
+  if (stream->granted_bytes > 0) connection->h2->granted_ms = connection->entered_ms;
   connection->h2->granted_bytes -= stream->granted_bytes;
   stream->granted_bytes = 0;
   stream->request = REQUEST_TAKEN;
@@ -143,6 +147,7 @@ static void consume(struct h2_stream *stream, struct bytes rest) {
   size_t bytes = stream->body.len - rest.len;
   if (bytes == 0) return;
   buffer_consume(&stream->body, bytes);
+  stream->body_since_ms = UINT64_MAX;
   if (stream->body.len == 0) buffer_deinit(&stream->body);
   nghttp2_session_consume_stream(h2->session, stream->id, bytes);
   h2->needs_writing = true;
@@ -180,6 +185,10 @@ static void take_each(struct h2_stream *stream) {
 static void take_messages(struct h2_stream *stream) {
   size_t bytes = grpc_message_bytes(buffer_view(&stream->body));
   bool is_complete = bytes > 0 && bytes <= stream->body.len;
+  if (is_complete || stream->body.len == 0)
+    stream->body_since_ms = UINT64_MAX;
+  else if (stream->body_since_ms == UINT64_MAX)
+    stream->body_since_ms = stream->connection->entered_ms;
   if (bytes > H2_MESSAGE_BYTES_MAX) {
     h2_end_call(stream, GRPC_RESOURCE_EXHAUSTED, "a message in a stream of requests exceeds 192 KiB");
   } else if (stream->has_ended && !is_complete && stream->body.len > 0) {

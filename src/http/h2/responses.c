@@ -69,7 +69,7 @@ static ssize_t read_body(nghttp2_session *session, int32_t id, uint8_t *out, siz
   if (stream->is_deferred) return NGHTTP2_ERR_DEFERRED;
   if (bytes > 0) memcpy(out, stream->unsent.data + stream->unsent_at, bytes);
   remove_unsent(stream, bytes);
-  stream->moved_ms = stream->connection->entered_ms;
+  h2_note_reading(stream, bytes);
   if (h2_unsent(stream) > 0) return (ssize_t)bytes;
   if (stream->response == RESPONSE_COMPLETE) {
     stream->response = RESPONSE_ENDED;
@@ -115,6 +115,7 @@ static void send_body(struct h2_stream *stream, struct bytes part, bool is_last)
   h2->needs_writing = true;
   if (stream->response != RESPONSE_BEGUN) return;
   if (h2_unsent(stream) == 0) stream->moved_ms = UINT64_MAX; /* h2_update knows the time */
+  if (h2->unsent_bytes == 0) h2->paced_ms = UINT64_MAX;
   if (stream->unsent_at > 0) buffer_consume(&stream->unsent, stream->unsent_at);
   stream->unsent_at = 0;
   buffer_append_bytes(&stream->unsent, part);

@@ -7,9 +7,9 @@ enum {
   CONNECTION_WINDOW_BYTES = 1 << 24, /* is renewed at once; the windows of the streams are the limit */
   READ_BYTES = 16384,                /* a request can have as few as 15 bytes */
   THROTTLED_READ_BYTES = 1024,
-  QUEUED_FRAMES_MAX = 4 * H2_STREAMS_MAX, /* in nghttp2; at this number, reading pauses */
-  LIBRARY_STREAM_BYTES = 512,             /* about what nghttp2 and the exchange need for a stream */
-  SERVED_MAX = 512,                       /* streams in one call */
+  QUEUED_FRAMES_MAX = 16,     /* in nghttp2, behind a full `output`; nobody counts their memory, so reading pauses */
+  LIBRARY_STREAM_BYTES = 512, /* about what nghttp2 and the exchange need for a stream */
+  SERVED_MAX = 512,           /* streams in one call */
   SERVED_PER_CLOCK = 8,
   SERVING_US = 1000,
   LINGER_MS = 2000, /* for how long the rest of an answered request is dropped */
@@ -18,12 +18,21 @@ enum {
   PERIOD_MS = 1000,
   RESETS_MAX = H2_STREAMS_MAX,
   IDLE_FRAMES_MAX = 4 * H2_STREAMS_MAX,
-  FRAMES_PER_SENT = 4,       /* each frame of a response excuses this many received ones */
-  DATA_BYTES_PER_FRAME = 256 /* so do this many bytes of a request for one */
+  HEAD_BYTES_PER_FRAME = 1024, /* this much of a decompressed head counts as a further frame */
+  FRAMES_PER_SENT = 4,         /* each frame of a response excuses this many received ones */
+  DATA_BYTES_PER_FRAME = 256   /* so do this many bytes of a request for one */
 };
 
 static uint64_t earlier(uint64_t a_ms, uint64_t b_ms) {
   return a_ms < b_ms ? a_ms : b_ms;
+}
+
+static uint64_t later(uint64_t a_ms, uint64_t b_ms) {
+  return a_ms > b_ms ? a_ms : b_ms;
+}
+
+static bool is_memory_short(const struct http_connection *connection) {
+  return connection->memory != NULL && http_memory_is_short(connection->memory);
 }
 
 /* ---- streams ---- */
@@ -67,19 +76,52 @@ static void free_stream(struct h2 *h2, struct h2_stream *stream) {
 
 /* ---- deadlines; UINT64_MAX: none ---- */
 
-static uint64_t request_deadline_ms(const struct h2_stream *stream) {
+/* A body that waits for memory holds its first window, and many of them could fill the memory that they wait for. So a
+ * connection that gets no memory soon gives up all bodies but its first one. */
+static uint64_t claim_deadline_ms(const struct h2_stream *stream) {
   const struct http_connection *connection = stream->connection;
-  if (stream->request > REQUEST_IN_BODY || stream->has_ended || stream->body_since_ms == UINT64_MAX) return UINT64_MAX;
-  if (!list_empty(&stream->claim_link)) return stream->body_since_ms + connection->limits->idle_timeout_ms;
-  return connection_request_deadline_ms(connection, stream->body_since_ms, stream->body.len);
+  const struct h2 *h2 = connection->h2;
+  uint64_t since_ms = later(stream->body_since_ms, h2->granted_bytes > 0 ? connection->entered_ms : h2->granted_ms);
+  bool is_first = h2->claimants.next == &stream->claim_link;
+  return earlier(stream->body_since_ms + connection->limits->idle_timeout_ms,
+                 is_first ? UINT64_MAX : since_ms + connection->limits->request_timeout_ms);
 }
 
-/* The client must read some of the response. It gets less time while other responses wait for the memory. */
+static uint64_t request_deadline_ms(const struct h2_stream *stream) {
+  if (stream->request == REQUEST_TAKEN || stream->has_ended || stream->body_since_ms == UINT64_MAX) return UINT64_MAX;
+  if (!list_empty(&stream->claim_link)) return claim_deadline_ms(stream);
+  return connection_request_deadline_ms(stream->connection, stream->body_since_ms, stream->body.len);
+}
+
+/* Before the first message of HTTP_INPUT_EACH, the token is not checked, and no quota counts the stream. */
+static uint64_t first_message_deadline_ms(const struct h2_stream *stream, bool is_urgent) {
+  const struct http_limits *limits = stream->connection->limits;
+  if (stream->request != REQUEST_MESSAGES || stream->was_handled) return UINT64_MAX;
+  return stream->begun_ms + earlier(limits->idle_timeout_ms, is_urgent ? limits->request_timeout_ms : UINT64_MAX);
+}
+
+/* The client must read some of the response. While others wait for the memory, it must keep a minimum speed. */
 static uint64_t reading_deadline_ms(const struct h2_stream *stream, bool is_urgent) {
   const struct http_limits *limits = stream->connection->limits;
   if ((h2_unsent(stream) == 0 && stream->response != RESPONSE_COMPLETE) || stream->moved_ms == UINT64_MAX)
     return UINT64_MAX;
-  return stream->moved_ms + earlier(limits->idle_timeout_ms, is_urgent ? limits->request_timeout_ms : UINT64_MAX);
+  return earlier(stream->moved_ms + limits->idle_timeout_ms,
+                 is_urgent ? stream->paced_ms + limits->request_timeout_ms : UINT64_MAX);
+}
+
+static void start_reading_clocks(struct h2_stream *stream) {
+  const struct http_connection *connection = stream->connection;
+  if (stream->moved_ms == UINT64_MAX) stream->moved_ms = stream->paced_ms = connection->entered_ms;
+  if (connection->h2->paced_ms == UINT64_MAX) connection->h2->paced_ms = connection->entered_ms;
+}
+
+void h2_note_reading(struct h2_stream *stream, size_t bytes) {
+  struct h2 *h2 = stream->connection->h2;
+  uint64_t now_ms = stream->connection->entered_ms, earned_ms = bytes / HTTP_BYTES_PER_MS_MIN;
+  start_reading_clocks(stream);
+  stream->moved_ms = now_ms;
+  stream->paced_ms = earlier(stream->paced_ms + earned_ms, now_ms);
+  h2->paced_ms = earlier(h2->paced_ms + earned_ms, now_ms);
 }
 
 static uint64_t call_deadline_ms(const struct h2_stream *stream) {
@@ -97,11 +139,10 @@ void h2_update(struct h2_stream *stream) {
     bytes += ((struct http_exchange *)link)->message.capacity;
   h2->bytes += bytes - stream->counted_bytes;
   stream->counted_bytes = bytes;
-  if (stream->moved_ms == UINT64_MAX) stream->moved_ms = connection->entered_ms;
-  uint64_t reading_ms = reading_deadline_ms(stream, true);
-  if (reading_ms <= connection->entered_ms)
-    reading_ms = earlier(reading_deadline_ms(stream, false), connection->entered_ms + PERIOD_MS);
-  h2->due_ms = earlier(earlier(h2->due_ms, reading_ms), earlier(request_deadline_ms(stream), call_deadline_ms(stream)));
+  start_reading_clocks(stream);
+  uint64_t urgent_ms = earlier(reading_deadline_ms(stream, true), first_message_deadline_ms(stream, true));
+  if (urgent_ms <= connection->entered_ms) urgent_ms = connection->entered_ms + PERIOD_MS; /* it can become urgent */
+  h2->due_ms = earlier(earlier(h2->due_ms, urgent_ms), earlier(request_deadline_ms(stream), call_deadline_ms(stream)));
   if (stream->reset_at_ms != 0) h2->due_ms = earlier(h2->due_ms, stream->reset_at_ms);
   if (paused != NULL) h2->due_ms = earlier(h2->due_ms, paused->wake_at_ms);
 }
@@ -112,8 +153,10 @@ static bool is_stalled(const struct h2_stream *stream, bool is_urgent) {
   nghttp2_session *session = connection->h2->session;
   if (reading_deadline_ms(stream, is_urgent) > connection->entered_ms) return false;
   if (nghttp2_session_get_stream_remote_window_size(session, stream->id) <= 0) return true;
-  return nghttp2_session_get_remote_window_size(session) <= 0 &&
-         reading_deadline_ms(stream, false) <= connection->entered_ms;
+  if (nghttp2_session_get_remote_window_size(session) > 0) return false;
+  uint64_t behind_ms = connection->entered_ms - earlier(connection->h2->paced_ms, connection->entered_ms);
+  return reading_deadline_ms(stream, false) <= connection->entered_ms ||
+         (is_memory_short(connection) && behind_ms >= connection->limits->request_timeout_ms);
 }
 
 static void tick_stream(struct h2_stream *stream, bool is_urgent) {
@@ -130,6 +173,10 @@ static void tick_stream(struct h2_stream *stream, bool is_urgent) {
     h2_end_call(stream, GRPC_DEADLINE_EXCEEDED, "context deadline exceeded");
   } else if (request_deadline_ms(stream) <= now_ms && stream->request == REQUEST_IN_HEAD) {
     connection->failed = true; /* no other frame can come before the rest of a head */
+  } else if (first_message_deadline_ms(stream, is_urgent) <= now_ms) {
+    h2_end_call(stream, GRPC_UNAVAILABLE, "the stream has not sent its first message in time; open another one");
+  } else if (request_deadline_ms(stream) <= now_ms && !list_empty(&stream->claim_link)) {
+    h2_refuse(stream, 503, "the node has no memory for the body, see --connections-bytes; nothing was done, try again");
   } else if (request_deadline_ms(stream) <= now_ms) {
     connection_explain_timeout(connection, text);
     h2_refuse(stream, 408, text);
@@ -144,7 +191,7 @@ static uint64_t idle_deadline_ms(const struct http_connection *connection) {
   const struct h2 *h2 = connection->h2;
   if (connection->closing || !list_empty(&h2->streams)) return UINT64_MAX;
   if (connection->refusal != 0) return h2->active_ms + limits->request_timeout_ms;
-  return (h2->active_ms > connection->received_ms ? h2->active_ms : connection->received_ms) + limits->idle_timeout_ms;
+  return later(h2->active_ms, connection->received_ms) + limits->idle_timeout_ms;
 }
 
 static uint64_t deadline_ms(const struct http_connection *connection) {
@@ -153,8 +200,7 @@ static uint64_t deadline_ms(const struct http_connection *connection) {
 
 static void tick(struct http_connection *connection) {
   struct h2 *h2 = connection->h2;
-  bool is_urgent = (h2_is_congested(connection) && !list_empty(&h2->blocked)) ||
-                   (connection->memory != NULL && http_memory_is_short(connection->memory));
+  bool is_urgent = (h2_is_congested(connection) && !list_empty(&h2->blocked)) || is_memory_short(connection);
   if (idle_deadline_ms(connection) <= connection->entered_ms) connection->closing = true;
   h2->due_ms = UINT64_MAX;
   for (struct list *link = h2->streams.next; link != &h2->streams; link = link->next)
@@ -175,7 +221,8 @@ static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame
   struct http_connection *connection = context;
   connection->h2->in_head = NULL;
   if (frame->hd.type != NGHTTP2_HEADERS || frame->headers.cat != NGHTTP2_HCAT_REQUEST)
-    return 0; /* trailers are dropped */
+    return 0;                                    /* trailers are dropped */
+  if (connection->h2->has_said_goaway) return 0; /* the GOAWAY, which is still queued, lets the client repeat it */
   struct h2_stream *stream = xmalloc(sizeof *stream);
   *stream = (struct h2_stream){.connection = connection,
                                .id = frame->hd.stream_id,
@@ -208,14 +255,22 @@ static int on_data(nghttp2_session *session, uint8_t flags, int32_t id, const ui
   return nghttp2_session_consume_connection(session, len);
 }
 
+/* Our settings have shrunk the windows. A stream of messages may have consumed all of its new window already. */
+static void renew_windows(struct h2 *h2) {
+  for (struct list *link = h2->streams.next; link != &h2->streams; link = link->next)
+    nghttp2_session_consume_stream(h2->session, ((struct h2_stream *)link)->id, 0);
+}
+
 static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *context) {
   struct h2 *h2 = ((struct http_connection *)context)->h2;
+  if (frame->hd.type == NGHTTP2_SETTINGS && (frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) renew_windows(h2);
   if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
   struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
   if (stream == NULL) return 0;
   if (stream == h2->in_head && stream->request == REQUEST_IN_HEAD) {
     h2_head_finish(&stream->head);
     stream->request = REQUEST_NEW;
+    h2->idle_frames += (int64_t)(stream->head.text.len / HEAD_BYTES_PER_FRAME);
     h2_update(stream); /* a few bytes can stand for a large head */
   }
   h2->in_head = NULL;
@@ -353,6 +408,7 @@ static void feed(struct http_connection *connection, struct bytes in) {
   }
   if (!connection->failed && nghttp2_session_mem_recv(h2->session, in.data, in.len) < 0) connection->failed = true;
   if (connection->failed) return;
+  if (h2->in_head != NULL) h2_update(h2->in_head);
   if (h2->resets > RESETS_MAX || h2->idle_frames > IDLE_FRAMES_MAX) {
     connection->throttled_until_ms = now_ms + PERIOD_MS;
     h2->idle_frames = h2->resets = 0;
@@ -410,7 +466,8 @@ static void settle(struct http_connection *connection) {
 }
 
 static bool wants_input(const struct http_connection *connection) {
-  return nghttp2_session_get_outbound_queue_size(connection->h2->session) < QUEUED_FRAMES_MAX;
+  return unsent_bytes(connection) < H2_OUTPUT_BYTES ||
+         nghttp2_session_get_outbound_queue_size(connection->h2->session) < QUEUED_FRAMES_MAX;
 }
 
 static bool wants_resume(const struct http_connection *connection) {
@@ -428,7 +485,7 @@ static bool is_idle(const struct http_connection *connection) {
 static size_t read_bytes(const struct http_connection *connection) {
   if (http_connection_is_throttled(connection, connection->entered_ms)) return THROTTLED_READ_BYTES;
   if (connection->h2->granted_bytes > 0) return HTTP_STEP_BYTES;
-  return connection->memory != NULL && http_memory_is_short(connection->memory) ? SHORT_READ_BYTES : READ_BYTES;
+  return is_memory_short(connection) ? SHORT_READ_BYTES : READ_BYTES;
 }
 
 static size_t memory(const struct http_connection *connection) {
@@ -436,7 +493,11 @@ static size_t memory(const struct http_connection *connection) {
 }
 
 static size_t counted_memory(const struct http_connection *connection) {
-  return connection->h2->bytes + connection->h2->granted_bytes;
+  const struct h2 *h2 = connection->h2;
+  size_t bytes = h2->bytes + h2->granted_bytes;
+  if (list_empty(&connection->body_claim.link)) return bytes;
+  /* A claim must not wait for the memory of its own stream. */
+  return bytes - CONTAINER_OF(h2->claimants.next, struct h2_stream, claim_link)->counted_bytes;
 }
 
 static void wake(struct http_exchange *exchange) {

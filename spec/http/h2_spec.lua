@@ -1,0 +1,250 @@
+-- Tests the server side of a connection in HTTP/2, frame by frame and in virtual time. The heads of responses, and
+-- gRPC, are in spec/httpapi/etcd/grpc_spec.lua.
+local frames = require "spec.support.h2_frames"
+local http = require "native.http"
+
+local head <const>, data <const> = frames.head, frames.data
+local KIB <const>, MIB <const> = 1 << 10, 1 << 20
+local WINDOW <const>, DEFAULT_WINDOW <const>, STREAMS_MAX <const> = 16 * KIB, 65535, 2048
+local REQUEST_TIMEOUT_MS <const>, IDLE_TIMEOUT_MS <const> = 5000, 60000
+local NO_ERROR <const>, INTERNAL_ERROR <const>, REFUSED_STREAM <const> = 0, 2, 7
+
+local Client = {}
+Client.__index = Client
+
+function Client:__close() self.connection:close() end
+
+-- Lets the connection work, and sorts its frames into the fields of the client, by their streams.
+function Client:read()
+  repeat
+    self.connection:resume()
+    frames.split(self.connection:output(), function(kind, flags, id, payload)
+      if kind == frames.DATA then self.bodies[id] = (self.bodies[id] or "") .. payload end
+      if kind <= frames.HEADERS and flags & 1 == 1 then self.ended[id] = self.bodies[id] or "" end
+      if kind == frames.RESET then self.resets[id] = (">I4"):unpack(payload) end
+      if kind == frames.WINDOW then self.credit[id] = (self.credit[id] or 0) + (">I4"):unpack(payload) end
+      if kind == frames.PING then self.pong = payload end
+      if kind == frames.GOAWAY then self.goaway = ("last %d, error %d"):format((">I4I4"):unpack(payload)) end
+    end)
+  until not self.connection:wants_resume()
+  return self
+end
+
+function Client:send(bytes)
+  self.connection:feed(bytes)
+  return self:read()
+end
+
+function Client:at(ms)
+  self.connection:tick(ms)
+  return self:read()
+end
+
+-- By default, the handler only records a request by its path. The body of an error begins with its status.
+local function open(options)
+  local c <const> = { exchanges = {}, requests = {}, bodies = {}, ended = {}, resets = {}, credit = {} }
+  options = options or {}
+  options.handle = options.handle or function(request, exchange)
+    c.requests[request.path], c.exchanges[request.path] = request, exchange
+  end
+  function options.error_body(status, text) return status .. " " .. text end
+  c.connection = http.connection(options)
+  return setmetatable(c, Client):send(options.hello or frames.HELLO)
+end
+
+local function many(count, make)
+  local parts <const> = {}
+  for i = 1, count do parts[i] = make(2 * i - 1) end
+  return table.concat(parts)
+end
+
+local function get(id) return head(id, "GET /" .. id) end
+local function put(id, bytes) return head(id, "PUT /" .. id, bytes and { "content-length", bytes }) end
+
+local function replies_with(bytes)
+  return function(_, exchange)
+    local function reply() exchange:reply(200, nil, "", exchange:alive() and ("x"):rep(bytes) or "") end
+    if not exchange:wait_for_space(reply) then reply() end
+  end
+end
+
+describe("a connection in HTTP/2", function()
+  it("handles reads and writes at the same time, and responds in any order", function()
+    local c <close> = open { hello = "" }
+    for byte in (frames.HELLO .. put(1) .. data(1, "a") .. get(3) .. data(1, "b", true)):gmatch "." do c:send(byte) end
+    assert.equal("ab", c.requests["/1"].body)
+    c.exchanges["/3"]:reply(200, nil, "", "three")
+    assert.same({ [3] = "three" }, c:read().ended)
+    c.exchanges["/1"]:reply(200, nil, "", "one")
+    assert.equal("one", c:read().ended[1])
+  end)
+
+  it("refuses a head that HTTP/1.1 would read differently, or that is too large, and stays open", function()
+    local c <close>, fields <const> = open(), {}
+    for i = 1, 2 * 102 do fields[i] = "a" end
+    for i, case in ipairs {
+      { "GET /a b" }, { "GET /a\r\nb" }, { "GET a" }, { "GET " }, { "G:T /" }, { "GET /", { "a", "b\r\nc: d" } },
+      { "GET /", { "a", "\0" } }, { "GET /", { "a: b", "c" } }, { "GET /", { "A", "b" } }, { "GET /", { "", "b" } },
+      { "GET /", { ":path", "/" } }, { "GET /", { ":authority", "a/b" } }, { "GET /", { "connection", "close" } },
+      { "PUT /", { "transfer-encoding", "chunked" } }, { "PUT /", { "content-length", 1, "content-length", 1 } },
+      { "GET /", { "content-length", 1 } }, { "GET /", { "grpc-timeout", "1" } }, { "PUT /", { "expect", "a" }, 417 },
+      { "GET /", { "a", ("b"):rep(32 * KIB) }, 431 }, { "GET /", fields, 431 },
+    } do
+      assert.matches("^" .. (case[3] or 400), c:send(head(2 * i - 1, case[1], case[2])).ended[2 * i - 1])
+    end
+    assert.same({}, c.requests)
+    assert.truthy(c:send(get(99)).requests["/99"])
+  end)
+
+  it("refuses a body that is too long, and resets its stream if the client goes on", function()
+    local c <close> = open { max_body = 3 }
+    c:send(put(1, 4) .. put(3) .. data(3, "1234", true) .. put(5, 1) .. data(5, "12", true))
+    assert.matches("^413 the body of 4 bytes", c.ended[1])
+    assert.matches("^413 the body of at least 4 bytes", c.ended[3])
+    assert.matches("^400 ", c.ended[5])
+    assert.same({}, c.resets)
+    assert.same({ NO_ERROR }, c:at(2000).resets)
+  end)
+
+  it("takes 2,048 streams at once", function()
+    local c <close> = open { hello = frames.PREFACE }
+    assert.same({ [2 * STREAMS_MAX + 1] = REFUSED_STREAM }, c:send(many(STREAMS_MAX + 1, get)).resets)
+    assert.equal(STREAMS_MAX, c.connection:inflight())
+  end)
+
+  it("counts a request against its address until the handler replies, even after a reset", function()
+    local shared <const> = http.shared(MIB)
+    shared:requests(49152, 63)
+    local c <close> = open { shared = shared }
+    c:send(get(1)):send(frames.reset(1)):send(get(3))
+    assert.is_false(c.exchanges["/1"]:alive())
+    assert.matches("^429 ", c.ended[3])
+    c.exchanges["/1"]:reply(200)
+    assert.truthy(c:send(get(5)).requests["/5"])
+    assert.is_nil(c.ended[1])
+  end)
+
+  it("does not handle a request whose reset has already arrived", function()
+    local c <close> = open()
+    assert.same({}, c:send(many(3000, function(id) return get(id) .. frames.reset(id) end)).requests)
+    assert.truthy(c:send(get(9999)).requests["/9999"])
+  end)
+
+  it("resets only the stream whose response fails", function()
+    local c <close> = open():send(get(1) .. get(3))
+    c.exchanges["/1"]:stream(200, "text/plain", "", { next = function() return "", "failed" end })
+    c.exchanges["/3"]:stream(200, "text/plain", "", { next = function() return "all", "last" end })
+    assert.same({ { INTERNAL_ERROR }, { [3] = "all" } }, { c:read().resets, c.ended })
+  end)
+
+  it("gives a body, and a head, the request timeout", function()
+    local c <close> = open():send(put(1, 2) .. data(1, "a"))
+    assert.same({}, c:at(REQUEST_TIMEOUT_MS - 1).ended)
+    assert.matches("^408 ", c:at(REQUEST_TIMEOUT_MS).ended[1])
+    assert.is_true(c:send(get(3):sub(1, -2)):at(2 * REQUEST_TIMEOUT_MS).connection:failed())
+  end)
+
+  it("answers a ping, and says GOAWAY after the idle timeout", function()
+    local c <close> = open():at(1000)
+    assert.equal("12345678", c:send(frames.frame(frames.PING, 0, 0, "12345678")).pong)
+    assert.is_nil(c:at(IDLE_TIMEOUT_MS).goaway)
+    assert.equal("last 0, error 0", c:at(IDLE_TIMEOUT_MS + 1000).goaway)
+    assert.is_true(c.connection:finished())
+  end)
+
+  it("finishes the streams before its GOAWAY, and handles no later one, which the client would repeat", function()
+    local c <close> = open():send(put(1))
+    c.connection:drain()
+    assert.equal("last 1, error 0", c:send(get(3) .. data(1, "a", true)).goaway)
+    assert.is_nil(c.requests["/3"])
+    assert.is_false(c.connection:finished())
+    c.exchanges["/1"]:reply(200, nil, "", "done")
+    assert.same({ "done" }, c:read().ended)
+    assert.is_true(c.connection:finished())
+  end)
+
+  it("closes after a protocol error, and after the 503 for too many connections", function()
+    local wrong <close> = open():send(get(2))
+    local refused <close> = open { members_only = true }:send(get(1))
+    assert.equal("last 0, error 1", wrong.goaway)
+    assert.matches("^503 the node has too many connections", refused.ended[1])
+    assert.is_true(wrong.connection:finished() and refused.connection:finished())
+  end)
+end)
+
+describe("the memory of HTTP/2", function()
+  it("is granted for a whole body, even before the client knows the size of the first window", function()
+    local c <close> = open { hello = frames.PREFACE }
+    assert.is_true(WINDOW + c:send(put(1, 100 * KIB)):send(frames.ACK).credit[1] >= 100 * KIB)
+    assert.equal(100 * KIB, #c:send(data(1, ("x"):rep(100 * KIB), true)).requests["/1"].body)
+  end)
+
+  it("is granted for the next body when a connection has less than a quarter of it", function()
+    local shared <const> = http.shared(MIB)
+    local c <close> = open { shared = shared }:send(put(1, 300 * KIB) .. put(3, 300 * KIB))
+    assert.is_nil(c.credit[3])
+    assert.truthy(c:send(frames.reset(1)).credit[3])
+    c:send(frames.reset(3))
+    assert.equal(0, shared:used())
+  end)
+
+  it("is granted for a body that needs all of it", function()
+    local shared <const> = http.shared(MIB)
+    local c <close> = open { shared = shared }:send(put(1, MIB) .. put(3, MIB) .. data(3, ("x"):rep(WINDOW)))
+    assert.truthy(c:send(frames.reset(1)).credit[3])
+  end)
+
+  it("does not stay filled with the beginnings of bodies that wait for it", function()
+    local c <close> = open { shared = http.shared(MIB) }
+    c:send(many(40, function(id) return put(id, 500 * KIB) .. data(id, ("x"):rep(WINDOW)) end)):send(frames.reset(1))
+    assert.is_nil(c.credit[3])
+    assert.truthy(c:at(REQUEST_TIMEOUT_MS).credit[3])
+    assert.matches("^503 the node has no memory", c.ended[5])
+  end)
+
+  it("includes an incomplete head", function()
+    local shared <const>, bytes <const> = http.shared(MIB), head(1, "GET /", { "a", ("b"):rep(30 * KIB), "c", "d" })
+    local _ <close> = open { shared = shared }:send(bytes:sub(1, 20)):send(bytes:sub(21, -2))
+    assert.is_true(shared:used() > 20 * KIB)
+  end)
+
+  it("is bounded for 1,000 streams that never read, which are reset while others wait", function()
+    local shared <const> = http.shared(8 * MIB)
+    local c <close> = open { shared = shared, handle = replies_with(128 * KIB) }
+    c:send(frames.window(0, 1 << 30) .. many(1000, get))
+    assert.is_true(shared:used() < 4 * MIB)
+    assert.same({}, c:at(REQUEST_TIMEOUT_MS - 1).resets)
+    assert.equal(INTERNAL_ERROR, c:at(REQUEST_TIMEOUT_MS).resets[1])
+    assert.is_true(shared:used() < 4 * MIB)
+    c:send(many(1000, frames.reset))
+    assert.equal(0, shared:used())
+  end)
+
+  it("keeps an unread response for the idle timeout, and serves other streams meanwhile", function()
+    local c <close> = open { handle = replies_with(100 * KIB) }
+    c:send(frames.window(0, MIB) .. get(1) .. get(3) .. frames.window(3, MIB))
+    assert.same({ DEFAULT_WINDOW, 100 * KIB }, { #c.bodies[1], #c.ended[3] })
+    assert.same({}, c:at(IDLE_TIMEOUT_MS - 1).resets)
+    assert.same({ INTERNAL_ERROR }, c:at(IDLE_TIMEOUT_MS + 1000).resets)
+  end)
+
+  it("is taken from a client that opens either window too slowly while another one waits", function()
+    for _, case in ipairs { { 0, 1, INTERNAL_ERROR }, { 1, 1, INTERNAL_ERROR }, { 0, 20000 }, { 1, 20000 } } do
+      local shared <const>, id <const> = http.shared(MIB), case[1]
+      local slow <close> = open { shared = shared, handle = replies_with(500 * KIB) }
+      slow:send(get(1) .. frames.window(1 - id, MIB))
+      local _ <close> = open { shared = shared, client = 1 }:send(put(1, 500 * KIB))
+      for second = 1, 7 do slow:at(1000 * second):send(frames.window(id, case[2])) end
+      assert.equal(case[3], slow.resets[1])
+    end
+  end)
+
+  it("does not grow with the responses to reset streams, if the client does not read its socket", function()
+    local c <close> = open { handle = function(_, exchange) exchange:reply(200, nil, "", ("x"):rep(200 * KIB)) end }
+    c.connection:feed(get(1) .. frames.window(0, MIB) .. frames.window(1, MIB))
+    c.connection:resume()
+    for id = 3, 41, 2 do c.connection:feed(get(id) .. frames.reset(id - 2)) end
+    assert.is_false(c.connection:wants_input())
+    assert.is_true(c:read().connection:wants_input())
+  end)
+end)
