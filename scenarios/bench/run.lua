@@ -15,7 +15,7 @@ local uv = require "luv"
 -- Each benchmark is a file that returns a list of parts (see rounds.lua).
 local BENCHMARKS <const> = {
   "durable", "restart", "members", "sizing", "http", "cluster", "failover", "leases", "watch", "catchup", "report",
-  "tls", "consul", "transfer", "simulator", "search",
+  "tls", "streams", "consul", "transfer", "simulator", "search",
 }
 local MAIN <const> = { durable = true, restart = true, members = true, sizing = true }
 local USAGE <const> = "kvserver --script scenarios/bench/run.lua [OPTIONS]"
