@@ -45,7 +45,7 @@ NPM_LINT_PACKAGES := eslint@9.30.1 @eslint/js@9.30.1 globals@16.3.0 typescript@5
 FUZZ_PACKAGES := clang libclang-rt-dev
 UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
 PROXY_PACKAGES := nginx-light varnish
-CLIENT_PACKAGES := python3-consul patroni postgresql haproxy
+CLIENT_PACKAGES := python3-consul python3-etcd3gw etcd-server patroni postgresql haproxy
 DEB_PACKAGES := dpkg-dev binutils
 # Debian 12 has promtool only in the package of the Prometheus server.
 PROMTOOL_PACKAGE := $(if $(filter 12,$(DEBIAN)),prometheus,promtool)
@@ -579,7 +579,7 @@ make test         build the program, run the specs, and write build/specs.xml   
 make test-long    run the specs that need many seeds
 make test-ui      click on the web pages in a real browser   ARGS="spec/ui/cluster_browser.lua ..."
 make test-proxies use a node through nginx and Varnish, and from a real browser
-make test-clients run Patroni, Vault, OpenTofu, Traefik and other clients of Consul's API while the leader is killed
+make test-clients run Patroni, Vault, OpenTofu, Traefik and other clients of Consul and etcd while the leader is killed
 make test-openapi generate a TypeScript client from /openapi.json and run it; needs npm
 make test-package check the package with lintian; use it, and make install, on a bare Debian; needs root   MIRROR=URL
 make test-kubernetes   apply the manifests to a real API server, and run the pods' configuration; needs micromamba

@@ -1,4 +1,4 @@
--- Runs Patroni with two PostgreSQL servers, over TLS and with a token. The specs continue each other's cluster.
+-- Runs Patroni with two PostgreSQL servers, through Consul's API and through etcd's.
 local clients = require "spec.support.clients"
 local findings = require "spec.support.findings"
 local json = require "cjson"
@@ -34,12 +34,17 @@ postgresql:
     replication: { username: replicator, password: "$password" }
 ]]
 
-describe("Patroni", function()
+-- Defines specs that continue each other's cluster. The manual's `page` has the configuration, `prefix`
+-- is the beginning of Patroni's keys, and `secure` asks for TLS and a token.
+local function define_specs(page, prefix, secure)
   local site
   local patronis <const> = {}
 
   local function configure(name)
-    site.home:write(name .. ".yml", site:configuration "Patroni" .. CONFIG:gsub("%$(%l+)", {
+    local store = site:configuration("Patroni", page)
+    -- Patroni then asks for etcd's members before it has authenticated, and uses any of them.
+    if secure then store = store:gsub("use_proxies: true", "use_proxies: false") end
+    site.home:write(name .. ".yml", store .. CONFIG:gsub("%$(%l+)", {
       name = name, number = NUMBERS[name], host = site.host, home = site.home.path, bin = BIN, password = PASSWORD,
     }))
   end
@@ -76,8 +81,10 @@ describe("Patroni", function()
     site:try({ BIN .. "/pg_ctl", "stop", "-m", "immediate", "-D", name }, AS_USER)
   end
 
+  local function leader_key() return (assert(site:entry(prefix:gsub("^/", "%%2F") .. "shop/leader"))) end
+
   local function assert_primary_outlasts(event)
-    local lock <const> = site:entry "service/shop/leader"
+    local lock <const> = leader_key()
     local started <const> = assert(sql("pg1", "SELECT pg_postmaster_start_time()"))
     event()
     local end_ms <const> = task.now_ms() + 1.5 * TTL_MS -- a session that is not renewed has expired by then
@@ -87,13 +94,13 @@ describe("Patroni", function()
       task.sleep(1000)
       return task.now_ms() > end_ms
     end)
-    assert.same(lock, site:entry "service/shop/leader")
+    assert.same(lock, leader_key())
     assert.equal(started, sql("pg1", "SELECT pg_postmaster_start_time()")) -- a demotion restarts PostgreSQL
   end
 
   lazy_setup(function()
     assert(BIN, "PostgreSQL is not installed; run make deps-clients")
-    site = clients.site { secure = "service/" }
+    site = clients.site { secure = secure and prefix }
     if AS_USER.user then site:run { "chown", "-R", AS_USER.user, "." } end
   end)
 
@@ -114,21 +121,23 @@ describe("Patroni", function()
     await_orders("pg2", "1")
   end)
 
-  it("keeps its primary when it gets a new token", function()
-    assert_primary_outlasts(function()
-      site:create_token("successor", "service/")
-      for name, patroni in pairs(patronis) do
-        configure(name)
-        local logged_bytes <const> = #patroni.stderr
-        patroni:kill "sighup"
-        site:await("the reload of " .. name, function()
-          return patroni.stderr:find("Reloading PostgreSQL", logged_bytes + 1, true)
-        end)
-      end
-      local admin <close> = site.nodes:client "n1"
-      assert.is_true(admin:remove_token("program").ok)
+  if secure then
+    it("keeps its primary when it gets a new token", function()
+      assert_primary_outlasts(function()
+        site:create_token("successor", prefix)
+        for name, patroni in pairs(patronis) do
+          configure(name)
+          local logged_bytes <const> = #patroni.stderr
+          patroni:kill "sighup"
+          site:await("the reload of " .. name, function()
+            return patroni.stderr:find("Reloading PostgreSQL", logged_bytes + 1, true)
+          end)
+        end
+        local admin <close> = site.nodes:client "n1"
+        assert.is_true(admin:remove_token("program").ok)
+      end)
     end)
-  end)
+  end
 
   it("keeps its primary when the leader of kvserver is killed", function()
     assert_primary_outlasts(function() site:kill_leader() end)
@@ -158,7 +167,11 @@ describe("Patroni", function()
     }, AS_USER))
     assert.same({ 1, "pg1", "Leader" }, { #members, members[1].Member, members[1].Role })
   end)
-end)
+end
+
+describe("Patroni with #consul, TLS and a token", function() define_specs("consul", "service/", true) end)
+describe("Patroni with #etcd3", function() define_specs("etcd", "/service/", false) end)
+describe("Patroni with #etcd3, TLS and a token", function() define_specs("etcd", "/service/", true) end)
 
 describe("kvserver --test finds that Patroni", function()
   it("does not bootstrap after a lost response", function()

@@ -1,12 +1,10 @@
 -- Runs python_client.py with Debian's python3-consul. This is the client that .ci/run tests.
 local clients = require "spec.support.clients"
-local uv = require "luv"
 
 describe("python-consul", function()
   it("keeps its keys, its lock and its blocking read when the leader is killed", function()
     local site <close> = clients.site()
-    -- Another python3 on PATH would not find Debian's modules.
-    local python <const> = site:spawn { "/usr/bin/python3", "-I", uv.cwd() .. "/spec/clients/python_client.py" }
+    local python <const> = site:python "python_client.py"
     python:wait_line "holding the lock\n"
     site:kill_leader(function() site.home:write("killed", "") end)
     local result <const> = python:wait() or site:fail "the program has not ended"

@@ -1,4 +1,4 @@
---- Runs real programs against Consul's API of three durable nodes, for the specs in spec/clients/. The programs get the
+--- Runs real programs against Consul's or etcd's API of three durable nodes, for spec/clients/. The programs get the
 -- address of one node, which is a follower whenever the leader is killed.
 --
 --     local site <close> = clients.site()
@@ -12,6 +12,7 @@ local httpclient = require "kvserver.httpclient"
 local json = require "cjson"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
+local uv = require "luv"
 
 local M = {}
 
@@ -21,11 +22,12 @@ M.TIMEOUT_MS = 180000
 local POLL_MS <const> = 200
 local LOG_TAIL_BYTES <const> = 3000
 
---- Returns the code blocks below a heading of src/manual/consul.md.
+--- Returns the code blocks below a heading of the manual.
 -- @tparam string heading
+-- @tparam[opt="consul"] string page
 -- @treturn {string,...} the text of each block
-function M.manual(heading)
-  local text <const> = examples.open("src/manual/consul.md").text
+function M.manual(heading, page)
+  local text <const> = examples.open(("src/manual/%s.md"):format(page or "consul")).text
   local _, start = text:find("# " .. heading .. "\n", 1, true)
   local blocks <const> = {}
   for block in text:sub((assert(start, heading))):gsub("\n##+ .*$", ""):gmatch "```%l+\n(.-)```" do
@@ -57,11 +59,12 @@ function Site:localize(text)
 end
 
 --- Returns the first code block below a heading of the manual, for this site. On a site with TLS, its comments are
--- turned into settings.
+-- turned into settings. Has the parameters of `manual`.
 -- @treturn string
-function Site:configuration(heading)
-  local text <const> = self:localize(M.manual(heading)[1])
-  return self.token and text:gsub("# ", ""):gsub("%f[%w_]TOKEN", self.token) or text
+function Site:configuration(heading, page)
+  local text <const> = self:localize(M.manual(heading, page)[1])
+  if not self.token then return text end
+  return (text:gsub("# ", ""):gsub("TOKEN_ID", self.token_id):gsub("%f[%w_]TOKEN", self.token))
 end
 
 --- Gives all further programs the variables that the manual shows for TLS and a token.
@@ -172,6 +175,26 @@ function Site:start_consul()
   return address
 end
 
+--- Starts a real etcd server, and waits until it accepts writes.
+-- @treturn string its address
+function Site:start_etcd()
+  local address <const> = self.host .. ":2379"
+  self:spawn {
+    "/usr/bin/etcd", "--unsafe-no-fsync", "--listen-peer-urls", ("http://%s:2380"):format(self.host),
+    "--listen-client-urls", "http://" .. address, "--advertise-client-urls", "http://" .. address,
+  }
+  self:await("etcd", function() return M.ask(address, "GET /health").status == 200 end)
+  return address
+end
+
+--- Starts a script of spec/clients/ with Debian's Python. Another python3 on PATH would not find Debian's modules.
+-- @tparam string script
+-- @tparam string ... its arguments
+-- @return a handle of kvserver.process
+function Site:python(script, ...)
+  return self:spawn { "/usr/bin/python3", "-B", uv.cwd() .. "/spec/clients/" .. script, ... }
+end
+
 function Site:__close()
   for _, entry in ipairs(self.programs) do entry.process:kill "sigterm" end
   for _, entry in ipairs(self.programs) do
@@ -204,6 +227,7 @@ end
 -- @tparam string id the name of the new token
 -- @tparam string prefix the token may read and write the keys with this prefix
 function Site:create_token(id, prefix)
+  self.token_id = id
   self.token = create_token(self, id, ("grants = { [%q] = 'rw' }"):format(prefix))
 end
 

@@ -1,0 +1,78 @@
+"""All deliberate differences between kvserver and etcd 3.4 that compare.py meets. src/manual/etcd.md lists them too."""
+import copy
+
+from calls import contains, decode
+
+INVALID_ARGUMENT, OUT_OF_RANGE, UNIMPLEMENTED = 3, 11, 12
+
+
+class Parts:
+    """The operations of a request, by kind."""
+
+    def __init__(self, method, request):
+        branches = [request.get("success", []), request.get("failure", [])]
+
+        def operations(name, field):
+            return [request] if method == name else [op[field] for branch in branches for op in branch if field in op]
+
+        self.branches = [Parts("Branch", {"success": branch}) for branch in branches] if method == "Txn" else []
+        self.compares = request.get("compare", [])
+        self.ranges = operations("Range", "request_range")
+        self.puts = operations("Put", "request_put")
+        self.deletes = operations("DeleteRange", "request_delete_range")
+        self.nested = operations(None, "request_txn")
+        self.grant = request if method == "LeaseGrant" else {}
+
+
+def is_binary(key):
+    return b"\0" in key or key.decode(errors="ignore").encode() != key
+
+
+# Name, kvserver's error code, and the requests concerned. These go only to kvserver, which must refuse them.
+REFUSED = [
+    ("a binary key", INVALID_ARGUMENT, lambda r: any(is_binary(decode(put, "key")) for put in r.puts)),
+    ("a nested transaction", UNIMPLEMENTED, lambda r: r.nested),
+    ("a compare on an interval", UNIMPLEMENTED, lambda r: any(compare.get("range_end") for compare in r.compares)),
+    ("a revision in a writing transaction", UNIMPLEMENTED,
+     lambda r: (r.puts or r.deletes) and any(read.get("revision", 0) > 0 for read in r.ranges)),
+    ("a put in a deleted interval without end", INVALID_ARGUMENT,
+     lambda r: any(decode(delete, "range_end") == b"\0" and contains(delete, decode(put, "key"))
+                   for branch in r.branches for delete in branch.deletes for put in branch.puts)),
+    ("a chosen lease id", UNIMPLEMENTED, lambda r: r.grant.get("ID")),
+    ("a TTL of more than ten years", OUT_OF_RANGE, lambda r: 315360000 < int(r.grant.get("TTL", 0)) <= 9000000000),
+]
+
+
+def refusals(method, request):
+    """Returns the codes of the rows of REFUSED that apply, by name."""
+    parts = Parts(method, request)
+    return {name: code for name, code, applies in REFUSED if applies(parts)}
+
+
+def is_invalid(response):
+    return response.get("code") in (INVALID_ARGUMENT, OUT_OF_RANGE) and response["message"].startswith("etcdserver: ")
+
+
+def for_etcd(etcd, method, request):
+    """Returns the request that makes etcd give the response that kvserver must give."""
+    request = copy.deepcopy(request)
+    # If both are missing, etcd's Put reports the lease, and its Txn the key. kvserver always reports the key.
+    if method == "Put" and "ignore_value" in request and "ignore_lease" not in request:
+        if "kvs" not in etcd.call("Range", {"key": request["key"]}):
+            request.pop("lease", None)
+    for read in Parts(method, request).ranges:
+        # In a transaction, etcd takes a negative revision for a compacted one.
+        if method == "Txn" and read.get("revision", 0) < 0:
+            read["revision"] = 0
+        # With a sort target but no order, etcd applies the limit before it sorts.
+        if "limit" in read and "sort_target" in read and read.get("sort_order", 0) in (0, "NONE"):
+            read["sort_order"] = "ASCEND"
+    return request
+
+
+def comparable(log, mark):
+    """etcd 3.4 loses the deletions at the revision of a compaction. kvserver sends them."""
+    if log and log[0].get("revision") == str(mark):
+        puts = [event for event in log[0]["events"] if "type" not in event]
+        return ([{**log[0], "events": puts}] if puts else []) + log[1:]
+    return log
