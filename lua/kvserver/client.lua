@@ -132,7 +132,7 @@ end
 --   follow      false: the client does not follow a redirect, but returns the error "not_leader" with `leader_hint`
 --   token       the secret of an access token (default: the environment variable KVSERVER_TOKEN)
 --   ca          for https://: the path of a PEM file with the certificate authorities that the client trusts
---   cert, key   with `ca`: PEM files with the certificate and the key of a member
+--   cert, key   with `ca`: PEM files with the certificate and the key of a member, or of a client (--tls-client-ca)
 --   members     with `ca`: "HOST:PORT" -> id. The certificate of the node at such an address must name the id instead
 --               of the address
 --   user        the user of the console, for the audit log

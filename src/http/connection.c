@@ -117,6 +117,7 @@ struct http_connection *http_connection_create(const struct http_handler *handle
   connection->request_limits = limits;
   connection->refusal = refusal;
   connection->member = "";
+  connection->client_name = "";
   connection->entered_ms = now_ms;
   connection->memory = limits->memory;
   list_init(&connection->body_claim.link);
@@ -253,9 +254,10 @@ void http_connection_set_common_headers(struct http_connection *connection, stru
   connection->common_headers = headers;
 }
 
-void http_connection_set_encrypted(struct http_connection *connection, const char *member) {
+void http_connection_set_encrypted(struct http_connection *connection, const char *member, const char *client_name) {
   connection->encrypted = true;
   connection->member = member;
+  connection->client_name = client_name;
 }
 
 void http_connection_set_client(struct http_connection *connection, struct bytes address, uint32_t client) {

@@ -57,9 +57,10 @@ enum http_body {
   HTTP_BODY_AWAITS_CONTINUE /* the client sends the body only after "100 Continue" */
 };
 
-/* What happens with a request. The connection sets `body`, and http_handler.resolve can change the other fields. */
+/* What happens with a request. The connection sets the first two fields, and http_handler.resolve the others. */
 struct http_plan {
   enum http_body body;
+  const char *client_name; /* see http_exchange_client_name */
   uint32_t route;          /* see http_exchange_route; default: 0 */
   enum http_effect effect; /* default: HTTP_EFFECT_READ */
   enum http_input input;   /* default: HTTP_INPUT_WHOLE */
@@ -188,8 +189,8 @@ void http_connection_set_client(struct http_connection *connection, struct bytes
 /* Adds Date and Cache-Control to all final responses. Keeps `headers`, which the connections of a server share. */
 void http_connection_set_common_headers(struct http_connection *connection, struct http_common_headers *headers);
 /* Marks the connection as encrypted. `member` is the id of the cluster member that has proven its identity; "": none.
- * Keeps `member`. */
-void http_connection_set_encrypted(struct http_connection *connection, const char *member);
+ * For `client_name`, see http_exchange_client_name. Keeps both. */
+void http_connection_set_encrypted(struct http_connection *connection, const char *member, const char *client_name);
 /* Returns whether the connection can be closed without losing a request: none is in flight, and the client has not
  * sent a complete head. */
 bool http_connection_is_idle(const struct http_connection *connection);
@@ -209,6 +210,8 @@ struct bytes http_exchange_address(const struct http_exchange *exchange);
 /* Returns the id of the cluster member that sent the request, if the member has proven its identity on this connection;
  * otherwise "". */
 const char *http_exchange_member(const struct http_exchange *exchange);
+/* Returns the name that a client has proven with a certificate on this connection; otherwise "". */
+const char *http_exchange_client_name(const struct http_exchange *exchange);
 /* Returns the time (http_handler.clock_us) at which the handler got the request. */
 uint64_t http_exchange_started_us(const struct http_exchange *exchange);
 /* Returns whether the body of the request was not read; see http_plan.skips_body. */

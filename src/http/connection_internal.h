@@ -97,7 +97,8 @@ struct http_connection {
   struct http_common_headers *common_headers; /* NULL: responses have only the headers of the handler */
   struct bytes address;
   struct http_connection_usage usage;
-  const char *member; /* id of the cluster member at the other end; see http_exchange_member */
+  const char *member;      /* id of the cluster member at the other end; see http_exchange_member */
+  const char *client_name; /* see http_exchange_client_name */
   bool encrypted;
   int refusal; /* HTTP status for refusing requests from non-members; 0: such requests are accepted */
 

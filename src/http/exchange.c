@@ -149,6 +149,10 @@ const char *http_exchange_member(const struct http_exchange *exchange) {
   return exchange->connection != NULL ? exchange->connection->member : "";
 }
 
+const char *http_exchange_client_name(const struct http_exchange *exchange) {
+  return exchange->connection != NULL ? exchange->connection->client_name : "";
+}
+
 uint64_t http_exchange_started_us(const struct http_exchange *exchange) {
   return exchange->started_us;
 }

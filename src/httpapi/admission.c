@@ -99,8 +99,8 @@ static void refuse_route(struct httpapi *api, struct bytes path, struct http_exc
 /* ---- requests ---- */
 
 static void begin_request(struct request *request, struct httpapi *api, const struct http_message *message,
-                          uint32_t route, const char *member) {
-  *request = (struct request){.api = api, .http = message, .member = member};
+                          uint32_t route, const char *member, const char *client_name) {
+  *request = (struct request){.api = api, .http = message, .member = member, .client_name = client_name};
   if (route >= ROUTE_FIRST) {
     request->route = &api->routes[route - ROUTE_FIRST];
     request->params.forwards = request->route->dialect->hides_leader;
@@ -137,7 +137,7 @@ static void resolve(void *context, const struct http_message *head, const char *
   if (route != NULL && route_writes(route)) plan->effect = HTTP_EFFECT_WRITE;
   plan->input = route != NULL ? route->input : HTTP_INPUT_STREAM; /* a refusal must not wait for the end of a stream */
   if (plan->body == HTTP_BODY_ARRIVED) return;
-  begin_request(&request, api, head, plan->route, member);
+  begin_request(&request, api, head, plan->route, member, plan->client_name);
   /* Many clients share the connection of a forwarded request. So it must not wait for the memory of one token, and it
    * must not close, as it does when a body is skipped. */
   if (route != NULL && !request.is_forwarded) {
@@ -187,7 +187,8 @@ static void admit(struct request *request) {
 /* The sender is identified when the request runs, because earlier requests of the connection can change the tokens. */
 static void begin_exchange(struct request *request, struct httpapi *api, const struct http_message *message,
                            struct http_exchange *exchange) {
-  begin_request(request, api, message, http_exchange_route(exchange), http_exchange_member(exchange));
+  begin_request(request, api, message, http_exchange_route(exchange), http_exchange_member(exchange),
+                http_exchange_client_name(exchange));
   request->exchange = exchange;
   enum http_sender sender = request->is_forwarded ? HTTP_SENDER_FORWARDER : HTTP_SENDER_CLIENT;
   http_exchange_set_sender(exchange,

@@ -255,6 +255,10 @@ const char *io_tcp_member(const struct io_tcp *tcp) {
   return tcp->tls != NULL ? tls_peer(tcp->tls) : "";
 }
 
+const char *io_tcp_client_name(const struct io_tcp *tcp) {
+  return tcp->tls != NULL ? tls_client_name(tcp->tls) : "";
+}
+
 bool io_tcp_lacks_tls(const struct io_tcp *tcp) {
   return tcp->tls != NULL && tls_server_is_plain(tcp->tls);
 }

@@ -77,6 +77,7 @@ bool io_tcp_is_encrypted(const struct io_tcp *tcp);
 bool io_tcp_in_handshake(const struct io_tcp *tcp);
 /* Returns the id in the certificate of the peer, borrowed; "" if there is none. */
 const char *io_tcp_member(const struct io_tcp *tcp);
+const char *io_tcp_client_name(const struct io_tcp *tcp); /* see tls_client_name */
 /* Returns whether the connection failed because the server does not use TLS. Call this only in on_closed. */
 bool io_tcp_lacks_tls(const struct io_tcp *tcp);
 

@@ -331,7 +331,11 @@ enum status server_serve(struct server *server, struct error *err) {
     return error_set(err, STATUS_INVALID, "peers: this node (%s) is not in the list; add it, or use --join",
                      config->id);
   if (config->tls_cert[0] != '\0') {
-    struct tls_files files = {.cert = config->tls_cert, .key = config->tls_key, .ca = config->tls_ca, .id = config->id};
+    struct tls_files files = {.cert = config->tls_cert,
+                              .key = config->tls_key,
+                              .ca = config->tls_ca,
+                              .id = config->id,
+                              .client_ca = config->tls_client_ca};
     enum status read = tls_create(&files, &server->tls, err);
     if (read != STATUS_OK) return read;
     check_certificate(server);

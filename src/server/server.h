@@ -39,7 +39,7 @@ uint64_t server_opening_bytes(const struct server *server);
  * After an error, call server_destroy. */
 enum status server_serve(struct server *server, struct error *err);
 
-/* Reads the files of --tls-cert, --tls-key and --tls-ca again; does nothing without TLS. Connections of members end
+/* Reads the files with the certificates and the key again; does nothing without TLS. Connections of members end
  * if their CA was removed. STATUS_INVALID: `err` names the file and the reason, and the old certificates stay in use. */
 enum status server_reload_tls(struct server *server, struct error *err);
 /* Returns whether the certificate of this node gives the rights of a member at this time. */

@@ -46,10 +46,10 @@ static X509 *start_certificate(EVP_PKEY *key, const char *name, int days) {
   return cert;
 }
 
-void certificate_create_authority(struct certificate *out) {
+static void create_authority(const char *name, struct certificate *out) {
   EVP_PKEY *key = EVP_EC_gen("P-256");
   CHECK(key != NULL);
-  X509 *cert = start_certificate(key, "kvserver authority", AUTHORITY_DAYS);
+  X509 *cert = start_certificate(key, name, AUTHORITY_DAYS);
   CHECK(X509_set_issuer_name(cert, X509_get_subject_name(cert)) == 1);
   add_extension(cert, cert, NID_basic_constraints, "critical,CA:TRUE,pathlen:0");
   add_extension(cert, cert, NID_key_usage, "critical,keyCertSign,cRLSign");
@@ -60,6 +60,14 @@ void certificate_create_authority(struct certificate *out) {
   pem_write_key(key, &out->key);
   X509_free(cert);
   EVP_PKEY_free(key);
+}
+
+void certificate_create_authority(struct certificate *out) {
+  create_authority("kvserver authority", out);
+}
+
+void certificate_create_client_authority(struct certificate *out) {
+  create_authority("kvserver client authority", out);
 }
 
 enum status certificate_tidy(struct bytes text, struct buffer *out, struct error *err) {
@@ -109,7 +117,7 @@ enum status certificate_inspect_authority(const struct certificate *authority, s
   return status;
 }
 
-/* ---- the certificate of a member ---- */
+/* ---- the certificate of a member or a client ---- */
 
 /* Appends a host name or an address to the text of a subjectAltName. Returns false if `host` is neither. */
 static bool append_name(struct buffer *names, struct bytes host) {
@@ -146,12 +154,12 @@ static enum status add_names(X509 *cert, X509 *issuer, const char *hosts, struct
 }
 
 /* Signs the certificate, and checks that members will accept it. The CA may be limited to other names or purposes. */
-static enum status sign(X509 *cert, const struct signer *signer, struct error *err) {
+static enum status sign(X509 *cert, bool is_member, const struct signer *signer, struct error *err) {
   X509 *issuer = sk_X509_value(signer->chain, 0);
   CHECK(X509_set_issuer_name(cert, X509_get_subject_name(issuer)) == 1);
   add_extension(cert, issuer, NID_basic_constraints, "critical,CA:FALSE");
   add_extension(cert, issuer, NID_key_usage, "critical,digitalSignature");
-  add_extension(cert, issuer, NID_ext_key_usage, "serverAuth,clientAuth");
+  add_extension(cert, issuer, NID_ext_key_usage, is_member ? "serverAuth,clientAuth" : "clientAuth");
   const ASN1_OCTET_STRING *key_id = X509_get0_subject_key_id(issuer);
   if (key_id != NULL && ASN1_STRING_length(key_id) > 0) /* OpenSSL refuses to copy an empty id */
     add_extension(cert, issuer, NID_authority_key_identifier, "keyid");
@@ -161,7 +169,7 @@ static enum status sign(X509 *cert, const struct signer *signer, struct error *e
   X509_STORE *store = X509_STORE_new();
   CHECK(store != NULL);
   chain_trust(store, signer->chain);
-  int result = chain_verify(store, cert, NULL, X509_PURPOSE_SSL_SERVER, CHAIN_ANY_TIME);
+  int result = is_member ? chain_verify(store, cert, NULL, X509_PURPOSE_SSL_SERVER, CHAIN_ANY_TIME) : X509_V_OK;
   if (result == X509_V_OK) result = chain_verify(store, cert, NULL, X509_PURPOSE_SSL_CLIENT, CHAIN_ANY_TIME);
   X509_STORE_free(store);
   if (result == X509_V_OK) return STATUS_OK;
@@ -184,8 +192,8 @@ enum status certificate_create(const struct certificate *authority, const char *
   CHECK(key != NULL);
   X509 *cert = start_certificate(key, id, MEMBER_DAYS);
   enum status status = read_signer(authority, &signer, err);
-  if (status == STATUS_OK) status = add_names(cert, sk_X509_value(signer.chain, 0), hosts, err);
-  if (status == STATUS_OK) status = sign(cert, &signer, err);
+  if (status == STATUS_OK && hosts != NULL) status = add_names(cert, sk_X509_value(signer.chain, 0), hosts, err);
+  if (status == STATUS_OK) status = sign(cert, hosts != NULL, &signer, err);
   if (status == STATUS_OK) {
     *out = (struct certificate){0};
     pem_write_certificate(cert, &out->cert);

@@ -1,4 +1,4 @@
-/* Makes certificates for `kvserver --pki`: one for a certificate authority (CA), and one for each member of a cluster.
+/* Makes certificates for `kvserver --pki`: for certificate authorities (CAs), for members and for clients.
  * New keys use the elliptic curve P-256. Certificates and keys are in PEM format.
  * Any thread can call these functions. */
 #ifndef KV_TLS_CERTIFICATE_H
@@ -17,10 +17,12 @@ void certificate_deinit(struct certificate *certificate);
 
 /* Makes the certificate of a new certificate authority. The caller owns *out. */
 void certificate_create_authority(struct certificate *out);
+/* The same with another subject, because a client selects its certificate by the subject of the CA. */
+void certificate_create_client_authority(struct certificate *out);
 /* Makes a certificate with the common name `id`, followed by any intermediate CAs. It is valid for the comma-separated
  * addresses and names in `hosts`, and for connections on the same machine. STATUS_CORRUPT: `authority` is not a CA
  * certificate with its private key. STATUS_INVALID: the id or a name is not valid, or the CA may not sign it. The caller
- * owns *out. */
+ * owns *out. If `hosts` is NULL, the certificate is only for a client. */
 enum status certificate_create(const struct certificate *authority, const char *id, const char *hosts,
                                struct certificate *out, struct error *err);
 /* Appends the certificate that belongs to the key of `authority` to `cert`. Sets *expires_at to the first expiry of

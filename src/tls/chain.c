@@ -70,8 +70,23 @@ void chain_trust(X509_STORE *store, STACK_OF(X509) * authorities) {
     CHECK(X509_STORE_add_cert(store, sk_X509_value(authorities, i)) == 1);
 }
 
+/* Compares the keys, because a CA can have several certificates, and the peer chooses the one that it sends. */
+bool chain_crosses(const X509_STORE_CTX *check, STACK_OF(X509) * authorities) {
+  for (int depth = 0; depth < X509_STORE_CTX_get_num_untrusted(check); depth++) {
+    const EVP_PKEY *key = X509_get0_pubkey(sk_X509_value(X509_STORE_CTX_get0_chain(check), depth));
+    for (int i = 0; i < sk_X509_num(authorities); i++)
+      if (EVP_PKEY_eq(key, X509_get0_pubkey(sk_X509_value(authorities, i))) == 1) return true;
+  }
+  return false;
+}
+
 int chain_verify(X509_STORE *store, X509 *certificate, STACK_OF(X509) * intermediates, int purpose,
                  enum chain_time time) {
+  return chain_verify_without(store, NULL, certificate, intermediates, purpose, time);
+}
+
+int chain_verify_without(X509_STORE *store, STACK_OF(X509) * excluded, X509 *certificate,
+                         STACK_OF(X509) * intermediates, int purpose, enum chain_time time) {
   X509_STORE_CTX *check = X509_STORE_CTX_new();
   CHECK(check != NULL && X509_STORE_CTX_init(check, store, certificate, intermediates) == 1);
   CHECK(X509_STORE_CTX_set_purpose(check, purpose) == 1);
@@ -80,6 +95,8 @@ int chain_verify(X509_STORE *store, X509 *certificate, STACK_OF(X509) * intermed
   if (X509_verify_cert(check) != 1) {
     result = X509_STORE_CTX_get_error(check);
     if (result == X509_V_OK) result = X509_V_ERR_UNSPECIFIED;
+  } else if (chain_crosses(check, excluded)) {
+    result = X509_V_ERR_CERT_REJECTED;
   }
   X509_STORE_CTX_free(check);
   ERR_clear_error();

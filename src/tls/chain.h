@@ -22,5 +22,10 @@ enum chain_time { CHAIN_NOW, CHAIN_ANY_TIME };
 /* Verifies a certificate for an X509_PURPOSE. `intermediates` can be NULL. Returns X509_V_OK or an X509_V_ERR code. */
 int chain_verify(X509_STORE *store, X509 *certificate, STACK_OF(X509) * intermediates, int purpose,
                  enum chain_time time);
+/* Like chain_verify, but also refuses a chain for which chain_crosses is true. */
+int chain_verify_without(X509_STORE *store, STACK_OF(X509) * excluded, X509 *certificate,
+                         STACK_OF(X509) * intermediates, int purpose, enum chain_time time);
+/* Returns whether a verified chain leads through one of `authorities` (NULL: none) before it reaches a trusted CA. */
+bool chain_crosses(const X509_STORE_CTX *check, STACK_OF(X509) * authorities);
 
 #endif

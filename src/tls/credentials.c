@@ -74,6 +74,21 @@ void credentials_member_id(X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]) {
   if (!is_for_server || len < 0 || strlen(out) != (size_t)len) out[0] = '\0';
 }
 
+void credentials_client_name(const X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]) {
+  const X509_NAME *subject = X509_get_subject_name(certificate);
+  int at = X509_NAME_get_index_by_NID(subject, NID_commonName, -1);
+  out[0] = '\0';
+  /* Of several names, the issuer may have checked only one. */
+  if (at < 0 || X509_NAME_get_index_by_NID(subject, NID_commonName, at) >= 0) return;
+  unsigned char *name = NULL;
+  int len = ASN1_STRING_to_UTF8(&name, X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)));
+  if (len > 0 && node_id_valid(bytes_make(name, (size_t)len))) {
+    memcpy(out, name, (size_t)len);
+    out[len] = '\0';
+  }
+  OPENSSL_free(name);
+}
+
 static enum status file_error(struct error *err, const char *option, const char *path, const char *why) {
   return error_set(err, STATUS_INVALID, "%s: cannot use %s: %s", option, path, why);
 }
@@ -107,6 +122,27 @@ static enum status use_chain(struct credentials *loaded, EVP_PKEY *key, const st
   return STATUS_OK;
 }
 
+/* Reads --tls-client-ca. These CAs get a store of their own, because the store of the context proves members. */
+static enum status load_client_authorities(const char *path, struct credentials *loaded, struct error *err) {
+  enum status status = read_file("--tls-client-ca", path, &loaded->client_authorities, NULL, err);
+  if (status != STATUS_OK) return status;
+  if (chain_verify_without(SSL_CTX_get_cert_store(loaded->context), loaded->client_authorities,
+                           sk_X509_value(loaded->chain, 0), loaded->chain, X509_PURPOSE_SSL_SERVER,
+                           CHAIN_ANY_TIME) == X509_V_ERR_CERT_REJECTED)
+    return file_error(err, "--tls-client-ca", path,
+                      "it would make --tls-cert the certificate of a client; use another CA for clients");
+  loaded->client_store = X509_STORE_new();
+  CHECK(loaded->client_store != NULL);
+  chain_trust(loaded->client_store, loaded->client_authorities);
+  /* Refuses the same weak keys and signatures as the handshake does for members. */
+  X509_VERIFY_PARAM_set_auth_level(X509_STORE_get0_param(loaded->client_store),
+                                   SSL_CTX_get_security_level(loaded->context));
+  /* Browsers and Go programs send a certificate only if the server names its CA. */
+  for (int i = 0; i < sk_X509_num(loaded->client_authorities); i++)
+    CHECK(SSL_CTX_add_client_CA(loaded->context, sk_X509_value(loaded->client_authorities, i)) == 1);
+  return STATUS_OK;
+}
+
 /* Fills *loaded, which the caller must free even after a failure. */
 static enum status load(const struct tls_files *files, struct credentials *loaded, struct error *err) {
   loaded->context = create_context();
@@ -135,13 +171,15 @@ static enum status load(const struct tls_files *files, struct credentials *loade
   int64_t expires_at = chain_seconds(X509_get0_notAfter(first));
   loaded->expires_at = expires_at > 0 ? expires_at : 1;
   X509_NAME_oneline(X509_get_subject_name(first), loaded->first_to_expire.text, sizeof loaded->first_to_expire.text);
-  return STATUS_OK;
+  return files->client_ca[0] != '\0' ? load_client_authorities(files->client_ca, loaded, err) : STATUS_OK;
 }
 
 static void unload(struct credentials *loaded) {
   SSL_CTX_free(loaded->context);
   pem_free_certificates(loaded->chain);
   pem_free_certificates(loaded->authorities);
+  pem_free_certificates(loaded->client_authorities);
+  X509_STORE_free(loaded->client_store);
 }
 
 /* ---- replacing the certificates ---- */
@@ -200,7 +238,11 @@ enum status tls_reload(struct tls *tls, struct error *err) {
     unload(&next);
     return status;
   }
-  if (!contains_all(next.authorities, tls->current.authorities) || (tls->current.is_for_member && !next.is_for_member))
+  /* A new CA for clients withdraws trust, too: its certificates are no longer those of members. */
+  bool has_same_clients = contains_all(next.client_authorities, tls->current.client_authorities) &&
+                          contains_all(tls->current.client_authorities, next.client_authorities);
+  if (!has_same_clients || !contains_all(next.authorities, tls->current.authorities) ||
+      (tls->current.is_for_member && !next.is_for_member))
     tls->removals++;
   unload(&tls->current);
   tls->current = next;
@@ -234,9 +276,10 @@ static char *copy_of(const char *text) {
 enum status tls_create(const struct tls_files *files, struct tls **out, struct error *err) {
   struct tls *tls = xcalloc(1, sizeof *tls);
   tls->files = (struct tls_files){copy_of(files->cert), copy_of(files->key), copy_of(files->ca),
-                                  files->id != NULL ? copy_of(files->id) : NULL};
+                                  files->id != NULL ? copy_of(files->id) : NULL,
+                                  copy_of(files->client_ca != NULL ? files->client_ca : "")};
   tls->files_stamp = stamp_of(files);
-  enum status status = load(files, &tls->current, err);
+  enum status status = load(&tls->files, &tls->current, err);
   if (status != STATUS_OK) {
     tls_destroy(tls);
     return status;
@@ -254,6 +297,7 @@ void tls_destroy(struct tls *tls) {
   free((void *)tls->files.key);
   free((void *)tls->files.ca);
   free((void *)tls->files.id);
+  free((void *)tls->files.client_ca);
   free(tls);
 }
 

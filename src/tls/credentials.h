@@ -9,13 +9,15 @@
 
 /* The result of reading the files once. */
 struct credentials {
-  SSL_CTX *context;             /* each session keeps its own reference */
-  STACK_OF(X509) * chain;       /* the own certificate, then its issuers; NULL: no certificate */
-  STACK_OF(X509) * authorities; /* the trusted CAs */
-  int64_t expires_at;           /* the first expiry in the chain */
-  struct error first_to_expire; /* the subject of the certificate with that expiry */
-  bool names_node;              /* the own certificate has the id of this node */
-  bool is_for_member;           /* it also allows clientAuth, which a member needs to connect to other members */
+  SSL_CTX *context;                    /* each session keeps its own reference */
+  STACK_OF(X509) * chain;              /* the own certificate, then its issuers; NULL: no certificate */
+  STACK_OF(X509) * authorities;        /* the trusted CAs */
+  STACK_OF(X509) * client_authorities; /* the CAs of --tls-client-ca; NULL: none */
+  X509_STORE *client_store;            /* trusts only these CAs; NULL: none */
+  int64_t expires_at;                  /* the first expiry in the chain */
+  struct error first_to_expire;        /* the subject of the certificate with that expiry */
+  bool names_node;                     /* the own certificate has the id of this node */
+  bool is_for_member;                  /* it also allows clientAuth, which a member needs to connect to other members */
 };
 
 struct tls {
@@ -31,6 +33,8 @@ struct tls {
 void credentials_refresh(struct tls *tls);
 /* Copies the member id from a certificate to `out`. Writes "" if it is not the certificate of a member (tls.h). */
 void credentials_member_id(X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]);
+/* Copies the only common name of a certificate to `out`. Writes "" if it cannot be the name of a token. */
+void credentials_client_name(const X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]);
 
 /* tls.c has the parts of a context that deal with sessions. */
 BIO_METHOD *tls_create_bio_method(void); /* returns owned */

@@ -26,13 +26,17 @@ struct tls_session {
   enum tls_state state;
   bool connects;
   bool server_is_plain;
-  bool is_verified; /* a trusted CA has signed the peer's certificate */
+  bool is_verified; /* a CA for members has signed the peer's certificate */
   bool accepts_own; /* a server with the same certificate as this client needs no other proof */
   bool is_own;      /* the server was accepted for that reason */
   char host[HOST_BYTES_MAX + 1];
   char expected[NODE_ID_BYTES_MAX + 1];    /* the id that the certificate of the server must have; "": any */
   char only_member[NODE_ID_BYTES_MAX + 1]; /* the only id that a client can prove; "": any */
   char peer[NODE_ID_BYTES_MAX + 1];
+  char client_name[NODE_ID_BYTES_MAX + 1];
+  /* References to those of struct credentials, which a reload can free during the handshake; NULL: none. */
+  STACK_OF(X509) * client_authorities;
+  X509_STORE *client_store;
   struct error failure;
 };
 
@@ -88,6 +92,10 @@ int tls_verify_peer(X509_STORE_CTX *check, void *unused) {
   const SSL *ssl = X509_STORE_CTX_get_ex_data(check, SSL_get_ex_data_X509_STORE_CTX_idx());
   struct tls_session *session = SSL_get_app_data(ssl);
   session->is_verified = X509_verify_cert(check) == 1;
+  if (session->is_verified && chain_crosses(check, session->client_authorities)) {
+    session->is_verified = false;
+    X509_STORE_CTX_set_error(check, X509_V_ERR_CERT_REJECTED);
+  }
   session->is_own = session->accepts_own && X509_cmp(X509_STORE_CTX_get0_cert(check), SSL_get_certificate(ssl)) == 0;
   if (session->connects && !session->is_verified && !session->is_own) return 0;
   X509_STORE_CTX_set_error(check, X509_V_OK);
@@ -113,11 +121,20 @@ static enum status check_server(struct tls_session *session, X509 *certificate) 
                    session->host);
 }
 
+static bool is_client_of(const struct tls_session *session, X509_STORE *store, enum chain_time time) {
+  X509 *certificate = SSL_get0_peer_certificate(session->ssl);
+  return store != NULL && certificate != NULL &&
+         chain_verify(store, certificate, SSL_get_peer_cert_chain(session->ssl), X509_PURPOSE_SSL_CLIENT, time) ==
+             X509_V_OK;
+}
+
 /* Runs once, when the handshake is complete. */
 static void open_session(struct tls_session *session) {
   X509 *certificate = SSL_get0_peer_certificate(session->ssl);
   if (session->is_verified) credentials_member_id(certificate, session->peer);
   if (session->only_member[0] != '\0' && strcmp(session->peer, session->only_member) != 0) session->peer[0] = '\0';
+  if (!session->connects && session->peer[0] == '\0' && is_client_of(session, session->client_store, CHAIN_NOW))
+    credentials_client_name(certificate, session->client_name);
   bool is_right = !session->connects || check_server(session, certificate) == STATUS_OK;
   session->state = is_right ? TLS_OPEN : TLS_FAILED;
 }
@@ -147,6 +164,11 @@ static struct tls_session *session_create(struct tls *tls) {
   struct tls_session *session = xcalloc(1, sizeof *session);
   session->owner = tls;
   session->removals = tls->removals;
+  if (tls->current.client_store != NULL) {
+    session->client_store = tls->current.client_store;
+    session->client_authorities = X509_chain_up_ref(tls->current.client_authorities);
+    CHECK(X509_STORE_up_ref(session->client_store) == 1 && session->client_authorities != NULL);
+  }
   session->ssl = SSL_new(tls->current.context);
   BIO *bio = BIO_new(tls->bio);
   CHECK(session->ssl != NULL && bio != NULL && SSL_set_app_data(session->ssl, session) == 1);
@@ -190,6 +212,8 @@ struct tls_session *tls_connect(struct tls *tls, const char *host, const char *i
 void tls_close(struct tls_session *session) {
   if (session == NULL) return;
   SSL_free(session->ssl);
+  X509_STORE_free(session->client_store);
+  pem_free_certificates(session->client_authorities);
   buffer_deinit(&session->output);
   free(session);
 }
@@ -210,30 +234,40 @@ const char *tls_peer(const struct tls_session *session) {
   return session->peer;
 }
 
+const char *tls_client_name(const struct tls_session *session) {
+  return session->client_name;
+}
+
 static bool have_same_issuer(X509 *a, X509 *b) {
   const ASN1_OCTET_STRING *key_a = X509_get0_authority_key_id(a), *key_b = X509_get0_authority_key_id(b);
   if (X509_issuer_name_cmp(a, b) != 0) return false;
   return key_a == NULL || key_b == NULL ? key_a == key_b : ASN1_OCTET_STRING_cmp(key_a, key_b) == 0;
 }
 
-/* Ignores the dates, because a connection between members can outlive several certificates. */
+/* Ignores the dates, because a connection can outlive several certificates. */
 static bool is_still_trusted(const struct tls_session *session) {
   const struct tls *tls = session->owner;
+  if (session->client_name[0] != '\0') return is_client_of(session, tls->current.client_store, CHAIN_ANY_TIME);
   if (!session->connects && only_member(tls)[0] != '\0' && strcmp(session->peer, only_member(tls)) != 0) return false;
-  return chain_verify(SSL_CTX_get_cert_store(tls->current.context), SSL_get0_peer_certificate(session->ssl),
-                      SSL_get_peer_cert_chain(session->ssl),
-                      session->connects ? X509_PURPOSE_SSL_SERVER : X509_PURPOSE_SSL_CLIENT,
-                      CHAIN_ANY_TIME) == X509_V_OK;
+  return chain_verify_without(SSL_CTX_get_cert_store(tls->current.context), tls->current.client_authorities,
+                              SSL_get0_peer_certificate(session->ssl), SSL_get_peer_cert_chain(session->ssl),
+                              session->connects ? X509_PURPOSE_SSL_SERVER : X509_PURPOSE_SSL_CLIENT,
+                              CHAIN_ANY_TIME) == X509_V_OK;
 }
 
 enum tls_standing tls_review(struct tls_session *session) {
   const struct tls *tls = session->owner;
-  if (tls->files.id == NULL || session->peer[0] == '\0' || session->state == TLS_FAILED) return TLS_CURRENT;
+  bool is_client = session->client_name[0] != '\0';
+  if (tls->files.id == NULL || (session->peer[0] == '\0' && !is_client) || session->state == TLS_FAILED)
+    return TLS_CURRENT;
   if (session->removals != tls->removals && !is_still_trusted(session)) {
     if (session->connects) return TLS_DISTRUSTED;
     session->state = TLS_FAILED;
     session->peer[0] = '\0';
-    error_set(&session->failure, STATUS_INVALID, "%s", TLS_DISTRUSTED_TEXT);
+    session->client_name[0] = '\0';
+    error_set(&session->failure, STATUS_INVALID, "%s",
+              is_client ? "TLS: the CA of the client's certificate was removed from --tls-client-ca"
+                        : TLS_DISTRUSTED_TEXT);
     return TLS_DISTRUSTED;
   }
   session->removals = tls->removals;

@@ -7,6 +7,9 @@
  *   - It has a subjectAltName.
  *   - It has no extendedKeyUsage, or its extendedKeyUsage includes serverAuth.
  * It must also be signed by a certificate authority (CA) in --tls-ca. Clients that are not members need no certificate.
+ *
+ * A client can prove a name with a certificate from a CA in --tls-client-ca. A peer has an id or a name, never both. If
+ * a server certificate leads to both files, the nearer CA decides. If that CA is in both files, the peer is a member.
  * A client with any other certificate is served like a client without one.
  *
  * A node whose own certificate lacks its id or clientAuth cannot have other members. Its CA may be a public one, which
@@ -24,10 +27,11 @@ struct tls_session;
 
 /* Paths of PEM files. A process that is only a client needs no certificate: then `cert` and `key` are "". */
 struct tls_files {
-  const char *cert; /* --tls-cert: the certificate of this node and any intermediate CAs, in any order */
-  const char *key;  /* --tls-key: the unencrypted private key of this node */
-  const char *ca;   /* --tls-ca: the certificate authorities that sign the certificates of members */
-  const char *id;   /* id of the member that uses the files; NULL: the process is not a node */
+  const char *cert;      /* --tls-cert: the certificate of this node and any intermediate CAs, in any order */
+  const char *key;       /* --tls-key: the unencrypted private key of this node */
+  const char *ca;        /* --tls-ca: the certificate authorities that sign the certificates of members */
+  const char *id;        /* id of the member that uses the files; NULL: the process is not a node */
+  const char *client_ca; /* --tls-client-ca: the CAs that sign the certificates of clients; NULL or "": none */
 };
 
 enum {
@@ -70,14 +74,17 @@ const char *tls_failure(const struct tls_session *session);
 bool tls_server_is_plain(const struct tls_session *session);
 /* Returns the member id in the peer's verified certificate; "" if the peer has no member certificate. Borrowed. */
 const char *tls_peer(const struct tls_session *session);
+/* Returns the common name in the peer's certificate from --tls-client-ca; "" if there is none, or if no token can have
+ * this name. Borrowed. */
+const char *tls_client_name(const struct tls_session *session);
 
 enum tls_standing {
   TLS_CURRENT,
   TLS_OUTDATED,  /* this node has connected with a certificate from its previous CA, which the peer may soon remove */
-  TLS_DISTRUSTED /* the peer has proved its id with a certificate that this node would no longer accept */
+  TLS_DISTRUSTED /* the peer has proved its id or name with a certificate that this node would no longer accept */
 };
 #define TLS_DISTRUSTED_TEXT "TLS: the CA of the member's certificate was removed from --tls-ca"
-/* Compares a session between members with the certificates that are in use now. Call this after tls_reload and after
+/* Compares a session with the certificates that are in use now. Call this after tls_reload and after
  * the handshake, on the thread of the `struct tls`. An accepted session that is distrusted fails. */
 enum tls_standing tls_review(struct tls_session *session);
 

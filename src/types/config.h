@@ -34,9 +34,10 @@ struct config {
   char tls_cert[DATA_PATH_BYTES_MAX + 1];    /* --tls-cert, --tls-key, --tls-ca: PEM files; "": no TLS */
   char tls_key[DATA_PATH_BYTES_MAX + 1];
   char tls_ca[DATA_PATH_BYTES_MAX + 1];
-  bool tls_required;           /* --tls-required: connections without TLS are refused */
-  bool tokens;                 /* --tokens: requests need an access token */
-  uint64_t segment_bytes;      /* --segment-bytes */
+  char tls_client_ca[DATA_PATH_BYTES_MAX + 1]; /* --tls-client-ca: PEM file; "": none */
+  bool tls_required;                           /* --tls-required: connections without TLS are refused */
+  bool tokens;                                 /* --tokens: requests need an access token */
+  uint64_t segment_bytes;                      /* --segment-bytes */
   uint64_t snapshot_threshold; /* --snapshot-threshold, in log entries; 0: snapshots are only taken on request */
   uint32_t heartbeat_ms;       /* --heartbeat-ms */
   uint32_t election_min_ms;    /* --election-ms: timeouts are drawn from this range */

@@ -23,7 +23,7 @@ function M.watch(node, config)
   local changed = task.event()
   local function on_change() changed:set() end
   uv.new_signal():start("sighup", on_change)
-  for _, path in ipairs { config.tls_cert, config.tls_key, config.tls_ca } do
+  for _, path in ipairs { config.tls_cert, config.tls_key, config.tls_ca, config.tls_client_ca } do
     uv.new_fs_poll():start(path, POLL_MS, on_change)
   end
   task.spawn(function()

@@ -95,6 +95,11 @@ local function check_tls(config)
       return nil, name .. ": missing; TLS needs --tls-cert, --tls-key and --tls-ca"
     end
   end
+  if config.tls_client_ca and not config.tls_cert then
+    return nil, "--tls-client-ca: requires TLS; add --tls-cert, --tls-key and --tls-ca"
+  elseif config.tls_client_ca and not config.tokens then
+    return nil, "--tls-client-ca: requires --tokens, because every client has all rights without it"
+  end
   return true
 end
 

@@ -222,6 +222,9 @@ M.rows = {
     help = "PEM file with the private key for the certificate in --tls-cert" },
   { name = "tls-ca", argument = "FILE", parse = path, completes = "file",
     help = "PEM file with the certificate authorities that sign the certificates of members" },
+  { name = "tls-client-ca", argument = "FILE", parse = path, completes = "file",
+    help = "PEM file with the certificate authorities that sign the certificates of clients. Such a certificate has "
+      .. "the rights of the token whose name is its common name. Requires TLS and --tokens" },
   { name = "tls-required", parse = flag, default = false,
     help = "Refuse connections without TLS. Each member must have a certificate that contains the id of the member" },
   { name = "tokens", parse = flag, default = false,
@@ -321,7 +324,9 @@ M.rows = {
       .. "target directory (--data) must be empty or new. Restore only one node; the others join it" },
   { name = "pki", argument = "DIR ID=HOST ...", parse = path, completes = "directory", flag_only = true,
     help = "Create certificates for the members of a cluster, and exit. The certificate authority is in DIR/ca.pem "
-      .. "and DIR/ca.key. Each member gets DIR/ID/cert.pem and DIR/ID/key.pem. Commas separate several hosts" },
+      .. "and DIR/ca.key. Each member gets DIR/ID/cert.pem and DIR/ID/key.pem. Commas separate several hosts. "
+      .. "The argument client:NAME creates a certificate for the token NAME in DIR/clients/NAME, signed by "
+      .. "DIR/client-ca.pem" },
   { name = "lab", parse = flag, flag_only = true,
     help = "Serve the laboratory on 127.0.0.1. This web page offers lessons and controls a simulated cluster of "
       .. "three nodes. `kvserver --lab FILE` simulates the cluster of a scenario instead" },

@@ -3,6 +3,9 @@
 -- A certificate authority (CA) signs the certificates of the members. The CA's certificate and key are DIR/ca.pem and
 -- DIR/ca.key. The command creates a CA only if DIR has none. So you can run it again to add a member, or to replace
 -- certificates before they expire. Each member gets DIR/ID/cert.pem, DIR/ID/key.pem and the certificates of ca.pem.
+--
+-- An argument `client:NAME` creates DIR/clients/NAME/cert.pem and key.pem for the token NAME. Clients have a CA of
+-- their own, DIR/client-ca.pem and DIR/client-ca.key, so that it can be replaced without touching the members.
 local files = require "kvserver.base.files"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
@@ -54,14 +57,14 @@ local function make_directory(path)
   if not made then fail(("cannot create %s: %s"):format(path, why)) end
 end
 
--- Returns the CA in the directory, and whether it was just created. The CA has the texts `cert` and `key`.
-local function authority_in(directory)
-  local cert_path <const>, key_path <const> = directory .. "/ca.pem", directory .. "/ca.key"
+-- Returns the CA in STEM.pem and STEM.key, and whether `create` has just made it. It has the texts `cert` and `key`.
+local function authority_in(stem, create)
+  local cert_path <const>, key_path <const> = stem .. ".pem", stem .. ".key"
   local authority = { cert = read_file(cert_path), key = read_file(key_path) }
   for _, path in ipairs { cert_path, key_path } do
     local owner <const> = (uv.fs_stat(path) or {}).uid
     if owner and owner ~= uv.getuid() and owner ~= 0 then
-      fail(("%s belongs to another user (uid %d), who could then make member certificates; run the command as that "
+      fail(("%s belongs to another user (uid %d), who could then make certificates; run the command as that "
         .. "user, or choose another directory"):format(path, owner))
     end
   end
@@ -69,7 +72,7 @@ local function authority_in(directory)
   if authority.cert or authority.key then
     fail(("expected both %s and %s to exist, or neither"):format(cert_path, key_path))
   end
-  authority = tls.authority()
+  authority = create()
   write_file(key_path, authority.key, SECRET)
   write_file(cert_path, authority.cert, PUBLIC)
   return authority, true
@@ -77,19 +80,18 @@ end
 
 -- Returns the certificate of the CA alone. Refuses a CA that is invalid or has expired, and warns if the CA expires
 -- before the new certificates.
-local function check_authority(directory, authority)
+local function check_authority(stem, authority)
   local cert <const>, expires_at, why = tls.inspect_authority(authority)
   if not cert then
-    fail(("%s/ca.pem, %s/ca.key: %s\nCorrect or restore both files, or choose another directory."):format(directory,
-      directory, why), EXIT_USAGE)
+    fail(("%s.pem, %s.key: %s\nCorrect or restore both files, or choose another directory."):format(stem, stem, why),
+      EXIT_USAGE)
   end
   local date <const> = os.date("!%Y-%m-%d %H:%M UTC", expires_at)
   if expires_at <= os.time() then
-    fail(("%s/ca.pem: the CA has expired on %s; renew it, or choose another directory for a new CA"):format(directory,
-      date))
+    fail(("%s.pem: the CA has expired on %s; renew it, or choose another directory for a new CA"):format(stem, date))
   elseif expires_at < os.time() + MEMBER_SECONDS then
-    io.stderr:write(("kvserver: --pki: warning: %s/ca.pem expires on %s, and the new certificates stop working then\n")
-      :format(directory, date))
+    io.stderr:write(("kvserver: --pki: warning: %s.pem expires on %s, and the new certificates stop working then\n")
+      :format(stem, date))
   end
   return cert
 end
@@ -106,7 +108,6 @@ end
 
 -- Returns {{id =, hosts = {HOST, ...}}, ...}. An id that is given twice gets the hosts of both arguments.
 local function read_members(arguments)
-  if #arguments == 0 then fail("expected ID=HOST for each member, such as n1=10.0.0.1", EXIT_USAGE) end
   local members <const>, by_id <const> = {}, {}
   for _, argument in ipairs(arguments) do
     local id <const>, hosts <const> = argument:match "^([^=]+)=([^=]+)$"
@@ -129,17 +130,23 @@ local function read_members(arguments)
   return members
 end
 
---- Writes the certificates, and prints how to use them. Writes no certificate of a member if any of them is refused.
--- @tparam string directory
--- @tparam {string,...} arguments "ID=HOST" or "ID=HOST,HOST,..."
-function M.run(directory, arguments)
-  local members <const> = read_members(arguments)
-  make_directory(directory)
-  local authority <const>, is_new = authority_in(directory)
-  local cert <const> = check_authority(directory, authority)
+local function refuse_link(path)
+  if (uv.fs_lstat(path) or {}).type == "link" then fail(path .. ": expected a directory, found a symbolic link") end
+end
+
+local function write_certificate(own, made)
+  make_directory(own)
+  write_file(own .. "/key.pem", made.key, SECRET)
+  write_file(own .. "/cert.pem", made.cert, PUBLIC)
+end
+
+-- Writes no certificate of a member if any of them is refused.
+local function issue_members(directory, members)
+  local authority <const>, is_new = authority_in(directory .. "/ca", tls.authority)
+  local cert <const> = check_authority(directory .. "/ca", authority)
   for _, member in ipairs(members) do
     local own <const>, hosts <const> = directory .. "/" .. member.id, table.concat(member.hosts, ",")
-    if (uv.fs_lstat(own) or {}).type == "link" then fail(own .. ": expected a directory, found a symbolic link") end
+    refuse_link(own)
     member.trusts = not is_new and trusts(own, cert)
     if not is_new and member.trusts == false then
       fail(("%s/ca.pem has a different CA than %s/ca.pem. If you have replaced the CA, copy the new ca.pem and ca.key "
@@ -151,12 +158,44 @@ function M.run(directory, arguments)
   local trusted <const> = tls.tidy(authority.cert) -- ca.pem may also contain the key, which members must not get
   for _, member in ipairs(members) do
     local own <const> = directory .. "/" .. member.id
-    make_directory(own)
-    write_file(own .. "/key.pem", member.made.key, SECRET)
-    write_file(own .. "/cert.pem", member.made.cert, PUBLIC)
+    write_certificate(own, member.made)
     if not member.trusts then write_file(own .. "/ca.pem", trusted, PUBLIC) end
     print(("%s: --tls-cert %s/cert.pem --tls-key %s/key.pem --tls-ca %s/ca.pem"):format(member.id, own, own, own))
   end
+end
+
+local function issue_clients(directory, names)
+  local stem <const> = directory .. "/client-ca"
+  local authority <const> = authority_in(stem, tls.client_authority)
+  check_authority(stem, authority)
+  refuse_link(directory .. "/clients")
+  make_directory(directory .. "/clients")
+  for _, name in ipairs(names) do
+    local own <const> = directory .. "/clients/" .. name
+    refuse_link(own)
+    local made <const>, _, why = tls.certificate(authority, name)
+    write_certificate(own, made or fail(("client:%s: %s"):format(name, why), EXIT_USAGE))
+    print(("client:%s: %s/cert.pem and %s/key.pem, for nodes with --tls-client-ca %s.pem"):format(name, own, own, stem))
+  end
+end
+
+--- Writes the certificates, and prints how to use them.
+-- @tparam string directory
+-- @tparam {string,...} arguments "ID=HOST", "ID=HOST,HOST,..." or "client:NAME"
+function M.run(directory, arguments)
+  if #arguments == 0 then fail("expected ID=HOST for each member, such as n1=10.0.0.1, or client:NAME", EXIT_USAGE) end
+  local clients <const>, others <const> = {}, {}
+  for _, argument in ipairs(arguments) do
+    local name <const> = argument:match "^client:(.*)$"
+    if name and (not options.by_key.id.parse(name) or name == "." or name == "..") then
+      fail(("expected client:NAME with the name of a token, got %s"):format(argument), EXIT_USAGE)
+    end
+    table.insert(name and clients or others, name or argument)
+  end
+  local members <const> = read_members(others)
+  make_directory(directory)
+  if #members > 0 then issue_members(directory, members) end
+  if #clients > 0 then issue_clients(directory, clients) end
 end
 
 return M

@@ -29,7 +29,7 @@ end
 local NOT_REPEATED <const> = { id = true, listen = true, advertise = true, peers = true, join = true, data = true }
 -- Options whose values make sense for only one node. The command lines of the other nodes omit them.
 local OF_ONE_NODE <const> = { admin_socket = true, seed = true }
-local SECURITY <const> = { "tokens", "insecure", "tls_required", "tls_cert", "tls_key", "tls_ca" }
+local SECURITY <const> = { "tokens", "insecure", "tls_required", "tls_cert", "tls_key", "tls_ca", "tls_client_ca" }
 
 -- Returns the options that differ from their defaults, as flags. A printed command repeats them, also those from a
 -- configuration file, and does not name this file, because the file may have `peers` or `join`.

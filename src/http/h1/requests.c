@@ -121,7 +121,8 @@ static void dispatch(struct http_connection *connection) {
 
 static void resolve(struct http_connection *connection, enum http_body body) {
   const struct http_handler *handler = connection->handler;
-  connection->h1->plan = (struct http_plan){.body = body, .client = connection->usage.account.address};
+  connection->h1->plan = (struct http_plan){
+      .body = body, .client_name = connection->client_name, .client = connection->usage.account.address};
   if (handler->resolve != NULL)
     handler->resolve(handler->context, http_parser_message(connection->h1->parser), connection->member,
                      &connection->h1->plan);

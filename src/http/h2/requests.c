@@ -39,7 +39,8 @@ void h2_refuse(struct h2_stream *stream, int status, const char *text) {
 static void resolve(struct h2_stream *stream, enum http_body body) {
   const struct http_connection *connection = stream->connection;
   const struct http_handler *handler = connection->handler;
-  stream->plan = (struct http_plan){.body = body, .client = connection->usage.account.address};
+  stream->plan = (struct http_plan){
+      .body = body, .client_name = connection->client_name, .client = connection->usage.account.address};
   if (handler->resolve != NULL)
     handler->resolve(handler->context, &stream->head.message, connection->member, &stream->plan);
   if (!stream->head.is_grpc) stream->plan.input = HTTP_INPUT_WHOLE;

@@ -147,7 +147,8 @@ static void on_data(void *context, struct bytes data) {
     return;
   }
   if (!connection->was_read && io_tcp_is_encrypted(connection->tcp))
-    http_connection_set_encrypted(connection->http, io_tcp_member(connection->tcp));
+    http_connection_set_encrypted(connection->http, io_tcp_member(connection->tcp),
+                                  io_tcp_client_name(connection->tcp));
   connection->was_read = true;
   connection->handshake_until_ms = UINT64_MAX;
   http_connection_feed(connection->http, data, io_loop_now_ms(connection->server->loop));

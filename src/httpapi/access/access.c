@@ -26,6 +26,8 @@ struct access_list {
   char console_secret[SECRET_CHARS + 1];
   uint64_t seed;                 /* seed of the hash that selects the slot of a secret in `known` */
   struct known known[KNOWN_MAX]; /* cache of secrets that were found in `encoded` */
+  /* Caches for clients with certificates, so that a request does not search `encoded`. A free slot has the number 0. */
+  struct token by_name[KNOWN_MAX], by_number[KNOWN_MAX];
 };
 
 static const struct token everything = {.admin = true};
@@ -51,7 +53,11 @@ uint64_t access_refresh(struct httpapi *api) {
   struct access_list *list = api->access;
   if (list == NULL) return 0;
   uint64_t index = gate_tokens(api->dkv, list->index, &list->encoded);
-  if (index != list->index) memset(list->known, 0, sizeof list->known);
+  if (index != list->index) {
+    memset(list->known, 0, sizeof list->known);
+    memset(list->by_name, 0, sizeof list->by_name);
+    memset(list->by_number, 0, sizeof list->by_number);
+  }
   list->index = index;
   return index;
 }
@@ -157,6 +163,7 @@ bool access_reads_header(const struct dialect *const *dialects, struct bytes nam
 }
 
 bool access_has_credentials(const struct request *request) {
+  if (request->named_token != 0) return true;
   return request->has_secret ? request->secret.len == SECRET_CHARS : request->member[0] != '\0';
 }
 
@@ -193,12 +200,67 @@ static bool is_member(const struct httpapi *api, const char *id) {
   return id[0] != '\0' && members_find(dkv_members(api->dkv), id) != NULL;
 }
 
+/* Returns whether a web page may have made a browser send this write. A browser adds its certificate by itself, like a
+ * cookie, so the rule of find_cookie applies. Only browsers send Origin. */
+static bool is_unmarked_browser_write(const struct http_message *request) {
+  struct bytes ignored;
+  return request->method != HTTP_METHOD_GET && request->method != HTTP_METHOD_HEAD &&
+         http_header_find(request, "Origin", &ignored) && !http_header_find(request, "X-Requested-With", &ignored);
+}
+
+/* Finds the name in the client's certificate. Believes a forwarded name only from a member that has proved its id. */
+static bool find_name(const struct request *request, struct bytes *out) {
+  const struct http_message *http = request->http;
+  if (request->client_name[0] != '\0') {
+    *out = bytes_of(request->client_name);
+    return !is_unmarked_browser_write(http);
+  }
+  if (!request->is_forwarded || !is_member(request->api, request->member)) return false;
+  size_t len = strlen(FORWARDED_NAME);
+  for (size_t i = 0; i < http->headers_count; i++) {
+    struct bytes value = http->headers[i].value;
+    if (!http_text_equal(http->headers[i].name, FORWARDED_HEADER)) continue;
+    if (value.len <= len || memcmp(value.data, FORWARDED_NAME, len) != 0) continue;
+    *out = bytes_make(value.data + len, value.len - len);
+    return true;
+  }
+  return false;
+}
+
+/* Returns the number of the token with this name; UINT64_MAX if there is none. */
+static uint64_t number_of_name(struct access_list *list, struct bytes name) {
+  struct token *known = &list->by_name[hash64_of(name, list->seed) % KNOWN_MAX], token;
+  if (!bytes_equal(known->id, name)) {
+    if (!tokens_find(buffer_view(&list->encoded), name, &token)) return UINT64_MAX;
+    *known = token;
+  }
+  return known->number;
+}
+
+/* Like find_token, for a certificate. The token expires with its newest secret. */
+static const struct token *find_numbered(struct httpapi *api, uint64_t number, uint64_t *expires_ms) {
+  struct token *known = &api->access->by_number[number % KNOWN_MAX], token;
+  *expires_ms = 0;
+  for (struct bytes rest = buffer_view(&api->access->encoded); known->number != number;) {
+    if (!tokens_next(&rest, &token)) return NULL;
+    if (token.number == number) *known = token;
+  }
+  *expires_ms = known->secrets[0].expires_ms;
+  return *expires_ms == 0 || *expires_ms > api->options.wall_ms() ? known : NULL;
+}
+
 void access_identify(struct request *request) {
   struct httpapi *api = request->api;
   uint64_t expires_ms;
   request->has_secret = api->access != NULL && find_secret(request, &request->secret);
+  /* A request that continues keeps its number, because a new token with the same name can have other rights. */
+  struct bytes name;
+  if (api->access != NULL && !request->has_secret && request->named_token == 0 && find_name(request, &name))
+    request->named_token = number_of_name(api->access, name);
   if (request->has_secret)
     request->token = find_token(api, request->secret, &expires_ms);
+  else if (api->access != NULL && request->named_token != 0)
+    request->token = find_numbered(api, request->named_token, &expires_ms);
   else
     request->token = api->access == NULL || is_member(api, certified_id(request)) ? &everything : NULL;
 }
@@ -219,10 +281,21 @@ bool access_is_login(struct httpapi *api, struct bytes id, struct bytes secret) 
   return token != NULL && bytes_equal(token->id, id);
 }
 
+static uint64_t unchecked_token_of_name(struct distributedkv *dkv, struct bytes name) {
+  struct buffer list = {0};
+  struct token token;
+  gate_tokens(dkv, 0, &list);
+  bool found = tokens_find(buffer_view(&list), name, &token);
+  buffer_deinit(&list);
+  return found ? gate_token_for_retries(dkv, token.secrets[0].hash) : 0;
+}
+
 uint64_t access_unchecked_token(const struct request *request) {
-  struct bytes secret;
+  struct bytes secret, name;
   uint8_t hash[SECRET_HASH_BYTES];
-  if (!find_secret(request, &secret) || secret.len != SECRET_CHARS) return 0;
+  if (!find_secret(request, &secret))
+    return find_name(request, &name) ? unchecked_token_of_name(request->api->dkv, name) : 0;
+  if (secret.len != SECRET_CHARS) return 0;
   secret_hash(secret, hash);
   return gate_token_for_retries(request->api->dkv, hash);
 }
@@ -243,7 +316,7 @@ static const char *token_name(const struct token *token, char out[NODE_ID_BYTES_
 bool access_is_identified(const struct request *request) {
   enum access access = request->route->access;
   if (access == ACCESS_OPEN || request->token != NULL) return true;
-  if (request->has_secret) return false;
+  if (request->has_secret || request->named_token != 0) return false;
   /* Accepts a request without a secret if a member has forwarded it. If that member runs with --tokens, it has already
    * checked the client's certificate. So tokens protect a cluster only if all members run with --tokens. */
   if (access == ACCESS_TOKEN) return is_member(request->api, request->member);
@@ -276,17 +349,35 @@ void access_refuse_token(struct httpapi *api, struct http_exchange *exchange) {
   unauthorized(api, exchange, API_UNKNOWN_TOKEN);
 }
 
+/* Responds with 401 to a request without an identity. `name` is the name in the certificate that it relies on. */
+static void refuse_stranger(const struct request *request, struct bytes name) {
+  struct error unknown;
+  const char *why = API_NO_TOKEN;
+  if (request->has_secret) {
+    why = API_UNKNOWN_TOKEN;
+  } else if (request->named_token != 0) {
+    error_set(&unknown, STATUS_INVALID,
+              "token: \"%.*s\", the name in your certificate, is unknown or expired; ask an admin for this token",
+              shown(name), (const char *)name.data);
+    why = unknown.text;
+  } else if (request->client_name[0] != '\0') {
+    why = API_NO_TOKEN "; to write with its certificate, a browser needs the header X-Requested-With";
+  } else if (request->api->config->tls_client_ca[0] != '\0') {
+    why = API_NO_TOKEN ", or use a valid certificate from --tls-client-ca whose common name is the name of a token";
+  }
+  unauthorized(request->api, request->exchange, why);
+}
+
 bool access_check_route(const struct request *request) {
   struct httpapi *api = request->api;
   struct http_exchange *exchange = request->exchange;
   const struct token *token = request->token;
   enum access access = request->route->access;
   if (api->access == NULL || access == ACCESS_OPEN) return true;
+  struct bytes name = bytes_of("");
+  if (request->named_token != 0 && find_name(request, &name)) audit_set_certificate(exchange, name);
   if (!access_is_identified(request)) {
-    if (request->has_secret)
-      access_refuse_token(api, exchange);
-    else
-      unauthorized(api, exchange, API_NO_TOKEN);
+    refuse_stranger(request, name);
     return false;
   }
   if (token != NULL) audit_set_identity(exchange, request->http, token);
@@ -420,19 +511,26 @@ bool access_check_command(const struct request *request, const struct command *c
 void access_keep(const struct request *request, struct access_pass *pass) {
   pass->has_token = request->has_secret && request->secret.len == SECRET_CHARS;
   if (pass->has_token) memcpy(pass->secret, request->secret.data, SECRET_CHARS);
+  pass->named_token = request->named_token;
+  if (pass->named_token != 0) pass->has_token = true;
+}
+
+static const struct token *token_of_pass(struct httpapi *api, const struct access_pass *pass, uint64_t *expires_ms) {
+  if (pass->named_token != 0) return find_numbered(api, pass->named_token, expires_ms);
+  return find_token(api, bytes_make(pass->secret, SECRET_CHARS), expires_ms);
 }
 
 bool access_is_valid(struct httpapi *api, const struct access_pass *pass) {
   uint64_t expires_ms;
   if (!pass->has_token) return true;
   access_refresh(api); /* this turn may have applied the removal of the token */
-  return find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms) != NULL;
+  return token_of_pass(api, pass, &expires_ms) != NULL;
 }
 
 uint64_t access_valid_until_ms(struct httpapi *api, const struct access_pass *pass) {
   uint64_t expires_ms;
   if (!pass->has_token) return UINT64_MAX;
-  if (find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms) == NULL) return 0;
+  if (token_of_pass(api, pass, &expires_ms) == NULL) return 0;
   if (expires_ms == 0) return UINT64_MAX;
   return api->options.now_ms(api->options.context) + expires_ms - api->options.wall_ms();
 }
@@ -441,7 +539,7 @@ uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *
                                  struct bytes prefix) {
   uint64_t expires_ms;
   if (!pass->has_token) return UINT64_MAX;
-  const struct token *token = find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms);
+  const struct token *token = token_of_pass(api, pass, &expires_ms);
   if (token == NULL || !token_allows(token, right, prefix)) return 0;
   return access_valid_until_ms(api, pass);
 }
@@ -449,7 +547,7 @@ uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *
 static uint64_t number_of_pass(struct httpapi *api, const struct access_pass *pass) {
   uint64_t expires_ms;
   if (!pass->has_token) return 0;
-  const struct token *token = find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms);
+  const struct token *token = token_of_pass(api, pass, &expires_ms);
   return number_for_leases(token != NULL ? token : &nothing);
 }
 

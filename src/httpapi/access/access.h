@@ -3,6 +3,8 @@
  * The identity of a request is a struct token:
  *   - the token whose secret is in the header Authorization, in a place that a dialect names (request/dialect.h), or in
  *     the cookie of the web page;
+ *   - if the request has no secret, the token that the client's certificate names (--tls-client-ca). A member that
+ *     forwards the request passes on this name;
  *   - if the request has no secret, a cluster member that proves its id with a certificate. A member has all rights,
  *     because it can write to the log anyway;
  *   - the console of this node, which gets httpapi_console_secret over the admin socket. It has all rights, too.
@@ -21,6 +23,7 @@
 struct access_pass {
   bool has_token; /* true: the client uses a token; false: the client has all rights */
   char secret[SECRET_CHARS];
+  uint64_t named_token; /* see struct request; 0: `secret` identifies the token */
 };
 
 struct access_list *access_create(const struct httpapi *api);
@@ -33,8 +36,8 @@ const char *access_console_secret(const struct httpapi *api); /* see httpapi_con
 /* Returns whether access_identify reads the header with this name. `dialects` ends with NULL. */
 bool access_reads_header(const struct dialect *const *dialects, struct bytes name);
 
-/* Sets `has_secret`, `secret` and `token` of a request. The token is valid until the next call of this module that
- * looks up a secret or refreshes the tokens. */
+/* Sets `has_secret`, `secret`, `named_token` and `token` of a request. The token is valid until the next call of this
+ * module that looks up a token or refreshes the tokens. */
 void access_identify(struct request *request);
 /* Continues a request in a later step of its decoding. Identifies its sender again, because the token may have expired
  * or been removed meanwhile, and calls `then`. */

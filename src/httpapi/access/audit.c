@@ -10,7 +10,7 @@ enum {
   TEXT_BYTES_MAX = 128, /* maximum length of a path or key; longer ones are truncated */
   USER_BYTES_MAX = 32,
   ADDRESS_BYTES = 16,
-  FIELDS_MAX = 11
+  FIELDS_MAX = 12
 };
 
 /* The record of a request. The strings are copies, because the request and its connection can be freed before the
@@ -25,6 +25,7 @@ struct record {
   char path[TEXT_BYTES_MAX + 1];
   char token[NODE_ID_BYTES_MAX + 1];
   char member[NODE_ID_BYTES_MAX + 1];
+  char certificate[NODE_ID_BYTES_MAX + 1];
   char user[USER_BYTES_MAX + 1];
   char key[TEXT_BYTES_MAX + 1];
   char target[NODE_ID_BYTES_MAX + 1];
@@ -58,6 +59,11 @@ void audit_set_identity(struct http_exchange *exchange, const struct http_messag
   copy_text(record->token, sizeof record->token, token->id);
   bool is_console = token->id.len == 0; /* the console uses the secret or the certificate of its node */
   if (is_console && http_header_find(request, USER_HEADER, &user)) copy_text(record->user, sizeof record->user, user);
+}
+
+void audit_set_certificate(struct http_exchange *exchange, struct bytes name) {
+  struct record *record = http_exchange_note(exchange);
+  if (record != NULL) copy_text(record->certificate, sizeof record->certificate, name);
 }
 
 void audit_set_key(struct http_exchange *exchange, struct bytes key) {
@@ -101,6 +107,7 @@ static void end_record(const void *note, int status) {
   if (record->options != NULL) fields[count++] = LOG_STR("options", record->options);
   if (record->user[0] != '\0') fields[count++] = LOG_STR("user", record->user);
   if (record->member[0] != '\0') fields[count++] = LOG_STR("member", record->member);
+  if (record->certificate[0] != '\0') fields[count++] = LOG_STR("certificate", record->certificate);
   if (is_forwarded) fields[count++] = LOG_STR("via", peer);
   if (refusal != NULL)
     log_audit(LOG_AUDIT_REFUSAL, refusal, fields, count);

@@ -16,6 +16,8 @@ extern const struct http_notes audit_notes;
 
 /* Records the identity of the request (access.h). */
 void audit_set_identity(struct http_exchange *exchange, const struct http_message *request, const struct token *token);
+/* Notes the name in the client certificate on which the request relies. */
+void audit_set_certificate(struct http_exchange *exchange, struct bytes name);
 /* Records the key or prefix for which the client has no right. */
 void audit_set_key(struct http_exchange *exchange, struct bytes key);
 /* Marks the request as an administrative action, which is logged regardless of the status of its response. */

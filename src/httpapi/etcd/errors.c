@@ -83,7 +83,7 @@ static void reply_row(struct httpapi *api, struct http_exchange *exchange, struc
 
 void etcd_write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error) {
   struct error_row row = translate(error->code, error->text);
-  if (error->code == ERR_UNAUTHORIZED && strcmp(error->text, API_NO_TOKEN) == 0) {
+  if (error->code == ERR_UNAUTHORIZED && strncmp(error->text, API_NO_TOKEN, strlen(API_NO_TOKEN)) == 0) {
     row = translate(ERR_BAD_REQUEST, ETCD_TEXT "user name is empty");
     audit_refusal(exchange, 401);
   }

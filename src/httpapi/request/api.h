@@ -84,10 +84,14 @@ struct request {
   const struct http_message *http;
   struct http_exchange *exchange; /* NULL: the request is only examined, and request_refuse does not respond */
   const struct route *route;
-  const char *member; /* see http_exchange_member */
-  bool is_forwarded;  /* see api_is_forwarded */
-  bool has_secret;    /* always false without --tokens */
+  const char *member;      /* see http_exchange_member */
+  const char *client_name; /* see http_exchange_client_name */
+  bool is_forwarded;       /* see api_is_forwarded */
+  bool has_secret;         /* always false without --tokens */
   struct bytes secret;
+  /* The number of the token that a client certificate names. 0: the request does not rely on such a certificate;
+   * UINT64_MAX: no token has that name. */
+  uint64_t named_token;
   const struct token *token; /* the identity (access/access.h); NULL: none */
   struct params params;
   struct body *body; /* NULL with FORM_NONE, unless the client has sent a body */

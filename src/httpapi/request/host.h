@@ -11,6 +11,9 @@ struct io_loop;
 /* A member adds this header when it forwards a client's request. The receiver must not forward the request again.
  * After httpapi_options.relay, the value is the id of the member. */
 #define FORWARDED_HEADER "X-Forwarded-By-Member"
+/* A second FORWARDED_HEADER has this text and the name in the client's certificate. No version forwards a client's own
+ * FORWARDED_HEADER, whereas an older member would pass on a header with a new name. */
+#define FORWARDED_NAME "certificate="
 /* The header with the client's address in a forwarded request. Only its first occurrence counts. The audit log and the
  * limits per client use this address. */
 #define CLIENT_ADDRESS_HEADER "X-Client-Address"

@@ -37,6 +37,13 @@ static int authority(lua_State *L) {
   return push_certificate(L, &made);
 }
 
+/* client_authority() -> {cert =, key =} */
+static int client_authority(lua_State *L) {
+  struct certificate made;
+  certificate_create_client_authority(&made);
+  return push_certificate(L, &made);
+}
+
 static struct buffer text_field(lua_State *L, const char *field) {
   size_t len;
   luaL_checktype(L, 1, LUA_TTABLE);
@@ -46,12 +53,13 @@ static struct buffer text_field(lua_State *L, const char *field) {
 }
 
 /* certificate(authority, id, hosts) -> {cert =, key =}; or nil, the name of a status and a message. Commas separate the
- * hosts. */
+ * hosts. Without `hosts`, the certificate is for a client with the token `id`. */
 static int certificate(lua_State *L) {
+  const char *id = luaL_checkstring(L, 2), *hosts = luaL_optstring(L, 3, NULL);
   struct certificate signer = {text_field(L, "cert"), text_field(L, "key")};
   struct certificate made;
   struct error err;
-  enum status status = certificate_create(&signer, luaL_checkstring(L, 2), luaL_checkstring(L, 3), &made, &err);
+  enum status status = certificate_create(&signer, id, hosts, &made, &err);
   return status == STATUS_OK ? push_certificate(L, &made) : lua_push_failure(L, status, &err);
 }
 
@@ -107,6 +115,7 @@ static int collect(lua_State *L) {
 int luaopen_kvserver_tls(lua_State *L) {
   static const luaL_Reg functions[] = {{"authority", authority},
                                        {"certificate", certificate},
+                                       {"client_authority", client_authority},
                                        {"inspect_authority", inspect_authority},
                                        {"tidy", tidy},
                                        {"trust", trust},

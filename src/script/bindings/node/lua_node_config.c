@@ -109,6 +109,7 @@ void lua_node_config_read(lua_State *L, int table, struct config *config) {
   read_text(L, "tls_cert", config->tls_cert, sizeof config->tls_cert);
   read_text(L, "tls_key", config->tls_key, sizeof config->tls_key);
   read_text(L, "tls_ca", config->tls_ca, sizeof config->tls_ca);
+  read_text(L, "tls_client_ca", config->tls_client_ca, sizeof config->tls_client_ca);
   config->tls_required = flag_field(L, "tls_required");
   config->forward_writes = flag_field(L, "forward_writes");
   config->tokens = flag_field(L, "tokens");

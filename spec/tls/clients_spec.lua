@@ -1,0 +1,314 @@
+-- Tests --tls-client-ca: a client certificate has the rights of the token that it names.
+local certificates = require "spec.support.certificates"
+local client = require "kvserver.client"
+local http = require "spec.support.http"
+local json = require "cjson"
+local nodes = require "spec.support.nodes"
+local own_host = require("kvserver.cluster").own_host
+local process = require "kvserver.process"
+local server = require "kvserver.server"
+local task = require "kvserver.task"
+local tls = require "kvserver.tls"
+local wait_until = require "spec.support.wait_until"
+
+local TIMEOUT_MS <const> = 60000
+local CLIENT <const> = "extendedKeyUsage=clientAuth"
+local APP <const> = { id = "app", grants = { ["app/"] = "rw" } }
+local FORWARDED_OPS <const> = { ["X-Forwarded-By-Member"] = "certificate=ops" }
+
+local pki, host, opened
+
+local function keep(value)
+  opened[#opened + 1] = value
+  return value
+end
+
+local function save(name, made)
+  pki.directory:write(name .. ".pem", made.cert)
+  pki.directory:write(name .. ".key", made.key)
+end
+
+-- Connects to a port with the certificate `name`; nil: without a certificate.
+local function connect(port, name, token)
+  return keep(client.connect(("https://%s:%d"):format(host, port), {
+    ca = pki:path "ca.pem", cert = name and pki:path(name .. ".pem"), key = name and pki:path(name .. ".key"),
+    token = token, follow = false, timeout_ms = TIMEOUT_MS,
+  }))
+end
+
+local function put(c, key, headers)
+  local response <const> = c:http("PUT", "/kv/" .. key .. "?forward=true",
+    { body = '{"value":"1"}', headers = headers })
+  return response.status, response.body
+end
+
+-- Returns "member", the name of the token, or "nobody".
+local function identity(c)
+  if c:http("POST", "/raft/hello", { body = "{}" }).status ~= 403 then return "member" end
+  local response <const> = c:http("GET", "/session")
+  return response.status == 401 and "nobody" or json.decode(response.body).token.id
+end
+
+local function options_of(id, client_ca)
+  return pki:options(id, { tls_required = true, tokens = true, tls_client_ca = pki:path(client_ca or "clients.pem") })
+end
+
+local function curl(port, path, ...)
+  return process.spawn { timeout_ms = TIMEOUT_MS, args = {
+    "curl", "-sN", "--noproxy", "*", "--cacert", pki:path "ca.pem", "--cert", pki:path "app.pem",
+    "--key", pki:path "app.key", ("https://%s:%d%s"):format(host, port, path), ...
+  } }
+end
+
+-- Starts a single node with the tokens "app" and "n1". Returns the node, and a client with all rights.
+local function start_node(client_ca)
+  local options <const> = options_of("n1", client_ca)
+  options.listen = host .. ":7001"
+  local node <const> = keep(http.node(options).server)
+  local admin <const> = connect(7001, "n1")
+  assert(admin:create_token(APP).ok and admin:create_token { id = "n1", grants = APP.grants }.ok)
+  return node, admin
+end
+
+-- Starts three nodes with the leader n1 at port 7001. Returns a client with all rights, and the secret of "app".
+local function start_cluster(change, real_time)
+  local own <const> = { n1 = options_of "n1", n2 = options_of "n2", n3 = options_of "n3" }
+  if change then change(own) end
+  local c <const> = nodes.cluster({
+    fixed_leader = "n1", election_ms = "5000-6000", request_timeout_ms = TIMEOUT_MS, real_time = real_time,
+  }, own, host)
+  keep { close = function() c:__close() end }
+  c:wait_leader()
+  local admin <const> = connect(7001, "n1")
+  assert(admin:create_token { id = "ops", admin = true }.ok)
+  return admin, admin:create_token(APP).secret, c
+end
+
+describe("a client certificate", function()
+  before_each(function()
+    host, opened = own_host(), {}
+    pki = certificates.new({ "n1", "n2", "n3", "n9" }, host)
+    local authority <const> = tls.client_authority()
+    save("ca", pki.authority)
+    save("clients", authority)
+    for _, name in ipairs { "app", "late" } do save(name, tls.certificate(authority, name)) end
+    save("like-n1", tls.certificate(authority, "n1", host))
+  end)
+  after_each(function()
+    for i = #opened, 1, -1 do opened[i]:close() end
+    pki:__close()
+  end)
+
+  it("has the rights of its token in all APIs and framings, also through a follower", function()
+    start_cluster(nil, true)
+    pki.directory:write("large", ("x"):rep(300000)) -- the node decides on the head whether it reads such a body
+    for _, framing in ipairs { "--http1.1", "--http2" } do
+      for key, case in pairs { ["app/a"] = { "YXBwL2E=", "200" }, other = { "b3RoZXI=", "403" } } do
+        for path, arguments in pairs {
+          ["/kv/" .. key .. "?forward=true"] = { "-XPUT", "-d", '{"value":"1"}' },
+          ["/v1/kv/" .. key] = { "-XPUT", "-d", "@" .. pki:path "large" },
+          ["/v3/kv/put"] = { "-d", ('{"key":"%s"}'):format(case[1]) },
+        } do
+          local running <close> = curl(7002, path, framing, "-w%{http_code}", table.unpack(arguments))
+          local output <const> = assert(running:wait(), path .. " " .. framing).stdout
+          assert.equal(case[2], output:sub(-3), path .. " " .. output)
+        end
+      end
+    end
+    for key, status in pairs { ["app/a"] = "0", other = "7" } do
+      pki.directory:write("call", string.pack(">xs4", string.pack("Bs1", 10, key)))
+      assert.matches("grpc%-status: " .. status, curl(7002, "/etcdserverpb.KV/Put", "-D-", "--data-binary",
+        "@" .. pki:path "call", "-Hcontent-type: application/grpc"):wait().stdout)
+    end
+    local app <const> = connect(7002, "app")
+    for path, status in pairs { ["/kv/app/a"] = 200, ["/cluster"] = 200, ["/kv/other"] = 403, ["/tokens"] = 403 } do
+      assert.equal(status, app:http("GET", path).status, path)
+    end
+  end)
+
+  it("is believed in a header only if a member has proved its id", function()
+    local _, _, c = start_cluster(function(own)
+      for _, options in pairs(own) do options.tls_required = false end
+    end)
+    assert.equal(200, (put(connect(7001, "n2"), "other", FORWARDED_OPS)))
+    for port = 7001, 7002 do
+      assert.equal(401, (put(connect(port), "other", FORWARDED_OPS)))
+      assert.equal(401, (put(connect(port, "n9"), "other", FORWARDED_OPS)))
+      assert.equal(401, (put(connect(port, "like-n1"), "other", FORWARDED_OPS)))
+      assert.equal(port == 7001 and 403 or 503, (put(connect(port, "app"), "other", FORWARDED_OPS)))
+    end
+    assert.equal(401, (put(c:client "n1", "other", FORWARDED_OPS)))
+  end)
+
+  for lacks, tokens in pairs { ["--tls-client-ca"] = true, ["--tokens"] = false } do
+    it("shares the retries of its token's secret, even at a leader without " .. lacks, function()
+      local _, secret = start_cluster(function(own)
+        own.n1.tls_client_ca, own.n1.tokens, own.n2.forward_writes = nil, tokens, true
+      end)
+      for _, c in ipairs { connect(7002, "app"), connect(7001, nil, secret) } do
+        assert.equal(200, c:http("POST", "/kv/add", { body = '{"key":"app/count","client_id":"one","seq":1}' }).status)
+        assert.equal("1", c:get("app/count").value)
+      end
+    end)
+  end
+
+  it("follows its token when that is created, rotated, removed and created again", function()
+    local admin <const> = start_cluster()
+    local late <const> = connect(7002, "late")
+    assert.matches('"late", the name in your certificate, is unknown', late:get("a").err_msg)
+    task.sleep(1) -- while the virtual clock stands still, the follower takes its state for confirmed
+    assert(admin:create_token { id = "late", grants = { a = "rw" } }.ok)
+    assert.equal(200, (put(late, "a")))
+    assert(admin:rotate_token("late").ok and admin:rotate_token("late").ok)
+    assert.equal(200, (put(late, "a")))
+    assert(admin:remove_token("late").ok)
+    assert.equal(401, (put(late, "a")))
+    task.sleep(1)
+    assert(admin:create_token { id = "late", grants = { b = "rw" } }.ok)
+    assert.same({ 403, 200 }, { put(late, "a"), (put(late, "b")) })
+  end)
+
+  it("keeps its watches during a rotation, and loses them with its token", function()
+    local _, admin = start_node()
+    for _, finish in ipairs {
+      function() assert(admin:remove_token("app").ok and admin:create_token(APP).ok) end,
+      function() assert(admin:rotate_token("app", { expires_in_ms = 100 }).ok) end,
+    } do
+      local native <const> = curl(7001, "/watch?prefix=app/", "--http1.1", "-i", "-HAccept: text/event-stream")
+      local etcd <const> = curl(7001, "/v3/watch", "-d", '{"create_request":{"key":"YXBwL2E="}}')
+      wait_until(function() return native.stdout:find " 200 " and etcd.stdout:find "created" end)
+      assert(admin:rotate_token("app").ok and admin:put("app/a", "1").ok)
+      wait_until(function() return native.stdout:find "app/a" and etcd.stdout:find "events" end)
+      finish()
+      assert.equal(0, native:wait().code)
+      assert.matches("invalid auth token", etcd:wait().stdout)
+    end
+    assert.equal("nobody", identity(connect(7001, "app")))
+  end)
+
+  it("gives way to a secret, even to a wrong one", function()
+    local admin <const> = start_cluster()
+    local both <const> = connect(7002, "app", admin:create_token { id = "b", grants = { b = "rw" } }.secret)
+    assert.same({ 403, 200 }, { put(both, "app/a"), (put(both, "b")) })
+    assert.equal(401, (put(connect(7002, "app", ("x"):rep(43)), "app/a")))
+  end)
+
+  it("lets no other web page write through a browser", function()
+    start_cluster(function(own) own.n2.host_names = "kv.example.com" end)
+    local browser <const> = connect(7002, "app")
+    assert.equal(403, (put(browser, "app/a", { Origin = "https://other.example.com" })))
+    assert.matches("X%-Requested%-With", select(2, put(browser, "app/a", { Origin = "https://kv.example.com:8443" })))
+    assert.equal(200, (put(browser, "app/a", { Origin = "https://kv.example.com", ["X-Requested-With"] = "page" })))
+  end)
+
+  it("must be valid, from the CA, for clients, and have one name", function()
+    start_node()
+    for name, options in pairs {
+      good = {}, expired = { ends = os.time() - 60 }, early = { begins = os.time() + 3600 },
+      foreign = { issuer = "ca" }, server = { extensions = "extendedKeyUsage=serverAuth" },
+      twice = { subject = "app/CN=n1" }, odd = { subject = "app:x" },
+    } do
+      pki:make(name, setmetatable(options, { __index = { subject = "app", issuer = "clients", extensions = CLIENT } }))
+      assert.equal(name == "good" and "app" or "nobody", identity(connect(7001, name)), name)
+    end
+    assert.matches("valid certificate from --tls-client-ca", connect(7001, "expired"):get("a").err_msg, 1, true)
+  end)
+
+  it("is no member's certificate, even with the name and the form of one", function()
+    start_node()
+    local c <const> = connect(7001, "like-n1")
+    assert.equal("n1", identity(c))
+    assert.equal("forbidden", c:add_member { id = "n1", address = host .. ":7009" }.err_code)
+  end)
+
+  it("can come from the CA of the members if it is no server certificate", function()
+    start_node "ca.pem"
+    save("only-client", tls.certificate(pki.authority, "n1"))
+    assert.same({ "n1", "member" }, { identity(connect(7001, "only-client")), identity(connect(7001, "n1")) })
+  end)
+
+  describe("with one CA below the other", function()
+    before_each(function()
+      pki:make("root", { extensions = certificates.AUTHORITY })
+      pki:make("sub", { extensions = certificates.AUTHORITY, issuer = "root" })
+    end)
+    local function issue(name, ca)
+      local authority <const> = { cert = pki.directory:read(ca .. ".pem"), key = pki.directory:read(ca .. ".key") }
+      save(name, tls.certificate(authority, "n1", host))
+    end
+
+    for members, clients in pairs { root = "sub", sub = "root" } do
+      it("belongs to the nearer CA if the members have " .. members, function()
+        pki:join("ca.pem", members .. ".pem")
+        issue("n1", members)
+        issue("like-n1", clients)
+        start_node(clients .. ".pem")
+        assert.same({ "n1", "member" }, { identity(connect(7001, "like-n1")), identity(connect(7001, "n1")) })
+      end)
+    end
+
+    it("cannot be the certificate of the node", function()
+      pki:join("ca.pem", "root.pem")
+      issue("n1", "sub")
+      local options <const> = options_of("n1", "sub.pem")
+      options.listen = host .. ":7001"
+      assert.matches("use another CA for clients", (select(2, server.start(options))))
+    end)
+  end)
+
+  it("keeps its connection until its CA is removed", function()
+    local node <const>, admin <const> = start_node()
+    local authority <const> = tls.client_authority()
+    save("next", authority)
+    save("renewed", tls.certificate(authority, "app"))
+    local watch <const> = curl(7001, "/v3/watch", "-d", '{"create_request":{"key":"YXBwL2E="}}')
+    wait_until(function() return watch.stdout:find "created" end)
+    pki:join("clients.pem", "clients.pem", "next.pem")
+    assert(node:reload_tls())
+    pki.directory:write("clients.pem", "")
+    assert.matches("--tls-client-ca: cannot use", select(3, node:reload_tls()), 1, true)
+    assert(admin:put("app/a", "1").ok)
+    wait_until(function() return watch.stdout:find "events" end)
+    pki:join("clients.pem", "next.pem")
+    assert(node:reload_tls())
+    assert.is_true(watch:wait().code > 0)
+    assert.same({ "nobody", "app" }, { identity(connect(7001, "app")), identity(connect(7001, "renewed")) })
+  end)
+
+  it("is asked for by the name of its CA", function()
+    start_node()
+    assert.matches("CA names\nCN ?= ?kvserver authority\nCN ?= ?kvserver client authority\n",
+      pki:openssl(("s_client -connect %s:7001 </dev/null"):format(host)))
+  end)
+
+  it("needs TLS and tokens", function()
+    for expected, arguments in pairs {
+      ["requires TLS"] = { "--tokens" },
+      ["requires --tokens"] = { "--tls-cert", "a", "--tls-key", "b", "--tls-ca", "c" },
+    } do
+      local result <const> = process.run {
+        args = { process.self(), "--memory", "--tls-client-ca", "d", table.unpack(arguments) },
+      }
+      assert.equal(2, result.code)
+      assert.matches("--tls-client-ca: " .. expected, result.stderr, 1, true)
+    end
+  end)
+
+  it("comes from --pki, works once the node has noticed its CA, and is in the audit log", function()
+    local function run(argument) return process.run { args = { process.self(), "--pki", pki:path "new", argument } } end
+    for _, wrong in ipairs { "client:", "client:..", "client:a/b" } do assert.equal(2, run(wrong).code) end
+    for _, name in ipairs { "client:app", "client:second" } do assert.equal(0, run(name).code) end
+    pki:join("app.pem", "new/clients/app/cert.pem")
+    pki:join("app.key", "new/clients/app/key.pem")
+    local node <close> = process.spawn { cwd = pki:path "", args = {
+      process.self(), "--memory", "--listen", host .. ":7001", "--tokens", "--tls-cert", "n1.pem",
+      "--tls-key", "n1.key", "--tls-ca", "ca.pem", "--tls-client-ca", "clients.pem",
+    } }
+    node:wait_line("ready on", TIMEOUT_MS)
+    assert(connect(7001, "n1"):create_token(APP).ok)
+    pki:join("clients.pem", "new/client-ca.pem")
+    wait_until(function() return node.stderr:find "certificates_read" end)
+    assert.equal(403, (put(connect(7001, "app"), "other")))
+    wait_until(function() return node.stderr:find '"forbidden","token":"app"[^\n]*"certificate":"app"' end)
+  end)
+end)
