@@ -77,6 +77,7 @@ local rows <const> = {
   { "script/bindings", { "base", "types/members.h", "distributedkv/consensus.h", "script/vm" } },
   { "script/bindings/parts", {
     "base", "types", "http", "kvsm", "kvsm/map", "raft/storage/storage.h", "ui", "script/vm", "script/bindings",
+    "httpapi/etcd/etcd.h", "httpapi/etcd/wire",
   } },
   { "script/bindings/io", {
     "base", "types", "http", "tls", "io", "http/client", "http/server", "httpapi/access/site.h", "script/vm",
@@ -131,7 +132,7 @@ local outside <const> = {
   { header = "^openssl/", allowed = { "^tls/" } },
   { header = "^zlib%.h$", allowed = { "^ui/ui%.c$", "^server/backup_file%.c$" } },
   { header = "^llhttp%.h$", allowed = { "^http/parser%.c$" } },
-  { header = "^nghttp2/", allowed = { "^http/h2/" } },
+  { header = "^nghttp2/", allowed = { "^http/h2/", "^script/bindings/parts/lua_http2%.c$" } },
   { header = "^xxhash%.h$", allowed = { "^base/hash%.c$" } },
   { header = "^luv/", allowed = { "^script/vm/luv_bridge%.c$" } },
   { header = "^histedit%.h$", allowed = { "^script/terminal/line_editor%.c$" } },

@@ -7,7 +7,15 @@
 #ifndef KV_HTTPAPI_ETCD_ETCD_H
 #define KV_HTTPAPI_ETCD_ETCD_H
 
+#include "httpapi/etcd/wire/messages.h"
 #include "httpapi/request/api.h"
+
+/* route.details of a call. */
+struct etcd_call {
+  struct bytes grpc_path; /* for a route with a parameter: the beginning of the path */
+  enum message_type request;
+  enum message_type response;
+};
 
 extern const struct dialect etcd_dialect;
 extern const struct route_table etcd_routes;

@@ -15,13 +15,6 @@
 #define ETCD_TEXT      "etcdserver: "
 #define ETCD_NO_MEMORY "the reads of this node need too much memory; ask for fewer keys, or try again later"
 
-/* route.details of a call. */
-struct etcd_call {
-  struct bytes grpc_path; /* for a route with a parameter: the beginning of the path */
-  enum message_type request;
-  enum message_type response;
-};
-
 /* The state of the dialect. */
 struct etcd {
   /* The message of the request whose route is running. With HTTP_INPUT_STREAM: the messages of a JSON body, each with

@@ -13,6 +13,8 @@ int luaopen_kvserver_types(lua_State *L);      /* base64, UTF-8, commands */
 int luaopen_kvserver_jsonreader(lua_State *L); /* reads large JSON files value by value */
 int luaopen_kvserver_kvsm(lua_State *L);       /* the state machine */
 int luaopen_kvserver_http(lua_State *L);       /* the HTTP parser, and a connection without a socket */
+int luaopen_kvserver_http2(lua_State *L);      /* an HTTP/2 session without a socket */
+int luaopen_kvserver_etcdwire(lua_State *L);   /* etcd's messages in protobuf */
 int luaopen_kvserver_httpclient(lua_State *L); /* HTTP client; a request blocks only the calling task */
 int luaopen_kvserver_httpserver(lua_State *L); /* HTTP server; a Lua program answers the requests */
 int luaopen_kvserver_server(lua_State *L);     /* a node in this process */
