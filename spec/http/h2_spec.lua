@@ -130,6 +130,17 @@ describe("a connection in HTTP/2", function()
     assert.truthy(c:send(get(9999)).requests["/9999"])
   end)
 
+  it("is throttled for a second after a flood of resets or of useless frames", function()
+    local function reset(id) return get(id) .. frames.reset(id) end
+    local function useless() return frames.window(0, 1) end
+    for _, case in ipairs { { reset, 2048, false }, { reset, 2049, true }, { useless, 8000, false },
+      { useless, 8200, true } } do
+      local c <close> = open():send(many(case[2], case[1]))
+      assert.equal(case[3], c:at(999).connection:throttled())
+      assert.is_false(c:at(1000).connection:throttled())
+    end
+  end)
+
   it("resets only the stream whose response fails", function()
     local c <close> = open():send(get(1) .. get(3))
     c.exchanges["/1"]:stream(200, "text/plain", "", { next = function() return "", "failed" end })

@@ -566,6 +566,14 @@ describe("a node to which openssl connects", function()
     assert.same({ "TLSv1.2", "ECDHE-ECDSA-AES128-GCM-SHA256" }, { connect_with "-tls1_2" })
   end)
 
+  it("prefers HTTP/2, and accepts a client that offers no protocol of the node", function()
+    for offered, chosen in pairs { ["http/1.1,h2"] = "h2", ["http/1.1"] = "http/1.1", other = false } do
+      local args <const> = { "openssl", "s_client", "-alpn", offered, "-port", tostring(node:port()) }
+      local result <const> = process.run { args = args }
+      assert.same({ 0, chosen }, { result.code, result.stdout:match "ALPN protocol: (%S+)" or false })
+    end
+  end)
+
   it("refuses older versions and all weaker ciphers", function()
     for _, options in ipairs {
       "-tls1 -cipher ALL:@SECLEVEL=0", "-tls1_1 -cipher ALL:@SECLEVEL=0",

@@ -478,6 +478,12 @@ static int wants_resume(lua_State *L) {
   return 1;
 }
 
+static int is_throttled(lua_State *L) {
+  const struct lua_connection *connection = check_connection(L);
+  lua_pushboolean(L, http_connection_is_throttled(connection->connection, connection->now_ms));
+  return 1;
+}
+
 static int has_failed(lua_State *L) {
   lua_pushboolean(L, http_connection_failed(check_connection(L)->connection));
   return 1;
@@ -530,6 +536,7 @@ static const luaL_Reg connection_methods[] = {{"feed", feed},
                                               {"output", output},
                                               {"wants_input", wants_input},
                                               {"wants_resume", wants_resume},
+                                              {"throttled", is_throttled},
                                               {"failed", has_failed},
                                               {"finished", is_finished},
                                               {"deadline", deadline},
