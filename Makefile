@@ -312,7 +312,7 @@ test-proxies: deps-proxies
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-proxies.xml ARGS="spec/proxies/through_proxies.lua $(ARGS)"
 
 # Debian does not have these programs. The specs of each run only if it is on PATH.
-OTHER_CLIENTS := consul tofu traefik vault
+OTHER_CLIENTS := consul kube-apiserver tofu traefik vault
 SKIPPED_CLIENTS = $(foreach name,$(OTHER_CLIENTS),$(if $(shell command -v $(name)),,spec/clients/$(name)_client.lua))
 test-clients: deps-clients
 	+@$(AGAIN) all

@@ -233,7 +233,7 @@ end
 
 --- Starts three nodes.
 -- @tparam[opt] table options `secure`: a prefix. The nodes then require TLS and tokens, and the field `token` has a
--- token for this prefix
+-- token for this prefix. `certificate`: the name of this token, which then also has a certificate in certs/clients/
 -- @treturn table the site, a `<close>` value with the fields `host`, `address` (of n1), `nodes` (see kvserver.cluster),
 -- `client` (of n1, with all rights), `env` (the variables of programs) and `home` (their directory)
 function M.site(options)
@@ -247,13 +247,15 @@ function M.site(options)
     PATH = os.getenv "PATH", HOME = self.home.path, LC_ALL = "C.UTF-8", CONSUL_HTTP_ADDR = self.address,
     CHECKPOINT_DISABLE = "1", -- the update check of HashiCorp's programs
   }
+  local certified <const> = options and options.certificate
+  if certified then self:run { process.self(), "--pki", "certs", "client:" .. certified } end
   self.nodes = cluster.start {
     host = host, data = self.data.path, idle = true,
     access = pki and { ca = pki:path "ca.pem" },
     options = function(id)
       local list <const> = pki and {
         "--tls-required", "--tokens", "--tls-cert", pki:path(id .. ".pem"), "--tls-key", pki:path(id .. ".key"),
-        "--tls-ca", pki:path "ca.pem",
+        "--tls-ca", pki:path "ca.pem", certified and ("--tls-client-ca=%s/certs/client-ca.pem"):format(self.home.path),
       } or {}
       -- Long timeouts tolerate a busy machine. n1 waits longer than the others, so that it rarely becomes the leader.
       local election <const> = id == "n1" and "2500-3000" or "1000-1500"
@@ -268,7 +270,7 @@ function M.site(options)
       return (node:readyz() or {}).ok
     end)
     self.nodes.access.token = create_token(self, "spec", "admin = true")
-    self:create_token("program", prefix)
+    self:create_token(certified or "program", prefix)
     self:run { "install", "-D", pki:path "ca.pem", "certs/ca.pem" }
   end
   self.client = self.nodes:client("n1", { retry_ms = M.TIMEOUT_MS })
