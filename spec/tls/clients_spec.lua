@@ -63,19 +63,19 @@ end
 -- Starts a single node with the tokens "app" and "n1". Returns the node, and a client with all rights.
 local function start_node(client_ca)
   local options <const> = options_of("n1", client_ca)
-  options.listen = host .. ":7001"
+  options.listen, options.heartbeat_ms, options.election_ms = host .. ":7001", 10, "40-50"
   local node <const> = keep(http.node(options).server)
   local admin <const> = connect(7001, "n1")
   assert(admin:create_token(APP).ok and admin:create_token { id = "n1", grants = APP.grants }.ok)
   return node, admin
 end
 
--- Starts three nodes with the leader n1 at port 7001. Returns a client with all rights, and the secret of "app".
-local function start_cluster(change, real_time)
+-- Starts three nodes with the leader n1 at port 7001. Returns an admin, the secret of "app", and the cluster.
+local function start_cluster(change)
   local own <const> = { n1 = options_of "n1", n2 = options_of "n2", n3 = options_of "n3" }
   if change then change(own) end
   local c <const> = nodes.cluster({
-    fixed_leader = "n1", election_ms = "5000-6000", request_timeout_ms = TIMEOUT_MS, real_time = real_time,
+    fixed_leader = "n1", election_ms = "5000-6000", request_timeout_ms = TIMEOUT_MS, heartbeat_ms = 500,
   }, own, host)
   keep { close = function() c:__close() end }
   c:wait_leader()
@@ -100,7 +100,7 @@ describe("a client certificate", function()
   end)
 
   it("has the rights of its token in all APIs and framings, also through a follower", function()
-    start_cluster(nil, true)
+    start_cluster()
     pki.directory:write("large", ("x"):rep(300000)) -- the node decides on the head whether it reads such a body
     for _, framing in ipairs { "--http1.1", "--http2" } do
       for key, case in pairs { ["app/a"] = { "YXBwL2E=", "200" }, other = { "b3RoZXI=", "403" } } do
@@ -184,6 +184,18 @@ describe("a client certificate", function()
       assert.matches("invalid auth token", etcd:wait().stdout)
     end
     assert.equal("nobody", identity(connect(7001, "app")))
+  end)
+
+  it("shares the limit of connections with its token's secret", function()
+    local _, secret = start_cluster(function(own) own.n1.max_connections, own.n1.tls_required = 80, false end)
+    local count = 0
+    repeat
+      count = count + 1
+      local connection <const> = http.connect_from("127.0.0." .. 1 + count, 7001, host)
+      keep(connection.socket)
+      connection:send(http.request("GET /session", nil, { "X-Token: " .. secret }))
+    until connection:receive().status ~= 200
+    assert.matches("this token has too many connections", select(2, put(connect(7001, "app"), "app/a")))
   end)
 
   it("gives way to a secret, even to a wrong one", function()
