@@ -9,6 +9,7 @@ local process = require "kvserver.process"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local tls = require "kvserver.tls"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local TIMEOUT_MS <const> = 60000
@@ -63,7 +64,7 @@ end
 -- Starts a single node with the tokens "app" and "n1". Returns the node, and a client with all rights.
 local function start_node(client_ca)
   local options <const> = options_of("n1", client_ca)
-  options.listen, options.heartbeat_ms, options.election_ms = host .. ":7001", 10, "40-50"
+  options.listen = host .. ":7001"
   local node <const> = keep(http.node(options).server)
   local admin <const> = connect(7001, "n1")
   assert(admin:create_token(APP).ok and admin:create_token { id = "n1", grants = APP.grants }.ok)
@@ -74,9 +75,7 @@ end
 local function start_cluster(change)
   local own <const> = { n1 = options_of "n1", n2 = options_of "n2", n3 = options_of "n3" }
   if change then change(own) end
-  local c <const> = nodes.cluster({
-    fixed_leader = "n1", election_ms = "5000-6000", request_timeout_ms = TIMEOUT_MS, heartbeat_ms = 500,
-  }, own, host)
+  local c <const> = nodes.cluster({ fixed_leader = "n1", request_timeout_ms = TIMEOUT_MS }, own, host)
   keep { close = function() c:__close() end }
   c:wait_leader()
   local admin <const> = connect(7001, "n1")
@@ -86,7 +85,7 @@ end
 
 describe("a client certificate", function()
   before_each(function()
-    host, opened = own_host(), {}
+    host, opened = own_host(), { virtual_time.start() }
     pki = certificates.new({ "n1", "n2", "n3", "n9" }, host)
     local authority <const> = tls.client_authority()
     save("ca", pki.authority)

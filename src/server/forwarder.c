@@ -255,11 +255,8 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   buffer_append_format(&forwarder->headers, FORWARDED_HEADER ": %s\r\n", receiver != NULL ? config->id : "1");
   buffer_append_format(&forwarder->headers, CLIENT_ADDRESS_HEADER ": %s\r\n", address);
   const char *name = http_exchange_client_name(exchange);
-  size_t added = ADDED_HEADERS;
-  if (name[0] != '\0') {
-    buffer_append_format(&forwarder->headers, FORWARDED_HEADER ": " FORWARDED_NAME "%s\r\n", name);
-    added++;
-  }
+  size_t added = ADDED_HEADERS + (name[0] != '\0' ? 1U : 0U);
+  if (name[0] != '\0') buffer_append_format(&forwarder->headers, FORWARDED_HEADER ": " FORWARDED_NAME "%s\r\n", name);
   /* Refuses an oversized request head. The member would reject it by closing the connection, which other clients
    * share. */
   if (append_headers(request, &forwarder->headers) + added > HTTP_HEADERS_MAX ||
