@@ -1,19 +1,23 @@
 -- Clients write, read, watch and lock through etcd's API at any node, while faults of every kind happen. They also
--- write the same keys through the native API and Consul's. The scenario would fail if:
+-- write the same keys through the native API and Consul's. For each action, a client chooses between JSON over HTTP/1.1
+-- and gRPC over shared HTTP/2 connections. The scenario would fail if:
 --
 --   * the history were not linearizable, or a response differed from that of etcd/model.lua
 --   * a read at an old revision were not exact
 --   * a watch missed or repeated a change, split a revision, or had a wrong previous value or version
 --   * a progress notification overtook an event
 --   * etcd's lock recipe had two holders
+--   * a node broke the framing, left a stream waiting, or executed a stream that its GOAWAY has refused
 --
 --     kvserver --script scenarios/etcd.lua --seeds 1..2000
 local kv = require "kvserver.scenario"
 local sim = require "kvserver.sim"
 
 local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "etcd/"
+local channels <const> = dofile(PARTS .. "channel.lua")
 local clients <const> = dofile(PARTS .. "client.lua")
 local gateway <const> = dofile(PARTS .. "gateway.lua")
+local grpc <const> = dofile(PARTS .. "grpc.lua")
 local locks <const> = dofile(PARTS .. "lock.lua")
 local model <const> = dofile(PARTS .. "model.lua")
 local rules <const> = assert(loadfile(PARTS .. "rules.lua"))(model)
@@ -29,7 +33,9 @@ local CASES <const> = {
   "write", "write without a response", "end of a lease", "deletion in parts", "read in a write", "sorted range",
   "old read", "old page", "native old read", "compacted read", "prev_kv", "native previous", "compacted watch",
   "resumed watch", "progress after catching up", "periodic progress", "lock after waiting", "lock after an expiry",
-  "watch until the end", "installed snapshot",
+  "watch until the end", "installed snapshot", "canceled watch", "watch on a running stream", "large value",
+  "many streams", "full window", "overlapping renewals", "canceled call", "deadline at the node", "refused stream",
+  "response after GOAWAY", "other API over HTTP/2",
 }
 
 local function draw_config(seed)
@@ -92,7 +98,10 @@ local function watch_once(client, run)
     end
     requests[id] = { create_request = request }
   end
-  if math.random(8) == 1 then table.insert(requests, { cancel_request = { watch_id = math.random(#requests) } }) end
+  if math.random(4) == 1 then
+    local id <const> = math.random(#requests)
+    table.insert(requests, math.random(id, #requests) + 1, { cancel_request = { watch_id = id } })
+  end
   if math.random(3) > 1 then table.insert(requests, { progress_request = {} }) end
   local until_ms <const> = kv.now() + math.random(math.random(3000))
   client:move()
@@ -103,7 +112,7 @@ local function watch_once(client, run)
       client.judge:saw("watch until the end", watch.due)
     end
     return run.due
-  end)
+  end, not is_last)
 end
 
 -- Watches what rarely happens, so that the node has reason to report progress by itself.
@@ -112,11 +121,23 @@ local function watch_idly(client)
   client:watch({ { create_request = request } }, function() return false end)
 end
 
+-- Stops a node cleanly while puts are on their way to it, so that its GOAWAY divides them.
+local function restart_under_load(client)
+  local node <const> = client.node
+  local puts <const> = kv.spawn(function() workload.put_together(client, 0.3) end)
+  client:sleep(1 + math.random())
+  node:restart()
+  puts:join()
+end
+
 local OPTIONS <const> = { worlds = { "sim" }, sim = draw_config, timeout = "3m" }
 
 kv.scenario("etcd's calls, watches and locks keep their rules under random faults", OPTIONS, function(c)
   local judge <const>, lock <const>, run <const>, started <const> = rules.new(c), locks.new(), {}, {}
-  local operator <const> = clients.new(c, judge, gateway, "operator")
+  local function new_grpc(window, is_slow) return grpc.new(channels.new(c.world, judge, window), is_slow) end
+  local wide <const>, narrow <const> = new_grpc(1 << math.random(14, 20)), new_grpc(math.random(100, 2000), true)
+  local transports <const> = { gateway, wide, wide, narrow }
+  local operator <const> = clients.new(c, judge, wide, "operator")
   -- The clients act on a common beat, so that few requests are enough for many of them to overlap.
   local function start(role, count, act)
     for number = 1, count do
@@ -124,6 +145,8 @@ kv.scenario("etcd's calls, watches and locks keep their rules under random fault
       started[#started + 1] = client
       kv.spawn(function()
         while not client.is_over do
+          local must_keep_up <const> = run.is_calm or act == keep_chronicle
+          client.transport = transports[math.random(#transports - (must_keep_up and 1 or 0))]
           act(client, run)
           if math.random(3) > 1 then client:sleep(BEAT_MS - kv.now() % BEAT_MS + 10 * math.random()) end
         end
@@ -137,6 +160,8 @@ kv.scenario("etcd's calls, watches and locks keep their rules under random fault
   start("watcher", WATCHERS, watch_once)
   start("idler", 1, watch_idly)
 
+  operator:sleep(BEAT_MS)
+  restart_under_load(operator)
   local nemesis <const> = c:nemesis { mixed = { every = (400 << math.random(0, 2)) .. "ms" } }
   operator:sleep(FAULTS_MS)
   nemesis:stop()
@@ -145,9 +170,15 @@ kv.scenario("etcd's calls, watches and locks keep their rules under random fault
   for _, client in ipairs(started) do client.is_over = true end
   local due <const> = insist(operator, "Put", { key = "owner", value = "nobody" }).header.revision
   for _, node in ipairs(c:nodes()) do
-    operator.node = node
+    operator.node, operator.transport = node, transports[math.random(#transports - 1)]
     insist(operator, "Range", { key = "\0", range_end = "\0" })
   end
+  -- A stream that waits forever looks like a fault, so flow control is also tried without faults.
+  operator.transport = narrow
+  insist(operator, "Txn", {
+    compare = { { key = "owner", target = "VALUE", result = "NOT_EQUAL", value = workload.draw_large_text() } },
+    success = { { request_range = { key = "key/", range_end = "key0" } } },
+  })
   operator:sleep(CALM_MS)
   run.due = due
   operator:sleep(BEAT_MS)

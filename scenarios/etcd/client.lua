@@ -10,6 +10,7 @@ local M = {}
 
 local REQUEST_MS <const> = 1500
 local POLL_MS <const> = 100
+local TEXT_BYTES_MAX <const> = 4000 -- of a request in the history
 local STEPS <const> = { Range = "range", Put = "put", DeleteRange = "delete_range" }
 local PROGRESS_ID <const> = -1
 local COMPACTED <const> = "etcdserver: mvcc: required revision has been compacted"
@@ -20,7 +21,7 @@ local OUTCOMES <const> = {
   connect = "fail", closed = "unknown", timeout = "unknown", ["etcdserver: request timed out"] = "unknown",
   [COMPACTED] = "fail", [FUTURE] = "fail", ["etcdserver: key not found"] = "fail",
   ["etcdserver: requested lease not found"] = "fail", ["etcdserver: mvcc: database space exceeded"] = "fail",
-  ["etcdserver: too many requests"] = "fail",
+  ["etcdserver: too many requests"] = "fail", refused = "fail",
 }
 
 local Client = {}
@@ -29,9 +30,9 @@ Client.__index = Client
 --- Creates a client.
 -- @tparam table c the cluster
 -- @tparam table judge see rules.lua
--- @tparam table transport a module with the functions `call` and `watch` of gateway.lua
+-- @tparam table transport gateway.lua, or one of grpc.lua
 -- @tparam string name
--- @treturn table the client. Its requests go to the node in its field `node`
+-- @treturn table the client. Its requests use its fields `node` and `transport`
 function M.new(c, judge, transport, name)
   local self <const> = setmetatable({ c = c, judge = judge, transport = transport, name = name }, Client)
   self:move()
@@ -52,8 +53,8 @@ end
 
 local function begin(self, text, txn, is_read)
   return self.c.history:begin {
-    client = self.name, kind = "request", node = self.node.id, request = text, txn = txn, is_read = is_read,
-    floor = self.judge.revision,
+    client = self.name, kind = "request", node = self.node.id, request = text:sub(1, TEXT_BYTES_MAX), txn = txn,
+    is_read = is_read, floor = self.judge.revision,
   }
 end
 
@@ -100,11 +101,26 @@ function Client:call(method, request)
   return response, op
 end
 
-local function dispatch(judge, op, requests, watches, response)
+--- Sends calls to one node without waiting for their responses, and then waits for all of them.
+-- @tparam string method
+-- @tparam table requests
+-- @tparam number gap_ms the time between two calls
+function Client:call_together(method, requests, gap_ms)
+  local tasks <const> = {}
+  for i, request in ipairs(requests) do
+    local sender <const> = M.new(self.c, self.judge, self.transport, self.name .. "." .. i)
+    sender.node = self.node
+    tasks[i] = kv.spawn(function() sender:call(method, request) end)
+    self:sleep(gap_ms)
+  end
+  for _, task in ipairs(tasks) do task:join() end
+end
+
+local function dispatch(judge, op, creations, watches, response)
   local id <const>, revision <const> = response.watch_id or 0, response.header.revision
   local watch <const> = watches[id]
   if response.created then
-    local request <const> = requests[#watches + 1].create_request
+    local request <const> = creations[#watches + 1]
     judge:require(id == request.watch_id and not response.canceled, "answers", op, "watch %d is not created: %s",
       request.watch_id, response.cancel_reason)
     judge:answered(op, revision, false)
@@ -118,7 +134,7 @@ local function dispatch(judge, op, requests, watches, response)
     judge:require(watch and response.canceled, "watch", op, "a response is for watch %d, which does not exist", id)
   elseif response.canceled then
     watch.is_canceled, watch.is_compacted = true, response.compact_revision ~= nil
-    judge:saw("compacted watch", watch.is_compacted)
+    judge:saw(watch.is_compacted and "compacted watch" or "canceled watch", true)
   elseif response.events then
     judge:notified(watch, response.events)
   else
@@ -128,20 +144,27 @@ local function dispatch(judge, op, requests, watches, response)
 end
 
 --- Runs a stream of watches until it ends, or until a condition holds.
--- @tparam table requests the WatchRequests. The first ones create watches, and get their position as watch_id
+-- @tparam table requests the WatchRequests. The watches get the watch_id 1, 2 and so on
 -- @tparam function is_done gets the list of the created watches (see Judge:created). These have the additional fields
 -- `is_canceled` and `is_compacted`
+-- @tparam[opt] boolean is_gradual whether some requests follow on the running stream, if the transport allows that
 -- @treturn table this list
-function Client:watch(requests, is_done)
-  for id, request in ipairs(requests) do
-    if request.create_request then request.create_request.watch_id = id end
-  end
+function Client:watch(requests, is_done, is_gradual)
+  local creations <const> = {}
+  for _, request in ipairs(requests) do creations[#creations + 1] = request.create_request end
+  for id, request in ipairs(creations) do request.watch_id = id end
+  local sent = is_gradual and self.transport.is_duplex and math.random(#requests) or #requests
   local op <const>, watches <const> = begin(self, "Watch " .. json.encode(requests)), {}
-  local stream <close> = self.transport.watch(self.node, requests, math.random(2) == 1)
+  local stream <close> = self.transport.watch(self.node, { table.unpack(requests, 1, sent) }, math.random(2) == 1)
   repeat
     self:sleep(POLL_MS - kv.now() % POLL_MS) -- the simulation stops only once for all streams
     local responses <const>, is_open <const> = stream:read()
-    for _, response in ipairs(responses) do dispatch(self.judge, op, requests, watches, response) end
+    for _, response in ipairs(responses) do dispatch(self.judge, op, creations, watches, response) end
+    while sent < #requests and math.random(2) == 1 do
+      sent = sent + 1
+      stream:send(requests[sent])
+      self.judge:saw("watch on a running stream", is_open and watches[1] and requests[sent].create_request)
+    end
   until not is_open or is_done(watches) or not watches[1] and kv.now() > op.called + REQUEST_MS
   finish(self, op, watches[1] and "ok" or "fail", #watches .. " watches")
   return watches
@@ -152,10 +175,11 @@ end
 -- Returns the decoded body of a response that is no error, the operation, and the response.
 local function send(self, method, target, body, step)
   local op <const> = begin(self, method .. " " .. target, step and { success = { step } }, method == "GET")
-  local response <const>, why <const> = self.node:http(method, target, { body = body, timeout_ms = REQUEST_MS })
+  local response <const>, why <const> = self.transport.http(self.node, method, target,
+    { body = body, timeout_ms = REQUEST_MS })
   local status <const> = response and response.status
   local is_ok <const> = status == 200 or status == 404
-  finish(self, op, is_ok and "ok" or why == "connect" and "fail" or "unknown", why or tostring(status))
+  finish(self, op, is_ok and "ok" or OUTCOMES[why] or "unknown", why or tostring(status))
   self.judge:require(status ~= 400, "answers", op, "a valid request gets %s", status and response.body)
   return is_ok and json.decode(response.body), op, response
 end

@@ -78,6 +78,14 @@ function M.call(node, method, request, timeout_ms)
   return M.decode(response.body)
 end
 
+--- Sends a request of another API.
+-- @param node
+-- @param ... the arguments of `n:http`
+-- @return its results
+function M.http(node, ...)
+  return node:http(...)
+end
+
 local Stream = {}
 Stream.__index = Stream
 

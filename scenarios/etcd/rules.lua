@@ -21,6 +21,7 @@ local GUARANTEES <const> = {
   ["old revision"] = "A read at an old revision is exact, or fails as compacted.",
   ["watch"] = "A watch gets each change once and in order, with its previous value, and each revision in one piece.",
   ["early progress"] = "A watch has got all its events up to the revision of a progress notification.",
+  ["framing"] = "A node keeps the rules of HTTP/2 and gRPC.",
   ["two holders"] = "A lock has at most one holder.",
 }
 local NONE <const> = {}

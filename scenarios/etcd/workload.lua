@@ -33,6 +33,12 @@ local function new_value(client)
   return client.values .. client.name .. (one_in(10) and ("."):rep(math.random(700)) or "")
 end
 
+--- Draws a text that exceeds the node's window for a stream of HTTP/2, and sometimes the initial window of RFC 9113.
+-- @treturn string
+function M.draw_large_text()
+  return ("0123456789-"):rep(one_in(4) and math.random(6000, 8000) or math.random(1500, 2000))
+end
+
 local function past_revision(client)
   return math.max(1, client.judge.revision - math.random(0, draw { 3, 12, 50 }))
 end
@@ -136,6 +142,34 @@ local function overflow(client)
   client:call("DeleteRange", { key = bulk_key(1), range_end = bulk_key(3) })
 end
 
+-- The value does not stay, because it would make most reads expensive.
+local function put_large(client)
+  if client.c.world.config.options.watch_history_bytes then return end
+  local value <const> = new_value(client) .. M.draw_large_text()
+  if one_in(3) then
+    client:write(draw { "native", "consul" }, "ample", value)
+  else
+    client:call("Put", { key = "ample", value = value })
+  end
+  client.judge:saw("large value", (client:call("DeleteRange", { key = "ample", prev_kv = true }) or {}).prev_kvs)
+end
+
+--- Lets a client send many puts that overlap.
+-- @tparam table client
+-- @tparam[opt=0] number gap_ms the time between two puts
+function M.put_together(client, gap_ms)
+  local requests <const> = {}
+  for i = 1, math.random(6, 12) do requests[i] = draw_put(client, bulk_key(math.random(20))) end
+  client:call_together("Put", requests, gap_ms or 0)
+end
+
+-- Most of these leases do not exist.
+local function renew_together(client)
+  local requests <const> = {}
+  for i = 1, math.random(2, 5) do requests[i] = { ID = one_in(3) and client.lease or draw { 0, -i, i } } end
+  client:call_together("LeaseKeepAlive", requests, math.random(0, 1))
+end
+
 local function fill(client)
   local steps <const>, lease <const> = {}, one_in(3) and client.lease
   for i = 1, client.c.world.config.part_items + math.random(12) do
@@ -189,7 +223,8 @@ end
 local ACTIONS <const> = {} -- each action as often as its weight says
 for _, row in ipairs {
   { put, 12 }, { delete, 4 }, { transact, 14 }, { fill, 3 }, { read, 20 }, { read_pages, 3 }, { change_lease, 3 },
-  { compact, 1 }, { overflow, 2 }, { write_otherwise, 8 }, { read_natively, 7 },
+  { compact, 1 }, { overflow, 2 }, { write_otherwise, 8 }, { read_natively, 7 }, { put_large, 1 },
+  { M.put_together, 1 }, { renew_together, 1 },
 } do
   for _ = 1, row[2] do ACTIONS[#ACTIONS + 1] = row[1] end
 end

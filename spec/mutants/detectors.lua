@@ -20,6 +20,7 @@ local M = {
   { name = "memory", "^memory:" },
   { name = "backlog", "^backlog:", ": backlog:" },
   { name = "work", ": work:" },
+  { name = "framing", "^framing:" },
   { name = "two holders", "^two holders:" },
   { name = "session", "^session:" },
   { name = "lock delay", "^lock delay:" },

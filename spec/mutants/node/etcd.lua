@@ -1,6 +1,7 @@
---- Bugs that break a rule of etcd's API or of reads at an old index. ../list.lua describes the fields.
+--- Bugs that break a rule of etcd's API, HTTP/2 or reads at an old index. ../list.lua describes the fields.
 
 local API <const> = "src/httpapi/etcd/"
+local H2 <const> = "src/http/h2/"
 local OVERLAY <const> = "src/kvsm/overlay.c"
 local LINEAR <const>, OLD <const>, PROGRESS <const> = { "linearizability" }, { "old revision" }, { "early progress" }
 -- A watch writes the chronicle, with which the other checks compare. So they can be the first to notice its bug.
@@ -46,6 +47,17 @@ return {
       "if (!list_empty(&stream->ready) && stream->progress_requests == 0) return begin_batch(" }),
   bug("progress-before-start", PROGRESS, "a progress request is answered while a watch starts in the future",
     { API .. "watch.c", "->after > revision) return;", "->after > revision) break;" }),
+
+  bug("goaway-refuses-too-much", WATCH, "a GOAWAY refuses the last stream that the node has executed",
+    { H2 .. "session.c", "nghttp2_session_get_last_proc_stream_id(h2->session),",
+      "nghttp2_session_get_last_proc_stream_id(h2->session) - 2," }),
+  bug("window-stays-closed", { "liveness" }, "the window of a stream does not open for a large body",
+    { H2 .. "requests.c", "if (bytes <= H2_WINDOW_BYTES) return;", "if (bytes > 0) return;" }),
+  bug("slow-reader-gets-bytes-twice", { "framing", "watch" }, "a stream repeats what it sent before its window closed",
+    { H2 .. "responses.c", "if (stream->unsent_at > 0) buffer_consume(&stream->unsent, stream->unsent_at);",
+      "h2->unsent_bytes += stream->unsent_at;" }),
+  bug("renewals-overtake", { "framing" }, "the responses of a stream of renewals do not keep their order",
+    { H2 .. "responses.c", "if (is_first || status != 200)", "if (true)" }),
 
   bug("lock-lease-is-short", { "two holders" }, "a lease lasts for a quarter of its TTL",
     { API .. "leases.c", ".ttl_ms = seconds * MS_PER_SECOND", ".ttl_ms = seconds * MS_PER_SECOND / 4" }),
