@@ -42,9 +42,8 @@ for row, sample in operations.each() do
     end)
     if not sample.request then return end
     local is_native <const> = not sample.request[1]:find " /v[13]/"
-    local is_recorded <const> = not sample.request[1]:find " /v3/" -- `--test` does not interpret etcd's calls
 
-    it("is what its request appends to the log" .. (is_recorded and ", and a write for --test" or ""), function()
+    it("is what its request appends to the log, and a write for --test", function()
       local node <close>, line <const>, body <const> = prepared(sample)
       local value <const> = node:ask("GET /kv/k").body
       local first <const> = #node.server:raft_log() + 1
@@ -52,7 +51,6 @@ for row, sample in operations.each() do
       local appended <const> = {}
       for _, entry in ipairs(node.server:raft_log(first)) do appended[entry.op] = true end
       assert.is_true(appended[row.name])
-      if not is_recorded then return end
       local meaning <const> = record(line, body)
       assert.is_true(meaning.writes)
       if node:ask("GET /kv/k").body ~= value then assert.same({ "k" }, meaning.keys) end

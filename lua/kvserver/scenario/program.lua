@@ -22,7 +22,10 @@ Program.__index = Program
 local WAIT_WITHIN <const>, STOP_WITHIN <const> = "60s", "10s"
 local SHOWN_TESTS <const> = 5 -- of a program that fails
 -- Settings of the user's shell that would lead a program away from the scenario's cluster.
-local REMOVED <const> = { "KVSERVER_CA", "CONSUL_HTTP_TOKEN_FILE", "CONSUL_HTTP_SSL" }
+local REMOVED <const> = {
+  "KVSERVER_CA", "CONSUL_HTTP_TOKEN_FILE", "CONSUL_HTTP_SSL", "ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY",
+  "ETCDCTL_DISCOVERY_SRV", "ETCDCTL_USER", "ETCDCTL_PASSWORD",
+}
 
 -- ---- the programs of a cluster ----
 
@@ -101,7 +104,10 @@ end
 local function environment_of(all, spec)
   local addresses <const> = all.ports:addresses()
   local first <const> = addresses[(spec.via or all.cluster:leader() or all.cluster.list[1]).number]
+  local urls <const> = { "http://" .. first }
+  for _, address in ipairs(addresses) do urls[#urls + 1] = address ~= first and "http://" .. address or nil end
   local env <const> = {
+    ETCDCTL_ENDPOINTS = table.concat(urls, ","),
     KVSERVER_URL = "http://" .. first, KVSERVER_ENDPOINTS = table.concat(addresses, ","), CONSUL_HTTP_ADDR = first,
     KVSERVER_TOKEN = spec.token or false, CONSUL_HTTP_TOKEN = spec.token or false,
     PYTHONUNBUFFERED = "1", -- the output of a program that is killed would be lost

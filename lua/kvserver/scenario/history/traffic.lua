@@ -1,4 +1,4 @@
---- Records the HTTP requests of programs, in both APIs, as operations of the history (kvserver.scenario.history).
+--- Records the HTTP requests of programs, in all APIs, as operations of the history (kvserver.scenario.history).
 --
 --     local recorder = traffic.new(cluster)
 --     local entry = recorder:begin { client = "app.py", node = "n1", number = 3, method = "GET", target = "/kv/k" }
@@ -18,12 +18,15 @@
 --   is_unreadable     true for a write of keys that seems to be malformed
 --   client_id, seq    set if the cluster recognizes retries of the request
 --   content           a text that is equal for requests with the same operations (default: the target and the body)
+--   etcd              the call of etcd's API (traffic/etcd_messages.lua); also in the meaning
 --   polls             the id of the asynchronous write whose result the request asks for
 --
 -- `decode` converts a response to a *reply* and its class (kvserver.errors). A reply has `status` and `ok`, and can
 -- have `err_code`, `replay`, `op_id`, `leader_hint` and `lacks_body`. The result of an asynchronous write is in `final`
 -- and `final_class`.
 local consul = require "kvserver.scenario.history.traffic.consul"
+local etcd = require "kvserver.scenario.history.traffic.etcd"
+local etcd_messages = require "kvserver.scenario.history.traffic.etcd_messages"
 local histories = require "kvserver.scenario.history"
 local http = require "kvserver.scenario.history.traffic.http"
 local native = require "kvserver.scenario.history.traffic.native"
@@ -106,6 +109,7 @@ local function meaning_of(action, is_consul)
   return {
     writes = action.writes == true, stale = action.stale == true, keys = keys, has_seq = action.seq ~= nil,
     overwrites = overwrites and not action.is_conditional, waits = action.waits == true, consul = is_consul,
+    etcd = action.etcd,
   }
 end
 
@@ -128,7 +132,7 @@ end
 -- thing that the request has given up, and `lock_delay_ms` the time for which its locks then stay blocked
 function Recorder:begin(given)
   local request <const> = http.parse(given)
-  local api <const> = request.path:find "^/v1/" and consul or native
+  local api <const> = request.path:find "^/v1/" and consul or etcd_messages.call_of(request.path) and etcd or native
   local action <const> = api.describe(request, self.known)
   local identity <const> = action.writes and identity_of(given, request, action) or nil
   local call <const> = call_of(self, given, request, action, identity)

@@ -1,15 +1,18 @@
 --- The kinds of faults between a client and a node: name -> kind. kvserver.scenario.verbs.fault describes the requests.
 --
 -- A kind has `apply(faults, fault, request)`, which returns what the sender gets: a response, or nil and a reason. Its
--- field `takes` names its option, if it has one. With `needs_wait`, it hits only a request that can wait for changes.
+-- field `takes` names its option, if it has one. With `can_hit(request)`, it hits only certain requests.
 local json = require "kvserver.json"
+local messages = require "kvserver.scenario.history.traffic.etcd_messages"
 local owners = require "kvserver.scenario.program.owners"
 local texts = require "kvserver.base.texts"
+local upstream = require "kvserver.scenario.program.upstream"
 local uv = require "luv"
 
 local M = {}
 
-local REDIRECT <const> = 307
+local REDIRECT <const>, GONE <const> = 307, 410
+local GRPC_UNAVAILABLE <const> = 14
 local APPEND_MS <const> = 20 -- enough for a leader to append a request, and far from an election timeout
 local ELECTION_MS <const> = 10000
 local SLOW <const>, PAUSE_WITHOUT_LEASE <const> = "300ms", "1s"
@@ -54,12 +57,50 @@ M.lose_event = { takes = "after", apply = function(faults, fault, request)
   if not next_event then return response, why end
   function response.next_event()
     local event <const>, is_complete <const> = next_event()
-    if not event or not event:find("\nevent: change\n", 1, true) then return event, is_complete end
+    local index <const> = event and upstream.change_of(request, event)
+    if not index then return event, is_complete end
     left = left - 1
     if left >= 0 then return event end
-    faults:tell(fault, request, ("broke before its event with the index %s arrived"):format(event:match "^id: (%d+)"))
+    faults:tell(fault, request, ("broke before its event with the index %s arrived"):format(index))
   end
   return response
+end }
+
+local function needs_history(request)
+  return request.meaning.waits and (request.meaning.etcd or request.target:find "[?&]after=%d")
+end
+
+-- Cancels the watch that gets the next change. In gRPC, the other watches of its stream continue.
+local function compact_watch(faults, fault, request, response)
+  local call <const>, next_event <const>, canceled = request.meaning.etcd, response.next_event, nil
+  function response.next_event()
+    while call.is_grpc or not canceled do
+      local event <const>, is_complete <const> = next_event()
+      if not event then return nil, is_complete end
+      local index <const>, message <const> = upstream.change_of(request, event)
+      if index and not canceled and not faults.is_over then
+        canceled = message.watch_id or 0
+        faults:tell(fault, request, ("was canceled as compacted before its event with the index %d"):format(index))
+        return messages.encode(call, "response",
+          { header = message.header, watch_id = message.watch_id, canceled = true, compact_revision = index })
+      end
+      if (message.watch_id or 0) ~= canceled then return event end
+    end
+    return nil, true
+  end
+end
+
+M.lose_history = { can_hit = needs_history, apply = function(faults, fault, request)
+  if request.meaning.etcd then
+    local response <const>, why = faults:deliver(request)
+    if response and response.next_event then compact_watch(faults, fault, request, response) end
+    return response, why
+  end
+  faults:tell(fault, request, "got 410 compacted")
+  return { status = GONE, headers = {}, header_lines = "Content-Type: application/json\r\n", body = json.encode {
+    ok = false, err_code = "compacted", err_msg = "this node no longer has these changes; read the keys again",
+    first_index = faults.cluster.by_id[request.node]:status().last_applied + 1,
+  } }
 end }
 
 -- ---- delays ----
@@ -97,13 +138,24 @@ end }
 
 local ERRORS <const> = {
   [503] = { code = "no_leader", text = "no leader is known; nothing was done", consul = "No cluster leader: ",
-    lines = "Retry-After: 1\r\n" },
-  [504] = { code = "timeout", text = "the outcome is unknown", consul = "", lines = "" },
+    etcd = "etcdserver: no leader", lines = "Retry-After: 1\r\n" },
+  [504] = { code = "timeout", text = "the outcome is unknown", consul = "",
+    etcd = "etcdserver: request timed out", lines = "" },
 }
+
+local function etcd_error(call, text)
+  return {
+    status = 503, headers = { ["grpc-status"] = tostring(GRPC_UNAVAILABLE), ["grpc-message"] = text },
+    header_lines = call.is_grpc and ("grpc-status: %d\r\ngrpc-message: %s\r\n"):format(GRPC_UNAVAILABLE, text)
+      or "Content-Type: application/json\r\n",
+    body = call.is_grpc and "" or json.encode { error = text, code = GRPC_UNAVAILABLE, message = text },
+  }
+end
 
 -- Returns the error that a node would send. In Consul's API, both errors have the status 500.
 local function error_response(request, status)
   local error <const>, is_consul <const> = ERRORS[status], request.meaning.consul
+  if request.meaning.etcd then return etcd_error(request.meaning.etcd, error.etcd) end
   local media_type <const> = is_consul and "text/plain; charset=utf-8" or "application/json"
   return {
     status = is_consul and 500 or status, headers = {},
@@ -168,8 +220,12 @@ M.kill_after_commit = { apply = function(faults, fault, request)
   return nil, "closed"
 end }
 
+local function can_wait(request)
+  return request.meaning.waits
+end
+
 -- If the node answers the request at once, the fault hits the next one.
-M.fail_while_waiting = { needs_wait = true, apply = function(faults, fault, request)
+M.fail_while_waiting = { can_hit = can_wait, apply = function(faults, fault, request)
   local is_over = false
   local function finish()
     if not is_over and not request.fault then fault.seen = fault.seen - 1 end
@@ -331,7 +387,7 @@ local function cut(faults, fault, request, lease_ms, moment)
     if other.sender == sender and covers(other) then return end
     others.exist = true
     others.have_lock = others.have_lock or other.takes_lock and response and response.status < 300
-      and (other.meaning.lease or not other.meaning.consul) -- Consul refuses a lock with the status 200
+      and (other.meaning.lease or not (other.meaning.consul or other.meaning.etcd)) -- they refuse a lock with 200
   end)
   world:spawn(function()
     if lasts then

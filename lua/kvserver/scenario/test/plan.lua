@@ -34,6 +34,7 @@ local PAUSE <const> = { write = 1.1, read = 5 }
 local PAUSE_AFTER <const> = { write = 2, read = 2 }
 local CUT_OFF <const> = { lock = 1.3, wait = 3, renewal = 3 }
 local LAG_BEFORE_STALE_READ <const>, LOSE_EVENT <const>, OVERLAP <const> = 1, 1, 2
+local LOSE_HISTORY <const> = 2
 local LATE_AFTER_NEXT <const>, OVERTAKEN <const> = 4, 3
 
 local function class_of(request)
@@ -96,6 +97,7 @@ local function add_faults(requests, at, cut, add)
   for after = 0, (request.events or 0) - 1 do
     add(LOSE_EVENT * (after == 0 and 2 or after), "lose_event", { after = after })
   end
+  if request.is_etcd and (request.events or 0) > 0 then add(LOSE_HISTORY, "lose_history") end
   if class ~= "write" then return end
   if not request.has_seq then add(LATE_AFTER_NEXT, "late", { after = 1 }) end
   local after <const> = overtaken_after(requests, at)

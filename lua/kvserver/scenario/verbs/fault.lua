@@ -8,7 +8,7 @@
 --   process           the process of a program that sends it, if that is known (kvserver.scenario.program.owners)
 --   node              the id of the node
 --   method, target    as in HTTP
---   meaning           writes, stale, waits and consul: see kvserver.scenario.history.traffic
+--   meaning           writes, stale, waits, consul and etcd: see kvserver.scenario.history.traffic
 --   takes_lock        true if it is a request that can take a lock
 --   operations        its operations in the history
 --   deliver()         sends the request, and returns {status =, headers =, body =}; or nil and "closed", "timeout", ...
@@ -115,7 +115,8 @@ end
 local function is_served(self, request)
   local status <const> = self.cluster.by_id[request.node]:status()
   if not status then return false end
-  if not request.meaning.writes or request.meaning.consul or status.role == "leader" then return true end
+  local meaning <const> = request.meaning
+  if not meaning.writes or meaning.consul or meaning.etcd or status.role == "leader" then return true end
   return self.cluster.config.forward_writes or request.target:find "[?&]forward" ~= nil
 end
 
@@ -125,7 +126,8 @@ local function choose(self, request)
   local chosen, counts
   for _, fault in ipairs(self.list) do
     if counts == nil and matches(fault, request) then counts = is_served(self, request) end
-    local must_pass <const> = chosen or kinds[fault.kind].needs_wait and not request.meaning.waits
+    local can_hit <const> = kinds[fault.kind].can_hit
+    local must_pass <const> = chosen or can_hit and not can_hit(request)
     if counts and matches(fault, request) and not (must_pass and fault.seen + 1 >= fault.count) then
       fault.seen = fault.seen + 1
       chosen = chosen or fault.seen >= fault.count and fault or nil
@@ -140,7 +142,9 @@ end
 -- @tparam table request
 -- @treturn string such as "request 3, PUT /kv/count"
 function Faults.name(_, request)
-  return ("request %d, %s"):format(request.number, texts.terminal(traffic_http.parse(request).line))
+  local key <const> = request.meaning.etcd and request.meaning.keys[1]
+  local line <const> = traffic_http.with_key(traffic_http.parse(request).line, key)
+  return ("request %d, %s"):format(request.number, texts.terminal(line))
 end
 
 --- Tells what a fault has done to a request. In the story of the sender, this replaces what was told of it before.

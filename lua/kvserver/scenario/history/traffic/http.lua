@@ -46,6 +46,15 @@ function M.parse(given)
   }
 end
 
+--- Adds a key to the line of a request whose path has none.
+-- @tparam string line
+-- @tparam ?string key
+-- @treturn string
+function M.with_key(line, key)
+  if not key or key == "" then return line end
+  return texts.short(line .. " " .. texts.printable(key), LINE_BYTES_MAX, LINE_BYTES_MAX - 3)
+end
+
 --- Finds the route of a request.
 -- @tparam table routes a list of {METHOD, PATTERN, FUNCTION}; the pattern for the path can have one capture
 -- @tparam table request the result of M.parse
