@@ -1,4 +1,4 @@
--- Tests fail_while_waiting and cut_off with real programs. spec/scenario/fault_spec.lua has their timing.
+-- Tests fail_while_waiting, lose_history and cut_off with real programs. See also spec/scenario/fault_spec.lua.
 local directory = require "spec.support.directory"
 local execution = require "kvserver.scenario.run.execution"
 local faults = require "kvserver.scenario.verbs.fault"
@@ -39,6 +39,22 @@ describe("fail_while_waiting", function()
       end, world)
     end)
   end
+end)
+
+describe("lose_history", function()
+  it("cancels a watch of etcd's API, and refuses a native one, also in HTTP/2", function()
+    run(function(c)
+      c:fault { kind = "lose_history", times = 2 }
+      local program <const> = c:program { "sh", "-ec", [[
+        curl -s $ETCDCTL_ENDPOINTS/v3/kv/put -d '{"key":"aw==","value":"dg=="}'
+        curl -s $ETCDCTL_ENDPOINTS/v3/watch -d '{"create_request":{"key":"aw==","start_revision":1}}'
+        curl -s --http2-prior-knowledge "$KVSERVER_URL/watch?key=k&after=1"]] }
+      program:wait()
+      local put <const> = c.history[1]
+      assert.same({ "put", "k", "v", "ok" }, { put.kind, put.key, put.value, put.outcome })
+      assert.matches(('"compact_revision":"%d".*"err_code":"compacted"'):format(put.modified), program:output())
+    end)
+  end)
 end)
 
 describe("cut_off", function()

@@ -154,8 +154,8 @@ local function on_end(self, code)
 end
 
 --- Starts a command, such as your own program. The command finds the cluster in the environment: KVSERVER_URL and
--- CONSUL_HTTP_ADDR name one node, and KVSERVER_ENDPOINTS lists all nodes. If it exits with a code other than 0, the
--- scenario fails. Its processes are killed when it exits, and at the end of the scenario.
+-- CONSUL_HTTP_ADDR name one node, and KVSERVER_ENDPOINTS and ETCDCTL_ENDPOINTS list all nodes. If it exits with a code
+-- other than 0, the scenario fails. Its processes are killed when it exits, and at the end of the scenario.
 -- @verb c:program{"python3", "app.py", name=, via=, env=, cwd=, token=, may_fail=false}
 -- @tparam table cluster
 -- @tparam table spec the command and its arguments, and the options below

@@ -20,8 +20,8 @@ local M = {}
 
 local USAGE <const> = "kvserver --test [OPTIONS] -- COMMAND [ARG...]"
 local DESCRIPTION <const> = "Runs COMMAND once without faults, and then with each fault at each of its requests. Each "
-  .. "run has a new simulated cluster, whose addresses are in KVSERVER_URL, KVSERVER_ENDPOINTS and CONSUL_HTTP_ADDR. "
-  .. "COMMAND must exit with 0 if its result is right."
+  .. "run has a new simulated cluster, whose addresses are in KVSERVER_URL, KVSERVER_ENDPOINTS, CONSUL_HTTP_ADDR "
+  .. "and ETCDCTL_ENDPOINTS. COMMAND must exit with 0 if its result is right."
 local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong command line, 3 no run with a fault "
   .. "has finished or the search was aborted, 130 interrupted. CMD is a shell command."
 local FOR <const>, LIMIT <const> = "60s", "60s"

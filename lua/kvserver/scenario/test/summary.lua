@@ -79,7 +79,8 @@ local function verdict_of(search, has_failed, wall_ms)
   local stop <const> = search.error and "ABORTED" or search.is_interrupted and "INTERRUPTED"
   if not search.requests_count then return stop and stop .. " in the run without faults" or nil end
   if not search.trials[1] then
-    return "UNDECIDED: nothing was tested; send the requests to KVSERVER_URL, KVSERVER_ENDPOINTS or CONSUL_HTTP_ADDR"
+    return "UNDECIDED: nothing was tested; send the requests to KVSERVER_URL, KVSERVER_ENDPOINTS, CONSUL_HTTP_ADDR "
+      .. "or ETCDCTL_ENDPOINTS"
   end
   local start <const> = stop and stop .. ": tried" or has_failed and "tried"
     or search.survived == 0 and "UNDECIDED: no run with a fault has finished; tried" or "PASS: your program survived"
