@@ -272,19 +272,25 @@ static void take_step(struct response *response, struct buffer *message, struct 
   }
 }
 
-static enum http_next write_piece(struct view_response *base, struct buffer *out) {
-  struct response *response = (struct response *)base;
-  struct buffer *message = etcd_scratch(base->api);
+/* Returns true after the last piece. Appends nothing if it sets response->failure. */
+static bool make_piece(struct response *response, struct buffer *out) {
+  struct buffer *message = etcd_scratch(response->base.api);
   const size_t step_bytes = API_STEP_BYTES;
   response->work_bytes = 0;
   while (response->phase != WRITTEN && response->work_bytes < step_bytes && message->len < step_bytes) {
     take_step(response, message, out);
-    if (response->failure.code != ERR_NONE)
-      return api_fail_piece(base->api, base->exchange, response->failure.code, response->failure.text, out);
+    if (response->failure.code != ERR_NONE) return false;
   }
   etcd_output_write(&response->output, buffer_view(message), out);
   CHECK(response->phase != WRITTEN || response->output.left == 0);
-  return response->phase == WRITTEN ? HTTP_NEXT_LAST : HTTP_NEXT_MORE;
+  return response->phase == WRITTEN;
+}
+
+static enum http_next write_piece(struct view_response *base, struct buffer *out) {
+  struct response *response = (struct response *)base;
+  if (make_piece(response, out)) return HTTP_NEXT_LAST;
+  if (response->failure.code == ERR_NONE) return HTTP_NEXT_MORE;
+  return api_fail_piece(base->api, base->exchange, response->failure.code, response->failure.text, out);
 }
 
 static void release(struct view_response *base) {
@@ -306,13 +312,36 @@ static struct response *create_response(struct call *call, enum txn_part part) {
   return response;
 }
 
+/* Most responses are small. They are sent at once, so that they never wait for memory or for another turn. Returns false
+ * if the response is not of this kind; the caller then starts over. Takes `response`. */
+static bool reply_at_once(struct call *call, struct response *response, struct kvsm_view *view) {
+  struct httpapi *api = call->api;
+  bool is_whole;
+  response->base.view = view;
+  buffer_clear(&api->reply);
+  do
+    is_whole = make_piece(response, &api->reply);
+  while (!is_whole && view == NULL); /* without a view, there are no entries */
+  if (is_whole)
+    http_exchange_reply(call->exchange, 200, response->output.content_type, api_headers(api, response->write_index, ""),
+                        buffer_view(&api->reply));
+  release(&response->base);
+  free(response);
+  return is_whole;
+}
+
+/* A transaction was admitted as a write, so it must wait for the earlier writes of its connection (view_response.h). */
 void keys_finish_read(struct call *call, struct gate_state *state) {
-  (void)state;
+  if (*CALL_DATA(call, enum keys_kind) == KEYS_RANGE) {
+    struct kvsm_view *view = gate_take_view(state);
+    bool is_sent = reply_at_once(call, create_response(call, TXN_THEN), view);
+    gate_release_view(call->api->dkv, view);
+    if (is_sent) return;
+  }
   view_response_send(call, &create_response(call, TXN_THEN)->base);
 }
 
 void keys_finish_write(struct call *call, const struct apply_result *result) {
-  struct httpapi *api = call->api;
   struct bytes numbers = result->results;
   if (!result->ok) {
     etcd_finish_write(call, result);
@@ -321,16 +350,9 @@ void keys_finish_write(struct call *call, const struct apply_result *result) {
   struct response *response = create_response(call, result->succeeded ? TXN_THEN : TXN_ELSE);
   response->write_index = call->request.index;
   CHECK(bytes_take_le(&numbers, 8, &response->revision));
-  if (list_answers(response, numbers)) {
-    view_response_send_written(call, &response->base, gate_take_view_before(api->dkv));
-  } else { /* without entries, the response is small */
-    buffer_clear(&api->reply);
-    while (write_piece(&response->base, &api->reply) == HTTP_NEXT_MORE)
-      continue;
-    http_exchange_reply(call->exchange, 200, response->output.content_type, api_headers(api, response->write_index, ""),
-                        buffer_view(&api->reply));
-    release(&response->base);
-    free(response);
-  }
+  if (list_answers(response, numbers))
+    view_response_send_written(call, &response->base, gate_take_view_before(call->api->dkv));
+  else
+    reply_at_once(call, response, NULL);
   call_end(call);
 }
