@@ -86,12 +86,15 @@ enum status proposals_admit(const struct proposals *proposals) {
   return proposals->waiting >= NODE_PROPOSALS_MAX ? STATUS_OVERLOADED : STATUS_OK;
 }
 
-static bool is_understood(const struct raft_context *context, struct bytes command) {
+/* Returns STATUS_OK if all members understand a command. A new leader knows the level of the cluster only after it has
+ * applied the entries of earlier terms; until then, the client must try again. */
+static enum status check_level(const struct raft_context *context, struct bytes command) {
   struct kvsm_stats stats;
   uint64_t level = command_level(command);
-  if (level <= context->level) return true;
+  if (level <= context->level) return STATUS_OK;
   kvsm_stats(context->sm, &stats); /* this node may have applied an OP_LEVEL of an earlier leader */
-  return level <= stats.level;
+  if (level <= stats.level) return STATUS_OK;
+  return context->last_applied + 1 < context->core.term_first_index ? STATUS_NO_LEADER : STATUS_UNSUPPORTED;
 }
 
 static void count_refused(struct proposals *proposals, enum status status, uint64_t count) {
@@ -133,7 +136,7 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   CHECK(command.len > 0 && command.len <= UINT32_MAX);
   enum status status = proposals_admit(proposals);
   if (status == STATUS_OK && command.len > COMMAND_BYTES_MAX) status = STATUS_TOO_LARGE;
-  if (status == STATUS_OK && !is_understood(proposals->context, command)) status = STATUS_UNSUPPORTED;
+  if (status == STATUS_OK) status = check_level(proposals->context, command);
   if (status == STATUS_OK && !has_space(proposals, command)) status = STATUS_OVERLOADED;
   if (status != STATUS_OK) {
     count_refused(proposals, status, 1);

@@ -48,6 +48,18 @@ describe("the level of commands", function()
     end
   end)
 
+  it("is no reason for a final refusal while a new leader has not applied the entries of earlier terms", function()
+    local n <close> = mixed(3)
+    n:elect(1)
+    n:run(100)
+    for number = 1, 3 do n:restart(number) end
+    n:wait(function() return n:leader() end, function() return n:leader() end)
+    local leader <const> = n[n:leader()]
+    assert.same({ nil, "no_leader" }, { leader:propose(CONDITIONAL) })
+    n:run(200)
+    assert.same({ nil, "unsupported" }, { leader:propose(CONDITIONAL) })
+  end)
+
   it("stays 1 while one member understands only level 1, and the leader refuses conditional writes", function()
     for leader = 1, 3 do
       local n <close> = mixed(3)
