@@ -205,6 +205,8 @@ uint32_t http_exchange_client(const struct http_exchange *exchange);
 struct http_client_usage *http_exchange_usage(const struct http_exchange *exchange);
 /* Returns a number that is the same for all requests of a connection; 0 if the connection is closed. */
 uint64_t http_exchange_connection(const struct http_exchange *exchange);
+/* Returns whether the requests of the connection must take effect in order. The streams of HTTP/2 need not. */
+bool http_exchange_is_ordered(const struct http_exchange *exchange);
 /* Returns the client's address as 16 bytes; empty if it is unknown, or if the connection is closed. */
 struct bytes http_exchange_address(const struct http_exchange *exchange);
 /* Returns the id of the cluster member that sent the request, if the member has proven its identity on this connection;

@@ -141,6 +141,10 @@ uint64_t http_exchange_connection(const struct http_exchange *exchange) {
   return connection != NULL ? connection->number : 0;
 }
 
+bool http_exchange_is_ordered(const struct http_exchange *exchange) {
+  return exchange->h2 == NULL;
+}
+
 struct bytes http_exchange_address(const struct http_exchange *exchange) {
   return exchange->connection != NULL ? exchange->connection->address : bytes_make(NULL, 0);
 }

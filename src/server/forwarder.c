@@ -40,8 +40,9 @@ struct forwarder {
   size_t bytes; /* total size of the requests in flight */
   struct target targets[MEMBERS_MAX];
   struct sender senders[SENDERS];
-  struct buffer path;    /* the path and query of a request */
-  struct buffer headers; /* the header lines of a request or response */
+  struct sender unordered; /* all writes that may take any link */
+  struct buffer path;      /* the path and query of a request */
+  struct buffer headers;   /* the header lines of a request or response */
 };
 
 struct forwarded {
@@ -204,10 +205,16 @@ static struct target *find_target(struct forwarder *forwarder, const struct node
   return unused;
 }
 
+static struct sender *find_sender(struct forwarder *forwarder, const struct http_exchange *exchange) {
+  if (!http_exchange_is_ordered(exchange)) return &forwarder->unordered;
+  return &forwarder->senders[http_exchange_connection(exchange) % SENDERS];
+}
+
 /* Returns the connection for a request. Reads do not share a connection with writes, because a read waits for all
  * earlier writes of its connection. */
 static struct http_client *find_link(struct forwarder *forwarder, struct target *target,
                                      const struct http_exchange *exchange, struct sender *sender) {
+  if (sender == &forwarder->unordered) forwarder->unordered.place = choose_place(target, exchange);
   if (sender != NULL && sender->inflight == 0) sender->place = choose_place(target, exchange);
   struct http_client **link = &target->links[sender != NULL ? sender->place : 0];
   if (*link == NULL) {
@@ -231,7 +238,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   bool is_write = strcmp(method, "GET") != 0;
   struct http_client_usage *usage = http_exchange_usage(exchange);
   struct target *target = find_target(forwarder, to);
-  struct sender *sender = is_write ? &forwarder->senders[http_exchange_connection(exchange) % SENDERS] : NULL;
+  struct sender *sender = is_write ? find_sender(forwarder, exchange) : NULL;
   struct http_client *link = target != NULL ? find_link(forwarder, target, exchange, sender) : NULL;
   if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, config->connections_bytes) ||
       (link != NULL && exceeds_share(usage->forwarded_requests, http_client_requests(link), LINK_REQUESTS_MAX))) {

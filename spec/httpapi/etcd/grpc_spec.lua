@@ -118,6 +118,12 @@ describe("gRPC at a follower", function()
   end)
   after_each(function() c:__close() end)
 
+  it("forwards more writes of one connection than one link to the leader holds", function()
+    for i = 1, 1500 do client:call("KV/Put", { "k" .. i, "v" }) end
+    client:run(2000)
+    for _, put in ipairs(client.streams) do assert.equal("0", put.fields["grpc-status"]) end
+  end)
+
   it("takes many calls at once, and a message that is larger than the windows", function()
     local value <const>, revisions <const> = ("v"):rep(100000), {}
     for i = 1, 100 do client:call("KV/Put", { "k" .. i, "v" }) end
