@@ -129,6 +129,7 @@ for call, bodies in pairs {
   ["maintenance/alarm"] = { token = "{}" },
   ["maintenance/defragment"] = { token = "{}" },
   ["auth/authenticate"] = { nothing = "{}" },
+  ["kv/rangestream{call}"] = { nothing = "{}" },
   ["auth/{call}"] = { nothing = "{}" },
   ["cluster/{call}"] = { nothing = "{}" },
   ["maintenance/{call}"] = { nothing = "{}" },

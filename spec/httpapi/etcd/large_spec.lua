@@ -122,8 +122,8 @@ describe("the watches of etcd's API", function()
     local c <close> = etcd.cluster { options = { connections_bytes = 16 << 20 } }
     for _ = 1, 20 do c:watch({ key = "a" }).connection:control "pause" end
     c:put("a", ("v"):rep(1 << 20))
-    c:run(100)
-    local other <const> = c:stream("kv/range", { { key = "a", count_only = true } })
+    c:run(3000) -- until the network has taken what it can
+    local other <const> = c:stream("kv/txn", { { success = { { request_range = { key = "a", count_only = true } } } } })
     c:run(100)
     assert.matches('"count":"1"', (other.connection:read()))
     assert.matches("\nkvserver_watch_watchers 20\n", c:ask("GET /metrics").body)

@@ -78,7 +78,8 @@ bool kvsm_execute_etcd_txn(struct kvsm *sm, uint64_t index, const struct command
   enum txn_part branch = parts->has_failed ? TXN_ELSE : TXN_THEN;
   if (is_first && !prepare_branch(sm, command, branch, result)) return true;
   if (is_first) buffer_append_le(&sm->results, kvsm_state_revisions(sm->state).last_change, 8);
-  struct bytes rest = bytes_make(items.data + parts->executed_bytes, items.len - parts->executed_bytes);
+  struct bytes rest =
+      items.len == 0 ? items : bytes_make(items.data + parts->executed_bytes, items.len - parts->executed_bytes);
   for (struct etcd_item item; etcd_next_item(&rest, &item); parts->executed_bytes = items.len - rest.len) {
     if (work >= PART_ITEMS) return false;
     if (item.part == branch && item.kind == ETCD_PUT) work += put(sm->state, index, &item);

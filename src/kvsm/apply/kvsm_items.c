@@ -6,7 +6,7 @@
 #define BATCH_PART_ITEMS (2 * PART_ITEMS)
 
 static struct bytes bytes_from(struct bytes items, size_t at) {
-  return bytes_make(items.data + at, items.len - at);
+  return at == 0 ? items : bytes_make(items.data + at, items.len - at);
 }
 
 /* ---- validation ---- */
