@@ -93,6 +93,24 @@ describe("the report of a program", function()
     assert.is_nil(b:text():find "%x+%-%x%x%x%x%-%x%x%x%x%-")
   end)
 
+  it("shows the queue of a lock of etcd's API as one lock, with one holder at a time", function()
+    open [[
+      local types = require "kvserver.types"
+      local function call(path, body) return app:send("POST", "/v3/" .. path, body) end
+      local ids = {}
+      for i, name in ipairs { "first", "impatient", "second" } do
+        ids[i] = call("lease/grant", { TTL = 60 }).ID
+        local key = types.base64_encode(("job/%x"):format(ids[i]))
+        call("kv/txn", { compare = { { key = key, target = "CREATE", create_revision = 0 } },
+          success = { { request_put = { key = key, value = types.base64_encode(name), lease = ids[i] } } } })
+      end
+      for _, i in ipairs { 2, 1, 3 } do
+        kv.sleep "2s"
+        call("lease/revoke", { ID = ids[i] })
+      end]]
+    assert_texts("#locks tr", { "^job first 0.%d+ s 4.%d+ s released$", "^job second 4.%d+ s 6.%d+ s released$" })
+  end)
+
   it("draws heartbeats only on request", function()
     open_run("--script", "spec/ui/failures/two_holders.lua", "--seed", "1")
     local function picture()

@@ -4,7 +4,7 @@
 // end is computed: the TTL counts from the last renewal, and a new leader starts it again.
 
 import { shortIds, timeText } from "./describe.js";
-import { asksForLock, coversKey, isAboutLease, isApplied, needsNewKey, valueOf } from "./requests.js";
+import { asksForLock, coversKey, isAboutLease, isApplied, needsNewKey, queueOf, valueOf } from "./requests.js";
 import { firstAfter } from "./run.js";
 
 /** @typedef {import("./requests.js").Item} Item */
@@ -93,6 +93,30 @@ function followLocks(answered, elections, end) {
 }
 
 /**
+ * Lets each hold in a queue begin when all older ones have ended. Returns the holds without those that only waited.
+ * @param {Hold[]} holds
+ */
+function followQueues(holds) {
+  const latest = new Map(), waiters = new Set(); // the name of a lock -> its last hold
+  const queued = holds.filter(({ fields }) => queueOf(fields)).sort((a, b) => a.fields.modified - b.fields.modified);
+  for (const hold of queued) {
+    hold.key = queueOf(hold.fields) ?? hold.key;
+    hold.next = undefined;
+    const before = latest.get(hold.key);
+    if (before && before.until >= hold.until) {
+      waiters.add(hold);
+      continue;
+    }
+    if (before) {
+      before.next = hold;
+      hold.at = Math.max(hold.at, before.until);
+    }
+    latest.set(hold.key, hold);
+  }
+  return holds.filter((hold) => !waiters.has(hold)).sort((a, b) => a.at - b.at);
+}
+
+/**
  * Follows a holder whose lock has ended without its request, until a response can have told it so.
  * @param {Hold} hold
  * @param {Hold[]} holds those of the same key
@@ -107,7 +131,7 @@ function followUnaware(hold, holds, events) {
     if (isOfOtherThread) continue;
     hold.unawareUntil = at;
     if (!request.hasResult && !/^4|not_found/.test(request.attempt.response)) continue;
-    if (isAboutLease(request.fields) || all.some((fields) => coversKey(fields, hold.key))) {
+    if (isAboutLease(request.fields) || all.some((fields) => coversKey(fields, hold.fields.key))) {
       hold.told = request;
       return;
     }
@@ -139,7 +163,7 @@ function nameHolders(holds) {
 export function findHolds(run, requests) {
   const byEnd = requests.toSorted((a, b) => a.end - b.end);
   const elections = run.records.filter(({ kind, role }) => kind === "node" && role === "leader").map(({ at }) => at);
-  const holds = followLocks(byEnd.filter(({ hasResult }) => hasResult), elections, run.end);
+  const holds = followQueues(followLocks(byEnd.filter(({ hasResult }) => hasResult), elections, run.end));
   const byKey = new Map(), byLane = new Map();
   /** @type {(map: Map<string, object[]>, name: string, item: object) => void} */
   const file = (map, name, item) => void (map.get(name)?.push(item) ?? map.set(name, [item]));

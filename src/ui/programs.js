@@ -101,7 +101,7 @@ function tellRetry(story, hit, later) {
 function tellHit(story, faults, hit, lost) {
   const [{ at }] = faults, { requests } = story, taken = story.holds.find(({ request }) => request === hit);
   for (const fault of faults) {
-    const what = shortIds(fault.text.replace(/^request \d+, \S+ \S+, /, "This request "));
+    const what = shortIds(fault.text.replace(/^request \d+, \S+ \S+(?: \S+)??, /, "This request "));
     const isRead = hit.hasResult && !fieldsOf(hit).some(isWrite) && hit.end <= fault.at;
     const text = `${taken && taken.at <= fault.at ? takingText(taken) : requestText(hit, isRead)}. ${what}`;
     tellRequest(story, hit, RANKS.proof + 1,
@@ -147,7 +147,7 @@ function tellLostLock(story, hold) {
   const lock = `“${keyText(hold.key)}”`;
   /** @type {(hold: Hold, remark?: string) => void} */
   const tellTaking = (taken, remark) =>
-    tellRequest(story, taken.request, RANKS.proof, { text: takingText(taken), who: taken.holder, remark });
+    tellRequest(story, taken.request, RANKS.proof, { text: takingText(taken), at: taken.at, who: taken.holder, remark });
   tellTaking(hold);
   const lease = hold.fields.lock ? "session" : "lease";
   const how = hold.endedBy ? `${hold.endedBy.lane} removes it` : `its ${lease} expires`;

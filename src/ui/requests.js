@@ -31,6 +31,9 @@ const LEASE_REQUESTS = [
   [/^PUT \/v1\/session\/create/, "creates the session"], [/^POST \/leases(?:\?|$)/, "asks for the lease"],
   [/^PUT \/v1\/session\/renew\/([^?]+)/, "renews the session"], [/^POST \/leases\/(\d+)\/renew/, "renews the lease"],
   [/^PUT \/v1\/session\/destroy\/([^?]+)/, "ends the session"], [/^DELETE \/leases\/(\d+)/, "ends the lease"],
+  [/^POST \/(?:etcdserverpb|v3)\S*lease\/?grant/i, "asks for the lease"],
+  [/^POST \/(?:etcdserverpb|v3)\S*lease\/?keepalive/i, "renews the lease"],
+  [/^POST \/(?:etcdserverpb|v3)\S*lease\/?revoke/i, "ends the lease"],
 ];
 /** @type {Record<string, string>} */
 const NO_RESULTS = {
@@ -54,6 +57,17 @@ export const needsNewKey = ({ condition }) =>
   condition?.exists === false || condition?.modified === 0 || condition?.created === 0;
 /** @type {(fields: Item) => boolean} in the native API, a lock is a conditional write that expires */
 export const asksForLock = ({ lock, expires, condition }) => lock === "acquire" || Boolean(expires && condition);
+/**
+ * Returns the name of the lock in whose queue an operation has put its key. Clients of etcd create NAME/LEASE, with
+ * the id in hexadecimal, and the oldest such key holds the lock.
+ * @param {Item} fields
+ * @returns {string | undefined}
+ */
+export function queueOf({ key, lease, request }) {
+  const [, name, id] = /^(.+)\/([\da-f]+)$/s.exec(key) ?? [];
+  const isEtcd = /^POST \/(?:etcdserverpb|v3)/.test(request);
+  return isEtcd && id && lease?.id === "/leases/" + BigInt("0x" + id) ? name : undefined;
+}
 /** @type {(fields: Item) => boolean} */
 export const isAboutLease = ({ request }) => LEASE_REQUESTS.some(([pattern]) => pattern.test(request));
 /** @type {(fields: Item) => boolean} */
@@ -136,6 +150,7 @@ export function resultText(fields) {
   if (!isApplied(fields))
     return needsNewKey(fields) && !fields.skipped && !asksForLock(fields) ? "refused, because it exists" : "refused";
   if (fields.kind === "add" && fields.value !== undefined) return "the sum is " + valueText(fields.value);
+  if (queueOf(fields)) return needsNewKey(fields) ? "joins the queue" : "applied";
   return asksForLock(fields) ? "granted" : "applied";
 }
 
