@@ -17,7 +17,7 @@ local request <const> = frames.head(1, "GET /kv/" .. arg[3])
 local before_id <const>, after_id <const> = request:sub(1, ID_AT - 1), request:sub(ID_AT + 4)
 local opened, answered = 0, false
 
--- No window is ever widened. A stream is reset only in the next batch, so that the node begins to work on it.
+-- No stream gets a wider window. A stream is reset only in the next batch, so that the node begins to work on it.
 local function send_batch(socket, first)
   local parts <const> = {}
   for id = first, first + 2 * STREAMS - 1, 2 do
@@ -35,7 +35,7 @@ for _ = 1, CONNECTIONS do
   assert(socket:bind(SOURCE, 0))
   socket:connect(host, math.tointeger(port), function(why)
     assert(not why, why)
-    socket:write(frames.HELLO)
+    socket:write(frames.HELLO .. frames.window(0, 1 << 30))
     socket:read_start(function(_, bytes) answered = assert(bytes, "the node has closed the connection") end)
     send_batch(socket, 1)
   end)

@@ -141,6 +141,14 @@ describe("a connection in HTTP/2", function()
     end
   end)
 
+  it("stays throttled while the flood goes on at the speed that it is read", function()
+    local function useless() return frames.window(0, 1) end
+    local c <close> = open():send(many(8200, useless))
+    c:at(900):send(many(600, useless))
+    assert.is_true(c:at(1899).connection:throttled())
+    assert.is_false(c:at(1900).connection:throttled())
+  end)
+
   it("resets only the stream whose response fails", function()
     local c <close> = open():send(get(1) .. get(3))
     c.exchanges["/1"]:stream(200, "text/plain", "", { next = function() return "", "failed" end })
@@ -229,6 +237,14 @@ describe("the memory of HTTP/2", function()
     assert.is_true(shared:used() < 4 * MIB)
     c:send(many(1000, frames.reset))
     assert.equal(0, shared:used())
+  end)
+
+  it("holds only the rest of responses that are a little larger than their windows", function()
+    local shared <const> = http.shared(64 * MIB)
+    local c <close> = open { shared = shared, handle = replies_with(DEFAULT_WINDOW + 100) }
+    c:send(frames.window(0, 1 << 30) .. many(50, get))
+    assert.equal(DEFAULT_WINDOW, #c.bodies[99])
+    assert.is_true(shared:used() < MIB)
   end)
 
   it("keeps an unread response for the idle timeout, and serves other streams meanwhile", function()

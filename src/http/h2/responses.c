@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 enum { CONGESTED_DIVISOR = 8 }; /* the unsent bytes of a connection can have this fraction of the memory */
+enum { REST_DIVISOR = 4 };
 
 static const struct bytes no_bytes;
 
@@ -52,11 +53,15 @@ static void submit_trailers(nghttp2_session *session, const struct h2_stream *st
   buffer_deinit(&fields);
 }
 
+/* The limits count the unsent bytes, so a small rest must not keep a large buffer. */
 static void remove_unsent(struct h2_stream *stream, size_t bytes) {
   stream->unsent_at += bytes;
   stream->connection->h2->unsent_bytes -= bytes;
-  if (h2_unsent(stream) > 0) return;
+  if (h2_unsent(stream) > stream->unsent.len / REST_DIVISOR) return;
+  struct buffer rest = {0};
+  if (h2_unsent(stream) > 0) buffer_append(&rest, stream->unsent.data + stream->unsent_at, h2_unsent(stream));
   buffer_deinit(&stream->unsent);
+  stream->unsent = rest;
   stream->unsent_at = 0;
 }
 
@@ -70,6 +75,7 @@ static ssize_t read_body(nghttp2_session *session, int32_t id, uint8_t *out, siz
   if (bytes > 0) memcpy(out, stream->unsent.data + stream->unsent_at, bytes);
   remove_unsent(stream, bytes);
   h2_note_reading(stream, bytes);
+  if (h2_unsent(stream) > 0 && stream->unsent_at == 0) h2_update(stream); /* its buffer has shrunk */
   if (h2_unsent(stream) > 0) return (ssize_t)bytes;
   if (stream->response == RESPONSE_COMPLETE) {
     stream->response = RESPONSE_ENDED;
@@ -219,7 +225,7 @@ void h2_reply(struct http_exchange *exchange, int status, const char *content_ty
 bool h2_is_congested(const struct http_connection *connection) {
   size_t bytes = connection->h2->unsent_bytes;
   if (connection->memory != NULL && bytes >= connection->memory->bytes_max / CONGESTED_DIVISOR) return true;
-  return bytes >= HTTP_STEP_BYTES && bytes >= 4 * threshold(THRESHOLD_OUTPUT_BYTES_MAX);
+  return bytes >= HTTP_STEP_BYTES && bytes >= threshold(THRESHOLD_OUTPUT_BYTES_MAX);
 }
 
 bool h2_has_space(const struct http_connection *connection) {

@@ -18,6 +18,7 @@ enum {
   PERIOD_MS = 1000,
   RESETS_MAX = H2_STREAMS_MAX,
   IDLE_FRAMES_MAX = 4 * H2_STREAMS_MAX,
+  THROTTLED_WEIGHT = 16,       /* a flood that is read slowly must still reach these limits */
   HEAD_BYTES_PER_FRAME = 1024, /* this much of a decompressed head counts as a further frame */
   FRAMES_PER_SENT = 4,         /* each frame of a response excuses this many received ones */
   DATA_BYTES_PER_FRAME = 256   /* so do this many bytes of a request for one */
@@ -409,7 +410,8 @@ static void feed(struct http_connection *connection, struct bytes in) {
   if (!connection->failed && nghttp2_session_mem_recv(h2->session, in.data, in.len) < 0) connection->failed = true;
   if (connection->failed) return;
   if (h2->in_head != NULL) h2_update(h2->in_head);
-  if (h2->resets > RESETS_MAX || h2->idle_frames > IDLE_FRAMES_MAX) {
+  int weight = now_ms < connection->throttled_until_ms ? THROTTLED_WEIGHT : 1;
+  if ((int64_t)h2->resets * weight > RESETS_MAX || h2->idle_frames * weight > IDLE_FRAMES_MAX) {
     connection->throttled_until_ms = now_ms + PERIOD_MS;
     h2->idle_frames = h2->resets = 0;
   }
