@@ -45,7 +45,9 @@ NPM_LINT_PACKAGES := eslint@9.30.1 @eslint/js@9.30.1 globals@16.3.0 typescript@5
 FUZZ_PACKAGES := clang libclang-rt-dev
 UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
 PROXY_PACKAGES := nginx-light varnish
-CLIENT_PACKAGES := python3-consul python3-etcd3gw etcd-server patroni postgresql haproxy
+CLIENT_PACKAGES := python3-consul python3-etcd3 python3-etcd3gw etcd-client etcd-server patroni postgresql haproxy \
+                   $(if $(shell command -v npm),,npm)
+NPM_CLIENT_PACKAGES := etcd3@1.1.2
 DEB_PACKAGES := dpkg-dev binutils
 # Debian 12 has promtool only in the package of the Prometheus server.
 PROMTOOL_PACKAGE := $(if $(filter 12,$(DEBIAN)),prometheus,promtool)
@@ -164,7 +166,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 .PHONY: help mutants-now requirements lint-scripts FORCE
 .PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
-.PHONY: deps-clients deps-python-client test-clients test-python-client test-long
+.PHONY: deps-clients deps-python-client test-clients test-python-client deps-etcdctl test-etcdctl test-long
 .PHONY: deps-build deb deb-now test-package test-kubernetes test-alerts
 all: program native $(DOCUMENTS)
 program: $(BUILD)/kvserver $(BUILD)/kvctl
@@ -312,7 +314,7 @@ test-proxies: deps-proxies
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-proxies.xml ARGS="spec/proxies/through_proxies.lua $(ARGS)"
 
 # Debian does not have these programs. The specs of each run only if it is on PATH.
-OTHER_CLIENTS := consul kube-apiserver tofu traefik vault
+OTHER_CLIENTS := consul coredns kube-apiserver tofu traefik vault
 SKIPPED_CLIENTS = $(foreach name,$(OTHER_CLIENTS),$(if $(shell command -v $(name)),,spec/clients/$(name)_client.lua))
 test-clients: deps-clients
 	+@$(AGAIN) all
@@ -325,6 +327,10 @@ test-clients: deps-clients
 test-python-client: deps-python-client
 	+@$(AGAIN) all
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-clients.xml ARGS=spec/clients/python_client.lua
+
+test-etcdctl: deps-etcdctl
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-etcdctl.xml ARGS=spec/clients/etcdctl_client.lua
 
 test-openapi:
 	+@$(AGAIN) all
@@ -477,8 +483,12 @@ deps-proxies: deps-ui
 	@$(call install,$(PROXY_PACKAGES))
 deps-python-client: deps
 	@$(call install,python3-consul)
+deps-etcdctl: deps
+	@$(call install,etcd-client)
 deps-clients: deps
 	@$(call install,$(CLIENT_PACKAGES),spec/clients/without_services.sh)
+	@[ -d build/npm-clients/node_modules/etcd3 ] || \
+	  npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/npm-clients $(NPM_CLIENT_PACKAGES)
 deps-ui: deps
 	@$(call install,$(UI_PACKAGES))
 	@[ -f build/npm/node_modules/axe-core/axe.min.js ] || \

@@ -25,8 +25,8 @@ local function start_shop(host)
   return setmetatable({}, { __close = function() listener:close() end })
 end
 
-local function start_traefik(site)
-  site.home:write("traefik.yml", site:configuration "Traefik" .. site:localize(CONFIG))
+local function start_traefik(site, api)
+  site.home:write("traefik.yml", site:configuration("Traefik", api) .. site:localize(CONFIG))
   site:spawn { "traefik", "--configFile=traefik.yml" }
 end
 
@@ -47,28 +47,30 @@ local function add_route(site, name)
   })
 end
 
-describe("Traefik", function()
-  it("adds and removes routes before and after the leader is killed", function()
-    local site <close> = clients.site()
-    local _ <close> = start_shop(site.host)
-    start_traefik(site)
-    await_visit(site, "/shop", 404)
-    site:run { "sh", "-ec", site:localize(clients.manual("Traefik")[2]) }
-    await_visit(site, "/shop", "shop")
-    site:kill_leader(function() assert.equal("shop", visit(site, "/shop")) end)
-    add_route(site, "outlet")
-    await_visit(site, "/outlet", "shop")
-    assert(site.client:delete_prefix "traefik/http/routers/shop/")
-    await_visit(site, "/shop", 404)
-    assert.equal("shop", visit(site, "/outlet"))
-  end)
+for _, api in ipairs { "consul", "etcd" } do
+  describe("Traefik with the provider " .. api, function()
+    it("adds and removes routes before and after the leader is killed", function()
+      local site <close> = clients.site()
+      local _ <close> = start_shop(site.host)
+      start_traefik(site, api)
+      await_visit(site, "/shop", 404)
+      site:run { "sh", "-ec", site:localize(clients.manual("Traefik")[2]) }
+      await_visit(site, "/shop", "shop")
+      site:kill_leader(function() assert.equal("shop", visit(site, "/shop")) end)
+      add_route(site, "outlet")
+      await_visit(site, "/outlet", "shop")
+      assert(site.client:delete_prefix "traefik/http/routers/shop/")
+      await_visit(site, "/shop", 404)
+      assert.equal("shop", visit(site, "/outlet"))
+    end)
 
-  it("reads its routes over TLS and with a token", function()
-    local site <close> = clients.site { secure = "traefik" }
-    local _ <close> = start_shop(site.host)
-    add_route(site, "shop")
-    start_traefik(site)
-    await_visit(site, "/shop", "shop")
-    assert.equal(404, visit(site, "/outlet"))
+    it("reads its routes over TLS and with a token", function()
+      local site <close> = clients.site { secure = "traefik" }
+      local _ <close> = start_shop(site.host)
+      add_route(site, "shop")
+      start_traefik(site, api)
+      await_visit(site, "/shop", "shop")
+      assert.equal(404, visit(site, "/outlet"))
+    end)
   end)
-end)
+end

@@ -1,6 +1,6 @@
 """Sends the same random calls to etcd and to kvserver, and compares the responses, the errors and the events.
 
-    python3 spec/clients/etcd/compare.py ETCD KVSERVER [CALLS [SEED]]
+    python3 spec/clients/etcd/compare.py ETCD KVSERVER [CALLS [SEED [json|grpc]]]
 
 ETCD and KVSERVER are HOST:PORT of new servers: all keys are overwritten or deleted. etcd_client.lua starts both.
 
@@ -13,8 +13,10 @@ import sys
 
 import differences
 from calls import FUTURE, KEYS, Calls, contains, encode
+from channel import Channel
 from gateway import Gateway
 
+TRANSPORTS = {"json": Gateway, "grpc": Channel}
 STREAMS_MAX = 8
 EVERYTHING = {"key": encode(b"\0"), "range_end": encode(b"\0")}
 
@@ -204,8 +206,8 @@ class Comparison:
         self.compare_events()
 
 
-def main(etcd, kvserver, count="20000", seed="1"):
-    comparison = Comparison(Gateway(etcd), Gateway(kvserver), int(seed))
+def main(etcd, kvserver, count="20000", seed="1", transport="json"):
+    comparison = Comparison(*map(TRANSPORTS[transport], (etcd, kvserver)), int(seed))
     try:
         comparison.run(int(count))
     except Difference as difference:
@@ -216,4 +218,4 @@ def main(etcd, kvserver, count="20000", seed="1"):
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]) if 3 <= len(sys.argv) <= 5 else __doc__)
+    sys.exit(main(*sys.argv[1:]) if 3 <= len(sys.argv) <= 6 else __doc__)

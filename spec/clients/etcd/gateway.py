@@ -1,4 +1,4 @@
-"""The transport of compare.py: etcd's JSON gateway.
+"""A transport of compare.py: etcd's JSON gateway.
 
 Messages are dictionaries in the JSON form of protobuf. An error is a dictionary with `code` and `message`.
 """
