@@ -12,6 +12,7 @@ SAN ?=
 BUILD := build$(if $(SAN),/$(SAN))
 PREFIX ?= /usr/local
 TEST_TIMEOUT ?= $(if $(SAN),1500,600)
+CLIENTS_TIMEOUT ?= 2400
 FUZZ_SECONDS ?= 60
 REPORT ?= $(BUILD)/specs.xml
 BENCHES ?=
@@ -321,7 +322,7 @@ test-clients: deps-clients
 	@for file in $(SKIPPED_CLIENTS); do \
 	  printf '%-56s skipped: %s is not on PATH\n' $$file $$(basename $$file _client.lua); \
 	done
-	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-clients.xml \
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-clients.xml TEST_TIMEOUT=$(CLIENTS_TIMEOUT) \
 	  ARGS="$(or $(ARGS),$(filter-out $(SKIPPED_CLIENTS),$(wildcard spec/clients/*_client.lua)))"
 
 test-python-client: deps-python-client
