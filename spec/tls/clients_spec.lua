@@ -100,6 +100,7 @@ describe("a client certificate", function()
 
   it("has the rights of its token in all APIs and framings, also through a follower", function()
     start_cluster()
+    wait_until(function() return identity(connect(7002, "app")) == "app" end) -- the follower has applied the token
     pki.directory:write("large", ("x"):rep(300000)) -- the node decides on the head whether it reads such a body
     for _, framing in ipairs { "--http1.1", "--http2" } do
       for key, case in pairs { ["app/a"] = { "YXBwL2E=", "200" }, other = { "b3RoZXI=", "403" } } do
