@@ -53,5 +53,5 @@ return {
   by_spec("sessions-end-in-one-entry", "one entry ends hundreds of large sessions",
     "of many large sessions lets writes pass",
     { "src/kvsm/apply/kvsm_consul.c", "state->level >= SESSION_ENDINGS_LEVEL",
-      "state->level > SESSION_ENDINGS_LEVEL" }),
+      "state->level > COMMAND_LEVEL" }),
 }
