@@ -54,6 +54,13 @@ describe("kvctl", function()
     assert.matches("have a TTL", result.stderr)
   end)
 
+  it("warns that an export of the past lacks Consul's flags", function()
+    assert.equal(200, c:http("PUT", "/v1/kv/a?flags=7", { body = "1" }).status)
+    local result <const> = run("export --at " .. c:get("a").modified)
+    assert.same({ 0, '{"key":"a","value":"1"}\n' }, { result.code, result.stdout })
+    assert.matches("the past has no flags", result.stderr)
+  end)
+
   it("passes on the replaced values with watch --previous", function()
     assert(c:put("a", "old").ok and c:delete("a").ok)
     local line <const> = "watch a --after 0 --count 2 --previous "

@@ -70,6 +70,9 @@ function M.run(node, path, options)
     arguments.warn(("the format %s has no flags, so %d keys lose theirs; jsonl and consul keep them"):format(name,
       done.flagged))
   end
+  if options.at and done.count > 0 then
+    arguments.warn "the past has no flags of Consul's API; if these keys had flags, the export lacks them"
+  end
   local to <close> = link.open(node)
   if had_leases or not options.at and done.count > 0 and listing.expiring_keys(to, prefix)() then
     arguments.warn "some of the keys have a TTL or a lease; an import makes them permanent, but a backup keeps both"
