@@ -84,7 +84,7 @@ groups:
         expr: (kvserver_tls_certificate_expires_seconds > 0) - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }}, or a CA above it, expires within 14 days."
+          summary: "The certificate of {{ $labels.instance }}, or one of its CAs, expires within 14 days."
           description: "Replace the certificate files. The node reads them without a restart."
       - alert: KvserverHookFails
         expr: increase(kvserver_hook_errors_total[2h]) > 0

@@ -253,6 +253,8 @@ end
 local KVCTL_ENVIRONMENT <const> = {
   { "KVSERVER_ENDPOINTS", "The default of --endpoints." },
   { "KVSERVER_CA", "The default of --ca." },
+  { "KVSERVER_CLIENT_CERT", "The default of --cert." },
+  { "KVSERVER_CLIENT_KEY", "The default of --key." },
   { "KVSERVER_TOKEN", "The secret of an access token, for a cluster that was started with --tokens." },
   { "TMPDIR", "The directory for the temporary files of import and export (default: /tmp)." },
 }

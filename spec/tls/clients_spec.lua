@@ -3,6 +3,7 @@ local certificates = require "spec.support.certificates"
 local client = require "kvserver.client"
 local http = require "spec.support.http"
 local json = require "cjson"
+local kvctl = require "spec.support.kvctl"
 local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
 local process = require "kvserver.process"
@@ -69,6 +70,16 @@ local function start_node(client_ca)
   local admin <const> = connect(7001, "n1")
   assert(admin:create_token(APP).ok and admin:create_token { id = "n1", grants = APP.grants }.ok)
   return node, admin
+end
+
+-- Starts a single node as a process, which has its log in `stderr`.
+local function spawn_node()
+  local node <const> = process.spawn { cwd = pki:path "", args = {
+    process.self(), "--memory", "--listen", host .. ":7001", "--tokens", "--tls-cert", "n1.pem",
+    "--tls-key", "n1.key", "--tls-ca", "ca.pem", "--tls-client-ca", "clients.pem",
+  } }
+  node:wait_line("ready on", TIMEOUT_MS)
+  return node
 end
 
 -- Starts three nodes with the leader n1 at port 7001. Returns an admin, the secret of "app", and the cluster.
@@ -186,7 +197,7 @@ describe("a client certificate", function()
     assert.equal("nobody", identity(connect(7001, "app")))
   end)
 
-  it("shares the limit of connections with its token's secret", function()
+  it("shares the limit of connections with its token's secret, in both framings", function()
     local _, secret = start_cluster(function(own) own.n1.max_connections, own.n1.tls_required = 80, false end)
     local count = 0
     repeat
@@ -196,6 +207,8 @@ describe("a client certificate", function()
       connection:send(http.request("GET /session", nil, { "X-Token: " .. secret }))
     until connection:receive().status ~= 200
     assert.matches("this token has too many connections", select(2, put(connect(7001, "app"), "app/a")))
+    assert.matches("this token has too many connections.* 429 in HTTP/2$",
+      curl(7001, "/kv/app/a", "--http2", "-w %{http_code} in HTTP/%{http_version}"):wait().stdout)
   end)
 
   it("gives way to a secret, even to a wrong one", function()
@@ -312,15 +325,37 @@ describe("a client certificate", function()
     for _, name in ipairs { "client:app", "client:second" } do assert.equal(0, run(name).code) end
     pki:join("app.pem", "new/clients/app/cert.pem")
     pki:join("app.key", "new/clients/app/key.pem")
-    local node <close> = process.spawn { cwd = pki:path "", args = {
-      process.self(), "--memory", "--listen", host .. ":7001", "--tokens", "--tls-cert", "n1.pem",
-      "--tls-key", "n1.key", "--tls-ca", "ca.pem", "--tls-client-ca", "clients.pem",
-    } }
-    node:wait_line("ready on", TIMEOUT_MS)
+    local node <close> = spawn_node()
     assert(connect(7001, "n1"):create_token(APP).ok)
     pki:join("clients.pem", "new/client-ca.pem")
     wait_until(function() return node.stderr:find "certificates_read" end)
     assert.equal(403, (put(connect(7001, "app"), "other")))
     wait_until(function() return node.stderr:find '"forbidden","token":"app"[^\n]*"certificate":"app"' end)
+  end)
+
+  it("is in the log if it is ignored, and so is a CA that expires soon", function()
+    local ends <const> = os.time() + 3600
+    pki:make("brief", { extensions = certificates.AUTHORITY, ends = ends })
+    pki:make("foreign", { issuer = "ca", extensions = CLIENT })
+    pki:make("odd", { issuer = "clients", subject = "app:x", extensions = CLIENT })
+    pki:join("clients.pem", "clients.pem", "brief.pem")
+    local node <close> = spawn_node()
+    assert.matches("certificate_expires_seconds " .. ends, connect(7001, "n1"):http("GET", "/metrics").body)
+    for _, name in ipairs { false, "app", "foreign", "odd" } do put(connect(7001, name or nil), "a") end
+    wait_until(function() return node.stderr:find "CN=app:x[^\n]*expected one common name" end)
+    assert.matches("CN=foreign[^\n]*CN=kvserver authority[^\n]*cannot be verified", node.stderr)
+    assert.equal(2, select(2, node.stderr:gsub("client_certificate_ignored", "")))
+    assert.matches("certificate_expires[^\n]*clients.pem[^\n]*CN=brief", node.stderr)
+  end)
+
+  it("works in kvctl", function()
+    start_node()
+    local function run(...)
+      return kvctl.run({ endpoints = host .. ":7001" }, "--ca", pki:path "ca.pem", "--cert", pki:path "app.pem", ...)
+    end
+    assert.equal(0, run("--key", pki:path "app.key", "put", "app/a", "1").code)
+    assert.equal('{"key":"app/a","value":"1"}\n', run("export", "app/", "--key", pki:path "app.key").stdout)
+    assert.matches("needs all of --cert, --key and --ca", run("ls").stderr, 1, true)
+    assert.matches(" %-%-key: cannot use", run("ls", "--key", pki:path "late.key").stderr)
   end)
 end)

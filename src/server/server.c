@@ -297,7 +297,7 @@ static void create_api(struct server *server) {
   server->api = httpapi_create(server->dkv, config, &api);
 }
 
-/* Warns in the log if the certificate of this node must be replaced, now or soon. */
+/* Warns in the log if the certificate of this node, or a CA, must be replaced, now or soon. */
 static void check_certificate(struct server *server) {
   struct error defect;
   server->tls_checked_ms = io_loop_now_ms(server->loop);
@@ -305,7 +305,7 @@ static void check_certificate(struct server *server) {
     LOG_WARN("tls", "certificate_unfit", LOG_STR("why", defect.text));
   int64_t days = (tls_expires_at(server->tls) - (int64_t)(machine_wall_ms() / 1000)) / DAY_SECONDS;
   if (days < EXPIRY_WARNING_DAYS)
-    LOG_WARN("tls", "certificate_expires", LOG_STR("cert", server->config.tls_cert),
+    LOG_WARN("tls", "certificate_expires", LOG_STR("cert", tls_expiring_file(server->tls)),
              LOG_U64("days", days < 0 ? 0 : (uint64_t)days), LOG_STR("subject", tls_first_to_expire(server->tls)));
 }
 

@@ -122,6 +122,16 @@ static enum status use_chain(struct credentials *loaded, EVP_PKEY *key, const st
   return STATUS_OK;
 }
 
+/* Remembers a certificate if it expires before those that were noted earlier. Keeps `path`. */
+static void note_expiry(struct credentials *loaded, const X509 *certificate, const char *path) {
+  int64_t expires_at = chain_seconds(X509_get0_notAfter(certificate));
+  if (loaded->expires_at != 0 && loaded->expires_at <= expires_at) return;
+  loaded->expires_at = expires_at > 0 ? expires_at : 1;
+  loaded->expiring_file = path;
+  X509_NAME_oneline(X509_get_subject_name(certificate), loaded->first_to_expire.text,
+                    sizeof loaded->first_to_expire.text);
+}
+
 /* Reads --tls-client-ca. These CAs get a store of their own, because the store of the context proves members. */
 static enum status load_client_authorities(const char *path, struct credentials *loaded, struct error *err) {
   enum status status = read_file("--tls-client-ca", path, &loaded->client_authorities, NULL, err);
@@ -137,9 +147,12 @@ static enum status load_client_authorities(const char *path, struct credentials 
   /* Refuses the same weak keys and signatures as the handshake does for members. */
   X509_VERIFY_PARAM_set_auth_level(X509_STORE_get0_param(loaded->client_store),
                                    SSL_CTX_get_security_level(loaded->context));
-  /* Browsers and Go programs send a certificate only if the server names its CA. */
-  for (int i = 0; i < sk_X509_num(loaded->client_authorities); i++)
-    CHECK(SSL_CTX_add_client_CA(loaded->context, sk_X509_value(loaded->client_authorities, i)) == 1);
+  for (int i = 0; i < sk_X509_num(loaded->client_authorities); i++) {
+    X509 *authority = sk_X509_value(loaded->client_authorities, i);
+    /* Browsers and Go programs send a certificate only if the server names its CA. */
+    CHECK(SSL_CTX_add_client_CA(loaded->context, authority) == 1);
+    note_expiry(loaded, authority, path);
+  }
   return STATUS_OK;
 }
 
@@ -167,10 +180,7 @@ static enum status load(const struct tls_files *files, struct credentials *loade
   loaded->names_node = strcmp(id, files->id) == 0;
   loaded->is_for_member =
       loaded->names_node && (X509_get_extended_key_usage(sk_X509_value(loaded->chain, 0)) & XKU_SSL_CLIENT) != 0;
-  const X509 *first = chain_first_to_expire(loaded->chain, loaded->authorities);
-  int64_t expires_at = chain_seconds(X509_get0_notAfter(first));
-  loaded->expires_at = expires_at > 0 ? expires_at : 1;
-  X509_NAME_oneline(X509_get_subject_name(first), loaded->first_to_expire.text, sizeof loaded->first_to_expire.text);
+  note_expiry(loaded, chain_first_to_expire(loaded->chain, loaded->authorities), files->cert);
   return files->client_ca[0] != '\0' ? load_client_authorities(files->client_ca, loaded, err) : STATUS_OK;
 }
 
@@ -303,6 +313,10 @@ void tls_destroy(struct tls *tls) {
 
 int64_t tls_expires_at(const struct tls *tls) {
   return tls->current.expires_at;
+}
+
+const char *tls_expiring_file(const struct tls *tls) {
+  return tls->current.expiring_file;
 }
 
 const char *tls_first_to_expire(const struct tls *tls) {

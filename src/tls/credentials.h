@@ -14,8 +14,9 @@ struct credentials {
   STACK_OF(X509) * authorities;        /* the trusted CAs */
   STACK_OF(X509) * client_authorities; /* the CAs of --tls-client-ca; NULL: none */
   X509_STORE *client_store;            /* trusts only these CAs; NULL: none */
-  int64_t expires_at;                  /* the first expiry in the chain */
+  int64_t expires_at;                  /* the first expiry in the chain and in `client_authorities` */
   struct error first_to_expire;        /* the subject of the certificate with that expiry */
+  const char *expiring_file;           /* the path in tls.files that leads to this certificate */
   bool names_node;                     /* the own certificate has the id of this node */
   bool is_for_member;                  /* it also allows clientAuth, which a member needs to connect to other members */
 };

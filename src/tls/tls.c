@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/log.h"
 #include "tls/chain.h"
 #include "tls/credentials.h"
 #include "tls/pem.h"
@@ -121,11 +122,27 @@ static enum status check_server(struct tls_session *session, X509 *certificate) 
                    session->host);
 }
 
-static bool is_client_of(const struct tls_session *session, X509_STORE *store, enum chain_time time) {
-  X509 *certificate = SSL_get0_peer_certificate(session->ssl);
-  return store != NULL && certificate != NULL &&
-         chain_verify(store, certificate, SSL_get_peer_cert_chain(session->ssl), X509_PURPOSE_SSL_CLIENT, time) ==
-             X509_V_OK;
+static int verify_client(const struct tls_session *session, X509_STORE *store, enum chain_time time) {
+  return chain_verify(store, SSL_get0_peer_certificate(session->ssl), SSL_get_peer_cert_chain(session->ssl),
+                      X509_PURPOSE_SSL_CLIENT, time);
+}
+
+/* Takes the name from the certificate of a client, or logs why it proves none. A response cannot always tell the
+ * reason, because the clients of etcd recognize an error by its exact text. */
+static void name_client(struct tls_session *session, const X509 *certificate) {
+  int result = verify_client(session, session->client_store, CHAIN_NOW);
+  if (result == X509_V_OK) credentials_client_name(certificate, session->client_name);
+  if (session->client_name[0] != '\0') return;
+  struct error subject = {0}, issuer = {0}, why;
+  X509_NAME_oneline(X509_get_subject_name(certificate), subject.text, sizeof subject.text);
+  X509_NAME_oneline(X509_get_issuer_name(certificate), issuer.text, sizeof issuer.text);
+  if (result == X509_V_OK)
+    error_set(&why, STATUS_INVALID, "expected one common name that can be the name of a token");
+  else
+    error_set(&why, STATUS_INVALID, "cannot be verified with --tls-client-ca: %s",
+              X509_verify_cert_error_string(result));
+  LOG_WARN("tls", "client_certificate_ignored", LOG_STR("subject", subject.text), LOG_STR("issuer", issuer.text),
+           LOG_STR("why", why.text));
 }
 
 /* Runs once, when the handshake is complete. */
@@ -133,8 +150,8 @@ static void open_session(struct tls_session *session) {
   X509 *certificate = SSL_get0_peer_certificate(session->ssl);
   if (session->is_verified) credentials_member_id(certificate, session->peer);
   if (session->only_member[0] != '\0' && strcmp(session->peer, session->only_member) != 0) session->peer[0] = '\0';
-  if (!session->connects && session->peer[0] == '\0' && is_client_of(session, session->client_store, CHAIN_NOW))
-    credentials_client_name(certificate, session->client_name);
+  if (!session->connects && session->peer[0] == '\0' && session->client_store != NULL && certificate != NULL)
+    name_client(session, certificate);
   bool is_right = !session->connects || check_server(session, certificate) == STATUS_OK;
   session->state = is_right ? TLS_OPEN : TLS_FAILED;
 }
@@ -247,7 +264,8 @@ static bool have_same_issuer(X509 *a, X509 *b) {
 /* Ignores the dates, because a connection can outlive several certificates. */
 static bool is_still_trusted(const struct tls_session *session) {
   const struct tls *tls = session->owner;
-  if (session->client_name[0] != '\0') return is_client_of(session, tls->current.client_store, CHAIN_ANY_TIME);
+  if (session->client_name[0] != '\0')
+    return verify_client(session, tls->current.client_store, CHAIN_ANY_TIME) == X509_V_OK;
   if (!session->connects && only_member(tls)[0] != '\0' && strcmp(session->peer, only_member(tls)) != 0) return false;
   return chain_verify_without(SSL_CTX_get_cert_store(tls->current.context), tls->current.client_authorities,
                               SSL_get0_peer_certificate(session->ssl), SSL_get_peer_cert_chain(session->ssl),

@@ -46,9 +46,11 @@ enum status tls_create(const struct tls_files *files, struct tls **out, struct e
  * certificate is not valid at this time, or fails tls_check_own, unless the old certificate has the same defect. */
 enum status tls_reload(struct tls *tls, struct error *err);
 void tls_destroy(struct tls *tls); /* call it after all sessions are closed */
-/* Returns the first time at which the certificate of this node, or a CA above it, expires; in seconds since 1970. */
+/* Returns the first time at which the certificate of this node, a CA above it, or a CA for clients expires; in
+ * seconds since 1970. */
 int64_t tls_expires_at(const struct tls *tls);
 const char *tls_first_to_expire(const struct tls *tls); /* the subject of that certificate; borrowed */
+const char *tls_expiring_file(const struct tls *tls);   /* its file: `client_ca`, or otherwise `cert`; borrowed */
 /* STATUS_INVALID: other members refuse the certificate of this node at this time, and `err` says why. A single-node
  * cluster can serve its clients in spite of such a defect. */
 enum status tls_check_own(const struct tls *tls, struct error *err);

@@ -24,7 +24,7 @@ local SHOWN_TESTS <const> = 5 -- of a program that fails
 -- Settings of the user's shell that would lead a program away from the scenario's cluster.
 local REMOVED <const> = {
   "KVSERVER_CA", "CONSUL_HTTP_TOKEN_FILE", "CONSUL_HTTP_SSL", "ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY",
-  "ETCDCTL_DISCOVERY_SRV", "ETCDCTL_USER", "ETCDCTL_PASSWORD",
+  "ETCDCTL_DISCOVERY_SRV", "ETCDCTL_USER", "ETCDCTL_PASSWORD", "KVSERVER_CLIENT_CERT", "KVSERVER_CLIENT_KEY",
 }
 
 -- ---- the programs of a cluster ----

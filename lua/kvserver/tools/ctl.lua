@@ -208,12 +208,15 @@ function M.execute(call)
   local verb <const>, given <const> = call.verb, call.given
   local _, bad_token <const> = client.default_token()
   if bad_token then return usage_error(bad_token) end
+  if (given.cert or given.cert_key) and not (given.cert and given.cert_key and given.ca) then
+    return usage_error "a client certificate needs all of --cert, --key and --ca"
+  end
   local timeout_ms <const> = math.ceil((given.timeout_s or TIMEOUT_S) * 1000)
   local node <const>, problem = remote.new(given.endpoints or verbs.ENDPOINTS, {
     ca = given.ca, client_id = true, timeout_ms = math.min(timeout_ms, ATTEMPT_MS), retry_ms = timeout_ms,
-    is_bounded = true,
+    is_bounded = true, cert = given.cert, key = given.cert_key,
   })
-  if not node then return usage_error(problem) end
+  if not node then return usage_error((problem:gsub(" %-%-tls%-(%l+):", " --%1:"))) end -- a node's names for the files
   node.timeout_ms = given.timeout_s and timeout_ms
   local _ <close> = node
   local silence <const> = not verb.connects_itself and find_node(node:http(), timeout_ms, node.timeout_ms or REFUSED_MS)
@@ -234,7 +237,7 @@ function M.execute(call)
   local why = mistake.text_of(code) or tostring(code)
   kind = errors.kind_of(code)
   if writes and UNKNOWN_OUTCOME[kind] then why = why .. "; the outcome is unknown" end
-  if kind == "unauthorized" and not environment.get "KVSERVER_TOKEN" then
+  if kind == "unauthorized" and not given.cert and not environment.get "KVSERVER_TOKEN" then
     why = why .. "\nSet KVSERVER_TOKEN to the secret of an access token."
   end
   return errors.is_outage(kind) and EXIT_NO_ANSWER or EXIT_FAILED, ("%s: %s"):format(verb.name, why)
