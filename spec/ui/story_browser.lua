@@ -111,6 +111,21 @@ describe("the report of a program", function()
     assert_texts("#locks tr", { "^job first 0.%d+ s 4.%d+ s released$", "^job second 4.%d+ s 6.%d+ s released$" })
   end)
 
+  it("tells the watches and the filtered ranges of etcd's API in words", function()
+    open_run("--test", "--fault", "none", "--", "sh", "-c", [[
+      call() { curl -sN $KVSERVER_URL/v3/$1 -d "$2"; }
+      call kv/put '{"key":"YQ=="}'
+      call kv/range '{"key":"YQ==","range_end":"Yg==","max_create_revision":1}'
+      call kv/range '{"key":"YQ==","min_mod_revision":1}'
+      call watch '{"create_request":{"key":"YQ==","start_revision":"1"}}' | { read -r _; kill $$; }]])
+    for _, text in ipairs {
+      "reads a* created up to revision 1: finds no keys", "reads a changed since revision 1: finds 1 key",
+      "watches a from revision 1: the stream begins",
+    } do
+      assert.matches(text, b:text(), 1, true)
+    end
+  end)
+
   it("draws heartbeats only on request", function()
     open_run("--script", "spec/ui/failures/two_holders.lua", "--seed", "1")
     local function picture()

@@ -36,6 +36,11 @@ const LEASE_REQUESTS = [
   [/^POST \/(?:etcdserverpb|v3)\S*lease\/?revoke/i, "ends the lease"],
 ];
 /** @type {Record<string, string>} */
+const RANGE_FILTERS = {
+  revision: "at", start_revision: "from", min_mod_revision: "changed since", max_mod_revision: "changed up to",
+  min_create_revision: "created since", max_create_revision: "created up to",
+};
+/** @type {Record<string, string>} */
 const NO_RESULTS = {
   connect: "it does not reach the node", closed: "no response", not_leader: "redirected to the leader",
   ok: "the cluster recognizes the retry, and does not apply it again",
@@ -71,7 +76,7 @@ export function queueOf({ key, lease, request }) {
 /** @type {(fields: Item) => boolean} */
 export const isAboutLease = ({ request }) => LEASE_REQUESTS.some(([pattern]) => pattern.test(request));
 /** @type {(fields: Item) => boolean} */
-const isWatch = (fields) => routeOf(fields) === "GET /watch";
+const isWatch = ({ request }) => /^(?:GET |POST \/v3\w*|POST \/etcdserverpb\.Watch)\/watch(?:[ ?]|$)/i.test(request);
 /** @type {(fields: Item, key: string) => boolean} */
 export const coversKey = (fields, key) => fields.is_prefix ? key.startsWith(fields.key) : fields.key === key;
 
@@ -97,7 +102,14 @@ function conditionText(fields) {
  * @param {Item} fields
  */
 export function askText(fields) {
-  if (isWatch(fields)) {
+  const { range } = fields;
+  if (range) {
+    const filters = Object.entries(RANGE_FILTERS).filter(([name]) => range[name])
+      .map(([name, words]) => ` ${words} revision ${range[name]}`);
+    const keys = keyText(range.key) + (range.is_prefix && range.key !== "" ? "*" : "");
+    return `${isWatch(fields) ? "watches" : "reads"} ${keys}${filters.join(",")}`;
+  }
+  if (routeOf(fields) === "GET /watch") {
     const query = new URLSearchParams(fields.request.replace(/^[^?]*/, "")), after = query.get("after");
     const prefix = query.get("prefix") ?? "", keys = keyText(query.get("key") ?? (prefix && prefix + "*"));
     return `watches ${keys}${after ? " after index " + after : ""}`;
@@ -135,6 +147,8 @@ export function askText(fields) {
  */
 export function resultText(fields) {
   if (fields.key === undefined && !/^2/.test(fields.response)) return "status " + fields.response;
+  const found = fields.range?.found;
+  if (found !== undefined) return found === 1 ? "finds 1 key" : `finds ${found || "no"} keys`;
   if (fields.key === undefined) return isWatch(fields) ? "the stream begins" : "done";
   if (fields.kind === "get") {
     const { entries } = fields, saw = fields.saw ?? fields.saw_base64;
@@ -232,7 +246,8 @@ function findRepeats(requests) {
       if (isApplied(fields) && last.write !== write) written.set(fields.key, { write, changes: last.changes + 1 });
       return [fields.key, write, isApplied(fields) && written.get(fields.key).changes, fields.saw, fields.entries];
     });
-    const name = JSON.stringify([request.lane, routeOf(fields), attempt.response, fields.lease?.id, parts]);
+    const { lease, range } = fields;
+    const name = JSON.stringify([request.lane, routeOf(fields), attempt.response, lease?.id, range?.found, parts]);
     if (series.has(name)) series.get(name).repeats.push(request);
     else series.set(name, request);
   }

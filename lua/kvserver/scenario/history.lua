@@ -36,6 +36,7 @@
 --   lease             the lease or session that a program's request has created, renewed or used: id, ttl_ms (the time
 --                     from a renewal to its end), and for a session delay_ms (its lock delay)
 --   ends_lease        the id of the lease or session that a program's request has given up
+--   range             what a watch or a filtered range of etcd's API asks for (src/manual/reports.md)
 --   unchecked         true for a request that has changed keys in an unknown way
 --
 -- The field `watches` of the history lists the watches that c:load has started. Each has `prefix`, `after` (the index
@@ -69,7 +70,7 @@ end
 local FIELDS <const> = {
   "id", "client", "kind", "key", "value", "expected", "condition", "saw", "modified", "outcome", "called", "returned",
   "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more", "request", "response",
-  "number", "ends_with", "entries", "after", "last", "unchecked", "process", "lock", "lease", "ends_lease",
+  "number", "ends_with", "entries", "after", "last", "unchecked", "process", "lock", "lease", "ends_lease", "range",
 }
 
 --- Returns those fields of an operation that are written to reports.

@@ -19,6 +19,9 @@
 --   client_id, seq    set if the cluster recognizes retries of the request
 --   content           a text that is equal for requests with the same operations (default: the target and the body)
 --   etcd              the call of etcd's API (traffic/etcd_messages.lua); also in the meaning
+--   range             without `ops`, the field `range` of the history
+--   contender, has_turn(message)  for a queued lock (traffic/etcd_queues.lua). The meaning has the contender, and
+--                     after a success the boolean `has_turn`
 --   polls             the id of the asynchronous write whose result the request asks for
 --
 -- `decode` converts a response to a *reply* and its class (kvserver.errors). A reply has `status` and `ok`, and can
@@ -54,6 +57,7 @@ function M.new(cluster)
       read_policy = cluster.config.read_policy,
       leases = {}, locks = {}, -- the `lease` of a meaning, by the number of the lease and by the key of the lock
       sessions = {}, -- id -> lease, delay_ms and keeps_keys
+      contenders = {}, -- see traffic/etcd_queues.lua
     },
   }, Recorder)
 end
@@ -70,7 +74,7 @@ end
 
 local function begin_call(self, given, request, action)
   local call <const> = { ops = action.ops or {}, action = action, attempts = {}, open = 0 }
-  if #call.ops == 0 then call.ops = { { kind = "request" } } end
+  if #call.ops == 0 then call.ops = { { kind = "request", range = action.range } } end
   local batch <const> = action.is_batch and self.history:batch() or nil
   for _, op in ipairs(call.ops) do
     op.client, op.number, op.request, op.attempts = given.client, given.number, request.line, call.attempts
@@ -109,7 +113,7 @@ local function meaning_of(action, is_consul)
   return {
     writes = action.writes == true, stale = action.stale == true, keys = keys, has_seq = action.seq ~= nil,
     overwrites = overwrites and not action.is_conditional, waits = action.waits == true, consul = is_consul,
-    etcd = action.etcd,
+    etcd = action.etcd, contender = action.contender,
   }
 end
 
@@ -158,6 +162,7 @@ end
 
 local function note_leases(entry, reply)
   local known <const>, meaning <const> = entry.recorder.known, entry.meaning
+  if meaning.contender then meaning.has_turn = entry.action.has_turn(reply.message) end
   if entry.action.leases then
     meaning.lease, meaning.ends_lease, meaning.lock_delay_ms = entry.action.leases(reply, known)
   end

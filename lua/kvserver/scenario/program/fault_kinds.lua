@@ -26,7 +26,7 @@ local LAG_MS_MAX <const>, LAG_AFTER_READ_MS <const>, LAG_BLOCKS_MS <const> = 300
 -- Returns what the node has done with a request.
 local function done(request, response)
   if not response then return "got no response from the node" end
-  if not request.meaning.writes then return "was answered" end
+  if not request.meaning.writes then return request.meaning.has_turn and "got the lock" or "was answered" end
   if response.status >= 300 then return ("was answered with %d"):format(response.status) end
   return response.status == 202 and "was accepted" or "was applied"
 end
@@ -299,25 +299,25 @@ end }
 
 -- ---- pauses ----
 
--- Waits until leases of this length have ended. A new leader starts their time again.
-local function await_expiry(cluster, ms)
+-- Waits until leases of this length have ended, or until `has_ended()` says so. A new leader starts their time again.
+local function await_expiry(cluster, ms, has_ended)
   local left, last_term
   repeat
     local _, term <const> = cluster:leader()
     left = term and term == last_term and left - LEASE_STEP_MS or ms + LEASE_MARGIN_MS
     last_term = term
     cluster.world:sleep(LEASE_STEP_MS)
-  until left <= 0
+  until left <= 0 or has_ended and has_ended()
 end
 
-local function pause(faults, fault, request, lease_ms, moment)
+local function pause(faults, fault, request, lease_ms, moment, has_ended)
   local sender <const>, world <const> = request.sender, faults.world
   local lasts <const> = fault.lasts or not lease_ms and PAUSE_WITHOUT_LEASE
   faults:tell(fault, request, moment:format(sender.name, lasts and "for " .. lasts or "until its lease had ended"))
   local lead_ms <const> = world:now() - uv.hrtime() / 1e6
   sender.is_held, sender.keeps_time = true, faults.pauses_in_real_time
   if sender.pause then sender:pause() end
-  if lasts then world:sleep(texts.ms(lasts)) else await_expiry(faults.cluster, lease_ms) end
+  if lasts then world:sleep(texts.ms(lasts)) else await_expiry(faults.cluster, lease_ms, has_ended) end
   if sender.resume then sender:resume() end
   sender.is_held, sender.keeps_time = false, nil
   if world:now() - uv.hrtime() / 1e6 > lead_ms + SKIPPED_MS_MIN then faults.has_skipped_time = true end
@@ -338,32 +338,77 @@ M.pause = { takes = "lasts", apply = function(faults, fault, request)
   return faults:deliver(request)
 end }
 
-local function pause_after(faults, fault, request)
-  local response <const>, why = faults:deliver(request)
-  pause(faults, fault, request, request.lease_ms_after, done(request, response) .. ", and %s was paused %s")
-  return response, why
+local function pause_after(faults, fault, request, response, has_ended)
+  pause(faults, fault, request, request.lease_ms_after, done(request, response) .. ", and %s was paused %s", has_ended)
 end
 
 M.pause_after = { takes = "lasts", apply = function(faults, fault, request)
-  local response <const>, why = pause_after(faults, fault, request)
+  local response <const>, why = faults:deliver(request)
+  pause_after(faults, fault, request, response)
   await_others(faults)
   return response, why
 end }
 
+-- Changes the fault of an answered request, also in the history.
+local function set_fault(faults, request, kind)
+  local attempts <const> = request.operations[1].attempts
+  request.fault, attempts[#attempts].fault = kind, kind
+  for _, op in ipairs(request.operations) do faults.cluster.history:note(op) end
+end
+
+-- Delivers a request for a lock, and calls hit(faults, fault, request, response) before the sender gets the response.
+-- If the sender must wait in the queue of the lock, the fault moves to the later request that gives it its turn.
+local function hit_holder(faults, fault, request, hit)
+  local response <const>, why = faults:deliver(request)
+  local waiter = not request.meaning.has_turn and request.meaning.contender
+  if not waiter then
+    hit(faults, fault, request, response)
+    return response, why
+  end
+  set_fault(faults, request, nil)
+  table.insert(faults.observers, function(other, its_response)
+    if not waiter or faults.is_over or fault.is_stopped then return true end
+    if other.meaning.contender ~= waiter or not other.meaning.has_turn or other.fault then return end
+    waiter, faults.hit[other] = nil, true
+    set_fault(faults, other, fault.kind)
+    hit(faults, fault, other, its_response)
+    faults.hit[other] = nil
+    return true
+  end)
+  return response, why
+end
+
+local function overlap(faults, fault, request, response)
+  local holder <const>, is_over = request.meaning.contender, false
+  local function is_taken() return is_over end
+  table.insert(faults.observers, function(other, its_response)
+    local rival <const> = other.meaning.has_turn and other.meaning.contender
+    if holder then
+      is_over = is_over or rival and rival ~= holder and rival.queue == holder.queue
+    elseif not request.sender.is_held then
+      is_over = is_over or is_similar(request, other) and its_response and its_response.status < 300
+    end
+    return is_over
+  end)
+  pause_after(faults, fault, request, response, is_taken)
+  faults.world:wait_until(is_taken, OTHERS_MS_MAX)
+  is_over = true
+end
+
 -- The sender learns that it has a lock just when the next holder does. So both work at the same time, even if that work
 -- sends no request at which a pause could begin.
 M.pause_overlap = { takes = "lasts", apply = function(faults, fault, request)
-  local response <const>, why = pause_after(faults, fault, request)
-  local is_taken = false
-  table.insert(faults.observers, function(other, its_response) -- at the latest, it ends with the paused request
-    is_taken = is_similar(request, other) and its_response and its_response.status < 300
-    return is_taken or other == request
-  end)
-  faults.world:wait_until(function() return is_taken end, OTHERS_MS_MAX)
-  return response, why
+  return hit_holder(faults, fault, request, overlap)
 end }
 
 -- ---- silence ----
+
+local function has_got_lock(request, response)
+  local meaning <const> = request.meaning
+  if not request.takes_lock or not response or response.status >= 300 then return false end
+  if meaning.contender then return meaning.has_turn end
+  return meaning.lease or not (meaning.consul or meaning.etcd) -- they refuse a lock with 200
+end
 
 -- Waits until another client has taken a lock and has begun its work, if there is another client.
 local function await_takeover(faults, others)
@@ -386,8 +431,7 @@ local function cut(faults, fault, request, lease_ms, moment)
     if not sender.cuts[covers] then return true end
     if other.sender == sender and covers(other) then return end
     others.exist = true
-    others.have_lock = others.have_lock or other.takes_lock and response and response.status < 300
-      and (other.meaning.lease or not (other.meaning.consul or other.meaning.etcd)) -- they refuse a lock with 200
+    others.have_lock = others.have_lock or has_got_lock(other, response)
   end)
   world:spawn(function()
     if lasts then
@@ -401,6 +445,11 @@ local function cut(faults, fault, request, lease_ms, moment)
   end)
 end
 
+local function cut_after(faults, fault, request, response)
+  request.precedes_cut = true
+  cut(faults, fault, request, request.lease_ms_after, done(request, response) .. ", and %s was cut off %s")
+end
+
 -- The sender keeps running, so it can notice the silence, and stop its work in time. A request for a lock is still
 -- answered, because only a holder has work to stop.
 M.cut_off = { takes = "lasts", apply = function(faults, fault, request)
@@ -409,10 +458,7 @@ M.cut_off = { takes = "lasts", apply = function(faults, fault, request)
     if not faults:await_network(request) then return nil, "timeout" end
     return faults:deliver(request)
   end
-  local response <const>, why = faults:deliver(request)
-  request.precedes_cut = true
-  cut(faults, fault, request, request.lease_ms_after, done(request, response) .. ", and %s was cut off %s")
-  return response, why
+  return hit_holder(faults, fault, request, cut_after)
 end }
 
 return M

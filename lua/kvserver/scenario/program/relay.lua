@@ -61,6 +61,7 @@ local function begin(self, channel, message)
   local entry <const> = self.recorder:begin(request)
   request.meaning, request.operations = entry.meaning, entry.operations
   request.takes_lock = entry.meaning.writes and entry.meaning.keys[1] ~= nil and not entry.meaning.overwrites
+    or entry.meaning.contender ~= nil
   function request.deliver() return deliver(self, channel, request, entry) end
   function request.has_given_up() return channel.has_ended end
   function request.await_timeout()

@@ -88,7 +88,8 @@ local function summary_of(request)
     status = request.status, lease_ms = request.lease_ms, lease_ms_after = request.lease_ms_after,
     events = request.changes_count, keys = json.array(keys), writes = meaning.writes,
     stale = meaning.stale, waits = meaning.waits, overwrites = meaning.overwrites, has_seq = meaning.has_seq,
-    is_etcd = meaning.etcd and true, takes_lock = meaning.lease and keys[1] and not meaning.overwrites,
+    is_etcd = meaning.etcd and true,
+    takes_lock = meaning.has_turn or not meaning.contender and meaning.lease and keys[1] and not meaning.overwrites,
   }
 end
 

@@ -8,7 +8,7 @@
 --   process           the process of a program that sends it, if that is known (kvserver.scenario.program.owners)
 --   node              the id of the node
 --   method, target    as in HTTP
---   meaning           writes, stale, waits, consul and etcd: see kvserver.scenario.history.traffic
+--   meaning           writes, stale, waits, consul, etcd, contender and has_turn: see kvserver.scenario.history.traffic
 --   takes_lock        true if it is a request that can take a lock
 --   operations        its operations in the history
 --   deliver()         sends the request, and returns {status =, headers =, body =}; or nil and "closed", "timeout", ...

@@ -3,6 +3,8 @@
 local http = require "kvserver.scenario.history.traffic.http"
 local json = require "kvserver.json"
 local messages = require "kvserver.scenario.history.traffic.etcd_messages"
+local queues = require "kvserver.scenario.history.traffic.etcd_queues"
+local texts = require "kvserver.base.texts"
 
 local M = {}
 
@@ -28,6 +30,16 @@ local function scope_of(request)
   while same < #key and key:byte(same + 1) == limit:byte(same + 1) do same = same + 1 end
   local ends_prefix <const> = #limit == same + 1 and key:byte(#limit) == limit:byte(-1) - 1
   return key:sub(1, ends_prefix and #limit or same), true, not ends_prefix or #key > #limit
+end
+
+-- Returns the field `range` of the history for a watch, or for a range with a filter.
+local function range_of(request)
+  local key <const>, is_prefix <const> = scope_of(request)
+  local range <const> = { key = texts.printable(key), is_prefix = is_prefix }
+  for _, name in ipairs { "start_revision", table.unpack(FILTERS) } do
+    range[name] = is_set(request[name]) and request[name] or nil
+  end
+  return range
 end
 
 -- ---- keys ----
@@ -103,6 +115,8 @@ local function add_branch(action, steps, items, compares)
       steps[#steps + 1] = {
         op = op, see = see, kind = kind, position = position, needs_success = compares ~= nil, lease = request.lease,
       }
+    elseif kind == "range" then
+      action.range = action.range or range_of(request)
     end
   end
 end
@@ -138,6 +152,7 @@ local function single(kind)
     local see <const> = action.see
     action.is_batch = nil
     function action.see(reply)
+      if action.range and not request.count_only then action.range.found = #(reply.message.kvs or {}) end
       local responses <const> = { { ["response_" .. kind] = reply.message } }
       see { message = { header = reply.message.header, succeeded = true, responses = responses } }
     end
@@ -146,7 +161,8 @@ local function single(kind)
 end
 
 local function watch(request)
-  return { waits = true, keys = { request.create_request and (scope_of(request.create_request)) } }
+  local first <const> = request.create_request
+  return { waits = true, keys = { first and (scope_of(first)) }, range = first and range_of(first) }
 end
 
 -- ---- leases ----
@@ -177,14 +193,16 @@ local CHANGES_KEYS <const> = { ["kv/put"] = true, ["kv/deleterange"] = true, ["k
 
 --- Returns the action of a request. Adds the first key to `request.line`, because the path has none.
 -- @tparam table request the result of http.parse
+-- @tparam table known what the recorder has learned from earlier responses
 -- @treturn table
-function M.describe(request)
+function M.describe(request, known)
   local call <const> = messages.call_of(request.path)
   local describe <const> = CALLS[call.name]
   local message <const> = describe and messages.decode(call, "request", request.body)
   local action <const> = message and describe(message)
     or { writes = CHANGES_KEYS[call.name], is_unreadable = CHANGES_KEYS[call.name], waits = describe == watch }
   action.etcd = call
+  if message then action.contender, action.has_turn = queues.describe(call.name, message, known.contenders) end
   request.line = http.with_key(request.line, (action.keys or {})[1])
   return action
 end
