@@ -200,7 +200,7 @@ class Comparison:
             if method == "Compact" or len(self.streams) == STREAMS_MAX:
                 self.compare_events()
             if method == "Watch":
-                self.watch(differences.without_reused_ids(request, self.calls.mark))
+                self.watch(request)
             else:
                 self.call(method, request)
         self.compare_events()

@@ -76,15 +76,3 @@ def comparable(log, mark):
         puts = [event for event in log[0]["events"] if "type" not in event]
         return ([{**log[0], "events": puts}] if puts else []) + log[1:]
     return log
-
-
-def without_reused_ids(requests, mark):
-    """kvserver frees the id of a compacted watch when it reports the end. etcd keeps it until the client cancels it.
-
-    So such a watch gets an id that no other request of the stream can ask for.
-    """
-    requests = copy.deepcopy(requests)
-    for watch_id, request in enumerate(requests, 100):
-        if 0 != request.get("create_request", {}).get("start_revision", 0) < mark:
-            request["create_request"]["watch_id"] = watch_id
-    return requests

@@ -189,6 +189,19 @@ describe("gRPC at a follower", function()
     assert.same({ 1, 6, "3" }, { #events, field(events[1], WATCH_ID), field(events[1], EVENTS, 2, 5) })
   end)
 
+  it("keeps the ids of the last 128 compacted watches until the client cancels them", function()
+    local stream <const> = client:open(WATCH)
+    local function create(id) return field(stream:send { { "a", [7] = id } }:read()[1], WATCH_ID) end
+    c:call("kv/compaction", { revision = c:put("a", "1") })
+    for id = 1, 129 do stream:send { { "a", [3] = 1, [7] = id } } end
+    assert.equal(2 * 129, #stream:read(500))
+    assert.same({ 1, -1, -1 }, { create(1), create(2), create(129) })
+    local replies <const> = stream:send { [2] = { 5 } }:send { [2] = { 5 } }:read()
+    assert.same({ 1, 5, 1 }, { #replies, field(replies[1], WATCH_ID), field(replies[1], CANCELED) })
+    assert.is_nil(create()) -- the id 0
+    assert.same({ 5, 130 }, { create(), create() })
+  end)
+
   it("without a leader, ends calls at their deadline, and at once with hasleader", function()
     local strict <const>, patient <const> = client:open(WATCH, "hasleader", "true"), client:open(WATCH)
     assert.same({ "open", "open" }, { strict:send { { "a" } }:status(), patient:send { { "a" } }:status() })

@@ -17,6 +17,7 @@ enum {
   STREAM_WATCHES_MAX = 1 << 14,
   WATCHES_MAX = 1 << 17,    /* the total weight of the watches of a node; each client gets a share (exceeds_share) */
   WATCH_WEIGHT_BYTES = 256, /* a watch weighs 1, and 1 more for this many bytes of its bounds */
+  COMPACTED_IDS_MAX = 128,  /* per stream; a client need not cancel a compacted watch, so older ids become free */
   PROGRESS_MS = 5000,       /* far less than in etcd, because a revision leaves the history sooner */
   STEP_WORK_BYTES = 256,    /* the cost of a request or a batch, as a number of bytes written */
   NO_WATCH = -1             /* the id in a message about the whole stream, or about a watch that was refused */
@@ -53,7 +54,8 @@ struct stream {
 
   struct list watches;
   struct list ready;
-  struct kvmap *by_id; /* owned; maps an id to the address of its watch */
+  struct kvmap *by_id;         /* owned; maps an id to the address of its watch */
+  struct buffer compacted_ids; /* int64_t, oldest first; as in etcd, they are taken until the client cancels them */
   int64_t next_id;
   uint64_t progress_requests; /* that have no answer yet */
   uint64_t progress_at_ms;    /* the end of this period */
@@ -88,6 +90,17 @@ static struct watch *find_watch(const struct stream *stream, int64_t id) {
   void *watch = NULL;
   if (kvmap_get(stream->by_id, bytes_make(&id, sizeof id), &found)) memcpy(&watch, found.data, sizeof watch);
   return watch;
+}
+
+static uint8_t *find_compacted_id(const struct stream *stream, int64_t id) {
+  const struct buffer *ids = &stream->compacted_ids;
+  for (size_t at = 0; at < ids->len; at += sizeof id)
+    if (memcmp(ids->data + at, &id, sizeof id) == 0) return ids->data + at;
+  return NULL;
+}
+
+static bool is_taken(const struct stream *stream, int64_t id) {
+  return find_watch(stream, id) != NULL || find_compacted_id(stream, id) != NULL;
 }
 
 static void make_ready(void *context) {
@@ -129,13 +142,25 @@ static void free_watch(struct stream *stream, struct watch *watch) {
 }
 
 /* `first_revision` is 0 if the client has asked for the end. */
-static void cancel_watch(struct stream *stream, struct watch *watch, uint64_t first_revision, struct buffer *out) {
-  struct buffer *message = begin_message(stream, first_revision == 0 ? last_change(stream) : 0, watch->id);
+static void cancel_watch(struct stream *stream, int64_t id, uint64_t first_revision, struct buffer *out) {
+  struct watch *watch = find_watch(stream, id);
+  struct buffer *ids = &stream->compacted_ids;
+  uint8_t *compacted = find_compacted_id(stream, id);
+  if (watch == NULL && compacted == NULL) return;
+  struct buffer *message = begin_message(stream, first_revision == 0 ? last_change(stream) : 0, id);
   pb_append_number(message, F_WATCH_REPLY_CANCELED, true);
   pb_append_number(message, F_WATCH_REPLY_COMPACT_REVISION, first_revision);
   send_message(stream, message, out);
-  kvmap_delete(stream->by_id, bytes_make(&watch->id, sizeof watch->id));
+  if (watch == NULL) {
+    ids->len -= sizeof id;
+    memmove(compacted, compacted + sizeof id, ids->len - (size_t)(compacted - ids->data));
+    return;
+  }
+  kvmap_delete(stream->by_id, bytes_make(&id, sizeof id));
   free_watch(stream, watch);
+  if (first_revision == 0) return;
+  if (ids->len == COMPACTED_IDS_MAX * sizeof id) buffer_consume(ids, sizeof id);
+  buffer_append(ids, &id, sizeof id);
 }
 
 /* ---- requests ---- */
@@ -151,7 +176,7 @@ static const char *find_refusal(struct stream *stream, int64_t id, struct key_ra
   }
   if (key_range_ends_before(range, range.first)) return "mvcc: watcher range is empty";
   if (id == NO_WATCH) return "watch_id: -1 stands for the whole stream; choose another one";
-  if (id != 0 && find_watch(stream, id) != NULL) return "mvcc: duplicate watch ID provided on the WatchStream";
+  if (id != 0 && is_taken(stream, id)) return "mvcc: duplicate watch ID provided on the WatchStream";
   if (kvmap_count(stream->by_id) == STREAM_WATCHES_MAX)
     return "the stream has 16384 watches, the maximum; open another one";
   if (etcd->watches + weight > WATCHES_MAX ||
@@ -182,7 +207,7 @@ static void create_watch(struct stream *stream, struct bytes request, struct buf
   int64_t id = pb_int(&fields, F_CREATE_WATCH_ID), start = pb_int(&fields, F_CREATE_START_REVISION);
   const char *refusal = find_refusal(stream, id, range);
   if (refusal == NULL) {
-    for (bool is_chosen = id != 0; !is_chosen; is_chosen = find_watch(stream, id) == NULL)
+    for (bool is_chosen = id != 0; !is_chosen; is_chosen = !is_taken(stream, id))
       id = stream->next_id++;
     struct watch *watch = add_watch(stream, id, range, start > 0 ? (uint64_t)start - 1 : revisions.last_change);
     watch->is_before_mark = start != 0 && start < (int64_t)revisions.mark;
@@ -207,8 +232,7 @@ static bool handle_request(struct stream *stream, struct bytes request, struct b
   if (kind == F_WATCH_PROGRESS_REQUEST) stream->progress_requests++;
   if (kind == F_WATCH_CANCEL_REQUEST) {
     pb_read(MESSAGE_CANCEL, pb_bytes(&fields, kind), &cancel);
-    struct watch *watch = find_watch(stream, pb_int(&cancel, F_CANCEL_WATCH_ID));
-    if (watch != NULL) cancel_watch(stream, watch, 0, out);
+    cancel_watch(stream, pb_int(&cancel, F_CANCEL_WATCH_ID), 0, out);
   }
   return kind != 0 || fields.present == 0;
 }
@@ -290,7 +314,7 @@ static enum http_next continue_batch(struct stream *stream, struct buffer *out) 
   }
   uint64_t first = batch_first_revision(batch->history, &watch->filter), mark = gate_revisions(stream->api->dkv).mark;
   stream->current = NULL;
-  cancel_watch(stream, watch, first > mark ? first : mark, out);
+  cancel_watch(stream, watch->id, first > mark ? first : mark, out);
   return HTTP_NEXT_MORE;
 }
 
@@ -368,6 +392,7 @@ static void end_stream(void *context) {
   if (stream->is_confirming) dkv_cancel(&stream->confirmation);
   list_remove(&stream->link);
   kvmap_destroy(stream->by_id);
+  buffer_deinit(&stream->compacted_ids);
   buffer_deinit(&stream->requests);
   free(stream);
 }
