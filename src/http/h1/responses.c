@@ -118,7 +118,10 @@ static struct http_exchange *next_to_stream(const struct http_connection *connec
   if (list_empty(&connection->h1->exchanges) || connection->failed || !list_empty(&connection->response_claim.link))
     return NULL;
   struct http_exchange *first = (struct http_exchange *)connection->h1->exchanges.next;
-  bool can_go_on = first->pieces != NULL && !first->pieces->is_paused && unsent_bytes(connection) < HTTP_STEP_BYTES;
+  if (first->pieces == NULL || first->pieces->is_paused || unsent_bytes(connection) >= HTTP_STEP_BYTES) return NULL;
+  /* Without spare memory, a client that does not read gets to keep only one piece. A granted claim must be used. */
+  bool can_go_on =
+      unsent_bytes(connection) == 0 || connection->response_granted || http_exchange_has_spare_memory(first);
   return can_go_on ? first : NULL;
 }
 
@@ -152,6 +155,13 @@ static void append_piece(struct http_exchange *exchange, bool is_last) {
   if (pieces->chunked && is_last) buffer_append_text(output, "0\r\n\r\n");
 }
 
+static void trim_output(struct http_connection *connection) {
+  struct buffer *output = &connection->output;
+  if (output->len <= KEEP_BYTES) return;
+  output->data = xrealloc(output->data, output->len);
+  output->capacity = output->len;
+}
+
 /* Writes the next piece of a response. Returns true if the response is complete. The first piece is produced even for a
  * HEAD request, because this piece determines whether the response has a Content-Length. */
 static bool make_piece(struct http_exchange *exchange) {
@@ -172,10 +182,8 @@ static bool make_piece(struct http_exchange *exchange) {
     if (!pieces->begun) begin_stream(exchange);
     append_piece(exchange, next == HTTP_NEXT_LAST);
   }
-  if (next == HTTP_NEXT_MORE)
-    buffer_clear(&pieces->piece);
-  else
-    buffer_deinit(&pieces->piece); /* frees the memory, because the next piece may be made much later */
+  buffer_deinit(&pieces->piece); /* this memory is not counted, and the next piece may be made much later */
+  if (!http_exchange_has_spare_memory(exchange)) trim_output(connection);
   if (next != HTTP_NEXT_LAST && !exchange->head_only) return false;
   exchange->answered = true;
   exchange_uncount(exchange);

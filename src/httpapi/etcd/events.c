@@ -3,10 +3,6 @@
 enum { CHANGE_WORK_BYTES = 16 };              /* the cost of passing a change, as a number of bytes written */
 enum { EVENTS_BYTES_MAX = INT32_MAX - 1024 }; /* a message of protobuf has less than 2 GiB */
 
-/* In JSON, a batch of up to this size is written in one piece, because etcd3gw parses each chunk of the response by
- * itself. It has room for a value of 1 MiB with its previous value. */
-#define WHOLE_BYTES_MAX (40 * API_STEP_BYTES)
-
 struct event {
   uint64_t type;
   struct entry entry;
@@ -47,7 +43,7 @@ void batch_begin(struct batch *batch, const struct history *history, const struc
       .history = history, .filter = filter, .until = history_last(history), .measured = history_seek(history, after)};
 }
 
-enum batch_progress batch_measure(struct batch *batch, size_t *work_bytes) {
+enum batch_progress batch_measure(struct batch *batch, size_t piece_bytes, size_t *work_bytes) {
   const size_t step_bytes = API_STEP_BYTES;
   struct history_cursor *cursor = &batch->measured;
   struct change change;
@@ -63,7 +59,7 @@ enum batch_progress batch_measure(struct batch *batch, size_t *work_bytes) {
       if (batch->bytes > EVENTS_BYTES_MAX) return BATCH_COMPACTED;
     }
     *work_bytes += CHANGE_WORK_BYTES;
-    if (batch->bytes >= step_bytes || *work_bytes >= step_bytes) batch->until = cursor->index;
+    if (batch->bytes >= piece_bytes || *work_bytes >= step_bytes) batch->until = cursor->index;
   } while (*work_bytes < step_bytes);
   return BATCH_MORE;
 }
@@ -85,17 +81,16 @@ static bool write_event(struct batch *batch, const struct event *event, struct b
   return true;
 }
 
-enum batch_progress batch_write(struct batch *batch, bool prefers_whole, struct buffer *message) {
-  const size_t step_bytes = prefers_whole && batch->bytes <= WHOLE_BYTES_MAX ? 2 * WHOLE_BYTES_MAX : API_STEP_BYTES;
+enum batch_progress batch_write(struct batch *batch, size_t piece_bytes, struct buffer *message) {
   struct change change;
   struct event event;
   if (is_lost(batch, &batch->written)) return BATCH_COMPACTED;
-  for (size_t work_bytes = 0; message->len + work_bytes < step_bytes; work_bytes += CHANGE_WORK_BYTES) {
+  for (size_t work_bytes = 0; message->len + work_bytes < piece_bytes; work_bytes += CHANGE_WORK_BYTES) {
     struct history_cursor next = batch->written;
     if (!history_next(batch->history, &next, batch->revision, &change)) return BATCH_DONE;
     if (matches(batch->filter, &change)) {
       if (!make_event(batch, next.index, &change, &event)) return BATCH_COMPACTED;
-      if (!write_event(batch, &event, message, step_bytes)) break;
+      if (!write_event(batch, &event, message, piece_bytes)) break;
     }
     batch->written = next;
   }

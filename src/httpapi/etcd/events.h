@@ -29,10 +29,11 @@ enum batch_progress { BATCH_MORE, BATCH_DONE, BATCH_COMPACTED /* the history no 
 
 /* Begins a batch for the changes after an index. Keeps `history` and `filter`. */
 void batch_begin(struct batch *batch, const struct history *history, const struct event_filter *filter, uint64_t after);
-/* Sets `until`, `bytes` and `revision`. Adds its cost to *work_bytes, and stops when that has reached API_STEP_BYTES. */
-enum batch_progress batch_measure(struct batch *batch, size_t *work_bytes);
-/* Appends the next events. With `prefers_whole`, a batch of a few MiB is not interrupted. */
-enum batch_progress batch_write(struct batch *batch, bool prefers_whole, struct buffer *message);
+/* Sets `until`, `bytes` and `revision`. Adds its cost to *work_bytes, and stops when that has reached API_STEP_BYTES.
+ * The batch ends with the revision that fills `piece_bytes`. */
+enum batch_progress batch_measure(struct batch *batch, size_t piece_bytes, size_t *work_bytes);
+/* Appends the next events, until the message has about `piece_bytes`. */
+enum batch_progress batch_write(struct batch *batch, size_t piece_bytes, struct buffer *message);
 /* Returns the first revision at which a watch with this filter is sure to find its events. */
 uint64_t batch_first_revision(const struct history *history, const struct event_filter *filter);
 

@@ -23,6 +23,10 @@ enum {
   NO_WATCH = -1             /* the id in a message about the whole stream, or about a watch that was refused */
 };
 
+/* In JSON, a batch of up to this size is written in one piece, because etcd3gw parses each chunk of the response by
+ * itself. It has room for a value of 1 MiB with its previous value. */
+#define WHOLE_BYTES_MAX (40 * API_STEP_BYTES)
+
 struct watch {
   struct list link;       /* in stream.watches */
   struct list ready_link; /* in stream.ready */
@@ -288,18 +292,24 @@ static void end_batch(struct stream *stream, struct buffer *out) {
   watch_pause(watch->watcher, UINT64_MAX);
 }
 
+/* A client that has ended its input is most likely gone, which a small piece shows as well as a large one. */
+static bool prefers_whole(const struct stream *stream) {
+  bool can_be_large = http_exchange_has_spare_memory(stream->exchange) && !http_exchange_input_ended(stream->exchange);
+  return !stream->output.is_grpc && stream->batch.bytes <= (can_be_large ? WHOLE_BYTES_MAX : API_STEP_BYTES);
+}
+
 static enum http_next continue_batch(struct stream *stream, struct buffer *out) {
   struct batch *batch = &stream->batch;
   struct watch *watch = stream->current;
   bool is_new = stream->output.left == 0;
-  enum batch_progress progress = is_new ? batch_measure(batch, &stream->work_bytes) : BATCH_DONE;
+  size_t piece_bytes = watch_piece_bytes(watch->watcher);
+  enum batch_progress progress = is_new ? batch_measure(batch, piece_bytes, &stream->work_bytes) : BATCH_DONE;
   if (watch->is_before_mark) progress = BATCH_COMPACTED;
   if (progress == BATCH_MORE) return HTTP_NEXT_MORE;
   if (progress == BATCH_DONE && batch->bytes > 0) {
     struct buffer *message = is_new ? begin_message(stream, batch->revision, watch->id) : etcd_scratch(stream->api);
     uint64_t message_bytes = message->len + batch->bytes;
-    bool prefers_whole = is_new && !stream->output.is_grpc && http_exchange_has_spare_memory(stream->exchange);
-    progress = batch_write(batch, prefers_whole, message);
+    progress = batch_write(batch, is_new && prefers_whole(stream) ? 2 * WHOLE_BYTES_MAX : piece_bytes, message);
     if (progress != BATCH_COMPACTED) {
       if (is_new) etcd_output_begin(&stream->output, message_bytes, out);
       if (is_new) stream->api->metrics.watch_events++;

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 enum { CHANGE_WORK_BYTES = 16 }; /* the cost of comparing a change with the filter, as a number of bytes written */
+enum { SMALL_PIECE_DIVISOR = 16 };
 
 /* The number of changes for which one turn wakes the watchers. One command can have millions of changes. The number is
  * greater than what a turn can apply, so waking does not fall behind. */
@@ -175,6 +176,10 @@ uint64_t watch_resume(struct watcher *watcher) {
   return watcher->seen;
 }
 
+size_t watch_piece_bytes(const struct watcher *watcher) {
+  return http_exchange_has_spare_memory(watcher->exchange) ? API_STEP_BYTES : API_STEP_BYTES / SMALL_PIECE_DIVISOR;
+}
+
 bool watch_walk_begin(struct watch_walk *walk, struct watcher *watcher) {
   const struct history *history = gate_history(watcher->api->dkv);
   if (watch_resume(watcher) < history_start(history)) return false;
@@ -195,6 +200,7 @@ enum watch_news watch_walk_find(struct watch_walk *walk, size_t piece_bytes, str
   for (struct bytes rest = bytes_make(changes.data + watcher->at, changes.len - watcher->at);
        change_next(&rest, out);) {
     if (piece_bytes + walk->work_bytes >= API_STEP_BYTES) return WATCH_UNDECIDED;
+    if (piece_bytes > 0 && piece_bytes >= watch_piece_bytes(watcher)) return WATCH_UNDECIDED;
     walk->work_bytes += CHANGE_WORK_BYTES;
     walk->next_at = changes.len - rest.len;
     if (filter_matches(watcher->filter, out->key)) return WATCH_CHANGED;

@@ -77,6 +77,10 @@ bool watch_skip_until(struct watcher *watcher, uint64_t index);
 /* Ends the wait of a watcher, if it waits. Returns the index up to which it has passed all changes. */
 uint64_t watch_resume(struct watcher *watcher);
 
+/* Returns the size at which a piece of the response ends. One write makes a piece for each of thousands of watchers,
+ * which may not read. So the pieces are small unless the connections have spare memory. */
+size_t watch_piece_bytes(const struct watcher *watcher);
+
 /* Moves a watcher through the history, during one piece of its response. */
 struct watch_walk {
   struct watcher *watcher;
