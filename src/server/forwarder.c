@@ -15,6 +15,7 @@ enum {
   TIMEOUT_MARGIN_MS = 1000,     /* added to the request timeout, so that the member can send its own timeout error */
   WHY_BYTES_MAX = 256,
   LINK_REQUESTS_MAX = 1024, /* maximum number of requests in flight on one connection to a member */
+  LINK_BUSY_REQUESTS = 64,  /* fewer writes stay on one link, where they share system calls */
   SENDERS = 4096,           /* size of the table of senders */
   ADDED_HEADERS = 4,        /* FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host, Content-Length */
   ADDED_HEAD_BYTES = 1024   /* maximum size of the added headers and the request line, without the path */
@@ -40,9 +41,9 @@ struct forwarder {
   size_t bytes; /* total size of the requests in flight */
   struct target targets[MEMBERS_MAX];
   struct sender senders[SENDERS];
-  struct sender unordered; /* all writes that may take any link */
-  struct buffer path;      /* the path and query of a request */
-  struct buffer headers;   /* the header lines of a request or response */
+  struct sender unordered[SENDERS]; /* for HTTP/2: by connection and route; they leave a link that is busy */
+  struct buffer path;               /* the path and query of a request */
+  struct buffer headers;            /* the header lines of a request or response */
 };
 
 struct forwarded {
@@ -206,16 +207,22 @@ static struct target *find_target(struct forwarder *forwarder, const struct node
 }
 
 static struct sender *find_sender(struct forwarder *forwarder, const struct http_exchange *exchange) {
-  if (!http_exchange_is_ordered(exchange)) return &forwarder->unordered;
-  return &forwarder->senders[http_exchange_connection(exchange) % SENDERS];
+  uint64_t connection = http_exchange_connection(exchange);
+  if (http_exchange_is_ordered(exchange)) return &forwarder->senders[connection % SENDERS];
+  return &forwarder->unordered[(connection + http_exchange_route(exchange)) % SENDERS];
+}
+
+static bool keeps_link(const struct sender *sender, const struct target *target, const struct http_exchange *exchange) {
+  const struct http_client *link = target->links[sender->place];
+  if (sender->inflight == 0) return false;
+  return http_exchange_is_ordered(exchange) || link == NULL || http_client_requests(link) < LINK_BUSY_REQUESTS;
 }
 
 /* Returns the connection for a request. Reads do not share a connection with writes, because a read waits for all
  * earlier writes of its connection. */
 static struct http_client *find_link(struct forwarder *forwarder, struct target *target,
                                      const struct http_exchange *exchange, struct sender *sender) {
-  if (sender == &forwarder->unordered) forwarder->unordered.place = choose_place(target, exchange);
-  if (sender != NULL && sender->inflight == 0) sender->place = choose_place(target, exchange);
+  if (sender != NULL && !keeps_link(sender, target, exchange)) sender->place = choose_place(target, exchange);
   struct http_client **link = &target->links[sender != NULL ? sender->place : 0];
   if (*link == NULL) {
     *link = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);

@@ -1,8 +1,8 @@
 /* Forwards requests to other members, and returns their responses to the clients. Only the loop thread may use this
  * module.
  *
- * The node opens up to FORWARDER_LINKS connections to each member. The writes that one client connection has in flight
- * use the same connection to the member, so they take effect in order. A write is never sent twice. */
+ * The node opens up to FORWARDER_LINKS connections to each member. The writes that one HTTP/1.1 connection has in
+ * flight use the same connection to the member, so they take effect in order. A write is never sent twice. */
 #ifndef KV_SERVER_FORWARDER_H
 #define KV_SERVER_FORWARDER_H
 
