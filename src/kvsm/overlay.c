@@ -4,10 +4,11 @@
 #include "kvsm/kvsm_internal.h"
 
 enum {
-  HEAD_BYTES = 32,        /* before each value of an overlay: u64 created, modified, writes, lease */
-  ENTRY_FRAME_BYTES = 40, /* what the map and the allocator add to an entry */
-  CHANGE_WORK_BYTES = 16, /* the cost of passing a change, as a number of bytes copied */
-  ENTRY_WORK_BYTES = 128  /* the same for adding an entry */
+  HEAD_BYTES = 32,         /* before each value of an overlay: u64 created, modified, writes, lease */
+  ENTRY_FRAME_BYTES = 40,  /* what the map and the allocator add to an entry */
+  PAGE_KEYS_MAX = 1 << 14, /* bounds the time of find_page_last */
+  CHANGE_WORK_BYTES = 16,  /* the cost of passing a change, as a number of bytes copied */
+  ENTRY_WORK_BYTES = 128   /* the same for adding an entry */
 };
 
 /* ---- memory ---- */
@@ -46,6 +47,7 @@ void read_memory_deinit(struct read_memory *memory) {
 
 void overlay_deinit(struct overlay *overlay) {
   buffer_deinit(&overlay->hidden);
+  buffer_deinit(&overlay->page_last);
   if (overlay->entries == NULL) return;
   if (kvmap_count(overlay->entries) > PART_ITEMS) {
     buffer_append(&overlay->memory->retired, overlay, sizeof *overlay);
@@ -107,6 +109,19 @@ struct rewind rewind_begin(const struct history *history, const struct kvsm_view
       .history = history, .cursor = history_seek(history, index), .until = view->revisions.last_change, .range = range};
 }
 
+/* Looks for a key up to which the overlay alone fills the page. Further entries can only make the page end earlier. */
+static void find_page_last(const struct rewind *rewind, struct overlay *overlay) {
+  struct kvmap_cursor cursor;
+  struct bytes key, stored;
+  kvmap_seek(overlay->entries, rewind->range.first, &cursor);
+  for (uint64_t passed = 0, found = 0; passed < 2 * rewind->page_keys && kvmap_next(&cursor, &key, &stored); passed++) {
+    if (stored.len == 0 || ++found < rewind->page_keys) continue;
+    buffer_clear(&overlay->page_last);
+    buffer_append_bytes(&overlay->page_last, key);
+    return;
+  }
+}
+
 /* The first change of a key after the index has replaced the entry that the key had at this index. */
 enum rewind_progress rewind_step(struct rewind *rewind, struct overlay *overlay, size_t *work_bytes) {
   const size_t step_bytes = threshold(THRESHOLD_STEP_BYTES);
@@ -122,9 +137,15 @@ enum rewind_progress rewind_step(struct rewind *rewind, struct overlay *overlay,
     *work_bytes += ENTRY_WORK_BYTES;
     if (rewind->wants != NULL && !rewind->wants(rewind->context, change.key)) continue;
     if (overlay->entries != NULL && kvmap_get(overlay->entries, change.key, &known)) continue;
+    if (overlay->page_last.len > 0 && bytes_compare(change.key, buffer_view(&overlay->page_last)) > 0) {
+      overlay->uncounted += (change.previous_at != 0) - (change.kind == CHANGE_PUT);
+      continue;
+    }
     if (!history_previous(rewind->history, rewind->cursor.index, &change, &previous)) return REWIND_COMPACTED;
     if (!overlay_add(overlay, &previous)) return REWIND_NO_MEMORY;
     *work_bytes += previous.key.len + previous.value.len;
+    if (change.previous_at == 0 || rewind->page_keys == 0 || rewind->page_keys > PAGE_KEYS_MAX) continue;
+    if (++rewind->copied % rewind->page_keys == 0) find_page_last(rewind, overlay);
   }
   return REWIND_MORE;
 }

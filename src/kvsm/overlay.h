@@ -29,8 +29,10 @@ void read_memory_deinit(struct read_memory *memory);
 struct overlay {
   struct read_memory *memory;
   uint64_t bytes;
-  struct kvmap *entries; /* owned; NULL: none yet */
-  struct buffer hidden;  /* struct key_range: the view's keys in these ranges count as missing */
+  struct kvmap *entries;   /* owned; NULL: none yet */
+  struct buffer hidden;    /* struct key_range: the view's keys in these ranges count as missing */
+  struct buffer page_last; /* unless empty, a walk is right only up to this key; see rewind.page_keys */
+  int64_t uncounted;       /* what must then be added to the count of a walk over the whole range */
 };
 
 void overlay_deinit(struct overlay *overlay); /* leaves an empty overlay */
@@ -52,6 +54,9 @@ struct rewind {
   /* Optional; set after rewind_begin. Keys for which it returns false are not copied, and must not be read. */
   bool (*wants)(void *context, struct bytes key);
   void *context;
+  /* Optional, too: only this many keys from the beginning of the range will be read. Later ones may be only counted. */
+  uint64_t page_keys;
+  uint64_t copied; /* number of existing entries that were added to the overlay */
 };
 
 enum rewind_progress {

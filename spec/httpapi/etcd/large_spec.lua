@@ -9,6 +9,39 @@ local function start(config)
 end
 
 describe("etcd's API, in pieces,", function()
+  it("returns the same pages and counts at an old revision after random changes", function()
+    local c <close>, random, pages <const> = start {}, 1, {}
+    local function change(count)
+      for _ = 1, count do
+        random = random * 48271 % 2147483647
+        c:call(random // 100 % 2 == 0 and "kv/put" or "kv/deleterange", { key = "k" .. random % 100 })
+      end
+    end
+    change(100)
+    for i = 0, 29 do
+      local range <const> = { key = "k" .. i % 10, range_end = "l", limit = 1 + i // 4 }
+      pages[i + 1] = { range, (c:call("kv/range", range)) }
+    end
+    change(200)
+    for _, page in ipairs(pages) do
+      local range <const>, expected <const> = table.unpack(page)
+      range.revision = expected.header.revision
+      local old <const> = c:call("kv/range", range)
+      assert.same({ expected.kvs, expected.count, expected.more }, { old.kvs, old.count, old.more })
+    end
+  end)
+
+  it("copies only the replaced entries of a page, so that many pages fit into the memory for reads", function()
+    local c <close>, reads <const>, revision = etcd.cluster { options = { watch_history_bytes = 2 << 20 } }, {}, nil
+    for i = 10, 49 do revision = c:put("k" .. i, ("v"):rep(20000)) end
+    c:call("kv/deleterange", prefix "k")
+    for i = 1, 128 do
+      reads[i] = { request_range = prefix("k", { revision = revision, limit = 1, keys_only = true }) }
+    end
+    local last <const> = c:call("kv/txn", { success = reads }).responses[128].response_range
+    assert.same({ "k10=", 40 }, { etcd.shown(last.kvs), last.count })
+  end)
+
   it("returns long values of each length modulo 3 in ranges, previous entries and events", function()
     local c <close>, previous = start { nodes = 3 }, nil
     local at <const> = { node = c.follower }
@@ -119,14 +152,33 @@ end)
 
 describe("the watches of etcd's API", function()
   it("leave memory for other clients when nobody reads a large event", function()
-    local c <close> = etcd.cluster { options = { connections_bytes = 16 << 20 } }
+    local c <close> = etcd.cluster { byte_ns = 0, options = { connections_bytes = 16 << 20 } }
     for _ = 1, 20 do c:watch({ key = "a" }).connection:control "pause" end
     c:put("a", ("v"):rep(1 << 20))
-    c:run(3000) -- until the network has taken what it can
+    c:run(100)
     local other <const> = c:stream("kv/txn", { { success = { { request_range = { key = "a", count_only = true } } } } })
     c:run(100)
     assert.matches('"count":"1"', (other.connection:read()))
     assert.matches("\nkvserver_watch_watchers 20\n", c:ask("GET /metrics").body)
+  end)
+
+  it("get small pieces when memory is scarce, like native ones, and lose nothing", function()
+    local c <close> = etcd.cluster { byte_ns = 0, options = { connections_bytes = 2 << 20 } }
+    local value <const>, watch, native = ("v"):rep(300000), nil, nil
+    for _ = 1, 20 do
+      native = c.world:connect(c.leader)
+      native:write "GET /watch?prefix=a&wait=60s HTTP/1.0\r\nHost: kv\r\n\r\n"
+      watch = c:watch { key = "a" }
+      native:control "pause"
+      watch.connection:control "pause"
+    end
+    c:put("a", value)
+    c:run(100)
+    assert.matches("\nkvserver_watch_watchers 40\n", c:ask("GET /metrics").body)
+    native:control "resume"
+    watch.connection:control "resume"
+    assert.is_true(watch:events(500) == "a=" .. value)
+    assert.is_true(native:read():match '"value":"(v*)"' == value)
   end)
 
   it("are limited for a stream and for a token, which leaves room for other tokens", function()

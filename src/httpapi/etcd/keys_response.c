@@ -131,6 +131,7 @@ static void open_answer(struct response *response, const struct answer *answer) 
   } else {
     response->rewind =
         rewind_begin(gate_history(response->base.api->dkv), view, revision, answer->selection->query.range);
+    response->rewind.page_keys = selection_page_keys(&answer->selection->query);
     response->phase = REWINDING;
   }
 }

@@ -75,6 +75,12 @@ static bool passes_filters(const struct selection_query *query, const struct ent
          is_within(entry->versions.created, query->created_min, query->created_max);
 }
 
+uint64_t selection_page_keys(const struct selection_query *query) {
+  bool has_filters = (query->modified_min | query->modified_max | query->created_min | query->created_max) != 0;
+  bool is_page = query->limit > 0 && query->target == SORT_KEY && !query->is_descending && !query->count_only;
+  return is_page && !has_filters ? query->limit + 1 : 0; /* one further key shows that there are more */
+}
+
 static size_t key_work_bytes(const struct selection *selection) {
   return KEY_WORK_BYTES + selection->overlay.hidden.len / sizeof(struct key_range) * COMPARISON_WORK_BYTES;
 }
@@ -96,7 +102,7 @@ static enum selection_progress choose_next(struct selection *selection, size_t *
     if (follows(query, sorted_of(selection), &entry, work_bytes)) replace_top(selection, entry, work_bytes);
   } else if (selection->more) {
     selection->phase = SELECTION_COUNTING;
-    selection->count = 0;
+    selection->count = (uint64_t)selection->overlay.uncounted;
     begin_walk(selection, selection->walk.view, false);
   } else {
     if (selection->selected++ == 0) selection->first = entry;

@@ -44,6 +44,8 @@ struct selection {
 
 enum selection_progress { SELECTION_MORE, SELECTION_DONE, SELECTION_NO_MEMORY, SELECTION_TOO_MANY };
 
+/* Returns rewind.page_keys for the overlay of a selection. */
+uint64_t selection_page_keys(const struct selection_query *query);
 enum selection_progress selection_measure(struct selection *selection, const struct kvsm_view *view,
                                           size_t *work_bytes);
 /* Returns the next entry of a measured selection. */
