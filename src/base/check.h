@@ -16,6 +16,15 @@ _Noreturn void check_failed(const char *file, int line, const char *what);
 /* Marks a place that a correct program never reaches. `why` says what must be true instead. */
 #define UNREACHABLE(why) check_failed(__FILE__, __LINE__, why)
 
+/* Whether the build has AddressSanitizer. It can only check blocks that come from malloc, so no other allocator runs. */
+#if defined(__SANITIZE_ADDRESS__)
+#define MEMORY_IS_CHECKED 1
+#elif defined(__has_feature)
+#define MEMORY_IS_CHECKED __has_feature(address_sanitizer)
+#else
+#define MEMORY_IS_CHECKED 0
+#endif
+
 /* Like malloc, calloc and realloc, but these functions abort the process if memory runs out. */
 void *xmalloc(size_t bytes);
 void *xcalloc(size_t count, size_t bytes);

@@ -65,6 +65,10 @@ uint64_t gate_snapshot_bytes(struct distributedkv *dkv, const struct kvsm_snapsh
   return kvsm_snapshot_bytes(dkv->state.sm, snapshot);
 }
 
+uint64_t gate_last_applied(struct distributedkv *dkv) {
+  return kvsm_last_applied(dkv->state.sm);
+}
+
 void gate_stats(struct distributedkv *dkv, struct kvsm_stats *out) {
   kvsm_stats(dkv->state.sm, out);
 }

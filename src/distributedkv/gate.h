@@ -55,6 +55,7 @@ void gate_release_snapshot(struct distributedkv *dkv, struct kvsm_snapshot *snap
 uint64_t gate_snapshot_bytes(struct distributedkv *dkv, const struct kvsm_snapshot *snapshot);
 
 /* The figures about this node are right in any state. The history knows its own range. */
+uint64_t gate_last_applied(struct distributedkv *dkv);
 void gate_stats(struct distributedkv *dkv, struct kvsm_stats *out);
 void gate_lease_stats(struct distributedkv *dkv, struct kvsm_lease_stats *out);
 struct revisions gate_revisions(struct distributedkv *dkv);

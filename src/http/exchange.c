@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/machine.h"
+#include "http/blocks.h"
 
 enum { RETRY_AFTER_MS = 1000 }; /* the time in HTTP_RETRY_AFTER */
 
@@ -12,7 +13,7 @@ enum { RETRY_AFTER_MS = 1000 }; /* the time in HTTP_RETRY_AFTER */
 
 struct http_exchange *exchange_create(struct http_connection *connection, enum http_effect effect) {
   const struct http_notes *notes = connection->handler->notes;
-  struct http_exchange *exchange = xmalloc(sizeof *exchange + (notes != NULL ? notes->bytes : 0));
+  struct http_exchange *exchange = http_block_take(sizeof *exchange + (notes != NULL ? notes->bytes : 0));
   *exchange = (struct http_exchange){.notes = notes, .connection = connection, .effect = effect};
   if (notes != NULL) memset(exchange->note, 0, notes->bytes);
   connection->inflight[effect]++;
@@ -40,7 +41,7 @@ void exchange_destroy(struct http_exchange *exchange) {
   if (exchange->held.data != NULL) buffer_deinit(&exchange->held);
   if (exchange->message.data != NULL) buffer_deinit(&exchange->message);
   if (exchange->headers.data != NULL) buffer_deinit(&exchange->headers);
-  free(exchange);
+  http_block_give(exchange);
 }
 
 void exchange_report_response(const struct http_exchange *exchange, int status) {

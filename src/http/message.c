@@ -28,14 +28,6 @@ static bool same_letter(uint8_t a, uint8_t b) {
   return (a ^ b) == 0x20 && letter >= 'a' && letter <= 'z';
 }
 
-bool http_text_equal(struct bytes text, const char *wanted) {
-  for (size_t i = 0; i < text.len; i++) {
-    uint8_t byte = (uint8_t)wanted[i];
-    if (byte == '\0' || (text.data[i] != byte && !same_letter(text.data[i], byte))) return false;
-  }
-  return wanted[text.len] == '\0';
-}
-
 bool http_bytes_equal(struct bytes a, struct bytes b) {
   if (a.len != b.len) return false;
   for (size_t i = 0; i < a.len; i++)

@@ -52,8 +52,10 @@ size_t http_prefix_bytes(struct bytes text, const char *others);
 int http_hex_digit(uint8_t byte);
 
 /* Compares two texts, ignoring ASCII case. */
-bool http_text_equal(struct bytes text, const char *wanted);
 bool http_bytes_equal(struct bytes a, struct bytes b);
+static inline bool http_text_equal(struct bytes text, const char *wanted) {
+  return text.len == strlen(wanted) && http_bytes_equal(text, bytes_make(wanted, text.len));
+}
 /* Returns `text` without the spaces and tabs around it. */
 struct bytes http_trim(struct bytes text);
 /* Returns whether a Content-Type has this media type. Parameters such as charset are ignored. */

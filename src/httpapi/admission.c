@@ -5,6 +5,7 @@
  *   4. A follower passes a write to the leader.
  *   5. The headers are checked, and the dialect decodes the query and the body.
  * A request that was held for a newer state or for a leader begins again at step 3. */
+#include "base/check.h"
 #include "httpapi/access/access.h"
 #include "httpapi/access/site.h"
 #include "httpapi/access/trust.h"
@@ -53,13 +54,35 @@ static bool check_cluster(const struct request *request) {
 
 /* ---- routes ---- */
 
+enum { HASHED_PATH_BYTES = 3 };
+
 static bool has_path(const struct route *route, struct bytes path) {
   if (route->has_parameter ? path.len < route->path_bytes : path.len != route->path_bytes) return false;
   return memcmp(path.data, route->path, route->path_bytes) == 0;
 }
 
+/* Uses only the beginning of a path, which no parameter changes. */
+static uint8_t hash_route(enum http_method method, struct bytes path) {
+  unsigned hash = method;
+  for (size_t i = 0; i < HASHED_PATH_BYTES && i < path.len; i++)
+    hash = 31 * hash + path.data[i];
+  return (uint8_t)hash;
+}
+
+static void chain_routes(struct httpapi *api) {
+  CHECK(api->routes_count <= sizeof api->next_route);
+  memset(api->first_route, (int)api->routes_count, sizeof api->first_route);
+  for (size_t i = api->routes_count; i-- > 0;) {
+    const struct route *route = &api->routes[i];
+    uint8_t *first = &api->first_route[hash_route(route->method, bytes_make(route->path, route->path_bytes))];
+    CHECK(!route->has_parameter || route->path_bytes >= HASHED_PATH_BYTES);
+    api->next_route[i] = *first;
+    *first = (uint8_t)i;
+  }
+}
+
 static const struct route *find_row(const struct httpapi *api, enum http_method method, struct bytes path) {
-  for (size_t i = 0; i < api->routes_count; i++)
+  for (size_t i = api->first_route[hash_route(method, path)]; i < api->routes_count; i = api->next_route[i])
     if (api->routes[i].method == method && has_path(&api->routes[i], path)) return &api->routes[i];
   return NULL;
 }
@@ -238,6 +261,7 @@ static const struct http_limits *limits_of(void *context, struct bytes path, con
 void admission_init(struct httpapi *api) {
   const struct http_limits *member_limits = api->options.member_limits;
   set_cluster(api, 0);
+  chain_routes(api);
   if (member_limits != NULL) api->stranger_limits = *member_limits;
   api->stranger_limits.is_member = false;
   api->stranger_limits.refusal =

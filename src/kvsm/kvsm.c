@@ -383,6 +383,13 @@ uint64_t kvsm_token_for_retries(struct kvsm *sm, const uint8_t hash[SECRET_HASH_
   return found ? token.number : 0;
 }
 
+uint64_t kvsm_last_applied(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  uint64_t index = sm->state->last_applied;
+  mutex_unlock(&sm->mutex);
+  return index;
+}
+
 void kvsm_stats(struct kvsm *sm, struct kvsm_stats *out) {
   mutex_lock(&sm->mutex);
   if (sm->parts.before != NULL)

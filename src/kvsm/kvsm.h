@@ -209,6 +209,7 @@ struct kvsm_stats {
   struct hash128 keys_digest;  /* digest of the keys with their values and versions */
 };
 void kvsm_stats(struct kvsm *sm, struct kvsm_stats *out);
+uint64_t kvsm_last_applied(struct kvsm *sm); /* far cheaper than kvsm_stats */
 
 /* ---- snapshots; snapshot_format.h describes their format ---- */
 

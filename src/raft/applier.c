@@ -3,8 +3,6 @@
 #include "base/check.h"
 #include "raft/damage.h"
 
-enum { PREFETCHED_COMMAND_BYTES_MAX = 4096 };
-
 /* Applies an entry. Returns false if the entry is not applied completely, for one of these reasons:
  * - The time slice has ended. The next turn continues with this entry.
  * - Only a newer version of the program understands the entry. The node is then marked as failed. */
@@ -36,15 +34,14 @@ static bool apply_entry(struct applier *applier, const struct log_entry *entry) 
   return true;
 }
 
-/* Announces the keys of the next entries to the state machine. Large commands are not worth decoding twice. */
+/* Announces the keys of the next entries to the state machine. */
 static void prefetch_keys(struct kvsm *sm, struct bytes entries) {
   struct bytes keys[KVMAP_PREFETCH_KEYS];
   size_t count = 0;
   struct log_entry entry;
-  struct command command;
   for (int i = 0; i < KVMAP_PREFETCH_KEYS && log_entry_next(&entries, &entry); i++) {
-    if (entry.command.len > PREFETCHED_COMMAND_BYTES_MAX) continue;
-    if (command_decode(entry.command, &command) == STATUS_OK && command.key.len > 0) keys[count++] = command.key;
+    keys[count] = command_first_key(entry.command);
+    if (keys[count].len > 0) count++;
   }
   if (count > 0) kvsm_prefetch(sm, keys, count);
 }

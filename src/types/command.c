@@ -517,6 +517,13 @@ void command_append_leased_item(struct buffer *items, uint64_t lease, struct byt
   append_counted(items, value);
 }
 
+struct bytes command_first_key(struct bytes encoded) {
+  struct command command;
+  struct etcd_item item;
+  if (split(encoded, &command) != STATUS_OK) return bytes_make(NULL, 0);
+  return command.op == OP_ETCD_TXN && etcd_next_item(&command.value, &item) ? item.key : command.key;
+}
+
 enum status command_decode(struct bytes encoded, struct command *out) {
   struct command command;
   enum status status = split(encoded, &command);

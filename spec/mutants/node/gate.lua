@@ -33,8 +33,8 @@ return {
   bug("gate-age-of-late-message", "a message that has waited in the network makes a state look new", "old state",
     { FRESHNESS, "    if (at_ms < freshness->resumed_ms + options->heartbeat_ms) return;\n", "" }),
   bug("gate-index-before-wait", "a read that has waited for space reports the index from before the wait", "old state",
-    { CALL, "  call->request.index = last_applied(api);",
-      "  if (call->request.index == 0) call->request.index = last_applied(api);" },
+    { CALL, "  call->request.index = gate_last_applied(api->dkv);",
+      "  if (call->request.index == 0) call->request.index = gate_last_applied(api->dkv);" },
     { CALL, "  (void)result;\n  if (status == STATUS_TIMEOUT",
       "  (void)result;\n  request->index = last_applied(call->api);\n  if (status == STATUS_TIMEOUT" }),
   {

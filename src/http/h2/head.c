@@ -1,5 +1,6 @@
 #include "http/h2/head.h"
 
+#include "http/blocks.h"
 #include "http/grpc.h"
 #include "http/parser.h"
 #include "types/limits.h"
@@ -33,8 +34,8 @@ void h2_head_add(struct h2_head *head, struct bytes name, struct bytes value) {
     return;
   }
   if (head->headers.data == NULL) {
-    buffer_reserve(&head->text, TEXT_INITIAL_BYTES);
-    buffer_reserve(&head->headers, HEADERS_INITIAL * sizeof lengths);
+    http_block_reserve(&head->text, TEXT_INITIAL_BYTES);
+    http_block_reserve(&head->headers, HEADERS_INITIAL * sizeof lengths);
   }
   buffer_append_bytes(&head->text, name);
   buffer_append_bytes(&head->text, value);
@@ -114,6 +115,6 @@ void h2_head_finish(struct h2_head *head) {
 }
 
 void h2_head_deinit(struct h2_head *head) {
-  buffer_deinit(&head->text);
-  buffer_deinit(&head->headers);
+  http_block_release(&head->text);
+  http_block_release(&head->headers);
 }

@@ -14,6 +14,7 @@
 
 #include <nghttp2/nghttp2.h>
 
+#include "http/blocks.h"
 #include "http/connection_internal.h"
 #include "http/grpc.h"
 #include "http/h2/head.h"

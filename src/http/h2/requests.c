@@ -95,7 +95,7 @@ void h2_drop_body(struct h2_stream *stream) {
   connection->h2->granted_bytes -= stream->granted_bytes;
   stream->granted_bytes = 0;
   stream->request = REQUEST_TAKEN;
-  buffer_deinit(&stream->body);
+  http_block_release(&stream->body);
 }
 
 /* ---- a whole body ---- */
@@ -149,7 +149,7 @@ static void consume(struct h2_stream *stream, struct bytes rest) {
   if (bytes == 0) return;
   buffer_consume(&stream->body, bytes);
   stream->body_since_ms = UINT64_MAX;
-  if (stream->body.len == 0) buffer_deinit(&stream->body);
+  if (stream->body.len == 0) http_block_release(&stream->body);
   nghttp2_session_consume_stream(h2->session, stream->id, bytes);
   h2->needs_writing = true;
   h2_make_ready(stream);

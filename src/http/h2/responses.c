@@ -60,7 +60,7 @@ static void remove_unsent(struct h2_stream *stream, size_t bytes) {
   if (h2_unsent(stream) > stream->unsent.len / REST_DIVISOR) return;
   struct buffer rest = {0};
   if (h2_unsent(stream) > 0) buffer_append(&rest, stream->unsent.data + stream->unsent_at, h2_unsent(stream));
-  buffer_deinit(&stream->unsent);
+  http_block_release(&stream->unsent);
   stream->unsent = rest;
   stream->unsent_at = 0;
 }
@@ -124,6 +124,7 @@ static void send_body(struct h2_stream *stream, struct bytes part, bool is_last)
   if (h2->unsent_bytes == 0) h2->paced_ms = UINT64_MAX;
   if (stream->unsent_at > 0) buffer_consume(&stream->unsent, stream->unsent_at);
   stream->unsent_at = 0;
+  http_block_reserve(&stream->unsent, part.len);
   buffer_append_bytes(&stream->unsent, part);
   h2->unsent_bytes += part.len;
   h2->made_bytes += part.len;

@@ -72,7 +72,7 @@ static void free_stream(struct h2 *h2, struct h2_stream *stream) {
   list_remove(&stream->ready_link);
   h2_head_deinit(&stream->head);
   buffer_deinit(&stream->trailers);
-  free(stream);
+  http_block_give(stream);
 }
 
 /* ---- deadlines; UINT64_MAX: none ---- */
@@ -210,6 +210,26 @@ static void tick(struct http_connection *connection) {
 
 /* ---- the callbacks of nghttp2 ---- */
 
+static void *on_malloc(size_t bytes, void *context) {
+  (void)context;
+  return http_block_take(bytes);
+}
+
+static void on_free(void *block, void *context) {
+  (void)context;
+  http_block_give(block);
+}
+
+static void *on_calloc(size_t count, size_t bytes, void *context) {
+  (void)context;
+  return xcalloc(count, bytes);
+}
+
+static void *on_realloc(void *block, size_t bytes, void *context) {
+  (void)context;
+  return xrealloc(block, bytes);
+}
+
 static int on_begin_frame(nghttp2_session *session, const nghttp2_frame_hd *frame, void *context) {
   struct h2 *h2 = ((struct http_connection *)context)->h2;
   h2->idle_frames++;
@@ -224,7 +244,7 @@ static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame
   if (frame->hd.type != NGHTTP2_HEADERS || frame->headers.cat != NGHTTP2_HCAT_REQUEST)
     return 0;                                    /* trailers are dropped */
   if (connection->h2->has_said_goaway) return 0; /* the GOAWAY, which is still queued, lets the client repeat it */
-  struct h2_stream *stream = xmalloc(sizeof *stream);
+  struct h2_stream *stream = http_block_take(sizeof *stream);
   *stream = (struct h2_stream){.connection = connection,
                                .id = frame->hd.stream_id,
                                .begun_ms = connection->entered_ms,
@@ -251,6 +271,7 @@ static int on_data(nghttp2_session *session, uint8_t flags, int32_t id, const ui
   (void)flags;
   if (stream != NULL && stream->request != REQUEST_TAKEN) {
     ((struct http_connection *)context)->h2->idle_frames -= (int64_t)(len / DATA_BYTES_PER_FRAME);
+    http_block_reserve(&stream->body, len);
     buffer_append(&stream->body, data, len);
   }
   return nghttp2_session_consume_connection(session, len);
@@ -334,6 +355,7 @@ static void open_framing(struct http_connection *connection) {
   struct h2 *h2 = connection->h2 = xcalloc(1, sizeof *h2);
   nghttp2_session_callbacks *callbacks = NULL;
   nghttp2_option *options = NULL;
+  nghttp2_mem allocator = {NULL, on_malloc, on_free, on_calloc, on_realloc};
   list_init(&h2->streams);
   list_init(&h2->ready);
   list_init(&h2->blocked);
@@ -354,7 +376,7 @@ static void open_framing(struct http_connection *connection) {
   nghttp2_option_set_no_closed_streams(options, 1);
   nghttp2_option_set_no_auto_window_update(options, 1);
   nghttp2_option_set_stream_reset_rate_limit(options, UINT64_MAX, 0); /* it uses the real clock; see RESETS_MAX */
-  CHECK(nghttp2_session_server_new2(&h2->session, callbacks, connection, options) == 0);
+  CHECK(nghttp2_session_server_new3(&h2->session, callbacks, connection, options, &allocator) == 0);
   nghttp2_session_callbacks_del(callbacks);
   nghttp2_option_del(options);
   CHECK(nghttp2_submit_settings(h2->session, NGHTTP2_FLAG_NONE, settings, sizeof settings / sizeof *settings) == 0);

@@ -62,12 +62,6 @@ static void call_fail(struct call *call, enum status status, const char *why) {
   call_end(call);
 }
 
-static uint64_t last_applied(const struct httpapi *api) {
-  struct kvsm_stats stats;
-  gate_stats(api->dkv, &stats);
-  return stats.last_applied;
-}
-
 static void answer_read(void *context) {
   struct call *call = context;
   struct httpapi *api = call->api;
@@ -79,14 +73,14 @@ static void answer_read(void *context) {
   enum gate_verdict verdict = gate_enter(api->dkv, call->read.need, &state);
   if (verdict != GATE_OPEN) {
     /* The applied index never decreases, so a linearizable read needs no second confirmation. */
-    call->request.min_index = verdict == GATE_APPLYING ? last_applied(api) + 1 : 0;
+    call->request.min_index = verdict == GATE_APPLYING ? gate_last_applied(api->dkv) + 1 : 0;
     list_remove(&call->link);
     list_push_back(&api->inflight, &call->link);
     call_read(call, READ_POLICY_STALE);
     return;
   }
   /* The client can send this index as min_index with a later read, so that no node returns an older state. */
-  call->request.index = last_applied(api);
+  call->request.index = gate_last_applied(api->dkv);
   /* A client can delay a read for hours by not reading earlier responses. It must not see data that were written after
    * its token was removed. */
   if (access_is_valid(api, &call->read.pass))

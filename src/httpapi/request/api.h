@@ -136,6 +136,8 @@ struct httpapi {
 
   struct route *routes; /* owned; the rows of all tables */
   size_t routes_count;
+  /* The rows with the same hash form a chain (admission.c). These are positions in `routes`; routes_count: the end. */
+  uint8_t first_route[UINT8_MAX + 1], next_route[UINT8_MAX];
   const struct dialect *const *dialects; /* ends with NULL; the first one also answers requests without a route */
   void **dialect_states;                 /* owned; one for each dialect */
 

@@ -12,14 +12,7 @@
 #include "base/check.h"
 #include "base/list.h"
 
-/* AddressSanitizer can only check blocks that come from malloc. */
-#if defined(__SANITIZE_ADDRESS__)
-#define USES_SLABS false
-#elif defined(__has_feature)
-#define USES_SLABS (!__has_feature(address_sanitizer))
-#else
-#define USES_SLABS true
-#endif
+#define USES_SLABS (!MEMORY_IS_CHECKED)
 
 enum {
   REGION_BYTES = 1 << 21,

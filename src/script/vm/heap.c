@@ -7,14 +7,9 @@
 #include <string.h>
 #include <sys/mman.h>
 
-/* AddressSanitizer can only check blocks that come from malloc. */
-#if defined(__SANITIZE_ADDRESS__)
-#define USES_ARENA false
-#elif defined(__has_feature)
-#define USES_ARENA (!__has_feature(address_sanitizer))
-#else
-#define USES_ARENA true
-#endif
+#include "base/check.h"
+
+#define USES_ARENA (!MEMORY_IS_CHECKED)
 
 enum {
   ARENA_BYTES = 64 << 20, /* only the used pages take memory; when all are used, malloc serves the rest */
