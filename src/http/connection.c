@@ -173,6 +173,7 @@ bool http_connection_resume(struct http_connection *connection, uint64_t now_ms)
   enter(connection, now_ms);
   bool has_work = http_connection_wants_resume(connection);
   if (has_work) connection->framing->resume(connection);
+  connection->has_reply = false;
   leave(connection);
   return has_work;
 }
@@ -212,6 +213,11 @@ bool http_connection_finished(const struct http_connection *connection) {
 
 bool http_connection_is_idle(const struct http_connection *connection) {
   return unsent_bytes(connection) == 0 && connection->framing->is_idle(connection);
+}
+
+bool http_connection_only_watches(const struct http_connection *connection) {
+  return connection->watches > 0 && !connection->has_reply &&
+         connection->watches == http_connection_inflight(connection);
 }
 
 struct bytes http_connection_output(const struct http_connection *connection) {

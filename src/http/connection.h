@@ -194,6 +194,8 @@ void http_connection_set_encrypted(struct http_connection *connection, const cha
 /* Returns whether the connection can be closed without losing a request: none is in flight, and the client has not
  * sent a complete head. */
 bool http_connection_is_idle(const struct http_connection *connection);
+/* Returns whether there are requests in flight, and all have waited for events (HTTP_NEXT_LATER). */
+bool http_connection_only_watches(const struct http_connection *connection);
 /* Sets a function that runs when there is new output, or new work for http_connection_resume. The callback does not run
  * during a call of one of the functions above, so check for output after each call. */
 void http_connection_on_ready(struct http_connection *connection, void (*ready)(void *context), void *context);

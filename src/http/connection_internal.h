@@ -24,6 +24,7 @@ struct piecewise {
   uint64_t length_left; /* bytes of the body that are left, or HTTP_LENGTH_UNKNOWN */
   bool begun;           /* the head was written */
   bool chunked;
+  bool has_paused;     /* it counts in http_connection.watches */
   bool is_paused;      /* there is nothing to send until http_exchange_wake or `wake_at_ms` */
   uint64_t wake_at_ms; /* loop time at which a paused response continues; UINT64_MAX: none */
 };
@@ -103,6 +104,8 @@ struct http_connection {
   int refusal; /* HTTP status for refusing requests from non-members; 0: such requests are accepted */
 
   size_t inflight[HTTP_EFFECTS_COUNT]; /* numbers of unanswered reads and writes */
+  size_t watches;                      /* how many of them have paused to wait for events */
+  bool has_reply;                      /* a whole response was made since the last http_connection_resume */
 
   struct http_memory *memory;       /* the shared memory budget, request_limits->memory; NULL: no limit */
   struct http_share memory_share;   /* the bytes that `memory` counts for this connection */

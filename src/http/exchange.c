@@ -24,8 +24,13 @@ struct http_exchange *exchange_create(struct http_connection *connection, enum h
   return exchange;
 }
 
+static void leave_connection(const struct http_exchange *exchange) {
+  exchange->connection->inflight[exchange->effect]--;
+  if (exchange->pieces != NULL && exchange->pieces->has_paused) exchange->connection->watches--;
+}
+
 void exchange_uncount(const struct http_exchange *exchange) {
-  if (exchange->connection != NULL) exchange->connection->inflight[exchange->effect]--;
+  if (exchange->connection != NULL) leave_connection(exchange);
   http_usage_remove_request(&exchange->account);
 }
 
@@ -110,12 +115,16 @@ enum http_next exchange_next_piece(struct http_exchange *exchange, struct buffer
   pieces->wake_at_ms = UINT64_MAX;
   enum http_next next = pieces->source->next(pieces->context, piece);
   if (next != HTTP_NEXT_LATER) pieces->is_paused = false;
+  if (next == HTTP_NEXT_LATER && !pieces->has_paused) {
+    pieces->has_paused = true;
+    exchange->connection->watches++;
+  }
   return next;
 }
 
 void exchange_abandon(struct http_exchange *exchange) {
   list_remove(&exchange->link);
-  if (!exchange->answered) exchange->connection->inflight[exchange->effect]--;
+  if (!exchange->answered) leave_connection(exchange);
   exchange->connection = NULL;
   exchange->h2 = NULL;
   if (exchange->answered || exchange->pieces != NULL)
@@ -236,6 +245,7 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
   }
   CHECK(!exchange->answered && exchange->pieces == NULL && exchange->step == NULL);
   exchange->answered = true;
+  connection->has_reply = true;
   stop_waiting_for_space(exchange);
   exchange_uncount(exchange);
   exchange_report_response(exchange, status);

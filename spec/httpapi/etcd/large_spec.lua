@@ -181,6 +181,16 @@ describe("the watches of etcd's API", function()
     assert.is_true(native:read():match '"value":"(v*)"' == value)
   end)
 
+  it("take turns with other clients when one write wakes many of them", function()
+    local c <close> = etcd.cluster { byte_ns = 10000 } -- each event takes 30 ms
+    for _ = 1, 50 do c:watch { key = "a" } end
+    c:begin("kv/put", { key = "a", value = ("v"):rep(2000) })
+    c:run(200)
+    local other <const> = c:stream("kv/range", { { key = "a", count_only = true } })
+    c:run(400)
+    assert.matches('"count":"1"', (other.connection:read()))
+  end)
+
   it("are limited for a stream and for a token, which leaves room for other tokens", function()
     local c <close>, streams <const> = etcd.cluster { options = { tokens = true } }, {}
     local greedy <const> = { token = c:ask("POST /tokens", '{"id":"greedy","grants":{"":"r"}}').json.secret }

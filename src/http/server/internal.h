@@ -5,7 +5,7 @@
 #include "http/server/server.h"
 #include "io/fair_queue.h"
 
-enum ready { READY_MEMBER, READY_SHORT, READY_LONG, READY_LISTS };
+enum ready { READY_MEMBER, READY_SHORT, READY_LONG, READY_WATCHING, READY_LISTS };
 
 struct http_server {
   struct io_hook end_of_turn; /* the hook that serves ready connections; must be the first member */
@@ -19,7 +19,7 @@ struct http_server {
   bool tls_required;
   struct list connections;        /* struct connection by `link`: all open connections, owned */
   struct list ready[READY_LISTS]; /* struct connection by `ready`: to be served at the end of the turn */
-  bool long_is_next;              /* whether READY_LONG is served before READY_SHORT if both have connections */
+  enum ready preferred_last;      /* the list that went first when clients of several lists last waited */
   uint64_t turn;
   uint64_t served_us;              /* when serve_ready or serve last read the clock */
   uint32_t send_steps;             /* number of send-only steps since `served_us` */
@@ -57,6 +57,7 @@ struct connection {
   struct list arrived;        /* link in server->arrived; self-linked when not on this list */
   struct fair_item throttled; /* item of server->throttled */
   struct list reserved;       /* link in server->reserved if `refusal` is set; otherwise self-linked */
+  enum ready ready_list;      /* the list of `ready` */
   uint64_t served_turn;
   uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
   bool was_read;               /* bytes of a request were read */

@@ -4,7 +4,8 @@
  * the turn is used up. Each served connection gets one step (http_connection_resume) and one write.
  *
  * Short requests should not wait for many long ones. So a connection that had a long step is on the list READY_LONG
- * for a while. The server alternates between this list and READY_SHORT.
+ * for a while. One write can wake thousands of watchers before their cost is known, so they have the list
+ * READY_WATCHING. These two lists and READY_SHORT take turns.
  *
  * A throttled connection with unprocessed input waits in the queue `throttled`. The input can be in the socket or in
  * the connection's buffer. A timer gives this queue a small, fixed share of the time. */
@@ -38,10 +39,14 @@ static uint64_t clock_us(const struct http_server *server) {
 }
 
 void http_server_mark_ready(struct connection *connection) {
+  bool only_watches = http_connection_only_watches(connection->http);
+  if (connection->ready_list == READY_WATCHING && !only_watches) list_remove(&connection->ready);
   if (!list_empty(&connection->ready)) return;
   struct http_server *server = connection->server;
   enum ready list = connection->long_until_us > server->served_us ? READY_LONG : READY_SHORT;
+  if (only_watches) list = READY_WATCHING;
   if (http_connection_is_member(connection->http)) list = READY_MEMBER;
+  connection->ready_list = list;
   list_push_back(&server->ready[list], &connection->ready);
 }
 
@@ -240,14 +245,21 @@ static struct connection *first_ready(const struct http_server *server, enum rea
   return first->served_turn != server->turn ? first : NULL;
 }
 
-static struct connection *next_ready(struct http_server *server) {
-  struct connection *member = first_ready(server, READY_MEMBER);
-  if (member != NULL) return member;
-  struct connection *with_short = first_ready(server, READY_SHORT);
-  struct connection *with_long = first_ready(server, READY_LONG);
-  if (with_short == NULL || with_long == NULL) return with_short != NULL ? with_short : with_long;
-  server->long_is_next = !server->long_is_next;
-  return server->long_is_next ? with_short : with_long;
+/* Returns whether a client of another list waits, too. */
+static bool has_rival(const struct http_server *server, const struct connection *connection) {
+  for (enum ready list = READY_SHORT; list < READY_LISTS; list++)
+    if (list != connection->ready_list && first_ready(server, list) != NULL) return true;
+  return false;
+}
+
+static struct connection *next_ready(const struct http_server *server) {
+  struct connection *next = first_ready(server, READY_MEMBER);
+  enum ready list = server->preferred_last;
+  for (int i = READY_SHORT; i < READY_LISTS && next == NULL; i++) {
+    list = list + 1 == READY_LISTS ? READY_SHORT : list + 1;
+    next = first_ready(server, list);
+  }
+  return next;
 }
 
 /* Serves all ready member connections. Then serves client connections until the time of this turn is used up. At least
@@ -261,6 +273,7 @@ static void serve_ready(struct http_server *server, uint64_t now) {
     bool is_client = !http_connection_is_member(next->http);
     if (is_client && any_client && server->served_us - start_us >= HTTP_TURN_US) return;
     any_client = any_client || is_client;
+    if (is_client && has_rival(server, next)) server->preferred_last = next->ready_list;
     serve(next, now);
   }
 }
