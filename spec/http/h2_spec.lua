@@ -141,6 +141,15 @@ describe("a connection in HTTP/2", function()
     end
   end)
 
+  it("counts a reset after the response, unless it reports no error", function()
+    local function finish(id) return frames.frame(frames.RESET, 0, id, (">I4"):pack(NO_ERROR)) end
+    for _, reset in ipairs { frames.reset, finish } do
+      local c <close> = open { handle = function(_, exchange) exchange:reply(200, "text/plain", "", "done") end }
+      assert.equal("done", c:send(many(2048, get)):send(get(4097)).ended[4097])
+      assert.equal(reset ~= finish, c:send(many(2049, reset)).connection:throttled())
+    end
+  end)
+
   it("stays throttled while the flood goes on at the speed that it is read", function()
     local function useless() return frames.window(0, 1) end
     local c <close> = open():send(many(8200, useless))

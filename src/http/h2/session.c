@@ -232,9 +232,8 @@ static void *on_realloc(void *block, size_t bytes, void *context) {
 
 static int on_begin_frame(nghttp2_session *session, const nghttp2_frame_hd *frame, void *context) {
   struct h2 *h2 = ((struct http_connection *)context)->h2;
+  (void)session, (void)frame;
   h2->idle_frames++;
-  if (frame->type == NGHTTP2_RST_STREAM && nghttp2_session_get_stream_user_data(session, frame->stream_id) != NULL)
-    h2->resets++;
   return 0;
 }
 
@@ -283,9 +282,17 @@ static void renew_windows(struct h2 *h2) {
     nghttp2_session_consume_stream(h2->session, ((struct h2_stream *)link)->id, 0);
 }
 
+/* Whether a cancellation arrives before the response is a matter of timing, and the work was wasted in both cases. But a
+ * client may close a finished call with NO_ERROR. */
+static bool is_cancellation(nghttp2_session *session, const nghttp2_rst_stream *reset) {
+  return reset->error_code != NGHTTP2_NO_ERROR ||
+         nghttp2_session_get_stream_user_data(session, reset->hd.stream_id) != NULL;
+}
+
 static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *context) {
   struct h2 *h2 = ((struct http_connection *)context)->h2;
   if (frame->hd.type == NGHTTP2_SETTINGS && (frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) renew_windows(h2);
+  if (frame->hd.type == NGHTTP2_RST_STREAM && is_cancellation(session, &frame->rst_stream)) h2->resets++;
   if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
   struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
   if (stream == NULL) return 0;
