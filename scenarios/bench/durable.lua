@@ -60,6 +60,10 @@ local function grpc(b)
       end },
     }
     b:row { figure, "/s", got.own.rate, "etcd", got.etcd.rate, at_least = goal }
+    if measure == h2load.ranges and load == many then
+      b:row { "the rate of these calls at which h2load needs a whole core", "/s", got.own.client_limit, "etcd",
+        got.etcd.rate }
+    end
   end
 end
 

@@ -4,6 +4,8 @@
 
 local fill = require "scenarios.bench.fill"
 local peers = require "scenarios.bench.peers"
+local usage = require "scenarios.bench.usage"
+local uv = require "luv"
 
 local M = {}
 
@@ -67,15 +69,16 @@ end
 -- @param server a server of peers.lua
 -- @tparam table load as for `puts`
 -- @tparam integer seconds
--- @treturn table rate (per second)
+-- @treturn table rate (per second), and client_limit: the rate at which h2load would need a whole core
 function M.ranges(server, load, seconds)
   local one <const>, request <const> = { connections = 1, streams = 1 }, field(1, fill.key(1))
   run(server, "Put", put_request(1), one, "-n1")
   local _, response_bytes <const> = run(server, "Range", request, one, "-n1")
+  local cpu_s <const> = usage.ended_children_cpu_s(uv.os_getpid())
   local counted <const>, bytes <const> = run(server, "Range", request, load, "-D" .. seconds)
   assert(response_bytes > fill.VALUE_BYTES and bytes >= counted * response_bytes,
     ("%d ranges of %s had %d bytes, expected %d each"):format(counted, server.name, bytes, response_bytes))
-  return { rate = counted / seconds }
+  return { rate = counted / seconds, client_limit = counted / (usage.ended_children_cpu_s(uv.os_getpid()) - cpu_s) }
 end
 
 return M

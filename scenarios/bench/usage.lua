@@ -33,6 +33,14 @@ function M.cpu_s(pids)
   return sum
 end
 
+--- Returns the CPU time of the children of a process that have ended.
+-- @tparam integer pid
+-- @treturn number seconds
+function M.ended_children_cpu_s(pid)
+  local user <const>, system <const> = read(pid, "stat"):match("^.*%) %S" .. (" %S+"):rep(12) .. " (%d+) (%d+)")
+  return (user + system) / TICKS_PER_SECOND
+end
+
 --- Returns the resident memory of a process, without its children, in millions of bytes.
 -- @tparam integer pid
 -- @treturn ?number the current size; nil if the process has ended
