@@ -106,7 +106,7 @@ static void count_up(struct worker *worker) {
   char next[NAME_BYTES + 8];
   struct buffer current;
   buffer_init(&current);
-  kvsm_get(worker->hammer->sm, bytes_of("n"), &current, NULL);
+  kvsm_get(worker->hammer->sm, bytes_of("n"), SIZE_MAX, &current, NULL);
   buffer_append_byte(&current, 0);
   uint64_t number = strtoull((const char *)current.data, NULL, 10);
   size_t len = (size_t)snprintf(next, sizeof(next), "%" PRIu64, number + 1);
@@ -215,7 +215,7 @@ static void *work(void *context) {
 static void check_swaps(struct hammer *hammer) {
   struct buffer value;
   buffer_init(&value);
-  kvsm_get(hammer->sm, bytes_of("n"), &value, NULL);
+  kvsm_get(hammer->sm, bytes_of("n"), SIZE_MAX, &value, NULL);
   buffer_append_byte(&value, 0);
   if (strtoull((const char *)value.data, NULL, 10) != hammer->swaps)
     report(hammer, "the value of key n differs from the number of successful cas operations");

@@ -609,7 +609,7 @@ static int node_get(lua_State *L) {
     return 1;
   }
   struct buffer *value = lua_buffer_push(L);
-  if (!kvsm_get(handle->sm, bytes_make(key, len), value, NULL)) return 0;
+  if (!kvsm_get(handle->sm, bytes_make(key, len), SIZE_MAX, value, NULL)) return 0;
   lua_buffer_push_string(L, value);
   return 1;
 }

@@ -24,8 +24,9 @@ enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, s
   return GATE_OPEN;
 }
 
-bool gate_get(struct gate_state *state, struct bytes key, struct buffer *out, struct key_versions *versions) {
-  return kvsm_get(state->sm, key, out, versions);
+bool gate_get(struct gate_state *state, struct bytes key, size_t bytes_max, struct buffer *out,
+              struct key_versions *versions) {
+  return kvsm_get(state->sm, key, bytes_max, out, versions);
 }
 
 uint64_t gate_lease_after(struct gate_state *state, uint64_t after) {

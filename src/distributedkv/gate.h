@@ -38,7 +38,8 @@ enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, s
 /* kvsm/kvsm.h describes the function of the state machine that each of the following functions calls. */
 
 /* The keys need an open gate. */
-bool gate_get(struct gate_state *state, struct bytes key, struct buffer *out, struct key_versions *versions);
+bool gate_get(struct gate_state *state, struct bytes key, size_t bytes_max, struct buffer *out,
+              struct key_versions *versions);
 uint64_t gate_lease_after(struct gate_state *state, uint64_t after);
 void gate_lease_keys(struct gate_state *state, uint64_t lease, struct bytes after, kvsm_found_key *found,
                      void *context);

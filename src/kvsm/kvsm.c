@@ -268,14 +268,15 @@ void kvsm_add_lease(const struct leases *leases, struct bytes key, struct key_ve
     versions->expires_in_ms = lease_rest_ms(leases->time_ms, lease.deadline_ms);
 }
 
-bool kvsm_get(struct kvsm *sm, struct bytes key, struct buffer *out, struct key_versions *versions) {
+bool kvsm_get(struct kvsm *sm, struct bytes key, size_t bytes_max, struct buffer *out, struct key_versions *versions) {
   struct bytes stored;
   mutex_lock(&sm->mutex);
   CHECK(!sm->state->lacks_keys);
   const struct kvsm_view *before = sm->parts.before;
   bool found =
       before != NULL ? kvmap_snapshot_get(before->entries, key, &stored) : kvmap_get(sm->state->entries, key, &stored);
-  if (found) buffer_append_bytes(out, key_versions_split(stored, versions));
+  struct bytes value = found ? key_versions_split(stored, versions) : bytes_make(NULL, 0);
+  buffer_append(out, value.data, value.len < bytes_max ? value.len : bytes_max);
   if (found && versions != NULL && before != NULL) {
     add_lease(before, key, versions);
   } else if (found && versions != NULL) {

@@ -69,8 +69,9 @@ struct revisions {
 };
 struct revisions kvsm_revisions(struct kvsm *sm);
 
-/* Appends the value of a key to `out`. Returns false if the key does not exist. `versions` may be NULL. */
-bool kvsm_get(struct kvsm *sm, struct bytes key, struct buffer *out, struct key_versions *versions);
+/* Appends up to `bytes_max` bytes of the value of a key to `out`. Returns false if the key does not exist. `versions`
+ * may be NULL. */
+bool kvsm_get(struct kvsm *sm, struct bytes key, size_t bytes_max, struct buffer *out, struct key_versions *versions);
 
 /* ---- views: an immutable state of all keys, for reads of several keys ---- */
 

@@ -358,7 +358,7 @@ static void finish_get(struct call *call, struct gate_state *state) {
   }
   buffer_clear(&api->value);
   buffer_clear(&api->reply);
-  bool exists = gate_get(state, get->range.first, &api->value, &versions);
+  bool exists = gate_get(state, get->range.first, API_STEP_BYTES, &api->value, &versions);
   int status = judge_get(api, get, exists ? &versions : NULL, &api->reply);
   if (status >= 400) {
     api_write_json(api, call->exchange, status, call->request.index, KEY_HEADERS, buffer_view(&api->reply));
@@ -371,6 +371,7 @@ static void finish_get(struct call *call, struct gate_state *state) {
     http_exchange_reply(call->exchange, 304, NULL, headers, bytes_make(NULL, 0));
   } else if (value.len >= API_STEP_BYTES) {
     struct pieces pieces = pieces_of_one(call, state);
+    CHECK(find_value(&pieces, get->range.first, &value)); /* only its beginning was copied */
     http_exchange_stream(call->exchange, 200, get->is_raw ? API_RAW : API_JSON, headers,
                          get->is_raw ? value.len : HTTP_LENGTH_UNKNOWN, &source_of_pieces, keep_pieces(call, &pieces));
   } else if (get->is_raw) {

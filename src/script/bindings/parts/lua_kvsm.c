@@ -200,7 +200,7 @@ static int machine_get(lua_State *L) {
   struct bytes key = lua_check_bytes(L, 2);
   struct buffer *value = lua_buffer_push(L);
   struct key_versions versions;
-  if (!kvsm_get(sm, key, value, &versions)) {
+  if (!kvsm_get(sm, key, SIZE_MAX, value, &versions)) {
     lua_pushnil(L);
     return 1;
   }
