@@ -208,7 +208,8 @@ function M.execute(call)
   local verb <const>, given <const> = call.verb, call.given
   local _, bad_token <const> = client.default_token()
   if bad_token then return usage_error(bad_token) end
-  if (given.cert or given.cert_key) and not (given.cert and given.cert_key and given.ca) then
+  local function has(name) return (given[name] or "") ~= "" end
+  if (has "cert" or has "cert_key") and not (has "cert" and has "cert_key" and has "ca") then
     return usage_error "a client certificate needs all of --cert, --key and --ca"
   end
   local timeout_ms <const> = math.ceil((given.timeout_s or TIMEOUT_S) * 1000)
