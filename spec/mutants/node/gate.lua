@@ -36,7 +36,7 @@ return {
     { CALL, "  call->request.index = gate_last_applied(api->dkv);",
       "  if (call->request.index == 0) call->request.index = gate_last_applied(api->dkv);" },
     { CALL, "  (void)result;\n  if (status == STATUS_TIMEOUT",
-      "  (void)result;\n  request->index = last_applied(call->api);\n  if (status == STATUS_TIMEOUT" }),
+      "  (void)result;\n  request->index = gate_last_applied(call->api->dkv);\n  if (status == STATUS_TIMEOUT" }),
   {
     name = "gate-status-without-keys", seen = "this project", bug = "a node counts no keys while it loads a snapshot",
     spec = "spec/httpapi/gate_spec.lua", expect = { "counts the keys that it is loading" },
