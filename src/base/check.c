@@ -101,6 +101,10 @@ void memory_warm(void) {
   free(block);
 }
 
+size_t memory_block_bytes(void *block) {
+  return malloc_usable_size(block);
+}
+
 void memory_trim(void) {
 #ifdef __GLIBC__ /* musl has no such function, and returns memory by itself */
   if (!keeps_pages()) (void)malloc_trim(0);

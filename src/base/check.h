@@ -29,6 +29,8 @@ _Noreturn void check_failed(const char *file, int line, const char *what);
 void *xmalloc(size_t bytes);
 void *xcalloc(size_t count, size_t bytes);
 void *xrealloc(void *memory, size_t bytes);
+/* Returns the usable size of a block of malloc, which can exceed the size that was asked for. */
+size_t memory_block_bytes(void *block);
 
 /* Returns freed memory to the kernel. Until then, malloc gives it only to the thread that had allocated it. */
 void memory_trim(void);

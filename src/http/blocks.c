@@ -2,7 +2,6 @@
 
 #include "base/check.h"
 
-#include <malloc.h>
 #include <stdlib.h>
 
 enum { STEP_BYTES = 64, STEPS_MAX = 10, BYTES_MAX = STEPS_MAX * STEP_BYTES, KEPT_BYTES_MAX = (2 << 20) / STEPS_MAX };
@@ -26,7 +25,7 @@ void *http_block_take(size_t bytes) {
 
 void http_block_give(void *block) {
   if (block == NULL) return;
-  size_t steps = MEMORY_IS_CHECKED ? 0 : malloc_usable_size(block) / STEP_BYTES;
+  size_t steps = MEMORY_IS_CHECKED ? 0 : memory_block_bytes(block) / STEP_BYTES;
   if (steps == 0 || steps > STEPS_MAX || lists[steps].bytes + steps * STEP_BYTES > KEPT_BYTES_MAX) {
     free(block);
     return;
