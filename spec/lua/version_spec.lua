@@ -1,0 +1,43 @@
+-- Ties each command level to a version. Programs with different levels write different data, so a user must be able to
+-- tell them apart by `kvserver --version`.
+local directory = require "spec.support.directory"
+local types = require "kvserver.types"
+local version = require "kvserver.version"
+
+-- The releases in format 2, oldest first, and at the end this program. Never change a row: a new COMMAND_LEVEL needs a
+-- new row, and so a new version in lua/kvserver/version.lua.
+local RELEASES <const> = {
+  { version = "0.1.0", level = 3 },
+  { version = "0.2.0", level = 5 },
+  { version = "0.2.0", level = 7 },
+  { version = "0.3.0", level = 7 },
+}
+local FIRST_WITH_OWN_VERSION <const> = 4
+
+local function number_of(text)
+  local major <const>, minor <const>, patch <const> = text:match "^(%d+)%.(%d+)%.(%d+)$"
+  return (major * 1000 + minor) * 1000 + patch
+end
+
+describe("the version", function()
+  it("belongs to the command level of the program", function()
+    assert.same(RELEASES[#RELEASES], { version = version, level = types.command_level },
+      "a new command level needs a new version, and each version needs a row in RELEASES")
+  end)
+
+  it("is higher than that of each earlier release, and has all of its command levels", function()
+    for i = FIRST_WITH_OWN_VERSION, #RELEASES do
+      local earlier <const>, later <const> = RELEASES[i - 1], RELEASES[i]
+      assert(number_of(later.version) > number_of(earlier.version), later.version .. ": expected a higher version")
+      assert(later.level >= earlier.level, later.version .. ": expected the levels of " .. earlier.version)
+    end
+  end)
+
+  it("is in the table of releases of the manual, with its command level", function()
+    local listed <const> = {}
+    for name, level in directory.read_file("src/manual/upgrade.md"):gmatch "\n| (%d+%.%d+%.%d+) | 2 | (%d+) |" do
+      listed[#listed + 1] = { version = name, level = tonumber(level) }
+    end
+    assert.same(RELEASES, listed)
+  end)
+end)
