@@ -31,7 +31,7 @@ local OPTIONS <const> = {
   { flag = "--only", argument = "STEP,...", parse = step_names,
     help = "After the first import, run only these steps: " .. table.concat(names, ", ") },
   { flag = "--election-ms", argument = "A-B", help = "The election timeout of the nodes (default: that of kvserver)" },
-  { flag = "--folder", argument = "DIR", help = "Directory for the data of the nodes (default: a new one in /tmp)" },
+  { flag = "--folder", argument = "DIR", help = "Directory for the data of the nodes (default: a new one in TMPDIR)" },
 }
 
 io.stdout:setvbuf "line"

@@ -30,7 +30,7 @@ local OPTIONS <const> = {
     help = "kept: a kill loses no written data; lossy: a kill loses all data that was not synced (default: both)" },
   { flag = "--seed", argument = "N", parse = options_table.integer(0, math.maxinteger),
     help = "Seed of all random choices (default: random, and printed)" },
-  { flag = "--folder", argument = "DIR", help = "Directory for the data of the nodes (default: a new one in /tmp)" },
+  { flag = "--folder", argument = "DIR", help = "Directory for the data of the nodes (default: a new one in TMPDIR)" },
 }
 local REUSED_CALLS <const> = 45
 local OTHER_CALLS_STEP <const> = 3

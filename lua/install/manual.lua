@@ -256,7 +256,8 @@ local KVCTL_ENVIRONMENT <const> = {
   { "KVSERVER_CLIENT_CERT", "The default of --cert." },
   { "KVSERVER_CLIENT_KEY", "The default of --key." },
   { "KVSERVER_TOKEN", "The secret of an access token, for a cluster that was started with --tokens." },
-  { "TMPDIR", "The directory for the temporary files of import and export (default: /tmp)." },
+  { "TMPDIR", "The directory for temporary files, and for the reports of scenarios and tests (default: /tmp). "
+    .. "If its path is too long for a Unix socket, such a socket is in /tmp." },
 }
 
 local KVCTL_EXIT_STATUS <const> = {

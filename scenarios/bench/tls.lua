@@ -4,10 +4,10 @@ local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
 local httpclient = require "kvserver.httpclient"
 local peers = require "scenarios.bench.peers"
+local files = require "kvserver.base.files"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
 local tls = require "kvserver.tls"
-local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
 local TIMEOUT_MS <const> = 30000
@@ -18,7 +18,7 @@ local TIMEOUT_MS <const> = 30000
 --   * `options(id)` returns the TLS options of a member.
 --   * `access` holds the TLS options of a client. This client has all rights, because it uses the certificate of n1.
 local function make_certificates(host)
-  local directory <const> = assert(uv.fs_mkdtemp("/tmp/kvserver-bench-XXXXXX"))
+  local directory <const> = files.make_temporary "bench"
   local made <const> = process.run { args = {
     process.self(), "--pki", directory, "n1=" .. host, "n2=" .. host, "n3=" .. host,
   } }

@@ -1,3 +1,4 @@
+local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
 local uv = require "luv"
@@ -15,7 +16,7 @@ describe("files", function()
   it("creates a new temporary directory at each call", function()
     local a <const>, b = files.make_temporary "purpose", files.make_temporary "purpose"
     assert.not_equal(a, b)
-    assert.matches("^/tmp/kvserver%-purpose%-", a)
+    assert.matches("^/.*/kvserver%-purpose%-%w+$", a)
     files.remove_tree(a)
     files.remove_tree(b)
     assert.is_nil(uv.fs_stat(a))
@@ -66,5 +67,47 @@ describe("files", function()
     dir:write("file", "x")
     files.remove_tree(dir.path .. "/file")
     assert.same({}, dir:names())
+  end)
+end)
+
+describe("TMPDIR", function()
+  local FAILING <const> = 'require("kvserver.scenario").scenario("wrong", { nodes = 1 }, function() error "no" end)'
+
+  -- Returns the folder in which a failed scenario has left its report, and what it has written to standard error.
+  local function parent_of_report(tmpdir, before)
+    local result <const> = child.run({ "-" }, (before or "") .. FAILING, { TMPDIR = tmpdir })
+    local folder <const> = assert(result.stdout:match "report: ([^\n]+)/report%.html", result.stdout .. result.stderr)
+    assert.truthy(uv.fs_stat(folder .. "/report.html"))
+    files.remove_tree(folder)
+    return folder:match "^(.*)/", result.stderr
+  end
+
+  it("gets the report of a scenario, also if it is relative or ends with a slash", function()
+    local dir <close> = directory.new()
+    assert.same({ dir.path, "" }, { parent_of_report(dir.path .. "/") })
+    assert(files.make_directory(dir.path .. "/my tmp"))
+    assert.same({ uv.fs_realpath(dir.path) .. "/my tmp", "" },
+      { parent_of_report("my tmp", ("require('luv').chdir %q "):format(dir.path)) })
+  end)
+
+  it("is /tmp if it is empty, and after a warning if it is unusable", function()
+    local file <close> = child.file ""
+    assert.same({ "/tmp", "" }, { parent_of_report "" })
+    assert.same(
+      { "/tmp", ("kvserver: TMPDIR: cannot create a directory in %s: not a directory; using /tmp instead\n")
+        :format(file.path) },
+      { parent_of_report(file.path) })
+  end)
+
+  it("gets the data of real nodes even if it is too long for their sockets", function()
+    local dir <close> = directory.new()
+    local long <const> = dir.path .. "/" .. ("x"):rep(files.SOCKET_PATH_BYTES_MAX)
+    assert(files.make_directory(long))
+    local result <const> = child.run({ "-" }, [[
+      local c <close> = require("kvserver.scenario").cluster { world = "child", nodes = 1 }
+      c:start()
+      print(c:wait_leader().id, c.world.directory:match "^(.*)/")]], { TMPDIR = long })
+    assert.same({ "n1\t" .. long .. "\n", "" }, { result.stdout, result.stderr })
+    assert.same({}, files.names(long))
   end)
 end)

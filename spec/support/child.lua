@@ -52,7 +52,8 @@ end
 --- Removes the parts of a scenario's output that differ between two runs with the same seed: the duration of the run,
 -- and the path of the temporary folder with the report. Also deletes this folder.
 function M.repeatable(output)
-  return (output:gsub("ran in [%d.]+ m?s", "ran in T"):gsub("\n  report: (/tmp/[^\n]+)/report%.html", function(path)
+  output = output:gsub("ran in [%d.]+ m?s", "ran in T")
+  return (output:gsub("\n  report: ([^\n]+/kvserver%-scenario%-%w+)/report%.html", function(path)
     files.remove_tree(path)
     return ""
   end))

@@ -271,7 +271,7 @@ local VARIES <const> = "<!-- The numbers vary. -->"
 
 -- Replaces the parts of an output that depend on the machine. With `varies`, replaces all numbers.
 local function steady(text, varies)
-  text = text:gsub("(/tmp/kvserver%-%l+%-)%w+", "%1X"):gsub("ran in %d[%d.]* m?s", "ran in N")
+  text = text:gsub("/[%w/._-]*(/kvserver%-%l+%-)%w+", "/tmp%1X"):gsub("ran in %d[%d.]* m?s", "ran in N")
     :gsub("seeds in [%d.]+ m?s, [%d.]+/s", "seeds in N"):gsub(" : [%d.]+ seconds", " : N seconds")
     :gsub(("%x"):rep(16), "ID")
   return varies and text:gsub("%d[%d.]* m?s%f[%W]", "N"):gsub("%d+%.?%d*", "N"):gsub(" +", " ") or text
@@ -332,7 +332,7 @@ function Page:check_transcripts(options)
         env = env,
       }
       step.printed = done.stdout:gsub("\n+$", "")
-      for folder in step.printed:gmatch "report: (/tmp/kvserver%-%l+%-%w+)/" do
+      for folder in step.printed:gmatch "report: (/%S*/kvserver%-%l+%-%w+)/" do
         if folder ~= dir.path then files.remove_tree(folder) end
       end
       local where <const> = ("%s:%d: %s\n"):format(self.path, step.line, step.command)

@@ -24,7 +24,7 @@ function Finding:log(name)
 end
 
 function Finding:__close()
-  for folder in self.output:gmatch "report: (/tmp/kvserver%-%l+%-%w+)/" do files.remove_tree(folder) end
+  for folder in self.output:gmatch "report: (/%S*/kvserver%-%l+%-%w+)/" do files.remove_tree(folder) end
   self.home:remove()
 end
 

@@ -1,10 +1,19 @@
 --- Creates, lists and removes directories.
+local arguments = require "kvserver.base.arguments"
+local environment = require "kvserver.environment"
+local mistake = require "kvserver.base.mistake"
 local uv = require "luv"
 
 local M = {}
 
 local MODE <const> = 493 -- rwxr-xr-x
 local ENTRIES_PER_READ <const> = 100
+local DEFAULT_TMPDIR <const> = "/tmp"
+
+--- The maximum length of the path of a Unix socket on Linux.
+M.SOCKET_PATH_BYTES_MAX = 107
+
+local reported_tmpdir -- the unusable TMPDIR that the user already knows about
 
 --- Creates a directory if it does not exist. Its parent must exist.
 -- @tparam string path
@@ -15,11 +24,32 @@ function M.make_directory(path)
   return nil, why
 end
 
---- Creates a new directory in /tmp. The path is short, so that the directory can contain Unix sockets.
+local function reason(why)
+  return why:match "^%u+: ([^:]+)" or why
+end
+
+--- Creates a new directory in TMPDIR. Uses /tmp if TMPDIR is not set, and after a warning also if it is unusable.
 -- @tparam string purpose a word that becomes part of the directory's name
--- @treturn string the path
-function M.make_temporary(purpose)
-  return assert(uv.fs_mkdtemp(("/tmp/kvserver-%s-XXXXXX"):format(purpose)))
+-- @tparam[opt] integer socket_name_bytes the directory is for Unix sockets with names of up to this length. If their
+-- paths would be too long in TMPDIR, the function uses /tmp
+-- @treturn string an absolute path, so that it is also valid for a program with another working directory
+function M.make_temporary(purpose, socket_name_bytes)
+  local name <const>, tmpdir <const> = ("/kvserver-%s-XXXXXX"):format(purpose), environment.get "TMPDIR"
+  if tmpdir then
+    local parent <const> = (tmpdir:find "^/" and tmpdir or (uv.cwd() or ".") .. "/" .. tmpdir):gsub("/+$", "")
+    if not socket_name_bytes or #parent + #name + #"/" + socket_name_bytes <= M.SOCKET_PATH_BYTES_MAX then
+      local path <const>, why = uv.fs_mkdtemp(parent .. name)
+      if path then return path end
+      if reported_tmpdir ~= tmpdir then
+        arguments.warn(("TMPDIR: cannot create a directory in %s: %s; using %s instead"):format(tmpdir, reason(why),
+          DEFAULT_TMPDIR))
+      end
+      reported_tmpdir = tmpdir
+    end
+  end
+  local path <const>, why = uv.fs_mkdtemp(DEFAULT_TMPDIR .. name)
+  return path or mistake.raise(("cannot create a directory in %s: %s; set TMPDIR to a writable directory%s")
+    :format(DEFAULT_TMPDIR, reason(why), socket_name_bytes and " with a short path" or ""))
 end
 
 -- Returns the entries of a directory: {{name =, type =}, ...}; an empty list if the directory does not exist. Does not

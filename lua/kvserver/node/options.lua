@@ -15,6 +15,7 @@
 --   of_process  true: the option concerns the process, so kvserver.server does not accept it
 local arguments = require "kvserver.base.arguments"
 local endpoint = require "kvserver.base.endpoint"
+local files = require "kvserver.base.files"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
 
@@ -23,7 +24,7 @@ local M = {}
 local MIB <const> = 1024 * 1024
 local GIB <const> = 1024 * MIB
 local PATH_BYTES_MAX <const> = 4095
-local SOCKET_PATH_BYTES_MAX <const> = 107 -- maximum length of the path of a Unix socket on Linux
+local SOCKET_PATH_BYTES_MAX <const> = files.SOCKET_PATH_BYTES_MAX
 local ELECTION_MS_MAX <const> = 60000
 local MEMBERS_MAX <const> = 16
 local HOST_NAMES_BYTES_MAX <const> = 4095

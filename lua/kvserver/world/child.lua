@@ -42,7 +42,7 @@ end
 -- @return the world
 function M.open(spec)
   local self = real.open(World, spec, { name = "child", poll_ms = POLL_MS })
-  self.sockets = files.make_temporary "admin" -- the directory for the admin sockets, whose paths must be short
+  self.sockets = files.make_temporary("admin", #self.ids[#self.ids]) -- the directory for the admin sockets
   self.admins = {}    -- id -> kvserver.admin_client
   self.serves = {}    -- id -> true while the node is expected to serve
   self.paused = {}    -- id -> true

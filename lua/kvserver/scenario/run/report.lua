@@ -9,7 +9,7 @@
 --   n1.log, ...      the logs of the nodes (only in child)
 --   n1/, ...         the data directories of the nodes (not in sim)
 --
--- The link `latest` refers to the folder of the last run. Without `--report`, a run uses a temporary folder in /tmp.
+-- The link `latest` refers to the folder of the last run. Without `--report`, a run uses a folder in TMPDIR.
 -- This folder is kept only if the scenario fails or is undecided.
 local files = require "kvserver.base.files"
 local histories = require "kvserver.scenario.history"

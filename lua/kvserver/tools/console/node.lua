@@ -104,7 +104,7 @@ end
 Node.__close = Node.close
 
 local EXIT_USAGE <const>, EXIT_NO_NODE <const> = 2, 3
-local PATH_BYTES_MAX <const> = 107 -- maximum length of the path of a Unix socket on Linux
+local PATH_BYTES_MAX <const> = files.SOCKET_PATH_BYTES_MAX
 local PING_MS <const> = 1000
 local PROGRAM <const> = "kvserver" -- the name of kvserver processes in /proc/PID/comm
 local LISTENING <const> = 0x10000 -- the flag that marks a listening socket in /proc/net/unix
