@@ -1,32 +1,96 @@
 -- Runs the examples of README.md as a reader would.
+local child = require "spec.support.child"
+local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local process = require "kvserver.process"
+local terminal = require "spec.support.terminal"
+local uv = require "luv"
 
 local page <const> = examples.open "README.md"
 
-describe("README.md", function()
-  it("shows the actual output of its requests to the cluster of `make run`", function()
-    local shell <close> = examples.shell()
-    local nodes <close> = process.spawn {
+-- The index of a write depends on the number of elections before it.
+local function without_indices(text)
+  return (text:gsub('"created":%d+,"modified":%d+', '"created":N,"modified":N'))
+end
+
+describe("README.md, with the cluster of `make run`,", function()
+  local shell, nodes
+
+  setup(function()
+    shell = examples.shell()
+    nodes = process.spawn {
       args = { process.self(), "--script", "scenarios/cluster.lua", shell.host, "--data", shell.home.path .. "/data" },
     }
     nodes:wait_line("The leader is", 60000)
-    shell.home:write(".curlrc", examples.CURL_RETRIES)
-    shell:run "export CURL_HOME=$PWD"
-    local count = 0
-    for _, step in ipairs(page:commands()) do
-      if not step.command:find "^build/kvserver " then
-        local output <const> = shell:run(step.command .. ' || echo "exit code $?"')
-        assert.same({ step.command, step.output }, { step.command, output })
-        count = count + 1
-      end
-    end
-    assert.equal(3, count)
+  end)
+
+  teardown(function()
+    local _ <close> = shell
+    local _ <close> = nodes
     nodes:kill "sigint"
     assert.equal(0, assert(nodes:wait(60000)).code)
   end)
 
-  it("shows the actual finding of --test", function()
-    assert.equal(1, page:check_transcripts { only = "^build/kvserver " })
+  it("shows the actual output of its requests", function()
+    shell.home:write(".curlrc", examples.CURL_RETRIES)
+    shell:run "export CURL_HOME=$PWD"
+    local count = 0
+    for _, step in ipairs(page:commands()) do
+      if step.command:find "^curl " or step.command:find "^build/kvctl " then
+        local output <const> = shell:run(step.command .. ' || echo "exit code $?"')
+        assert.same({ step.command, without_indices(step.output) }, { step.command, without_indices(output) })
+        count = count + 1
+      end
+    end
+    assert.equal(3, count)
+  end)
+
+  it("shows an actual session of the console, whichever node leads", function()
+    local session <const> = page:section("Open the Lua console"):match "\n```text\n(.-)```"
+    local args <const> = { process.self() }
+    for word in session:match("^%$ build/kvserver ([^\n]+)"):gsub("127%.0%.0%.1", shell.host):gmatch "%S+" do
+      args[#args + 1] = word
+    end
+    local t <close> = terminal.start(args, { HOME = shell.home.path })
+    for line in session:gmatch "\n([^\n]+)" do
+      local typed <const> = line:match "^n1 leader# (.*)$"
+      if typed then
+        t:expect "# "
+        t:press(typed .. "\r")
+      end
+      t:expect((typed or line) .. "\n")
+    end
+    t:expect "# "
+    t:press "\4"
+    assert.equal(0, t:wait())
+  end)
+end)
+
+describe("README.md", function()
+  local excerpt <const> = page:section("Run a failure scenario"):match "\n```lua\n(.-)```"
+
+  it("quotes lines of scenarios/failover.lua, in their order", function()
+    local source <const>, from = directory.read_file "scenarios/failover.lua", 1
+    for line in excerpt:gmatch "[^\n]+" do
+      from = select(2, source:find("\n" .. line .. "\n", from, true))
+      assert.truthy(from, line)
+    end
+  end)
+
+  it("quotes enough of them for a scenario that passes", function()
+    local file <close> = child.file(excerpt)
+    assert.matches("\n1 passed, 0 failed, 0 undecided", child.run { "--script", file.path, "--seed", "1" }.stdout)
+  end)
+
+  it("shows the actual output of its scenario, and the actual finding of --test", function()
+    assert.equal(2, page:check_transcripts { only = "^build/kvserver " })
+  end)
+
+  it("shows the actual output of busted", function()
+    local dir <close> = directory.new()
+    for _, name in ipairs { ".busted", "spec" } do
+      assert(uv.fs_symlink(uv.fs_realpath(name), dir.path .. "/" .. name))
+    end
+    assert.equal(1, page:check_transcripts { dir = dir, only = "^busted " })
   end)
 end)

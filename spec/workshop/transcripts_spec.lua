@@ -10,7 +10,7 @@ local TIMEOUT_MS <const> = 60000
 
 -- Patterns for the commands that other specs compare, because these commands need a prepared node or a terminal.
 local ELSEWHERE <const> = {
-  ["README.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- spec/manual/readme_spec.lua
+  ["README.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver ", "^busted " }, -- spec/manual/readme_spec.lua
   ["src/manual/tour.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- spec/manual/tour_spec.lua
   ["src/manual/kvctl.md"] = { "" }, -- spec/ctl/kvctl_spec.lua
   ["src/manual/watch.md"] = { "" }, -- spec/ctl/watch_spec.lua
