@@ -8,6 +8,7 @@
 local arguments = require "kvserver.base.arguments"
 local process = require "kvserver.process"
 local runner = require "kvserver.scenario.run.runner"
+local scenario_files = require "kvserver.scenario.run.scenario_files"
 local task = require "kvserver.task"
 
 local TIMEOUT_MS <const> = 900000
@@ -25,16 +26,10 @@ local OPTIONS <const> = {
     help = "Run the scenarios only in the simulator (sim), or only with real processes (child)" },
 }
 
--- The names of the scenario files. A scenario with `long` runs with half of the seeds, and only in the simulator.
-local SCENARIOS <const> = {
-  { "failover" }, { "async_failover" }, { "redirect" }, { "rolling_restart" }, { "upgrade" }, { "partition_minority" },
-  { "partition_oneway" },
-  { "stale_leader_read" }, { "lagging_follower_snapshot" }, { "power_cut_all" }, { "disk_full" }, { "torn_tail" },
-  { "duplicate_requests" }, { "slow_disk" }, { "chaos", long = true },
-  { "lock" }, { "watch" }, { "lease_failover" }, { "counter" }, { "add_failover" }, { "consul", long = true },
-  { "replace_node" }, { "grow_and_shrink" }, { "kill_during_changes" }, { "two_clusters" }, { "members", long = true },
-  { "reads", long = true }, { "hooks", long = true }, { "fairness", long = true }, { "etcd", long = true },
-  { "campaign", long = true },
+-- These scenario files run with half of the seeds, and only in the simulator.
+local IS_LONG <const> = {
+  campaign = true, chaos = true, consul = true, etcd = true, fairness = true, hooks = true, members = true,
+  reads = true,
 }
 
 local DIRECTORY <const> = arg[0]:match "^(.*)/[^/]*$" or "."
@@ -57,9 +52,7 @@ end
 
 local function run(scenario, world, ...)
   return process.run {
-    args = {
-      process.self(), "--script", ("%s/%s.lua"):format(DIRECTORY, scenario[1]), "--world", world, "--quiet", ...,
-    },
+    args = { process.self(), "--script", scenario.path, "--world", world, "--quiet", ... },
     timeout_ms = TIMEOUT_MS,
   }
 end
@@ -67,7 +60,7 @@ end
 local function run_in_sim(list, seeds)
   for _, scenario in ipairs(list) do
     local last <const> = scenario.long and seeds.first + (seeds.last - seeds.first) // 2 or seeds.last
-    add(scenario[1] .. " (sim)", run(scenario, "sim", "--seeds", ("%d..%d"):format(seeds.first, last)))
+    add(scenario.name .. " (sim)", run(scenario, "sim", "--seeds", ("%d..%d"):format(seeds.first, last)))
   end
 end
 
@@ -78,7 +71,7 @@ local function run_with_processes(list, seed)
       next_scenario = next_scenario + 1
       local scenario <const> = list[next_scenario]
       if not scenario.long then
-        add(scenario[1] .. " (child)", run(scenario, "child", "--seed", tostring(seed), "--slack", SLACK))
+        add(scenario.name .. " (child)", run(scenario, "child", "--seed", tostring(seed), "--slack", SLACK))
       end
     end
   end
@@ -89,8 +82,11 @@ end
 local function main(...)
   io.stdout:setvbuf "line"
   local options <const>, list = arguments.read_script(OPTIONS, { ... }, "all.lua [OPTIONS]"), {}
-  for _, scenario in ipairs(SCENARIOS) do
-    if not options.only or scenario[1]:find(options.only, 1, true) then list[#list + 1] = scenario end
+  for _, path in ipairs((scenario_files.list(DIRECTORY))) do
+    local name <const> = path:match "([^/]*)%.lua$"
+    if name:find(options.only or "", 1, true) then
+      list[#list + 1] = { name = name, path = path, long = IS_LONG[name] }
+    end
   end
   local seeds = options.seeds
   if not seeds then

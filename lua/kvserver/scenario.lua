@@ -9,16 +9,18 @@
 --       c:wait_leader { within = "3s" }
 --     end)
 --
--- `kvserver --script FILE` runs the scenarios of a file, after it has executed the whole file.
+-- `kvserver --script FILE` runs the scenarios of a file, after it has executed the whole file. busted makes each
+-- of them a test.
 local busted = require "kvserver.scenario.run.busted"
 local client = require "kvserver.scenario.verbs.client"
 local cluster = require "kvserver.scenario.verbs.cluster"
+local declarations = require "kvserver.scenario.run.declarations"
 local fault = require "kvserver.scenario.verbs.fault"
+local formatter = require "kvserver.scenario.run.formatter"
 local load = require "kvserver.scenario.verbs.load"
 local mistake = require "kvserver.base.mistake"
 local nemesis = require "kvserver.scenario.verbs.nemesis"
 local execution = require "kvserver.scenario.run.execution"
-local plans = require "kvserver.scenario.verbs.plan"
 local program = require "kvserver.scenario.program"
 local signature = require "kvserver.base.signature"
 local standalone = require "kvserver.scenario.run.standalone"
@@ -28,10 +30,11 @@ local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
 
-M.list = {} -- the declared scenarios: {{name=, options=, f=}, ...}
+M.list = declarations.list -- the declared scenarios: {{name=, options=, f=}, ...}
 
 -- Scenarios use the assertions of luassert, as specs do. The program contains this library.
 _G.assert = require "luassert"
+formatter.install()
 
 local Cluster = cluster.Cluster
 Cluster.client, Cluster.load, Cluster.nemesis, Cluster.calm = client.new, load.start, nemesis.start, nemesis.calm
@@ -53,7 +56,8 @@ end
 
 -- ---- scenarios ----
 
---- Declares a scenario. The scenarios run after the whole file has been executed.
+--- Declares a scenario. The scenarios run after the whole file has been executed. Under busted, a scenario is a test;
+-- inside a test, it runs at once.
 -- @verb kv.scenario(name, {nodes=3, founders=, config=, timeout="120s", needs=, worlds=}, function(c) ... end)
 -- @tparam string name a sentence about the tested behaviour
 -- @tparam table options
@@ -75,7 +79,7 @@ end
 -- @tparam function options.sim seed -> the configuration of a simulated world, which replaces `nodes` and `config`
 -- @tparam function f runs the scenario; its argument is the cluster
 function M.scenario(name, options, f)
-  M.list[#M.list + 1] = { name = name, options = options, f = f }
+  declarations.scenario(M, { name = name, options = options, f = f })
 end
 
 --- Declares the actions that a user performed in the laboratory while a scenario ran. "Save as scenario" writes this
@@ -86,14 +90,7 @@ end
 -- @tparam integer seed the seed of the run, unless the command line gives a seed
 -- @tparam function f performs the actions; its argument is the cluster. The function must not wait, except in kv.at
 function M.by_hand(name, seed, f)
-  for _, scenario in ipairs(M.list) do
-    if scenario.name == name then
-      scenario.seed, scenario.by_hand = seed, f
-      M.list = { scenario }
-      return
-    end
-  end
-  mistake.raise(("kv.by_hand: the file declares no scenario with the name %q"):format(name))
+  declarations.by_hand(M, name, seed, f)
 end
 
 --- Declares a scenario whose nemesis causes the given faults instead of random ones. `--shrink` writes this call. Other
@@ -111,17 +108,14 @@ end
 -- @tparam string plan.slack the default of `--slack`
 -- @tparam function f calls kv.scenario, or loads a file that does
 function M.with_faults(name, plan, f)
-  f()
-  M.list = { plans.declare(M.list, name, plan, nemesis.names()) }
+  declarations.with_faults(M, name, plan, f)
 end
 
 --- Ends a script: runs its scenarios, and closes the clusters that it has left open.
 -- @tparam {string,...} arguments the command line after the file
 -- @treturn ?integer the exit code; nil if the script has declared no scenarios
 function M.finish(arguments)
-  local code <const> = M.list[1] and require("kvserver.scenario.run.runner").run(M.list, arguments)
-  execution.close_rest()
-  return code
+  return declarations.finish(M, arguments)
 end
 
 --- Creates a cluster. Use this function in specs, in scripts, in the console, or in a scenario that needs a second

@@ -64,6 +64,46 @@ describe("a run of many seeds", function()
     local result = run_seeds("false", "--seeds", "201..216")
     assert.equal(0, result.code)
     assert.matches("\n  sometimes a rare event: in 0 seeds\n", result.stdout)
+    assert.matches("\nPASS: [^\n]*\n  did not happen with these seeds: a rare event\n", result.stdout)
+  end)
+
+  local function run_body(body, seeds)
+    local file <close> = child.file(([[
+      local kv, execution = require "kvserver.scenario", require "kvserver.scenario.run.execution"
+      local exit = os.exit
+      kv.scenario("mine", { nodes = 1 }, function(c) %s end)]]):format(body))
+    return child.run { "--script", file.path, "--seeds", seeds, "--jobs", "1", "--no-report" }
+  end
+
+  it("is undecided if some seeds are undecided or skipped, and names the first of each", function()
+    local result <const> = run_body([[
+      if kv.seed() % 5 == 3 then c:need "swap_disk" elseif kv.seed() > 10 then execution.undecided "no idea" end
+    ]], "1..12")
+    assert.equal(0, result.code)
+    assert.matches("\nUNDECIDED: mine\n  2 of 12 seeds are undecided; seed 11: no idea\n"
+      .. "  2 of 12 seeds are skipped; seed 3: [^\n]*swap_disk[^\n]*\n  run again: [^\n]* %-%-seed 11\n", result.stdout)
+    assert.not_matches("PASS", result.stdout)
+  end)
+
+  it("goes on after a skipped seed", function()
+    local result <const> = run_body('if kv.seed() == 1 then c:need "swap_disk" end assert(kv.seed() < 12)', "1..12")
+    assert.matches("\nFAIL: mine\n  seed 12: ", result.stdout)
+  end)
+
+  it("ends early if each seed is skipped", function()
+    local result <const> = run_body('c:need "swap_disk"', "1..1000")
+    assert.matches("\n10 seeds in .*\nSKIPPED: mine\n.*\nno result: .*\n0 passed, 0 failed, 0 undecided, 1 skipped\n$",
+      result.stdout)
+  end)
+
+  it("fails if a seed ends its process with success", function()
+    local result <const> = run_body("if kv.seed() == 2 then exit(0) end", "1..3")
+    assert.matches("\nFAIL: mine\n  seed 2: the program ended with exit code 0", result.stdout)
+  end)
+
+  it("runs both of two scenarios with the same name", function()
+    local result <const> = run_body('end) kv.scenario("mine", { nodes = 1 }, function() error "second"', "1..1")
+    assert.matches("\nPASS: mine\n.*\nFAIL: mine %(2%)\n[^\n]*second", result.stdout)
   end)
 
   it("reports a seed whose process exited, even if a larger seed failed earlier", function()

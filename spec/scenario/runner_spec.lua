@@ -46,6 +46,23 @@ describe("the runner of scenarios", function()
     for _, only in ipairs { "passes", "undecided", "needs" } do assert.equal(0, run("--only", only).code) end
   end)
 
+  it("says so if no scenario has a result", function()
+    for _, only in ipairs { "undecided", "needs" } do
+      has(run("--only", only).stdout, "\nno result: each scenario is undecided or skipped\n0 passed")
+    end
+  end)
+
+  it("names the events of kv.sometimes that have not happened in a run that passes", function()
+    local result <const> = child.run_script [[
+      local kv = require "kvserver.scenario"
+      kv.scenario("x", { nodes = 1 }, function()
+        for name, happens in pairs { a = false, b = true, c = false } do
+          kv.sometimes(name, function() return happens end)
+        end
+      end)]]
+    has(result.stdout, "\n  did not happen with this seed: a; c\n1 passed")
+  end)
+
   it("runs only scenarios whose name matches --only", function()
     local result = run("--only", "^it passes$")
     assert.matches("^it passes %(sim, seed %d+%)\n", result.stdout)

@@ -1,6 +1,7 @@
 -- Checks that the scenarios in scenarios/ are documented, and that they pass with one seed.
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
+local scenario_files = require "kvserver.scenario.run.scenario_files"
 local sanitizer = require "spec.support.sanitizer"
 
 local SEEDS <const> = sanitizer.name() and "2..2" or "1..1" -- `make scenarios` runs many more
@@ -14,13 +15,20 @@ local function shipped()
 end
 
 describe("the shipped scenarios", function()
-  it("are listed in scenarios/all.lua and in the manual, and begin with a comment on when they fail", function()
-    local all <const> = directory.read_file "scenarios/all.lua"
+  it("are the files that run for the folder, which also has plain scripts", function()
+    local found <const>, others <const> = scenario_files.list "scenarios"
+    local expected <const> = shipped()
+    for i, name in ipairs(expected) do expected[i] = ("scenarios/%s.lua"):format(name) end
+    table.sort(expected)
+    assert.same(expected, found)
+    assert.matches("scenarios/all.lua scenarios/cluster.lua", table.concat(others, " "), 1, true)
+  end)
+
+  it("are listed in the manual, and begin with a comment on when they fail", function()
     local guide <const> = directory.read_file "src/manual/example-scenarios.md"
     local names <const> = shipped()
     assert.is_true(#names >= 13)
     for _, name in ipairs(names) do
-      assert.truthy(all:find(('{ "%s"'):format(name), 1, true), name)
       assert.truthy(guide:find(("| `%s.lua` |"):format(name), 1, true), name)
       assert.matches("^%-%- .*fail", directory.read_file(("scenarios/%s.lua"):format(name)))
     end

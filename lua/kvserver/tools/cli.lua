@@ -104,6 +104,13 @@ local function set_arg(name, list, script_index, script)
 end
 
 local function run_script(name, list, script_index, script)
+  if script ~= "-" and (uv.fs_stat(script) or {}).type == "directory" then
+    os.exit(require("kvserver.scenario.run.folder").run(script, { table.unpack(list, 1, script_index - 1) },
+      { table.unpack(list, script_index + 1) }), true)
+  end
+  package.preload["busted.modules.test_file_loader"] = function(module)
+    return require("kvserver.scenario.run.busted_loader").load(module)
+  end
   local chunk <const>, why = script_file.load(script)
   if not chunk and not uv.fs_stat(script) and require("kvserver.tools.ctl.verbs").is_first_word(script) then
     local words <const> = {}

@@ -1,16 +1,21 @@
---- Connects the clusters of kv.cluster to the tests of busted:
+--- Connects scenarios, and the clusters of kv.cluster, to the tests of busted:
 --
+--   * A scenario in a file or in `describe` becomes a test. In a test or a hook, it runs at once.
 --   * A test fails if a condition or a task has failed, even if the test does not wait again or close its cluster.
 --   * The message of a failed test has the seed, the last lines of the output and the path of a report.
 --   * A missing feature or an undecided check makes the test pending.
 --   * A cluster ends with the block that has created it. Conditions and tasks end with the test that has started them.
 --
 -- The events of busted cannot change the result of a test, and there is no event after `after_each`. So this module
--- wraps three functions of busted's core, from the first kv.cluster of a file to the end of this file.
+-- wraps three functions of busted's core, from the first cluster or scenario of a file to the end of the file.
 local execution = require "kvserver.scenario.run.execution"
+local exit_guard = require "kvserver.scenario.run.exit_guard"
 local failure = require "kvserver.world.failure"
+local mistake = require "kvserver.base.mistake"
+local report = require "kvserver.scenario.run.report"
 local standalone = require "kvserver.scenario.run.standalone"
 local texts = require "kvserver.base.texts"
+local verdict = require "kvserver.scenario.run.verdict"
 
 local M = {}
 
@@ -20,7 +25,7 @@ local HAS_TESTS <const> = { describe = true, file = true }
 
 local core -- the core of busted, while its functions are wrapped
 local originals <const> = {}
-local doubt -- why a check of the current test is undecided
+local doubt -- why the current test is pending, unless it fails
 local has_ended = false -- whether a test has ended, so that only its after_each can follow
 
 -- Returns the core of the running busted, or nil. Only the metatable of the module `busted` refers to it.
@@ -39,8 +44,15 @@ local function owner()
   return element
 end
 
+-- Returns the name by which this program was started.
+local function program()
+  local first = 0
+  while arg and arg[first - 1] do first = first - 1 end
+  return first < 0 and arg[first] or "kvserver"
+end
+
 -- Returns the full name of a block, and the command that runs only this block.
-local function identify(element)
+local function identify(element, seed)
   local names <const>, is_test <const> = {}, element.descriptor == "it"
   while element and element.descriptor ~= "file" do
     if element.descriptor == "it" or element.descriptor == "describe" then table.insert(names, 1, element.name) end
@@ -50,7 +62,7 @@ local function identify(element)
   local name <const> = names[1] and table.concat(names, " ") or element.name
   -- With --lua, busted passes its arguments to a shell without quoting them.
   local pattern <const> = "^" .. name:gsub("%W", ".") .. (is_test and "$" or "")
-  return name, ("busted --lua=%s%s %s"):format(texts.shell_word(arg and arg[-1] or "kvserver"),
+  return name, ("busted --lua=%s%s%s %s"):format(texts.shell_word(program()), seed and " --seed=" .. seed or "",
     names[1] and " --filter=" .. texts.shell_word(pattern) or "", texts.shell_word(element.name))
 end
 
@@ -78,8 +90,12 @@ end
 
 -- busted calls this function at the place of an error, so `<close>` has not yet destroyed the clusters.
 local function rewrite_message(element, why, trace)
-  local reason <const> = type(why) == "table" and (why.failed or why.skipped)
-  local parts <const> = { originals.rewriteMessage(element, reason and position(element) .. reason or why, trace) }
+  local reason = type(why) == "table" and (why.failed or why.skipped)
+  if reason and not reason:find "^%S+:%d+: " then reason = position(element) .. reason end
+  if reason and why.skipped and trace and element.trace then -- busted prints this place as that of the pending test
+    trace.short_src, trace.currentline = element.trace.short_src, element.trace.currentline
+  end
+  local parts <const> = { originals.rewriteMessage(element, reason or why, trace) }
   if element.descriptor == "before_each" then has_ended = true end -- busted skips the test and the event of its end
   local is_pending <const> = type(why) == "table" and (getmetatable(why) or {}).__type == "pending"
   for _, run in ipairs(execution.runs()) do
@@ -104,7 +120,7 @@ local function conclude_test()
   conclude(TEST)
   local why <const> = doubt
   doubt = nil
-  if why then failure.raise { skipped = "undecided: " .. why } end
+  if why then failure.raise { skipped = why } end
 end
 
 local function clean_up(of)
@@ -165,10 +181,95 @@ function M.attach()
       originals[name], core[name] = core[name], f
     end
     failure.convert = convert
-    execution.host = { owner = owner, undecided = function(why) doubt = doubt or why end }
+    execution.host = { owner = owner, undecided = function(why) doubt = doubt or "undecided: " .. why end }
   end
   local name <const>, replay <const> = identify(core.context.get())
   return { name = name, replay = replay, owner = owner() }
+end
+
+-- ---- scenarios ----
+
+--- Returns whether busted is running a file.
+-- @treturn boolean
+function M.is_in_file()
+  local found <const> = find_core()
+  return found ~= nil and found.context.parent(found.context.get()) ~= nil
+end
+
+--- Returns the block that busted is running. Raises a mistake if busted runs no file, as in its helper.
+-- @tparam string verb the function that needs the block, for the message
+-- @treturn ?table nil without busted
+function M.block(verb)
+  if M.attach() then return core.context.get() end
+  if find_core() then mistake.raise(verb .. ": under busted, expected a call from a spec or a scenario file") end
+  return nil
+end
+
+-- Returns the line of the user's code that is running, in the form of busted.
+local function trace_here()
+  local frame <const> = mistake.trace()[1] or { file = "?", line = 0 }
+  return { what = "Lua", source = "@" .. frame.file, short_src = frame.file, currentline = frame.line, traceback = "" }
+end
+
+-- Reports a scenario of setup, teardown or after_each as a pending test, because no other test can be pending for it.
+local function publish_pending(name, why)
+  local parent <const>, trace <const> = core.context.parent(core.context.get()), trace_here()
+  local element <const> = {
+    descriptor = "it", attributes = {}, name = name, trace = trace, duration = 0, starttime = core.gettime(),
+  }
+  core.context.attach(element)
+  core.publish({ "test", "start" }, element, parent)
+  core.publish({ "pending", "it" }, element, parent, why, trace)
+  core.publish({ "test", "end" }, element, parent, "pending")
+end
+
+local function seed_of(scenario)
+  local loader <const> = package.loaded["kvserver.scenario.run.busted_loader"]
+  if scenario.seed and not (loader and loader.has_seed) then return scenario.seed end
+  local seed <const> = math.tointeger(core.randomseed)
+  return seed and seed >= 0 and seed or mistake.raise("--seed: expected an integer from 0, got " .. core.randomseed)
+end
+
+-- Runs a scenario in the current test or hook. Without a result, the test continues, so that it can still fail.
+local function run_scenario(scenario)
+  local element <const>, seed <const> = core.context.get(), seed_of(scenario)
+  local result <const> = scenario.left_out and { verdict = "skipped", why = scenario.left_out }
+    or require("kvserver.scenario.run.runner").run_once(scenario,
+      { world = "sim", quiet = true, replay = select(2, identify(element, seed)) }, seed)
+  if result.verdict == "pass" then
+    local missing <const> = report.missing_events(result.happened)
+    if missing then io.stderr:write(("%s: did not happen with seed %d: %s\n"):format(scenario.name, seed, missing)) end
+    return
+  end
+  local why = verdict.text(result)
+  if result.verdict ~= "skipped" then
+    why = ("%s\n%s (sim, seed %d) after %s:"):format(why, scenario.name, seed, texts.duration(result.ms))
+      .. report.ending(result)
+  end
+  if result.verdict == "fail" then failure.raise { failed = why } end
+  if element.descriptor == "it" or element.descriptor == "before_each" then
+    doubt = doubt or ("%s: %s"):format(result.verdict, why)
+  else
+    publish_pending(scenario.name, ("%s: %s"):format(result.verdict, why))
+  end
+end
+
+--- Runs a scenario at once, if busted is in a test or a hook.
+-- @tparam table scenario
+function M.run_if_in_test(scenario)
+  if not HAS_TESTS[core.context.get().descriptor] then run_scenario(scenario) end
+end
+
+--- Makes a scenario a test of the current file or `describe`; in a test or a hook, runs it. Call `block` first.
+-- @tparam table scenario
+function M.declare(scenario)
+  exit_guard.hold()
+  core.subscribe({ "exit" }, function()
+    exit_guard.release()
+    return nil, true
+  end, { priority = 1 })
+  if not HAS_TESTS[core.context.get().descriptor] then return run_scenario(scenario) end
+  core.publish({ "register", "it" }, scenario.name, function() run_scenario(scenario) end, trace_here())
 end
 
 return M

@@ -4,6 +4,7 @@
 -- seed. The parent process adds up the results.
 local children = require "kvserver.scenario.run.children"
 local progress = require "kvserver.base.progress"
+local report = require "kvserver.scenario.run.report"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local verdicts = require "kvserver.scenario.run.verdict"
@@ -47,7 +48,7 @@ local function arguments(self, first, last)
     "--only", "^" .. self.scenario.name:gsub("%p", "%%%0") .. "$",
   }
   if self.options.no_report then list[#list + 1] = "--no-report" end
-  for _, name in ipairs { "report", "for", "slack" } do
+  for _, name in ipairs { "report", "for", "slack", "results" } do
     local value <const> = self.options[name]
     if value then table.move({ "--" .. name, value }, 1, 2, #list + 1, list) end
   end
@@ -69,7 +70,8 @@ function Campaign:add(one)
   for name, happened in pairs(one.happened) do
     self.happened[name] = (self.happened[name] or 0) + (happened and 1 or 0)
   end
-  if one.verdict == "skipped" then self.skipped = one.why end
+  local known <const> = self.first[one.verdict]
+  if not known or one.seed < known.seed then self.first[one.verdict] = one end
   if one.verdict == "fail" then self:fail(one) end
   return one.verdict
 end
@@ -85,13 +87,18 @@ local function run_child(self, first, last)
   }
   local verdict
   for _, message in ipairs(ended.messages) do verdict = self:add(message.value) end
-  if not ended.has_succeeded and verdict ~= "fail" then
+  if (not ended.has_succeeded or first + #ended.messages <= last) and verdict ~= "fail" then
     self:fail { seed = first + #ended.messages, why = (ended.has_timed_out and "timeout: " or "") .. ended.why }
   end
 end
 
+-- A world that lacks a feature skips each seed, so further seeds are only tried if any seed was not skipped.
+function Campaign:is_skipped()
+  return self.verdicts.skipped == self.done
+end
+
 function Campaign:work()
-  while self.next_seed <= self.last and not self.failure and not self.skipped do
+  while self.next_seed <= self.last and not self.failure and not self:is_skipped() do
     local first <const> = self.next_seed
     self.next_seed = first + SEEDS_PER_CHILD
     run_child(self, first, math.min(self.last, first + SEEDS_PER_CHILD - 1))
@@ -114,12 +121,6 @@ local function names_of(map)
   return names
 end
 
-local function never_happened(self)
-  for _, name in ipairs(names_of(self.happened)) do
-    if self.happened[name] == 0 then return name end
-  end
-end
-
 local function print_sum(self, wall_s)
   print(("%d seeds in %.1f s, %.1f/s; %.0f s of virtual time"):format(self.done, wall_s, self.done / wall_s,
     self.ms / 1000))
@@ -129,13 +130,22 @@ local function print_sum(self, wall_s)
   end
 end
 
+-- Returns the verdict, its reason, and the run that shows it.
 local function verdict_of(self)
-  if self.failure then return "fail", ("seed %d: %s"):format(self.failure.seed, self.failure.why) end
-  if self.skipped then return "skipped", self.skipped end
-  local missing <const> = self.done >= SOMETIMES_SEEDS_MIN and not self.scenario.plan and never_happened(self)
-  if missing then return "fail", ("this did not happen with any seed: %s"):format(missing) end
-  return self.verdicts.undecided and "undecided" or "pass",
-    self.verdicts.undecided and ("%d seeds are undecided"):format(self.verdicts.undecided) or nil
+  if self.failure then return "fail", ("seed %d: %s"):format(self.failure.seed, self.failure.why), self.failure end
+  if self:is_skipped() then return "skipped", self.first.skipped.why end
+  local missing <const> = report.missing_events(self.happened)
+  if missing and self.done - (self.verdicts.skipped or 0) >= SOMETIMES_SEEDS_MIN and not self.scenario.plan then
+    return "fail", ("this did not happen with any seed: %s"):format(missing)
+  end
+  local reasons <const> = {}
+  for _, verdict in ipairs { "undecided", "skipped" } do
+    local one <const> = self.first[verdict]
+    reasons[#reasons + 1] = one and ("%d of %d seeds are %s; seed %d: %s"):format(self.verdicts[verdict], self.done,
+      verdict, one.seed, one.why)
+  end
+  if not reasons[1] then return "pass" end
+  return "undecided", table.concat(reasons, "\n"), self.first.undecided or self.first.skipped
 end
 
 --- Runs a scenario with many seeds. Prints the totals.
@@ -147,18 +157,23 @@ function M.run(scenario, options, commands)
   local self = setmetatable({
     scenario = scenario, options = options, next_seed = options.seeds.first, last = options.seeds.last,
     count = options.seeds.last - options.seeds.first + 1, done = 0, ms = 0, operations = 0, verdicts = {},
-    happened = {}, counts = {},
+    happened = {}, counts = {}, first = {}, -- a verdict -> its run with the smallest seed
   }, Campaign)
   print(("%s (sim, seeds %d to %d)"):format(scenario.name, options.seeds.first, options.seeds.last))
   local started <const> = uv.hrtime()
   run_children(self, started)
-  local verdict, why = verdict_of(self)
+  local verdict, why, example = verdict_of(self)
   local wall_ms <const> = (uv.hrtime() - started) / 1e6
   print_sum(self, wall_ms / 1000)
   print(("%s: %s"):format(verdict:upper(), scenario.name))
   if why then print((why:gsub("[^\n]+", "  %0"))) end
-  if self.failure then print(("  run again: %s\n  shrink: %s"):format(commands(self.failure.seed))) end
-  if self.failure and self.failure.kept then print("  report: " .. self.failure.kept .. "/report.html") end
+  local missing <const> = verdict == "pass" and report.missing_events(self.happened)
+  if missing then print("  did not happen with these seeds: " .. missing) end
+  if example then
+    local replay <const>, shrink <const> = commands(example.seed)
+    print("  run again: " .. replay .. (self.failure and "\n  shrink: " .. shrink or ""))
+    if example.kept then print("  report: " .. example.kept .. "/report.html") end
+  end
   return { name = scenario.name, world = "sim", verdict = verdict, why = why, wall_ms = wall_ms }
 end
 

@@ -9,6 +9,7 @@
 --   n1.log, ...      the logs of the nodes (only in child)
 --   n1/, ...         the data directories of the nodes (not in sim)
 --
+-- With `--script FOLDER`, the name begins with that of the file, because two files can have scenarios of one name.
 -- The link `latest` refers to the folder of the last run. Without `--report`, a run uses a folder in TMPDIR.
 -- This folder is kept only if the scenario fails or is undecided.
 local files = require "kvserver.base.files"
@@ -24,6 +25,7 @@ local verdict = require "kvserver.scenario.run.verdict"
 local M = {}
 
 local SLUG_MAX <const> = 60
+local LINES_SHOWN <const> = 12
 local needs_report <const> = { fail = true, undecided = true } -- verdicts that get a report even without --report
 
 local function slug(name)
@@ -56,7 +58,8 @@ function M.open(options, scenario, seed)
     if options.worker and not options.is_repeated then return nil end
     return setmetatable({ path = files.make_temporary "scenario", temporary = true }, Folder)
   end
-  local name <const> = ("%s-%s-%d"):format(slug(scenario.name), options.world, seed)
+  local file <const> = options.results and slug(options.file:match "([^/]*)%.lua$") .. "-" or ""
+  local name <const> = ("%s%s-%s-%d"):format(file, slug(scenario.name), options.world, seed)
   local path <const> = options.report .. "/" .. name
   make_directory(options.report)
   files.remove_tree(path)
@@ -123,6 +126,30 @@ function M.line_text(line)
   return ("%10.3f  %s"):format(line.at / 1000, line.text)
 end
 
+--- Describes the end of a run.
+-- @tparam table run `lines` (its output), and optionally `kept` (the folder of its report) and `replay`
+-- @treturn string the last lines of the output, the path of the report, and the command that repeats the run
+function M.ending(run)
+  local first <const>, text <const> = math.max(1, #run.lines - LINES_SHOWN + 1), {}
+  if first > 1 then text[1] = ("\n  (%d earlier lines)"):format(first - 1) end
+  for i = first, #run.lines do text[#text + 1] = "\n" .. M.line_text(run.lines[i]) end
+  if run.kept then text[#text + 1] = ("\n  report: %s/report.html"):format(run.kept) end
+  if run.replay then text[#text + 1] = "\n  run again: " .. run.replay end
+  return table.concat(text)
+end
+
+--- Lists the events of kv.sometimes that have not happened.
+-- @tparam table happened the name of an event -> whether it happened, or with how many seeds
+-- @treturn ?string nil if all have happened
+function M.missing_events(happened)
+  local names <const> = {}
+  for name, count in pairs(happened) do
+    if not count or count == 0 then names[#names + 1] = name end
+  end
+  table.sort(names)
+  return names[1] and table.concat(names, "; ")
+end
+
 --- Writes the files of the report. Call this function before closing the world.
 -- @tparam ?table folder the result of `open`
 -- @tparam table result the result of the run (see kvserver.scenario.run.execution)
@@ -163,8 +190,8 @@ local function escape(text)
 end
 
 local function test_case(result, options)
-  local open <const> = ('  <testcase classname="%s" name="%s (%s)" time="%.3f"'):format(escape(options.file),
-    escape(result.name), escape(result.world), (result.wall_ms or 0) / 1000)
+  local open <const> = ('  <testcase classname="%s" name="%s (%s)" time="%.3f"'):format(
+    escape(result.path or options.file), escape(result.name), escape(result.world), (result.wall_ms or 0) / 1000)
   local tag <const> = ({ fail = "failure", undecided = "skipped", skipped = "skipped" })[result.verdict]
   if not tag then return open .. "/>" end
   local text <const> = verdict.text(result) or ""
@@ -174,8 +201,8 @@ end
 
 --- Writes the verdicts as JUnit XML.
 -- @tparam string path
--- @tparam table options `file`: the path of the scenario
--- @tparam table results
+-- @tparam table options `file`: the path of the file or folder
+-- @tparam table results those of a folder have their file in `path`
 function M.junit(path, options, results)
   local failures, skipped = 0, 0
   for _, result in ipairs(results) do

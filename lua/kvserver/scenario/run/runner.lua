@@ -2,6 +2,8 @@
 local arguments = require "kvserver.base.arguments"
 local campaign = require "kvserver.scenario.run.campaign"
 local candidate = require "kvserver.scenario.run.shrink.candidate"
+local exit_guard = require "kvserver.scenario.run.exit_guard"
+local json = require "kvserver.json"
 local prompt = require "kvserver.scenario.run.prompt"
 local report = require "kvserver.scenario.run.report"
 local execution = require "kvserver.scenario.run.execution"
@@ -14,9 +16,9 @@ local worlds = require "kvserver.world"
 
 local M = {}
 
-local USAGE <const> = "kvserver --script FILE [OPTIONS]"
+local USAGE <const> = "kvserver --script FILE|FOLDER [OPTIONS]"
 local JOBS_MAX <const> = 1024
-local EXIT_INTERRUPTED <const> = 130
+local EXIT_USAGE <const>, EXIT_INTERRUPTED <const> = 2, 130
 
 --- Parses a range of seeds, "A..B". Returns a table with first and last; or nil and what was expected.
 function M.range(text)
@@ -54,6 +56,8 @@ M.options = {
   { flag = "--no-report", hidden = true, help = "With --seeds: do not repeat a failed seed to write its report" },
   { flag = "--worker", hidden = true, help = "Print a line of JSON for each seed" },
   { flag = "--candidate", hidden = true, help = "Run the candidate of --shrink that stdin describes" },
+  { flag = "--results", argument = "FILE", hidden = true,
+    help = "Run as a file of a folder: add the results to FILE, and print no summary" },
 }
 
 -- ---- arguments ----
@@ -62,7 +66,11 @@ local function usage(why)
   arguments.fail(why, arguments.help(M.options, USAGE))
 end
 
-local function read(list)
+--- Reads the command line. Ends the program if it is invalid.
+-- @tparam {string,...} list the arguments after the file or folder
+-- @treturn table key -> value
+function M.read(list)
+  io.stdout:setvbuf("line")
   local options <const> = arguments.read_script(M.options, list, USAGE)
   options.world = options.world or worlds.names[1]
   if options.world ~= "sim" and (options.seeds or options["until"]) then
@@ -81,17 +89,31 @@ local function read(list)
   if options.jobs and not options.seeds and not options.shrink then
     arguments.warn "--jobs: has no effect without --seeds or --shrink"
   end
+  if options.junit then -- a wrong path must not be noticed only after a long run
+    local file <close>, why = io.open(options.junit, "a")
+    if not file then usage("--junit: " .. why) end
+  end
   return options
 end
 
-local function choose(list, pattern)
-  local chosen = {}
+-- Sends a result, or the exit code, to the process that runs the folder (kvserver.scenario.run.folder).
+local function tell_folder(options, record)
+  if not options.results then return end
+  local file <close> = assert(io.open(options.results, "a"))
+  assert(file:write(json.encode(record), "\n"))
+end
+
+local function choose(list, options)
+  local chosen <const>, pattern <const> = {}, options.only
   for _, scenario in ipairs(list) do
     local ok, found = pcall(string.find, scenario.name, pattern or "")
-    if not ok then usage(('--only: expected a Lua pattern, got "%s"'):format(pattern)) end
+    if not ok then
+      tell_folder(options, { code = EXIT_USAGE })
+      usage(('--only: expected a Lua pattern, got "%s"'):format(pattern))
+    end
     if found then chosen[#chosen + 1] = scenario end
   end
-  if #chosen == 0 then usage(('--only: no scenario matches "%s"'):format(pattern)) end
+  if #chosen == 0 and not options.results then usage(('--only: no scenario matches "%s"'):format(pattern)) end
   return chosen
 end
 
@@ -101,13 +123,19 @@ local function quoted(text)
   return "'" .. text:gsub("'", [['\'']]) .. "'"
 end
 
+--- Returns the command line that runs a file.
+-- @tparam string path
+-- @treturn string
+function M.file_line(path)
+  return "kvserver --script " .. (path:find "^[%w_./+-]+$" and path or quoted(path))
+end
+
 -- Returns a command line that runs one scenario of the file, with `words` as its first options.
 local function command_line(options, name, words)
-  local file <const> = options.file:find "^[%w_./+-]+$" and options.file or quoted(options.file)
   local only <const> = options.alone and "" or " --only " .. quoted("^" .. name:gsub("%p", "%%%0") .. "$")
   local how_long <const> = options["for"] and " --for " .. options["for"] or ""
   local slack <const> = options.slack and " --slack " .. options.slack or ""
-  return ("kvserver --script %s %s%s"):format(file, words, how_long .. slack .. only)
+  return ("%s %s%s"):format(M.file_line(options.file), words, how_long .. slack .. only)
 end
 
 local function shrink_line(options, name, seed)
@@ -130,9 +158,13 @@ local function is_in(list, item)
   return false
 end
 
--- Runs a scenario once, writes its report, and closes its world. `listener` gets the lines of output, if they are not
--- printed.
-local function run_once(scenario, options, seed, listener)
+--- Runs a scenario once, writes its report, and closes its world.
+-- @tparam table scenario
+-- @tparam table options the options of the runner; `replay` replaces the command line that replays the run
+-- @tparam integer seed
+-- @tparam[opt] function listener gets the lines of output, if they are not printed
+-- @treturn table the result (see kvserver.scenario.run.execution)
+function M.run_once(scenario, options, seed, listener)
   local worlds_of <const> = scenario.options.worlds
   if worlds_of and not is_in(worlds_of, options.world) then
     return { name = scenario.name, world = options.world, seed = seed, verdict = "skipped", lines = {}, history = {},
@@ -142,8 +174,9 @@ local function run_once(scenario, options, seed, listener)
   local folder <close> = report.open(options, scenario, seed)
   local result = execution.run(scenario.name, scenario.options, scenario.f, {
     world = options.world, seed = seed, directory = folder and folder.path, record = folder ~= nil,
-    replay = M.replay_line(options, { name = scenario.name, seed = seed }), stop_at = options["until"],
-    on_stop = prompt.run, for_time = options["for"], by_hand = scenario.by_hand, slack = options.slack,
+    replay = options.replay or M.replay_line(options, { name = scenario.name, seed = seed }),
+    stop_at = options["until"], on_stop = prompt.run, for_time = options["for"], by_hand = scenario.by_hand,
+    slack = options.slack,
     listener = not options.quiet and function(line) print(report.line_text(line)) end or listener,
   })
   report.write(folder, result)
@@ -157,12 +190,14 @@ local function print_verdict(result, wall_ms)
     texts.duration(result.ms), texts.duration(wall_ms)))
   if result.why then print((verdict.text(result):gsub("[^\n]+", "  %0"))) end
   if result.operations > 0 then print("  " .. texts.counts(result.counts, result.operations, result.gap_ms)) end
+  local missing <const> = result.verdict == "pass" and report.missing_events(result.happened)
+  if missing then print("  did not happen with this seed: " .. missing) end
 end
 
 local function run_and_print(scenario, options, seed)
   local started <const> = uv.hrtime()
   print(("%s (%s, seed %d)"):format(scenario.name, options.world, seed))
-  local result = run_once(scenario, options, seed)
+  local result = M.run_once(scenario, options, seed)
   result.wall_ms = (uv.hrtime() - started) / 1e6
   print_verdict(result, result.wall_ms)
   if result.verdict == "fail" or result.verdict == "undecided" then
@@ -183,44 +218,66 @@ end
 
 -- ---- all scenarios ----
 
-local function sum_up(results)
+--- Writes the file of --junit, and prints the totals.
+-- @tparam table options
+-- @tparam {table,...} results
+-- @treturn integer the exit code: 1 if a scenario failed, otherwise 0
+function M.sum_up(options, results)
+  if options.junit then report.junit(options.junit, options, results) end
   local counts = { pass = 0, fail = 0, undecided = 0, skipped = 0 }
   for _, result in ipairs(results) do counts[result.verdict] = counts[result.verdict] + 1 end
+  if counts.pass + counts.fail == 0 and not options["until"] then
+    print "no result: each scenario is undecided or skipped"
+  end
   print(("%d passed, %d failed, %d undecided, %d skipped"):format(counts.pass, counts.fail, counts.undecided,
     counts.skipped))
   return counts.fail > 0 and 1 or 0
 end
 
+local function run_as_asked(scenario, options)
+  if options.seeds then
+    return campaign.run(scenario, options, function(seed)
+      return M.replay_line(options, { name = scenario.name, seed = seed }), shrink_line(options, scenario.name, seed)
+    end)
+  end
+  if options.shrink then return shrink.run(scenario, options) end
+  return run_and_print(scenario, options, options.seed or scenario.seed or math.random(1 << 31))
+end
+
+local function run_all(list, options, left_out)
+  if options.candidate then return candidate.work(list, options, M.run_once) end
+  local chosen <const>, results <const> = choose(list, options), {}
+  if options.worker then return campaign.work(chosen, options, M.run_once) end
+  if options.results and chosen[1] then print(options.file .. ":") end
+  for _, scenario in ipairs(left_out) do
+    arguments.warn(("%q does not run: %s"):format(scenario.name, scenario.left_out))
+  end
+  for i, scenario in ipairs(chosen) do
+    local result <const> = run_as_asked(scenario, options)
+    if result.is_interrupted then return EXIT_INTERRUPTED end
+    results[i] = result
+    tell_folder(options, {
+      path = options.file, name = texts.printable(result.name), world = result.world, verdict = result.verdict,
+      why = verdict.text(result), wall_ms = result.wall_ms,
+    })
+  end
+  return options.results and 0 or M.sum_up(options, results)
+end
+
 --- Runs scenarios. Ends the program if the arguments are invalid.
 -- @tparam table list the declared scenarios: {{name=, options=, f=}, ...}
 -- @tparam {string,...} given the arguments
+-- @tparam[opt] table left_out the scenarios that kv.by_hand or kv.with_faults has removed from the list
 -- @treturn integer the exit code: 1 if a scenario failed, 130 if Ctrl-C ended --shrink, otherwise 0
-function M.run(list, given)
-  io.stdout:setvbuf("line")
-  local options <const> = read(given)
+function M.run(list, given, left_out)
+  exit_guard.release() -- for --help
+  local options <const> = M.read(given)
   options.file, options.alone = arg and arg[0] or "FILE", #list == 1
-  if options.candidate then return candidate.work(list, options, run_once) end
-  local chosen <const> = choose(list, options.only)
-  if options.worker then return campaign.work(chosen, options, run_once) end
-  if options.junit then -- a wrong path must not be noticed only after a long run
-    local file <close>, why = io.open(options.junit, "a")
-    if not file then usage("--junit: " .. why) end
-  end
-  local results = {}
-  for i, scenario in ipairs(chosen) do
-    if options.seeds then
-      results[i] = campaign.run(scenario, options, function(seed)
-        return M.replay_line(options, { name = scenario.name, seed = seed }), shrink_line(options, scenario.name, seed)
-      end)
-    elseif options.shrink then
-      results[i] = shrink.run(scenario, options)
-      if results[i].is_interrupted then return EXIT_INTERRUPTED end
-    else
-      results[i] = run_and_print(scenario, options, options.seed or scenario.seed or math.random(1 << 31))
-    end
-  end
-  if options.junit then report.junit(options.junit, options, results) end
-  return sum_up(results)
+  exit_guard.hold()
+  local code <const> = run_all(list, options, left_out or {})
+  exit_guard.release()
+  if not options.worker then tell_folder(options, { code = code }) end
+  return code
 end
 
 return M

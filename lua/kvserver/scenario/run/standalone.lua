@@ -10,8 +10,6 @@ local texts = require "kvserver.base.texts"
 
 local M = {}
 
-local LINES_SHOWN <const> = 12
-
 -- Writes the report of a run, once. Without the option `report`, only a recorded run that has failed gets one.
 local function write_report(run, ok, why)
   if run.has_report then return end
@@ -30,17 +28,11 @@ end
 -- @param why the error
 -- @treturn string the world, the seed, the last lines of the output, and the path of the report
 function M.explain(run, why)
-  local world <const>, lines <const> = run.cluster.world, run.lines
-  local text <const> = { ("kv.cluster (%s, seed %d) after %s:"):format(world.name, world.seed,
-    texts.duration(world:now())) }
-  local first <const> = math.max(1, #lines - LINES_SHOWN + 1)
-  if first > 1 then text[2] = ("  (%d earlier lines)"):format(first - 1) end
-  for i = first, #lines do text[#text + 1] = report.line_text(lines[i]) end
+  local world <const> = run.cluster.world
+  local head <const> = ("kv.cluster (%s, seed %d) after %s:"):format(world.name, world.seed,
+    texts.duration(world:now()))
   local ok <const>, problem = pcall(write_report, run, false, why)
-  if not ok then text[#text + 1] = "  no report: " .. tostring(problem) end
-  if run.kept then text[#text + 1] = ("  report: %s/report.html"):format(run.kept) end
-  if run.replay then text[#text + 1] = "  run again: " .. run.replay end
-  return table.concat(text, "\n")
+  return head .. report.ending(run) .. (ok and "" or "\n  no report: " .. tostring(problem))
 end
 
 --- Creates a cluster with a run of its own.

@@ -1,0 +1,65 @@
+--- Extends busted's loader of test files, so that a scenario file works as it does with `kvserver --script`:
+--
+--   * A folder without specs stands for its scenario files.
+--   * `require` finds the modules beside a file that declares scenarios, and `arg[0]` is the scenario file.
+--
+-- The command line loads this module when a script requires busted's loader, which is before any spec runs.
+local scenario_files = require "kvserver.scenario.run.scenario_files"
+local script_file = require "kvserver.base.script_file"
+local uv = require "luv"
+
+local M = {}
+
+--- Whether the command line of busted has the option --seed.
+M.has_seed = false
+
+local function is_excluded(path, patterns)
+  for _, pattern in ipairs(patterns) do
+    if pattern ~= "" and path:match("[^/]*$"):find(pattern) then return true end
+  end
+  return false
+end
+
+local function follow_files(core)
+  local own <const> = arg
+  core.subscribe({ "file", "start" }, function(file)
+    script_file.search_beside(scenario_files.has_declaration(file.name) and file.name or own[0])
+    if not file.name:find "_spec[^/]*$" and scenario_files.is_scenario_file(file.name) then
+      _G.arg = { [0] = file.name }
+      for i, word in pairs(own) do
+        if i < 0 then _G.arg[i] = word end
+      end
+    end
+    return nil, true
+  end, { priority = 1 })
+  core.subscribe({ "file", "end" }, function()
+    _G.arg = own
+    return nil, true
+  end, { priority = 1 })
+end
+
+--- Loads busted's module, and extends it.
+-- @tparam string name the name of the module
+-- @treturn function the value of the module
+function M.load(name)
+  local new_loader <const> = dofile(assert(package.searchpath(name, package.path)))
+  for _, word in ipairs(arg) do M.has_seed = M.has_seed or word == "--seed" or word:find "^%-%-seed=" ~= nil end
+  return function(core, ...)
+    local load_files <const>, load_file <const>, find_files <const> = new_loader(core, ...)
+    follow_files(core)
+    return function(roots, patterns, options)
+      local all <const> = {}
+      for _, root in ipairs(roots) do
+        local is_folder <const> = (uv.fs_stat(root) or {}).type == "directory"
+        local has_no_spec <const> = is_folder and not find_files({ root }, patterns, options)[1]
+        all[#all + 1] = root
+        for _, path in ipairs(has_no_spec and scenario_files.list(root) or {}) do
+          if not is_excluded(path, options.excludes) then all[#all + 1] = path end
+        end
+      end
+      return load_files(all, patterns, options)
+    end, load_file, find_files
+  end
+end
+
+return M
