@@ -86,6 +86,22 @@ describe("README.md", function()
     assert.equal(2, page:check_transcripts { only = "^build/kvserver " })
   end)
 
+  it("names only verbs and options that exist", function()
+    local reference <const>, count = examples.open("src/manual/reference/scenario-verbs.md").text, 0
+    local text <const> = page:section("Run a failure scenario"):match "The nodes are simulated.*"
+    for verb in text:gmatch "`([%l.]+:%l+)%(" do
+      assert.truthy(reference:find("`" .. verb .. "[({]"), verb)
+      count = count + 1
+    end
+    assert.equal(7, count)
+    for options in text:gmatch "`(%-%-[sw][eo][^`]+)`" do
+      local file <close> = child.file(excerpt)
+      local args <const> = { "--script", file.path, "--only", "none" } -- ends after the options are read
+      for word in options:gmatch "%S+" do args[#args + 1] = word end
+      assert.matches("^kvserver: %-%-only: no scenario matches", child.run(args).stderr)
+    end
+  end)
+
   it("shows the actual output of busted", function()
     local dir <close> = directory.new()
     for _, name in ipairs { ".busted", "spec" } do
