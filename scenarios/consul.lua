@@ -92,7 +92,7 @@ function Client:send(key, method, path, body, timeout_ms, token)
   }
   self.pending = op
   op.token = token or self.tokens and draw(self.tokens) or self.c.admin_token
-  local response <const>, why = self.node:http(method, path,
+  local response <const>, why = self.c.world:http(self.node.id, method, path,
     { body = body, headers = { ["X-Consul-Token"] = op.token }, timeout_ms = timeout_ms or REQUEST_MS })
   self.pending = nil
   op.returned, op.outcome = kv.now(), outcome_of(response, why)
@@ -352,18 +352,18 @@ kv.scenario("locks by session and blocking reads keep their rules under random f
   start_watcher(c, judge, 2, draw(SUBJECTS), "")
   start_watcher(c, judge, 3, draw(SUBJECTS), "stale&")
 
-  -- Time without a leader prolongs sessions, which hides a small error in their TTL. So some runs have hardly a fault.
-  local nemesis <const> = c:nemesis { mixed = { every = kv.seed() % 9 == 2 and "1m" or draw { "1s", "2s", "4s" } } }
+  -- Time without a leader prolongs sessions, which hides a small error in their TTL. So some runs have no faults.
+  local nemesis <const> = kv.seed() % 9 ~= 2 and c:nemesis { mixed = { every = draw { "1s", "2s", "4s" } } }
   if c.world.config.command_level then upgrade(c) end
   kv.sleep(kv.duration "10s")
   for _, worker in ipairs(workers) do worker.may_abandon = false end -- a later expiry would come after the faults
   kv.sleep "18s"
-  nemesis:stop()
+  if nemesis then nemesis:stop() end
   for _, worker in ipairs(workers) do worker.is_over = true end
   for _, task in ipairs(tasks) do task:join() end
   await_no_sessions(c, judge)
 
   judge:saw("a snapshot is installed", c.world.inner:stats().snapshots.installed > 0)
-  judge:saw("a change of the members is requested", nemesis.counts.change_members)
+  judge:saw("a change of the members is requested", nemesis and nemesis.counts.change_members)
   for _, event in ipairs(EVENTS) do kv.sometimes(event, function() return judge.events[event] end) end
 end)

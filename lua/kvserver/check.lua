@@ -1,9 +1,11 @@
---- Checks for scenarios. A check that fails ends the scenario with an explanation.
+--- Checks for scenarios. A check that fails ends the scenario with an explanation. A check that finds nothing to look
+-- at makes the scenario undecided.
 --
 --     local check = require "kvserver.check"
 --     kv.always("raft safety", check.raft(c))
 --     check.linearizable(load.history)
 local failure = require "kvserver.world.failure"
+local gaps = require "kvserver.scenario.history.gaps"
 local histories = require "kvserver.scenario.history"
 local linear = require "kvserver.linear"
 local plain = require "kvserver.check.plain"
@@ -12,11 +14,13 @@ local execution = require "kvserver.scenario.run.execution"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
 local verbs = require "kvserver.scenario.verbs.signatures"
+local watches = require "kvserver.check.watches"
 
 local M = {}
 
 local MAX_GAP <const> = "2s"
 local SAME_STATE_WITHIN <const> = "30s"
+local WATCHERS_WITHIN_MS <const> = 10000
 
 local function fail(text, ...)
   failure.raise { failed = text:format(...) }
@@ -42,6 +46,10 @@ local function passed(text, ...)
   execution.log("check: " .. text, ...)
 end
 
+local function undecided(name, text, ...)
+  execution.undecided(("check.%s: %s"):format(name, text:format(...)))
+end
+
 -- ---- histories ----
 
 local place <const> = plain.place
@@ -55,9 +63,9 @@ end
 -- Converts the operations of a history to the format of kvserver.linear, and omits stale reads. In each converted
 -- operation, the field `original` is the operation of the history. If it is unknown whether a deleted key existed, the
 -- delete becomes a put of nil.
-local function registers(history)
+local function registers(list)
   local ops = {}
-  for _, op in ipairs(plain.of(history)) do
+  for _, op in ipairs(list) do
     if not op.stale then
       ops[#ops + 1] = {
         kind = op.saw_any and "put" or op.kind, key = op.key, client = op.client, value = op.value,
@@ -109,18 +117,50 @@ local function explain_register(history, report)
   return around, table.concat(lines, "\n")
 end
 
+-- Returns how many operations of the history are in a simplified one, and whether one of them has seen a key. Writes
+-- alone fit every order.
+local function count_checked(list)
+  local count, is_counted <const>, has_seen = 0, {}, false
+  for _, op in ipairs(list) do
+    if not op.stale and not op.follows and (op.outcome == "ok" or op.kind ~= "get") then
+      has_seen = has_seen or op.outcome == "ok" and op.kind ~= "put" and not op.saw_any
+      count, is_counted[op.id or op] = count + (is_counted[op.id or op] and 0 or 1), true
+    end
+  end
+  return count, has_seen
+end
+
+-- Tells why a history has no result that a check can use.
+local function why_blind(history)
+  if not history[1] then return "the history is empty" end
+  local reads, answered, stale = 0, 0, 0
+  for _, op in ipairs(history) do
+    if op.kind == "get" then
+      reads, answered = reads + 1, answered + (op.outcome == "ok" and 1 or 0)
+      stale = stale + (op.outcome == "ok" and op.stale and 1 or 0)
+    end
+  end
+  return reads == 0 and "the history has no read" or answered == 0 and "no read got a response"
+    or stale == answered and "all reads are stale, and the check ignores such reads"
+    or "no read is about a key that the check can judge"
+end
+
 --- Checks that each key behaves as if every operation took effect at one moment between its call and its return
--- (linearizability: Herlihy and Wing, 1990). Ignores stale reads.
+-- (linearizability: Herlihy and Wing, 1990). Ignores stale reads. Needs at least one read, cas or delete with a result.
 -- @verb check.linearizable(history)
 -- @tparam table history the field `history` of a load or a cluster
 function M.linearizable(history)
-  local verdict, _, report = linear.check(registers(history))
+  local list <const> = plain.of(history)
+  local verdict, _, report = linear.check(registers(list))
   if verdict == "fail" then
     local operations <const>, why = explain_register(history, report)
     refuse("linearizability", operations, "%s", why)
   end
   if verdict == "undecided" then return execution.undecided "the history is too complex to be checked in time" end
-  passed("%d operations are linearizable", #history)
+  local count <const>, has_seen <const> = count_checked(list)
+  if not has_seen then return undecided("linearizable", "%s", why_blind(history)) end
+  passed("%d operations are linearizable%s", count,
+    count < #history and (", and %d are left out"):format(#history - count) or "")
 end
 
 local function reads_by_key(history)
@@ -194,9 +234,11 @@ end
 
 --- Checks that no write took effect twice: no read returns a value that was already overwritten, and no read returns
 -- the new value of a refused cas. Ignores values that several operations wrote to a key; c:load has no such values.
+-- Needs a read of a key that has such a unique value.
 -- @verb check.exactly_once(history)
 -- @tparam table history
 function M.exactly_once(history)
+  local whole <const> = history
   history = plain.of(history)
   local keys, lists = reads_by_key(history)
   local writers <const> = count_writers(history)
@@ -216,7 +258,13 @@ function M.exactly_once(history)
       histories.what(cas), why, histories.sentence(cas),
       histories.sentence(seen), histories.draw(history, { cas, seen }))
   end
-  passed "no write took effect twice"
+  for _, op in ipairs(history) do
+    if op.value and lists[op.key] and writers[place(op.key, op.value)] == 1 then
+      return passed "no write took effect twice"
+    end
+  end
+  undecided("exactly_once", "%s", keys[1] and "no key that was read has a value that was written only once"
+    or why_blind(whole))
 end
 
 -- Returns the sorted keys, and a table that maps each key to all writes that may have taken effect.
@@ -236,78 +284,105 @@ local function writes_by_key(history)
   return keys, by_key
 end
 
--- Returns the latest acknowledged write of a key if this write is lost, otherwise nil. The write is lost if the current
--- value of the key can only come from an earlier write.
-local function lost_write(writes, value)
+local function newest_acknowledged(writes)
   local newest
   for _, op in ipairs(writes) do
     if op.outcome == "ok" and (not newest or op.called > newest.called) then newest = op end
   end
-  for _, op in ipairs(writes) do
-    local wrote = op.kind ~= "delete" and op.value or nil
-    local could_be_last <const> = not newest or op.outcome == "unknown" or op.returned >= newest.called
-    if wrote == value and could_be_last then return nil end
-  end
   return newest
 end
 
-local function check_key(history, reader, key, writes)
+-- Returns a write that explains the current value of a key, and that need not precede the write `newest`; or nil. A key
+-- can expire only while the put that made it expire is the last one, or while a session holds it.
+local function last_writer(writes, newest, value)
+  local found
+  for _, op in ipairs(writes) do
+    local cause <const> = op.kind == "cas" and op.follows or op
+    local could_be_last <const> = cause.outcome == "unknown" or cause.returned >= newest.called
+    if (op.kind ~= "delete" and op.value or nil) == value and could_be_last and not (found and op.follows) then
+      found = op
+    end
+  end
+  return found
+end
+
+local function final_value(reader, key)
   local response <const> = reader:get(key)
   if response.outcome ~= "ok" then
     fail("the final value of %s cannot be read: %s; the cluster must be available for this check", key,
       tostring(response.err_code))
   end
-  local lost <const> = lost_write(writes, response.value)
-  if not lost then return end
-  local there <const> = writer_of(history, key, response.value)
-  refuse("acknowledged writes", { lost, there },
-    "an acknowledged write is lost: the final value of %s is %s\n  lost: %s\n%s%s", key,
-    response.value or "nothing", histories.sentence(lost),
-    there and "  found: " .. histories.sentence(there) .. "\n" or "", histories.draw(history, { lost, there }))
+  return response.value
 end
 
---- Checks that the current value of each key comes from its last acknowledged write, or from a later write.
+--- Checks that the current value of each key comes from its last acknowledged write, or from a later write. Needs an
+-- acknowledged write that has not expired.
 -- @verb check.no_acked_write_lost(history)
 -- @tparam table history
 function M.no_acked_write_lost(history)
-  history = plain.of(history)
-  local keys, by_key = writes_by_key(history)
-  local reader = history.cluster:client { id = false, timeout = "10s" }
-  for _, key in ipairs(keys) do check_key(history, reader, key, by_key[key]) end
-  passed("no acknowledged write to the %d keys is lost", #keys)
+  local keys <const>, before <const> = writes_by_key(plain.of(history))
+  local newest <const>, final <const>, count = {}, {}, 0
+  for _, key in ipairs(keys) do newest[key] = newest_acknowledged(before[key]) end
+  local reader <const> = keys[1] and history.cluster:client { id = false, timeout = "10s", read = "readindex" }
+  for _, key in ipairs(keys) do
+    reader.is_of_check = true
+    final[key] = final_value(reader, key)
+  end
+  history = plain.of(history, true) -- clients can have written during the reads
+  local _, writes <const> = writes_by_key(history)
+  for _, key in ipairs(keys) do
+    local lost <const> = writes[key] and newest[key]
+    local writer <const> = lost and last_writer(writes[key], lost, final[key])
+    if lost and not writer then
+      local there <const> = writer_of(history, key, final[key])
+      refuse("acknowledged writes", { lost, there },
+        "an acknowledged write is lost: the final value of %s is %s\n  lost: %s\n%s%s", key, final[key] or "nothing",
+        histories.sentence(lost), there and "  found: " .. histories.sentence(there) .. "\n" or "",
+        histories.draw(history, { lost, there }))
+    end
+    if writer and not writer.follows then count = count + 1 end
+  end
+  if count == 0 then
+    return undecided("no_acked_write_lost", "no key that the check can judge has an acknowledged write that must last")
+  end
+  passed("no acknowledged write to the %d keys is lost", count)
 end
 
--- Checks one watch. Returns the number of its events.
-local function check_watch(history, watch)
-  local last, reported <const> = watch.after, {}
-  for _, event in ipairs(watch.events) do
-    if event.index <= last then refuse("watch", {}, "a watcher got index %d after index %d", event.index, last) end
-    last = event.index
-    for _, change in ipairs(event.changes) do reported[place(change.key, last)] = change.value end
-  end
-  for _, op in ipairs(history) do
-    local has_written <const> = op.outcome == "ok" and op.value and op.modified and op.saw ~= false and not op.skipped
-    local is_watched <const> = has_written and op.key:sub(1, #watch.prefix) == watch.prefix
-      and op.modified > watch.after and op.modified <= last
-    if is_watched and reported[place(op.key, op.modified)] ~= op.value then
-      refuse("watch", { op }, "a watcher missed the write at index %d: %s", op.modified, histories.sentence(op))
+-- Waits until the watchers have the last acknowledged write. Returns a watcher that lacks it, and the write's index.
+local function await_watchers(history)
+  local cluster <const> = history.cluster
+  for _, watcher in ipairs(history.watchers or {}) do
+    local goal <const> = math.min(watcher.goal, watches.last_index(history, watcher.prefix))
+    local function has_goal() return watcher.position >= goal end
+    if not (has_goal() or cluster.world:wait_until(has_goal, WATCHERS_WITHIN_MS + cluster.slack_ms)) then
+      return watcher, goal
     end
   end
-  return #watch.events
 end
 
---- Checks that each watcher of c:load got each event once, in the order of the log. Also checks that the watcher
--- missed no acknowledged value up to its last event.
+--- Checks that each watcher of c:load got each event once, in the order of the log, and missed no acknowledged write.
+-- Waits up to 10 s for the watchers to get the last write.
 -- @verb check.watches(history)
 -- @tparam table history
 function M.watches(history)
-  local count = 0
-  for _, watch in ipairs(history.watches) do count = count + check_watch(history, watch) end
-  if count == 0 then fail "watches: expected a history with events; start the load with the option watchers" end
-  passed("the watchers got %d events, and missed no write", count)
+  local late <const>, goal <const> = await_watchers(history)
+  local events, compared = 0, 0
+  for _, watch in ipairs(history.watches or {}) do
+    local count <const>, why, op = watches.compare(history, watch)
+    if not count then refuse("watch", { op }, "%s", why) end
+    events, compared = events + #watch.events, compared + count
+  end
+  if events == 0 then fail "watches: expected a history with events; start the load with the option watchers" end
+  if late then
+    return undecided("watches", "a watcher has the changes only up to index %d, but index %d was acknowledged",
+      late.position, goal)
+  end
+  if compared == 0 then return undecided("watches", "no event belongs to an acknowledged write of the history") end
+  passed("the watchers got %d events, and missed no write", events)
 end
 
---- Checks that the time between two successive responses is never longer than max_gap.
+--- Checks that the clients never wait longer than max_gap for the next response, from their first request to their
+-- last. The scenario is undecided if a gap is longer only because no client sent a request.
 -- @verb check.availability(history, {max_gap="2s"})
 -- @tparam table history
 -- @tparam table options max_gap, kind (such as "put": ignores all other operations)
@@ -317,25 +392,31 @@ function M.availability(history, options)
   options = options or {}
   local max_gap <const> = options.max_gap or MAX_GAP
   local limit <const> = texts.ms(max_gap) + (run and run.cluster.slack_ms or 0)
-  local longest, at = histories.longest_gap(history, options.kind)
-  if not longest then fail "availability: expected a history with at least two responses" end
-  if longest > limit then
+  local waited <const>, since <const> = gaps.longest_wait(history, options.kind)
+  if waited > limit then
     failure.raise {
       failed = ("no client received a response for %.0f ms, from %.1f ms on; expected at most %s between two responses")
-        :format(longest, at, max_gap),
-      rule = "availability", guarantee = GUARANTEES.availability, from = at, to = at + longest,
+        :format(waited, since, max_gap),
+      rule = "availability", guarantee = GUARANTEES.availability, from = since, to = since + waited,
     }
   end
-  passed("the longest time without a response was %.0f ms", longest)
+  local longest <const>, at <const>, responses <const> = gaps.longest(history, options.kind)
+  if responses < 2 then fail "availability: expected a history with at least two responses" end
+  if longest > limit then
+    undecided("availability", "there was no response for %.0f ms, from %.1f ms on, but no client waited for that long",
+      longest, at)
+  else
+    passed("the longest time without a response was %.0f ms", longest)
+  end
   return longest
 end
 
 -- ---- clusters ----
 
--- Returns the index and state digest of each running node if all have applied the same index; otherwise nil.
+-- Returns the index and state digest of each running member if all have applied the same index; otherwise nil.
 local function settled(cluster)
   local list = {}
-  for _, node in ipairs(cluster:nodes()) do
+  for _, node in ipairs(cluster:member_nodes()) do
     local status <const> = node:status()
     if node:state() == "up" and not status then return nil end
     if status then
@@ -347,8 +428,8 @@ local function settled(cluster)
   return #list > 0 and list or nil
 end
 
---- Checks that all running nodes reach the same index, and have the same state at this index. No client may write
--- during this check.
+--- Checks that all running members reach the same index, and have the same state at this index. No client may write
+-- during this check. Needs two running members.
 -- @verb check.same_state(c, {within="30s"})
 function M.same_state(cluster, options)
   local within <const> = options and options.within or SAME_STATE_WITHIN
@@ -357,24 +438,45 @@ function M.same_state(cluster, options)
     list = settled(cluster)
     return list
   end)
+  local count = 0 -- of the nodes that were compared with another one
   for _, one in ipairs(list) do
-    if raft.differ(one, list[1]) then
-      refuse("same state", {}, "%s and %s have applied the same %d entries, but are in different states: %s and %s",
-        list[1].node.id, one.node.id, one.index, list[1].digest, one.digest)
+    local is_compared = false
+    for _, other in ipairs(list) do
+      if raft.differ(one, other) then
+        refuse("same state", {}, "%s and %s have applied the same %d entries, but are in different states: %s and %s",
+          one.node.id, other.node.id, one.index, one.digest, other.digest)
+      end
+      is_compared = is_compared or other ~= one and other.version == one.version
     end
+    count = count + (is_compared and 1 or 0)
   end
-  passed("%d nodes are in the same state, at index %d", #list, list[1].index)
+  if count == 0 then
+    return undecided("same_state", "%s", list[2] and "the nodes compute their digests in different versions"
+      or ("only %s runs, so there is nothing to compare"):format(list[1].node.id))
+  end
+  passed("%d nodes are in the same state, at index %d", count, list[1].index)
 end
 
 --- Returns a condition for kv.always that checks the guarantees of Raft. With real nodes, the condition only checks
 -- their status, every 20 to 50 ms. The simulator checks the following guarantees after every event. A term has at most
 -- one leader. A leader only appends to its log, and has all committed entries. The logs match. An index has only one
 -- command. No index decreases. Votes and acknowledgements are durable. Acknowledged writes are kept, and are applied
--- once.
+-- once. If nobody calls the condition, the scenario checks it by itself.
 -- @verb check.raft(c)
 -- @treturn function
 function M.raft(cluster)
-  return raft.condition(cluster)
+  local condition <const> = raft.condition(cluster)
+  cluster.uncalled_check = condition
+  if cluster.run then
+    cluster.run:watch_once("raft safety", function()
+      if not cluster.uncalled_check then return true end
+      return cluster.uncalled_check()
+    end)
+  end
+  return function()
+    if cluster.uncalled_check == condition then cluster.uncalled_check = nil end
+    return condition()
+  end
 end
 
 signature.functions(M, "check.", verbs.check)

@@ -83,16 +83,20 @@ end
 function M.watch(cluster)
   local self = { cluster = cluster, last = {}, seen = {} }
   local world <const>, seen <const>, conditions <const>, read_at = cluster.world, self.seen, {}, -math.huge
-  for _, name in ipairs { "snapshot_installed", "log_truncated", "two_leaders", "election_while_one_lags" } do
-    conditions[name] = function()
-      if seen[name] then return true end
-      local now <const> = world:now()
-      if now < read_at + READ_MS then return false end
+  local function poll()
+    local now <const> = world:now()
+    if now >= read_at + READ_MS then
       read_at = now
       read_status(self)
-      return seen[name] == true
+    end
+    return true
+  end
+  for _, name in ipairs { "snapshot_installed", "log_truncated", "two_leaders", "election_while_one_lags" } do
+    conditions[name] = function()
+      return seen[name] or poll() and seen[name] == true
     end
   end
+  if cluster.run then cluster.run:watch("always", "observer.watch", poll) end -- the scenario may ask only at its end
   return conditions
 end
 

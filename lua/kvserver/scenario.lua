@@ -208,7 +208,9 @@ end
 -- @return the result of f
 function M.eventually(name, within, f)
   local run <const> = expect_run(execution.nearest())
-  return run.cluster:await(within, function() return name .. ": this did not happen" end, f)
+  local result <const> = run.cluster:await(within, function() return name .. ": this did not happen" end, f)
+  if type(result) == "function" then mistake.raise(("%s: %s"):format(name, cluster.UNCALLED)) end
+  return result
 end
 
 --- Declares a condition that must hold until the end of the scenario. The runner checks it every 10 to 50 ms.

@@ -72,18 +72,18 @@ end
 -- @treturn ?string without a response: the text of the error, or "connect", "closed" or "timeout"
 -- @treturn ?integer the gRPC code of the error
 function M.call(node, method, request, timeout_ms)
-  local response <const>, why <const> = node:http("POST", M.PATHS[method],
+  local response <const>, why <const> = M.http(node, "POST", M.PATHS[method],
     { body = M.encode(request), timeout_ms = timeout_ms })
   if not response then return nil, why end
   return M.decode(response.body)
 end
 
---- Sends a request of another API.
+--- Sends a request of any API. Unlike `n:http`, it leaves the history to the caller.
 -- @param node
 -- @param ... the arguments of `n:http`
 -- @return its results
 function M.http(node, ...)
-  return node:http(...)
+  return node.world:http(node.id, ...)
 end
 
 local Stream = {}

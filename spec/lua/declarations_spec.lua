@@ -118,7 +118,7 @@ describe("each declared function", function()
       cluster = require "kvserver.cluster", Cluster = cluster, admin_client = admin_client,
       program = c:program { "true" }, fault = c:fault { kind = "503", path = "/unused" },
     }
-    owners.fault:stop()
+    c.doubts = {} -- the load, the nemesis and the faults stay idle on purpose
     local in_c <const> = {
       ["server.start"] = server.start,
       ["httpclient.open"] = httpclient.open, ["httpserver.open"] = require("kvserver.httpserver").open,

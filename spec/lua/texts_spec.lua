@@ -1,4 +1,4 @@
-local history = require "kvserver.scenario.history"
+local gaps = require "kvserver.scenario.history.gaps"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
 
@@ -70,7 +70,7 @@ describe("counts", function()
 end)
 
 describe("the longest time without a response", function()
-  local gap <const> = history.longest_gap
+  local gap <const> = gaps.longest
 
   it("is the longest interval between two successive responses", function()
     local longest, at = gap { answered(400), answered(100), answered(150) }

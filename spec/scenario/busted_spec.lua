@@ -83,10 +83,12 @@ for _, world in ipairs(worlds.names) do
     local c
 
     setup(function()
-      c = kv.cluster { nodes = 1, seed = 7, world = world }
+      c = kv.cluster { nodes = 2, seed = 7, world = world, config = { fixed_leader = "n1" } }
       c:need "wipe"
       c:start { within = LONG }
-      local nemesis <const> = c:nemesis { partition = { every = "1h" } }
+      local nemesis <const> = c:nemesis { partition = { every = "1ms", lasts = "1ms", kinds = { "isolate" } } }
+      kv.eventually("a fault has happened", LONG, function() return nemesis.counts.partition end)
+      nemesis:stop()
       local load <const> = c:load { clients = 1, keys = 2, watchers = 1, timeout = LONG, mix = {
         put = 1, own = function(client, worker) client:put(worker:key(), worker:value()) end,
       } }
@@ -94,7 +96,7 @@ for _, world in ipairs(worlds.names) do
         return c.history.watches[1] and c.history.watches[1].events[2] and load:stats().mix.own > 0
       end)
       load:stop()
-      nemesis:stop()
+      c:client { timeout = LONG }:mget { "k1", "k2" }
     end)
 
     for module, uses in pairs(USES) do

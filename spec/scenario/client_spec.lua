@@ -47,6 +47,8 @@ describe("a client in a scenario", function()
       assert.equal("out_of_range", client:add("n", 5, { max = 5 }).err_code)
       assert.equal("2", client:txn { ["then"] = { { add = "n" } } }.results[1].value)
       assert.equal("3", client:outcome(client:add("n", 1, { mode = "async" })).value)
+      client:put("k", "no counter")
+      client:get "k"
       for _, name in ipairs { "linearizable", "exactly_once", "no_acked_write_lost" } do check[name](c.history) end
     end)
   end)

@@ -20,7 +20,7 @@ function Program:begin(method, target, body, headers)
     body = body,
   }
   return entry, function()
-    local response <const>, why = node:http(method, target,
+    local response <const>, why = node.world:http(node.id, method, target,
       { headers = headers, body = body, timeout_ms = 1000, follow = false })
     return response or (why == "connect" and why or "closed")
   end
@@ -55,6 +55,7 @@ end
 
 -- Returns the lines that check.linearizable has printed.
 local function check_all(c)
+  assert.equal("yes", c:client():get("ready").value) -- without a read, the checks would be undecided
   local log <const>, lines <const> = execution.log, {}
   execution.log = function(text, ...) lines[#lines + 1] = text:format(...) end
   local ok <const>, why <const> = pcall(check.linearizable, c.history)
@@ -262,9 +263,14 @@ describe("the checks of a program's history", function()
 
   it("leave out all keys if a node accepts a write that seems to be malformed", function()
     with_program(function(p, c)
-      p:begin("PUT", "/kv/ready", "?"):finish(p.node:http("PUT", "/kv/ready?raw", { body = "?" }))
+      p:begin("PUT", "/kv/ready", "?"):finish(c.world:http(p.node.id, "PUT", "/kv/ready?raw", { body = "?" }))
       p:send("GET", "/kv/ready")
-      assert.equal("check: all keys are left out, because the effect of PUT /kv/ready is unknown", check_all(c)[1])
+      local undecided <const> = stub(execution, "undecided")
+      check.linearizable(c.history)
+      undecided:revert()
+      assert.stub(undecided).was_called(1)
+      assert.equal("check: all keys are left out, because the effect of PUT /kv/ready is unknown",
+        c.run.lines[#c.run.lines].text)
     end)
   end)
 
@@ -322,7 +328,7 @@ describe("the checks of a program's history", function()
       p:send("PUT", "/kv/k?raw", "b")
       read()
       p:begin("PUT", "/kv/k?raw", "a", { ["idempotency-key"] = "i" }):finish(
-        p.node:http("PUT", "/kv/k?raw", { body = "a" }))
+        c.world:http(p.node.id, "PUT", "/kv/k?raw", { body = "a" }))
       read()
       assert.matches("a write took effect twice", failure(check.exactly_once, c.history))
     end)

@@ -93,6 +93,9 @@ local SPECIAL <const> = {
   ["n.disk:flip"] = { before = stop, after = function(c, node) c.world:wipe(node.id) end },
   ["n.disk:restore"] = { before = function(_, node) node.disk:slow "1ms" end },
   ["n.disk:torn_next"] = { in_sim = false }, -- its record is that of the power cut
+  ["c.net:drop_next"] = { after = function(c)
+    c:client { timeout = "30s" }:put("k", "a message to drop")
+  end },
   ["c.net:release"] = { before = function(c, node) c.net:hold { from = c:wait_leader(), to = node } end },
 }
 

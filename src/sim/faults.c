@@ -293,6 +293,13 @@ bool sim_world_fail_disk(struct sim_world *world, uint8_t number, const struct s
   return true;
 }
 
+void sim_world_repair_disk(struct sim_world *world, uint8_t number) {
+  struct sim_storage *storage = &node_of(world, number)->storage;
+  if (simdisk_failed(storage->files)) return;
+  simdisk_heal(storage->files);
+  storage->faulty = false;
+}
+
 void sim_world_set_free_space(struct sim_world *world, uint8_t number, uint64_t bytes) {
   sim_storage_set_free_space(&node_of(world, number)->storage, bytes);
   if (bytes != SIMDISK_UNLIMITED) sim_fault_count(world, SIM_FAULT_FULL_DISK, number, SIM_NO_NODE, bytes);

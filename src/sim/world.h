@@ -245,6 +245,8 @@ void sim_world_sync_latency(struct sim_world *world, uint8_t number, uint32_t us
 void sim_world_hang_disk(struct sim_world *world, uint8_t number, bool hangs);
 /* Makes disk calls fail until the node goes down, or until its next start has failed. */
 bool sim_world_fail_disk(struct sim_world *world, uint8_t number, const struct simdisk_fault *fault);
+/* Takes this fault back, unless a call has already failed; then it lasts until the node has ended. */
+void sim_world_repair_disk(struct sim_world *world, uint8_t number);
 /* Limits the free space of the disk to `bytes`; SIMDISK_UNLIMITED removes the limit. */
 void sim_world_set_free_space(struct sim_world *world, uint8_t number, uint64_t bytes);
 /* Makes the disk copy on write (simdisk_copy_on_write). Returns false if the node is running. */
@@ -264,6 +266,8 @@ void sim_world_drop_next(struct sim_world *world, uint8_t from, uint8_t to, uint
 /* Delays the next message of this type (SIM_MESSAGE_TYPES: of any type) by `us`. With connections, later messages on
  * the same connection wait for it. */
 void sim_world_delay_next(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type, uint64_t us);
+/* Returns how many drops are still pending for this type. `is_delayed` tells whether a delay is pending. */
+uint32_t sim_world_pending(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type, bool *is_delayed);
 /* Holds messages of this type (SIM_MESSAGE_TYPES: of any type) until sim_world_release. Other types pass. */
 void sim_world_hold(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type);
 void sim_world_release(struct sim_world *world, uint8_t from, uint8_t to);

@@ -91,9 +91,22 @@ local function add_expanded(list, keys, op)
   end
 end
 
+-- Returns whether a client with record = false has written a key.
+local function is_omitted(history, key)
+  for prefix in next, history.omitted_prefixes or {} do
+    if key:sub(1, #prefix) == prefix then return true end
+  end
+  return history.omitted_keys and history.omitted_keys[key]
+end
+
+local function log_left_out(text, keys)
+  if not keys[1] then return end
+  execution.log("check: %s: %s", text, texts.short(table.concat(keys, ", "), NAMES_BYTES_MAX, NAMES_BYTES_MAX))
+end
+
 -- Returns the keys of a history, the set of the keys that the checks must leave out, and the set of the keys that may
 -- have had an empty value. Counters are left out, because the checks do not know sums.
-local function keys_of(history)
+local function keys_of(history, is_quiet)
   local keys <const>, seen <const>, left_out <const>, emptied <const>, unchecked = {}, {}, {}, {}, nil
   for i = 1, #history do
     local op <const> = history[i]
@@ -105,16 +118,18 @@ local function keys_of(history)
       if op.value == "" then emptied[key] = true end
     end
   end
-  local counters <const> = {}
+  local counters <const>, omitted <const> = {}, {}
   for _, key in ipairs(keys) do
     counters[#counters + 1] = left_out[key] and key or nil
+    if is_omitted(history, key) then omitted[#omitted + 1], left_out[key] = key, true end
     if unchecked then left_out[key] = true end
   end
+  if is_quiet then return keys, left_out, emptied end
   if unchecked then
     execution.log("check: all keys are left out, because the effect of %s is unknown", unchecked.request)
-  elseif #counters > 0 then
-    execution.log("check: counters are left out: %s",
-      texts.short(table.concat(counters, ", "), NAMES_BYTES_MAX, NAMES_BYTES_MAX))
+  else
+    log_left_out("counters are left out", counters)
+    log_left_out("the keys of clients with record = false are left out", omitted)
   end
   return keys, left_out, emptied
 end
@@ -135,12 +150,13 @@ end
 --- Converts a history to one with only operations on single keys, without conditions and expiring keys. After a put
 -- with a TTL or a lease, the key can expire at any time. So the function adds a cas for each such put. This cas deletes
 -- the value, and has an unknown outcome. The end of a session is a delete instead, because later writes keep the
--- holder.
+-- holder. These added operations have the put in their field `follows`.
 -- @tparam table history
+-- @tparam[opt] boolean is_quiet true: the output does not name the keys that are left out
 -- @treturn table
-function M.of(history)
+function M.of(history, is_quiet)
   local list <const>, value_of, held <const> = {}, versions_of(history), {}
-  local keys <const>, left_out <const>, emptied <const> = keys_of(history)
+  local keys <const>, left_out <const>, emptied <const> = keys_of(history, is_quiet)
   for i = 1, #history do
     local op <const> = history[i]
     local is_refused <const> = op.skipped or op.condition and op.saw == false or op.outcome == "fail"
@@ -152,10 +168,13 @@ function M.of(history)
     if op.expires and not is_refused then
       list[#list + 1] = {
         kind = "cas", key = op.key, client = "expiry", expected = op.value, called = op.called, outcome = "unknown",
+        follows = op,
       }
     elseif op.ends_with and not is_refused and not held[place(op.key, op.ends_with)] then
       held[place(op.key, op.ends_with)] = true
-      list[#list + 1] = { kind = "delete", key = op.key, client = "expiry", called = op.called, outcome = "unknown" }
+      list[#list + 1] = {
+        kind = "delete", key = op.key, client = "expiry", called = op.called, outcome = "unknown", follows = op,
+      }
     end
   end
   list.cluster = history.cluster

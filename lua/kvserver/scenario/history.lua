@@ -24,6 +24,10 @@
 --   stale             true for a stale read
 --   outcome           "ok" (a node answered), "fail" (the operation had no effect) or "unknown"
 --   called, returned  when the operation began and ended, in milliseconds of the scenario's clock
+--   gave_up           with an unknown outcome, when the client stopped waiting
+--   waits             true for a request that the node holds on purpose, such as a blocking read
+--   is_of_check       true for a read that a check has sent
+--   index             for a delete, the log index in the response
 --   node              the node that answered
 --   attempts          for each HTTP request, a table with node, at (milliseconds) and response ("ok", "timeout", ...).
 --                     The request of a program also has its number, and the fault that was injected
@@ -40,7 +44,9 @@
 --   unchecked         true for a request that has changed keys in an unknown way
 --
 -- The field `watches` of the history lists the watches that c:load has started. Each has `prefix`, `after` (the index
--- after which the watch began) and `events`. The field `client_ids` is the set of the ids of c:client.
+-- after which the watch began) and `events`. The field `watchers` lists the tasks that follow these watches. Each has
+-- `prefix`, `position` (the index of its last event) and `goal` (the index at which it ends).
+-- The field `client_ids` is the set of the ids of c:client.
 local json = require "kvserver.json"
 local texts = require "kvserver.base.texts"
 
@@ -51,7 +57,8 @@ History.__index = History
 
 function M.new(cluster)
   return setmetatable({
-    cluster = cluster, count = 0, batches = 0, watches = {}, client_ids = {},
+    cluster = cluster, count = 0, batches = 0, watches = {}, watchers = {}, client_ids = {},
+    omitted_keys = {}, omitted_prefixes = {},
     latest = setmetatable({}, { __mode = "k" }), -- the coroutine of a task -> its last operation
   }, History)
 end
@@ -103,23 +110,12 @@ function History:batch()
   return self.batches
 end
 
---- Returns the longest time between two successive responses.
--- @tparam table list the operations of a history
--- @tparam[opt] string kind the kind of operations to consider, such as "put" (default: all)
--- @treturn ?number milliseconds; nil if there are fewer than two responses
--- @treturn ?number the time at which this gap began
-function M.longest_gap(list, kind)
-  local moments = {}
-  for _, op in ipairs(list) do
-    if op.outcome == "ok" and (not kind or op.kind == kind) then moments[#moments + 1] = op.returned end
+--- Notes the keys that a client writes without recording its operations, so that the checks leave these keys out.
+-- @tparam table ops
+function History:omit(ops)
+  for _, op in ipairs(ops) do
+    if op.kind ~= "get" then self[op.is_prefix and "omitted_prefixes" or "omitted_keys"][op.key] = true end
   end
-  table.sort(moments)
-  local longest, at
-  for i = 2, #moments do
-    local gap <const> = moments[i] - moments[i - 1]
-    if gap > (longest or -1) then longest, at = gap, moments[i - 1] end
-  end
-  return longest, at
 end
 
 --- Counts the operations by outcome and by kind.
@@ -220,7 +216,7 @@ local function choose(history, key, from, to, chosen)
   for i = #history, 1, -1 do
     local op <const> = history[i]
     local overlaps <const> = op.called <= to and (op.returned or math.huge) >= from
-    if #list < OPERATIONS_MAX and overlaps and op.key == key and op.outcome ~= "fail" and not has[op] then
+    if #list < OPERATIONS_MAX and overlaps and op.id and op.key == key and op.outcome ~= "fail" and not has[op] then
       list[#list + 1] = op
     end
   end

@@ -53,10 +53,18 @@ local function update_clock(all)
   all.cluster.world:follow_wall_clock(follows)
 end
 
+-- Returns a message if the scenario has seen nothing of any of its programs.
+local function doubt(all)
+  for _, program in ipairs(all.list) do
+    if program.requests_count > 0 or program.code or program.is_killed then return nil end
+  end
+  return all.list[1] and all.list[1].name .. " had neither sent a request nor ended; wait for it with program:wait()"
+end
+
 local function programs_of(cluster)
   if cluster.programs then return cluster.programs end
   local all <const> = { cluster = cluster, list = {}, outside = fault.sender "outside" }
-  local recorder <const>, faults <const> = traffic.new(cluster), fault.of(cluster)
+  local recorder <const>, faults <const> = traffic.of(cluster), fault.of(cluster)
   all.ports = ports.open(cluster, function(node, tcp)
     local sender <const>, process <const> = sender_of(all, tcp)
     relay.start({
@@ -65,8 +73,10 @@ local function programs_of(cluster)
     }, tcp)
   end)
   cluster:at_end(function()
+    all.doubt = doubt(all) or false -- before the programs are killed
     for _, program in ipairs(running(all)) do program:kill() end
   end)
+  cluster:add_doubt(function() return all.doubt == nil and doubt(all) or all.doubt end)
   cluster:on_destroy(function()
     for _, program in ipairs(all.list) do program.processes:destroy() end
     all.ports:close()

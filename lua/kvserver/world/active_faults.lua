@@ -58,6 +58,13 @@ function Active:once(id, command)
   if not self.send(id, table.unpack(command)) then table.insert(of_node(self.missed, id), command) end
 end
 
+--- Returns whether a command of `once` still waits for the start of a node.
+-- @tparam string id
+-- @treturn boolean
+function Active:has_missed(id)
+  return of_node(self.missed, id)[1] ~= nil
+end
+
 --- Sends all active faults to a node that has just started.
 -- @tparam string id
 function Active:apply(id)

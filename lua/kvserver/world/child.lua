@@ -122,6 +122,10 @@ function World:send_fault(id, what, ...)
   if not ok and self:state(id) == "up" then failure.raise { failed = ("%s: fault.%s: %s"):format(id, what, why) } end
 end
 
+function World:faults_of(id)
+  return (ask(self, id, "fault.get"))
+end
+
 function World:raft_log(id, from, to)
   if self:state(id) ~= "up" then return nil end
   return ask(self, id, "raft.log", from or 1, to)

@@ -74,6 +74,15 @@ local function if_in(state, record)
   return function(world, id) return world:state(id) == state and record end
 end
 
+-- Prints what a verb does to a node; or that it does nothing, because the node is not in one of the given states.
+local function tell(node, text, ...)
+  local state <const> = node:state()
+  for _, affected in ipairs { ... } do
+    if state == affected then return node.cluster.log("%s %s", node.id, text) end
+  end
+  node.cluster.log('"%s %s" has no effect, because the node is %s', node.id, text, state)
+end
+
 local function until_restart(text)
   return { text, ended_by = "restart", ending = "starts again" }
 end
@@ -87,8 +96,9 @@ fault { name = "start",
 -- @verb n:stop()
 fault { verb = "n:stop", name = "stop", takes = {},
   run = function(node)
+    node:check_crash()
     node.last_status = node:status()
-    node.cluster.log("%s stops", node.id)
+    tell(node, "stops", "up", "paused", "dead")
     node.world:stop(node.id)
   end,
   record = function(world, id) return world:state(id) ~= "down" and "stop" end,
@@ -104,9 +114,15 @@ fault { verb = "n:kill", name = "kill", takes = { options(KILL) },
   run = function(node, how)
     how = how or {}
     if how.lose_unsynced then node.cluster:need "lose_unsynced" end
+    node:check_crash()
     node.last_status = node:status() or node.last_status
-    node.cluster.log(how.lose_unsynced and "%s loses power" or "%s is killed", node.id)
+    if how.lose_unsynced then
+      node.cluster.log("%s loses power", node.id)
+    else
+      tell(node, "is killed", "up", "paused", "dead")
+    end
     node.world:kill(node.id, how)
+    if how.lose_unsynced then node.disk.state.torn_next = nil end
   end,
   check = function(world, _, how)
     check_fields("kill", KILL, how)
@@ -138,7 +154,7 @@ local CANNOT_PAUSE <const> = { inproc = "the nodes share a process" }
 fault { verb = "n:pause", name = "pause", feature = "pause", lacks = CANNOT_PAUSE, takes = {},
   run = function(node)
     node.last_status = node:status() or node.last_status
-    node.cluster.log("%s is paused", node.id)
+    tell(node, "is paused", "up")
     node.world:pause(node.id)
   end,
   sim = function(world, n) world.inner:pause(n) end,
@@ -150,7 +166,7 @@ fault { verb = "n:pause", name = "pause", feature = "pause", lacks = CANNOT_PAUS
 -- @verb n:resume()
 fault { verb = "n:resume", name = "resume", feature = "pause", lacks = CANNOT_PAUSE, takes = {},
   run = function(node)
-    node.cluster.log("%s resumes", node.id)
+    tell(node, "resumes", "paused")
     node.world:resume(node.id)
   end,
   sim = function(world, n) world.inner:resume(n) end,
@@ -271,9 +287,14 @@ fault { verb = "n.disk:slow", field = "slow_ms", feature = "disk.slow", needs_di
 fault { verb = "n.disk:fail_fsync", field = "fail_sync", feature = "disk.fail_fsync", needs_disk = true, takes = {},
   run = function(disk)
     disk.node.may_die = true
+    if disk.world.virtual then disk.world.failing[disk.node.number] = nil end
     set_disk(disk, "fail_sync", true, "the syncs of %s fail")
   end,
-  sim = function(world, n, fails) return fails and world.inner:fail_disk(n, { call = "sync" }) end,
+  sim = function(world, n, fails) -- a simulated disk also works again when its node has ended
+    if fails and not world.failing[n] then world.inner:fail_disk(n, { call = "sync" }) end
+    if world.failing[n] and not fails then world.inner:repair_disk(n) end
+    world.failing[n] = fails
+  end,
   record = "fail_sync",
   texts = { fail_sync = { "NODE has a disk whose syncs fail" } },
 }
@@ -281,7 +302,12 @@ fault { verb = "n.disk:fail_fsync", field = "fail_sync", feature = "disk.fail_fs
 --- Makes the next power cut interrupt a write: only a part of the written data is on the disk.
 -- @verb n.disk:torn_next()
 fault { verb = "n.disk:torn_next", field = "torn_next", feature = "disk.torn_next", needs_disk = true, takes = {},
-  run = function(disk) set_disk(disk, "torn_next", true, "the next power cut will tear the last write of %s") end,
+  run = function(disk)
+    set_disk(disk, "torn_next", true, "the next power cut will tear the last write of %s")
+    disk.cluster:add_doubt(function()
+      return disk.state.torn_next and ("torn_next had no effect, because %s did not lose power"):format(disk.node.id)
+    end)
+  end,
   sim = function(world, n, tears) world.torn[n] = tears end,
   record = "torn_next",
   texts = {
@@ -374,6 +400,7 @@ fault { verb = "n.clock:rate", name = "clock", feature = "clock",
     end
     clock.cluster.log("the clock of %s runs at %g times the normal speed", clock.node.id, rate)
     clock.world:clock(clock.node.id, rate)
+    clock.is_off = rate ~= 1
   end,
   sim = function(world, n, rate) world.inner:clock_rate(n, rate) end,
   texts = { clock_rate = { "NODE changes its clock rate", is_minor = true } },
@@ -393,6 +420,19 @@ end
 -- Adds the record of a verb to the recording of the simulator, which itself records only the affected messages.
 local function note_in_sim(net, record, from, to)
   if net.world.virtual then net.world:note("fault", { fault = record, node = to.id, peer = from.id }) end
+end
+
+-- Makes the run undecided if no message meets the faults of a verb for single messages. `is_pending` gets the number of
+-- these calls, and the results of world:pending_drops.
+local function expect_message(net, verb, which, is_pending)
+  local kind <const> = type_of(which)
+  local why <const> = ("%s had no effect, because %s sent no %s to %s"):format(verb, which.from.id, kind or "message",
+    which.to.id)
+  net.expected[why] = (net.expected[why] or 0) + 1
+  if net.expected[why] > 1 then return end
+  net.cluster:add_doubt(function()
+    return is_pending(net.expected[why], net.world:pending_drops(which.from.id, which.to.id, kind)) and why
+  end)
 end
 
 local function is_cut(world, from, to)
@@ -507,6 +547,7 @@ fault { verb = "c.net:drop_next", name = "drop_next", between = true, feature = 
   run = function(net, which)
     net.world:drop_next(which.from.id, which.to.id, type_of(which))
     note_in_sim(net, "drop_next", which.from, which.to)
+    expect_message(net, "drop_next", which, function(calls, drops) return drops and drops >= calls end)
     net.cluster.log("the next %s from %s to %s is lost", type_of(which) or "message", which.from.id, which.to.id)
   end,
   sim = function(world, from, to, kind) world.inner:drop_next(from, to, kind) end,
@@ -527,6 +568,7 @@ fault { verb = "c.net:delay_next", name = "delay_next", between = true, feature 
   },
   run = function(net, which)
     net.world:delay_next(which.from.id, which.to.id, texts.ms(which.by), type_of(which))
+    expect_message(net, "delay_next", which, function(_, _, is_delayed) return is_delayed end)
     net.cluster.log("the next %s from %s to %s is delayed by %s", type_of(which) or "message", which.from.id,
       which.to.id, which.by)
   end,

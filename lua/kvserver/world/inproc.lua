@@ -116,6 +116,10 @@ function World:send_fault(id, what, ...)
   node["fault_" .. what](node, ...)
 end
 
+function World:faults_of(id)
+  return self.servers[id]:faults()
+end
+
 function World:close()
   self:close_shared()
   for _, id in ipairs(self.ids) do close_node(self, id) end

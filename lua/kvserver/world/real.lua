@@ -7,6 +7,7 @@
 --   * halt(id): stops a node cleanly
 --   * destroy(id, how): ends a node at once
 --   * send_fault(id, name, ...): sends a fault command
+--   * faults_of(id): returns the result of the admin command fault.get
 --   * state, raft_log, transfer and close
 local active_faults = require "kvserver.world.active_faults"
 local cluster = require "kvserver.cluster"
@@ -144,6 +145,12 @@ function World:status(id)
   return status
 end
 
+--- Returns how many messages of a type (nil: of any type) the sender still has to drop; nil if that is unknown.
+function World:pending_drops(from, to, kind)
+  local link <const> = self:state(from) == "up" and ((self:faults_of(from) or {}).links or {})[to]
+  return link and (link.drop_next[kind or "any"] or 0) or self.active:has_missed(from) and math.huge or nil
+end
+
 function World:ready(id)
   if self:state(id) ~= "up" then return false end
   local response <const> = self:http(id, "GET", "/readyz", { timeout_ms = READYZ_TIMEOUT_MS })
@@ -151,9 +158,10 @@ function World:ready(id)
 end
 
 --- Returns the members of the cluster, as the leader reports them.
+-- @tparam[opt] string leader the id of the only node to ask
 -- @treturn ?table id -> "voter", "learner" or "reader"; nil if no leader responds
-function World:members()
-  for _, id in ipairs(self.ids) do
+function World:members(leader)
+  for _, id in ipairs(leader and { leader } or self.ids) do
     local members <const> = self:state(id) == "up" and self.requests:members(id)
     if members then return members end
   end

@@ -92,9 +92,9 @@ function M.open(spec)
   local unused <const> = {}
   local config <const> = spec.sim and released.sim_config(spec.sim) or world_config(spec, unused)
   local self = setmetatable({
-    name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, starts = {}, stops = {},
-    config = config, inner = sim.world(config), is_recorded = spec.record, responses = {}, poll_ms = POLL_MS,
-    sockets_open = {}, unused_options = unused,
+    name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, failing = {}, starts = {},
+    stops = {}, config = config, inner = sim.world(config), is_recorded = spec.record, responses = {},
+    poll_ms = POLL_MS, sockets_open = {}, unused_options = unused,
   }, World)
   self.streams, self.pace = streams.new(self.inner), wall_clock.new(self.inner)
   for i = 1, spec.nodes do
@@ -179,6 +179,7 @@ end
 function World:start(id)
   local state <const> = self:state(id)
   if state == "up" or state == "paused" then return true end
+  if state == "dead" then self.inner:kill(self.numbers[id]) end
   self.starts[id] = self.starts[id] + 1
   local ok, why = self.inner:restart(self.numbers[id])
   return ok, why and why:match "^refused: (.*)"
@@ -230,6 +231,11 @@ function World:ready(id)
   if not self.inner:leader() then return false end -- avoids the slower check below while there is no leader
   local status <const> = self:status(id)
   return status ~= nil and not status.not_ready and status.leader_hint.leader_id ~= ""
+end
+
+--- Returns how many messages of a type (nil: of any type) are still to be dropped, and whether one is to be delayed.
+function World:pending_drops(from, to, kind)
+  return self.inner:pending(self.numbers[from], self.numbers[to], kind)
 end
 
 function World:raft_log(id, from, to)

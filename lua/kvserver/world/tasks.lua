@@ -78,8 +78,15 @@ function Handle:join()
   if results[1] then return table.unpack(results, 2, results.n) end
 end
 
+--- Returns whether the task has neither ended nor been cancelled.
+-- @treturn boolean
+function Handle:is_running()
+  return not self.is_cancelled and self.task:status() == "running"
+end
+
 --- Ends the task at its current wait.
 function Handle:cancel()
+  self.is_cancelled = true
   self.task:cancel()
 end
 

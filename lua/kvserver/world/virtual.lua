@@ -148,6 +148,12 @@ function Task:cancel()
   coroutine.close(self.co)
 end
 
+--- Returns whether the task has neither ended nor been cancelled.
+-- @treturn boolean
+function Task:is_running()
+  return not self.is_over
+end
+
 --- Waits until the task has ended. Returns the results of its function, or raises its error.
 function Task:join()
   if not self.is_over then self.owner:wait { ended = self } end

@@ -51,7 +51,10 @@ end
 
 function convert.delete(request)
   local op <const> = { kind = "delete", key = request.key, condition = condition_of(request) }
-  return { op }, function(response) op.saw, op.modified = response.deleted == 1, response.modified end
+  return { op }, function(response)
+    op.saw, op.modified = response.deleted == 1, response.modified
+    op.index = not response.replay and response.index or nil
+  end
 end
 
 function convert.delete_prefix(request)

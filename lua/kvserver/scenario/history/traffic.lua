@@ -1,6 +1,6 @@
 --- Records the HTTP requests of programs, in all APIs, as operations of the history (kvserver.scenario.history).
 --
---     local recorder = traffic.new(cluster)
+--     local recorder = traffic.of(cluster)
 --     local entry = recorder:begin { client = "app.py", node = "n1", number = 3, method = "GET", target = "/kv/k" }
 --     entry:finish { status = 200, headers = {}, body = '{"ok":true,"value":"v","created":3,"modified":3}' }
 --
@@ -62,6 +62,14 @@ function M.new(cluster)
   }, Recorder)
 end
 
+--- Returns the recorder that the programs of a cluster and n:http share.
+-- @tparam table cluster
+-- @return the recorder
+function M.of(cluster)
+  cluster.traffic = cluster.traffic or M.new(cluster)
+  return cluster.traffic
+end
+
 -- ---- requests ----
 
 -- Returns a text that is equal for a request and its retries. The cluster counts the seq of each token separately.
@@ -78,7 +86,7 @@ local function begin_call(self, given, request, action)
   local batch <const> = action.is_batch and self.history:batch() or nil
   for _, op in ipairs(call.ops) do
     op.client, op.number, op.request, op.attempts = given.client, given.number, request.line, call.attempts
-    op.seq, op.batch, op.stale = action.seq, batch, action.stale or nil
+    op.seq, op.batch, op.stale, op.waits = action.seq, batch, action.stale or nil, action.waits or nil
     op.process = given.process and { pid = given.process.pid, name = given.process.name }
     self.history:begin(op)
   end
@@ -120,6 +128,7 @@ end
 local function set_outcome(self, call, outcome, node, summary)
   for _, op in ipairs(call.ops) do
     op.outcome, op.node, op.returned = outcome, node, outcome ~= "unknown" and self.world:now() or nil
+    op.gave_up = outcome == "unknown" and summary and self.world:now() or nil
     op.response = outcome == "ok" and op.key and ("%s, %s"):format(summary, histories.result(op)) or summary
     self.history:note(op)
   end
@@ -127,7 +136,8 @@ end
 
 --- Records that a program has sent a request. Call this before the request can reach a node.
 -- @tparam table given client (the name of the program), node (an id), number (of the request), method, target, headers
--- (with names in lower case), body, and process (pid and name) if it is known
+-- (with names in lower case), body, and process (pid and name) if it is known. With `only_keys`, a request that neither
+-- reads nor changes keys is not recorded, and the result is nil
 -- @treturn table the entry of the request, with the method `finish`, `operations` (at least one) and `meaning`. The
 -- meaning has the booleans writes, stale, overwrites (an unconditional put or delete), has_seq, waits and consul, and
 -- the list keys. If the request succeeds, `finish` can add fields. `lease` is something that expires and can act as
@@ -138,6 +148,8 @@ function Recorder:begin(given)
   local request <const> = http.parse(given)
   local api <const> = request.path:find "^/v1/" and consul or etcd_messages.call_of(request.path) and etcd or native
   local action <const> = api.describe(request, self.known)
+  local concerns_keys <const> = action.ops and action.ops[1] or action.is_unreadable or action.polls or action.leases
+  if given.only_keys and not concerns_keys then return nil end
   local identity <const> = action.writes and identity_of(given, request, action) or nil
   local call <const> = call_of(self, given, request, action, identity)
   local attempt <const> = { node = given.node, at = self.world:now(), number = given.number }

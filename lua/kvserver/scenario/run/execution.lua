@@ -3,7 +3,7 @@
 -- such as kv.sleep and kv.mark refer to its run; outside a scenario, they refer to the newest run.
 local cluster = require "kvserver.scenario.verbs.cluster"
 local failure = require "kvserver.world.failure"
-local history = require "kvserver.scenario.history"
+local gaps = require "kvserver.scenario.history.gaps"
 local mistake = require "kvserver.base.mistake"
 local sandbox = require "kvserver.scenario.run.sandbox"
 local texts = require "kvserver.base.texts"
@@ -63,12 +63,13 @@ end
 
 --- Changes the verdict of the current run from "pass" to "undecided", because a check could not reach a result.
 -- @tparam string why
-function M.undecided(why)
+-- @tparam[opt] boolean is_chance true if only this seed has drawn no fault; other seeds can make up for that
+function M.undecided(why, is_chance)
   local run <const> = M.current()
   M.log("undecided: %s", why)
-  if run then run.doubt = run.doubt or why end
+  if run and (not run.doubt or run.is_chance and not is_chance) then run.doubt, run.is_chance = why, is_chance end
   if scenario then return end
-  if M.host then M.host.undecided(why) elseif run then io.stderr:write("kvserver: undecided: ", why, "\n") end
+  if M.host then M.host.undecided(why) else io.stderr:write("kvserver: undecided: ", why, "\n") end
 end
 
 local Run = {}
@@ -140,6 +141,7 @@ local function broken(self)
     if not property then return nil end
     local ok <const>, holds <const>, why <const> = xpcall(property.f, with_trace)
     if not ok or property.kind == (holds and "never" or "always") then return failure_of(property, ok, holds, why) end
+    if type(holds) == "function" then return failure_of(property, false, { why = cluster.UNCALLED, trace = {} }) end
     if holds and property.kind == "sometimes" then self.happened[property.name] = true end
   end
 end
@@ -205,10 +207,21 @@ function Run:watch(kind, name, f)
   end
 end
 
+--- Declares a condition on behalf of the scenario, as kv.always does, unless this function has declared it already.
+-- @tparam string name
+-- @tparam function f
+function Run:watch_once(name, f)
+  for _, property in ipairs(self.properties) do
+    if property.is_own and property.name == name then return end
+  end
+  self:watch("always", name, f)
+  self.properties[#self.properties].is_own = true
+end
+
 -- Implements kv.spawn.
 function Run:spawn(f, ...)
   local handle <const> = self.cluster.world:spawn(f, ...)
-  if M.host then self.spawned[handle] = M.host.owner() end
+  self.spawned[handle] = M.host and M.host.owner() or true
   return handle
 end
 
@@ -228,8 +241,9 @@ function Run:forget(owner)
 end
 
 --- Raises the failure of the run, if there is one. Before that, lets new tasks begin, and checks the conditions once
--- more.
--- @tparam table options has_last_steps (true: first runs the functions of c:at_end)
+-- more. At the end of the cluster, makes the run undecided if a load or a fault has had no effect.
+-- @tparam table options has_last_steps (true: the cluster ends, and the functions of c:at_end run first), is_destroyed
+-- (true: it ends without them)
 function Run:conclude(options)
   local world <const> = self.cluster.world
   if options.has_last_steps and not world.tasks.failure then self.cluster:run_last_steps() end
@@ -238,12 +252,25 @@ function Run:conclude(options)
   if world.tasks.failure then failure.raise(world.tasks.failure) end
   local why <const> = broken(self)
   if why then failure.raise(why) end
+  self.cluster:check_deaths()
+  if not (options.has_last_steps or options.is_destroyed) then return end
+  local doubts <const> = self.cluster.doubts
+  while doubts[1] do self:consider(table.remove(doubts, 1)) end
+end
+
+--- Makes the run undecided if a function of c:add_doubt returns a reason. A saved session and a shrunk scenario are
+-- cut short on purpose, so they are exempt.
+-- @tparam function doubt
+function Run:consider(doubt)
+  if self.by_hand or self.cluster.plan then return end
+  local why <const>, is_chance <const> = doubt()
+  if why then M.undecided(why, is_chance) end
 end
 
 --- Implements c:destroy for the cluster of a scenario: ends its nodes, conditions and tasks, but not its world.
 function Run:dismantle()
   local world <const> = self.cluster.world
-  self:conclude { has_last_steps = false }
+  self:conclude { is_destroyed = true }
   self.properties, self.cluster.last_steps, self.is_idle = {}, {}, false
   world.tasks:close(world.tasks.main)
   for _, id in ipairs(world.ids) do
@@ -272,13 +299,14 @@ function Run:result(ok, why, trace)
   }
   header.name, header.replay = self.name, self.replay
   verdict.judge(result, self.cluster, { ok = ok, why = why, trace = trace, doubt = self.doubt })
+  result.is_chance = result.verdict == "undecided" and self.is_chance or nil
   local world <const> = self.cluster and self.cluster.world
   local stats <const> = world and world.inner and world.inner:stats()
   result.cluster = self.cluster
   result.history = self.cluster and self.cluster.history or {}
   result.operations = #result.history + (stats and stats.load_operations or 0)
   result.counts = self.cluster and self.cluster.counts or {}
-  result.gap_ms = stats and stats.load_gap_us > 0 and stats.load_gap_us / 1000 or history.longest_gap(result.history)
+  result.gap_ms = stats and stats.load_gap_us > 0 and stats.load_gap_us / 1000 or gaps.longest(result.history)
   result.ms, result.events = world and world:now() or 0, stats and stats.events
   header.verdict, header.why, header.ms = result.verdict, result.why, result.ms
   if world then world:note("run", header) end
@@ -302,6 +330,9 @@ local function play(self, f)
   self.cluster.world:spawn(end_in_time, self)
   f(self.cluster)
   self:conclude { has_last_steps = true }
+  local unfinished = 0
+  for handle in next, self.spawned do unfinished = unfinished + (handle:is_running() and 1 or 0) end
+  if unfinished > 0 then self:log("tasks of kv.spawn that are cancelled before their end: %d", unfinished) end
   M.close_rest()
   if not self.by_hand then undo(self) end -- ending the faults would change the last events of a saved session
 end
@@ -342,6 +373,7 @@ end
 --   name, world, seed, replay
 --   verdict   "pass", "fail", "undecided" or "skipped"
 --   why       the reason for the verdict
+--   is_chance   true if the run is undecided only because its seed has drawn no fault
 --   rule      after a failure: the name of the check that failed, if it has one
 --   file, line, source   after a failure: the innermost line of the user's code, and its text. A rule of the simulator
 --             has none. `callers` lists the outer lines, each with the same three fields

@@ -34,7 +34,8 @@ local DELETE_LIMIT <const> = 10000 -- default maximum number of keys for delete_
 -- @tparam string options.timeout the time limit for an operation, including retries
 -- @tparam string options.retry "same_seq": if the outcome of a request is unknown, the client retries with the same
 -- sequence number. "none": the client retries only if a follower refuses the request
--- @tparam boolean options.record false: the history does not record the operations of this client, which saves memory
+-- @tparam boolean options.record false: the history does not record the operations of this client, which saves memory.
+-- The checks leave out the keys that it writes
 -- @tparam string|boolean options.token the secret of an access token, or false for none (default: all rights)
 -- @return the client
 function M.new(cluster, options)
@@ -57,9 +58,13 @@ end
 local function choose_node(self)
   if self.target then return self.target end
   if self.via then return self.via.id end
-  self.next_node = self.next_node + 1
-  local ids <const> = self.world.ids
-  return ids[self.next_node % #ids + 1]
+  local nodes <const>, node = self.cluster.list, nil
+  for _ = 1, #nodes do
+    self.next_node = self.next_node + 1
+    node = nodes[self.next_node % #nodes + 1]
+    if node.is_member then break end
+  end
+  return node.id
 end
 
 local function hint_of(response)
@@ -120,6 +125,7 @@ local function finish(self, ops, outcome, node, attempts)
     local op <const> = ops[i]
     op.outcome, op.node, op.attempts = outcome, node, attempts
     op.returned = outcome ~= "unknown" and self.world:now() or nil
+    op.gave_up = outcome == "unknown" and self.world:now() or nil
     if self.is_recorded then self.history:note(op) end
   end
 end
@@ -168,9 +174,10 @@ local function begin(self, request)
   local batch <const> = is_batch and self.history:batch() or nil
   for i = 1, #ops do
     local op <const> = ops[i]
-    op.client, op.batch = self.name, batch
+    op.client, op.batch, op.is_of_check = self.name, batch, self.is_of_check
     if self.is_recorded then self.history:begin(op) end
   end
+  if not self.is_recorded then self.history:omit(ops) end
   return ops, see
 end
 

@@ -17,6 +17,9 @@ Cluster.__index = Cluster
 local LEADER_WITHIN <const> = "10s"
 local CONVERGED_WITHIN <const> = "30s"
 
+--- The message for a condition that returns a function, which would always count as true.
+M.UNCALLED = "expected true or false, but the condition returned a function; call it, or pass it as the condition"
+
 -- ---- creating a cluster ----
 
 --- Creates a cluster. In sim, the initial members start at once. In other worlds, `start` starts them.
@@ -35,13 +38,14 @@ function M.new(spec)
   })
   local self = setmetatable({
     world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
-    last_steps = {}, cleanups = {}, config = spec.config or {}, directory = spec.directory,
+    last_steps = {}, doubts = {}, cleanups = {}, config = spec.config or {}, directory = spec.directory,
   }, Cluster)
   self.history = history.new(self)
   for i, id in ipairs(world.ids) do
-    self.list[i] = node.new(self, id, i)
-    self.list[i].is_member = i <= (spec.founders or #world.ids)
-    self.by_id[id] = self.list[i]
+    local new <const>, is_founder <const> = node.new(self, id, i), i <= (spec.founders or #world.ids)
+    -- A spare node is one that the scenario has not started yet, or has removed. With `down`, it starts all itself.
+    new.is_member, new.is_voter, new.is_spare = is_founder, is_founder, not is_founder and not world.config.down
+    self.list[i], self.by_id[id] = new, new
   end
   self.net = net.new(self)
   for _, key in ipairs(world.unused_options or {}) do
@@ -80,12 +84,29 @@ end
 
 -- ---- nodes ----
 
+--- Returns the nodes that are members now, and updates the fields `is_member` and `is_voter` of all nodes. Programs and
+-- raw requests can change the members, too, so this function asks the cluster. Without a leader, the fields stay.
+-- @param[opt] leader the leader, if the caller knows it
+-- @treturn {node,...}
+function Cluster:member_nodes(leader)
+  local is_virtual <const>, members <const> = self.world.virtual, {}
+  if not (leader or is_virtual) and self.has_started then leader = self:leader() end
+  local roles <const> = (is_virtual or leader) and self.world:members(leader and leader.id)
+  local is_known <const> = roles and next(roles) ~= nil
+  for _, member in ipairs(self.list) do
+    local role <const> = is_known and roles[member.id]
+    if is_known then member.is_member, member.is_voter = role ~= nil, role == "voter" or role == "lost" end
+    members[#members + 1] = member.is_member and member or nil
+  end
+  return members
+end
+
 --- Starts all members that are down, and waits until all members are ready, as c:wait_ready does.
 -- @verb c:start{within="10s", wait=true}
 -- @tparam[opt] table options within (the longest time to wait), wait (false: do not wait)
 function Cluster:start(options)
-  for _, member in ipairs(self.list) do
-    if member.is_member and member:state() == "down" then member:start() end
+  for _, member in ipairs(self:member_nodes()) do
+    if member:state() == "down" then member:start() end
   end
   if not options or options.wait ~= false then self:wait_ready { within = options and options.within } end
 end
@@ -103,6 +124,13 @@ end
 -- @tparam function f may wait, and may raise an error, which fails the scenario or spec
 function Cluster:at_end(f)
   table.insert(self.last_steps, f)
+end
+
+--- Adds a function that is called when the cluster ends without a failure. If it returns a reason, the run is
+-- undecided. Loads and faults use this to report that they have had no effect.
+-- @tparam function f returns nil, or the arguments of `undecided` in kvserver.scenario.run.execution
+function Cluster:add_doubt(f)
+  table.insert(self.doubts, f)
 end
 
 --- Runs the functions of `at_end`.
@@ -154,7 +182,7 @@ end
 -- of a condition or task that has failed.
 -- @verb c:destroy()
 function Cluster:destroy()
-  close(self, { has_last_steps = false })
+  close(self, { is_destroyed = true })
 end
 
 function Cluster:__close(why)
@@ -169,7 +197,7 @@ function Cluster:node(id)
     or mistake.raise("c:node: expected the id or the number of a node, got " .. tostring(id))
 end
 
---- Returns a list of all nodes, sorted by number.
+--- Returns a list of all nodes, sorted by number. The list includes the nodes that have left or have not joined.
 -- @verb c:nodes()
 function Cluster:nodes()
   return table.move(self.list, 1, #self.list, 1, {})
@@ -260,11 +288,11 @@ function Cluster:log_leader()
   self.log("%s leads in term %d", leader.id, term)
 end
 
---- Returns a list of all running nodes except the leader.
+--- Returns a list of all running members except the leader.
 -- @verb c:followers()
 function Cluster:followers()
   local leader <const>, rest = self:leader(), {}
-  for _, member in ipairs(self.list) do
+  for _, member in ipairs(self:member_nodes(leader)) do
     if member ~= leader and member:state() == "up" then rest[#rest + 1] = member end
   end
   return rest
@@ -272,21 +300,23 @@ end
 
 -- ---- waiting ----
 
+--- Fails the scenario if a node has ended by itself, unless the scenario expects that.
+function Cluster:check_deaths()
+  for _, member in ipairs(self.list) do member:check_alive() end
+end
+
 -- Waits until a condition holds. Fails the scenario after a timeout, or if a node ends by itself. `failure_text`
 -- returns the error message for a timeout.
 function Cluster:await(within, failure_text, condition)
   local ms <const> = texts.ms(within) + self.slack_ms
   local function check()
-    for _, member in ipairs(self.list) do
-      local state, why = self.world:state(member.id)
-      if state == "dead" and not member.may_die then fail("%s ended by itself: %s", member.id, why) end
-    end
+    self:check_deaths()
     return condition()
   end
   return self.world:wait_until(check, ms) or fail("%s within %s", failure_text(), within)
 end
 
---- Waits until there is a leader, and a majority of the members are in the leader's term.
+--- Waits until there is a leader, and a majority of the voters are in the leader's term.
 -- @verb c:wait_leader{among=, within="10s"}
 -- @tparam[opt] table options among (a list of nodes, one of which must lead), within
 -- @return the leader
@@ -296,14 +326,14 @@ function Cluster:wait_leader(options)
   local function has_leader()
     local leader, term = self:leader()
     if not leader or not is_among(leader, options.among) then return false end
-    local followers, members = 0, 0
-    for _, member in ipairs(self.list) do
-      local status <const> = member.is_member and member:status()
+    local followers, voters = 0, 0
+    for _, member in ipairs(self:member_nodes(leader)) do
+      local status <const> = member.is_voter and member:status()
       if status and status.term == term then followers = followers + 1 end
-      if member.is_member then members = members + 1 end
+      if member.is_voter then voters = voters + 1 end
     end
     found = leader
-    return followers > members // 2
+    return followers > voters // 2
   end
   self:await(options.within or LEADER_WITHIN, function() return "no leader (" .. describe(self) .. ")" end,
     has_leader)
@@ -317,11 +347,13 @@ function Cluster:wait_ready(options)
   self:await(options and options.within or LEADER_WITHIN,
     function() return "not every node is ready (" .. describe(self) .. ")" end,
     function()
-      for _, member in ipairs(self.list) do
-        local counts <const> = member.is_member and self.world:state(member.id) ~= "down"
-        if counts and not self.world:ready(member.id) then return false end
+      local is_any_ready = false
+      for _, member in ipairs(self:member_nodes()) do
+        local is_running <const> = self.world:state(member.id) ~= "down"
+        if is_running and not self.world:ready(member.id) then return false end
+        is_any_ready = is_any_ready or is_running
       end
-      return true
+      return is_any_ready
     end)
 end
 
@@ -336,7 +368,7 @@ end
 --- Waits until nodes have applied a log index.
 -- @verb c:wait_applied{index=, on=, within="30s"}
 -- @tparam table options index (default: the highest index that any node has applied at the time of the call), on (a
--- list of nodes; default: all running nodes), within
+-- list of nodes; default: all running members), within
 function Cluster:wait_applied(options)
   options = options or {}
   local index = options.index or 0
@@ -346,16 +378,20 @@ function Cluster:wait_applied(options)
   self:await(options.within or CONVERGED_WITHIN,
     function() return ("index %d is not applied (%s)"):format(index, describe(self)) end,
     function()
-      for _, member in ipairs(options.on or self.list) do
-        local status <const> = member:status()
-        if member:state() == "up" and (not status or status.last_applied < index) then return false end
+      local members <const>, has_any = self:member_nodes(), false
+      for _, member in ipairs(options.on or members) do
+        if member.is_member and (options.on or member:state() == "up") then
+          local status <const> = member:status()
+          if not status or status.last_applied < index then return false end
+          has_any = true
+        end
       end
-      return true
+      return has_any
     end)
 end
 
-local function have_applied(self, term, index)
-  for _, member in ipairs(self.list) do
+local function have_applied(self, leader, term, index)
+  for _, member in ipairs(self:member_nodes(leader)) do
     local status <const> = member:status()
     local there <const> = status and status.term == term and status.last_applied >= index
     if member:state() == "up" and not there then return false end
@@ -363,7 +399,7 @@ local function have_applied(self, term, index)
   return true
 end
 
---- Waits until there is a leader, and all running nodes have applied the leader's log.
+--- Waits until there is a leader, and all running members have applied the leader's log.
 -- @verb c:wait_converged{within="30s"}
 function Cluster:wait_converged(options)
   local within <const> = options and options.within or CONVERGED_WITHIN
@@ -373,7 +409,7 @@ function Cluster:wait_converged(options)
       local leader, now = self:leader()
       local status <const> = leader and now ~= term and leader:status()
       if status then term, index = now, status.last_index end
-      return leader ~= nil and now == term and have_applied(self, term, index)
+      return leader ~= nil and now == term and have_applied(self, leader, term, index)
     end)
   self.log("all running nodes have applied index %d", index)
 end

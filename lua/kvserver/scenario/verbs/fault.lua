@@ -17,7 +17,6 @@
 --
 -- `pass` adds `fault` (the kind), `status` (of the node's response), and `lease_ms` and `lease_ms_after` (how long the
 -- sender's leases can last, before and after the request).
-local execution = require "kvserver.scenario.run.execution"
 local http = require "kvserver.http"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
 local kinds = require "kvserver.scenario.program.fault_kinds"
@@ -74,13 +73,6 @@ function M.of(cluster)
     observers = {}, -- functions that get each request with its response, until they return true
     writes_count = 0, answered_at = 0,
   }, Faults)
-  cluster:at_end(function()
-    for _, fault in ipairs(self.list) do
-      if not fault.text and not fault.is_stopped then
-        execution.undecided(("the fault %s never happened; matching requests: %d"):format(describe(fault), fault.seen))
-      end
-    end
-  end)
   cluster.faults = self
   return self
 end
@@ -323,6 +315,10 @@ function M.new(cluster, spec)
   for name, value in pairs(spec) do self[name] = value or self[name] end
   self.method, self.sender = spec.method and spec.method:upper(), sender
   table.insert(M.of(cluster).list, self)
+  cluster:add_doubt(function()
+    return not self.text and not self.is_stopped
+      and ("the fault %s never happened; matching requests: %d"):format(describe(self), self.seen)
+  end)
   return self
 end
 

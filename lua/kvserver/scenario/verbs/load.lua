@@ -7,6 +7,7 @@ local sim = require "kvserver.sim"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
 local verbs = require "kvserver.scenario.verbs.signatures"
+local watches = require "kvserver.check.watches"
 
 local M = {}
 
@@ -186,15 +187,31 @@ function act.lock(self)
 end
 
 -- Records the changes of the load's keys in the history. If the cluster no longer has the next changes, begins a new
--- watch.
-local function watch(load)
+-- watch. After load:stop, continues until it has the last write, so that check.watches can notice a watcher that hangs.
+local function watch(load, state)
   local watcher <const> = client.new(load.cluster)
-  while true do
+  while state.position < state.goal do
     local changes <const> = watcher:watch(load.prefix)
     if changes then
       local events <const> = {}
       table.insert(load.history.watches, { prefix = load.prefix, after = changes.after, events = events })
-      for event in changes do events[#events + 1] = event end
+      state.position = changes.after
+      while state.position < state.goal do
+        local event <const> = changes()
+        if not event then break end
+        events[#events + 1], state.position = event, event.index
+      end
+    end
+  end
+end
+
+-- Returns why the load has not tested what it was asked to.
+local function doubt(self)
+  if not self.workers[1] then return not self.watchers[1] and "the load has no clients" end
+  if self.operations == 0 then return "the load has completed no operation; let it run, for example with kv.sleep" end
+  for _, choice in ipairs(self.choices) do
+    if choice.run and self.done[choice.name] == 0 then
+      return ("the load has never completed its operation %s"):format(choice.name)
     end
   end
 end
@@ -216,7 +233,8 @@ local function work(self, number)
   end
 end
 
---- Starts clients that read and write random keys until load:stop. Each client sends one request at a time.
+--- Starts clients that read and write random keys until load:stop. Each client sends one request at a time. The
+-- scenario is undecided if the load completes no operation, or never one of your own operations.
 -- @verb c:load{clients=8, keys=16, mix={put=5, get=3, cas=2}, async=0, watchers=0, read=, retry=, think="10ms"}
 -- @tparam table cluster
 -- @tparam[opt] table options the options below, and the options `read`, `retry` and `timeout` of c:client
@@ -248,7 +266,12 @@ function M.start(cluster, options)
     }, Worker)
     self.workers[i] = cluster.world:spawn(work, worker, i)
   end
-  for i = 1, options.watchers or 0 do self.watchers[i] = cluster.world:spawn(watch, self) end
+  for i = 1, options.watchers or 0 do
+    local state <const> = { prefix = self.prefix, position = 0, goal = math.huge }
+    self.watchers[i], state.task = state, cluster.world:spawn(watch, self, state)
+    table.insert(self.history.watchers, state)
+  end
+  cluster:add_doubt(function() return doubt(self) end)
   cluster.log("%d clients begin to read and write %d keys", #self.workers, self.keys)
   return self
 end
@@ -261,7 +284,10 @@ function Load:stop()
   for i, worker in ipairs(self.workers) do
     if self.threads[i] ~= coroutine.running() then worker:join() end -- an operation can stop its own load
   end
-  for _, watcher in ipairs(self.watchers) do watcher:cancel() end
+  for _, watcher in ipairs(self.watchers) do
+    watcher.goal = watches.last_index(self.history, self.prefix)
+    if watcher.position >= watcher.goal then watcher.task:cancel() end
+  end
   local counts <const> = self.history:counts()
   self.cluster.log("the clients stop after %d operations: %d answered, %d not applied, %d with an unknown outcome",
     #self.history, counts.ok, counts.fail, counts.unknown)

@@ -5,7 +5,8 @@
 --
 -- The modules `basic` and `mixed` in nemesis/ have a function for each name, in their tables `faults`. Its first
 -- argument is the nemesis, with two more fields: `random` returns the random numbers of this fault, and `describe`
--- takes the comment that the fault gets in a shrunk scenario. The function causes the fault, and returns:
+-- takes the comment that the fault gets in a shrunk scenario. A fault counts only if it calls `describe`. The function
+-- causes the fault, and returns:
 --   * a function that ends the fault; or nil if the fault is not possible at the moment, or ends by itself
 --   * the affected node, if the fault makes a node unavailable
 local basic = require "kvserver.scenario.verbs.nemesis.basic"
@@ -36,6 +37,11 @@ end
 
 local NAMES <const> = { "kill", "partition", "pause", "disk", "mixed" }
 local NEEDS <const> = { pause = "pause", partition = "net.cut", disk = "disk.slow", mixed = "clock" }
+local NO_MAJORITY <const> = "without one more node, the voters would have no majority"
+-- Why a fault was impossible, although the nemesis had not disturbed any node.
+local OBSTACLES <const> = {
+  kill = NO_MAJORITY, pause = NO_MAJORITY, disk = NO_MAJORITY, partition = "the cluster has only one member",
+}
 local KIND_OF <const> = {}
 for kind, names in pairs(basic.KINDS) do
   for _, name in ipairs(names) do KIND_OF[name] = kind end
@@ -56,6 +62,7 @@ local function series(self, kind, options, random)
   for _, name in ipairs(options.kinds or basic.KINDS[kind]) do
     if kind ~= "disk" or self.cluster:can("disk." .. name) then list[#list + 1] = name end
   end
+  if #list == 0 then self.obstacles[kind] = "its option kinds is empty" end
   return function()
     if #list == 0 then return nil end
     local fault <const> = {
@@ -126,11 +133,15 @@ local function strike(nemesis, fault)
   local options <const> = nemesis.spec[kind]
   if not kind then nemesis.cluster:need(NEEDS.mixed) end
   local self <const> = setmetatable({ random = sim.prng(fault.seed) }, { __index = nemesis })
-  self.describe = plans.begin_fault(self.cluster, fault)
-  if not options then count(self, fault.name) end
+  local describe <const>, has_happened = plans.begin_fault(self.cluster, fault), false
+  function self.describe(...)
+    has_happened = true
+    count(self, options and kind or fault.name)
+    describe(...)
+  end
   local undo, node = faults[fault.name](self, options or {})
+  if options and not has_happened and not next(self.disturbed) then self.obstacles[kind] = OBSTACLES[kind] end
   if not undo then return end
-  if options then count(self, kind) end
   shared.wait(self, fault.lasts or 0)
   undo()
   if node then self.disturbed[node] = nil end
@@ -147,8 +158,26 @@ local function work(self, next_fault)
   end
 end
 
---- Causes random faults until nemesis:stop. Kills, pauses and disk faults affect only a minority of the nodes at a
--- time. Partitions can separate any nodes.
+-- Returns why the nemesis has not tested what it was asked to, and whether that depends on the seed. A kind that was
+-- possible may be missing, as long as there were other faults.
+local function doubt(self)
+  if self.is_judged then return nil end
+  self.is_judged = true
+  local ms <const> = self.cluster.world:now() - self.from
+  for _, kind in ipairs(NAMES) do
+    local options <const> = kind ~= "mixed" and not self.counts[kind] and self.spec[kind]
+    local why <const> = options and (self.obstacles[kind] or ms <= texts.ms(options.every, EVERY) / 2
+      and ("it ran for only %s, and `every` is %s"):format(texts.duration(ms), options.every or EVERY))
+    if why then return ("the nemesis could not cause the fault %s: %s"):format(kind, why) end
+  end
+  if next(self.counts) then return nil end
+  if not next(self.spec) then return "the nemesis has no kind of fault that this world supports" end
+  return ("the nemesis has caused no fault in %s"):format(texts.duration(ms)), true
+end
+
+--- Causes random faults until nemesis:stop. Kills, pauses and disk faults affect only a minority of the voters at a
+-- time. Partitions can separate any members. The scenario is undecided if there is no fault at all, or if one kind is
+-- impossible with these members or in this time.
 -- @verb c:nemesis{kill={every="2s", lasts="1s", keep=}, partition={kinds=}, pause={}, disk={kinds=, by=}, mixed={}}
 -- @tparam table cluster
 -- @tparam table spec the kinds of faults, each with a table of options
@@ -167,8 +196,9 @@ function M.start(cluster, spec)
   cluster.nemeses_count = (cluster.nemeses_count or 0) + 1
   local self = setmetatable({
     cluster = cluster, number = cluster.nemeses_count, spec = {}, disturbed = {}, counts = {}, tasks = {},
-    sleepers = {},
+    sleepers = {}, obstacles = {}, from = cluster.world:now(),
   }, Nemesis)
+  cluster:add_doubt(function() return doubt(self) end)
   for _, kind in ipairs(NAMES) do
     local can <const> = not NEEDS[kind] or cluster:can(NEEDS[kind])
     if spec[kind] and not can then cluster.log("this world does not support the fault %s", kind) end
@@ -188,6 +218,7 @@ end
 -- @verb nemesis:stop()
 function Nemesis:stop()
   self.stopped = true
+  if self.cluster.run then self.cluster.run:consider(function() return doubt(self) end) end
   for sleeper in pairs(self.sleepers) do sleeper:cancel() end
   local joined = 0
   while joined < #self.tasks do -- the list can grow, because a task can start other tasks
@@ -197,19 +228,23 @@ function Nemesis:stop()
   if self.is_mixed then mixed.finish(self) end
   local parts = {}
   for name, times in pairs(self.counts) do parts[#parts + 1] = ("%s: %d"):format(name, times) end
+  for kind in pairs(self.spec) do
+    if kind ~= "mixed" and not self.counts[kind] then parts[#parts + 1] = kind .. ": 0" end
+  end
   table.sort(parts)
   self.cluster.log("all faults have ended (%s)", table.concat(parts, ", "))
 end
 
---- Ends all faults, starts all nodes that are down, and waits as c:wait_converged does.
+--- Ends all faults, starts all members that are down, and waits as c:wait_converged does.
 -- @verb c:calm{within="30s"}
 function M.calm(cluster, options)
   cluster.net:heal()
   for _, node in ipairs(cluster:nodes()) do
     node.disk:restore()
+    if node.clock.is_off then node.clock:rate(1) end
     if node:state() == "paused" then node:resume() end
-    if node:state() == "down" then node:start() end
   end
+  cluster:start { wait = false }
   cluster:wait_converged { within = options and options.within or CALM_WITHIN }
 end
 

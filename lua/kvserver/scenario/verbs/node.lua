@@ -2,6 +2,7 @@
 -- kvserver.world.faults.
 local failure = require "kvserver.world.failure"
 local signature = require "kvserver.base.signature"
+local traffic = require "kvserver.scenario.history.traffic"
 local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
@@ -33,6 +34,20 @@ function Node:state()
   return self.world:state(self.id)
 end
 
+--- Fails the scenario if the node has ended by itself, unless the scenario expects that.
+function Node:check_alive()
+  local state <const>, why = self.world:state(self.id)
+  if state == "dead" and not self.may_die then
+    failure.raise { failed = ("%s ended by itself: %s"):format(self.id, why) }
+  end
+end
+
+--- Does the same before a verb would hide the end of a real node. A simulated node ends only because of an injected
+-- fault.
+function Node:check_crash()
+  if not self.world.virtual then self:check_alive() end
+end
+
 --- Starts the node and waits until it accepts requests. If the node does not start, the scenario fails.
 -- @verb n:start()
 function Node:start()
@@ -45,7 +60,13 @@ end
 -- @treturn boolean whether the node has started and accepts requests
 -- @treturn ?string the error message
 function Node:try_start()
-  self.may_die = nil
+  local state <const> = self:state()
+  if state == "up" or state == "paused" then
+    self.cluster.log("%s does not start again, because it is %s", self.id, state)
+    return true
+  end
+  self:check_crash()
+  self.may_die, self.is_spare, self.cluster.has_started = nil, false, true
   local ok, why = self.world:start(self.id)
   self.cluster.log(ok and "%s starts" or "%s refuses to start: %s", self.id, why)
   return ok, why
@@ -100,7 +121,7 @@ function Node:join(options)
     if not now then return { op = "add", role = role } end
     return now ~= role and (now == "reader" or role == "reader") and { op = "update", role = role }
   end)
-  self.is_member = true
+  self.is_member, self.is_voter = true, role == "voter"
   if is_new then self.cluster.log("%s has joined as a %s", self.id, role) end
 end
 
@@ -110,7 +131,7 @@ function Node:leave(options)
   change_members(self, options and options.within, "left", function(members)
     return members[self.id] and { op = "remove" } or nil
   end)
-  self.is_member = false
+  self.is_member, self.is_voter, self.is_spare = false, false, true
   self.cluster.log("%s has left", self.id)
   if self:state() ~= "down" then self:stop() end
 end
@@ -124,7 +145,8 @@ function Node:status()
   return self.world:status(self.id)
 end
 
---- Sends an HTTP request to the node, and returns the response.
+--- Sends an HTTP request to the node, and returns the response. A request that reads or writes keys, in any API, enters
+-- the history.
 -- @verb n:http(method, path, options)
 -- @tparam string method
 -- @tparam string path the path with the query
@@ -132,7 +154,16 @@ end
 -- @treturn ?table status, headers, body; or nil, an error kind and a message
 function Node:http(method, path, options)
   self.cluster:need "http"
-  return self.world:http(self.id, method, path, options)
+  local headers <const>, body <const> = {}, options and options.body
+  for name, value in pairs(options and options.headers or {}) do headers[tostring(name):lower()] = tostring(value) end
+  local entry <const> = traffic.of(self.cluster):begin {
+    client = "n:http", node = self.id, method = method, target = path, headers = headers,
+    body = body and tostring(body), only_keys = true,
+  }
+  local response <const>, kind, text = self.world:http(self.id, method, path, options)
+  if entry then entry:finish(response or kind) end
+  if response then return response end
+  return nil, kind, text
 end
 
 --- Returns the lines of the node's log that match a Lua pattern (not in inproc).

@@ -32,6 +32,7 @@
  *   world:copy_on_write(n)       makes the disk need free space for every write, like ZFS. The node must be down
  *   world:fail_disk(n [, {call = "write", after = 0, once = false, status = "io"}])
  *                                makes calls of the disk fail. Without `call`, calls of any kind fail
+ *   world:repair_disk(n)         takes this fault back, unless a call has already failed
  *   world:disk_calls(n [, call]) -> the number of disk calls so far: all, or those of one kind, such as "write"
  *   world:files(n)               -> {["wal/..."] = bytes, ...}
  *   world:flip(n [, pattern])    flips a random bit in a file whose name matches the Lua pattern. The node must be
@@ -49,6 +50,7 @@
  *   world:net({...}, from, to)                                                                in one direction
  *   world:drop_next(from, to [, type])   drops the next message
  *   world:delay_next(from, to, ms [, type])   delays the next message
+ *   world:pending(from, to [, type]) -> the drops that are left, whether a delay is left
  *   world:hold(from, to [, type])        holds messages back until world:release([from, to]) or world:heal()
  *                                        `type` is "append", "vote_reply", ..., as in a trace; by default any type */
 #include <lauxlib.h>
@@ -207,6 +209,11 @@ static int world_fail_disk(lua_State *L) {
     read_fault(L, 3, &fault);
   }
   return push_happened(L, sim_world_fail_disk(world, node, &fault));
+}
+
+static int world_repair_disk(lua_State *L) {
+  sim_world_repair_disk(lua_sim_check(L), lua_sim_check_node(L, 2));
+  return 0;
 }
 
 static int world_cut_start(lua_State *L) {
@@ -384,6 +391,14 @@ static int world_delay_next(lua_State *L) {
   return 0;
 }
 
+static int world_pending(lua_State *L) {
+  uint8_t from = lua_sim_check_node(L, 2), to = lua_sim_check_node(L, 3);
+  bool is_delayed;
+  lua_pushinteger(L, sim_world_pending(lua_sim_check(L), from, to, opt_message_type(L, 4), &is_delayed));
+  lua_pushboolean(L, is_delayed);
+  return 2;
+}
+
 static int world_hold(lua_State *L) {
   uint8_t from = lua_sim_check_node(L, 2), to = lua_sim_check_node(L, 3);
   sim_world_hold(lua_sim_check(L), from, to, opt_message_type(L, 4));
@@ -434,6 +449,7 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"slow_disk", world_slow_disk},
                                      {"sync_latency", world_sync_latency},
                                      {"fail_disk", world_fail_disk},
+                                     {"repair_disk", world_repair_disk},
                                      {"set_free_space", world_set_free_space},
                                      {"copy_on_write", world_copy_on_write},
                                      {"disk_calls", world_disk_calls},
@@ -443,6 +459,7 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"heal", world_heal},
                                      {"drop_next", world_drop_next},
                                      {"delay_next", world_delay_next},
+                                     {"pending", world_pending},
                                      {"hold", world_hold},
                                      {"release", world_release},
                                      {"link_down", world_link_down},

@@ -2,6 +2,7 @@
 local shared = require "kvserver.scenario.verbs.nemesis.shared"
 
 local claim <const>, draw_any <const>, ids <const> = shared.claim, shared.draw_any, shared.ids
+local others <const> = shared.others
 
 local M = {}
 
@@ -20,7 +21,9 @@ function faults.kill(self, options)
   if not node then return nil end
   self.describe(options.keep and "%s is killed" or "%s loses power", node.id)
   node:kill { lose_unsynced = not options.keep and self.cluster:can "lose_unsynced" }
-  return function() node:start() end, node
+  return function()
+    if not node.is_spare then node:start() end -- the scenario can remove a node that is down
+  end, node
 end
 
 function faults.pause(self)
@@ -37,20 +40,24 @@ end
 
 function faults.isolate(self)
   local node <const> = draw_any(self)
+  if not others(self, node)[1] then return nil end
   self.describe("%s is separated from the others", node.id)
-  self.cluster.net:isolate(node)
+  self.cluster.net:partition { { node }, others(self, node) }
   return heal(self)
 end
 
 function faults.oneway(self)
   local node <const> = draw_any(self)
+  local rest <const> = others(self, node)
+  if not rest[1] then return nil end
   self.describe("%s receives no messages", node.id)
-  for _, other in ipairs(self.cluster:others(node)) do self.cluster.net:oneway(other, node) end
+  for _, other in ipairs(rest) do self.cluster.net:oneway(other, node) end
   return heal(self)
 end
 
 function faults.halves(self)
-  local nodes, groups = self.cluster:nodes(), { {}, {} }
+  local nodes, groups = shared.nodes(self), { {}, {} }
+  if not nodes[2] then return nil end
   for i = #nodes, 2, -1 do
     local j <const> = self.random(i)
     nodes[i], nodes[j] = nodes[j], nodes[i]
@@ -63,8 +70,10 @@ end
 
 function faults.flaky(self)
   local node <const> = draw_any(self)
+  local rest <const> = others(self, node)
+  if not rest[1] then return nil end
   self.describe("messages from %s are slow, and some are lost", node.id)
-  for _, other in ipairs(self.cluster:others(node)) do
+  for _, other in ipairs(rest) do
     self.cluster.net:link(node, other, { delay = "5ms", jitter = "20ms", drop = 0.2 })
   end
   return heal(self)

@@ -3,6 +3,7 @@ local shared = require "kvserver.scenario.verbs.nemesis.shared"
 
 local claim <const>, draw <const>, draw_any <const> = shared.claim, shared.draw, shared.draw_any
 local ids <const>, wait <const> = shared.ids, shared.wait
+local nodes_of <const>, others <const> = shared.nodes, shared.others
 
 local M = {}
 
@@ -40,8 +41,17 @@ local function set_net(self, net, from, to)
   self.sim:net(self.has_connections and M.over_connections(net) or net, from and from.number, to and to.number)
 end
 
+-- Describes a fault that no verb prints.
+local function tell(self, text, ...)
+  self.describe(text, ...)
+  self.cluster.log(text, ...)
+end
+
 local function reset_net(self)
-  return function() set_net(self, self.net) end
+  return function()
+    set_net(self, self.net)
+    self.cluster.log "all links have their usual speed again"
+  end
 end
 
 local function later(self, ms, f)
@@ -92,7 +102,7 @@ end
 
 function faults.power_cut(self)
   self.describe "all nodes crash and start again"
-  for _, node in ipairs(self.cluster:nodes()) do
+  for _, node in ipairs(nodes_of(self)) do
     if crash(self, node) then later(self, self.random(10, 1500), function() restart(self, node) end) end
   end
 end
@@ -102,7 +112,7 @@ function faults.wipe(self)
   if not node then return nil end
   self.describe("%s crashes, and loses its disk if the others have the data", node.id)
   crash(self, node)
-  self.sim:wipe(node.number) -- does nothing if too few other nodes have data
+  if self.sim:wipe(node.number) then self.cluster.log("the data of %s is deleted", node.id) end
   return function() restart(self, node) end, node
 end
 
@@ -113,7 +123,8 @@ function faults.old_copy(self)
   if not node then return nil end
   self.describe("%s crashes, and may start with an old copy of its disk", node.id)
   crash(self, node)
-  self.sim:use_copy(node.number) -- does nothing if the other nodes would be unable to detect the old copy
+  -- The simulator refuses if the other nodes would be unable to detect the old copy.
+  if self.sim:use_copy(node.number) then self.cluster.log("%s gets an old copy of its disk", node.id) end
   restart(self, node)
   return function()
     if not self.sim:status(node.number).on_copy then return end
@@ -125,7 +136,7 @@ end
 
 -- Asks the leader to add, change or remove a member.
 function faults.change_members(self)
-  local leader <const>, node <const> = self.cluster:leader(), draw(self, self.cluster:nodes())
+  local leader <const>, node <const> = self.cluster:leader(), draw(self, nodes_of(self))
   if not leader then return end
   local role <const> = self.sim:membership(node.number)
   local request = { op = "add", node = node.id, role = self.random(4) == 1 and "reader" or "voter" }
@@ -134,7 +145,7 @@ function faults.change_members(self)
   elseif role then
     request.op, request.role = "update", role == "reader" and "voter" or "reader"
   end
-  self.describe("%s is asked to %s %s%s", leader.id, request.op, node.id,
+  tell(self, "%s is asked to %s %s%s", leader.id, request.op, node.id,
     request.op == "remove" and "" or " as a " .. request.role)
   local ms <const>, world <const> = self.random(500, 2000), self.cluster.world
   -- After a timeout, the leader may still make the change within another `ms` milliseconds, because the leader's clock
@@ -148,30 +159,35 @@ function faults.bit_rot(self)
   if not node then return nil end
   self.describe("%s crashes, and one of its files may be damaged", node.id)
   crash(self, node)
-  self.sim:rot(node.number)
+  if self.sim:rot(node.number) then self.cluster.log("a file of %s is damaged", node.id) end
   return function() restart(self, node) end, node
 end
 
 function faults.oneway_link(self)
   local from <const> = draw_any(self)
-  local to <const> = draw(self, self.cluster:others(from))
+  local to <const> = draw(self, others(self, from))
+  if not to then return nil end
   self.describe("%s receives no messages from %s", to.id, from.id)
   self.cluster.net:oneway(from, to)
-  return function() self.cluster.world:reconnect(from.id, to.id) end
+  return function() self.cluster.net:reconnect(from, to) end
 end
 
 function faults.link_down(self)
   local node <const> = draw_any(self)
-  local other <const> = draw(self, self.cluster:others(node))
-  self.describe("the connection between %s and %s breaks", node.id, other.id)
+  local other <const> = draw(self, others(self, node))
+  if not other then return end
+  tell(self, "the connection between %s and %s breaks", node.id, other.id)
   self.sim:link_down(node.number, other.number)
 end
 
 function faults.slow_disk(self)
   local node <const> = draw_any(self)
-  self.describe("the disk of %s is slow", node.id)
+  tell(self, "the disk of %s is slow", node.id)
   self.sim:slow_disk(node.number, self.random(5, 400))
-  return function() self.sim:slow_disk(node.number, 0) end
+  return function()
+    self.sim:slow_disk(node.number, 0)
+    self.cluster.log("the disk of %s is fast again", node.id)
+  end
 end
 
 local FAILING_CALLS <const> = { "sync", "write", "sync_directory", "rename", "read" }
@@ -181,7 +197,7 @@ local FAILING_CALLS <const> = { "sync", "write", "sync_directory", "rename", "re
 function faults.fail_disk(self)
   local node <const> = claim(self)
   if not node then return nil end
-  self.describe("the disk of %s fails", node.id)
+  tell(self, "the disk of %s fails", node.id)
   self.sim:fail_disk(node.number, {
     after = self.random(0, 20), call = FAILING_CALLS[self.random(#FAILING_CALLS + 3)], once = self.random(3) == 1,
   })
@@ -191,21 +207,22 @@ end
 -- Leaves little or no free space on the disk of one node, or of all nodes. Some of these faults last up to 15 s,
 -- because a leader refuses writes only after its disk has been full for some time.
 function faults.full_disk(self)
-  local nodes = self.random(3) == 1 and self.cluster:nodes() or { draw_any(self) }
+  local nodes = self.random(3) == 1 and nodes_of(self) or { draw_any(self) }
   local is_small <const> = self.random(3) == 1
-  self.describe("little or no disk space is left on %s", ids(nodes))
+  tell(self, "little or no disk space is left on %s", ids(nodes))
   for _, node in ipairs(nodes) do
     local bytes <const> = is_small and self.random(50000, 500000) or self.random(0, 3) * self.random(50000)
     self.sim:set_free_space(node.number, bytes)
     later(self, self.random(300, (is_small or #nodes > 1) and 15000 or 5000), function()
       self.sim:set_free_space(node.number)
+      self.cluster.log("the disk of %s has space again", node.id)
       restart(self, node) -- the full disk may have kept the node from starting
     end)
   end
 end
 
 function faults.clock_rate(self)
-  local node <const>, rate <const> = draw(self, self.cluster:nodes()), 0.5 + 1.5 * self.random()
+  local node <const>, rate <const> = draw(self, nodes_of(self)), 0.5 + 1.5 * self.random()
   self.describe("the clock of %s runs at %.2f times the normal speed", node.id, rate)
   node.clock:rate(rate)
 end
@@ -213,13 +230,14 @@ end
 function faults.transfer(self)
   local leader <const> = self.cluster:leader()
   if not leader then return end
-  local to <const> = draw(self, self.cluster:others(leader))
+  local to <const> = draw(self, others(self, leader))
+  if not to then return end
   self.describe("%s transfers its leadership to %s", leader.id, to.id)
   leader:transfer(to)
 end
 
 function faults.storm(self)
-  self.describe "all links are slow and unreliable"
+  tell(self, "all links are slow and unreliable")
   set_net(self, {
     delay_us = self.random(100, 20000), jitter_us = self.random(100, 60000), loss = 0.3 * self.random(),
     duplicate = 0.3 * self.random(), reorder = self.random(), tail = 0.1 * self.random(),
@@ -236,8 +254,9 @@ end
 
 function faults.late_link(self)
   local from <const> = draw_any(self)
-  local to <const> = draw(self, self.cluster:others(from))
-  self.describe("messages from %s to %s are up to 3 s late", from.id, to.id)
+  local to <const> = draw(self, others(self, from))
+  if not to then return nil end
+  tell(self, "messages from %s to %s are up to 3 s late", from.id, to.id)
   delay_link(self, from, to)
   return reset_net(self)
 end
@@ -252,7 +271,7 @@ function faults.slow_leader(self)
   if not leader then return nil end
   self.describe("the leader %s has a slow clock, and its messages are lost", leader.id)
   leader.clock:rate(0.5)
-  for _, node in ipairs(self.cluster:others(leader)) do
+  for _, node in ipairs(others(self, leader)) do
     local is_slow <const> = self.random(2) == 1
     node.clock:rate(1.5 + 0.5 * self.random())
     if is_slow then self.sim:slow_disk(node.number, self.random(100, 900)) end
@@ -262,7 +281,7 @@ function faults.slow_leader(self)
   end
   return function()
     self.cluster.net:heal()
-    for _, node in ipairs(self.cluster:nodes()) do
+    for _, node in ipairs(nodes_of(self)) do
       self.sim:slow_disk(node.number, 0)
       node.clock:rate(0.5 + 1.5 * self.random())
     end
@@ -277,10 +296,11 @@ end
 function faults.relapse(self)
   local old <const> = self.cluster:leader()
   if not old then return nil end
-  local follower <const>, world <const> = draw(self, self.cluster:others(old)), self.cluster.world
-  self.describe("%s loses and regains the leadership; replies of %s are late", old.id, follower.id)
+  local follower <const>, world <const> = draw(self, others(self, old)), self.cluster.world
+  if not follower then return nil end
+  tell(self, "%s loses and regains the leadership; replies of %s are late", old.id, follower.id)
   delay_link(self, follower, old)
-  self.cluster.net:partition { { old, follower }, self.cluster:others(old, follower) }
+  self.cluster.net:partition { { old, follower }, others(self, old, follower) }
   local deadline <const>, has_joined = world:now() + self.random(2000, 4000), false
   while not self.stopped and world:now() < deadline do
     local leader <const> = self.cluster:leader()
@@ -296,7 +316,7 @@ function faults.relapse(self)
     wait(self, self.random(20, 150))
   end
   self.cluster.net:heal()
-  set_net(self, self.net)
+  reset_net(self)()
 end
 
 -- For up to 4 s, kills every new leader soon after its election, and restarts the node after a short time.
@@ -322,7 +342,7 @@ end
 local function repair(self)
   self.cluster.net:heal()
   self.sim:net {}
-  for _, node in ipairs(self.cluster:nodes()) do
+  for _, node in ipairs(nodes_of(self)) do
     self.sim:set_free_space(node.number)
     self.sim:slow_disk(node.number, 0)
     self.sim:resume(node.number)
@@ -336,10 +356,10 @@ end
 local function make_all_voters(self)
   local cluster <const>, voters = self.cluster, 0
   if cluster.world.config.command_level then -- upgrades all nodes, because new members must have the current version
-    for _, node in ipairs(cluster:nodes()) do node:restart() end
+    for _, node in ipairs(nodes_of(self)) do node:restart() end
   end
-  while voters < #cluster:nodes() do
-    for _, node in ipairs(cluster:nodes()) do node:join() end
+  while voters < #nodes_of(self) do
+    for _, node in ipairs(nodes_of(self)) do node:join() end
     cluster.world:sleep(CHANGE_MS)
     voters = 0
     for _, role in pairs(cluster:members()) do voters = voters + (role == "voter" and 1 or 0) end

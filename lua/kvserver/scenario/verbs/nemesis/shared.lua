@@ -19,22 +19,46 @@ local function draw_leader(self)
   return self.random(3) == 1 and self.cluster:leader() or nil
 end
 
---- Returns a random node, which is more often the leader than any other node.
-function M.draw_any(self)
-  return draw_node(self, self.cluster:nodes(), draw_leader(self))
+--- Returns the nodes that faults can hit: the members. `mixed` changes the members itself, so it hits each node that
+-- the scenario has started and not removed.
+-- @tparam table self
+-- @treturn {node,...}
+function M.nodes(self)
+  if not self.is_mixed then return self.cluster:member_nodes() end
+  local nodes <const> = {}
+  for _, node in ipairs(self.cluster:nodes()) do nodes[#nodes + 1] = not node.is_spare and node or nil end
+  return nodes
 end
 
---- Chooses a node for a fault, and marks the node as disturbed. Returns nil if the undisturbed nodes would no longer be
--- a majority. With the faults of `mixed`, this rule is ignored with a probability of 1/8.
+--- Returns M.nodes without one or two of them.
+-- @tparam table self
+-- @treturn {node,...}
+function M.others(self, one, another)
+  local rest <const> = {}
+  for _, node in ipairs(M.nodes(self)) do rest[#rest + 1] = node ~= one and node ~= another and node or nil end
+  return rest
+end
+
+--- Returns a random node, which is more often the leader than any other node.
+function M.draw_any(self)
+  return draw_node(self, M.nodes(self), draw_leader(self))
+end
+
+--- Chooses a node for a fault, and marks the node as disturbed. A voter is chosen only if the undisturbed voters are
+-- still a majority without it; with the faults of `mixed`, this rule is ignored with a probability of 1/8. Returns nil
+-- if there is no such node.
 function M.claim(self)
-  local leader <const> = draw_leader(self) -- can yield, so it must run before the node states are read
-  local nodes <const>, healthy = self.cluster:nodes(), {}
+  local leader <const>, nodes <const> = draw_leader(self), M.nodes(self) -- can yield, so the states are read afterwards
+  local healthy <const>, without_vote <const>, voters = {}, {}, 0
   for _, node in ipairs(nodes) do
-    if node:state() == "up" and not self.disturbed[node] then healthy[#healthy + 1] = node end
+    local votes <const> = self.is_mixed or node.is_voter
+    voters = voters + (votes and 1 or 0)
+    if node:state() == "up" and not self.disturbed[node] then
+      healthy[#healthy + 1], without_vote[#without_vote + 1] = node, not votes and node or nil
+    end
   end
-  local is_majority_left <const> = #healthy - 1 > #nodes // 2
-  if not is_majority_left and not (self.is_mixed and self.random(8) == 1) then return nil end
-  local node <const> = draw_node(self, healthy, leader)
+  local may_hit_voter <const> = #healthy - #without_vote - 1 > voters // 2 or self.is_mixed and self.random(8) == 1
+  local node <const> = draw_node(self, may_hit_voter and healthy or without_vote, leader)
   if node then self.disturbed[node] = true end
   return node
 end

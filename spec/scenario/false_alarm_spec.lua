@@ -1,0 +1,169 @@
+-- A correct cluster does not fail a correct scenario, and the output tells what is in force.
+local check = require "kvserver.check"
+local kv = require "kvserver.scenario"
+local expect = require("spec.support.verdicts").expect
+
+local WITH_SPARE <const> = { nodes = 4, founders = 3 }
+local OFTEN <const> = { every = "200ms", lasts = "100ms" }
+
+local function use_verbs(c, outsider)
+  c:wait_leader()
+  c:client():put("k", "v")
+  c:calm()
+  c:wait_ready()
+  c:wait_applied()
+  c:wait_applied { on = c:nodes() }
+  check.same_state(c)
+  for _, node in ipairs(c:followers()) do assert.not_equal(outsider.id, node.id) end
+end
+
+describe("the verbs", function()
+  it("ignore a spare node, whether it runs or not", function()
+    expect("pass", "3 nodes are in the same state", function(c)
+      use_verbs(c, c:node(4))
+      assert.equal("down", c:node(4):state())
+      c:node(4):start()
+      use_verbs(c, c:node(4))
+    end, WITH_SPARE)
+  end)
+
+  it("ignore a node that has left, and clients do not ask it", function()
+    expect("pass", "2 nodes are in the same state", function(c)
+      local left <const> = c:followers()[1]
+      left:leave()
+      use_verbs(c, left)
+      assert.equal("down", left:state())
+      for _ = 1, 3 do assert.equal("ok", c:client { retry = "none" }:get("k").outcome) end
+    end)
+  end)
+
+  for _, world in ipairs { "sim", "inproc" } do
+    it("ignore a node that a raw request has removed, in " .. world, function()
+      expect("pass", "2 nodes are in the same state", function(c)
+        local removed <const> = c:node(3)
+        kv.eventually("n3 is removed", "30s", function()
+          c:wait_leader():http("DELETE", "/cluster/members/n3")
+          return not (c:members() or { n3 = true }).n3
+        end)
+        use_verbs(c, removed)
+      end, nil, world)
+    end)
+  end
+
+  it("need no readers for a majority", function()
+    expect("pass", nil, function(c)
+      for i = 2, 3 do
+        c:node(i):join { role = "reader" }
+        c:node(i):kill()
+      end
+      c:wait_leader()
+    end, { nodes = 3, founders = 1 })
+  end)
+end)
+
+describe("a nemesis", function()
+  local function output_of(spec, options, prepare)
+    return expect("pass", nil, function(c)
+      if prepare then prepare(c) end
+      local nemesis <const> = c:nemesis(spec)
+      kv.sleep "10s"
+      nemesis:stop()
+    end, options).output
+  end
+
+  it("hits only members", function()
+    local output = output_of({ kill = OFTEN, partition = OFTEN }, WITH_SPARE)
+    assert.matches("loses power", output)
+    assert.not_matches("n4", output)
+    assert.not_matches("n4", output_of({ mixed = { every = "200ms" } }, WITH_SPARE))
+    output = output_of({ kill = OFTEN }, { nodes = 4 }, function(c) c:node(4):leave() end)
+    assert.matches("loses power", output)
+    assert.not_matches("n4 starts", output)
+  end)
+
+  it("keeps a majority of the voters, however many readers there are", function()
+    local output <const> = output_of({ kill = OFTEN }, { nodes = 3, founders = 1 }, function(c)
+      for i = 2, 3 do c:node(i):join { role = "reader" } end
+    end)
+    assert.matches("n[23] loses power", output)
+    assert.not_matches("n1 loses power", output)
+  end)
+end)
+
+describe("a request of n:http", function()
+  for _, request in ipairs {
+    { "PUT", "/kv/k?raw", { body = 2 } }, { "PUT", "/v1/kv/k", { body = "2" } }, { "DELETE", "/kv/k" },
+    { "PUT", "/kv/k", { body = "2", headers = { ["Content-Type"] = "application/octet-stream" } } },
+    { "POST", "/v3/kv/put", { body = '{"key":"aw==","value":"Mg=="}' } },
+  } do
+    it(("enters the history: %s %s"):format(request[1], request[2]), function()
+      expect("pass", "3 operations are linearizable\n", function(c)
+        c:client():put("k", "1")
+        assert.equal(200, c:leader():http(table.unpack(request)).status)
+        c:leader():http("GET", "/status")
+        kv.sleep "1ms"
+        c:leader():http("GET", "/kv/k")
+        check.linearizable(c.history)
+        check.no_acked_write_lost(c.history)
+      end)
+    end)
+  end
+end)
+
+describe("the output", function()
+  it("shows the cuts of all partitions together", function()
+    local output <const> = expect("pass", nil, function(c)
+      local n1 <const>, n2 <const>, n3 <const> = table.unpack(c:nodes())
+      c.net:partition { { n2 }, { n1, n3 } }
+      c.net:partition { { n1 }, { n2, n3 } }
+      c.net:heal()
+      c.net:oneway(n3, n2)
+      c.net:isolate(n1)
+      c.net:heal()
+      c.net:partition { { n1, n3 } }
+      c.net:heal()
+      c.net:partition { c:nodes() }
+    end).output
+    local shown <const> = {}
+    for groups in output:gmatch "the network is cut: ([^\n]*)" do shown[#shown + 1] = groups end
+    assert.same({ "n2 | n1 n3", "n1 | n2 | n3", "n1 | n2 n3; also from n3 to n2", "n1 n3 | n2" }, shown)
+    assert.matches("the partition cuts no link", output)
+  end)
+
+  it("says that a verb has no effect on a node", function()
+    local output <const> = expect("pass", "n1 does not start again, because it is up", function(c)
+      local node <const> = c:node(1)
+      node:start()
+      node:kill()
+      for _, verb in ipairs { "kill", "stop", "pause", "resume" } do node[verb](node) end
+    end).output
+    assert.equal(4, select(2, output:gsub("has no effect, because the node is down", "")))
+  end)
+end)
+
+describe("a fault that has ended", function()
+  it("does not end a node later", function()
+    expect("pass", nil, function(c)
+      local node <const> = c:followers()[1]
+      node.disk:fail_fsync()
+      node.disk:restore()
+      c:client():put("k", "1")
+      c:wait_converged()
+      assert.equal("up", node:state())
+      node.disk:fail_fsync()
+      c:client():put("k", "2")
+      node:wait_death()
+      node:start()
+      node.disk:slow "1ms"
+      c:client():put("k", "3")
+      c:wait_converged()
+    end)
+  end)
+
+  it("includes the clocks after c:calm", function()
+    expect("pass", "the clock of n1 runs at 1 times", function(c)
+      c:node(1).clock:rate(2)
+      c:calm()
+    end)
+  end)
+end)
