@@ -51,8 +51,13 @@ return function(options)
   local handler = require "busted.outputHandlers.base"()
   local at_file_start, busy_at_file_start
 
+  -- A spec whose cluster is undecided has not checked what it claims, so it counts as failed.
   local function totals()
-    return handler.successesCount, handler.pendingsCount, #handler.failures + #handler.errors
+    local undecided = 0
+    for _, case in ipairs(handler.pendings) do
+      undecided = undecided + (tostring(case.message):find "undecided" and 1 or 0)
+    end
+    return handler.successesCount, handler.pendingsCount - undecided, #handler.failures + #handler.errors + undecided
   end
 
   local function file_start()
@@ -71,7 +76,7 @@ return function(options)
 
   local function at_exit()
     for _, case in ipairs(handler.pendings) do
-      print(("\nPENDING %s: %s"):format(where(case), case.name))
+      print(("\nPENDING %s: %s\n  %s"):format(where(case), case.name, case.message))
     end
     for _, list in ipairs { handler.failures, handler.errors } do
       for _, case in ipairs(list) do print(describe_failure(case)) end

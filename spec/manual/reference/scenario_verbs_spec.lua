@@ -6,12 +6,13 @@ local reference = require "spec.manual.reference.scenario_verbs"
 -- Returns a table that maps the prefix of a verb, such as "c.net" in c.net:heal, to the object that has the verb.
 local function owners(c)
   local fault <const> = c:fault { kind = "503" }
-  fault:stop()
-  return {
+  local all <const> = {
     kv = kv, check = require "kvserver.check", observer = require "kvserver.observer", c = c, n = c:node(1),
     ["c.net"] = c.net, ["n.disk"] = c:node(1).disk, ["n.clock"] = c:node(1).clock, client = c:client(), load = c:load(),
     nemesis = c:nemesis {}, program = c:program { "true" }, fault = fault,
   }
+  c.doubts = {} -- these objects stay idle on purpose
+  return all
 end
 
 describe(reference.PATH, function()
@@ -50,7 +51,8 @@ describe(reference.PATH, function()
     local named = {
       ["kv.finish"] = true, ["c.await"] = true, ["c.log_leader"] = true, ["c.count"] = true, ["client.changes"] = true,
       ["c.at_end"] = true, ["c.run_last_steps"] = true, ["c.on_destroy"] = true, ["c.discard"] = true,
-      ["c.net.mute"] = true, ["client.leave_node"] = true,
+      ["c.net.mute"] = true, ["client.leave_node"] = true, ["c.net.reconnect"] = true, ["c.add_doubt"] = true,
+      ["c.member_nodes"] = true, ["c.check_deaths"] = true, ["n.check_alive"] = true, ["n.check_crash"] = true,
     }
     for _, verb in ipairs(reference.verbs()) do named[verb.owner .. "." .. verb.name] = true end
     for name, owner in pairs(owners(c)) do
