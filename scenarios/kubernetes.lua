@@ -27,7 +27,7 @@ exec "$2" --script "$3" --isolated "$1" >&2]]
 
 if arg[1] ~= "--isolated" then
   assert(not arg[1], "expected no arguments")
-  local directory <const> = files.make_temporary("kubernetes", #"kvserver-0/kvdata/admin.sock")
+  local directory <const> = files.make_temporary("kubernetes", #"data-kvserver-0/kvdata/admin.sock")
   local result <const> = process.run {
     args = { "unshare", "--map-root-user", "--net", "--mount", "sh", "-ec", ISOLATE, "sh", directory, process.self(),
       arg[0] },

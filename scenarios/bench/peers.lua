@@ -24,7 +24,7 @@ local root -- all servers keep their data below this directory, so they use the 
 --- Creates the directory for the data of all servers, in TMPDIR or /tmp. The caller removes it.
 -- @treturn string the path
 function M.make_root()
-  root = assert(uv.fs_mkdtemp(uv.os_tmpdir() .. "/kvserver-bench-XXXXXX"))
+  root = files.make_temporary "bench"
   return root
 end
 

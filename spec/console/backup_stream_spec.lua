@@ -100,6 +100,7 @@ describe("a backup", function()
     local result <const> = shell [[TMPDIR=. ./kvserver --console n1 -e 'export("-", { prefix = "b" })']]
     assert.same({ 0, '{"key":"b","value":"2"}\n' }, { result.code, result.stdout })
     assert.matches("jsonl", result.stderr)
+    assert.matches("missing: cannot create a file: .*; set TMPDIR", shell "./kvctl export".stderr)
   end)
 
   it("fails if standard output does not take it", function()

@@ -22,7 +22,9 @@
 --   hidden       true: the help does not show the option
 local argparse = require "argparse"
 local environment = require "kvserver.environment"
+local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
+local synonyms = require "kvserver.base.synonyms"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
 
@@ -52,7 +54,7 @@ end
 local function check(row, text, place)
   local parse <const> = not row.argument and parse_switch or row.parse or row.choices and values.one_of(row.choices)
   local value <const>, why = values.check({ parse = parse or function(same) return same end }, text, place)
-  return value, why and why .. mistake.suggestion(text, row.choices or {})
+  return value, why and why .. (lookalikes.is_explained(why) and "" or mistake.suggestion(text, row.choices or {}))
 end
 
 --- Tells the user that a valid part of the command line has no effect.
@@ -75,7 +77,8 @@ end
 local function unknown(rows, flag)
   local flags <const> = {}
   for _, row in ipairs(rows) do flags[#flags + 1] = not row.hidden and row.flag or nil end
-  return mistake.unknown("option", flag, #flag > 2 and flags or {}) -- a single letter is similar to every other one
+  -- A single letter is similar to every other one.
+  return mistake.unknown("option", flag, #flag > 2 and flags or { synonyms.find(flag, flags) })
 end
 
 -- Reads the option at index i. Returns its row, its text and the index of the next argument; or nil, a message and
@@ -106,6 +109,9 @@ local function store(given, texts, row, text)
     table.insert(given[key], { flag = row.flag, text = value })
     return nil
   end
+  if lookalikes.is_stray(text) then
+    M.warn(("%s: the value is %s%s"):format(row.flag, values.quote(text), lookalikes.hint(text)))
+  end
   if texts[key] and texts[key] ~= text and not row.is_list then
     M.warn(("%s: %s replaces the earlier value %s"):format(row.flag, values.quote(text), values.quote(texts[key])))
   end
@@ -131,6 +137,10 @@ function M.read(rows, list, is_over)
       if why then return nil, why end
       i = following
     else
+      local name <const> = lookalikes.option_name(list[i])
+      if name and (M.find(rows, "--" .. name) or M.find(rows, "-" .. name)) then
+        M.warn(("%s: taken as a word, not as an option%s"):format(list[i], lookalikes.hint(list[i])))
+      end
       table.insert(given.words, list[i])
       i = i + 1
     end
@@ -196,7 +206,8 @@ function M.read_script(rows, list, usage)
   elseif flag and M.find(M.process_rows, flag) then
     M.fail(flag .. ": this is an option of kvserver, not of the script", M.help(rows, usage))
   elseif not given or given.words[1] then
-    M.fail(given and given.words[1] .. ": expected an option" or why, M.help(rows, usage))
+    M.fail(given and given.words[1] .. ": expected an option" .. lookalikes.hint(given.words[1]) or why,
+      M.help(rows, usage))
   end
   return given
 end

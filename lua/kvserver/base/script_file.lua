@@ -3,6 +3,7 @@
 -- what the file is. This module also loads the admin scripts that are part of the program (lua/admin).
 --
 --     local chunk <const>, why, is_own = script_file.load("lock.lua")
+local lookalikes = require "kvserver.base.lookalikes"
 local program = require "kvserver.program"
 local uv = require "luv"
 
@@ -80,8 +81,9 @@ end
 -- Has the arguments and results of `loadfile`.
 local function load_file(path, mode, ...)
   local text <const>, why, step = M.read(path)
-  if not text then return nil, step == "kind" and why or ("cannot %s %s"):format(step, why) end
-  return load(M.without_shebang(text), path and "@" .. path or "=stdin", mode or "bt", ...)
+  if step == "kind" then return nil, why end
+  if not text then return nil, ("cannot %s %s%s"):format(step, why, lookalikes.hint(path)) end
+  return lookalikes.load(M.without_shebang(text), path and "@" .. path or "=stdin", mode or "bt", ...)
 end
 
 local function do_file(path)

@@ -22,6 +22,7 @@
 --
 -- An optional parameter or field can be false, so that callers can write `lease = has_lease and lease`.
 local endpoint = require "kvserver.base.endpoint"
+local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
@@ -162,7 +163,8 @@ function problem_of(kind, value)
     if is_integer(value) and value >= kind.min and value <= kind.max then return end
   elseif kind.parse then
     local parsed <const>, wanted <const> = kind.parse(value)
-    return parsed == nil and ("expected %s, got %s"):format(wanted, values.quote(value)) or nil
+    if parsed ~= nil then return end
+    return ("expected %s, got %s%s"):format(wanted, values.quote(value), lookalikes.hint(value))
   elseif kind.any_of then
     local problem, path
     for _, other in ipairs(kind.any_of) do
@@ -337,7 +339,10 @@ local function kind_text(name, kind)
   if kind.choices and #kind.choices == 1 then return ("'%s'"):format(kind.choices[1]) end
   if not kind.any_of then return name end
   local parts <const> = {}
-  for i, other in ipairs(kind.any_of) do parts[i] = kind_text(name, other) end
+  for _, other in ipairs(kind.any_of) do
+    local text <const> = kind_text(name, other)
+    parts[#parts + 1] = text ~= parts[#parts] and text or nil
+  end
   return table.concat(parts, " | ")
 end
 

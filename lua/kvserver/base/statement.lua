@@ -2,6 +2,7 @@
 --
 --     statement.state "for i = 1, 3 do"                                 --> "incomplete"
 --     statement.run(statement.compile("1 + 1", "=console", 1, _G))      --> { n = 1, 2 }
+local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
 local types = require "kvserver.types"
 
@@ -34,6 +35,15 @@ end
 -- @treturn boolean
 function M.is_backslash(line)
   return line:find "^%s*[\\?]" ~= nil
+end
+
+--- Returns the name if a statement consists of nothing but a name, such as `status` or `raft.peers`.
+-- @tparam string text
+-- @treturn ?string
+function M.bare_name(text)
+  local name <const>, rest = text:match "^%s*=?%s*([%a_][%w_.]*)[%s;]*(.*)$"
+  local is_bare <const> = name and (rest == "" or rest:find "^%-%-%s[^\n]*$") and not name:find("..", 1, true)
+  return is_bare and load(name .. "()") and name or nil
 end
 
 --- Splits a pasted text into statements. If the whole text is valid Lua, it is a single statement.
@@ -75,7 +85,11 @@ function M.compile(code, name, line, environment)
     if chunk then return function() return chunk(pass) end end
     return load("return " .. code, name, "t", environment)
   end
-  return load(code, name, "t", environment)
+  local chunk <const>, why = lookalikes.load(code, name, "t", environment)
+  if chunk then return chunk end
+  -- As a statement, `1 + x` fails at once. Only as an expression does it reach a typographic character.
+  local why_expression <const> = select(2, lookalikes.load("return " .. code, name, "t"))
+  return nil, not lookalikes.is_explained(why) and lookalikes.is_explained(why_expression) and why_expression or why
 end
 
 -- Returns the stack trace of the user's code, without the frames of kvserver. Returns nil if only one frame remains,

@@ -2,6 +2,7 @@
 --
 --     values.check({ parse = values.integer(1, 9) }, "12", "--rounds")
 --     --> nil, '--rounds: expected an integer from 1 to 9, got "12"'
+local lookalikes = require "kvserver.base.lookalikes"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
 
@@ -56,7 +57,7 @@ function M.check(row, value, name)
   if parsed ~= nil then return parsed end
   if below then name = M.join(name, below) end
   if actual == nil then actual = value end
-  return nil, ("%s: expected %s, got %s"):format(name, expected, M.quote(actual)), name
+  return nil, ("%s: expected %s, got %s%s"):format(name, expected, M.quote(actual), lookalikes.hint(actual)), name
 end
 
 -- ---- parsers ----
@@ -71,6 +72,32 @@ function M.integer(min, max)
     local number <const> = (digits or math.type(value)) and math.tointeger(tonumber(value))
     if not number or number < min or number > max then return nil, expected end
     return number
+  end
+end
+
+local UNIT_BYTES <const> = {
+  b = 1, kib = 1 << 10, mib = 1 << 20, gib = 1 << 30, tib = 1 << 40,
+  kb = 1000, mb = 1000000, gb = 1000000000, tb = 1000000000000,
+}
+
+--- Returns a parser for sizes in a range: a number of bytes, or a text with a unit, such as "4MiB" or "1.5 GB".
+-- @tparam integer min
+-- @tparam integer max
+-- @treturn function value -> the number of bytes; or nil and what was expected
+function M.size(min, max)
+  local parse_integer <const> = M.integer(min, max)
+  return function(value)
+    if type(value) ~= "string" or tonumber(value) or not value:find "%d" then return parse_integer(value) end
+    local whole <const>, fraction, unit = value:match "^(%d+)%.?(%d*) ?(%a+)$"
+    local unit_bytes <const> = unit and UNIT_BYTES[unit:lower()]
+    if not unit_bytes then
+      return nil, "a number of bytes, or a size such as 4MiB (units: B, KiB, MiB, GiB, TiB, kB, MB, GB, TB)"
+    end
+    -- The division comes last, so that 1.1 kB is exactly 1100. A product of floats cannot wrap around.
+    local bytes <const> = tonumber(whole .. fraction .. ".0") * unit_bytes / 10 ^ #fraction
+    if not (bytes >= min and bytes <= max) then return nil, ("a size from %d to %d bytes"):format(min, max) end
+    if bytes % 1 ~= 0 then return nil, "a whole number of bytes" end
+    return math.tointeger(bytes)
   end
 end
 

@@ -5,11 +5,14 @@
 --
 -- The optional field `nodes` maps node ids to per-node options, which override the common options.
 -- Paths are relative to the working directory.
+local arguments = require "kvserver.base.arguments"
 local config = require "kvserver.node.config"
+local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
 local script_file = require "kvserver.base.script_file"
+local synonyms = require "kvserver.base.synonyms"
 local values = require "kvserver.base.values"
 
 local M = {}
@@ -71,12 +74,8 @@ local function split_message(message)
   return rest or message, math.tointeger(line)
 end
 
---- Runs a configuration file.
--- @tparam string text
--- @return the table that the file returns; or nil and a message
--- @treturn ?integer after an error: the line, if it is known
-function M.run(text)
-  local chunk <const>, why = load(text, "=" .. CHUNK, "t", environment())
+local function run(code, mode)
+  local chunk <const>, why = lookalikes.load(code, "=" .. CHUNK, mode, environment())
   if not chunk then return nil, split_message(why) end
   local thread <const> = coroutine.create(chunk)
   debug.sethook(thread, function()
@@ -91,6 +90,14 @@ function M.run(text)
     return nil, ("expected the file to return a table, got %s"):format(values.quote(result))
   end
   return result
+end
+
+--- Runs a configuration file.
+-- @tparam string text
+-- @return the table that the file returns; or nil and a message
+-- @treturn ?integer after an error: the line, if it is known
+function M.run(text)
+  return run(text, "t")
 end
 
 -- ---- the line of each key, for messages ----
@@ -370,6 +377,41 @@ function M.load(path, flags)
   if not file then return fail(path, line_of(lines, name), problem) end
   return file
 end
+
+-- ---- a configuration file in the place of a script ----
+
+-- These keys prove little, because the tables of many modules have them.
+local COMMON_WORDS <const> = { id = true, data = true, seed = true, name = true }
+
+-- Returns whether a table looks like the options of a node, even if some of them are wrong.
+local function looks_like_options(given, words)
+  local keys <const>, are_all_known, has_typical = known_keys(false), next(given) ~= nil, false
+  for key, value in next, given do
+    if type(value) == "function" then return false end
+    local row <const> = options.by_key[key] and not options.by_key[key].flag_only and options.by_key[key]
+    local fits <const> = row and row.parse(value) ~= nil or key == "nodes" and check_nodes(value) ~= nil
+    local is_meant <const> = type(key) == "string" and type(value) ~= "table" and not COMMON_WORDS[key]
+      and (row or synonyms.find(key, keys))
+    are_all_known, has_typical = are_all_known and (fits or is_meant), has_typical or fits and not COMMON_WORDS[key]
+  end
+  for _, word in ipairs(words) do
+    local row <const> = arguments.find(options.rows, word:match "^[^=]*")
+    has_typical = has_typical or row and (row.key == "print_config" or not row.flag_only and row.key ~= "seed")
+  end
+  return (has_typical or are_all_known) and true or false
+end
+
+--- Returns whether a script is a configuration file: it runs in the environment of such files, and returns options.
+-- There it cannot print or use a module, so it is of no use as a script, and this run has no effect.
+-- @tparam function chunk the script
+-- @tparam {string,...} words its arguments
+-- @treturn boolean
+function M.is_configuration(chunk, words)
+  local given <const> = run(string.dump(chunk), "b")
+  return given and looks_like_options(given, words) or false
+end
+
+-- ---- printing ----
 
 local function literal(value)
   if type(value) ~= "table" then return ("%q"):format(value) end

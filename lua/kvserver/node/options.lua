@@ -29,6 +29,7 @@ local ELECTION_MS_MAX <const> = 60000
 local MEMBERS_MAX <const> = 16
 local HOST_NAMES_BYTES_MAX <const> = 4095
 local DAY_SECONDS <const> = 86400
+local SCRIPT_MEMORY_BYTES_MIN <const> = MIB
 
 -- Returns a parser for a time in a range: an integer of the unit, or a duration such as "1.5s".
 local function time(unit_ms, min, max)
@@ -190,6 +191,12 @@ local function election_range(value)
   return value
 end
 
+local function script_memory(value)
+  local bytes <const>, expected = values.size(0, math.maxinteger)(value)
+  if not bytes or bytes == 0 or bytes >= SCRIPT_MEMORY_BYTES_MIN then return bytes, expected end
+  return nil, ("0, or at least %d for the Lua code of kvserver itself"):format(SCRIPT_MEMORY_BYTES_MIN), nil, bytes
+end
+
 local function flag(value)
   if type(value) ~= "boolean" then return nil, "true or false" end
   return value
@@ -245,7 +252,7 @@ M.rows = {
     help = "Data directory. If it does not exist, the node creates it; its parent directory must exist" },
   { name = "memory", of_process = true, parse = flag, default = false,
     help = "Keep everything in memory and write nothing to disk" },
-  { name = "segment-bytes", argument = "N", parse = values.integer(4096, GIB), default = 64 * MIB,
+  { name = "segment-bytes", argument = "SIZE", parse = values.size(4096, GIB), default = 64 * MIB,
     help = "Size of one segment of the write-ahead log" },
   { name = "snapshot-threshold", argument = "N", parse = values.integer(0, math.maxinteger), default = 100000,
     help = "Take a snapshot after this many new log entries, or after 64 MiB of new entries. The node postpones the "
@@ -267,11 +274,11 @@ M.rows = {
       .. "request can override this with ?forward=true or ?forward=false" },
   { name = "async-result-ttl", argument = "SECONDS", parse = time(1000, 1, DAY_SECONDS), default = 60,
     help = "Time for which the node keeps the result of an asynchronous write" },
-  { name = "max-body-bytes", argument = "N", parse = values.integer(1, 67108864), default = 8 * MIB,
+  { name = "max-body-bytes", argument = "SIZE", parse = values.size(1, 67108864), default = 8 * MIB,
     help = "Maximum size of a request body" },
-  { name = "max-key-bytes", argument = "N", parse = values.integer(1, 65535), default = 4096,
+  { name = "max-key-bytes", argument = "SIZE", parse = values.size(1, 65535), default = 4096,
     help = "Maximum length of a key" },
-  { name = "max-value-bytes", argument = "N", parse = values.integer(1, 16777215), default = MIB,
+  { name = "max-value-bytes", argument = "SIZE", parse = values.size(1, 16777215), default = MIB,
     help = "Maximum size of a value" },
   { name = "max-connections", argument = "N", parse = values.integer(1, 1000000), default = 10000,
     help = "Maximum number of client connections. At this limit, the node makes room for a new connection by closing "
@@ -283,9 +290,9 @@ M.rows = {
   { name = "idle-timeout-ms", argument = "MS", parse = time(1, 1, 3600000), default = 60000,
     help = "Close a connection after this time without a request, or if the client does not read a response in this "
       .. "time" },
-  { name = "connections-bytes", argument = "N", parse = values.integer(MIB, math.maxinteger), default = 128 * MIB,
+  { name = "connections-bytes", argument = "SIZE", parse = values.size(MIB, math.maxinteger), default = 128 * MIB,
     help = "Memory limit for the requests and responses of all clients together. At this limit, new requests wait" },
-  { name = "watch-history-bytes", argument = "N", parse = values.integer(4096, 1024 * GIB), default = 64 * MIB,
+  { name = "watch-history-bytes", argument = "SIZE", parse = values.size(4096, 1024 * GIB), default = 64 * MIB,
     help = "Memory for the latest changes of keys. After an interruption, a client of GET /watch gets the missed "
       .. "changes from this memory. The values that these changes have replaced get the same amount again, for reads "
       .. "at an earlier index" },
@@ -307,7 +314,7 @@ M.rows = {
   { name = "command-level", argument = "N", parse = values.integer(1, types.command_level),
     help = "Behave like an older version, which only understands commands up to this level. Use this option only to "
       .. "test upgrades, and only with --enable-faults" },
-  { name = "script-memory-bytes", of_process = true, argument = "N", parse = values.integer(0, math.maxinteger),
+  { name = "script-memory-bytes", of_process = true, argument = "SIZE", parse = script_memory,
     default = 0, help = "Memory limit for Lua. A script that needs more fails with an error. 0: no limit, except "
       .. "256 MiB for --hooks" },
   { name = "console", argument = "[TARGET] ...", parse = text, completes = "directory", flag_only = true,

@@ -3,10 +3,12 @@ local arguments = require "kvserver.base.arguments"
 local config = require "kvserver.node.config"
 local config_file = require "kvserver.node.config_file"
 local log = require "kvserver.log"
+local lookalikes = require "kvserver.base.lookalikes"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
 local released = require "kvserver.base.released"
 local script_file = require "kvserver.base.script_file"
+local synonyms = require "kvserver.base.synonyms"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local values = require "kvserver.base.values"
@@ -15,7 +17,6 @@ local version = require "kvserver.version"
 local M = {}
 
 local EXIT_USAGE <const> = 2
-local SCRIPT_MEMORY_BYTES_MIN <const> = 1 << 20
 local CONSOLE_FLAG <const> = "--console"
 
 local function usage_error(message)
@@ -52,7 +53,8 @@ local function misplaced(flag)
     return flag .. ": this is an option of the console; write --console as the first argument"
   elseif arguments.find(require("kvserver.scenario.run.runner").options, flag) then
     return flag .. ": this is an option of a scenario; write it after the name of the file"
-  elseif arguments.find(require("kvserver.tools.ctl.verbs").COMMON, flag) then
+  elseif arguments.find(require("kvserver.tools.ctl.verbs").COMMON, flag)
+    and not synonyms.find(flag, values.sorted_keys(options.by_key)) then
     return flag .. ": this is an option of kvctl, the command that reads and writes keys"
   end
 end
@@ -60,6 +62,8 @@ end
 local function why_unused(row, mode, given)
   if mode.key == "script" then
     return ("%s: has no effect on a script (%s); the script's options follow its name"):format(row.flag, given.script)
+      .. (options.is_used(options.node_mode, row.key) and ". Before a configuration file, write --config" or "")
+      .. lookalikes.hint(given.script)
   elseif mode.key then
     return ("%s: cannot be used with %s"):format(row.flag, options.by_key[mode.key].flag)
   end
@@ -103,6 +107,20 @@ local function set_arg(name, list, script_index, script)
   return table.unpack(arg)
 end
 
+local started -- the script of this process: `name`, `chunk` and `words`
+
+-- Ends the program with a message if the script was a configuration file.
+local function refuse_configuration()
+  if not started then return end
+  -- The check can fail after a script that has changed Lua's libraries or used up its memory. That was a script, then.
+  local is_checked <const>, is_configuration = pcall(config_file.is_configuration, started.chunk, started.words)
+  if not (is_checked and is_configuration) then return end
+  local words <const> = { started.name == "-" and "/dev/stdin" or started.name, table.unpack(started.words) }
+  for i, word in ipairs(words) do words[i] = texts.shell_word(word) end
+  usage_error(("%s: this is a configuration file, not a script. To start a node with it, run: kvserver --config %s")
+    :format(started.name, table.concat(words, " ")))
+end
+
 local function run_script(name, list, script_index, script)
   if script ~= "-" and (uv.fs_stat(script) or {}).type == "directory" then
     os.exit(require("kvserver.scenario.run.folder").run(script, { table.unpack(list, 1, script_index - 1) },
@@ -121,7 +139,8 @@ local function run_script(name, list, script_index, script)
     io.stderr:write("kvserver: ", why, "\n")
     os.exit(1, true)
   end
-  return chunk(set_arg(name, list, script_index, script))
+  started = { name = script, chunk = chunk, words = table.move(list, script_index + 1, #list, 1, {}) }
+  return chunk(set_arg(name, list, script_index, script)) -- a tail call, so that a traceback ends at the script
 end
 
 -- Runs the node. After the admin command node.restart, executes the program file again in the same process. The file
@@ -153,7 +172,8 @@ end
 --- Runs the scenarios that the script has declared. The C program calls this function after `main` has returned.
 function M.finish()
   local scenario <const> = package.loaded["kvserver.scenario"]
-  local code <const> = scenario and scenario.finish(_G.arg)
+  if not scenario then return refuse_configuration() end
+  local code <const> = scenario.finish(_G.arg)
   if code then os.exit(code, true) end
 end
 
@@ -197,13 +217,7 @@ function M.main(name, ...)
   if given.print_config then return io.stdout:write(config_file.text(complete)) end
   if given.restore then return require("kvserver.tools.restore").restore(complete, given.restore) end
   log.configure(complete.log_level, complete.log_format)
-  if complete.script_memory_bytes > 0 then
-    if complete.script_memory_bytes < SCRIPT_MEMORY_BYTES_MIN then
-      usage_error(("--script-memory-bytes: expected 0, or at least %d for the Lua code of kvserver itself, got %d")
-        :format(SCRIPT_MEMORY_BYTES_MIN, complete.script_memory_bytes))
-    end
-    program.set_memory_max(complete.script_memory_bytes)
-  end
+  if complete.script_memory_bytes > 0 then program.set_memory_max(complete.script_memory_bytes) end
   if complete.seed then math.randomseed(complete.seed) end
   if script_index then
     arguments.process_seed, arguments.process_rows = given.seed, options.rows

@@ -40,7 +40,7 @@ local function world_config(spec, unused)
   for _, key in ipairs(values.sorted_keys(spec.config or {})) do
     local value <const> = spec.config[key]
     if key == "segment_bytes" or key == "command_level" then
-      config[key] = value
+      config[key] = options.by_key[key].parse(value) or value
     elseif key == "fixed_leader" then
       config.fixed_leader = tonumber(value:match "^n(%d+)$")
       if not config.fixed_leader or config.fixed_leader < 1 or config.fixed_leader > spec.nodes then

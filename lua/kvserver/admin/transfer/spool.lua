@@ -110,12 +110,14 @@ local function remove_leftovers(directory)
   end
 end
 
-local function create(directory, name)
+local function create(directory, name, advice)
   local fd <const>, path = uv.fs_mkstemp(("%s/%s%s"):format(directory, M.UNFINISHED, ("X"):rep(6)))
-  if not fd then error(("%s: cannot create a file: %s"):format(directory, path:match "^%u+: ([^:]+)" or path), 0) end
+  if not fd then
+    error(("%s: cannot create a file: %s%s"):format(directory, path:match "^%u+: ([^:]+)" or path, advice or ""), 0)
+  end
   if program.lock_file(fd) == false or not uv.fs_lstat(path) then -- another process has taken it for a leftover
     uv.fs_close(fd)
-    return create(directory, name)
+    return create(directory, name, advice)
   end
   program.remove_at_end(path, true)
   local self <const> = setmetatable({ name = name, path = path, fd = fd }, File)
@@ -133,7 +135,8 @@ end
 -- @return the file, a `<close>` value with the fields `stream` (a Lua file) and `fd` (a descriptor of its own)
 function M.open()
   local directory <const> = environment.get "TMPDIR" or "/tmp"
-  local self <const> = create(directory, ("a temporary file in %s (TMPDIR)"):format(directory))
+  local self <const> = create(directory, ("a temporary file in %s (TMPDIR)"):format(directory),
+    "; set TMPDIR to a writable directory")
   remove_name(self)
   return self
 end
