@@ -9,7 +9,6 @@ local environment = require "kvserver.environment"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
 local sessions = require "kvserver.tools.console.session"
-local statement = require "kvserver.base.statement"
 local terminal = require "kvserver.tools.console.terminal"
 local uv = require "luv"
 local version = require "kvserver.version"
@@ -39,13 +38,13 @@ end
 
 -- Reads statements from standard input. Calls `run` with each statement and the number of its first line, until `run`
 -- returns false.
-local function each_statement(run)
+local function each_statement(session, run)
   local input <const>, number = lines.open_stdin(), 0
   local text, first
   for line in input.next, input do
     number = number + 1
     first, text = text and first or number, text and text .. "\n" .. line or line
-    local state <const> = statement.state(text)
+    local state <const> = session:state(text)
     if state == "complete" and not run(text, first) then return end
     if state ~= "incomplete" then text = nil end
   end
@@ -84,7 +83,7 @@ local function run_batch(session, given)
   end
   if #given.programs == 0 then
     local has_run, are_used = false, #given.words == 0
-    each_statement(function(text, line)
+    each_statement(session, function(text, line)
       has_run, are_used = true, are_used or reads_words { text = text }
       return goes_on(backslash.run(session, text, "=stdin", line)) and not session.over
     end)

@@ -6,7 +6,9 @@ local commands = require "kvserver.tools.console.commands"
 local editline = require "kvserver.editline"
 local environment = require "kvserver.environment"
 local errors = require "kvserver.errors"
+local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
+local phrases = require "kvserver.tools.console.phrases"
 local program = require "kvserver.program"
 local remote = require "kvserver.tools.console.remote"
 local render = require "kvserver.tools.console.render"
@@ -71,6 +73,19 @@ local function take_name(list)
   return name, wants_help
 end
 
+-- Returns the message for an unknown verb, which may be a command of etcdctl or redis-cli. `first` is the first
+-- argument of the command line.
+local function unknown(name, rest, first)
+  local row <const> = phrases.command(name .. " " .. (rest[1] or "")) or phrases.command(name)
+  for _, verb in ipairs(row and verbs.list or {}) do
+    if verb.row == row then return ("%s: unknown command (did you mean %s?)"):format(name, verb.name) end
+  end
+  if row then return ("%s: unknown command; the console has %s (kvserver --console)"):format(name, row.name) end
+  -- In `kvctl --cacert ca.pem get a`, the word that seems to be the command is the value of an unknown option.
+  local _, why, flag = arguments.read(verbs.COMMON, { first })
+  return flag and not first:find "=" and why or verbs.unknown(name)
+end
+
 --- Reads the command line.
 -- @tparam {string,...} list the arguments
 -- @treturn ?table the call; nil if the command line is wrong. A call has either `text`, which is to be printed, or
@@ -80,9 +95,10 @@ end
 -- @treturn ?string the name of the verb that the message is about
 function M.read(list)
   list = table.move(list, 1, #list, 1, {})
+  local first <const> = list[1]
   local name <const>, wants_help = take_name(list)
   local verb <const> = verbs.by_name[name]
-  if not verb and name ~= "" and not verbs.groups[name] then return nil, verbs.unknown(name) end
+  if not verb and name ~= "" and not verbs.groups[name] then return nil, unknown(name, list, first) end
   local given <const>, plain = arguments.read(rows_of(verb), list)
   if not given then return nil, plain, verb and verb.name end
   if given.help or wants_help then return { text = help_text(name) } end
@@ -91,7 +107,10 @@ function M.read(list)
   if not verb then return nil, ("%s: expected one of %s"):format(name, table.concat(verbs.groups[name], ", ")), name end
   local call <const> = { verb = verb, given = given, words = given.words, plain = plain }
   local why <const> = verbs.complete(call)
-  if why then return nil, ("%s: %s"):format(verb.name, why), verb.name end
+  if why then
+    local hint <const> = lookalikes.is_explained(why) and "" or lookalikes.hint(table.concat(call.words, " "))
+    return nil, ("%s: %s%s"):format(verb.name, why, hint), verb.name
+  end
   return call
 end
 

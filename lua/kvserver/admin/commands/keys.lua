@@ -2,6 +2,7 @@
 -- enter the Lua VM of the node.
 local common = require "kvserver.admin.commands.common"
 local listing = require "kvserver.admin.commands.listing"
+local lookalikes = require "kvserver.base.lookalikes"
 local progress = require "kvserver.base.progress"
 local signature = require "kvserver.base.signature"
 local signatures = require "kvserver.client.signatures"
@@ -75,7 +76,8 @@ local function print_value(shell, call)
     entry = { key = key, value = shell:call("kv.get", key, call.options) }
   end
   if not entry or entry.key ~= key or not entry.value then
-    if not call.given.default then error(key .. ": the key does not exist", 0) end
+    local hint <const> = lookalikes.is_stray(key) and lookalikes.hint(key) or ""
+    if not call.given.default then error(key .. ": the key does not exist" .. hint, 0) end
     entry = setmetatable({ key = key, value = call.given.default, created = 0, modified = 0 }, ENTRY)
   end
   if shell.format then return shell:show(shell.format == "csv" and { entry } or entry) end
@@ -173,6 +175,19 @@ return {
         return shell:run(call)
       end,
     },
+  },
+  {
+    name = "kv.mget",
+    takes = { required("keys", { items = "string" }), with(signatures.READ, signatures.AT) },
+    summary = "Reads several keys at one moment",
+    help = "The options are those of kv.get.",
+    returns = "a table from keys to values, without the keys that do not exist",
+    example = "kv.mget { 'a', 'b' }",
+    in_console = function(node, keys, options)
+      local reply <const> = expect(node:http():mget(keys, merged(LINEARIZABLE, options)))
+      return setmetatable(reply.values or {}, { is_record = true })
+    end,
+    no_kvctl = "its keys are a table; kvctl get --prefix and kvctl txn read several keys",
   },
   {
     name = "kv.mput", writes = true,

@@ -90,6 +90,15 @@ local function bind(node, session, row)
   end
 end
 
+local bound <const> = setmetatable({}, { __mode = "k" }) -- the functions and tables that run a command when called
+
+--- Returns whether a value is a command from M.of.
+-- @param value
+-- @treturn boolean
+function M.is_command(value)
+  return bound[value] == true
+end
+
 --- Returns the commands of a node.
 -- @param node the connection to the node (see kvserver.tools.console.node)
 -- @tparam table session the session of the console. This module uses these fields:
@@ -105,11 +114,13 @@ function M.of(node, session)
   local functions <const> = {}
   for _, row in ipairs(node.commands) do
     local command <const> = bind(node, session, row)
+    bound[command] = true
     local group <const>, name = row.name:match "^([%w_]+)%.([%w_]+)$"
     if group then
       local found <const> = functions[group]
       if type(found) ~= "table" then -- a group can also be a command, such as "config" with "config.set"
         functions[group] = setmetatable({}, { __call = found and function(_, ...) return found(...) end })
+        bound[functions[group]] = found and true
       end
       functions[group][name] = command
     else

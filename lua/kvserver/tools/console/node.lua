@@ -8,6 +8,7 @@ local client = require "kvserver.client"
 local endpoint = require "kvserver.base.endpoint"
 local environment = require "kvserver.environment"
 local files = require "kvserver.base.files"
+local lookalikes = require "kvserver.base.lookalikes"
 local remote = require "kvserver.tools.console.remote"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
@@ -206,7 +207,7 @@ function M.resolve(target)
   elseif kind == "directory" and kind_of(path) ~= "socket" then
     return nil, ("%s: no node runs there (there is no %s)"):format(target, path), EXIT_NO_NODE
   elseif not kind then
-    return nil, target .. ": expected an existing data directory or socket", EXIT_NO_NODE
+    return nil, target .. ": expected an existing data directory or socket" .. lookalikes.hint(target), EXIT_NO_NODE
   elseif kind ~= "directory" and kind ~= "socket" then
     return nil, target .. ": not a socket; TARGET must be a data directory or an admin socket", EXIT_USAGE
   end

@@ -11,6 +11,8 @@ local arguments = require "kvserver.base.arguments"
 local commands = require "kvserver.tools.console.commands"
 local console_node = require "kvserver.tools.console.node"
 local errors = require "kvserver.errors"
+local groups = require "kvserver.tools.console.groups"
+local hints = require "kvserver.tools.console.hints"
 local json = require "kvserver.json"
 local loop = require "kvserver.loop"
 local mistake = require "kvserver.base.mistake"
@@ -130,7 +132,17 @@ function Session:watch_interrupts(on_idle)
   end
 end
 
-local function perform(self, chunk, ...)
+-- Explains a nil that the user could take for the answer of the node.
+local function explain_nil(self, code, values)
+  local is_nil <const> = values.n == 1 and values[1] == nil
+  local hint <const> = is_nil and hints.for_nil(self, code)
+  if self.missed then self:complain { message = self.missed, hint = hint or nil } end
+  if hint and not self.missed then
+    self:complain { message = statement.bare_name(code) .. " does not exist", hint = hint }
+  end
+end
+
+local function perform(self, code, chunk, ...)
   local start_ns <const> = uv.hrtime()
   local values <const>, failure = statement.run(chunk, ...)
   if failure and program.is_interrupted() then self.cancelled = true end -- code that cannot yield gets an error
@@ -138,6 +150,7 @@ local function perform(self, chunk, ...)
   if values then
     if values.n > 0 and values[1] ~= nil then self.environment._ = values[1] end
     show_all(self, values)
+    if self.is_statement then explain_nil(self, code, values) end
   end
   for _, name in ipairs(sorted_keys(self.cuts)) do self:complain { message = self.cuts[name].note } end
   if self.timing then
@@ -147,10 +160,10 @@ local function perform(self, chunk, ...)
 end
 
 -- Runs a chunk until it ends, is cancelled or reaches the timeout. If the chunk fails, prints the error and a hint.
--- `code` is the source text of the chunk, from which the hint is derived. Returns the outcome (see `evaluate`).
+-- `code` is the statement, from which the hint is derived; "" for a script. Returns the outcome (see `evaluate`).
 local function run(self, code, chunk, ...)
-  self.cancelled, self.waited_ms, self.cuts = false, 0, {}
-  local running <const>, timed_out = task.spawn(perform, self, chunk, ...), false
+  self.cancelled, self.waited_ms, self.cuts, self.is_statement, self.missed = false, 0, {}, code ~= "", nil
+  local running <const>, timed_out = task.spawn(perform, self, code, chunk, ...), false
   self.running = running
   local timer <const> = self.timeout_s and task.spawn(function()
     task.sleep(self.timeout_s * 1000)
@@ -161,6 +174,12 @@ local function run(self, code, chunk, ...)
   self.running = nil
   if timer then timer:cancel() end
   local failure = ok and result or not ok and { message = tostring(result):match "^[^\n]*" }
+  local replaced <const> = self.check_groups()
+  if replaced and self.is_statement then
+    failure = failure or { kind = "runtime", message = replaced }
+  elseif replaced then
+    self:complain { message = replaced }
+  end
   if timed_out then
     failure = { kind = "timeout", message = ("timeout: the statement took more than %g s"):format(self.timeout_s) }
   elseif self.cancelled then
@@ -169,11 +188,29 @@ local function run(self, code, chunk, ...)
     return "cancelled"
   end
   if not failure then return "done" end
-  failure.hint = statement.hint(failure.message, code, self.environment)
+  failure.hint = hints.for_error(self, failure.message, code)
   failure.err_code = errors.kind_of(commands.failure_of(failure.message))
   if failure.err_code == "read_only" then failure.kind, failure.err_code = "refused", nil end
   self:complain(failure)
   return self.node:why_closed() and "disconnected" or "failed"
+end
+
+-- Returns the statement that a bare name stands for: a command runs, and a group of commands shows its help.
+local function completed(self, code)
+  local name <const> = statement.bare_name(code)
+  local value = name and self.environment
+  for part in (name or ""):gmatch "[^.]+" do value = type(value) == "table" and rawget(value, part) or nil end
+  if not value then return code end
+  if commands.is_command(value) or value == self.nodes then return name .. "()" end
+  return value == self.groups[name] and commands.is_command(self.environment.help) and ("help(%q)"):format(name) or code
+end
+
+--- Returns the state of a typed text, as `state` in kvserver.base.statement does. A command of another program, such
+-- as `keys *`, is complete.
+-- @tparam string text
+-- @treturn string
+function Session:state(text)
+  return hints.is_foreign(self, text) and "complete" or statement.state(text)
 end
 
 --- Runs a statement and prints its results.
@@ -183,10 +220,23 @@ end
 -- @treturn string "done", "failed", "cancelled", or "disconnected" (the statement failed, and the connection to the
 -- node is lost)
 function Session:evaluate(code, name, line)
-  local chunk <const>, why = statement.compile(code, name, line, self.environment)
+  code = completed(self, code)
+  local chunk, why = statement.compile(code, name, line, self.environment)
+  if hints.is_foreign(self, code) then
+    chunk, why = nil, ("%s:%d: %s: unknown name; the console runs Lua"):format(name:sub(2), line, code:match "[%w_]+")
+  end
   if chunk then return run(self, code, chunk) end
-  self:complain { kind = "syntax", message = why }
+  self:complain { kind = "syntax", message = why, hint = hints.for_syntax(self, why, code) }
   return "failed"
+end
+
+--- Runs the start-up file, which counts as a script.
+-- @tparam string code
+-- @tparam string name the chunk name for error messages, as in load
+function Session:run_startup(code, name)
+  local chunk <const>, why = statement.compile(code, name, 1, self.environment)
+  if chunk then return run(self, "", chunk) end
+  self:complain { kind = "syntax", message = why }
 end
 
 --- Runs an admin script.
@@ -228,12 +278,15 @@ local function connect(self, name)
   if path then node, why = console_node.attach(path, nil, ca) end
   if not node then mistake.raise("connect: " .. why) end
   local functions <const> = commands.of(node, self)
+  groups.guard(self, functions)
   functions.about, functions.close = node.about, function() node:close() end
   return setmetatable(functions, { __close = functions.close })
 end
 
 local function make_environment(self, words)
   local environment <const> = commands.of(self.node, self)
+  self.check_groups = groups.guard(self, environment)
+  for name, value in pairs(environment) do self.groups[name] = type(value) == "table" and value or nil end
   environment.about, environment.arg, environment.access = self.node.about, words, self.node.access
   function environment.print(...)
     local parts <const> = table.pack(...)
@@ -248,7 +301,11 @@ local function make_environment(self, words)
     confirm = { signature.required("question", "string") }, connect = { signature.optional("target", "string") },
     nodes = {},
   })
-  return setmetatable(environment, { __index = _G })
+  self.nodes = environment.nodes
+  return setmetatable(environment, { __index = _G, __newindex = function(_, name, value)
+    self.assigned[name] = true
+    rawset(environment, name, value)
+  end })
 end
 
 --- Creates a session.
@@ -273,6 +330,8 @@ function M.new(node, settings)
     node = node, timeout_s = settings.timeout_s, rw = settings.rw or false, yes = settings.yes or false,
     stderr_terminal = settings.stderr_terminal or false, timing = false, prompting = false, waited_ms = 0,
     cuts = {}, ca = settings.ca,
+    groups = {}, -- name -> table, such as `kv`
+    assigned = {}, -- the names of the user's global variables -> true
     style = {
       format = settings.format or "auto", terminal = settings.terminal or false, colour = settings.colour or false,
       columns = settings.columns, thousands = settings.terminal or false,

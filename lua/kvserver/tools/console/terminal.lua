@@ -67,7 +67,7 @@ local function read_statement(self)
     local is_blank <const> = text ~= nil and line:find "^%s*$" ~= nil
     text = text and text .. "\n" .. line or line
     local forced <const> = text:match "^(.*);;%s*$"
-    if forced or is_blank or statement.state(text) ~= "incomplete" then return forced or text end
+    if forced or is_blank or self.session:state(text) ~= "incomplete" then return forced or text end
   end
 end
 
@@ -125,7 +125,7 @@ end
 
 local function run_startup(self)
   local text <const>, why, step = script_file.read((environment.get "HOME" or "") .. "/.kvserverrc.lua")
-  if text then return self.session:evaluate(script_file.without_shebang(text), "=.kvserverrc.lua", 1) end
+  if text then return self.session:run_startup(script_file.without_shebang(text), "=.kvserverrc.lua") end
   if step ~= "open" then self.session:complain { kind = "syntax", message = why } end
 end
 

@@ -7,7 +7,8 @@
 --     { kind = "other", text = "function: 0x55d0" }
 --
 -- The keys of a record are ordered: first the keys listed in `columns` in the table's metatable, then numbers, then
--- strings. A cyclic reference to a table becomes a view of the kind "other".
+-- strings. An empty table is a list, unless its metatable has `is_record`. A cyclic reference to a table becomes a view
+-- of the kind "other".
 local json = require "kvserver.json"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
@@ -42,6 +43,8 @@ local function keys_of(value)
 end
 
 local function is_list(value)
+  local metatable <const> = getmetatable(value)
+  if type(metatable) == "table" and metatable.is_record then return false end
   local count = 0
   for key in next, value do
     if math.type(key) ~= "integer" then return false end
