@@ -3,6 +3,8 @@ local cluster = require "kvserver.cluster"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
+local sim = require "kvserver.sim"
+local sim_worlds = require "spec.support.sim_worlds"
 
 local OTHER <const> = "X-Cluster: 00000000000000a1"
 
@@ -65,5 +67,62 @@ describe("X-Cluster", function()
     local response <const> = connection:receive()
     assert.same({ 503, "no_leader" }, outcome(response))
     assert.equal("0000000000000000", response.headers["x-cluster"])
+  end)
+end)
+
+describe("the id of a new cluster", function()
+  local NONE <const> = "0000000000000000"
+
+  -- Returns the id in X-Cluster, and checks that GET /cluster shows the same.
+  local function named_by(world, node)
+    world:send({ method = "GET", target = "/cluster", timeout_ms = 100 }, node)
+    assert(world:run(100, "response"))
+    local response <const> = world:responses()[1][2]
+    assert.equal(response.headers["x-cluster"], id_in(response))
+    return id_in(response)
+  end
+
+  local function await_entries(world, node, count)
+    assert(world:run(10000, function() return world:status(node).last_index == count end))
+  end
+
+  it("is not named while a power cut of a single node can still change it", function()
+    local world <close> = sim.world { nodes = 1, seed = 1, down = true }
+    world:sync_latency(1, 50)
+    assert(world:restart(1))
+    for count = 1, 2 do
+      await_entries(world, 1, count)
+      assert.equal(NONE, named_by(world, 1))
+    end
+    world:crash(1)
+    assert(world:restart(1))
+    sim_worlds.await_start(world)
+    assert.not_equal(NONE, named_by(world, 1))
+  end)
+
+  it("is not named while only the disk of the leader has the entry that completes the founding", function()
+    local world <close> = sim.world { nodes = 3, seed = 1 }
+    local leader
+    assert(world:run(10000, function()
+      for node = 1, 3 do leader = leader or world:status(node).last_index == 2 and node end
+      return leader
+    end))
+    for node = 1, 3 do world:hang_disk(node, node ~= leader) end
+    assert(world:run(100))
+    for node = 1, 3 do assert.equal(NONE, named_by(world, node)) end
+    for node = 1, 3 do world:hang_disk(node, false) end
+    sim_worlds.await_start(world)
+    for node = 1, 3 do assert.not_equal(NONE, named_by(world, node)) end
+  end)
+
+  it("is named by a node that has restarted, and reaches no other member", function()
+    local world <close> = sim.world { nodes = 3, seed = 1 }
+    local id <const> = named_by(world, sim_worlds.await_start(world))
+    assert(world:run(100))
+    for node = 1, 3 do world:crash(node) end
+    assert(world:restart(1))
+    assert(world:run(100))
+    assert.not_equal(NONE, id)
+    assert.equal(id, named_by(world, 1))
   end)
 end)

@@ -146,7 +146,7 @@ struct consensus_ops {
   void (*status)(struct consensus *node, struct raft_status *out);
   /* Returns this node's current configuration (borrowed). The field `cluster` is 0 if there is no configuration yet. */
   const struct members *(*members)(struct consensus *node);
-  /* Returns the id of this node's cluster. Returns 0 until the founding is complete, because each attempt to found a
+  /* Returns the id of this node's cluster. Returns 0 until the founding is committed, because each attempt to found a
    * cluster uses a new id. */
   uint64_t (*cluster)(struct consensus *node);
 };

@@ -13,6 +13,12 @@ return {
       "!founds_alone && is_alone(context) && is_doubtful" } },
   },
   {
+    name = "cluster-named-too-early", seen = "this project",
+    bug = "a node names its cluster to clients while a power cut can still undo the founding",
+    spec = "spec/httpapi/cluster_id_spec.lua", expect = { "is not named while a power cut" },
+    edits = { { "src/raft/node/consensus.c", "core.commit_index > 0 ||", "core.members.is_founded ||" } },
+  },
+  {
     name = "claim-is-forgotten", seen = "this project",
     bug = "a wiped first node founds a cluster although a cluster without a leader lists it",
     spec = SPEC, expect = { "founds no cluster if the cluster that lists it has no leader" },

@@ -45,7 +45,7 @@ void route_cluster_get(struct request *request) {
   dkv_leader_hint(api->dkv, &hint);
   buffer_clear(out);
   buffer_append_format(out, "{\"ok\":true,\"cluster\":\"%016" PRIx64 "\",\"index\":%" PRIu64 ",\"leader_id\":",
-                       members->cluster, raft.last_applied);
+                       dkv_cluster(api->dkv), raft.last_applied);
   json_write_string(out, bytes_of(hint.leader_id));
   buffer_append_text(out, ",\"members\":[");
   for (uint8_t i = 0; i < members->count; i++) {

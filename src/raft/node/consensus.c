@@ -67,9 +67,11 @@ static const struct members *node_members(struct consensus *base) {
   return &node_of(base)->configuration.in_force;
 }
 
+/* The second entry completes the founding, but can be lost until it is committed. After a start, the node does not know
+ * what is committed, so it goes by the log that it has found on its disk. */
 static uint64_t node_cluster(struct consensus *base) {
-  const struct raft_members *members = &node_of(base)->context.core.members;
-  return members->is_founded ? members->cluster : 0;
+  const struct raft_context *context = &node_of(base)->context;
+  return context->core.commit_index > 0 || context->kept_index > 1 ? context->core.members.cluster : 0;
 }
 
 const struct consensus_ops raft_node_consensus_ops = {.propose = node_propose,
