@@ -213,6 +213,37 @@ describe("snapshot", function()
     assert.equal(0, sm:stats().keys)
   end)
 
+  describe("that has leased keys, which are in several maps,", function()
+    local KEYS <const>, STEPS <const> = 90, 100 -- no map alone uses up the steps of a call
+
+    local function put_leased_keys(sm)
+      for i = 1, KEYS do assert(sm:apply(i, { op = "put", key = "k" .. i, value = "v", ttl_ms = 60000 }).ok) end
+    end
+
+    local function count_calls(sm)
+      local calls = 1
+      while sm:reclaim(STEPS) do calls = calls + 1 end
+      return calls
+    end
+
+    it("frees its old state with one limit for all maps", function()
+      local sm <close> = kvsm.new()
+      local empty <close> = kvsm.new()
+      put_leased_keys(sm)
+      assert(sm:restore(empty:snapshot()))
+      assert.is_true(count_calls(sm) >= 4 * KEYS // STEPS)
+    end)
+
+    it("frees what a snapshot has kept with one limit for all maps", function()
+      local sm <close> = kvsm.new()
+      put_leased_keys(sm)
+      local view <const> = sm:snapshot_view()
+      assert.equal(KEYS, sm:apply(KEYS + 1, { op = "delete_prefix", prefix = "k", limit = KEYS }).deleted)
+      view:release()
+      assert.is_true(count_calls(sm) > 2 * KEYS // STEPS)
+    end)
+  end)
+
   describe("of two state machines that have applied the same commands", function()
     -- Sometimes takes a new view of the state machine. Sometimes checks and releases one of the views in `held`. The
     -- snapshot of that view must match the model as it was when the view was taken.

@@ -473,13 +473,13 @@ void kvsm_replace_state(struct kvsm *sm, struct kvsm_state *state) {
   mutex_unlock(&sm->mutex);
 }
 
-/* Frees up to `steps_max` unneeded allocations of the current state, then of the retired states. Destroys a retired
+/* Frees up to `steps` unneeded allocations of the current state, then of the retired states. Destroys a retired
  * state after its last snapshot was released. Returns true if there is more to free. */
-static bool reclaim(struct kvsm *sm, size_t steps_max) {
-  if (kvsm_state_reclaim(sm->state, false, steps_max)) return true;
+static bool reclaim(struct kvsm *sm, size_t steps) {
+  if (kvsm_state_reclaim(sm->state, false, &steps)) return true;
   for (struct list *link = sm->retired.next; link != &sm->retired; link = link->next) {
     struct kvsm_state *state = retired_state(link);
-    if (kvsm_state_reclaim(state, true, steps_max)) return true;
+    if (kvsm_state_reclaim(state, true, &steps)) return true;
     if (state->snapshots_count > 0) continue;
     list_remove(link);
     kvsm_state_destroy(state);

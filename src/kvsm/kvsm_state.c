@@ -74,7 +74,7 @@ void kvsm_state_destroy(struct kvsm_state *state) {
   free(state);
 }
 
-bool kvsm_state_reclaim(struct kvsm_state *state, bool retired, size_t steps_max) {
+bool kvsm_state_reclaim(struct kvsm_state *state, bool retired, size_t *steps) {
   struct kvmap *maps[3 + LEASE_MAPS + SESSION_MAPS] = {state->entries, state->clients, state->by_index};
   for (int i = 0; i < LEASE_MAPS; i++)
     maps[3 + i] = state->leases.maps[i];
@@ -82,11 +82,11 @@ bool kvsm_state_reclaim(struct kvsm_state *state, bool retired, size_t steps_max
     maps[3 + LEASE_MAPS + i] = state->sessions.maps[i];
   for (size_t i = 0; i < sizeof(maps) / sizeof(maps[0]); i++) {
     if (!kvmap_reclaimable(maps[i])) continue;
-    if (kvmap_reclaim(maps[i], steps_max)) return true;
+    if (kvmap_reclaim(maps[i], steps)) return true;
   }
   if (!retired || state->snapshots_count > 0) return false;
   for (size_t i = 0; i < sizeof(maps) / sizeof(maps[0]); i++) {
-    if (kvmap_dismantle(maps[i], steps_max)) return true;
+    if (kvmap_dismantle(maps[i], steps)) return true;
   }
   return false;
 }

@@ -96,9 +96,9 @@ void kvsm_state_set_level(struct kvsm_state *state, uint32_t level);
 void kvsm_state_set_tokens(struct kvsm_state *state, uint64_t index, struct bytes list);
 struct hash128 kvsm_state_digest(const struct kvsm_state *state);
 void kvsm_state_stats(const struct kvsm_state *state, struct kvsm_stats *out);
-/* Frees up to `steps_max` allocations that are no longer needed. If the state is retired and has no snapshots, this
- * includes all its entries. Returns true if there is more to free. */
-bool kvsm_state_reclaim(struct kvsm_state *state, bool retired, size_t steps_max);
+/* Frees up to *steps allocations that are no longer needed, in all maps together, and subtracts their number. If the
+ * state is retired and has no snapshots, this includes all its entries. Returns true if there is more to free. */
+bool kvsm_state_reclaim(struct kvsm_state *state, bool retired, size_t *steps);
 
 /* These two functions change a table, and update its digest. `cursor` and `old` are results of kvmap_find. The stored
  * value is `head` followed by `value`. */

@@ -29,7 +29,7 @@ bool read_memory_reclaim(struct read_memory *memory) {
   struct buffer *retired = &memory->retired;
   if (retired->len == 0) return false;
   struct overlay *last = (struct overlay *)(void *)(retired->data + retired->len) - 1;
-  if (kvmap_dismantle(last->entries, (size_t)4 * PART_ITEMS)) return true;
+  if (kvmap_dismantle(last->entries, &(size_t){(size_t)4 * PART_ITEMS})) return true;
   kvmap_destroy(last->entries);
   read_memory_release(memory, &last->bytes);
   retired->len -= sizeof *last;

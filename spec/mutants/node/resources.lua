@@ -58,7 +58,10 @@ return {
   -- ---- memory ----
   bug("garbage-piles-up", "a node that applies its log without pauses makes garbage faster than it frees it",
     "spec/kvsm/kvmap_spec.lua", "does not pile up garbage",
-    "src/kvsm/map/kvmap.c", "    free_garbage(map, RECLAIMED_PER_KEPT);\n", ""),
+    "src/kvsm/map/kvmap.c", "    free_garbage(map, &(size_t){RECLAIMED_PER_KEPT});\n", ""),
+  bug("each-map-frees-in-full", "each map of a state uses the whole limit for freeing memory in one turn",
+    "spec/kvsm/snapshot_spec.lua", "frees its old state with one limit for all maps",
+    "src/kvsm/kvsm_state.c", "kvmap_dismantle(maps[i], steps)", "kvmap_dismantle(maps[i], &(size_t){*steps})"),
   bug("two-states-in-memory", "a follower builds the state of a snapshot beside its old state",
     INSTALL_SPEC, "builds the new keys only after it has given up the old ones",
     NODE .. "snapshot/receiver.c", "    receiver->skips_keys = receiver->state_is_large;\n", ""),

@@ -38,5 +38,5 @@ static void set_newest(struct snapshot_taker *taker, struct snapshot_mark mark, 
   bug("sizes-large-body-not-cleared", "the first addition in a large body has 0 for its missing operands", { "trade" },
     { "src/httpapi/input/body.c", "    body_clear(&large->body);\n", "" }),
   bug("sizes-garbage-stays", "an idle node does not free what only released views needed", { "memory" },
-    { "src/kvsm/map/kvmap.c", " return free_garbage(map, steps_max) || can_compact(map);", " return false;" }),
+    { "src/kvsm/map/kvmap.c", " return free_garbage(map, steps) || can_compact(map);", " return false;" }),
 }

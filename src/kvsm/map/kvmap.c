@@ -109,14 +109,14 @@ static struct garbage dead_pop(struct kvmap_snapshot *snapshot) {
   return item;
 }
 
-static bool free_garbage(struct kvmap *map, size_t steps_max);
+static bool free_garbage(struct kvmap *map, size_t *steps);
 
 /* Frees an entry or a node that the map no longer needs, or keeps it for a snapshot. */
 static void retire(struct kvmap *map, struct garbage item) {
   if (kvmap_is_shared(map, item.birth)) {
     map->kept_bytes += item.bytes + sizeof item;
     dead_push(snapshot_of(map->snapshots.prev), item);
-    free_garbage(map, RECLAIMED_PER_KEPT);
+    free_garbage(map, &(size_t){RECLAIMED_PER_KEPT});
   } else {
     free_item(map, item);
   }
@@ -469,8 +469,8 @@ struct kvmap *kvmap_create_large(void) {
 }
 
 void kvmap_destroy(struct kvmap *map) {
-  free_garbage(map, SIZE_MAX);
-  kvmap_dismantle(map, SIZE_MAX);
+  free_garbage(map, &(size_t){SIZE_MAX});
+  kvmap_dismantle(map, &(size_t){SIZE_MAX});
   slabs_destroy(map->slabs);
   buffer_deinit(&map->next_key);
   free(map);
@@ -519,11 +519,11 @@ static bool node_dismantle(struct kvmap *map, struct kvmap_node *node, size_t *s
   return true;
 }
 
-bool kvmap_dismantle(struct kvmap *map, size_t steps_max) {
+bool kvmap_dismantle(struct kvmap *map, size_t *steps) {
   CHECK(list_empty(&map->snapshots));
   map->is_dismantled = true;
   if (map->root == NULL) return false;
-  if (!node_dismantle(map, map->root, &steps_max)) return true;
+  if (!node_dismantle(map, map->root, steps)) return true;
   map->root = NULL;
   return false;
 }
@@ -682,10 +682,10 @@ static size_t drop_dead(struct kvmap *map, struct kvmap_snapshot *snapshot, size
   return steps;
 }
 
-static bool free_garbage(struct kvmap *map, size_t steps_max) {
+static bool free_garbage(struct kvmap *map, size_t *steps) {
   while (!list_empty(&map->released)) {
     struct kvmap_snapshot *snapshot = snapshot_of(map->released.next);
-    steps_max -= drop_dead(map, snapshot, steps_max);
+    *steps -= drop_dead(map, snapshot, *steps);
     if (snapshot->dead != NULL) return true;
     list_remove(&snapshot->link);
     free(snapshot);
@@ -755,10 +755,12 @@ static bool can_compact(const struct kvmap *map) {
          map->kept_bytes - snapshot_of(map->snapshots.next)->kept_bytes < MOVED_KEPT_BYTES_MAX;
 }
 
-bool kvmap_reclaim(struct kvmap *map, size_t steps_max) {
-  if (!list_empty(&map->released)) return free_garbage(map, steps_max) || can_compact(map);
-  for (size_t steps = 0; steps < steps_max && can_compact(map); steps += compact_next_leaf(map)) {
+bool kvmap_reclaim(struct kvmap *map, size_t *steps) {
+  if (!list_empty(&map->released)) return free_garbage(map, steps) || can_compact(map);
+  while (*steps > 0 && can_compact(map)) {
     if (!map->is_compacting) slabs_begin_draining(map->slabs);
+    size_t count = compact_next_leaf(map);
+    *steps -= count < *steps ? count : *steps;
   }
   return can_compact(map);
 }

@@ -52,13 +52,15 @@ uint64_t kvmap_snapshot_count(const struct kvmap_snapshot *snapshot);
 /* Finds the value of a key in a snapshot. *value is borrowed until the snapshot is released. */
 bool kvmap_snapshot_get(const struct kvmap_snapshot *snapshot, struct bytes key, struct bytes *value);
 
-/* Frees memory in about `steps_max` steps, and returns true if there is more to do. It frees the nodes and entries that
- * only released snapshots needed, and moves entries together after many deletions. So it changes the map. */
-bool kvmap_reclaim(struct kvmap *map, size_t steps_max);
+/* Frees memory in about *steps steps at most, and returns true if there is more to do. It frees the nodes and entries
+ * that only released snapshots needed, and moves entries together after many deletions. So it changes the map.
+ * Subtracts the steps that it has used, so that several maps can share one limit. */
+bool kvmap_reclaim(struct kvmap *map, size_t *steps);
 bool kvmap_reclaimable(const struct kvmap *map);
-/* Does the work of kvmap_destroy in parts: frees up to `steps_max` entries, and returns true if there are more. Release
- * all snapshots first. After the first call, only this function and kvmap_destroy may be called on the map. */
-bool kvmap_dismantle(struct kvmap *map, size_t steps_max);
+/* Does the work of kvmap_destroy in parts: frees up to *steps entries, subtracts their number, and returns true if
+ * there are more. Release all snapshots first. After the first call, only this function and kvmap_destroy may be called
+ * on the map. */
+bool kvmap_dismantle(struct kvmap *map, size_t *steps);
 
 /* A position in the map, for reading entries in byte order. A cursor owns no memory. It becomes invalid when the map
  * changes, but a cursor on a snapshot stays valid. */

@@ -161,7 +161,7 @@ static int map_reclaim(lua_State *L) {
   struct kvmap *map = check_map(L);
   lua_Integer steps = luaL_checkinteger(L, 2);
   luaL_argcheck(L, steps >= 0, 2, "expected 0 or more");
-  lua_pushboolean(L, kvmap_reclaim(map, (size_t)steps));
+  lua_pushboolean(L, kvmap_reclaim(map, &(size_t){(size_t)steps}));
   return 1;
 }
 
@@ -184,7 +184,7 @@ static int map_dismantle(lua_State *L) {
   luaL_argcheck(L, steps >= 0, 2, "expected 0 or more");
   if (shared->snapshots > 0) return luaL_error(L, "release all snapshots of the map first");
   shared->dismantled = true;
-  lua_pushboolean(L, kvmap_dismantle(shared->map, (size_t)steps));
+  lua_pushboolean(L, kvmap_dismantle(shared->map, &(size_t){(size_t)steps}));
   return 1;
 }
 
