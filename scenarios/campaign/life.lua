@@ -54,6 +54,14 @@ end
 
 -- ---- requests ----
 
+--- Returns whether a response is the refusal of a node that is no longer a member. It goes by the message, because the
+-- errors of Consul's API have no `err_code`.
+-- @tparam ?table response
+-- @treturn boolean
+function M.is_from_removed_node(response)
+  return response ~= nil and response.status == 403 and response.body:find "this node was removed from" ~= nil
+end
+
 -- Repeats a request until it succeeds, and returns the body of the response.
 function Life:insist(line, body, headers, node)
   local method <const>, target <const> = line:match "^(%S+) (.*)$"
@@ -65,7 +73,7 @@ function Life:insist(line, body, headers, node)
     local status <const>, text <const> = response and response.status or 0, response and response.body or "no response"
     if status == 200 then return text end
     -- Faults can explain a 410, and can remove the node from the cluster.
-    local is_explained <const> = self.has_faults and (status == 410 or text:find('"err_code":"removed"', 1, true))
+    local is_explained <const> = self.has_faults and (status == 410 or M.is_from_removed_node(response))
     self:check(status < 400 or status >= 500 or status == 429 or status == 408 or is_explained,
       "answers: %s gets %d %s", line, status, text)
     self:check(self.has_faults or status ~= 507, "disk space: %s gets 507, although the disks have the manual's size",

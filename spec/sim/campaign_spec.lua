@@ -1,6 +1,7 @@
 -- Runs scenarios/campaign.lua, which must pass and be repeatable. campaign_long.lua checks that it injects all kinds of
 -- faults.
 local child = require "spec.support.child"
+local consul = require "spec.support.consul"
 local process = require "kvserver.process"
 local sanitizer = require "spec.support.sanitizer"
 
@@ -28,5 +29,23 @@ describe("the campaign of random faults", function()
     local first <const> = run()
     assert.matches("PASS: [^\n]*, %d%d%d?%.%d+ s of scenario time", first)
     assert.equal(first, run())
+  end)
+end)
+
+describe("a workload of the campaign", function()
+  local life <const> = dofile "scenarios/campaign/life.lua"
+
+  it("knows the refusal of a removed node in each API that it uses, and accepts no other 403", function()
+    local c <close> = consul.cluster { nodes = 3 }
+    assert.equal(200, c:ask("DELETE /cluster/members/n" .. c.follower).status)
+    c:run(3000)
+    for line, body in pairs {
+      ["PUT /kv/a"] = '{"value":""}', ["GET /kv?prefix=a"] = "", ["DELETE /v1/kv/a?recurse"] = "",
+      ["GET /v1/kv/a?recurse"] = "", ["PUT /v1/txn"] = '[{"KV":{"Verb":"delete-tree","Key":"a"}}]',
+    } do
+      assert.is_true(life.is_from_removed_node(c:ask(line, body, { node = c.follower })), line)
+      local foreign <const> = c:ask(line, body, { headers = { Origin = "http://other.example" } })
+      assert.same({ 403, false }, { foreign.status, life.is_from_removed_node(foreign) }, line)
+    end
   end)
 end)
