@@ -81,6 +81,17 @@ describe("a command of kvctl, etcdctl or redis-cli", function()
     assert.is_nil(phrases.translate "for i = 1 do")
   end)
 
+  it("is understood by help, and the words that leave other consoles work", function()
+    local w <close> = console.world()
+    assert.same(typed(w.path, { "help kv.put", "help kv.put", "help kv.scan", "help kv.delete", "\\help" }),
+      typed(w.path, { "help set", "help 'kv.set'", "help keys", "? del", ".help", ":q", "error 'not reached'" }))
+    assert.matches("cluster.add(", typed(w.path, { "help cluster" })[2], 1, true)
+    local messages <const> = typed(w.path, { "clear", "kv('a')", "select a from b" }, "-i", "-X")[3]
+    for _, hint in ipairs { "Ctrl-L", 'help("kv")', "the console runs Lua" } do
+      assert.matches(hint, messages, 1, true)
+    end
+  end)
+
   it("leads to the verb of kvctl", function()
     for line, message in pairs {
       keys = "keys: unknown command (did you mean ls?)",
@@ -105,6 +116,7 @@ describe("kv.mget and kv.mput", function()
         "_ = kv.delete { prefix = '' }", "kv.mget({ 'a' }, { at = at }).a",
       }, "-o", "json"))
     end
+    assert.same({ 0, "(none)\n", "" }, typed(w.path, { "kv.mget { 'none' }" }, "-o", "table"))
   end)
 end)
 

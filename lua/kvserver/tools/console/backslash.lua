@@ -124,12 +124,20 @@ local function find(line)
   error(mistake.unknown("command", name, names), 0)
 end
 
---- Translates the words that people type in other consoles: `help`, `help NAME`, `exit` and `quit`. A variable of the
--- user keeps its meaning.
+-- The commands of psql, sqlite3, node and vi. None of them is valid Lua.
+local FOREIGN <const> = {
+  [".help"] = "\\help", [":help"] = "\\help", ["\\?"] = "\\help", ["\\h"] = "\\help",
+  [".exit"] = "\\q", [".quit"] = "\\q", [":q"] = "\\q", [":quit"] = "\\q", ["\\quit"] = "\\q",
+}
+
+--- Translates the words that people type in other consoles, such as `help`, `help NAME`, `exit` and `quit`. A variable
+-- of the user keeps its meaning.
 -- @param session the session of the console
 -- @tparam string text
 -- @treturn ?string the command of M.rows that the text means
 function M.synonym(session, text)
+  local foreign <const> = FOREIGN[text:match "^%s*(%S+)%s*$"]
+  if foreign then return foreign end
   local word <const>, rest = text:match "^%s*(%a+)%s*(.-)[%s;]*$"
   if word == "help" and rest:find "^[%w_.]*$" and type(session.environment.help) == "function" then
     return "\\help " .. rest

@@ -9,6 +9,7 @@ local admin_commands = require "kvserver.admin.commands"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
 local mistake = require "kvserver.base.mistake"
+local phrases = require "kvserver.tools.console.phrases"
 local released = require "kvserver.base.released"
 local signature = require "kvserver.base.signature"
 local spool = require "kvserver.admin.transfer.spool"
@@ -70,6 +71,7 @@ local function bind(node, session, row)
     if known.output and not session.prompting and spool.is_stdout((...)) then
       return run_on_stdout(node, session, known, ...)
     end
+    if row.completes == "command" then return run(node, phrases.own_name(node.commands, (...))) end
     if row.shows then return run(node, session, ...) end
     if not known.cut then return run(node, ...) end
     local results <const> = table.pack(run(node, ...))

@@ -9,6 +9,7 @@ local statement = require "kvserver.base.statement"
 local M = {}
 
 local NAME <const> = "[%a_][%w_]*"
+local AT_PROMPT <const> = { clear = "Ctrl-L clears the screen", q = "exit or Ctrl-D leaves the console" }
 
 -- Returns why the node does not offer a command; nil if it does.
 local function why_missing(node, row)
@@ -68,6 +69,7 @@ function M.for_error(session, message, code)
     local command <const>, field = path:match("^(.-%f[%w_]" .. name .. ")(%..+)$")
     return admin_commands.by_name[command] and ("did you mean %s()%s?"):format(command, field)
   end
+  if kind == "table" and session.groups[name] then return ("help(%q) lists the commands of this group"):format(name) end
   if kind ~= "nil" then return nil end
   local is_words <const> = path and code:match "^%s*([%w_.:]+)%s+[^%s({=]" == path
   return is_words and lead_to(session, phrases.translate(code)) or path and lead_to(session, phrases.command(path))
@@ -81,6 +83,7 @@ end
 function M.for_nil(session, code)
   local path <const> = statement.bare_name(code)
   if not path or session.assigned[path:match(NAME)] then return nil end
+  if session.prompting and AT_PROMPT[path] then return AT_PROMPT[path] end
   local kind <const> = path:find(".", 1, true) and "field" or "global"
   return M.for_error(session, ("attempt to call a nil value (%s '%s')"):format(kind, path:match "[%w_]+$"), path)
 end

@@ -162,6 +162,18 @@ function M.command(name)
   return meaning and not words[1] and meaning.row or nil
 end
 
+--- Returns the name that a node has for a command: `name` itself if it is a command or a group, or else its meaning.
+-- @tparam table rows the commands of the node
+-- @param name
+-- @return the name; unchanged if it has no meaning
+function M.own_name(rows, name)
+  if type(name) ~= "string" then return name end
+  for _, row in ipairs(rows) do
+    if row.name == name or row.name:match "^[^.]+" == name then return name end
+  end
+  return (M.command(name) or { name = name }).name
+end
+
 --- Translates a line.
 -- @tparam string line
 -- @treturn ?table the row of kvserver.admin.commands; nil if the line does not begin with a known command

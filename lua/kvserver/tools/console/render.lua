@@ -197,7 +197,7 @@ local function table_text(view, style)
     return table.concat(parts, "\n")
   end
   if not views.has_parts(view) then return views.text(view, { keep_lines = true }) end
-  if view.kind == "list" and #view == 0 then return "(none)" end
+  if #(view.kind == "record" and view.keys or view) == 0 then return "(none)" end
   if view.kind == "record" and is_flat(view, style) then return field_lines(view, style) end
   return yaml_text(view, function(leaf)
     local text <const> = views.text(leaf, { thousands = style.thousands })
