@@ -73,6 +73,17 @@ describe("a folder of scenarios", function()
     for _, text in ipairs { result.stderr, dir:read "j.xml" } do has(text, "s/a.lua:1: syntax error") end
   end)
 
+  it("ends the running file before it ends itself after a signal", function()
+    local dir <close> = folder {
+      a = scenario("long", 'print("pid " .. require("luv").os_getpid()) kv.sleep "100s"'), b = scenario "next",
+    }
+    local parent <close> = process.spawn { args = { process.self(), dir.path .. "/s", "--world", "inproc" } }
+    local pid <const> = tonumber((parent:wait_line("pid (%d+)", 60000)))
+    parent:kill "sigterm"
+    assert.not_matches("next", assert(parent:wait(60000)).stdout)
+    assert.is_nil((uv.kill(pid, 0)))
+  end)
+
   it("is an error if it has no scenario to run", function()
     local empty <close> = folder { helper = KV }
     local dir <close> = folder { a = scenario "one", b = scenario "one" }

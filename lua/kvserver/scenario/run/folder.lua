@@ -38,8 +38,14 @@ local function run_child(args, stderr_path, keeps_errors)
     args = args, stdio = { STDIN, STDOUT, stderr }, env = process.environment(process.self()),
   }, function(code, signal) ended:set(code, signal) end))
   if keeps_errors then uv.fs_close(stderr) end
+  local _ <close> = setmetatable({}, { __close = function()
+    if not ended:is_set() then -- a signal has cancelled this task; the child cleans up before the program ends
+      handle:kill "sigterm"
+      ended:wait()
+    end
+    handle:close()
+  end })
   local _, code <const>, signal <const> = ended:wait()
-  handle:close()
   local file <close> = keeps_errors and assert(io.open(stderr_path)) or nil
   local errors <const> = file and file:read "a" or ""
   io.stderr:write(errors)
