@@ -20,8 +20,10 @@ describe("a failed comparison", function()
       assert.equal("(client) c2\nExpected:\n(client) c1", message(same, c:client(), c:client()))
       assert.equal(("(world) n1, n2 in %s, seed 1\nExpected:\n(cluster) n1, n2 in %s, seed 1"):format(world, world),
         message(equal, c, c.world))
-      local load <const> = c:load { clients = 1 }
-      assert.matches("^%(history%) %d+ operations\nExpected:\n%(load%) 1 clients, 0 operations$",
+      c:start { within = "1m" }
+      local load <const> = c:load { clients = 1, timeout = "1m" }
+      kv.eventually("an answer", "1m", function() return c.history[1] and c.history[1].outcome == "ok" end)
+      assert.matches("^%(history%) %d+ operations\nExpected:\n%(load%) 1 clients, %d+ operations$",
         message(equal, load, c.history))
     end)
   end

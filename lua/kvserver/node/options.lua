@@ -262,7 +262,8 @@ M.rows = {
   { name = "print-config", parse = flag, flag_only = true,
     help = "Print the resulting options as a configuration file, and exit" },
   { name = "script", argument = "FILE", parse = text, completes = "lua", flag_only = true,
-    help = "Run this Lua script, and pass it the arguments after FILE. `kvserver FILE` does the same" },
+    help = "Run this Lua script, and pass it the arguments after FILE. `kvserver FILE` does the same. If FILE "
+      .. "is a folder, run its scenarios" },
   { name = "read-policy", argument = "POLICY", choices = { "readindex", "stale" }, default = "readindex",
     help = "How the node answers reads: readindex (linearizable) or stale (faster, but may return old data). A request "
       .. "can override this with ?read=" },
