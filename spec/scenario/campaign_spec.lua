@@ -85,6 +85,13 @@ describe("a run of many seeds", function()
     assert.not_matches("PASS", result.stdout)
   end)
 
+  it("passes if the nemesis has caused faults with most seeds, and is undecided otherwise", function()
+    local body <const> = 'c:nemesis { mixed = { every = kv.seed() < 3 and "1h" or "10ms" } } kv.sleep "200ms"'
+    assert.matches("\n  a nemesis caused no fault: in 2 seeds\nPASS: mine\n", run_body(body, "1..5").stdout)
+    assert.matches("\nUNDECIDED: mine\n  2 of 3 seeds are idle; seed 1: the nemesis has caused no fault",
+      run_body(body, "1..3").stdout)
+  end)
+
   it("goes on after a skipped seed", function()
     local result <const> = run_body('if kv.seed() == 1 then c:need "swap_disk" end assert(kv.seed() < 12)', "1..12")
     assert.matches("\nFAIL: mine\n  seed 12: ", result.stdout)

@@ -33,7 +33,7 @@ function M.work(list, options, run_once)
       result = run_once(list[1], options, seed)
     end
     children.send("seed", {
-      seed = seed, verdict = result.verdict, why = verdicts.text(result), ms = result.ms,
+      seed = seed, verdict = result.is_chance and "idle" or result.verdict, why = verdicts.text(result), ms = result.ms,
       operations = result.operations, happened = result.happened, kept = result.kept,
       counts = result.counts, gap_ms = result.gap_ms,
     })
@@ -125,6 +125,7 @@ local function print_sum(self, wall_s)
   print(("%d seeds in %.1f s, %.1f/s; %.0f s of virtual time"):format(self.done, wall_s, self.done / wall_s,
     self.ms / 1000))
   print("  " .. texts.counts(self.counts, self.operations, self.gap_ms))
+  if self.verdicts.idle then print(("  a nemesis caused no fault: in %d seeds"):format(self.verdicts.idle)) end
   for _, name in ipairs(names_of(self.happened)) do
     print(("  sometimes %s: in %d seeds"):format(name, self.happened[name]))
   end
@@ -139,13 +140,15 @@ local function verdict_of(self)
     return "fail", ("this did not happen with any seed: %s"):format(missing)
   end
   local reasons <const> = {}
-  for _, verdict in ipairs { "undecided", "skipped" } do
+  -- A nemesis with rare faults has none in some runs. That is no reason for doubt if most runs have passed with faults.
+  local is_idle <const> = (self.verdicts.idle or 0) > (self.verdicts.pass or 0)
+  for _, verdict in ipairs { "undecided", "skipped", is_idle and "idle" or nil } do
     local one <const> = self.first[verdict]
     reasons[#reasons + 1] = one and ("%d of %d seeds are %s; seed %d: %s"):format(self.verdicts[verdict], self.done,
       verdict, one.seed, one.why)
   end
   if not reasons[1] then return "pass" end
-  return "undecided", table.concat(reasons, "\n"), self.first.undecided or self.first.skipped
+  return "undecided", table.concat(reasons, "\n"), self.first.undecided or self.first.skipped or self.first.idle
 end
 
 --- Runs a scenario with many seeds. Prints the totals.
