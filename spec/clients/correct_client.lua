@@ -72,8 +72,8 @@ describe("a whole search finds no failure of", function()
       end
       local done <const> = process.run { args = args, cwd = dir.path, timeout_ms = TIMEOUT_MS }
       assert.equal(0, done.code, done.stdout .. done.stderr)
-      local tried <const>, planned = done.stdout:match "\nPASS: your program survived (%d+) of (%d+) faults"
-      assert.is_true(tonumber(tried) > tonumber(planned) / 2, done.stdout)
+      local tried <const> = done.stdout:match "\nPASS: your program survived (%d+) of"
+      assert.is_true(tonumber(tried) > tonumber(done.stdout:match "; (%d+) more w%a+ not tried" or 0), done.stdout)
     end)
   end
 end)

@@ -22,8 +22,8 @@ local USAGE <const> = "kvserver --test [OPTIONS] -- COMMAND [ARG...]"
 local DESCRIPTION <const> = "Runs COMMAND once without faults, and then with each fault at each of its requests. Each "
   .. "run has a new simulated cluster, whose addresses are in KVSERVER_URL, KVSERVER_ENDPOINTS, CONSUL_HTTP_ADDR "
   .. "and ETCDCTL_ENDPOINTS. COMMAND must exit with 0 if its result is right."
-local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong command line, 3 no run with a fault "
-  .. "has finished or the search was aborted, 130 interrupted. CMD is a shell command."
+local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong command line, 3 the search has checked "
+  .. "nothing or was aborted, 130 interrupted. CMD is a shell command."
 local FOR <const>, LIMIT <const> = "60s", "60s"
 local JOBS_MIN <const>, JOBS_MAX <const> = 4, 1024
 local JOBS_PER_PROCESSOR <const> = 2 -- a run mostly waits
@@ -137,7 +137,7 @@ local function run_search(options)
   local first <const> = search:begin()
   if first and first.verdict ~= "fail" then
     print(("without faults: your program passed, with %s"):format(summary.counted(#first.requests, "request")))
-    if first.ending and first.ending.is_allowed then
+    if first.ending and first.ending.code ~= 0 then
       print(("  but it exited with %d, which only your options make a pass"):format(first.ending.code))
     end
     find_with_progress(search)
@@ -150,15 +150,17 @@ local function run_search(options)
   if first and options.report and not findings[1] then pool:publish(first, first.name) end
   pool:close() -- with `| head`, the next line of output ends this process
   local wall_ms <const> = task.now_ms() - started_ms
-  if search.error then
-    table.insert(search.results,
-      { name = "the search", world = "sim", verdict = "fail", why = search.error, wall_ms = wall_ms })
+  local doubt <const> = not findings[1] and (search.is_interrupted and "interrupted" or search:doubt())
+  if search.error or doubt then
+    table.insert(search.results, {
+      name = "the search", world = "sim", verdict = search.error and "fail" or "undecided", why = search.error or doubt,
+      wall_ms = wall_ms,
+    })
   end
   write_junit(options, search.results)
   print(summary.search(search, findings, wall_ms))
   if search.error then io.stderr:write("kvserver: the search was aborted: ", search.error, "\n") end
-  local has_passed <const> = search.survived > 0 and not search.error
-  return signal.code or findings[1] and EXIT_FAILED or has_passed and EXIT_PASSED or EXIT_UNDECIDED
+  return signal.code or findings[1] and EXIT_FAILED or doubt and EXIT_UNDECIDED or EXIT_PASSED
 end
 
 -- Ends the active run such that it still has a report.
@@ -176,7 +178,8 @@ local function run_with_fault(options)
     local is_early <const> = options.fault[1].kind and result.has_fault == false
     print(summary.failure(result, { is_early and "no fault had happened in this run" or nil }))
   else
-    print(("%s: %s"):format(signal.code and "INTERRUPTED" or result.verdict:upper(), result.why or result.name))
+    local why <const> = result.why or result.name .. (result.has_fault and "" or summary.caveat(result))
+    print(("%s: %s"):format(signal.code and "INTERRUPTED" or result.verdict:upper(), why))
     if result.kept then print("  report: " .. result.kept .. "/report.html") end
   end
   return signal.code or ({ pass = EXIT_PASSED, fail = EXIT_FAILED })[result.verdict] or EXIT_UNDECIDED

@@ -14,6 +14,7 @@
 --   see(reply)        records the result of an executed request in the operations
 --   leases(reply, known)  after a success, returns `lease`, `ends_lease` and `lock_delay_ms` of the meaning
 --   writes, stale, waits, keys  as in the meaning (default for keys: the keys of the operations)
+--   uses_lease        the path of the lease or session that the request names; also in the meaning
 --   is_conditional    true if a condition guards all operations
 --   is_unreadable     true for a write of keys that seems to be malformed
 --   client_id, seq    set if the cluster recognizes retries of the request
@@ -72,6 +73,17 @@ end
 
 -- ---- requests ----
 
+--- Returns the lines of the headers that say who sends a request.
+-- @tparam table headers with names in lower case
+-- @treturn string
+function M.credential_lines(headers)
+  local lines <const> = {}
+  for _, name in ipairs(CREDENTIALS) do
+    lines[#lines + 1] = headers[name] and ("%s: %s\r\n"):format(name, headers[name])
+  end
+  return table.concat(lines)
+end
+
 -- Returns a text that is equal for a request and its retries. The cluster counts the seq of each token separately.
 local function identity_of(given, request, action)
   local parts <const> = action.content and { given.method, request.path, action.content }
@@ -121,7 +133,7 @@ local function meaning_of(action, is_consul)
   return {
     writes = action.writes == true, stale = action.stale == true, keys = keys, has_seq = action.seq ~= nil,
     overwrites = overwrites and not action.is_conditional, waits = action.waits == true, consul = is_consul,
-    etcd = action.etcd, contender = action.contender,
+    etcd = action.etcd, contender = action.contender, uses_lease = action.uses_lease,
   }
 end
 

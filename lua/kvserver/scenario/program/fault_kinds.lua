@@ -5,9 +5,9 @@
 local json = require "kvserver.json"
 local messages = require "kvserver.scenario.history.traffic.etcd_messages"
 local owners = require "kvserver.scenario.program.owners"
+local pauses = require "kvserver.scenario.program.pauses"
 local texts = require "kvserver.base.texts"
 local upstream = require "kvserver.scenario.program.upstream"
-local uv = require "luv"
 
 local M = {}
 
@@ -16,11 +16,7 @@ local GRPC_UNAVAILABLE <const> = 14
 local APPEND_MS <const> = 20 -- enough for a leader to append a request, and far from an election timeout
 local ELECTION_MS <const> = 10000
 local SLOW <const>, PAUSE_WITHOUT_LEASE <const> = "300ms", "1s"
-local LEASE_STEP_MS <const>, LEASE_MARGIN_MS <const> = 100, 500
 local WAITING_MS <const> = 50 -- a request that has no response after this time waits for a change
-local TAKEOVER_MS_MAX <const> = 6000 -- after a lock delay, Consul's clients try again every 5 s
-local SKIPPED_MS_MIN <const> = 100 -- a simulation that follows the wall clock can catch up by this much
-local QUIET_MS <const>, OTHERS_MS_MAX <const> = 300, 1500
 local LAG_MS_MAX <const>, LAG_AFTER_READ_MS <const>, LAG_BLOCKS_MS <const> = 3000, 200, 100
 
 -- Returns what the node has done with a request.
@@ -299,53 +295,37 @@ end }
 
 -- ---- pauses ----
 
--- Waits until leases of this length have ended, or until `has_ended()` says so. A new leader starts their time again.
-local function await_expiry(cluster, ms, has_ended)
-  local left, last_term
-  repeat
-    local _, term <const> = cluster:leader()
-    left = term and term == last_term and left - LEASE_STEP_MS or ms + LEASE_MARGIN_MS
-    last_term = term
-    cluster.world:sleep(LEASE_STEP_MS)
-  until left <= 0 or has_ended and has_ended()
-end
-
+-- Returns the pause when the client runs again, and what was told of it.
 local function pause(faults, fault, request, lease_ms, moment, has_ended)
-  local sender <const>, world <const> = request.sender, faults.world
+  local paused <const> = pauses.new(faults, request)
   local lasts <const> = fault.lasts or not lease_ms and PAUSE_WITHOUT_LEASE
-  faults:tell(fault, request, moment:format(sender.name, lasts and "for " .. lasts or "until its lease had ended"))
-  local lead_ms <const> = world:now() - uv.hrtime() / 1e6
-  sender.is_held, sender.keeps_time = true, faults.pauses_in_real_time
-  if sender.pause then sender:pause() end
-  if lasts then world:sleep(texts.ms(lasts)) else await_expiry(faults.cluster, lease_ms, has_ended) end
-  if sender.resume then sender:resume() end
-  sender.is_held, sender.keeps_time = false, nil
-  if world:now() - uv.hrtime() / 1e6 > lead_ms + SKIPPED_MS_MIN then faults.has_skipped_time = true end
-end
-
--- After a pause, a request or its response still waits until other clients have had their turn, because they can be
--- threads of the same program.
-local function await_others(faults)
-  local writes_count <const> = faults.writes_count
-  faults.world:wait_until(function()
-    return faults.writes_count > writes_count and faults.world:now() - faults.answered_at >= QUIET_MS
-  end, OTHERS_MS_MAX)
+  local what <const> = moment:format(paused.spares_waiters and "the holder of the lock" or request.sender.name,
+    lasts and "for " .. lasts or "until its lease had ended")
+  faults:tell(fault, request, what)
+  paused:hold(lease_ms, lasts and texts.ms(lasts), has_ended)
+  return paused, what
 end
 
 M.pause = { takes = "lasts", apply = function(faults, fault, request)
-  pause(faults, fault, request, request.lease_ms, "left only after %s had been paused %s")
-  await_others(faults)
-  return faults:deliver(request)
+  local paused <close>, what = pause(faults, fault, request, request.lease_ms, "left only after %s had been paused %s")
+  paused:await_others()
+  local response <const>, why = faults:deliver(request)
+  if paused:has_overwritten() then
+    faults.has_lost_update = faults.has_lost_update or request.updates ~= nil
+    faults:tell(fault, request, ("%s, and overwrote what the next holder had written"):format(what))
+  end
+  return response, why
 end }
 
 local function pause_after(faults, fault, request, response, has_ended)
-  pause(faults, fault, request, request.lease_ms_after, done(request, response) .. ", and %s was paused %s", has_ended)
+  return (pause(faults, fault, request, request.lease_ms_after, done(request, response) .. ", and %s was paused %s",
+    has_ended))
 end
 
 M.pause_after = { takes = "lasts", apply = function(faults, fault, request)
   local response <const>, why = faults:deliver(request)
-  pause_after(faults, fault, request, response)
-  await_others(faults)
+  local paused <close> = pause_after(faults, fault, request, response)
+  paused:await_others()
   return response, why
 end }
 
@@ -390,8 +370,8 @@ local function overlap(faults, fault, request, response)
     end
     return is_over
   end)
-  pause_after(faults, fault, request, response, is_taken)
-  faults.world:wait_until(is_taken, OTHERS_MS_MAX)
+  local _ <close> = pause_after(faults, fault, request, response, is_taken)
+  faults.world:wait_until(is_taken, pauses.OTHERS_MS_MAX)
   is_over = true
 end
 
@@ -413,8 +393,8 @@ end
 -- Waits until another client has taken a lock and has begun its work, if there is another client.
 local function await_takeover(faults, others)
   if not others.exist and not next(faults.in_flight) then return end
-  faults.world:wait_until(function() return others.have_lock end, TAKEOVER_MS_MAX)
-  if others.have_lock then faults.world:sleep(OTHERS_MS_MAX) end
+  faults.world:wait_until(function() return others.have_lock end, pauses.TAKEOVER_MS_MAX)
+  if others.have_lock then faults.world:sleep(pauses.OTHERS_MS_MAX) end
 end
 
 -- Makes the connections of the request's sender silent, and starts the task that ends this.
@@ -437,7 +417,7 @@ local function cut(faults, fault, request, lease_ms, moment)
     if lasts then
       world:sleep(texts.ms(lasts))
     else
-      await_expiry(faults.cluster, lease_ms)
+      pauses.await_expiry(faults.cluster, lease_ms)
       await_takeover(faults, others)
     end
     sender.cuts[covers] = nil

@@ -19,20 +19,30 @@ end
 
 --- Returns whether a part of a key or of a path seems to differ from run to run.
 -- @tparam string part
+-- @tparam[opt] table ids a set of words that are known to differ, such as the ids of leases and processes
 -- @treturn boolean
-function M.has_id(part)
+function M.has_id(part, ids)
   if part:find(UUID) or part:find(TIMESTAMP) then return true end
   for word in part:gmatch "%w+" do
-    if #word >= ID_BYTES_MIN and word:find "%d" then return true end
+    if #word >= ID_BYTES_MIN and word:find "%d" or ids and ids[word:lower():match "^0*(.*)"] then return true end
   end
   return false
 end
 
 --- Returns the pattern that has `*` for each id in a key.
 -- @tparam string key
+-- @tparam[opt] table ids see M.has_id
 -- @treturn string
-function M.of(key)
-  return (key:gsub("[^/]+", function(part) return M.has_id(part) and "*" or M.encode(part) end))
+function M.of(key, ids)
+  return (key:gsub("[^/]+", function(part) return M.has_id(part, ids) and "*" or M.encode(part) end))
+end
+
+--- Returns a pattern that also has `*` for each part with a digit; without such a part, for its last part.
+-- @tparam string pattern
+-- @treturn string
+function M.loosened(pattern)
+  local loose <const> = pattern:gsub("[^/]+", function(part) return part:gsub("%%%x%x", ""):find "%d" and "*" end)
+  return loose ~= pattern and loose or (pattern:gsub("[^/]+$", "*"))
 end
 
 --- Returns the pattern for a key that has `*` in the same places as another pattern.

@@ -232,7 +232,7 @@ local function recover(self)
     for _, daemon in ipairs(self.daemons) do
       if daemon:is_running() and faults.of(cluster):affects(daemon) then return false end
     end
-    return true
+    return not faults.of(cluster):has_request_of(self.command) -- a write can arrive after its sender has ended
   end)
   cluster:wait_converged()
 end

@@ -10,6 +10,7 @@ local key_patterns = require "kvserver.scenario.program.key_patterns"
 local M = {}
 
 local REDIRECT <const> = 307
+local IS_RESULT <const> = { [404] = true, [409] = true, [412] = true } -- statuses that tell the state of a key
 local LEASE_MS_MAX <const> = 300000 -- simulating a longer pause would take seconds
 local CUT_OFF_MS_MAX <const> = 60000 -- a program is cut off in real time, for as long as its lease lasts
 local LOOK_AHEAD <const> = 100 -- requests; without a limit, a long program would take minutes to plan
@@ -31,6 +32,7 @@ local COSTS <const> = {
   stream = { fail_while_waiting = 1.5, slow = 4, lose_response = 5, kill_after_commit = 5 },
 }
 local PAUSE <const> = { write = 1.1, read = 5 }
+local PAUSE_UNFENCED <const> = 0.9 -- between the read and the write of an update under a lock
 local PAUSE_AFTER <const> = { write = 2, read = 2 }
 local CUT_OFF <const> = { lock = 1.3, wait = 3, renewal = 3 }
 local LAG_BEFORE_STALE_READ <const>, LOSE_EVENT <const>, OVERLAP <const> = 1, 1, 2
@@ -83,7 +85,9 @@ local function add_faults(requests, at, cut, add)
   local request <const> = requests[at]
   local class <const> = class_of(request)
   for kind, cost in pairs(COSTS[class]) do add(cost * (request.has_seq and SEQ_FACTOR or 1), kind) end
-  if (request.lease_ms or math.huge) <= LEASE_MS_MAX and PAUSE[class] then add(PAUSE[class], "pause") end
+  if (request.lease_ms or math.huge) <= LEASE_MS_MAX and PAUSE[class] then
+    add(request.updates and request.overwrites and PAUSE_UNFENCED or PAUSE[class], "pause")
+  end
   if (request.lease_ms_after or math.huge) <= LEASE_MS_MAX and PAUSE_AFTER[class] then
     add(PAUSE_AFTER[class], "pause_after")
     if request.takes_lock then add(OVERLAP, "pause_overlap") end
@@ -124,57 +128,88 @@ local function path_of(request)
   return encoded
 end
 
--- Returns the pattern of the key that each request is about. In a transaction, this is the key that the program uses
--- least, and not a lock that each transaction checks.
-local function subjects_of(requests)
-  local uses <const>, patterns <const>, subjects <const> = {}, {}, {}
+-- Returns for each request the pattern of one of the keys in its field `field`: the one that `is_better` prefers, given
+-- how often the program uses it and the best one so far.
+local function choose_keys(requests, field, is_better)
+  local uses <const>, patterns <const>, chosen <const>, ids <const> = {}, {}, {}, {}
   for _, request in ipairs(requests) do
-    for _, key in ipairs(request.keys) do
-      patterns[key] = patterns[key] or key_patterns.of(key)
+    for _, id in ipairs(request.ids or {}) do ids[id] = true end
+  end
+  for _, request in ipairs(requests) do
+    for _, key in ipairs(request[field] or {}) do
+      patterns[key] = patterns[key] or key_patterns.of(key, ids)
       count_up(uses, patterns[key])
     end
   end
   for at, request in ipairs(requests) do
-    for _, key in ipairs(request.keys) do
+    for _, key in ipairs(request[field] or {}) do
       local pattern <const> = patterns[key]
       local is_usable <const> = key ~= "" and #pattern <= PATH_BYTES_MAX and not key:find "\\x%x%x" -- not UTF-8
-      if is_usable and uses[pattern] < (uses[subjects[at]] or math.huge) then subjects[at] = pattern end
+      if is_usable and (not chosen[at] or is_better(uses[pattern], uses[chosen[at]])) then chosen[at] = pattern end
     end
   end
-  return subjects
+  return chosen
 end
 
--- Returns for each request with a subject how many requests of its method have matched that pattern so far.
-local function key_counts_of(requests, subjects)
-  local models <const>, seen <const>, counts <const> = {}, {}, {}
+-- Returns the pattern of the key that each request is about. In a transaction, this is the key that the program uses
+-- least, and not a lock that each transaction checks.
+local function subjects_of(requests)
+  return choose_keys(requests, "keys", function(uses, best) return uses < best end)
+end
+
+-- Returns the pattern of the key that each update under a lock shares with the other ones. A key of one contender would
+-- not find the first holder again, because the race for the lock can have another winner.
+local function shared_keys_of(requests)
+  return choose_keys(requests, "updates", function(uses, best) return uses > best end)
+end
+
+-- Returns for each request with a subject the fields of c:fault that find it by this pattern. All calls of etcd's API
+-- have the same method. So if several calls use a key, the path tells the write from the reads, whose number can vary.
+local function key_addresses_of(requests, subjects)
+  local models <const>, seen <const>, addresses <const> = {}, {}, {}
   for _, subject in pairs(subjects) do models[subject:gsub("[^/*]+", "x"):match "^.*%*" or ""] = true end
+  local function call_of(request) return request.is_etcd and path_of(request) or nil end
+  local function name_of(request, pattern, call) return ("%s %s %s"):format(request.method, pattern, call) end
   for at, request in ipairs(requests) do
-    local matched <const> = {}
+    local matched <const>, call <const> = {}, call_of(request)
     for _, key in ipairs(request.keys) do
       for model in pairs(models) do matched[key_patterns.like(key, model)] = true end
     end
-    for pattern in pairs(matched) do count_up(seen, request.method .. " " .. pattern) end
-    counts[at] = subjects[at] and seen[request.method .. " " .. subjects[at]]
+    for pattern in pairs(matched) do
+      count_up(seen, name_of(request, pattern, nil))
+      if call then count_up(seen, name_of(request, pattern, call)) end
+    end
+    addresses[at] = subjects[at]
+      and { key = subjects[at], path = call, count = seen[name_of(request, subjects[at], call)] }
   end
-  return counts
+  for at, address in pairs(addresses) do
+    local request <const> = requests[at]
+    if seen[name_of(request, address.key, address.path)] == seen[name_of(request, address.key, nil)] then
+      address.path = nil
+    end
+  end
+  return addresses
 end
 
 -- Returns for each request the fields of c:fault that find it in another run. Heartbeats shift the count of a path
 -- that serves several keys, and a random id changes the path. In both cases, the fault names the key.
 local function addresses_of(requests, subjects)
   local addresses <const>, of_path <const>, of_subject <const> = {}, {}, {}
-  local key_counts <const> = key_counts_of(requests, subjects)
+  local is_only_ids <const>, by_key <const> = {}, key_addresses_of(requests, subjects)
   for at, request in ipairs(requests) do
     local path <const> = path_of(request)
     local route <const> = ("%s %s"):format(request.method, path)
     addresses[at] = { path = path, count = count_up(of_path, route), route = route }
     count_up(of_subject, ("%s %s"):format(route, subjects[at]))
+    is_only_ids[request.method] = is_only_ids[request.method] ~= false and subjects[at] == "*"
   end
   for at, address in ipairs(addresses) do
     local subject <const> = subjects[at]
     local is_shared <const> = of_subject[("%s %s"):format(address.route, subject)] < of_path[address.route]
-    if subject and (is_shared or not address.path or subject:find "%*") then
-      addresses[at] = { key = subject, count = key_counts[at] }
+    if is_only_ids[requests[at].method] and not by_key[at].path then -- the method says as much
+      addresses[at] = {}
+    elseif subject and (is_shared or not address.path or subject:find "%*") then
+      addresses[at] = by_key[at]
     end
   end
   return addresses
@@ -211,30 +246,65 @@ local function is_before(a, b)
   return (a.fault.node or "") < (b.fault.node or "")
 end
 
+--- Returns what the trials for a program cannot show.
+-- @tparam table requests the requests of a run without faults
+-- @treturn {string,...} sentences
+function M.blind_spots(requests)
+  local spots <const>, updates_count, unfenced, is_served, has_long_lease = {}, 0, nil, false, false
+  for _, request in ipairs(requests) do
+    local status <const> = request.status or 0 -- a request that waits may never be answered
+    is_served = is_served or status < REDIRECT or request.keys[1] and IS_RESULT[status]
+    has_long_lease = has_long_lease or request.writes and (request.lease_ms or 0) > LEASE_MS_MAX
+    if request.updates and request.overwrites then unfenced = request.updates[1] end
+    if request.updates then updates_count = updates_count + 1 end
+  end
+  if requests[1] and not is_served then
+    spots[#spots + 1] = "even without faults, the cluster refused or redirected every request of your program"
+  end
+  if has_long_lease then
+    spots[#spots + 1] = "no pause was tried under a lease of over five minutes; to test a lock, use a shorter one"
+  end
+  if unfenced and updates_count == 1 then
+    spots[#spots + 1] = ("%s is updated only once, under a lock without fencing; test two contenders")
+      :format(unfenced)
+  end
+  return spots
+end
+
 --- Returns the trials for a program, most promising first.
 -- @tparam table all the requests of a run without faults (kvserver.scenario.test.run)
 -- @treturn table a list of tables with `number` (of the request), `fault` (kvserver.scenario.test.spec), and
--- `other_path`: the fault for a program whose path differs from run to run
+-- `fallbacks`: less exact faults, for a request whose key or path turns out to differ from run to run
 -- @treturn integer the number of requests that have trials
 function M.trials(all)
   local requests <const>, trials <const> = without_redirects(all), {}
   local subjects <const> = subjects_of(requests)
   local addresses <const>, ranks <const> = addresses_of(requests, subjects), ranks_of(requests, subjects)
+  local loose <const> = {}
+  for at, subject in pairs(subjects) do loose[at] = key_patterns.loosened(subject) end
+  local loose_addresses <const> = key_addresses_of(requests, loose)
+  local shared_keys <const> = shared_keys_of(requests)
+  local shared_addresses <const> = key_addresses_of(requests, shared_keys)
   local of_method <const>, reads <const>, cut <const> = {}, {}, {}
   local last_lost_write = 0
   for at, request in ipairs(requests) do
     local method <const>, address <const> = request.method, addresses[at]
-    local method_count <const> = count_up(of_method, method)
+    local by_method <const> = { count = count_up(of_method, method) }
     add_faults(requests, at, cut, function(cost, kind, options)
-      local after <const>, node <const> = options and options.after, options and options.node
-      local other <const> = { kind = kind, after = after, node = node, count = method_count, method = method }
+      local function fault_at(where)
+        return {
+          kind = kind, after = options and options.after, node = options and options.node, method = method,
+          path = where.path, key = where.key, count = where.count,
+        }
+      end
+      local place <const> = kind == "pause" and shared_keys[at] ~= subjects[at] and shared_addresses[at] or address
       local trial <const> = {
-        number = request.number, cost = cost * ranks[at], other_path = other,
-        fault = {
-          kind = kind, after = after, node = node, method = method, path = address.path, key = address.key,
-          count = (address.path or address.key) and address.count or method_count,
-        },
+        number = request.number, cost = cost * ranks[at], fallbacks = { fault_at(by_method) },
+        fault = fault_at((place.path or place.key) and place or by_method),
       }
+      if loose[at] ~= subjects[at] and loose[at]:find "[^/*]" then
+        table.insert(trial.fallbacks, 1, fault_at(loose_addresses[at]))
+      end
       if not request.writes then
         reads[#reads + 1] = trial
       elseif kind == "lose_response" and (request.keys[1] or ranks[at] == 1) then -- not each renewal of a lease

@@ -80,15 +80,31 @@ function M.name(list)
   return commands.NAME .. (parts[1] and " with " .. table.concat(parts, " and ") or " without faults")
 end
 
+-- Returns the numbers around a request that differ from run to run, as they can appear in a key.
+local function ids_of(request)
+  local process <const>, ids <const> = request.process, {}
+  local lease <const> = math.tointeger(((request.meaning.lease or {}).path or ""):match "^/leases/(%d+)$" or "")
+  if lease then ids[1], ids[2] = ("%d"):format(lease), ("%x"):format(lease) end
+  for _, pid in ipairs(process and { process.pid, table.unpack(process.ancestors) } or {}) do
+    ids[#ids + 1] = ("%d"):format(pid)
+  end
+  return json.array(ids)
+end
+
+local function printable(keys)
+  local list <const> = json.array {}
+  for i, key in ipairs(keys) do list[i] = texts.printable(key) end
+  return list
+end
+
 local function summary_of(request)
-  local meaning <const>, keys <const> = request.meaning, {}
-  for i, key in ipairs(meaning.keys or {}) do keys[i] = texts.printable(key) end
+  local meaning <const>, keys <const> = request.meaning, printable(request.meaning.keys or {})
   return {
     number = request.number, method = request.method, target = texts.printable(request.target), node = request.node,
     status = request.status, lease_ms = request.lease_ms, lease_ms_after = request.lease_ms_after,
-    events = request.changes_count, keys = json.array(keys), writes = meaning.writes,
+    events = request.changes_count, keys = keys, writes = meaning.writes,
     stale = meaning.stale, waits = meaning.waits, overwrites = meaning.overwrites, has_seq = meaning.has_seq,
-    is_etcd = meaning.etcd and true,
+    is_etcd = meaning.etcd and true, updates = request.updates and printable(request.updates), ids = ids_of(request),
     takes_lock = meaning.has_turn or not meaning.contender and meaning.lease and keys[1] and not meaning.overwrites,
   }
 end
@@ -137,7 +153,8 @@ local function play(options, listener, is_real_time)
     replay = replay_of(options),
   })
   result.ending, result.has_fault = run.ending, run.has_fault
-  result.has_skipped_time = result.cluster and (result.cluster.faults or {}).has_skipped_time
+  local happened <const> = result.cluster and result.cluster.faults or {}
+  result.needs_real_time = happened.has_skipped_time and not happened.has_lost_update
   result.wall_ms, result.requests = (uv.hrtime() - started) / 1e6, json.array {}
   for i, request in ipairs(log) do result.requests[i] = summary_of(request) end
   if not options.worker or result.verdict == "fail" or not options.fault[1].kind then report.write(folder, result) end
@@ -148,6 +165,7 @@ end
 
 --- Runs the command, and writes the report. A pause is simulated at full speed, so the program's clock misses it. A
 -- program that relies on its clock would be blamed wrongly. So if such a run fails, a second one in real time decides.
+-- A lost update needs no second run: no clock can stop a write that is already on its way.
 -- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of
 -- kvserver.scenario.test.spec, `limit` (the time for each command), and in a worker `ports` (reserved ones)
 -- @tparam[opt] function listener gets each line of the run
@@ -164,7 +182,7 @@ end
 --     is_allowed     true if that code was accepted as an honest error
 function M.once(options, listener)
   local result <const> = play(options, listener, false)
-  if result.verdict ~= "fail" or not result.has_skipped_time then return result end
+  if result.verdict ~= "fail" or not result.needs_real_time then return result end
   if not options.report and result.kept then files.remove_tree(result.kept) end
   if listener then listener { at = result.ms, text = "failed; the run is repeated with the pause in real time" } end
   return play(options, listener, true)

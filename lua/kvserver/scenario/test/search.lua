@@ -34,11 +34,12 @@ local REPEATS_MS <const>, REPEATS_SHARE <const> = 6000, 0.5 -- all repeats may t
 -- @tparam table pool of kvserver.scenario.test.workers
 -- @return the search. `results` lists the runs that have ended, and `trials` the planned ones. Of these, `tried` are
 -- done, `unreached` are done without their fault, and `survived` have passed. `covered` is the set of the requests
--- that have had a fault. `error` says why the search could not go on
+-- that have had a fault. `blind_spots` says what the plan cannot show. `error` says why the search could not go on
 function M.new(options, pool)
   return setmetatable({
     options = options, pool = pool, limit = options.limit, deadline_ms = task.now_ms() + texts.ms(options["for"]),
     results = {}, trials = {}, queue = {}, groups = {}, tried = 0, unreached = 0, survived = 0, covered = {},
+    blind_spots = {},
   }, Search)
 end
 
@@ -96,6 +97,7 @@ function Search:begin()
     return result
   end
   self.trials, self.requests_count = plan.trials(result.requests)
+  self.blind_spots = plan.blind_spots(result.requests)
   for i, trial in ipairs(self.trials) do trial.position, self.queue[#self.trials - i + 1] = i, trial end
   self.limit = self.options.timeout or ("%ds"):format((LIMIT_MS + LIMIT_FACTOR * result.wall_ms) // 1000)
   return result
@@ -104,8 +106,8 @@ end
 -- Returns the result of a trial, or nil if it is no longer needed.
 local function try(self, trial)
   local result <const> = run(self, trial.fault, trial.position)
-  if not result or result.verdict ~= "undecided" or not trial.other_path then return result end
-  trial.fault, trial.other_path = trial.other_path, nil
+  if not result or result.verdict ~= "undecided" or not trial.fallbacks[1] then return result end
+  trial.fault = table.remove(trial.fallbacks, 1)
   return try(self, trial)
 end
 
@@ -216,6 +218,21 @@ function Search:find()
   if not next(self.groups) then return end
   if self.options.keep_going then repeat_alone(self, self:findings(), 1) end
   check_control(self)
+end
+
+--- Returns why a search without findings has not shown that the program is right.
+-- @treturn ?string nil if it has
+function Search:doubt()
+  local ending <const> = (self.results[1] or {}).ending or {}
+  if not self.trials[1] then
+    return "nothing was tested; send the requests to KVSERVER_URL, KVSERVER_ENDPOINTS, CONSUL_HTTP_ADDR or "
+      .. "ETCDCTL_ENDPOINTS"
+  end
+  if ending.is_allowed and not self.options.check then
+    return ("your program exits with %d even without faults, and --allow-exit hides this; mend it, or let --check "
+      .. "judge the result"):format(ending.code)
+  end
+  return self.survived == 0 and "no run with a fault has finished" or nil
 end
 
 --- Returns the findings so far, in the order in which they are printed.

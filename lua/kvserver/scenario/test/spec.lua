@@ -1,5 +1,6 @@
 --- The value of `kvserver --test --fault`: KIND[=OPTION]:COUNT[:METHOD[:PATH]], such as lose_response:2:PUT:/kv/count.
--- Instead of PATH, key=KEY names a key. The parts are those of c:fault. OPTION is the one option that the kind takes.
+-- Instead of PATH, key=KEY names a key, and PATH?key=KEY names both. The parts are those of c:fault. OPTION is the one
+-- option that the kind takes.
 local kinds = require "kvserver.scenario.program.fault_kinds"
 local mistake = require "kvserver.base.mistake"
 local types = require "kvserver.types"
@@ -41,7 +42,10 @@ function M.parse(text)
     key = path and path:match "^key=(.+)$",
   }
   fault.path = not fault.key and path ~= "" and path or nil
-  if not fault.count or not method:find "^[%a_-]*$" or fault.path and not path:find "^/[^?]*$" then return nil, FORM end
+  if fault.path and path:find "^[^?]*%?key=." then fault.path, fault.key = path:match "^([^?]*)%?key=(.+)$" end
+  if not fault.count or not method:find "^[%a_-]*$" or fault.path and not fault.path:find "^/[^?]*$" then
+    return nil, FORM
+  end
   if option == "" then return fault end
   if not kind.takes then return nil, ("%s without ="):format(name) end
   fault[kind.takes] = OPTIONS[kind.takes][2](option)
@@ -56,7 +60,7 @@ end
 function M.text(fault)
   if not fault.kind then return M.NONE end
   local option <const> = fault[kinds[fault.kind].takes or ""]
-  local place <const> = fault.key and "key=" .. fault.key or fault.path
+  local place <const> = fault.key and (fault.path and fault.path .. "?" or "") .. "key=" .. fault.key or fault.path
   return ("%s%s:%d%s%s"):format(fault.kind, option and "=" .. option or "", fault.count,
     (fault.method or place) and ":" .. (fault.method or "") or "", place and ":" .. place or "")
 end

@@ -33,14 +33,27 @@ function M.failure(result, remarks)
   return table.concat(lines, "\n  ")
 end
 
+local function covered_requests(search)
+  local count = 0
+  for _ in pairs(search.covered) do count = count + 1 end
+  return ("at %d of %s"):format(count, counted(search.requests_count, "request"))
+end
+
 --- Returns how much of its plan a search has done.
 -- @tparam table search of kvserver.scenario.test.search
 -- @treturn string such as "3 of 31 faults, at 2 of 4 requests"
 function M.coverage(search)
-  local requests_count = 0
-  for _ in pairs(search.covered) do requests_count = requests_count + 1 end
-  return ("%d of %s, at %d of %s"):format(search.tried - search.unreached, counted(#search.trials, "fault"),
-    requests_count, counted(search.requests_count, "request"))
+  return ("%d of %s, %s"):format(search.tried - search.unreached, counted(#search.trials, "fault"),
+    covered_requests(search))
+end
+
+--- Returns what a run without a fault that has passed leaves in doubt.
+-- @tparam table result of kvserver.scenario.test.run
+-- @treturn string the end of its verdict, or ""
+function M.caveat(result)
+  local code <const> = (result.ending or {}).code or 0
+  if code ~= 0 then return (", but it exited with %d, which only your options make a pass"):format(code) end
+  return result.requests[1] and "" or ", but it sent no request"
 end
 
 local function remarks_of(search, finding)
@@ -75,16 +88,28 @@ local function accepted_crashes_of(search)
     counted(#names, "run"), names[1])
 end
 
+-- Without a check or a retry, nothing looks at the state that an honest error leaves.
+local function unchecked_errors_of(search)
+  local count = 0
+  for i = 2, (search.options.check or search.options.retry) and 0 or #search.results do
+    if search.results[i].verdict == "pass" and (search.results[i].ending or {}).is_allowed then count = count + 1 end
+  end
+  return count > 0 and ("  %s ended with an error that --allow-exit accepts, and nothing checked the result; "
+    .. "add --check or --retry"):format(counted(count, "run")) or nil
+end
+
 local function verdict_of(search, has_failed, wall_ms)
   local stop <const> = search.error and "ABORTED" or search.is_interrupted and "INTERRUPTED"
   if not search.requests_count then return stop and stop .. " in the run without faults" or nil end
-  if not search.trials[1] then
-    return "UNDECIDED: nothing was tested; send the requests to KVSERVER_URL, KVSERVER_ENDPOINTS, CONSUL_HTTP_ADDR "
-      .. "or ETCDCTL_ENDPOINTS"
-  end
-  local start <const> = stop and stop .. ": tried" or has_failed and "tried"
-    or search.survived == 0 and "UNDECIDED: no run with a fault has finished; tried" or "PASS: your program survived"
-  return ("%s %s, in %.1f s"):format(start, M.coverage(search), wall_ms / 1000)
+  local doubt <const>, time <const> = search:doubt(), ("in %.1f s"):format(wall_ms / 1000)
+  if not search.trials[1] then return "UNDECIDED: " .. doubt end
+  local start <const> = stop and stop .. ": " or has_failed and "" or doubt and ("UNDECIDED: %s; "):format(doubt)
+  if start then return ("%stried %s, %s"):format(start, M.coverage(search), time) end
+  local untried <const>, code <const> = #search.trials - search.survived, (search.results[1].ending or {}).code or 0
+  return ("PASS: your program survived %d of %s%s, %s, %s%s%s"):format(search.survived,
+    counted(search.survived, "fault"), untried > 0 and " tried" or "", covered_requests(search), time,
+    untried > 0 and ("; %d more %s not tried"):format(untried, untried == 1 and "was" or "were") or "",
+    code ~= 0 and ("; but it exits with %d even without faults, which your options accept"):format(code) or "")
 end
 
 --- Returns the text with which a search ends.
@@ -106,6 +131,10 @@ function M.search(search, findings, wall_ms)
   if has_groups then add(("\n%s failed, in %s"):format(counted(failures_count, "run"), counted(#findings, "group"))) end
   add(verdict_of(search, findings[1] ~= nil, wall_ms))
   add(accepted_crashes_of(search))
+  if not findings[1] then
+    add(not search:doubt() and unchecked_errors_of(search) or nil)
+    for _, spot in ipairs(search.blind_spots) do add("  " .. spot) end
+  end
   if search.unreached > 0 then
     add(("  %s did not happen, because the program sent other requests than without faults"):format(
       counted(search.unreached, "fault")))

@@ -1,8 +1,8 @@
 --- Faults between a client and a node. Programs and the clients of c:client pass their requests through this module,
 -- which chooses the requests that a fault hits. kvserver.scenario.program.fault_kinds has what each kind does.
 --
--- A sender is a program or a client, with the fields of M.sender. It can also have the methods `pause` and `resume`.
--- A request has these fields:
+-- A sender is a program or a client, with the fields of M.sender. A program also has the methods `pause`, `resume`,
+-- `stops_clock` and `renew`. A request has these fields:
 --
 --   sender, number    who sends the request, and how many requests that sender has sent with this one
 --   process           the process of a program that sends it, if that is known (kvserver.scenario.program.owners)
@@ -15,11 +15,12 @@
 --   await_timeout()   waits until the sender gives up
 --   has_given_up()    returns whether it has done so
 --
--- `pass` adds `fault` (the kind), `status` (of the node's response), and `lease_ms` and `lease_ms_after` (how long the
--- sender's leases can last, before and after the request).
+-- `pass` adds `fault` (the kind), `status` (of the node's response), `lease_ms` and `lease_ms_after` (how long the
+-- sender's leases can last, before and after the request), and `updates` (the keys that it updates under a lock).
 local http = require "kvserver.http"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
 local kinds = require "kvserver.scenario.program.fault_kinds"
+local locks = require "kvserver.scenario.program.locks"
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
@@ -63,11 +64,11 @@ end
 -- @param cluster
 -- @return the faults. If the caller sets their field `log` to a list, each request is added to it.
 -- `has_skipped_time` tells that a program's clock has missed a part of a pause; setting `pauses_in_real_time` prevents
--- that
+-- that. `has_lost_update` tells that a write without fencing has overwritten the update of a lock's next holder
 function M.of(cluster)
   if cluster.faults then return cluster.faults end
   local self <const> = setmetatable({
-    cluster = cluster, world = cluster.world, list = {},
+    cluster = cluster, world = cluster.world, list = {}, locks = locks.new(cluster.world),
     in_flight = {}, -- request -> when it arrived
     hit = {}, -- the requests that a fault is working on
     observers = {}, -- functions that get each request with its response, until they return true
@@ -195,6 +196,7 @@ function Faults:deliver(request)
   local _ <close> = setmetatable({}, { __close = function() self.in_flight[request] = nil end })
   local response <const>, why = request.deliver()
   request.status, request.lease_ms_after = response and response.status, lease_ms(request.sender)
+  if response then self.locks:observe(request) end
   if not request.meaning.waits then self.answered_at = self.world:now() end
   if response and request.meaning.writes and response.status < 300 then self.writes_count = self.writes_count + 1 end
   return response, why
@@ -207,7 +209,7 @@ function Faults:pass(request)
   await_release(self, request.sender)
   if not self:await_network(request) then return nil, "timeout" end
   if self.log then table.insert(self.log, request) end
-  request.lease_ms = lease_ms(request.sender)
+  request.lease_ms, request.updates = lease_ms(request.sender), self.locks:updates_of(request)
   local fault <const> = not self.is_over and choose(self, request)
   local response, why
   if fault then
@@ -242,14 +244,21 @@ function Faults:finish()
   self.is_over, self.log = true, nil
 end
 
---- Returns whether a fault still affects a sender. That excludes a request that only waits for news or for a timeout.
+--- Returns whether a fault still works on a request of a sender, other than one that waits for news or for a timeout.
 -- @tparam table sender
 -- @treturn boolean
-function Faults:affects(sender)
+function Faults:has_request_of(sender)
   for request in pairs(self.hit) do
     if request.sender == sender and not request.meaning.waits and request.fault ~= "time_out" then return true end
   end
-  return sender.is_held or next(sender.cuts) ~= nil
+  return false
+end
+
+--- Returns whether a fault still affects a sender.
+-- @tparam table sender
+-- @treturn boolean
+function Faults:affects(sender)
+  return self:has_request_of(sender) or sender.is_held or next(sender.cuts) ~= nil
 end
 
 --- Prepares one attempt of a client of c:client.

@@ -64,11 +64,15 @@ local function create(request)
 end
 
 local function renew(_, id)
-  return { leases = function(reply, known) return reply.json and keep_session(known, id, fields_of(reply.json[1])) end }
+  return { uses_lease = session_path(id), leases = function(reply, known)
+    return reply.json and keep_session(known, id, fields_of(reply.json[1]))
+  end }
 end
 
 local function destroy(_, id)
-  return { leases = function(_, known) return nil, session_path(id), (known.sessions[id:lower()] or {}).delay_ms end }
+  return { uses_lease = session_path(id), leases = function(_, known)
+    return nil, session_path(id), (known.sessions[id:lower()] or {}).delay_ms
+  end }
 end
 
 -- ---- reads ----
@@ -126,6 +130,7 @@ local function action_of(items, known)
     item.op = operation_of(item, known)
     action.ops[#action.ops + 1], action.keys[i] = item.op, item.key
     action.is_conditional = action.is_conditional or verb.by ~= nil or verb.is_check
+    if item.session ~= "" then action.uses_lease = session_path(item.session) end
   end
   function action.leases()
     local lease, ended

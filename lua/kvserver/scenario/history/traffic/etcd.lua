@@ -20,6 +20,10 @@ local function is_set(number)
   return (number or 0) ~= 0
 end
 
+local function lease_path(id)
+  return ("/leases/%d"):format(id or 0)
+end
+
 -- Returns the key of a request, or a prefix of all keys in its interval; true for an interval; and whether the interval
 -- lacks some keys with this prefix.
 local function scope_of(request)
@@ -106,6 +110,7 @@ local function add_branch(action, steps, items, compares)
     local op <const>, see <const> = convert[kind](request)
     table.insert(action.keys, (scope_of(request)))
     action.writes = action.writes or kind ~= "range"
+    if is_set(request.lease) then action.uses_lease = lease_path(request.lease) end
     action.stale = action.stale ~= false and kind == "range" and request.serializable == true
     -- The history cannot say that an unknown value begins to expire.
     action.is_unreadable = action.is_unreadable or request.ignore_value and is_set(request.lease)
@@ -167,12 +172,9 @@ end
 
 -- ---- leases ----
 
-local function lease_path(id)
-  return ("/leases/%d"):format(id or 0)
-end
-
-local function keep_lease()
-  return { writes = true, leases = function(reply, known)
+local function keep_lease(request)
+  local path <const> = is_set(request.ID) and lease_path(request.ID) or nil
+  return { writes = true, uses_lease = path, leases = function(reply, known)
     local id <const>, ttl <const> = reply.message.ID, reply.message.TTL or 0
     if ttl <= 0 then return nil end
     known.leases[id] = known.leases[id] or { path = lease_path(id), lasts_ms = ttl * MS_PER_SECOND }
@@ -181,7 +183,8 @@ local function keep_lease()
 end
 
 local function revoke(request)
-  return { writes = true, leases = function() return nil, lease_path(request.ID) end }
+  local path <const> = lease_path(request.ID)
+  return { writes = true, uses_lease = path, leases = function() return nil, path end }
 end
 
 local CALLS <const> = {

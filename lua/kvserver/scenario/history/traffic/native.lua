@@ -137,6 +137,7 @@ local function put(request, body, key)
   command.ttl_ms = command.ttl_ms or ttl_ms_of { ttl_ms = http.integer(query.ttl_ms), ttl = query.ttl }
   command.lease = command.lease or http.integer(query.lease)
   local action <const> = action_of(with_condition(command, request.headers))
+  action.lease_id = command.lease
   function action.leases(reply, known) return lease_of_put(known, command, action.ops[1].condition, reply.lease) end
   return action
 end
@@ -183,6 +184,7 @@ local function txn(_, body)
   if not (conditions and on_true and on_false) then return nil end
   local action <const> = action_of { op = "txn", ["if"] = conditions, ["then"] = on_true, ["else"] = on_false }
   action.is_conditional = #conditions > 0
+  for _, item in ipairs(on_true) do action.lease_id = action.lease_id or item.lease end
   function action.leases(reply, known)
     local lease
     for i, item in ipairs(reply.succeeded and on_true or on_false) do
@@ -195,8 +197,8 @@ local function txn(_, body)
 end
 
 -- The response to a grant or a renewal names the lease and its TTL.
-local function keep_lease()
-  return { leases = function(reply, known)
+local function keep_lease(_, _, digits)
+  return { lease_id = http.integer(digits), leases = function(reply, known)
     if not (reply.lease and reply.ttl_ms) then return nil end
     known.leases[reply.lease] = known.leases[reply.lease] or { path = lease_path(reply.lease), lasts_ms = reply.ttl_ms }
     return known.leases[reply.lease]
@@ -204,7 +206,7 @@ local function keep_lease()
 end
 
 local function release(_, _, digits)
-  return { leases = function(_, known)
+  return { lease_id = http.integer(digits), leases = function(_, known)
     local lease <const> = known.leases[http.integer(digits)]
     return nil, lease and lease.path or "/leases/" .. digits
   end }
@@ -219,7 +221,7 @@ local WRITES <const> = {
   { "PUT", "^/kv/(.+)$", put }, { "DELETE", "^/kv/(.+)$", delete }, { "DELETE", "^/kv$", delete_prefix },
   { "POST", "^/kv/cas$", cas }, { "POST", "^/kv/add$", add }, { "POST", "^/kv/mput$", mput },
   { "POST", "^/kv/mdelete$", mdelete }, { "POST", "^/txn$", txn }, { "POST", "^/leases$", keep_lease },
-  { "POST", "^/leases/%d+/renew$", keep_lease }, { "DELETE", "^/leases/(%d+)$", release },
+  { "POST", "^/leases/(%d+)/renew$", keep_lease }, { "DELETE", "^/leases/(%d+)$", release },
 }
 
 --- Returns the action of a request.
@@ -241,6 +243,7 @@ function M.describe(request, known)
   local write <const>, capture <const> = http.route(WRITES, request)
   local action <const> = write and (write(request, body, capture) or { is_unreadable = true }) or {}
   action.writes = write ~= nil or request.path:find "^/cluster/" ~= nil or request.path:find "^/tokens" ~= nil
+  action.uses_lease = (known.leases[action.lease_id] or {}).path
   if action.writes then action.client_id, action.seq = sender_of(request, body) end
   local is_encoded <const>, content <const> = pcall(json.encode, action.command) -- fails for a key that is not UTF-8
   action.content = action.command and is_encoded and content or nil
