@@ -213,6 +213,49 @@ describe("a client with many costly commands", function()
   end)
 end)
 
+describe("a leader that holds hundreds of writes", function()
+  -- The disks hang behind a command that uses up the limit of pending work. A turn may visit 1,250 keys.
+  local function hold_writes()
+    local config <const> = { nodes = 3, key_ns = 20000, pending_work_max = 2048, turn_work_ms = 25 }
+    local world <const>, client, leader = start(config)
+    for node = 1, 3 do world:hang_disk(node, true) end
+    client:send("POST /kv/mput", entries("k/", 2048))
+    assert(world:run(20))
+    return world, leader
+  end
+
+  local function statuses(world, writers)
+    for node = 1, 3 do world:hang_disk(node, false) end
+    local found <const> = {}
+    for _, writer in ipairs(writers) do
+      writer:await()
+      for _, response in ipairs(writer.got) do found[response.err_code or "ok"] = true end
+    end
+    return found
+  end
+
+  for name, case in pairs {
+    ["refuses them in several turns when it transfers its leadership"] = {
+      function(world, leader) assert(world:transfer(leader, sim_worlds.other_than(world, leader))) end,
+    },
+    ["refuses them in several turns when the tokens change"] = {
+      function(world, leader) connect(world, leader):send("POST /tokens", { id = "admin", admin = true }) end,
+    },
+    ["appends them in several turns when the pending work is done"] = { function() end, succeeds = true },
+  } do
+    it(name, function()
+      local world <close>, leader = hold_writes()
+      local writers <const> = flood(world, leader, 20, 30, "POST /kv/mput", entries("w/", 5))
+      assert(world:run(200))
+      case[1](world, leader)
+      assert(world:run(5))
+      local found <const> = statuses(world, writers)
+      assert.equal(case.succeeds, found.ok)
+      assert.is_nil(found.timeout)
+    end)
+  end
+end)
+
 describe("a deletion of more keys than the record of deletions has ranges", function()
   it("changes the index of each deleted key and of no key beside the tree, also after a restart", function()
     local world <close>, client = start { part_items = 512, key_ns = 0 }

@@ -21,7 +21,7 @@ enum {
   NODE_REMOTE_READS_MAX = 1024,
   NODE_HELD_MAX = 4096,           /* maximum number of messages that wait for the disk; further ones are dropped */
   NODE_APPLY_BYTES_MAX = 1 << 20, /* maximum size of the entries that the applier copies from the log at once */
-  /* Time limit per turn for applying entries, and separately for completing reads. */
+  /* Time limit per turn for each of these: applying entries, completing reads, and releasing held writes. */
   NODE_SLICE_US = 2000,
   NODE_TIMEOUTS_PER_TURN = 64, /* number of requests that end with a timeout in one turn, unless they are overdue */
   NODE_OVERDUE_MS = 200,       /* time after its deadline at which a request is overdue */

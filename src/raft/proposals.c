@@ -23,7 +23,7 @@ void proposals_init(struct proposals *proposals, struct raft_context *context, s
   proposals->lease_clock = lease_clock;
   held_writes_init(&proposals->held);
   list_init(&proposals->holding);
-  list_init(&proposals->outdated);
+  list_init(&proposals->refused);
   list_init(&proposals->queued);
   list_init(&proposals->appended);
   list_init(&proposals->orphans);
@@ -48,7 +48,7 @@ static void end_all(struct proposals *proposals, struct list *waits, enum status
 }
 
 void proposals_deinit(struct proposals *proposals) {
-  end_all(proposals, &proposals->outdated, STATUS_NO_LEADER);
+  end_all(proposals, &proposals->refused, STATUS_NO_LEADER);
   end_all(proposals, &proposals->holding, STATUS_NO_LEADER);
   held_writes_deinit(&proposals->held);
   end_all(proposals, &proposals->queued, STATUS_CLOSED);
@@ -132,6 +132,12 @@ static bool must_hold(const struct proposals *proposals, struct bytes command) {
   return !is_small || !takes_work(proposals, SMALL_FACTOR * PENDING_WORK_MAX);
 }
 
+/* Marks all held writes as refused. proposals_release ends them. */
+static void refuse_held(struct proposals *proposals, enum status status) {
+  list_move_all(&proposals->holding, &proposals->refused);
+  proposals->refusal = status;
+}
+
 enum status proposals_queue(struct proposals *proposals, struct bytes command, struct raft_wait *wait) {
   CHECK(command.len > 0 && command.len <= UINT32_MAX);
   enum status status = proposals_admit(proposals);
@@ -147,7 +153,7 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   /* A change of the tokens is never held, so that an admin can stop a client that overloads the cluster. No write of a
    * removed token may follow it in the log, so the held writes are refused. */
   bool changes_tokens = command_is_tokens(command);
-  if (changes_tokens) list_move_all(&proposals->holding, &proposals->outdated);
+  if (changes_tokens) refuse_held(proposals, STATUS_OVERLOADED);
   if (!changes_tokens && must_hold(proposals, command)) {
     held_writes_add(&proposals->held, wait, command, work_of(proposals, command, PENDING_WORK_MAX / ROUGH_DIVISOR));
     list_push_back(&proposals->holding, &wait->link);
@@ -162,27 +168,22 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   return STATUS_OK;
 }
 
-/* Refuses the writes in a list. Writes that a `done` callback adds during this call stay. */
-static void refuse_held(struct proposals *proposals, struct list *waits, enum status status) {
-  struct list refused;
-  list_init(&refused);
-  list_move_all(waits, &refused);
-  while (!list_empty(&refused)) {
-    count_refused(proposals, status, 1);
-    proposals_end(proposals, raft_wait_of(refused.next), status, NULL);
-  }
-}
-
 bool proposals_can_release(const struct proposals *proposals) {
-  return proposals->held.count > 0 && takes_work(proposals, PENDING_WORK_MAX);
+  return !list_empty(&proposals->refused) || (proposals->held.count > 0 && takes_work(proposals, PENDING_WORK_MAX));
 }
 
 void proposals_release(struct proposals *proposals) {
   if (proposals->held.count == 0) return;
   enum status status = proposals_admit(proposals);
-  refuse_held(proposals, &proposals->outdated, STATUS_OVERLOADED);
-  if (status != STATUS_OK && status != STATUS_OVERLOADED) refuse_held(proposals, &proposals->holding, status);
-  while (proposals_can_release(proposals) && list_empty(&proposals->outdated)) {
+  if (status != STATUS_OK && status != STATUS_OVERLOADED) refuse_held(proposals, status);
+  raft_context_begin_slice(proposals->context);
+  for (bool is_first = true; proposals_can_release(proposals); is_first = false) {
+    if (!is_first && raft_context_slice_is_over(proposals->context)) return;
+    if (!list_empty(&proposals->refused)) {
+      count_refused(proposals, proposals->refusal, 1);
+      proposals_end(proposals, raft_wait_of(proposals->refused.next), proposals->refusal, NULL);
+      continue;
+    }
     const struct held_write *first = held_writes_first(&proposals->held);
     struct raft_wait *wait = first->wait;
     struct bytes command = bytes_make(first->command, first->command_bytes);

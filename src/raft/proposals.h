@@ -27,8 +27,9 @@ struct proposals {
 
   struct pending_work *pending;
   struct held_writes held;
-  /* struct raft_wait: the held writes. `outdated` has those whose rights were checked before a change of the tokens. */
-  struct list holding, outdated;
+  /* struct raft_wait: the held writes. Those in `refused` never enter the log, and wait for their turn to end. */
+  struct list holding, refused;
+  enum status refusal; /* the status for `refused`: the newest reason to refuse held writes */
 
   struct list queued;    /* struct raft_wait: the queued writes, except cancelled ones; sorted by queue_number */
   struct buffer entries; /* the queued commands, including cancelled ones, encoded as log entries */
@@ -59,7 +60,8 @@ enum status proposals_not_leading(const struct raft_context *context);
 void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64_t index);
 /* Implements consensus_ops.propose. */
 enum status proposals_queue(struct proposals *proposals, struct bytes command, struct raft_wait *wait);
-/* Moves held writes to the queue, as far as the pending work allows. Refuses them if this node accepts no writes. */
+/* Moves held writes to the queue, as far as the pending work allows. Refuses them if this node accepts no writes.
+ * Works for one time slice; proposals_can_release says whether there is more to do. */
 void proposals_release(struct proposals *proposals);
 bool proposals_can_release(const struct proposals *proposals);
 /* Appends queued commands to the log, as many as the disk has space for. Returns false if none of them fits. */
