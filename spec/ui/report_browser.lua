@@ -121,6 +121,20 @@ describe("report.html", function()
     assert_story { "get n: saw nothing", "get n: saw nothing", "put n = 1", "loses the update of c%d$", "saw 1" }
   end)
 
+  it("blames a lost update on the write that takes effect last, even if it has begun first", function()
+    open(SCENARIO:format [[
+      local slow, quick = c:client { id = "slow" }, c:client { id = "quick" }
+      local function count(client) client:put("n", tostring((client:get "n".value or 0) + 1)) end
+      c:fault { kind = "slow", client = slow, method = "PUT" }
+      local other = kv.spawn(count, slow)
+      kv.sleep "100ms"
+      count(quick)
+      other:join()
+      assert.equal("2", c:client():get "n".value)]])
+    assert.matches("slow: put n = 1[^\n]*This loses the update of quick", b:text())
+    assert.is_nil((b:text():find "loses the update of slow"))
+  end)
+
   it("explains a time without responses with the faults of this time", function()
     open(SCENARIO:format [[
       local load = c:load { clients = 1, think = "20ms" }

@@ -111,6 +111,19 @@ describe("the report of a program", function()
     assert_texts("#locks tr", { "^job first 0.%d+ s 4.%d+ s released$", "^job second 4.%d+ s 6.%d+ s released$" })
   end)
 
+  for api, holder in pairs { grpc = "lease %d+", consul = "session %x+" } do
+    it("names the thread whose delayed write loses the update of the next holder, in the API " .. api, function()
+      open_run("--test", "--fault", api == "grpc" and "pause:1::/etcdserverpb.KV/Put" or "pause:1:PUT:key=n", "--check",
+        "false", "--", process.self(), "--script", "spec/support/contenders.lua", api, "unfenced", "30", "a", "b")
+      local first <const>, second <const> = (texts "#findings"[1]):match(
+        ("^(%s) lost the lock .* but still changed n, after (%s) had taken the lock"):format(holder, holder))
+      assert.is_true(first ~= second, texts "#findings"[1])
+      local story <const> = table.concat(texts "#steps button > span", "\n")
+      assert.matches(("\n%s writes “1” to n: applied request .*\n%s writes “1” to n: applied. It no longer has the "
+        .. "lock, and overwrites the write of %s"):format(second, first, second), story)
+    end)
+  end
+
   it("tells the watches and the filtered ranges of etcd's API in words", function()
     open_run("--test", "--fault", "none", "--", "sh", "-c", [[
       call() { curl -sN $KVSERVER_URL/v3/$1 -d "$2"; }

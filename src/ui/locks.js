@@ -13,7 +13,7 @@ import { firstAfter } from "./run.js";
  * The time during which one holder has one lock.
  * @typedef {object} Hold
  * @property {string} key
- * @property {string} holder its lane; if the lane has several holders, such as threads, its value or its session
+ * @property {string} holder its lane; if the lane has several holders, such as threads, its value or its lease
  * @property {Request} request the request that took the lock
  * @property {Item} fields the operation that took it
  * @property {string} [leaseId]
@@ -33,6 +33,8 @@ const HOLDER_VALUE_LENGTH = 24; // a longer value is no name
 
 /** @type {(fields: Item) => string | undefined} */
 const leaseIdOf = ({ condition, lease }) => condition?.session ? "/v1/session/info/" + condition.session : lease?.id;
+/** @type {(hold: Hold) => string} */
+const idOf = ({ leaseId }) => leaseId?.split("/").at(-1) ?? "";
 
 /**
  * Returns the holds, in the order of their beginnings.
@@ -121,13 +123,26 @@ function followQueues(holds) {
  * @param {Hold} hold
  * @param {Hold[]} holds those of the same key
  * @param {{at: number, request: Request}[]} events the requests of the holder's lane, in the order of their ends
+ * @param {Map<string | undefined, number>} grants when each lease was first used
  */
-function followUnaware(hold, holds, events) {
-  const first = firstAfter(events, hold.until);
-  for (const { at, request } of events.slice(first, first + UNAWARE_REQUESTS_MAX)) {
+function followUnaware(hold, holds, events, grants) {
+  const first = firstAfter(events, hold.until), ends = events.slice(first, first + UNAWARE_REQUESTS_MAX);
+  // A write that has left during the hold is late, whatever the holder learns while the write is on its way.
+  const delayed = ends.find(({ request }) => request.at >= hold.at && request.at < hold.until &&
+    request.operations.some(({ fields }) => isApplied(fields) && !coversKey(fields, hold.fields.key) &&
+      !asksForLock(fields)));
+  if (delayed) {
+    Object.assign(hold, { lateWrite: delayed.request, unawareUntil: delayed.at });
+    return;
+  }
+  /** @type {(fields: Item) => boolean} */
+  const usesOtherLease = (fields) =>
+    leaseIdOf(fields) !== hold.leaseId && (grants.get(leaseIdOf(fields)) ?? Infinity) < hold.until;
+  for (const { at, request } of ends) {
     const all = request.operations.map(({ fields }) => fields), other = holds[firstAfter(holds, request.at) - 1];
     const isOfOtherThread = other !== hold && other?.request.lane === request.lane && request.at <= other.until ||
-      all.some((fields) => fields.key === hold.key && asksForLock(fields) && valueOf(fields) !== valueOf(hold.fields));
+      all.some((fields) => fields.key === hold.key && asksForLock(fields) && valueOf(fields) !== valueOf(hold.fields)) ||
+      all.some((fields) => usesOtherLease(fields) && (asksForLock(fields) || isAboutLease(fields)));
     if (isOfOtherThread) continue;
     hold.unawareUntil = at;
     if (!request.hasResult && !/^4|not_found/.test(request.attempt.response)) continue;
@@ -140,18 +155,22 @@ function followUnaware(hold, holds, events) {
 }
 
 /**
- * Names the holders of one key. Threads share a lane, so their values or sessions tell them apart.
+ * Names the holders of one key. Threads share a lane, so their values, sessions or leases tell them apart.
  * @param {Hold[]} holds
+ * @param {Map<string | undefined, number>} grants when each lease was first used
  */
-function nameHolders(holds) {
+function nameHolders(holds, grants) {
   const values = new Map(); // lane -> the values of its holds
   for (const { request: { lane }, fields } of holds)
     values.set(lane, (values.get(lane) ?? new Set()).add(valueOf(fields)));
+  const threaded = new Set(holds.filter(({ request, leaseId, until, next }) => next?.request.lane === request.lane &&
+    next.leaseId !== leaseId && (grants.get(next.leaseId) ?? Infinity) < until).map(({ request }) => request.lane));
   for (const hold of holds) {
     const { lane } = hold.request, value = shortIds(valueOf(hold.fields) ?? ""), { session } = hold.fields.condition;
     if (values.get(lane).size > 1 && value !== "" && value.length <= HOLDER_VALUE_LENGTH) hold.holder = value;
     else if (session && values.size === 1 && holds.some(({ leaseId }) => leaseId !== hold.leaseId))
       hold.holder = "session " + shortIds(session);
+    else if (threaded.has(lane)) hold.holder = `${session ? "session" : "lease"} ${shortIds(idOf(hold))}`;
   }
 }
 
@@ -164,15 +183,16 @@ export function findHolds(run, requests) {
   const byEnd = requests.toSorted((a, b) => a.end - b.end);
   const elections = run.records.filter(({ kind, role }) => kind === "node" && role === "leader").map(({ at }) => at);
   const holds = followQueues(followLocks(byEnd.filter(({ hasResult }) => hasResult), elections, run.end));
-  const byKey = new Map(), byLane = new Map();
+  const byKey = new Map(), byLane = new Map(), grants = new Map();
+  for (const { fields: { lease }, end } of byEnd) if (lease && !grants.has(lease.id)) grants.set(lease.id, end);
   /** @type {(map: Map<string, object[]>, name: string, item: object) => void} */
   const file = (map, name, item) => void (map.get(name)?.push(item) ?? map.set(name, [item]));
   for (const hold of holds) file(byKey, hold.key, hold);
   for (const request of byEnd) file(byLane, request.lane, { at: request.end, request });
-  for (const ofKey of byKey.values()) nameHolders(ofKey);
+  for (const ofKey of byKey.values()) nameHolders(ofKey, grants);
   for (const hold of holds) {
     if (hold.ending === "expired" || hold.ending === "removed")
-      followUnaware(hold, byKey.get(hold.key), byLane.get(hold.request.lane));
+      followUnaware(hold, byKey.get(hold.key), byLane.get(hold.request.lane), grants);
   }
   return holds;
 }

@@ -6,7 +6,7 @@ import { operationText, outcomeText, recordText, timeText } from "./describe.js"
 import { termAt } from "./run.js";
 
 /** @typedef {{node: string, at: number, response?: string, number?: number, fault?: string}} Attempt */
-/** @typedef {{kind: string, at: number, noted: number, fields: Record<string, any>}} Operation see history.jsonl */
+/** @typedef {{kind: string, at: number, noted: number, lane?: string, fields: Record<string, any>}} Operation */
 /** @typedef {Record<string, any>} Item a record of the recording */
 /**
  * The parts of `Story` (explain.js) and of `Run` (run.js) that this file uses.
@@ -37,6 +37,8 @@ const UNCERTAIN_RESPONSES = ["timeout", "closed"]; // after these, a client cann
 
 /** @type {(operation: Operation) => Attempt[]} */
 const attemptsOf = ({ fields }) => Array.isArray(fields.attempts) ? fields.attempts : [];
+/** @type {(operation: Operation) => string} the client, or the process of a program */
+const senderOf = ({ lane, fields }) => lane ?? fields.client;
 /** @type {(operation: Operation) => number} */
 const endOf = ({ fields, noted }) => fields.returned ?? noted;
 /** @type {(operation: Operation) => string | undefined} */
@@ -103,7 +105,7 @@ function committedEntriesOf(run, operation) {
  */
 function sentenceOf(run, operation) {
   const { fields } = operation, attempts = attemptsOf(operation);
-  let text = `${fields.client}: ${operationText(fields)}: `;
+  let text = `${senderOf(operation)}: ${operationText(fields)}: `;
   const isGivenUp = fields.outcome === "unknown" && attempts.at(-1)?.response !== undefined;
   text += isGivenUp ? "the client does not learn the outcome" : outcomeText(fields);
   const failed = attempts.filter(({ response }, i) => response && (i < attempts.length - 1 || fields.outcome !== "ok"))
@@ -158,7 +160,8 @@ function tellRequestFault(story, fault, rank) {
 function tellRead(story, read, rank) {
   const { run } = story, { node, stale } = read.fields;
   const writes = onSameKey(run, read).filter((other) => mayHaveWritten(other) && other.at <= endOf(read));
-  const source = writes.findLast((write) => writtenBy(write) === seenBy(read));
+  const alike = writes.filter((write) => writtenBy(write) === seenBy(read)), { modified } = read.fields;
+  const source = alike.find(({ fields }) => modified !== undefined && fields.modified === modified) ?? alike.at(-1);
   const isKnown = source ? source.fields.outcome === "ok" : seenBy(read) === undefined &&
     !writes.some(({ fields }) => fields.expires);
   const missed = !isKnown ? undefined
@@ -242,20 +245,22 @@ function tellProof(story, proof, indices) {
  * @param {Operation[]} operations those on one key
  */
 function tellLostUpdate(story, operations) {
-  const writes = operations.filter(hasWritten);
+  // A write that was delayed has begun first, but takes effect last. Consul's API gives no version.
+  const writes = operations.filter(hasWritten).sort((a, b) =>
+    a.fields.modified && b.fields.modified ? a.fields.modified - b.fields.modified : endOf(a) - endOf(b));
   /** @type {(write: Operation) => Operation | undefined} */
   const readBefore = (write) => operations.findLast((other) =>
-    hasRead(other) && other.fields.client === write.fields.client && other.at <= write.at);
+    hasRead(other) && senderOf(other) === senderOf(write) && other.at <= write.at);
   for (let i = 1; i < writes.length; i++) {
     const first = writes[i - 1], second = writes[i];
-    const isSame = writtenBy(first) === writtenBy(second) && first.fields.client !== second.fields.client;
+    const isSame = writtenBy(first) === writtenBy(second) && senderOf(first) !== senderOf(second);
     if (!isSame || second.fields.kind !== "put" || second.fields.condition) continue;
     const read = readBefore(second), other = readBefore(first);
     if (!read || !other || seenBy(read) !== seenBy(other) || seenBy(read) === writtenBy(second)) continue;
     tellOperation(story, other, RANKS.cause);
     tellRead(story, read, RANKS.cause);
     tellOperation(story, first, RANKS.cause);
-    tellOperation(story, second, RANKS.cause, `This loses the update of ${first.fields.client}`);
+    tellOperation(story, second, RANKS.cause, `This loses the update of ${senderOf(first)}`);
     return;
   }
 }

@@ -100,7 +100,8 @@ function tellRetry(story, hit, later) {
  */
 function tellHit(story, faults, hit, lost) {
   const [{ at }] = faults, { requests } = story, taken = story.holds.find(({ request }) => request === hit);
-  for (const fault of faults) {
+  const isToldLate = lost.some(({ lateWrite }) => lateWrite === hit); // its arrival has a step of its own
+  for (const fault of isToldLate ? faults.slice(0, 1) : faults) {
     const what = shortIds(fault.text.replace(/^request \d+, \S+ \S+(?: \S+)??, /, "This request "));
     const isRead = hit.hasResult && !fieldsOf(hit).some(isWrite) && hit.end <= fault.at;
     const text = `${taken && taken.at <= fault.at ? takingText(taken) : requestText(hit, isRead)}. ${what}`;
@@ -160,16 +161,20 @@ function tellLostLock(story, hold) {
   if (next?.endedBy && next.until < unawareUntil)
     tellRequest(story, next.endedBy, RANKS.cause, { text: "releases the lock " + lock });
   const work = next ? story.requests.filter((other) => other.lane === next.request.lane && other.at >= next.at &&
-    other.end <= next.until && other !== next.endedBy && !other.isHeartbeat && !touchesKeys(other, [hold.key])) : [];
-  for (const other of work.slice(0, OTHER_KEYS_MAX)) tellRequest(story, other, RANKS.cause);
+    other.end <= next.until && other !== next.endedBy && !other.isHeartbeat && other !== lateWrite &&
+    !touchesKeys(other, [hold.key, next.fields.key]) && other.fields.range?.key !== hold.key + "/") : [];
+  const write = lateWrite && fieldsOf(lateWrite).find(isApplied);
+  const overwritten = write?.kind !== "put" ? undefined : work.findLast((other) => other.end <= (lateWrite?.end ?? 0) &&
+    fieldsOf(other).some((fields) => isApplied(fields) && fields.key === write.key));
+  for (const other of [...work.slice(0, OTHER_KEYS_MAX), overwritten]) tellRequest(story, other, RANKS.cause);
   if (lateWrite) tellRequest(story, lateWrite, RANKS.proof, {
-    who: holder, remark: "It no longer has the lock",
+    who: holder,
+    remark: "It no longer has the lock" + (overwritten ? `, and overwrites the write of ${next?.holder}` : ""),
     key: lateWrite.attempt.fault === undefined ? lateWrite : lateWrite.fields,
   });
   else if (told) tellRequest(story, told, RANKS.cause,
     { who: holder, text: requestText(told), remark: "Only now can it know that it has lost the lock" });
   const lost = `${holder} lost the lock ${lock} at ${timeText(until, 1)}`;
-  const write = lateWrite && fieldsOf(lateWrite).find(isApplied);
   if (write) story.findings.add(`${lost}, but still changed ${keyText(write.key)}` +
     (overlaps && next.at < lateWrite.end ? `, after ${next.holder} had taken the lock.` : "."));
   else if (overlaps) story.findings.add(`Two holders: ${lost}, and was not told before ${next.holder} took it.`);
