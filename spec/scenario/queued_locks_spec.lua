@@ -1,4 +1,4 @@
--- Tests pause_overlap and cut_off with contenders that make the calls of etcd's concurrency.Mutex, in virtual time.
+-- Tests pauses and cut_off with contenders that make the calls of etcd's concurrency.Mutex, in virtual time.
 local execution = require "kvserver.scenario.run.execution"
 local faults = require "kvserver.scenario.verbs.fault"
 local json = require "kvserver.json"
@@ -19,7 +19,7 @@ local function caller(c, recorder, sender)
     request.meaning, request.operations = entry.meaning, entry.operations
     request.takes_lock = path == "kv/txn" or entry.meaning.contender ~= nil
     function request.deliver()
-      local response <const> = c.by_id.n1:http("POST", request.target, { body = request.body })
+      local response <const> = c.world:http("n1", "POST", request.target, { body = request.body })
       entry:finish(response, request.fault)
       return response
     end
@@ -27,9 +27,10 @@ local function caller(c, recorder, sender)
   end
 end
 
--- Waits for the lock. Nobody renews or releases it, so it passes on when its lease ends.
-local function lock(call, ttl, confirms)
+-- Waits for the lock. Nobody releases it, so it passes on when its lease ends. `renew` runs as a task with the lease.
+local function lock(call, ttl, confirms, renew)
   local lease <const> = call("lease/grant", { TTL = ttl }).ID
+  if renew then kv.spawn(renew, lease) end
   local key <const> = base64(("job/%x"):format(lease))
   local joined <const> = call("kv/txn", { compare = { { key = key, target = "CREATE" } }, success = {
     { request_put = { key = key, lease = lease } },
@@ -83,6 +84,35 @@ describe("a queued lock of etcd's API", function()
     for _, request in ipairs(log) do
       assert.equal(request.told and "cut_off", request.operations[1].attempts[1].fault)
     end
+  end)
+
+  it("passes from one thread of a program to the next while pause holds back the renewals of the first", function()
+    local result <const> = execution.run("two threads", { nodes = 1 }, function(c)
+      c:wait_leader()
+      local sender <const>, fault <const> = faults.sender "app", c:fault { kind = "pause", path = "/v3/kv/put" }
+      local call <const>, threads <const>, renewed <const> = caller(c, traffic.new(c), sender), {}, {}
+      sender.leases.own = 3000
+      for i = 1, 2 do
+        threads[i] = kv.spawn(function()
+          lock(call, 3, false, function(lease)
+            while call("lease/keepalive", { ID = lease }).result.TTL do
+              renewed[i] = c.world:now()
+              kv.sleep "1s"
+            end
+          end)
+          call("kv/range", { key = base64 "n" })
+          kv.sleep "2s" -- the delayed write waits for that of a slow successor
+          call("kv/put", { key = base64 "n", value = base64("thread " .. i) })
+        end)
+        kv.sleep "100ms"
+      end
+      for _, thread in ipairs(threads) do thread:join() end
+      assert.matches("the renewal of the lock had been paused until its lease had ended, and overwrote", fault.text)
+      assert.equal("thread 1", c:client():get("n").value)
+      assert.is_true(renewed[2] > c.world:now() - 1100 and renewed[1] < c.world:now() - 3000)
+    end, { world = "sim", seed = 1 })
+    result.cluster:destroy()
+    assert.equal("pass", result.verdict, result.why)
   end)
 
   it("is given by a transaction, by a range without older keys, and by the read of the own key after it", function()

@@ -43,7 +43,7 @@ local function exchange(self, fault, method, target, body, headers)
     client = self.name, process = self.process, node = node.id, number = shared.count, method = method, target = target,
     headers = headers, body = body,
   }
-  local response <const> = assert(node:http(method, target, { headers = headers, body = body }))
+  local response <const> = assert(self.c.world:http(node.id, method, target, { headers = headers, body = body }))
   entry:finish(response, fault)
   if fault then
     shared.story = ("request %d, %s %s, was applied and its response was lost"):format(shared.count, method, target)

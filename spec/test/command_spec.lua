@@ -78,9 +78,28 @@ describe("kvserver --test", function()
     assert.equal(1, done.code)
     assert.matches("exited with 2\n  this was the run without faults\n  run again: kvserver --test --fault none",
       done.stdout, 1, true)
-    done = test(dir, {}, "true")
+    done = test(dir, { "--junit", "j.xml" }, "true")
     assert.equal(3, done.code)
     assert.matches("nothing was tested", done.stdout)
+    assert.matches('skipped="1".*nothing was tested', dir:read "j.xml")
+    assert.matches("PASS: your program without faults, but it sent no request\n",
+      test(dir, { "--fault", "none", "--report", "r" }, "true").stdout)
+  end)
+
+  it("does not pass a program that always fails, even if --allow-exit accepts its code", function()
+    local script <const> = "curl -s $KVSERVER_URL/kv/k; exit 1"
+    local done <const> = test(dir, with("--allow-exit", "1"), script)
+    assert.equal(3, done.code, done.stdout)
+    assert.matches("\nUNDECIDED: your program exits with 1 even without faults", done.stdout)
+    assert.matches("PASS: your program without faults, but it exited with 1,",
+      test(dir, { "--fault", "none", "--allow-exit", "1", "--report", "r" }, script).stdout)
+  end)
+
+  it("names a fault without the id of a lease", function()
+    local done <const> = test(dir, with("--jobs", "4", "--report", "r"), [[
+      id=$(curl -sfL --retry 99 --retry-all-errors $KVSERVER_URL/leases -d '{"ttl":"1h"}' | grep -oP '"lease":\K\d+')
+      curl -sf -X PUT "$KVSERVER_URL/kv/jobs/$id?raw" -d v]])
+    assert.matches("run again: kvserver --test --fault 'lose_response:1:PUT:key=jobs/*'", done.stdout, 1, true)
   end)
 
   it("has nodes that take a large value in a fraction of a simulated second", function()

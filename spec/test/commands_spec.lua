@@ -60,6 +60,14 @@ describe("a run of kvserver --test", function()
       "FAIL: " .. LOST .. "; your program exited with 7; then check exited with 4\n  | wrong\n")
   end)
 
+  it("begins the check only when the delayed write of a program that has ended has arrived", function()
+    dir:write("app.sh", [[
+      exec 3<>/dev/tcp/${CONSUL_HTTP_ADDR/://}
+      printf 'PUT /kv/k?raw HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv' >&3
+      curl -s $KVSERVER_URL/kv/k]])
+    run(0, "slow=30s:1:PUT", { "--check", "curl -sf $KVSERVER_URL/kv/k" }, "bash app.sh")
+  end)
+
   it("accepts only the exit codes of --allow-exit, also with a check", function()
     run(0, "lose_response:1", { "--allow-exit", "6", "--allow-exit", "7" }, PUT .. " || exit 7")
     has(run(1, "none", { "--allow-exit", "6", "--check", "true" }, "exit 7"), "FAIL: your program exited with 7")

@@ -67,6 +67,39 @@ describe("the plan", function()
     end
   end)
 
+  it("writes `*` for the id of a lease or of a process, and names the call in etcd's API", function()
+    local list <const> = trials_of {
+      { "POST /v3/lease/grant", ids = { "26", "1a", "4711" } }, { "PUT /kv/jobs/worker-4711" }, { "PUT /kv/jobs/17" },
+      { "POST /v3/kv/txn", keys = { "lock/1a" }, is_etcd = true }, { "PUT /kv/by/26/state" },
+      { "POST /v3/kv/deleterange", keys = { "lock/1a" }, is_etcd = true },
+      { "POST /v3/kv/txn", keys = { "other/000000001A" }, is_etcd = true },
+    }
+    for _, text in ipairs {
+      "503:1:PUT:key=jobs/*", "503:1:PUT:/kv/jobs/17", "503:1:PUT:key=by/*/state", "503:1:POST:/v3/kv/txn?key=lock/*",
+      "503:1:POST:/v3/kv/deleterange?key=lock/*", "503:1:POST:key=other/*",
+    } do
+      assert.truthy(list[text], text)
+    end
+  end)
+
+  it("falls back to the rest of a key, and then to the method, for an id that it does not know", function()
+    local trial <const> = plan.trials {
+      { number = 1, method = "POST", target = "/leases", keys = {}, writes = true, has_seq = true },
+      { number = 2, method = "POST", target = "/txn", keys = { "jobs/x7/state" }, writes = true },
+    }[1]
+    assert.same({ "lose_response:1:POST:key=jobs/*/state", "lose_response:2:POST" },
+      { specs.text(trial.fallbacks[1]), specs.text(trial.fallbacks[2]) })
+  end)
+
+  it("begins with a pause before an update without fencing, and names the key that the contenders share", function()
+    local requests <const> = { { "PUT /kv/lock", takes_lock = true } }
+    for _, name in ipairs { "done/b", "done/a" } do
+      local keys <const> = { name, "count" }
+      table.insert(requests, { "POST /txn", keys = keys, updates = keys, overwrites = true, lease_ms = 1000 })
+    end
+    assert.equal("pause:1:POST:key=count", trials_of(requests)[1])
+  end)
+
   it("does not count a redirect, and writes a path that is safe for c:fault", function()
     local list <const> = trials_of { { "PUT /kv/a%2Fb%20*", status = 307 }, { "PUT /kv/a%2Fb%20*" } }
     assert.truthy(list["503:1:PUT:/kv/a/b%20%2A"])
@@ -131,6 +164,31 @@ describe("the plan", function()
   end)
 end)
 
+describe("the blind spots of a plan", function()
+  local function spots_of(...)
+    local requests <const> = { ... }
+    for _, request in ipairs(requests) do request.keys, request.status = request.keys or {}, request.status or 200 end
+    return table.concat(plan.blind_spots(requests), "\n")
+  end
+
+  it("include a program whose requests are all refused, but not one that finds no key", function()
+    assert.matches("refused or redirected every request", spots_of({ status = 404 }, { status = 400, keys = { "a" } }))
+    assert.equal("", spots_of { status = 404, keys = { "a" } })
+  end)
+
+  it("include a lease that is too long for a pause", function()
+    assert.matches("no pause was tried", spots_of { writes = true, lease_ms = 300001 })
+    assert.equal("", spots_of { writes = true, lease_ms = 300000 })
+  end)
+
+  it("include an update without fencing that has no rival", function()
+    local update <const> = { updates = { "n" }, overwrites = true }
+    assert.matches("^n is updated only once", spots_of(update))
+    assert.equal("", spots_of(update, update))
+    assert.equal("", spots_of { updates = { "n" } })
+  end)
+end)
+
 describe("a fault on the command line", function()
   it("can leave out the method and the path, and have colons in its path", function()
     assert.same({ kind = "503", count = 4 }, specs.parse "503:4")
@@ -141,12 +199,16 @@ describe("a fault on the command line", function()
     assert.same({ kind = "503", count = 2, key = "/a:b/*" }, specs.parse "503:2::key=/a:b/*")
   end)
 
+  it("can name a path and a key", function()
+    assert.same({ kind = "503", count = 1, path = "/txn", key = "a?key=b" }, specs.parse "503:1::/txn?key=a?key=b")
+  end)
+
   it("is refused with what was expected", function()
     for text, expected in pairs {
       ["lose_respons:1"] = "did you mean lose_response", ["503"] = "KIND:COUNT", ["503:0"] = "KIND:COUNT",
       ["503:1:PUT:kv"] = "KIND:COUNT", ["503=1:1"] = "503 without =", ["lag=n9:1"] = "n1, n2 or n3",
       ["late=soon:1"] = "a number after late=", ["late=0:1"] = "1 or more after late=",
-      ["503:1:PUT:key="] = "key=count",
+      ["503:1:PUT:key="] = "key=count", ["503:1:PUT:/kv/a?raw"] = "key=count",
     } do
       assert.matches(expected, select(2, specs.parse(text)), 1, true)
     end

@@ -53,6 +53,33 @@ describe("the search of kvserver --test", function()
     assert.matches("^UNDECIDED: no run with a fault has finished; tried 0 of %d+ faults.*the time ran out", text)
   end)
 
+  it("does not let the faults that it has not tried look like failures", function()
+    local search <const>, _, text <const> = search_with({}, function(_, runs_count, search)
+      if runs_count == 3 then search.deadline_ms = 0 end
+    end)
+    assert.matches(("^PASS: your program survived 2 of 2 faults tried, at 1 of 1 request, in 0.0 s; %d more were not "
+      .. "tried\n"):format(#search.trials - 2), text)
+  end)
+
+  it("says in its verdict that the program fails even without faults", function()
+    for check, verdict in pairs {
+      [false] = "^UNDECIDED: your program exits with 1 even without faults, and %-%-allow%-exit hides this",
+      ["test -e done"] = "^PASS: [^\n]*; but it exits with 1 even without faults",
+    } do
+      local search <const> = search_with({ check = check or nil }, function() end)
+      search.results[1].ending = { kind = "exit", code = 1, is_allowed = true }
+      assert.matches(verdict, summary.search(search, {}, 0))
+    end
+  end)
+
+  it("says so if nothing has checked what an honest error has left", function()
+    for option, is_said in pairs { keep_going = true, retry = false, check = false } do
+      local search <const> = search_with({ [option] = true }, function() end)
+      search.results[2].ending = { kind = "exit", code = 1, is_allowed = true }
+      assert.equal(is_said, summary.search(search, {}, 0):find "^PASS: .*\n  1 run ended with an error that" ~= nil)
+    end
+  end)
+
   it("ends at the first failure of the plan, even if a later one is faster", function()
     local later_has_ended <const> = task.event()
     local search <const>, findings <const> = search_with({ jobs = 2 }, function(fault, runs_count)

@@ -180,13 +180,14 @@ describe("the report of a program", function()
     assert.same({}, texts "#findings p")
   end)
 
-  it("starts the TTL of a lock again when another node leads", function()
+  it("lets a lock outlast its TTL when another node leads", function()
     open [[
       app:send("PUT", "/kv/lock", { value = "a", ttl = "5s" }, NEW)
       kv.sleep "3s"
       c:leader():kill()
-      kv.sleep "4s"
+      kv.sleep "2200ms"
       assert.equal("a", app:send("GET", "/kv/lock").value)]]
+    assert.matches("app exited with 1", b:text())
     assert_texts("#locks tr", { "held to the end$" })
   end)
 

@@ -1,7 +1,8 @@
 // @ts-check
 /// <reference lib="es2023" />
 // Finds out from the requests of programs who held which lock until when. No request tells when a lease expires. So its
-// end is computed: the TTL counts from the last renewal, and a new leader starts it again.
+// end is computed: the TTL counts from the last renewal. An election delays the end; it counts as a renewal, so that no
+// holder is blamed too early.
 
 import { shortIds, timeText } from "./describe.js";
 import { asksForLock, coversKey, isAboutLease, isApplied, needsNewKey, queueOf, valueOf } from "./requests.js";

@@ -299,8 +299,7 @@ end }
 local function pause(faults, fault, request, lease_ms, moment, has_ended)
   local paused <const> = pauses.new(faults, request)
   local lasts <const> = fault.lasts or not lease_ms and PAUSE_WITHOUT_LEASE
-  local what <const> = moment:format(paused.spares_waiters and "the holder of the lock" or request.sender.name,
-    lasts and "for " .. lasts or "until its lease had ended")
+  local what <const> = moment:format(paused.victim, lasts and "for " .. lasts or "until its lease had ended")
   faults:tell(fault, request, what)
   paused:hold(lease_ms, lasts and texts.ms(lasts), has_ended)
   return paused, what

@@ -66,20 +66,23 @@ end
 --- Prepares a pause at a request.
 -- @tparam table faults of kvserver.scenario.verbs.fault
 -- @tparam table request
--- @return the pause, a `<close>` value. `spares_waiters` tells that it hits only the holder of a lock. `rival` is the
--- request with which the next holder has written a key of `request`, once there is one
+-- @return the pause, a `<close>` value. `victim` says in words what it hits
 function M.new(faults, request)
   local held <const>, waiters <const> = faults.locks:roles(request.sender)
   local self <const> = setmetatable({
     faults = faults, world = faults.world, request = request, sender = request.sender, held = held, waiters = waiters,
     is_of_holder = next(held) ~= nil and faults.locks:is_of_holder(request, held),
   }, Pause)
-  self.spares_waiters = self.is_of_holder and next(waiters) ~= nil
+  local has_waiters <const> = self.is_of_holder and next(waiters) ~= nil
+  local can_skip <const> = self.sender.stops_clock and self.sender:stops_clock() and not faults.pauses_in_real_time
+  self.keeps_running = has_waiters and not can_skip
+  self.victim = self.keeps_running and "the renewal of the lock" or has_waiters and "the holder of the lock"
+    or self.sender.name
   table.insert(faults.observers, function(other)
     if self.is_over or not next(held) then return true end
     follow_locks(self)
     for _, key in ipairs(self.successor and self.is_of_holder and other ~= request and request.meaning.keys or {}) do
-      if has_put(other, key) and not faults.locks.claims[key] then self.rival, self.key = other, key end
+      if has_put(other, key) and not faults.locks.claims[key] then self.contested_key = key end
     end
   end)
   return self
@@ -141,8 +144,7 @@ function Pause:hold(lease_ms, lasts_ms, has_ended)
   local function wait()
     if lasts_ms then self.world:sleep(lasts_ms) else M.await_expiry(self.faults.cluster, lease_ms, has_ended) end
   end
-  local can_skip <const> = self.sender.stops_clock and self.sender:stops_clock() and not self.faults.pauses_in_real_time
-  if self.spares_waiters and not can_skip then hold_leases(self, wait) else stop_program(self, wait) end
+  if self.keeps_running then hold_leases(self, wait) else stop_program(self, wait) end
 end
 
 --- Waits until other clients have had their turn, because they can be threads of the same program. The next holder of a
@@ -155,7 +157,7 @@ function Pause:await_others()
     local now <const> = world:now()
     if self.is_of_holder and self.successor then
       local work_ms <const> = self.request.meaning.keys[1] and WORK_MS_MAX or M.OTHERS_MS_MAX
-      return self.rival or self.is_released or now >= math.max(began, self.successor.at) + work_ms
+      return self.contested_key or self.is_released or now >= math.max(began, self.successor.at) + work_ms
     end
     if self.is_of_holder and self.is_wanted then return now >= began + M.TAKEOVER_MS_MAX end
     return faults.writes_count > writes_count and now - faults.answered_at >= QUIET_MS or now >= began + M.OTHERS_MS_MAX
@@ -165,7 +167,7 @@ end
 --- Returns whether the request, which has been delivered after the pause, has overwritten what the next holder wrote.
 -- @treturn boolean
 function Pause:has_overwritten()
-  return self.rival ~= nil and self.request.meaning.overwrites and has_put(self.request, self.key)
+  return self.contested_key ~= nil and self.request.meaning.overwrites and has_put(self.request, self.contested_key)
 end
 
 return M

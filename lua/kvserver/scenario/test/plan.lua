@@ -31,8 +31,8 @@ local COSTS <const> = {
   },
   stream = { fail_while_waiting = 1.5, slow = 4, lose_response = 5, kill_after_commit = 5 },
 }
-local PAUSE <const> = { write = 1.1, read = 5 }
-local PAUSE_UNFENCED <const> = 0.9 -- between the read and the write of an update under a lock
+local PAUSE <const> = { write = 1.4, read = 5 }
+local PAUSE_UNFENCED <const>, PAUSE_FENCED <const> = 0.9, 1.1 -- between the read and the write of an update
 local PAUSE_AFTER <const> = { write = 2, read = 2 }
 local CUT_OFF <const> = { lock = 1.3, wait = 3, renewal = 3 }
 local LAG_BEFORE_STALE_READ <const>, LOSE_EVENT <const>, OVERLAP <const> = 1, 1, 2
@@ -86,7 +86,7 @@ local function add_faults(requests, at, cut, add)
   local class <const> = class_of(request)
   for kind, cost in pairs(COSTS[class]) do add(cost * (request.has_seq and SEQ_FACTOR or 1), kind) end
   if (request.lease_ms or math.huge) <= LEASE_MS_MAX and PAUSE[class] then
-    add(request.updates and request.overwrites and PAUSE_UNFENCED or PAUSE[class], "pause")
+    add(request.updates and (request.overwrites and PAUSE_UNFENCED or PAUSE_FENCED) or PAUSE[class], "pause")
   end
   if (request.lease_ms_after or math.huge) <= LEASE_MS_MAX and PAUSE_AFTER[class] then
     add(PAUSE_AFTER[class], "pause_after")

@@ -1,0 +1,50 @@
+-- Runs `kvserver --test` on scenarios/programs/mutex.go, which is built with Debian's copy of etcd's Go client.
+local directory = require "spec.support.directory"
+local KVCTL = require("spec.support.kvctl").PATH
+local process = require "kvserver.process"
+local uv = require "luv"
+
+local TIMEOUT_MS <const> = 900000
+local GOPATH <const> = "/usr/share/gocode"
+local CHECK <const> = ('[ "$(%s get count)" = 2 ]'):format(uv.fs_realpath(KVCTL))
+local FORMS <const> = { processes = "./mutex %s a & ./mutex %s b; wait", goroutines = "./mutex %s a b" }
+
+describe("a counter under Go's concurrency.Mutex", function()
+  local dir
+  lazy_setup(function()
+    dir = directory.new()
+    local source = directory.read_file "scenarios/programs/mutex.go"
+    if not uv.fs_stat(GOPATH .. "/src/go.etcd.io/etcd/client/v3") then -- etcd 3.4 of Debian 12
+      source = source:gsub("etcd/client/v3", "etcd/clientv3")
+    end
+    dir:write("mutex.go", source)
+    local built <const> = process.run {
+      args = { "go", "build", "mutex.go" }, cwd = dir.path, timeout_ms = TIMEOUT_MS,
+      env = { CGO_ENABLED = "0", GOPATH = GOPATH, GO111MODULE = "off" },
+    }
+    assert.equal(0, built.code, built.stderr)
+  end)
+  lazy_teardown(function() dir:remove() end)
+
+  -- Returns the output of a search or a run that must end with this code.
+  local function test(code, script, ...)
+    local args <const> = { process.self(), "--test", "--report", "r", "--check", CHECK, ... }
+    local done <const> = process.run {
+      args = table.move({ "--", "sh", "-c", script }, 1, 4, #args + 1, args), cwd = dir.path, timeout_ms = TIMEOUT_MS,
+    }
+    assert.equal(code, done.code, done.stdout .. done.stderr)
+    return done.stdout
+  end
+
+  for name, form in pairs(FORMS) do
+    it(("loses an update of two %s without fencing, and does so again"):format(name), function()
+      local output <const> = test(1, form:format("", ""))
+      assert.matches("and overwrote what the next holder had written; then check exited with 1", output, 1, true)
+      test(1, form:format("", ""), "--fault", output:match "run again: kvserver %-%-test %-%-fault '(.-)'")
+    end)
+
+    it(("is right with two %s and fencing"):format(name), function()
+      test(0, form:format("--fixed", "--fixed"))
+    end)
+  end
+end)
