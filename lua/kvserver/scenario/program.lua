@@ -11,7 +11,6 @@ local relay = require "kvserver.scenario.program.relay"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
 local traffic = require "kvserver.scenario.history.traffic"
-local upstream = require "kvserver.scenario.program.upstream"
 local uv = require "luv"
 local verbs = require "kvserver.scenario.verbs.signatures"
 
@@ -21,7 +20,6 @@ local Program = {}
 Program.__index = Program
 
 local WAIT_WITHIN <const>, STOP_WITHIN <const> = "60s", "10s"
-local STAND_IN <const> = "stand-in" -- renews leases for a program whose time is skipped
 local SHOWN_TESTS <const> = 5 -- of a program that fails
 -- Settings of the user's shell that would lead a program away from the scenario's cluster.
 local REMOVED <const> = {
@@ -65,7 +63,7 @@ end
 
 local function programs_of(cluster)
   if cluster.programs then return cluster.programs end
-  local all <const> = { cluster = cluster, list = {}, outside = fault.sender "outside", renewals_count = 0 }
+  local all <const> = { cluster = cluster, list = {}, outside = fault.sender "outside" }
   local recorder <const>, faults <const> = traffic.of(cluster), fault.of(cluster)
   all.ports = ports.open(cluster, function(node, tcp)
     local sender <const>, process <const> = sender_of(all, tcp)
@@ -284,31 +282,5 @@ function Program:kill()
 end
 
 signature.methods(Program, "program:", verbs.program)
-
--- ---- for kvserver.scenario.program.pauses ----
-
--- Returns whether the simulation runs at full speed while this program is paused.
-function Program:stops_clock()
-  for _, other in ipairs(running(self.all)) do
-    if other ~= self and other.pauses == 0 then return false end
-  end
-  return self.world.virtual == true
-end
-
--- Renews a lease in place of the program, with the credentials in the headers of one of its requests.
-function Program:renew(path, headers)
-  local all <const>, session <const> = self.all, path:match "^/v1/session/info/(.*)"
-  all.renewals_count = all.renewals_count + 1
-  local request <const> = {
-    client = STAND_IN, number = all.renewals_count, node = (self.cluster:leader() or self.cluster.list[1]).id,
-    method = session and "PUT" or "POST", target = session and "/v1/session/renew/" .. session or path .. "/renew",
-    headers = { ["content-length"] = "0" }, header_lines = traffic.credential_lines(headers), body = "", meaning = {},
-  }
-  local entry <const> = traffic.of(self.cluster):begin(request)
-  self.world:spawn(function()
-    local response <const>, why = upstream.send(self.world, request):response()
-    entry:finish(response or why)
-  end)
-end
 
 return M

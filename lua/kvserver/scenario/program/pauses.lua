@@ -9,6 +9,8 @@
 --
 --   * If the simulation can skip the time, the whole program is stopped, and a stand-in renews the waiters' leases.
 --   * Otherwise the program keeps running, and only the requests that use its other leases are held back.
+local traffic = require "kvserver.scenario.history.traffic"
+local upstream = require "kvserver.scenario.program.upstream"
 local uv = require "luv"
 
 local M = {}
@@ -63,6 +65,15 @@ local function follow_locks(self)
   self.is_released = self.successor and holders[self.successor.name] ~= self.successor.claim
 end
 
+-- Returns whether the simulation runs at full speed while a sender is paused.
+local function can_skip(faults, sender)
+  if not sender.pause or not faults.world.virtual or faults.pauses_in_real_time then return false end
+  for _, other in ipairs(faults.cluster.programs.list) do
+    if other ~= sender and other:is_running() and other.pauses == 0 then return false end
+  end
+  return true
+end
+
 --- Prepares a pause at a request.
 -- @tparam table faults of kvserver.scenario.verbs.fault
 -- @tparam table request
@@ -74,8 +85,7 @@ function M.new(faults, request)
     is_of_holder = next(held) ~= nil and faults.locks:is_of_holder(request, held),
   }, Pause)
   local has_waiters <const> = self.is_of_holder and next(waiters) ~= nil
-  local can_skip <const> = self.sender.stops_clock and self.sender:stops_clock() and not faults.pauses_in_real_time
-  self.keeps_running = has_waiters and not can_skip
+  self.keeps_running = has_waiters and not can_skip(faults, request.sender)
   self.victim = self.keeps_running and "the renewal of the lock" or has_waiters and "the holder of the lock"
     or self.sender.name
   table.insert(faults.observers, function(other)
@@ -92,6 +102,24 @@ function Pause:__close()
   self.is_over = true
 end
 
+-- Sends a renewal in place of the program, with the credentials of the paused request.
+local function renew(self, path)
+  local cluster <const>, stand_in <const> = self.faults.cluster, self.faults.stand_in
+  local session <const> = path:match "^/v1/session/info/(.*)"
+  stand_in.requests_count = stand_in.requests_count + 1
+  local request <const> = {
+    client = stand_in.name, number = stand_in.requests_count, node = (cluster:leader() or cluster.list[1]).id,
+    method = session and "PUT" or "POST", target = session and "/v1/session/renew/" .. session or path .. "/renew",
+    headers = { ["content-length"] = "0" }, header_lines = traffic.credential_lines(self.request.headers), body = "",
+    meaning = {},
+  }
+  local entry <const> = traffic.of(cluster):begin(request)
+  self.world:spawn(function()
+    local response <const>, why = upstream.send(self.world, request):response()
+    entry:finish(response or why)
+  end)
+end
+
 -- Renews the leases of the waiters that were last used before this share of their TTL. A lease counts from the moment
 -- at which it is known, because its request may have been under way when the pause began.
 local function renew_waiters(self, share)
@@ -99,7 +127,7 @@ local function renew_waiters(self, share)
   for lease in pairs(self.waiters) do
     if self.world:now() - lease.used_at >= share * (lease.lasts_ms - lease.delay_ms) then
       lease.used_at = self.world:now()
-      self.sender:renew(lease.path, self.request.headers)
+      renew(self, lease.path)
     end
   end
 end
@@ -109,7 +137,7 @@ local function stop_program(self, wait)
   local lead_ms <const> = world:now() - uv.hrtime() / 1e6
   sender.is_held, sender.keeps_time = true, faults.pauses_in_real_time
   if sender.pause then sender:pause() end
-  local stand_in <const> = self.is_of_holder and sender.renew and world:spawn(function()
+  local stand_in <const> = self.is_of_holder and sender.pause and world:spawn(function()
     while true do
       renew_waiters(self, 1 / RENEWALS_PER_TTL)
       world:sleep(LEASE_STEP_MS)

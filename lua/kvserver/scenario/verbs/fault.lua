@@ -1,8 +1,8 @@
 --- Faults between a client and a node. Programs and the clients of c:client pass their requests through this module,
 -- which chooses the requests that a fault hits. kvserver.scenario.program.fault_kinds has what each kind does.
 --
--- A sender is a program or a client, with the fields of M.sender. A program also has the methods `pause`, `resume`,
--- `stops_clock` and `renew`. A request has these fields:
+-- A sender is a program or a client, with the fields of M.sender. It can also have the methods `pause` and `resume`.
+-- A request has these fields:
 --
 --   sender, number    who sends the request, and how many requests that sender has sent with this one
 --   process           the process of a program that sends it, if that is known (kvserver.scenario.program.owners)
@@ -72,7 +72,7 @@ function M.of(cluster)
     in_flight = {}, -- request -> when it arrived
     hit = {}, -- the requests that a fault is working on
     observers = {}, -- functions that get each request with its response, until they return true
-    writes_count = 0, answered_at = 0,
+    writes_count = 0, answered_at = 0, stand_in = M.sender "stand-in",
   }, Faults)
   cluster.faults = self
   return self
