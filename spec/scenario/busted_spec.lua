@@ -189,8 +189,14 @@ describe("setup", function()
     kv.sleep "1s"
   end)
   it("success: the same cluster", function() ticks = nil; c:wait_leader(); kv.sleep "1s"; assert.is_nil(ticks) end)
+  it("pending: undecided: the fault 503", function() c:fault { kind = "503" } end)
   it("failure: watched again", function() kv.never("watched again", os.time); kv.sleep "1s"; boom() end)
 end)
+describe("idle", function()
+  setup(function() kv.cluster { nodes = 1 }:nemesis { kill = {} } end)
+  it("success: before the end of the block", function() end)
+end)
+kv.scenario("failure: busted runs no test that a scenario declares", { nodes = 1 }, function() it("inner", boom) end)
 it("success: at the end", is_alone)
 ]]
 
@@ -210,13 +216,14 @@ describe("the spec of a user", function()
     local results <const>, count = json.decode(done.stdout), 0
     for list, status in pairs { successes = "success", failures = "failure", errors = "error", pendings = "pending" } do
       for _, test in ipairs(results[list]) do
-        local expected <const>, pattern <const> = test.element.name:match "^(%l+): (.*)$"
+        local expected <const>, pattern <const> = test.element.name
+          :gsub("^the cluster of this block$", "pending: the nemesis could not"):match "^(%l+): (.*)$"
         assert.equal(expected, status, ("%s\n%s"):format(test.name, test.message))
         if status ~= "success" then assert.matches(pattern, test.message) end
         count = count + 1
       end
     end
-    assert.equal(32, count)
+    assert.equal(36, count)
   end)
 end)
 

@@ -81,6 +81,19 @@ describe("a nemesis", function()
     assert.not_matches("n4 starts", output)
   end)
 
+  it("leaves the scenario's own faults of the network in force", function()
+    expect("pass", "receives messages from", function(c)
+      local n1 <const>, n2 <const>, n3 <const> = table.unpack(c:nodes())
+      c.net:oneway(n1, n2)
+      c.net:link(n3, n1, { delay = "1ms" })
+      local nemesis <const> = c:nemesis { partition = OFTEN }
+      kv.sleep "10s"
+      nemesis:stop()
+      assert.same({ ["n1 n2"] = true }, c.net.cuts)
+      assert.same({ "link n3 n1" }, require("kvserver.base.values").sorted_keys(c.net.endings))
+    end)
+  end)
+
   it("keeps a majority of the voters, however many readers there are", function()
     local output <const> = output_of({ kill = OFTEN }, { nodes = 3, founders = 1 }, function(c)
       for i = 2, 3 do c:node(i):join { role = "reader" } end
@@ -131,12 +144,13 @@ describe("the output", function()
   end)
 
   it("says that a verb has no effect on a node", function()
-    local output <const> = expect("pass", "n1 does not start again, because it is up", function(c)
+    local output <const> = expect("undecided", "pause had no effect", function(c)
       local node <const> = c:node(1)
       node:start()
       node:kill()
       for _, verb in ipairs { "kill", "stop", "pause", "resume" } do node[verb](node) end
     end).output
+    assert.matches("n1 does not start again, because it is up", output)
     assert.equal(4, select(2, output:gsub("has no effect, because the node is down", "")))
   end)
 end)
@@ -157,6 +171,17 @@ describe("a fault that has ended", function()
       node.disk:slow "1ms"
       c:client():put("k", "3")
       c:wait_converged()
+    end)
+  end)
+
+  it("shows the death that it has caused, and c:calm starts this node", function()
+    expect("pass", "has ended: its storage failed", function(c)
+      local node <const> = c:followers()[1]
+      node.disk:fail_fsync()
+      c:client():put("k", "v")
+      kv.sleep "1s"
+      c:calm()
+      assert.equal("up", node:state())
     end)
   end)
 

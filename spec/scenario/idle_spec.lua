@@ -76,13 +76,75 @@ describe("a load", function()
     end)
   end)
 
-  it("passes if the scenario shows that all its operations fail", function()
-    expect("pass", "0 answered", function(c)
+  it("is undecided if all its operations fail, unless the scenario looks at that", function()
+    local function fail_all(c)
       c:stop()
       local load <const> = c:load { timeout = "100ms" }
       kv.sleep "1s"
       load:stop()
+      return load
+    end
+    expect("undecided", "no request of the load got a response", fail_all)
+    expect("pass", "0 answered", function(c) assert.equal(0, fail_all(c):stats().ok) end)
+  end)
+end)
+
+describe("a fault that lasts", function()
+  local function fill(size)
+    return function(c)
+      c:node(1).disk:full()
+      for _ = 1, 10 do c:client { retry = "none", timeout = "1m" }:put("k", ("v"):rep(size)) end
+      c:node(1).disk:restore()
+    end
+  end
+
+  for _, world in ipairs { "sim", "inproc", "child" } do
+    it("is undecided if a full disk has refused nothing, in " .. world, function()
+      expect("undecided", "the log of n2 had space left", function(c) c:node(2).disk:full() end,
+        { nodes = 2, founders = 1 }, world)
+      expect("pass", nil, fill(20000), { nodes = 1, config = { segment_bytes = 4096 } }, world)
     end)
+
+    it("passes if a message was held back, in " .. world, function()
+      expect("pass", nil, function(c)
+        local leader <const>, follower <const> = c:wait_leader(), c:followers()[1]
+        c.net:hold { from = leader, to = follower }
+        assert.equal("ok", c:client { timeout = "60s" }:put("k", "v").outcome)
+        c.net:release()
+      end, nil, world)
+    end)
+  end
+
+  it("is undecided if the log has room for all writes on its full disk", function()
+    expect("undecided", "the log of n1 had space left", fill(1), { nodes = 1 })
+    expect("pass", "the log of n1 has had space left all the time", function(c)
+      fill(1)(c)
+      c:node(1):kill()
+    end, { nodes = 1 })
+  end)
+
+  it("is undecided if no message is held back, or nothing is synced", function()
+    for _, releases in ipairs { true, false } do
+      expect("undecided", "hold had no effect, because n1 sent no install to n2", function(c)
+        c.net:hold { from = c:node(1), to = c:node(2), type = "install" }
+        kv.sleep "1s"
+        if releases then c.net:release() end
+      end)
+    end
+    expect("undecided", "n1 has not synced its disk", function(c)
+      kv.sleep "1s"
+      c:node(1).disk:fail_fsync()
+    end)
+  end)
+
+  it("is undecided if it only hits a node that does not run", function()
+    local options <const> = { nodes = 4, founders = 3 }
+    expect("undecided", "kill had no effect, because n4 was not running", function(c) c:node(4):kill() end, options)
+    expect("undecided", "pause had no effect", function(c) c:node(4):pause() end, options)
+    expect("undecided", "partition had no effect", function(c) c.net:isolate(c:node(4)) end, options)
+    expect("pass", nil, function(c)
+      for _, node in ipairs(c:nodes()) do node:kill() end
+    end, options)
   end)
 end)
 

@@ -526,11 +526,12 @@ void sim_world_delay_next(struct sim_world *world, uint8_t from, uint8_t to, uin
   direction_of(world, from, to)->delay_next_us[type] = us;
 }
 
-uint32_t sim_world_pending(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type, bool *is_delayed) {
+struct sim_pending sim_world_pending(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type) {
   CHECK(type <= SIM_MESSAGE_TYPES);
   const struct sim_direction *direction = direction_of(world, from, to);
-  *is_delayed = direction->delay_next_us[type] > 0;
-  return direction->drop_next[type];
+  return (struct sim_pending){.drops = direction->drop_next[type],
+                              .is_delayed = direction->delay_next_us[type] > 0,
+                              .has_held = direction->held.first != NULL};
 }
 
 void sim_world_hold(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type) {

@@ -266,8 +266,12 @@ void sim_world_drop_next(struct sim_world *world, uint8_t from, uint8_t to, uint
 /* Delays the next message of this type (SIM_MESSAGE_TYPES: of any type) by `us`. With connections, later messages on
  * the same connection wait for it. */
 void sim_world_delay_next(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type, uint64_t us);
-/* Returns how many drops are still pending for this type. `is_delayed` tells whether a delay is pending. */
-uint32_t sim_world_pending(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type, bool *is_delayed);
+/* The faults of one message type that wait for a message, and whether messages of any type are being held. */
+struct sim_pending {
+  uint32_t drops;
+  bool is_delayed, has_held;
+};
+struct sim_pending sim_world_pending(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type);
 /* Holds messages of this type (SIM_MESSAGE_TYPES: of any type) until sim_world_release. Other types pass. */
 void sim_world_hold(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type);
 void sim_world_release(struct sim_world *world, uint8_t from, uint8_t to);

@@ -124,6 +124,29 @@ function M.sim_config(config)
   return config
 end
 
+local FORMER_REQUESTS <const> = {
+  get = function(request) return "GET", "/kv/" .. request.key .. "?raw" end,
+  put = function(request) return "PUT", "/kv/" .. request.key .. "?raw", request.value end,
+  delete = function(request) return "DELETE", "/kv/" .. request.key end,
+  add = function(request, world)
+    return "POST", "/cluster/members", json.encode { id = "n" .. request.node, address = world:address(request.node) }
+  end,
+  update = function(request)
+    return "PUT", "/cluster/members/n" .. request.node, json.encode { role = request.role }
+  end,
+  remove = function(request) return "DELETE", "/cluster/members/n" .. request.node end,
+}
+
+--- Adds `submit` and `forget`, with which the scenarios of a release send requests whose responses they ignore.
+-- @tparam table methods the methods of the worlds of kvserver.sim
+function M.add_sim_methods(methods)
+  function methods.submit(world, node, request, timeout_ms)
+    local method <const>, target <const>, body <const> = FORMER_REQUESTS[request.op](request, world)
+    return world:send({ method = method, target = target, body = body, timeout_ms = timeout_ms or 5000 }, node)
+  end
+  function methods.forget() end -- a request is freed when it ends
+end
+
 -- ---- reports of scenarios ----
 
 local function former_fields(record)

@@ -83,6 +83,13 @@ local function tell(node, text, ...)
   node.cluster.log('"%s %s" has no effect, because the node is %s', node.id, text, state)
 end
 
+-- Makes the run undecided if a verb is only called for nodes that are not running.
+local function expect_running(node, verb)
+  local state <const> = node:state()
+  local why <const> = state == "down" and ("%s was not running"):format(node.id)
+  node.cluster:expect_effect(verb, function() return why end)
+end
+
 local function until_restart(text)
   return { text, ended_by = "restart", ending = "starts again" }
 end
@@ -115,6 +122,7 @@ fault { verb = "n:kill", name = "kill", takes = { options(KILL) },
     how = how or {}
     if how.lose_unsynced then node.cluster:need "lose_unsynced" end
     node:check_crash()
+    expect_running(node, "kill")
     node.last_status = node:status() or node.last_status
     if how.lose_unsynced then
       node.cluster.log("%s loses power", node.id)
@@ -154,6 +162,7 @@ local CANNOT_PAUSE <const> = { inproc = "the nodes share a process" }
 fault { verb = "n:pause", name = "pause", feature = "pause", lacks = CANNOT_PAUSE, takes = {},
   run = function(node)
     node.last_status = node:status() or node.last_status
+    expect_running(node, "pause")
     tell(node, "is paused", "up")
     node.world:pause(node.id)
   end,
@@ -261,10 +270,27 @@ local function set_disk(disk, field, value, text, ...)
   disk.world:disk(disk.node.id, disk.state)
 end
 
---- Simulates a full disk.
+-- Returns whether a node has certainly not run out of space since its disk became full.
+local function has_space_left(disk)
+  local node <const> = disk.node
+  if disk.world.starts[node.id] ~= disk.period.starts then return false end
+  return node.is_spare or disk.world:ready(node.id) -- a node without space is not ready
+end
+
+--- Simulates a full disk: no file can grow. Writes still succeed until the log has used up the segments that it has
+-- allocated in advance, so set a small `segment_bytes` in the option `config`, such as "64KiB".
 -- @verb n.disk:full()
 fault { verb = "n.disk:full", field = "full", feature = "disk.full", needs_disk = true, takes = {},
-  run = function(disk) set_disk(disk, "full", true, "the disk of %s is full") end,
+  run = function(disk)
+    local period <const> = disk.period or { starts = disk.world.starts[disk.node.id] }
+    disk.period = period
+    set_disk(disk, "full", true, "the disk of %s is full")
+    disk.cluster:expect_effect("disk:full", function()
+      local is_idle <const> = period.is_idle or disk.period == period and has_space_left(disk)
+      return is_idle and not disk.cluster:has_other_faults "disk:full"
+        and ("the log of %s had space left; write more, or set a small config.segment_bytes"):format(disk.node.id)
+    end)
+  end,
   sim = function(world, n, is_full) world.inner:set_free_space(n, is_full and 0 or nil) end,
   record = "full_disk",
   texts = { full_disk = { "NODE has a full disk" } },
@@ -289,6 +315,11 @@ fault { verb = "n.disk:fail_fsync", field = "fail_sync", feature = "disk.fail_fs
     disk.node.may_die = true
     if disk.world.virtual then disk.world.failing[disk.node.number] = nil end
     set_disk(disk, "fail_sync", true, "the syncs of %s fail")
+    local node <const>, starts <const> = disk.node, disk.world.starts[disk.node.id]
+    disk.cluster:expect_effect("fail_fsync", function()
+      local lives <const> = node:state() == "up" and disk.world.starts[node.id] == starts
+      return lives and disk.state.fail_sync and node.id .. " has not synced its disk"
+    end)
   end,
   sim = function(world, n, fails) -- a simulated disk also works again when its node has ended
     if fails and not world.failing[n] then world.inner:fail_disk(n, { call = "sync" }) end
@@ -304,8 +335,8 @@ fault { verb = "n.disk:fail_fsync", field = "fail_sync", feature = "disk.fail_fs
 fault { verb = "n.disk:torn_next", field = "torn_next", feature = "disk.torn_next", needs_disk = true, takes = {},
   run = function(disk)
     set_disk(disk, "torn_next", true, "the next power cut will tear the last write of %s")
-    disk.cluster:add_doubt(function()
-      return disk.state.torn_next and ("torn_next had no effect, because %s did not lose power"):format(disk.node.id)
+    disk.cluster:expect_effect("torn_next", function()
+      return disk.state.torn_next and disk.node.id .. " did not lose power"
     end)
   end,
   sim = function(world, n, tears) world.torn[n] = tears end,
@@ -360,7 +391,11 @@ end
 fault { verb = "n.disk:restore", name = "disk", takes = {},
   run = function(disk)
     if not next(disk.state) then return end
-    disk.state = {}
+    if disk.period and has_space_left(disk) then
+      disk.period.is_idle = true
+      disk.cluster.log("the log of %s has had space left all the time", disk.node.id)
+    end
+    disk.state, disk.period = {}, nil
     disk.cluster.log("the disk of %s works again", disk.node.id)
     disk.world:disk(disk.node.id, disk.state)
   end,
@@ -422,16 +457,11 @@ local function note_in_sim(net, record, from, to)
   if net.world.virtual then net.world:note("fault", { fault = record, node = to.id, peer = from.id }) end
 end
 
--- Makes the run undecided if no message meets the faults of a verb for single messages. `is_pending` gets the number of
--- these calls, and the results of world:pending_drops.
+-- Makes the run undecided if no message meets the faults of a verb. `is_pending` gets the results of world:pending.
 local function expect_message(net, verb, which, is_pending)
-  local kind <const> = type_of(which)
-  local why <const> = ("%s had no effect, because %s sent no %s to %s"):format(verb, which.from.id, kind or "message",
-    which.to.id)
-  net.expected[why] = (net.expected[why] or 0) + 1
-  if net.expected[why] > 1 then return end
-  net.cluster:add_doubt(function()
-    return is_pending(net.expected[why], net.world:pending_drops(which.from.id, which.to.id, kind)) and why
+  net.cluster:expect_effect(verb, function()
+    return is_pending(net.world:pending(which.from.id, which.to.id, type_of(which)))
+      and ("%s sent no %s to %s"):format(which.from.id, type_of(which) or "message", which.to.id)
   end)
 end
 
@@ -452,7 +482,7 @@ end
 -- @verb c.net:oneway(a, b)
 fault { verb = "c.net:oneway", name = "cut", between = true, feature = "net.cut", takes = { FROM, TO, TERM },
   run = function(net, from, to)
-    net.cuts[from.id .. " " .. to.id] = true
+    net:note_cut(from, to)
     net.world:cut(from.id, to.id)
     net.cluster.log("%s receives no messages from %s", to.id, from.id)
   end,
@@ -547,7 +577,9 @@ fault { verb = "c.net:drop_next", name = "drop_next", between = true, feature = 
   run = function(net, which)
     net.world:drop_next(which.from.id, which.to.id, type_of(which))
     note_in_sim(net, "drop_next", which.from, which.to)
-    expect_message(net, "drop_next", which, function(calls, drops) return drops and drops >= calls end)
+    local name <const> = ("%s %s %s"):format(which.from.id, which.to.id, type_of(which))
+    net.drops[name] = (net.drops[name] or 0) + 1
+    expect_message(net, "drop_next", which, function(drops) return drops and drops >= net.drops[name] end)
     net.cluster.log("the next %s from %s to %s is lost", type_of(which) or "message", which.from.id, which.to.id)
   end,
   sim = function(world, from, to, kind) world.inner:drop_next(from, to, kind) end,
@@ -568,7 +600,7 @@ fault { verb = "c.net:delay_next", name = "delay_next", between = true, feature 
   },
   run = function(net, which)
     net.world:delay_next(which.from.id, which.to.id, texts.ms(which.by), type_of(which))
-    expect_message(net, "delay_next", which, function(_, _, is_delayed) return is_delayed end)
+    expect_message(net, "delay_next", which, function(_, is_delayed) return is_delayed end)
     net.cluster.log("the next %s from %s to %s is delayed by %s", type_of(which) or "message", which.from.id,
       which.to.id, which.by)
   end,
@@ -581,10 +613,16 @@ fault { verb = "c.net:delay_next", name = "delay_next", between = true, feature 
 -- @tparam table which from, to (nodes), type (as in c.net:drop_next; only in sim)
 fault { verb = "c.net:hold", name = "hold", between = true, feature = "net.hold", takes = { WHICH },
   run = function(net, which)
-    table.insert(net.held, which)
+    local held <const> = { from = which.from, to = which.to }
+    table.insert(net.held, held)
+    expect_message(net, "hold", which, function(_, _, has_held)
+      if held.is_released then return held.had_any == false end
+      return has_held == false
+    end)
     net.world:hold(which.from.id, which.to.id, type_of(which))
     note_in_sim(net, "hold", which.from, which.to)
-    net.cluster.log("messages from %s to %s are held back", which.from.id, which.to.id)
+    net.cluster.log("messages%s from %s to %s are held back", type_of(which) and " of the type " .. which.type or "",
+      which.from.id, which.to.id)
   end,
   check = function(world, _, _, kind)
     if world.virtual or not kind then return end
@@ -604,6 +642,7 @@ fault { verb = "c.net:hold", name = "hold", between = true, feature = "net.hold"
 fault { verb = "c.net:release", name = "release", between = true, takes = {},
   run = function(net)
     for _, which in ipairs(net.held) do
+      which.is_released, which.had_any = true, select(3, net.world:pending(which.from.id, which.to.id))
       net.world:release(which.from.id, which.to.id)
       note_in_sim(net, "release", which.from, which.to)
     end

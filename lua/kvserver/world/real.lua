@@ -145,10 +145,11 @@ function World:status(id)
   return status
 end
 
---- Returns how many messages of a type (nil: of any type) the sender still has to drop; nil if that is unknown.
-function World:pending_drops(from, to, kind)
+--- Returns what `pending` of kvserver.world.sim returns; nothing if that is unknown.
+function World:pending(from, to, kind)
   local link <const> = self:state(from) == "up" and ((self:faults_of(from) or {}).links or {})[to]
-  return link and (link.drop_next[kind or "any"] or 0) or self.active:has_missed(from) and math.huge or nil
+  if link then return link.drop_next[kind or "any"] or 0, false, link.waiting > 0 end
+  return self.active:has_missed(from) and math.huge or nil
 end
 
 function World:ready(id)

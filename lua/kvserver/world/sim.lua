@@ -233,8 +233,9 @@ function World:ready(id)
   return status ~= nil and not status.not_ready and status.leader_hint.leader_id ~= ""
 end
 
---- Returns how many messages of a type (nil: of any type) are still to be dropped, and whether one is to be delayed.
-function World:pending_drops(from, to, kind)
+--- Returns how many messages of a type (nil: of any type) are still to be dropped, whether one is to be delayed, and
+-- whether any messages are being held back.
+function World:pending(from, to, kind)
   return self.inner:pending(self.numbers[from], self.numbers[to], kind)
 end
 
@@ -354,5 +355,6 @@ end
 World.__close = World.close
 
 worlds.add_faults(World, "sim")
+released.add_sim_methods(debug.getregistry()["kvserver.sim.world"])
 
 return M

@@ -110,9 +110,27 @@ end
 
 -- ---- the end of a test or a block ----
 
+-- Returns the line of the user's code that is running, in the form of busted.
+local function trace_here()
+  local frame <const> = mistake.trace()[1] or { file = "?", line = 0 }
+  return { what = "Lua", source = "@" .. frame.file, short_src = frame.file, currentline = frame.line, traceback = "" }
+end
+
+-- Reports a result outside a test, such as that of a scenario in setup, as a pending test of its own.
+local function publish_pending(name, why)
+  local parent <const>, trace <const> = core.context.parent(core.context.get()), trace_here()
+  local element <const> = {
+    descriptor = "it", attributes = {}, name = name, trace = trace, duration = 0, starttime = core.gettime(),
+  }
+  core.context.attach(element)
+  core.publish({ "test", "start" }, element, parent)
+  core.publish({ "pending", "it" }, element, parent, why, trace)
+  core.publish({ "test", "end" }, element, parent, "pending")
+end
+
 local function conclude(of)
   for _, run in ipairs(execution.runs()) do
-    if not run.error then run:conclude { has_last_steps = run.owner == of } end
+    if not run.error then run:conclude { has_last_steps = run.owner == of, owner = of } end
   end
 end
 
@@ -162,7 +180,11 @@ local function safe_publish(descriptor, channel, element, ...)
     has_ended = true
     return ok
   end
-  safe(descriptor, function() conclude(element) end, element)
+  safe(descriptor, function()
+    conclude(element)
+    if doubt then publish_pending("the cluster of this block", doubt) end
+    doubt = nil
+  end, element)
   safe(descriptor, function() clean_up(element) end, element)
   if channel[1] == "file" then detach() end
   return publish(descriptor, channel, element, ...)
@@ -205,24 +227,6 @@ function M.block(verb)
   return nil
 end
 
--- Returns the line of the user's code that is running, in the form of busted.
-local function trace_here()
-  local frame <const> = mistake.trace()[1] or { file = "?", line = 0 }
-  return { what = "Lua", source = "@" .. frame.file, short_src = frame.file, currentline = frame.line, traceback = "" }
-end
-
--- Reports a scenario of setup, teardown or after_each as a pending test, because no other test can be pending for it.
-local function publish_pending(name, why)
-  local parent <const>, trace <const> = core.context.parent(core.context.get()), trace_here()
-  local element <const> = {
-    descriptor = "it", attributes = {}, name = name, trace = trace, duration = 0, starttime = core.gettime(),
-  }
-  core.context.attach(element)
-  core.publish({ "test", "start" }, element, parent)
-  core.publish({ "pending", "it" }, element, parent, why, trace)
-  core.publish({ "test", "end" }, element, parent, "pending")
-end
-
 local function seed_of(scenario)
   local loader <const> = package.loaded["kvserver.scenario.run.busted_loader"]
   if scenario.seed and not (loader and loader.has_seed) then return scenario.seed end
@@ -236,7 +240,10 @@ local function run_scenario(scenario)
   local result <const> = scenario.left_out and { verdict = "skipped", why = scenario.left_out }
     or require("kvserver.scenario.run.runner").run_once(scenario,
       { world = "sim", quiet = true, replay = select(2, identify(element, seed)) }, seed)
-  if result.verdict == "pass" then
+  if element.descriptor == "it" and (element.it or element.describe) then
+    element.it, element.describe = nil, nil -- busted could not write these tests as JSON
+    failure.raise { failed = scenario.name .. ": busted runs no test that a scenario declares; use plain assertions" }
+  elseif result.verdict == "pass" then
     local missing <const> = report.missing_events(result.happened)
     if missing then io.stderr:write(("%s: did not happen with seed %d: %s\n"):format(scenario.name, seed, missing)) end
     return

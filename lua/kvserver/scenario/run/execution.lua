@@ -160,6 +160,7 @@ local function watch(self)
   local world <const>, alone <const> = self.cluster.world, { self }
   while true do
     self.cluster:log_leader()
+    self.cluster:log_deaths()
     local runs <const>, is_idle = #open > 1 and world.virtual and M.runs() or alone, true
     for i = 1, #runs do
       local run <const> = runs[i]
@@ -200,7 +201,7 @@ end
 function Run:watch(kind, name, f)
   if kind == "sometimes" then self.happened[name] = self.happened[name] or false end
   self.properties[#self.properties + 1] = {
-    kind = kind, name = name, f = f, owner = M.host and M.host.owner(), trace = mistake.trace(),
+    kind = kind, name = name, f = f, owner = self:current_owner(), trace = mistake.trace(),
   }
   for _, run in ipairs(M.runs()) do
     if run.is_idle then run:start_watcher() end
@@ -221,7 +222,7 @@ end
 -- Implements kv.spawn.
 function Run:spawn(f, ...)
   local handle <const> = self.cluster.world:spawn(f, ...)
-  self.spawned[handle] = M.host and M.host.owner() or true
+  self.spawned[handle] = self:current_owner() or true
   return handle
 end
 
@@ -234,6 +235,9 @@ function Run:forget(owner)
   for handle, its_owner in pairs(self.spawned) do
     if its_owner == owner then handle:cancel() end
   end
+  for i = #self.cluster.doubts, 1, -1 do -- they are left if the test has failed
+    if self.cluster.doubts[i].owner == owner then table.remove(self.cluster.doubts, i).f() end
+  end
   if not self.error then return end
   self.error, self.has_report, self.kept = nil, nil, nil
   self.cluster.world.tasks:recover()
@@ -243,7 +247,7 @@ end
 --- Raises the failure of the run, if there is one. Before that, lets new tasks begin, and checks the conditions once
 -- more. At the end of the cluster, makes the run undecided if a load or a fault has had no effect.
 -- @tparam table options has_last_steps (true: the cluster ends, and the functions of c:at_end run first), is_destroyed
--- (true: it ends without them)
+-- (true: it ends without them), owner (a result of `host.owner`: only this test or block ends)
 function Run:conclude(options)
   local world <const> = self.cluster.world
   if options.has_last_steps and not world.tasks.failure then self.cluster:run_last_steps() end
@@ -252,10 +256,19 @@ function Run:conclude(options)
   if world.tasks.failure then failure.raise(world.tasks.failure) end
   local why <const> = broken(self)
   if why then failure.raise(why) end
+  self.cluster:log_deaths()
   self.cluster:check_deaths()
-  if not (options.has_last_steps or options.is_destroyed) then return end
-  local doubts <const> = self.cluster.doubts
-  while doubts[1] do self:consider(table.remove(doubts, 1)) end
+  local doubts <const>, is_last <const> = self.cluster.doubts, options.has_last_steps or options.is_destroyed
+  self.cluster.doubts = {}
+  for _, doubt in ipairs(doubts) do
+    local is_due <const> = is_last or options.owner and doubt.owner == options.owner
+    if is_due then self:consider(doubt.f) else table.insert(self.cluster.doubts, doubt) end
+  end
+end
+
+--- Returns the test or block with which a new condition, task or doubt ends; nil without a test framework.
+function Run.current_owner()
+  return M.host and M.host.owner()
 end
 
 --- Makes the run undecided if a function of c:add_doubt returns a reason. A saved session and a shrunk scenario are

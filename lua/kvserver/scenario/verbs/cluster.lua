@@ -38,7 +38,7 @@ function M.new(spec)
   })
   local self = setmetatable({
     world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
-    last_steps = {}, doubts = {}, cleanups = {}, config = spec.config or {}, directory = spec.directory,
+    last_steps = {}, doubts = {}, effects = {}, cleanups = {}, config = spec.config or {}, directory = spec.directory,
   }, Cluster)
   self.history = history.new(self)
   for i, id in ipairs(world.ids) do
@@ -130,7 +130,36 @@ end
 -- undecided. Loads and faults use this to report that they have had no effect.
 -- @tparam function f returns nil, or the arguments of `undecided` in kvserver.scenario.run.execution
 function Cluster:add_doubt(f)
-  table.insert(self.doubts, f)
+  table.insert(self.doubts, { f = f, owner = self.run and self.run:current_owner() })
+end
+
+--- Notes a call of a fault's verb. The run is undecided if no call of this verb has had an effect.
+-- @tparam string verb
+-- @tparam function find_obstacle called at the end; returns why this call has had no effect, or nil
+function Cluster:expect_effect(verb, find_obstacle)
+  local calls <const> = self.effects[verb] or {}
+  self.effects[verb], calls[#calls + 1] = calls, find_obstacle
+  if calls[2] then return end
+  self:add_doubt(function()
+    local first
+    self.effects[verb] = false -- a later call begins a new list
+    for _, find in ipairs(calls) do
+      local why <const> = find()
+      if not why then return nil end
+      first = first or why
+    end
+    return ("%s had no effect, because %s"):format(verb, first)
+  end)
+end
+
+--- Returns whether the run has had a nemesis, or a fault of `expect_effect` other than this one.
+-- @tparam string verb
+-- @treturn boolean
+function Cluster:has_other_faults(verb)
+  for other in pairs(self.effects) do
+    if other ~= verb then return true end
+  end
+  return self.nemeses_count ~= nil
 end
 
 --- Runs the functions of `at_end`.
@@ -286,6 +315,17 @@ function Cluster:log_leader()
   self.last_leader, self.last_term = leader, term
   self:count "leader"
   self.log("%s leads in term %d", leader.id, term)
+end
+
+--- Prints the expected deaths of nodes since the last call.
+function Cluster:log_deaths()
+  for _, member in ipairs(self.list) do
+    if member.may_die and not member.is_end_logged then
+      local state <const>, why = self.world:state(member.id)
+      member.is_end_logged = state == "dead"
+      if member.is_end_logged then self.log("%s has ended: %s", member.id, why) end
+    end
+  end
 end
 
 --- Returns a list of all running members except the leader.

@@ -214,6 +214,12 @@ local function doubt(self)
       return ("the load has never completed its operation %s"):format(choice.name)
     end
   end
+  local has_sent = false
+  for _, op in ipairs(self.has_shown_stats and {} or self.history) do -- the scenario may expect that all fail
+    if self.names[op.client] and op.outcome == "ok" then return nil end
+    has_sent = has_sent or self.names[op.client]
+  end
+  return has_sent and "no request of the load got a response"
 end
 
 local function work(self, number)
@@ -234,7 +240,8 @@ local function work(self, number)
 end
 
 --- Starts clients that read and write random keys until load:stop. Each client sends one request at a time. The
--- scenario is undecided if the load completes no operation, or never one of your own operations.
+-- scenario is undecided if the load completes no operation, or never one of your own operations. It is also
+-- undecided if no request gets a response, unless the scenario judges this itself with load:stats.
 -- @verb c:load{clients=8, keys=16, mix={put=5, get=3, cas=2}, async=0, watchers=0, read=, retry=, think="10ms"}
 -- @tparam table cluster
 -- @tparam[opt] table options the options below, and the options `read`, `retry` and `timeout` of c:client
@@ -255,6 +262,7 @@ function M.start(cluster, options)
   local self = setmetatable({
     cluster = cluster, history = cluster.history, keys = options.keys or 16, async = options.async or 0,
     choices = choices, done = {}, timeout = options.timeout, operations = 0, workers = {}, threads = {}, watchers = {},
+    names = {},
     think_ms = texts.ms(options.think, THINK), prefix = options.prefix or "k", from = cluster.world:now(),
   }, Load)
   for _, choice in ipairs(choices) do self.done[choice.name] = 0 end
@@ -264,6 +272,7 @@ function M.start(cluster, options)
       load = self, random = sim.prng(seed), known = {}, versions = {}, written = 0,
       client = client.new(cluster, { read = options.read, retry = options.retry, timeout = options.timeout }),
     }, Worker)
+    self.names[worker.client.name] = true
     self.workers[i] = cluster.world:spawn(work, worker, i)
   end
   for i = 1, options.watchers or 0 do
@@ -299,6 +308,7 @@ end
 -- @verb load:stats()
 -- @treturn table operations, per_s, mix, ok, fail, unknown
 function Load:stats()
+  self.has_shown_stats = true
   local stats = self.history:counts()
   stats.operations, stats.mix = self.operations, {}
   for name, count in pairs(self.done) do stats.mix[name] = count end

@@ -240,7 +240,9 @@ end
 function M.calm(cluster, options)
   cluster.net:heal()
   for _, node in ipairs(cluster:nodes()) do
+    local has_failed <const> = node.disk.state.fail_sync and node:state() == "dead"
     node.disk:restore()
+    if has_failed then node:start() end
     if node.clock.is_off then node.clock:rate(1) end
     if node:state() == "paused" then node:resume() end
   end

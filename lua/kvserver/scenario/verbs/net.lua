@@ -13,10 +13,11 @@ Net.__index = Net
 function M.new(cluster)
   return setmetatable({
     cluster = cluster, world = cluster.world,
-    cuts = {},    -- "FROM TO" -> true
+    cuts = {},    -- "FROM TO" -> true, or the mark of Net:temporarily
+    marks = {},   -- a task that is in Net:temporarily -> its mark
     held = {},    -- the arguments of c.net:hold
     endings = {}, -- the name of another lasting fault -> the function that ends it
-    expected = {}, -- counts the calls of the verbs for single messages
+    drops = {},   -- a link and a type of message -> the number of calls of c.net:drop_next
   }, Net)
 end
 
@@ -26,9 +27,17 @@ local function names(nodes)
   return table.concat(list, " ")
 end
 
+--- Notes that a link is being cut. A cut of the scenario outlasts one of Net:temporarily.
+-- @param from the sender
+-- @param to the receiver
+function Net:note_cut(from, to)
+  local link <const> = from.id .. " " .. to.id
+  self.cuts[link] = self.cuts[link] == true or self.marks[coroutine.running()] or true
+end
+
 local function cut(self, from, to)
   self.cluster:need "net.cut"
-  self.cuts[from.id .. " " .. to.id] = true
+  self:note_cut(from, to)
   self.world:cut(from.id, to.id)
 end
 
@@ -108,6 +117,7 @@ function Net:partition(groups)
   end
   self.cluster.log(has_cut and "the network is cut: %s" or "the partition cuts no link between running nodes: %s",
     describe_cuts(self, shown))
+  self.cluster:expect_effect("partition", function() return not has_cut and "it cut no link between running nodes" end)
 end
 
 --- Ends the cut of one direction of a link.
@@ -117,6 +127,36 @@ function Net:reconnect(from, to)
   if is_cut(self, from, to) then self.cluster.log("%s receives messages from %s again", to.id, from.id) end
   self.cuts[from.id .. " " .. to.id] = nil
   self.world:reconnect(from.id, to.id)
+end
+
+--- Causes faults of the network that can end without ending the other faults.
+-- @tparam function f causes the faults
+-- @treturn function ends them
+function Net:temporarily(f)
+  local before <const>, own <const> = {}, {} -- `own` is the mark of the cuts, and has the new endings
+  for name, ending in pairs(self.endings) do before[name] = ending end
+  self.marks[coroutine.running()] = own
+  f()
+  self.marks[coroutine.running()] = nil
+  for name, ending in pairs(self.endings) do own[name] = ending ~= before[name] and ending or nil end
+  return function()
+    local has_others = self.held[1] ~= nil
+    for _, mark in pairs(self.cuts) do has_others = has_others or mark ~= own end
+    for name, ending in pairs(self.endings) do has_others = has_others or ending ~= own[name] end
+    if not has_others then return self:heal() end
+    for _, from in ipairs(self.cluster.list) do
+      for _, to in ipairs(self.cluster.list) do
+        if is_cut(self, from, to) == own then self:reconnect(from, to) end
+      end
+    end
+    for _, name in ipairs(values.sorted_keys(own)) do
+      if self.endings[name] == own[name] then
+        self.endings[name] = nil
+        own[name]()
+        self.cluster.log("the %s works again", name)
+      end
+    end
+  end
 end
 
 --- Separates one node from all others.
@@ -130,13 +170,14 @@ end
 function Net:heal()
   self:release()
   if not next(self.cuts) and not next(self.endings) then return end
+  local endings <const> = self.endings
+  self.endings, self.cuts = {}, {} -- with real nodes, another task can add a fault while this one waits
   for _, from in ipairs(self.cluster.list) do
     for _, to in ipairs(self.cluster.list) do
       if from ~= to then self.world:reconnect(from.id, to.id) end
     end
   end
-  for _, name in ipairs(values.sorted_keys(self.endings)) do self.endings[name]() end
-  self.endings, self.cuts = {}, {}
+  for _, name in ipairs(values.sorted_keys(endings)) do endings[name]() end
   self.cluster.log "the network works again"
 end
 

@@ -66,7 +66,7 @@ function Node:try_start()
     return true
   end
   self:check_crash()
-  self.may_die, self.is_spare, self.cluster.has_started = nil, false, true
+  self.may_die, self.is_end_logged, self.is_spare, self.cluster.has_started = nil, false, false, true
   local ok, why = self.world:start(self.id)
   self.cluster.log(ok and "%s starts" or "%s refuses to start: %s", self.id, why)
   return ok, why
@@ -229,7 +229,7 @@ function Node:wait_death(options)
     state, why = self:state()
     return state == "dead"
   end)
-  self.cluster.log("%s has ended: %s", self.id, why)
+  self.cluster:log_deaths()
   return why
 end
 

@@ -50,7 +50,7 @@
  *   world:net({...}, from, to)                                                                in one direction
  *   world:drop_next(from, to [, type])   drops the next message
  *   world:delay_next(from, to, ms [, type])   delays the next message
- *   world:pending(from, to [, type]) -> the drops that are left, whether a delay is left
+ *   world:pending(from, to [, type]) -> the drops that are left, whether a delay is left, whether messages are held
  *   world:hold(from, to [, type])        holds messages back until world:release([from, to]) or world:heal()
  *                                        `type` is "append", "vote_reply", ..., as in a trace; by default any type */
 #include <lauxlib.h>
@@ -393,10 +393,11 @@ static int world_delay_next(lua_State *L) {
 
 static int world_pending(lua_State *L) {
   uint8_t from = lua_sim_check_node(L, 2), to = lua_sim_check_node(L, 3);
-  bool is_delayed;
-  lua_pushinteger(L, sim_world_pending(lua_sim_check(L), from, to, opt_message_type(L, 4), &is_delayed));
-  lua_pushboolean(L, is_delayed);
-  return 2;
+  struct sim_pending pending = sim_world_pending(lua_sim_check(L), from, to, opt_message_type(L, 4));
+  lua_pushinteger(L, pending.drops);
+  lua_pushboolean(L, pending.is_delayed);
+  lua_pushboolean(L, pending.has_held);
+  return 3;
 }
 
 static int world_hold(lua_State *L) {

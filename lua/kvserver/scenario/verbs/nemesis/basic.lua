@@ -34,16 +34,21 @@ function faults.pause(self)
   return function() node:resume() end, node
 end
 
-local function heal(self)
-  return function() self.cluster.net:heal() end
+-- Causes faults of the network, and returns the function that ends them. The scenario's own faults stay, except with
+-- `mixed`, whose faults overlap and end each other.
+local function disturb(self, f)
+  local net <const> = self.cluster.net
+  if not self.is_mixed then return net:temporarily(f) end
+  f()
+  return function() net:heal() end
 end
 
 function faults.isolate(self)
   local node <const> = draw_any(self)
-  if not others(self, node)[1] then return nil end
+  local rest <const> = others(self, node)
+  if not rest[1] then return nil end
   self.describe("%s is separated from the others", node.id)
-  self.cluster.net:partition { { node }, others(self, node) }
-  return heal(self)
+  return disturb(self, function() self.cluster.net:partition { { node }, rest } end)
 end
 
 function faults.oneway(self)
@@ -51,8 +56,9 @@ function faults.oneway(self)
   local rest <const> = others(self, node)
   if not rest[1] then return nil end
   self.describe("%s receives no messages", node.id)
-  for _, other in ipairs(rest) do self.cluster.net:oneway(other, node) end
-  return heal(self)
+  return disturb(self, function()
+    for _, other in ipairs(rest) do self.cluster.net:oneway(other, node) end
+  end)
 end
 
 function faults.halves(self)
@@ -64,8 +70,7 @@ function faults.halves(self)
   end
   for i, node in ipairs(nodes) do table.insert(groups[i <= #nodes // 2 and 1 or 2], node) end
   self.describe("the network is cut: %s | %s", ids(groups[1]), ids(groups[2]))
-  self.cluster.net:partition(groups)
-  return heal(self)
+  return disturb(self, function() self.cluster.net:partition(groups) end)
 end
 
 function faults.flaky(self)
@@ -73,10 +78,12 @@ function faults.flaky(self)
   local rest <const> = others(self, node)
   if not rest[1] then return nil end
   self.describe("messages from %s are slow, and some are lost", node.id)
-  for _, other in ipairs(rest) do
-    self.cluster.net:link(node, other, { delay = "5ms", jitter = "20ms", drop = 0.2 })
-  end
-  return heal(self)
+  return disturb(self, function()
+    for _, other in ipairs(rest) do
+      local is_taken <const> = not self.is_mixed and self.cluster.net.endings[("link %s %s"):format(node.id, other.id)]
+      if not is_taken then self.cluster.net:link(node, other, { delay = "5ms", jitter = "20ms", drop = 0.2 }) end
+    end
+  end)
 end
 
 function faults.slow(self, options)
