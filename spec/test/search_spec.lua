@@ -72,6 +72,12 @@ describe("the search of kvserver --test", function()
     end
   end)
 
+  it("names a run that has passed although it has lost an update", function()
+    local search <const> = search_with({}, function() end)
+    search.results[2].has_lost_update = true
+    assert.matches("no check noticed it: " .. search.results[2].replay, summary.search(search, {}, 0), 1, true)
+  end)
+
   it("says so if nothing has checked what an honest error has left", function()
     for option, is_said in pairs { keep_going = true, retry = false, check = false } do
       local search <const> = search_with({ [option] = true }, function() end)

@@ -154,7 +154,7 @@ local function play(options, listener, is_real_time)
   })
   result.ending, result.has_fault = run.ending, run.has_fault
   local happened <const> = result.cluster and result.cluster.faults or {}
-  result.needs_real_time = happened.has_skipped_time and not happened.has_lost_update
+  result.has_skipped_time, result.has_lost_update = happened.has_skipped_time, happened.has_lost_update
   result.wall_ms, result.requests = (uv.hrtime() - started) / 1e6, json.array {}
   for i, request in ipairs(log) do result.requests[i] = summary_of(request) end
   if not options.worker or result.verdict == "fail" or not options.fault[1].kind then report.write(folder, result) end
@@ -174,6 +174,7 @@ end
 --   wall_ms
 --   requests    for kvserver.scenario.test.plan
 --   has_fault   whether a fault had happened before the verdict
+--   has_lost_update   whether a write without fencing has overwritten the update of a lock's next holder
 --   ending      nil if the cluster itself has failed. Otherwise, the end of the command that decided:
 --     kind           "exit" or "signal" for COMMAND; "setup", "daemon", "retry" or "check"; "hang" for any of them
 --     code, output   its exit code, and the end of its output
@@ -182,7 +183,7 @@ end
 --     is_allowed     true if that code was accepted as an honest error
 function M.once(options, listener)
   local result <const> = play(options, listener, false)
-  if result.verdict ~= "fail" or not result.needs_real_time then return result end
+  if result.verdict ~= "fail" or not result.has_skipped_time or result.has_lost_update then return result end
   if not options.report and result.kept then files.remove_tree(result.kept) end
   if listener then listener { at = result.ms, text = "failed; the run is repeated with the pause in real time" } end
   return play(options, listener, true)

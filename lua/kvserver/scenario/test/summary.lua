@@ -98,6 +98,15 @@ local function unchecked_errors_of(search)
     .. "add --check or --retry"):format(counted(count, "run")) or nil
 end
 
+local function unnoticed_loss_of(search)
+  for _, result in ipairs(search.results) do
+    if result.verdict == "pass" and result.has_lost_update then
+      return "  a write without fencing overwrote the update of the lock's next holder, and no check noticed it: "
+        .. result.replay
+    end
+  end
+end
+
 local function verdict_of(search, has_failed, wall_ms)
   local stop <const> = search.error and "ABORTED" or search.is_interrupted and "INTERRUPTED"
   if not search.requests_count then return stop and stop .. " in the run without faults" or nil end
@@ -133,6 +142,7 @@ function M.search(search, findings, wall_ms)
   add(accepted_crashes_of(search))
   if not findings[1] then
     add(not search:doubt() and unchecked_errors_of(search) or nil)
+    add(unnoticed_loss_of(search))
     for _, spot in ipairs(search.blind_spots) do add("  " .. spot) end
   end
   if search.unreached > 0 then
