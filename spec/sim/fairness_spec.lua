@@ -256,6 +256,18 @@ describe("a leader that holds hundreds of writes", function()
   end
 end)
 
+describe("a leader with large responses for several clients", function()
+  it("sends heartbeats between them", function()
+    local world <close>, client, leader = start { nodes = 3, key_ns = 0, pending_work_max = 2048, byte_ns = 1000 }
+    for i = 1, 15 do assert.equal(200, client:ask(("PUT /kv/k/%d?raw"):format(i), ("v"):rep(4000)).status) end
+    world:expect "no_election"
+    for node = 1, 3 do world:sync_latency(node, 20) end -- so that the transactions are committed together
+    for _, writer in ipairs(flood(world, leader, 16, 1, "PUT /v1/txn", TREE_TXN)) do
+      assert(world:run(5000, function() return writer.stream:read():find "^HTTP/1.1 200" end))
+    end
+  end)
+end)
+
 describe("a deletion of more keys than the record of deletions has ranges", function()
   it("changes the index of each deleted key and of no key beside the tree, also after a restart", function()
     local world <close>, client = start { part_items = 512, key_ns = 0 }

@@ -25,6 +25,7 @@ enum {
   THROTTLE_PAUSE_MS = 1,
   ARRIVED_SCAN_MAX = 256, /* how far take_arrived looks for a connection with short requests */
   SEND_STEPS_MAX = 8,     /* number of send-only steps between two readings of the clock */
+  SEND_BYTES_MAX = 4096,  /* after a larger write to a socket, the clock is read at once */
   LONG_STEP_US = 150,     /* step duration above which a connection moves to READY_LONG */
   LONG_STAY_US = 100000   /* the time that a connection stays on READY_LONG */
 };
@@ -208,8 +209,10 @@ static void serve(struct connection *connection, uint64_t now) {
     http_admission_free(connection);
     return;
   }
+  uint64_t written_bytes = connection->written_bytes;
   send_output(connection, now);
-  if (may_be_long || ++server->send_steps == SEND_STEPS_MAX) {
+  if (may_be_long || connection->written_bytes - written_bytes > SEND_BYTES_MAX ||
+      ++server->send_steps == SEND_STEPS_MAX) {
     uint64_t now_us = clock_us(server);
     if (may_be_long && now_us - server->served_us > LONG_STEP_US) connection->long_until_us = now_us + LONG_STAY_US;
     server->served_us = now_us;
