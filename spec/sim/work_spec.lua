@@ -83,4 +83,14 @@ describe("the memory of a simulated node", function()
     assert.is_true(world:status(1).memory_bytes < full / 4)
     assert.is_true(world:status(1).memory_bytes_peak >= full)
   end)
+
+  it("leaves out the writes that the leader holds back, which are no data yet", function()
+    local world <close> = filled { pending_work_max = 32 }
+    local before <const> = world:status(1).memory_bytes
+    world:hang_disk(1, true)
+    local stream <close> = world:connect(1)
+    stream:write(("DELETE /kv?prefix=k HTTP/1.1\r\nHost: kv\r\n\r\n"):rep(20))
+    assert(world:run(100))
+    assert.equal(before, world:status(1).memory_bytes)
+  end)
 end)

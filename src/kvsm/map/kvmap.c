@@ -72,13 +72,18 @@ static inline uint64_t entry_birth(const struct kvmap *map, const struct kvmap_e
   return entry->birth == 0 ? 1 : map->generation >> 32 << 32 | entry->birth;
 }
 
+/* Only the maps of a state have slabs. The others belong to requests, whose memory has its own limits. */
+static void count_memory(const struct kvmap *map, int64_t bytes) {
+  if (map->slabs != NULL) machine_count_memory(bytes);
+}
+
 static void *allocate_item(const struct kvmap *map, size_t bytes) {
-  machine_count_memory((int64_t)bytes);
+  count_memory(map, (int64_t)bytes);
   return slabs_allocate(map->slabs, bytes);
 }
 
 static void free_item(const struct kvmap *map, struct garbage item) {
-  machine_count_memory(-(int64_t)item.bytes);
+  count_memory(map, -(int64_t)item.bytes);
   slabs_free(map->slabs, item.memory, item.bytes);
 }
 
