@@ -66,9 +66,9 @@ describe("a mistake", function()
   end)
 
   it("is not an option that is false, or the term after a leader", function()
-    local c <close> = kv.cluster { nodes = 1 }
-    c:wait_leader()
-    assert.equal(c:node(1), c:wait_leader { among = { c:leader() }, within = false })
+    local c <close> = kv.cluster { nodes = 2 }
+    local leader <const> = c:wait_leader()
+    assert.equal(leader, c:wait_leader { among = { c:leader() }, within = false })
     c.net:isolate(c:leader())
   end)
 end)

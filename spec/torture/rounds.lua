@@ -148,7 +148,7 @@ local function verify(self, own_keys)
   end
   check.linearizable(self.c.history)
   check.exactly_once(self.c.history)
-  check.same_state(self.c)
+  if self.c:nodes()[2] then check.same_state(self.c) end
   if self.c.run.doubt then error("undecided: " .. self.c.run.doubt, 0) end
 end
 

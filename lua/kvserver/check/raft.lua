@@ -69,7 +69,7 @@ function M.condition(cluster)
   local world <const> = cluster.world
   if world.violation then return condition_of(world) end
   local seen = { leaders = {}, states = {}, states_count = 0, last = {}, wiped = {} }
-  if not cluster.has_started then
+  if cluster.run and not cluster.has_started then
     cluster:add_doubt(function() return not cluster.has_started and "check.raft: no node was started; call c:start" end)
   end
   return function()
