@@ -1,12 +1,11 @@
 -- Runs `kvserver --test` on scenarios/programs/mutex.go, which is built with Debian's copy of etcd's Go client.
 local directory = require "spec.support.directory"
-local KVCTL = require("spec.support.kvctl").PATH
 local process = require "kvserver.process"
 local uv = require "luv"
 
 local TIMEOUT_MS <const> = 900000
 local GOPATH <const> = "/usr/share/gocode"
-local CHECK <const> = ('[ "$(%s get count)" = 2 ]'):format(uv.fs_realpath(KVCTL))
+local CHECK <const> = '[ "$(curl -s "$KVSERVER_URL/kv/count?raw")" = 2 ]'
 local FORMS <const> = { processes = "./mutex %s a & ./mutex %s b; wait", goroutines = "./mutex %s a b" }
 
 describe("a counter under Go's concurrency.Mutex", function()

@@ -22,7 +22,7 @@ M.BUSY = {
 --- Files that AddressSanitizer skips. They check documents, tools or Lua code, and other files run the same C code.
 M.WITHOUT_OWN_C = {
   "bench/", "install/", "manual/", "mutants/", "soak/", "workshop/", "lab/lessons", "lab/session", "scenario/campaign",
-  "scenario/runner", "scenario/shrink",
+  "scenario/runner", "scenario/shrink", "test/fencing",
 }
 
 --- The only files that ThreadSanitizer runs. In them, the loop shares data with the log thread, the workers, the
