@@ -14,6 +14,7 @@ local LOST <const> = "left only after the holder of the lock had been paused unt
 
 local function contenders(api, mode, form)
   local run <const> = ("%s --script spec/support/contenders.lua %s %s 30"):format(process.self(), api, mode)
+  if form == "one" then return run end
   return form == "threads" and run .. " a b" or ("%s a & %s b; wait"):format(run, run)
 end
 
@@ -48,3 +49,11 @@ for _, api in ipairs { "native", "consul", "json", "grpc" } do
     end)
   end)
 end
+
+describe("a pause before an update without fencing", function()
+  it("waits for a contender that is still starting", function()
+    local run <const> = contenders("json", "unfenced", "one")
+    assert.matches("and overwrote what the next holder had written", test(1,
+      ("printf x >$TMPDIR/ready; %s a & sleep 3; %s b; wait"):format(run, run), "--fault", "pause:1:POST:/v3/kv/put"))
+  end)
+end)

@@ -9,6 +9,7 @@
 --
 --   * If the simulation can skip the time, the whole program is stopped, and a stand-in renews the waiters' leases.
 --   * Otherwise the program keeps running, and only the requests that use its other leases are held back.
+local program = require "kvserver.program"
 local traffic = require "kvserver.scenario.history.traffic"
 local upstream = require "kvserver.scenario.program.upstream"
 local uv = require "luv"
@@ -175,11 +176,22 @@ function Pause:hold(lease_ms, lasts_ms, has_ended)
   if self.keeps_running then hold_leases(self, wait) else stop_program(self, wait) end
 end
 
+-- Returns whether an update without fencing can have a rival that has sent no request yet: its program has processes
+-- other than the sender and its ancestors.
+local function may_have_late_rival(self)
+  local request <const> = self.request
+  if not (request.updates and request.meaning.overwrites and request.process and self.sender.processes) then
+    return false
+  end
+  return #program.descendants(self.sender.processes.pid) > 1 + #request.process.ancestors
+end
+
 --- Waits until other clients have had their turn, because they can be threads of the same program. The next holder of a
 -- lock has had it when it has written a key of the request, or has given the lock up.
 function Pause:await_others()
   local faults <const>, world <const> = self.faults, self.world
   local began <const>, writes_count <const> = world:now(), faults.writes_count
+  local expects_rival <const> = may_have_late_rival(self)
   follow_locks(self)
   world:wait_until(function()
     local now <const> = world:now()
@@ -187,7 +199,7 @@ function Pause:await_others()
       local work_ms <const> = self.request.meaning.keys[1] and WORK_MS_MAX or M.OTHERS_MS_MAX
       return self.contested_key or self.is_released or now >= math.max(began, self.successor.at) + work_ms
     end
-    if self.is_of_holder and self.is_wanted then return now >= began + M.TAKEOVER_MS_MAX end
+    if self.is_of_holder and (self.is_wanted or expects_rival) then return now >= began + M.TAKEOVER_MS_MAX end
     return faults.writes_count > writes_count and now - faults.answered_at >= QUIET_MS or now >= began + M.OTHERS_MS_MAX
   end, math.huge)
 end
