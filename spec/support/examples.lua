@@ -321,7 +321,7 @@ function Page:check_transcripts(options)
   for name, value in pairs(options.env or {}) do env[name] = value end
   for _, block in ipairs(self:fenced()) do
     local name <const> = block.kind ~= "console" and block.intro:match "`([%w_/-]+%.%a+)`[^`]*:$"
-    if name then
+    if name and not name:find "^scenarios/" then -- this folder is a link to that of the project
       if name:find "/" then uv.fs_mkdir(dir.path .. "/" .. name:match "^(.*)/", 448) end
       dir:write(name, table.concat(block.lines, "\n") .. "\n")
     end
