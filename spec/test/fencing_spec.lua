@@ -51,6 +51,15 @@ for _, api in ipairs { "native", "consul", "json", "grpc" } do
 end
 
 describe("a pause before an update without fencing", function()
+  it("says after its PASS that it has lost an update which the check has missed", function()
+    for mode, is_said in pairs { unfenced = true, fenced = false } do
+      local output <const> = test(0, contenders("native", mode, "threads")
+        .. ' && curl -s "$KVSERVER_URL/kv/n?raw" | xargs seq >$TMPDIR/added',
+        "--fault", "pause:1:" .. WRITES.native[is_said and 1 or 2])
+      assert.equal(is_said, output:find "\nPASS: [^\n]*\n  a write without fencing overwrote" ~= nil, output)
+    end
+  end)
+
   it("waits for a contender that is still starting", function()
     local run <const> = contenders("json", "unfenced", "one")
     assert.matches("and overwrote what the next holder had written", test(1,

@@ -72,6 +72,17 @@ describe("the search of kvserver --test", function()
     end
   end)
 
+  it("says so beside a failure, too, which may not be the fault's doing", function()
+    for code, is_said in pairs { [0] = false, [1] = true } do
+      local search <const>, findings <const> = search_with({ retry = true }, function(fault)
+        return fault.kind and { kind = "retry", code = 1, output = "" }
+      end)
+      search.results[1].ending = exit(code)
+      assert.equal(is_said,
+        summary.search(search, findings, 0):find "\ntried [^\n]*; your program exits with 1 even without faults" ~= nil)
+    end
+  end)
+
   it("names a run that has passed although it has lost an update", function()
     local search <const> = search_with({}, function() end)
     search.results[2].has_lost_update = true

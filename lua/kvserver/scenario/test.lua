@@ -180,6 +180,7 @@ local function run_with_fault(options)
   else
     local why <const> = result.why or result.name .. (result.has_fault and "" or summary.caveat(result))
     print(("%s: %s"):format(signal.code and "INTERRUPTED" or result.verdict:upper(), why))
+    if result.verdict == "pass" and result.has_lost_update then print(summary.UNNOTICED_LOSS) end
     if result.kept then print("  report: " .. result.kept .. "/report.html") end
   end
   return signal.code or ({ pass = EXIT_PASSED, fail = EXIT_FAILED })[result.verdict] or EXIT_UNDECIDED

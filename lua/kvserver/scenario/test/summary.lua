@@ -12,6 +12,9 @@ local DOUBTS <const> = {
 local NOT_REPEATED <const> = "there was no time to repeat this run of %.1f s, so the cause can also be a busy machine; "
   .. "run it again to be sure"
 
+--- What is said about a run that has passed although it has lost an update.
+M.UNNOTICED_LOSS = "  a write without fencing overwrote the update of the lock's next holder, and no check noticed it"
+
 --- Returns a number with its noun, such as "2 faults".
 -- @tparam integer count
 -- @tparam string noun in the singular
@@ -100,10 +103,7 @@ end
 
 local function unnoticed_loss_of(search)
   for _, result in ipairs(search.results) do
-    if result.verdict == "pass" and result.has_lost_update then
-      return "  a write without fencing overwrote the update of the lock's next holder, and no check noticed it: "
-        .. result.replay
-    end
+    if result.verdict == "pass" and result.has_lost_update then return M.UNNOTICED_LOSS .. ": " .. result.replay end
   end
 end
 
@@ -113,12 +113,16 @@ local function verdict_of(search, has_failed, wall_ms)
   local doubt <const>, time <const> = search:doubt(), ("in %.1f s"):format(wall_ms / 1000)
   if not search.trials[1] then return "UNDECIDED: " .. doubt end
   local start <const> = stop and stop .. ": " or has_failed and "" or doubt and ("UNDECIDED: %s; "):format(doubt)
-  if start then return ("%stried %s, %s"):format(start, M.coverage(search), time) end
   local untried <const>, code <const> = #search.trials - search.survived, (search.results[1].ending or {}).code or 0
+  local hidden <const> = code ~= 0 and ("exits with %d even without faults, which your options accept"):format(code)
+  if start then
+    return ("%stried %s, %s%s"):format(start, M.coverage(search), time,
+      has_failed and hidden and "; your program " .. hidden or "")
+  end
   return ("PASS: your program survived %d of %s%s, %s, %s%s%s"):format(search.survived,
     counted(search.survived, "fault"), untried > 0 and " tried" or "", covered_requests(search), time,
     untried > 0 and ("; %d more %s not tried"):format(untried, untried == 1 and "was" or "were") or "",
-    code ~= 0 and ("; but it exits with %d even without faults, which your options accept"):format(code) or "")
+    hidden and "; but it " .. hidden or "")
 end
 
 --- Returns the text with which a search ends.
