@@ -100,6 +100,8 @@ local function define_specs(page, prefix, secure)
 
   lazy_setup(function()
     assert(BIN, "PostgreSQL is not installed; run make deps-clients")
+    assert(page ~= "etcd" or process.run { args = { "/usr/bin/python3", "-c", "import etcd" } }.code == 0,
+      "Patroni needs the package python3-etcd for etcd's API")
     site = clients.site { secure = secure and prefix }
     if AS_USER.user then site:run { "chown", "-R", AS_USER.user, "." } end
   end)
@@ -109,7 +111,7 @@ local function define_specs(page, prefix, secure)
       patroni:destroy()
       stop_postgresql(name)
     end
-    site:__close()
+    if site then site:__close() end
   end)
 
   it("starts a primary and a replica", function()
