@@ -198,6 +198,7 @@ local function use_cluster(self, spec)
   at_all_nodes(self, start, false)
   c:wait_leader { within = OUTCOME_WITHIN }
   check.no_acked_write_lost(c.history)
+  c.doubts = {} -- a kill can end the load of a round before it has drawn each operation
 end
 
 --- Runs all rounds.
