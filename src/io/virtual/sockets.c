@@ -9,7 +9,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { BUFFER_BYTES = 131072 /* maximum number of bytes that are on their way to a socket, or wait there */ };
+enum {
+  BUFFER_BYTES = 131072, /* maximum number of bytes that are on their way to a socket, or wait there */
+  PACKET_BYTES = 8192    /* with a limited bandwidth, at most this many bytes arrive together */
+};
 #define NEVER UINT64_MAX
 
 struct segment {
@@ -251,6 +254,24 @@ static ssize_t receive(struct io_socket *base, uint8_t *out, size_t bytes) {
   return report_moved(socket, bytes);
 }
 
+static uint64_t bandwidth_of(const struct io_host *host) {
+  return host->bytes_per_ms != 0 ? host->bytes_per_ms : UINT64_MAX;
+}
+
+/* Sets the arrival times of bytes for `socket`. With a limited bandwidth, each packet waits for those before it. */
+static void add_segments(struct io_host *sender, struct virtual_socket *socket, size_t bytes) {
+  uint64_t bytes_per_ms = earlier(bandwidth_of(sender), bandwidth_of(socket->loop->host));
+  struct segment segment = {bytes, transmit(sender, socket)};
+  for (; bytes > 0; bytes -= segment.bytes) {
+    if (bytes_per_ms != UINT64_MAX) {
+      segment.bytes = earlier(bytes, PACKET_BYTES);
+      segment.at_us += (segment.bytes * 1000 + bytes_per_ms - 1) / bytes_per_ms;
+    }
+    buffer_append(&socket->segments, &segment, sizeof segment);
+  }
+  socket->newest_us = segment.at_us;
+}
+
 static ssize_t send_bytes(struct io_socket *base, struct bytes data) {
   struct virtual_socket *socket = of(base), *peer = socket->peer;
   if (error_of(base) != 0) return fail_with(socket->error);
@@ -258,12 +279,11 @@ static ssize_t send_bytes(struct io_socket *base, struct bytes data) {
     send_error(socket->loop->host, socket, ECONNRESET);
     return (ssize_t)data.len;
   }
-  struct segment segment = {.bytes = earlier(data.len, BUFFER_BYTES - peer->input.len)};
-  if (segment.bytes == 0) return fail_with(EAGAIN);
-  ssize_t sent = report_moved(socket, segment.bytes);
-  segment.at_us = transmit(socket->loop->host, peer);
-  buffer_append(&peer->input, data.data, segment.bytes);
-  buffer_append(&peer->segments, &segment, sizeof segment);
+  size_t bytes = earlier(data.len, BUFFER_BYTES - peer->input.len);
+  if (bytes == 0) return fail_with(EAGAIN);
+  ssize_t sent = report_moved(socket, bytes);
+  add_segments(socket->loop->host, peer, bytes);
+  buffer_append(&peer->input, data.data, bytes);
   return sent;
 }
 

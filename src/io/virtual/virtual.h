@@ -30,7 +30,8 @@ enum io_virtual_turn {
 /* The machine of a loop. A host must outlive all connections to its loop. */
 struct io_host {
   struct io_network *network;
-  uint32_t address; /* the IPv4 address of the host, in host byte order */
+  uint32_t address;      /* the IPv4 address of the host, in host byte order */
+  uint32_t bytes_per_ms; /* the bandwidth of each of its connections, in each direction; 0: unlimited */
   enum io_virtual_turn next_turn;
   void (*wake_at)(struct io_host *host, uint64_t at_us); /* asks for a turn at this time of the network */
   void (*poll)(struct io_host *host);                    /* runs the host's own callbacks; may be NULL */

@@ -15,6 +15,7 @@
  *
  *   world:load_headers(lines)            adds these header lines to the requests of the load
  *
+ *   world:client_bandwidth(bytes_per_ms) limits each connection of `send` and `connect`; 0 removes the limit
  *   world:send(request, n) -> number     sends an HTTP request (see kvserver.httpclient) to node n
  *   world:responses() -> {{number, response | nil, kind, message}, ...}
  *                                        the requests that have ended since the last call, in this order
@@ -316,14 +317,27 @@ static int world_connect(lua_State *L) {
   return 1;
 }
 
+static int world_client_bandwidth(lua_State *L) {
+  uint64_t bytes_per_ms = lua_check_natural(L, 2);
+  luaL_argcheck(L, bytes_per_ms <= UINT32_MAX, 2, "expected at most 32 bits");
+  sim_world_set_client_bandwidth(lua_sim_check(L), (uint32_t)bytes_per_ms);
+  return 0;
+}
+
 void lua_sim_add_clients(lua_State *L) {
   static const luaL_Reg stream_methods[] = {{"write", stream_write},     {"read", stream_read},
                                             {"control", stream_control}, {"__close", stream_close},
                                             {"__gc", stream_free},       {NULL, NULL}};
   lua_register_type(L, stream_type, stream_methods);
-  static const luaL_Reg methods[] = {
-      {"load", world_load},       {"load_headers", world_load_headers},   {"connect", world_connect},
-      {"send", world_send},       {"responses", world_responses},         {"stop_load", world_stop_load},
-      {"history", world_history}, {"check_history", world_check_history}, {NULL, NULL}};
+  static const luaL_Reg methods[] = {{"load", world_load},
+                                     {"load_headers", world_load_headers},
+                                     {"connect", world_connect},
+                                     {"send", world_send},
+                                     {"responses", world_responses},
+                                     {"stop_load", world_stop_load},
+                                     {"history", world_history},
+                                     {"check_history", world_check_history},
+                                     {"client_bandwidth", world_client_bandwidth},
+                                     {NULL, NULL}};
   luaL_setfuncs(L, methods, 0);
 }
