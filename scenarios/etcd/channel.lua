@@ -63,6 +63,7 @@ local function handle(connection, event)
     wake(stream, "complete")
   elseif kind == "closed" then
     connection.streams[event.id], connection.count = nil, connection.count - 1
+    stream.reset_code = event.code
     wake(stream, event.code == REFUSED_STREAM and "refused" or "closed")
   end
 end
@@ -85,9 +86,11 @@ end
 local function connect(channel, node)
   local connection <const> = {
     channel = channel, node = node, session = http2.client(channel.window), streams = {}, count = 0,
+    dialed_ms = channel.world:now(),
   }
   connection.tcp = channel.world:dial(node.id, function(bytes)
     if not bytes then return disconnect(connection) end
+    connection.is_established = true
     local is_valid <const>, why <const> = connection.session:feed(bytes)
     expect(connection, is_valid, "sends invalid frames: %s", why)
     if not is_valid then return disconnect(connection) end
@@ -98,14 +101,25 @@ local function connect(channel, node)
   return connection
 end
 
+--- Returns whether a node has answered on a connection that takes new streams. Connects if necessary, without waiting.
+-- @param node
+-- @tparam number backoff_ms the time between a failed attempt to connect and the next one
+-- @treturn boolean
+function Channel:is_ready(node, backoff_ms)
+  local old <const> = self.connections[node.id]
+  if old and not old.is_retired then return old.is_established == true end
+  if not old or old.is_established or self.world:now() >= old.dialed_ms + backoff_ms then flush(connect(self, node)) end
+  return false
+end
+
 --- Opens a stream. Its head leaves with the first Stream:send.
 -- @param node
 -- @tparam string method
 -- @tparam string target
 -- @tparam table headers a list of {name, value}
 -- @return a `<close>` value. `headers` has the headers and trailers of the response by name. `ending` becomes
--- "complete", "refused" (the node has not executed the request) or "closed". If the caller sets `is_slow`, only
--- Stream:take opens the window again
+-- "complete", "refused" (the node has not executed the request) or "closed", with `reset_code` unless the whole
+-- connection has ended. If the caller sets `is_slow`, only Stream:take opens the window again
 function Channel:open(node, method, target, headers)
   local connection = self.connections[node.id]
   if not connection or connection.is_retired then connection = connect(self, node) end

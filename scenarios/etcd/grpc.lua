@@ -19,7 +19,13 @@ for path in pairs(wire.paths) do PATHS[path:match "%w+$"] = path end
 local Call = {}
 Call.__index = Call
 
-local function open(channel, node, method, header)
+--- Opens the stream of a call.
+-- @tparam table channel
+-- @param node
+-- @tparam string method
+-- @tparam[opt] table header {name, value}
+-- @return a `<close>` value with the field `stream`. Call:read sets `code` when the node has sent a status
+function M.open(channel, node, method, header)
   local stream <const> = channel:open(node, "POST", PATHS[method],
     { { "content-type", "application/grpc" }, { "te", "trailers" }, header })
   return setmetatable({ judge = channel.judge, stream = stream, path = PATHS[method], input = "" }, Call)
@@ -63,6 +69,13 @@ function Call:read()
   return responses, not stream.ending
 end
 
+--- Returns the text of the status.
+-- @treturn string
+function Call:message()
+  local text <const> = self.stream.headers["grpc-message"] or ""
+  return (text:gsub("%%(%x%x)", function(digits) return string.char(tonumber(digits, 16)) end))
+end
+
 function Call:__close()
   local _ <close> = self.stream
 end
@@ -73,15 +86,14 @@ local function failure(call)
   call.judge:saw("deadline at the node", call.code == DEADLINE_EXCEEDED)
   if not call.code then return nil, stream.ending or "timeout" end
   if call.code == DEADLINE_EXCEEDED then return nil, "timeout" end
-  local text <const> = stream.headers["grpc-message"] or ""
-  return nil, text:gsub("%%(%x%x)", function(digits) return string.char(tonumber(digits, 16)) end), call.code
+  return nil, call:message(), call.code
 end
 
 -- ---- requests ----
 
 local function call_once(channel, node, method, request, timeout_ms)
   local header <const> = math.random(2) == 1 and { "grpc-timeout", timeout_ms .. "m" } or nil
-  local call <close>, begun_ms <const> = open(channel, node, method, header), kv.now()
+  local call <close>, begun_ms <const> = M.open(channel, node, method, header), kv.now()
   call:send(request, true)
   while call.stream:wait(begun_ms + timeout_ms + (header and GRACE_MS or 0)) do end
   local responses <const>, is_open <const> = call:read()
@@ -96,7 +108,7 @@ local function renew(channel, renewals, node, request, timeout_ms)
   local call, deadline_ms <const> = renewals[node.id], kv.now() + timeout_ms
   if not call or call.stream.ending then
     local _ <close> = call
-    call = open(channel, node, "LeaseKeepAlive")
+    call = M.open(channel, node, "LeaseKeepAlive")
     renewals[node.id], call.sent, call.responses = call, 0, {}
   end
   local number <const>, responses <const> = call.sent + 1, call.responses
@@ -137,7 +149,7 @@ function M.new(channel, is_slow)
     return call_once(channel, node, method, request, timeout_ms)
   end
   function transport.watch(node, requests, needs_leader)
-    local call <const> = open(channel, node, "Watch", needs_leader and { "hasleader", "true" } or nil)
+    local call <const> = M.open(channel, node, "Watch", needs_leader and { "hasleader", "true" } or nil)
     call.stream.is_slow = is_slow
     for _, request in ipairs(requests) do call:send(request) end
     return call

@@ -23,6 +23,11 @@ local GUARANTEES <const> = {
   ["early progress"] = "A watch has got all its events up to the revision of a progress notification.",
   ["framing"] = "A node keeps the rules of HTTP/2 and gRPC.",
   ["two holders"] = "A lock has at most one holder.",
+  ["exactly once"] = "A write that may have happened gets no error after which a client repeats it.",
+  ["refused write"] = "A write has no effect if its error says that nothing was done.",
+  ["ended watch"] = "A watch ends only if it would miss a change.",
+  ["session"] = "A session lasts while its client renews it at a healthy node.",
+  ["header"] = "A node responds with its own member id, and with no revision behind one that it has given out.",
 }
 local NONE <const> = {}
 
