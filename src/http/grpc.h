@@ -13,6 +13,7 @@
 
 enum grpc_code {
   GRPC_OK = 0,
+  GRPC_UNKNOWN = 2,
   GRPC_INVALID_ARGUMENT = 3,
   GRPC_DEADLINE_EXCEEDED = 4,
   GRPC_NOT_FOUND = 5,

@@ -68,9 +68,10 @@ describe("with etcd's API, a follower", function()
     sim_worlds.isolate(c.world, c.follower)
     local failure <const> = strict:read(6000)[1].error
     assert.same({ 14, "etcdserver: no leader", "ended" }, { failure.grpc_code, failure.message, strict.state })
-    for _, path in ipairs { "kv/put", "kv/range", "watch" } do
+    for _, path in ipairs { "kv/put", "kv/range" } do
       assert.equal("14 etcdserver: no leader", c:try(path, { key = "a" }, at))
     end
+    assert.matches("^14 the state of this node may be old", (c:try("watch", {}, at)))
     assert.equal("a=1", c:list({ key = "a", serializable = true }, at))
     assert.same({ 503, 200 },
       { c:ask("GET /health", nil, at).status, c:ask("GET /health?serializable=true", nil, at).status })

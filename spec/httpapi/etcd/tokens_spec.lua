@@ -98,10 +98,11 @@ describe("with --tokens, etcd's API", function()
     c:run(5000)
     for path, message in pairs {
       ["kv/range"] = range, ["kv/txn"] = { success = { { request_range = range } } }, ["lease/leases"] = {},
-      ["maintenance/status"] = {}, ["auth/authenticate"] = { name = "app", password = app.token }, watch = {},
+      ["maintenance/status"] = {}, ["auth/authenticate"] = { name = "app", password = app.token },
     } do
       assert.equal("14 etcdserver: no leader", c:try(path, message, app), path)
     end
+    assert.matches("^14 the state of this node may be old", (c:try("watch", {}, app)))
   end)
 end)
 

@@ -1,5 +1,8 @@
 /* Errors in the form that etcd's clients understand. They decide by the code and the exact text whether to retry, to
- * log in again, or to read all keys again. Where etcd's text replaces ours, the header X-Cause has ours. */
+ * log in again, or to read all keys again. Where etcd's text replaces ours, the header X-Cause has ours.
+ * src/manual/reference/etcd-errors.md says what the clients do with each error.
+ *
+ * No error has the code DEADLINE_EXCEEDED or CANCELLED: after these, the Go client repeats even a write. */
 #include "base/encoding.h"
 #include "httpapi/access/audit.h"
 #include "httpapi/etcd/internal.h"
@@ -9,6 +12,7 @@ static const struct error_row {
   int status;
   const char *text; /* NULL: our text */
 } error_rows[ERR_INTERNAL + 1] = {
+    [ERR_CAS_FAILED] = {GRPC_UNKNOWN, 500, NULL}, /* the errors of the services Lock and Election */
     [ERR_BAD_REQUEST] = {GRPC_INVALID_ARGUMENT, 400, NULL},
     [ERR_NOT_FOUND] = {GRPC_INVALID_ARGUMENT, 400, ETCD_TEXT "key not found"},
     [ERR_TOO_LARGE] = {GRPC_INVALID_ARGUMENT, 400, ETCD_TEXT "request is too large"},
@@ -41,6 +45,40 @@ static struct error_row translate(enum err_code code, const char *text) {
   return row;
 }
 
+/* For a call that is safe to repeat. Clients give up after RESOURCE_EXHAUSTED, although an overload passes. The text
+ * must change as well, because the Go client derives the code from etcd's texts. */
+static struct error_row translate_for_read(const struct http_exchange *exchange, enum err_code code, const char *text) {
+  struct error_row row = translate(code, text);
+  bool is_overload = code == ERR_OVERLOADED || code == ERR_TOO_MANY_REQUESTS;
+  return is_overload && http_exchange_is_grpc(exchange) ? (struct error_row){GRPC_UNAVAILABLE, row.status, text} : row;
+}
+
+/* Returns whether this node has lost the cluster, and the client has asked to be told. */
+static bool must_report_no_leader(const struct httpapi *api, const struct http_exchange *exchange) {
+  const struct request *request = api->current;
+  return api->contact != STATUS_OK && !api->stopping && request != NULL && request->exchange == exchange &&
+         etcd_needs_leader(request->http);
+}
+
+static struct error_row translate_for_call(const struct httpapi *api, const struct http_exchange *exchange,
+                                           enum err_code code, const char *text) {
+  const struct route *route = api_route_of(api, exchange); /* NULL after an early refusal by the HTTP layer */
+  bool is_grpc = http_exchange_is_grpc(exchange);
+  if (route != NULL && route_writes(route)) {
+    struct error_row row = translate(code, text);
+    /* A stopping node cannot wait for a leader. This text makes the Go client send the write to its next endpoint. */
+    if (is_grpc && api->stopping && api_is_leaderless(code)) row.text = "there is no connection available";
+    return row;
+  }
+  /* "no leader" ends all watches of a stream for good. The Go client logs in before it opens a stream, and there each
+   * of etcd's texts has this effect. */
+  struct error_row row = translate_for_read(exchange, code, text);
+  bool opens_watches =
+      route != NULL && (route->handle == route_etcd_watch || (is_grpc && route->handle == route_etcd_authenticate));
+  if (opens_watches && row.code == GRPC_UNAVAILABLE && !must_report_no_leader(api, exchange)) row.text = text;
+  return row;
+}
+
 int etcd_http_status(enum err_code code) {
   return translate(code, "").status;
 }
@@ -67,7 +105,7 @@ static const char *append_row(const struct http_exchange *exchange, struct error
 const char *etcd_append_error(struct http_exchange *exchange, struct buffer *out, enum err_code code,
                               const char *text) {
   struct buffer lines = {0};
-  const char *type = append_row(exchange, translate(code, text), text, &lines, out);
+  const char *type = append_row(exchange, translate_for_read(exchange, code, text), text, &lines, out);
   http_exchange_add_trailers(exchange, buffer_view(&lines));
   buffer_deinit(&lines);
   return type;
@@ -82,7 +120,7 @@ static void reply_row(struct httpapi *api, struct http_exchange *exchange, struc
 }
 
 void etcd_write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error) {
-  struct error_row row = translate(error->code, error->text);
+  struct error_row row = translate_for_call(api, exchange, error->code, error->text);
   if (error->code == ERR_UNAUTHORIZED && strncmp(error->text, API_NO_TOKEN, strlen(API_NO_TOKEN)) == 0) {
     row = translate(ERR_BAD_REQUEST, ETCD_TEXT "user name is empty");
     audit_refusal(exchange, 401);
