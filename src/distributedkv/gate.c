@@ -54,8 +54,8 @@ void gate_release_view(struct distributedkv *dkv, struct kvsm_view *view) {
   kvsm_view_release(dkv->state.sm, view);
 }
 
-uint64_t gate_view_bytes(struct distributedkv *dkv, const struct kvsm_view *view) {
-  return kvsm_view_bytes(dkv->state.sm, view);
+struct view_memory gate_view_memory(struct distributedkv *dkv, const struct kvsm_view *view) {
+  return kvsm_view_memory(dkv->state.sm, view);
 }
 
 void gate_release_snapshot(struct distributedkv *dkv, struct kvsm_snapshot *snapshot) {

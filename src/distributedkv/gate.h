@@ -51,7 +51,7 @@ struct kvsm_view *gate_take_view_before(struct distributedkv *dkv);
 
 /* A view or a snapshot has passed the gate. */
 void gate_release_view(struct distributedkv *dkv, struct kvsm_view *view);
-uint64_t gate_view_bytes(struct distributedkv *dkv, const struct kvsm_view *view);
+struct view_memory gate_view_memory(struct distributedkv *dkv, const struct kvsm_view *view);
 void gate_release_snapshot(struct distributedkv *dkv, struct kvsm_snapshot *snapshot);
 uint64_t gate_snapshot_bytes(struct distributedkv *dkv, const struct kvsm_snapshot *snapshot);
 

@@ -5,7 +5,7 @@
 #include "httpapi/access/access.h"
 #include "httpapi/access/audit.h"
 #include "httpapi/access/trust.h"
-#include "httpapi/calls/view_response.h"
+#include "httpapi/calls/held_views.h"
 #include "httpapi/input/input.h"
 #include "httpapi/internal.h"
 #include "httpapi/watch/watchers.h"
@@ -84,7 +84,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   admission_init(api);
   list_init(&api->inflight);
   list_init(&api->idle);
-  list_init(&api->view_responses);
+  list_init(&api->held_views);
   api->watchers = watchers_create(options->clock_us());
   api->access = access_create(api);
   access_refresh(api);
@@ -94,7 +94,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
 }
 
 void httpapi_destroy(struct httpapi *api) {
-  CHECK(list_empty(&api->view_responses));
+  CHECK(list_empty(&api->held_views));
   calls_destroy(api);
   read_memory_deinit(&api->read_memory);
   watchers_destroy(api->watchers);
@@ -151,7 +151,7 @@ bool httpapi_wake_watchers(struct httpapi *api) {
 }
 
 void httpapi_end_turn(struct httpapi *api) {
-  view_responses_trim(api);
+  held_views_trim(api);
   for (const struct dialect *const *dialect = api->dialects; *dialect != NULL; dialect++)
     if ((*dialect)->end_turn != NULL) (*dialect)->end_turn(api);
 }

@@ -65,12 +65,16 @@ static struct kvsm_view *take_view(struct kvsm *sm) {
   if (view == NULL || view->state != state || view->index != state->last_applied) {
     view = xmalloc(sizeof *view);
     *view = (struct kvsm_view){.state = state,
-                               .kept_bytes = kvmap_kept_bytes(state->entries),
                                .entries = kvmap_snapshot_take(state->entries),
                                .leases = leases_snapshot_take(&state->leases),
                                .sessions = sessions_snapshot_take(&state->sessions),
                                .index = state->last_applied,
                                .revisions = kvsm_state_revisions(state)};
+    kvmap_snapshot_count_in(view->entries, &sm->views_bytes);
+    kvmap_snapshot_count_in(view->leases.by_id, &sm->views_bytes);
+    kvmap_snapshot_count_in(view->leases.of_keys, &sm->views_bytes);
+    for (int i = 0; i < SESSION_STORED_MAPS; i++)
+      kvmap_snapshot_count_in(view->sessions.maps[i], &sm->views_bytes);
     state->snapshots_count++;
     sm->view = view;
   }
@@ -127,11 +131,17 @@ uint64_t kvsm_view_index(const struct kvsm_view *view) {
   return view->index;
 }
 
-uint64_t kvsm_view_bytes(struct kvsm *sm, const struct kvsm_view *view) {
+/* A view or a snapshot of a state that was replaced keeps this whole state in memory. */
+static uint64_t replaced_state_bytes(const struct kvsm *sm, const struct kvsm_state *state) {
+  return state != sm->state ? kvmap_bytes(state->entries) : 0;
+}
+
+struct view_memory kvsm_view_memory(struct kvsm *sm, const struct kvsm_view *view) {
   mutex_lock(&sm->mutex);
-  uint64_t bytes = kvmap_kept_bytes(view->state->entries) - view->kept_bytes;
+  struct view_memory memory = {.own_bytes = kvmap_snapshot_kept_bytes(view->entries),
+                               .all_bytes = sm->views_bytes + replaced_state_bytes(sm, view->state)};
   mutex_unlock(&sm->mutex);
-  return bytes;
+  return memory;
 }
 
 static void add_lease(const struct kvsm_view *view, struct bytes key, struct key_versions *versions) {
@@ -409,7 +419,6 @@ struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm) {
   struct kvsm_state *state = sm->state;
   *snapshot = (struct kvsm_snapshot){
       .state = state,
-      .kept_bytes = kvmap_kept_bytes(state->entries),
       .entries = kvmap_snapshot_take(state->entries),
       .clients = kvmap_snapshot_take(state->clients),
       .leases = leases_snapshot_take(&state->leases),
@@ -422,6 +431,7 @@ struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm) {
       .revisions = state->revisions,
       .index = state->last_applied,
   };
+  kvmap_snapshot_measure(state->entries, snapshot->entries, &snapshot->needed_bytes);
   buffer_append_bytes(&snapshot->tokens, buffer_view(&state->tokens));
   state->snapshots_count++;
   mutex_unlock(&sm->mutex);
@@ -447,10 +457,7 @@ uint64_t kvsm_snapshot_index(const struct kvsm_snapshot *snapshot) {
 
 uint64_t kvsm_snapshot_bytes(struct kvsm *sm, const struct kvsm_snapshot *snapshot) {
   mutex_lock(&sm->mutex);
-  const struct kvmap *entries = snapshot->state->entries;
-  uint64_t bytes = kvmap_kept_bytes(entries) - snapshot->kept_bytes;
-  if (snapshot->state != sm->state)
-    bytes += kvmap_bytes(entries); /* the state was replaced, so the snapshot keeps all of it in memory */
+  uint64_t bytes = snapshot->needed_bytes + replaced_state_bytes(sm, snapshot->state);
   mutex_unlock(&sm->mutex);
   return bytes;
 }

@@ -85,8 +85,12 @@ struct kvsm_view *kvsm_view_take_before(struct kvsm *sm);
 struct revisions kvsm_view_revisions(const struct kvsm_view *view);
 void kvsm_view_release(struct kvsm *sm, struct kvsm_view *view);
 uint64_t kvsm_view_index(const struct kvsm_view *view); /* the last applied index when the view was taken */
-/* Returns an upper bound on the memory for values that were overwritten or deleted after this view was taken. */
-uint64_t kvsm_view_bytes(struct kvsm *sm, const struct kvsm_view *view);
+/* The memory of overwritten and deleted data that is kept for views. */
+struct view_memory {
+  uint64_t own_bytes; /* of the keys and values that this view needs, and no newer view or snapshot */
+  uint64_t all_bytes; /* for all views; includes the state of this view if it was replaced */
+};
+struct view_memory kvsm_view_memory(struct kvsm *sm, const struct kvsm_view *view);
 
 /* Finds a key in a view. Returns false if the key does not exist. *value is borrowed until the view is released.
  * `versions` may be NULL. */
@@ -221,7 +225,7 @@ struct kvsm_snapshot; /* an immutable copy of the state */
 struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm);
 void kvsm_snapshot_release(struct kvsm *sm, struct kvsm_snapshot *snapshot);
 uint64_t kvsm_snapshot_index(const struct kvsm_snapshot *snapshot);
-/* Returns an upper bound on the memory for the old keys and values that this snapshot keeps. */
+/* Returns the memory of the old keys and values that this snapshot needs. */
 uint64_t kvsm_snapshot_bytes(struct kvsm *sm, const struct kvsm_snapshot *snapshot);
 
 /* Writes the snapshot to `sink`, in chunks of at most 256 KiB. Any thread may call this function while commands are

@@ -53,7 +53,6 @@ struct kvsm_view {
   struct sessions_snapshot sessions;
   uint64_t index;
   struct revisions revisions;
-  uint64_t kept_bytes; /* kvmap_kept_bytes when the view was taken */
   size_t users;
 };
 
@@ -62,6 +61,7 @@ struct kvsm {
   struct kvsm_state *state; /* owned */
   struct list retired;      /* replaced states, owned, oldest first */
   struct kvsm_view *view;   /* the newest view, while it is in use; NULL: none */
+  uint64_t views_bytes;     /* the memory that the maps keep for all views */
   struct parts parts;
   struct buffer results;           /* the encoded results of the last transaction */
   struct kvsm_view *response_view; /* see kvsm_view_take_before; NULL: none */

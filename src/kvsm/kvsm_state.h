@@ -123,7 +123,7 @@ struct kvsm_snapshot {
   struct kvmap_snapshot *clients;
   struct leases_snapshot leases;
   struct sessions_snapshot sessions;
-  uint64_t kept_bytes; /* kvmap_kept_bytes of the entries when the snapshot was taken */
+  uint64_t needed_bytes; /* the memory of the replaced entries that the snapshot needs */
   struct hash128 digest;
   struct members members;
   uint64_t members_index;

@@ -24,6 +24,15 @@ struct call *view_response_admit(const struct request *request, const struct com
   return call_begin_read(request, finish);
 }
 
+static enum http_next fail_without_view(struct view_response *response, struct buffer *out) {
+  if (response->has_sent) return HTTP_NEXT_FAILED;
+  if (!response->is_written)
+    return api_fail_piece(response->api, response->exchange, ERR_OVERLOADED, HELD_VIEW_LOST, out);
+  /* Clients take every other error to mean that nothing was done. */
+  return api_fail_piece(response->api, response->exchange, ERR_TIMEOUT,
+                        "the write was applied, but too many values were overwritten while its response waited", out);
+}
+
 static enum http_next next_piece(void *context, struct buffer *out) {
   struct view_response *response = context;
   struct httpapi *api = response->api;
@@ -35,22 +44,23 @@ static enum http_next next_piece(void *context, struct buffer *out) {
     if (verdict == GATE_TOO_OLD) return api_fail_piece(api, response->exchange, ERR_NO_LEADER, API_OLD_STATE, out);
     if (verdict != GATE_OPEN) return api_fail_piece(api, response->exchange, ERR_NOT_READY, API_LOADING, out);
     response->has_begun = true;
-    response->view = gate_take_view(state);
-    list_push_back(&api->view_responses, &response->link);
+    held_view_keep(api, &response->held, gate_take_view(state));
   }
-  return response->view != NULL ? response->write(response, out) : HTTP_NEXT_FAILED;
+  if (response->held.view == NULL) return fail_without_view(response, out);
+  enum http_next next = response->write(response, out);
+  response->has_sent |= out->len > 0;
+  return next;
 }
 
-static void release_view(struct view_response *response) {
-  if (response->view != NULL && response->release != NULL) response->release(response);
-  if (response->view != NULL) gate_release_view(response->api->dkv, response->view);
-  response->view = NULL;
-  list_remove(&response->link);
+static void release_route(struct held_view *held) {
+  struct view_response *response = CONTAINER_OF(held, struct view_response, held);
+  if (response->release != NULL) response->release(response);
 }
 
 static void end(void *context) {
   struct view_response *response = context;
-  release_view(response);
+  if (response->held.view != NULL) release_route(&response->held);
+  held_view_release(response->api, &response->held);
   buffer_deinit(&response->input);
   buffer_deinit(&response->scratch);
   free(response);
@@ -60,6 +70,7 @@ static void start(struct call *call, struct view_response *response, struct byte
   static const struct http_source source = {next_piece, end};
   response->api = call->api;
   response->exchange = call->exchange;
+  response->held.on_loss = release_route;
   response->pass = call->read.pass;
   response->need = call->read.need;
   response->input = call->kept;
@@ -69,23 +80,13 @@ static void start(struct call *call, struct view_response *response, struct byte
 }
 
 void view_response_send(struct call *call, struct view_response *response) {
-  list_init(&response->link);
   start(call, response, bytes_make(NULL, 0));
 }
 
 void view_response_send_written(struct call *call, struct view_response *response, struct kvsm_view *view) {
   struct httpapi *api = call->api;
   response->has_begun = true;
-  response->view = view;
-  response->own_bytes = gate_view_bytes(api->dkv, view);
-  list_push_back(&api->view_responses, &response->link);
+  response->is_written = true;
+  held_view_keep(api, &response->held, view);
   start(call, response, api_headers(api, call->request.index, ""));
-}
-
-void view_responses_trim(struct httpapi *api) {
-  while (!list_empty(&api->view_responses)) {
-    struct view_response *oldest = CONTAINER_OF(api->view_responses.next, struct view_response, link);
-    if (gate_view_bytes(api->dkv, oldest->view) - oldest->own_bytes <= API_VIEW_BYTES_MAX) return;
-    release_view(oldest);
-  }
 }

@@ -2,12 +2,13 @@
  * entry, and takes a bounded time in each turn. Only the loop thread may use this module.
  *
  * The view is taken when all earlier responses of the connection are complete, and later writes of the connection wait
- * for the response. So the transaction keeps its place among the requests of its connection. If a slow client makes its
- * view keep too much memory, the connection is reset. */
+ * for the response. So the transaction keeps its place among the requests of its connection. A response that loses its
+ * view (held_views.h) becomes an error, or is reset if a part of it was sent. */
 #ifndef KV_HTTPAPI_VIEW_RESPONSE_H
 #define KV_HTTPAPI_VIEW_RESPONSE_H
 
 #include "httpapi/calls/call.h"
+#include "httpapi/calls/held_views.h"
 
 enum { VIEW_KEY_WORK_BYTES = 128 }; /* the cost of finding a key, as a number of bytes written */
 
@@ -22,10 +23,10 @@ struct view_response {
   struct gate_need need;
   struct buffer input;   /* the former call.kept */
   struct buffer scratch; /* for `write` */
-  bool has_begun;
-  struct kvsm_view *view; /* NULL before the first piece, and after the view was taken away */
-  uint64_t own_bytes;     /* the part of gate_view_bytes that the request has caused itself */
-  struct list link;       /* link in httpapi.view_responses while there is a view */
+  bool is_written;       /* it answers a write that was applied */
+  bool has_begun;        /* it has taken its view */
+  bool has_sent;
+  struct held_view held;
 };
 
 /* Does the checks of a read for a request that has come by the route of a write. Returns a call for call_read, or NULL
@@ -35,7 +36,5 @@ struct call *view_response_admit(const struct request *request, const struct com
 void view_response_send(struct call *call, struct view_response *response);
 /* The same in the `finish` of a write, for a view that the route has taken. Takes `view`. */
 void view_response_send_written(struct call *call, struct view_response *response, struct kvsm_view *view);
-/* Takes the views from the oldest responses if these keep too much memory. Call this once per turn. */
-void view_responses_trim(struct httpapi *api);
 
 #endif

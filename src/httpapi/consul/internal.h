@@ -15,7 +15,6 @@ struct consul {
   uint64_t sessions_index;     /* gate_sessions_index when these were last woken */
   struct list held_readers;    /* struct reader: reads that wait until they may use the state */
   bool has_loading_readers;    /* some of these wait only for the keys of a snapshot */
-  struct list viewers;         /* struct reader: responses that have a view, oldest first */
 };
 
 static inline struct consul *consul_of(const struct httpapi *api) {
@@ -97,7 +96,7 @@ void consul_append_failure(struct buffer *out, const struct consul_op *op, const
 
 /* ---- read.c ---- */
 
-/* Wakes the blocking reads of sessions, and ends listings whose views keep too much memory. Call this once per turn. */
+/* Wakes the blocking reads of sessions, and the held reads that can go on. Call this once per turn. */
 void consul_turn(struct httpapi *api);
 /* Like call_read, with the consistency that the query asks for. */
 void consul_call_read(struct call *call, const struct consul_query *query);

@@ -16,6 +16,7 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
+#include "httpapi/calls/held_views.h"
 #include "httpapi/consul/internal.h"
 #include "httpapi/watch/watchers.h"
 #include "types/json.h"
@@ -59,8 +60,7 @@ struct reader {
   struct consul_age age; /* the age of the view at that time */
 
   bool has_begun;         /* the head of the response is decided */
-  struct kvsm_view *view; /* NULL before the measurement, and after the view was taken away */
-  struct list view_link;  /* link in consul.viewers */
+  struct held_view shown; /* from the measurement on */
   size_t items;           /* number of items in the response so far */
   struct kvsm_scan scan;
   struct consul_entry entry; /* the entry that is being written */
@@ -108,7 +108,7 @@ static void write_name(struct reader *reader, struct bytes key, struct buffer *o
   buffer_clear(after);
   buffer_append_bytes(after, key);
   buffer_append_byte(after, 0xff); /* UTF-8 has only smaller bytes */
-  kvsm_scan_begin(&reader->scan, reader->view, reader->key, buffer_view(after), SIZE_MAX, SIZE_MAX);
+  kvsm_scan_begin(&reader->scan, reader->shown.view, reader->key, buffer_view(after), SIZE_MAX, SIZE_MAX);
 }
 
 /* The two functions below write the next item, or its beginning. They return false after the last item. */
@@ -123,7 +123,7 @@ static bool next_key(struct reader *reader, struct buffer *out) {
     return true;
   }
   reader->entry =
-      (struct consul_entry){key, value, versions.created, versions.modified, kvsm_view_marks(reader->view, key)};
+      (struct consul_entry){key, value, versions.created, versions.modified, kvsm_view_marks(reader->shown.view, key)};
   reader->value = value;
   if (reader->params.subject != READ_RAW) consul_begin_entry(out, &reader->entry);
   write_value_part(reader, out);
@@ -131,7 +131,8 @@ static bool next_key(struct reader *reader, struct buffer *out) {
 }
 
 static bool find_session(const struct reader *reader, struct session *out) {
-  return kvsm_view_session_from(reader->view, reader->params.id, out) && session_id_equal(out->id, reader->params.id);
+  return kvsm_view_session_from(reader->shown.view, reader->params.id, out) &&
+         session_id_equal(out->id, reader->params.id);
 }
 
 /* A list has only the sessions that the client's token can use. params.id is the last session that was looked at. */
@@ -141,7 +142,8 @@ static bool next_session(struct reader *reader, struct buffer *out) {
   if (params->subject == READ_SESSION) {
     if (reader->items > 0 || !find_session(reader, &session)) return false;
   } else {
-    if (!session_id_next(&params->id) || !kvsm_view_session_from(reader->view, params->id, &session)) return false;
+    if (!session_id_next(&params->id) || !kvsm_view_session_from(reader->shown.view, params->id, &session))
+      return false;
     params->id = session.id;
     if (params->subject == READ_SESSIONS_OF_NODE && !http_bytes_equal(session.node, reader->key)) return true;
     if (!access_allows_session(reader->api, &reader->pass, &session)) return true;
@@ -188,7 +190,7 @@ void consul_append_age(struct consul_age age, struct buffer *lines) {
 static void add_headers(const struct reader *reader) {
   struct httpapi *api = reader->api;
   struct buffer *lines = &api->extra;
-  api_headers(api, kvsm_view_index(reader->view), "X-Consul-Index: ");
+  api_headers(api, kvsm_view_index(reader->shown.view), "X-Consul-Index: ");
   buffer_append_u64_decimal(lines,
                             reader->index > 0 ? reader->index : 1); /* with index 0, the next read would not block */
   buffer_append_text(lines, "\r\n");
@@ -209,7 +211,7 @@ static enum http_next begin_response(struct reader *reader, struct buffer *out) 
   enum subject subject = reader->params.subject;
   struct session session;
   reader->has_begun = true;
-  bool exists = reads_sessions(subject) || scan_keys(&reader->scan, reader->view, subject, reader->key);
+  bool exists = reads_sessions(subject) || scan_keys(&reader->scan, reader->shown.view, subject, reader->key);
   if (subject == READ_NAMES && reader->key.len == 0) exists = true; /* Consul lists an empty store with 200 */
   if (subject == READ_SESSION && find_session(reader, &session) &&
       !access_allows_session(reader->api, &reader->pass, &session))
@@ -310,29 +312,23 @@ static void release_held(struct httpapi *api) {
 
 /* ---- measuring ---- */
 
-static void release_view(struct reader *reader) {
-  if (reader->view != NULL) gate_release_view(reader->api->dkv, reader->view);
-  reader->view = NULL;
-  list_remove(&reader->view_link);
-}
-
 static void begin_measuring(struct reader *reader, struct gate_state *state) {
   struct httpapi *api = reader->api;
   enum subject subject = reader->params.subject;
   struct session session;
   reader->is_fresh = gate_enter(api->dkv, reader->need, NULL) == GATE_OPEN;
   reader->age = consul_age(api, reader->need);
-  reader->view = gate_take_view(state);
-  list_push_back(&consul_of(api)->viewers, &reader->view_link);
-  bool has_indices = kvsm_view_has_change_indices(reader->view);
+  held_view_keep(api, &reader->shown, gate_take_view(state));
+  bool has_indices = kvsm_view_has_change_indices(reader->shown.view);
   if (reads_sessions(subject)) {
     bool exists = has_indices && subject == READ_SESSION && find_session(reader, &session);
-    reader->index = exists ? session.created : kvsm_view_sessions_index(reader->view);
-    if (reader->index < kvsm_view_changes_since(reader->view)) reader->index = kvsm_view_changes_since(reader->view);
-  } else if (scan_keys(&reader->scan, reader->view, subject, reader->key) && reads_one_key(subject)) {
+    reader->index = exists ? session.created : kvsm_view_sessions_index(reader->shown.view);
+    if (reader->index < kvsm_view_changes_since(reader->shown.view))
+      reader->index = kvsm_view_changes_since(reader->shown.view);
+  } else if (scan_keys(&reader->scan, reader->shown.view, subject, reader->key) && reads_one_key(subject)) {
     reader->index = reader->scan.versions.modified;
   } else {
-    reader->index = kvsm_view_deletion_index(reader->view, reader->key, !reads_one_key(subject));
+    reader->index = kvsm_view_deletion_index(reader->shown.view, reader->key, !reads_one_key(subject));
     reader->is_measuring = has_indices && !reads_one_key(subject);
   }
 }
@@ -346,18 +342,18 @@ static enum http_next measure(struct reader *reader, struct buffer *out) {
     reader->is_measuring = kvsm_scan_next(&reader->scan, &key, &value, &versions);
     if (reader->is_measuring && versions.modified > reader->index) reader->index = versions.modified;
   }
-  if (reader->watcher != NULL && kvsm_view_has_change_indices(reader->view) &&
-      !is_news(reader, reader->view, reader->index)) {
-    reader->unchanged_index = kvsm_view_index(reader->view);
+  if (reader->watcher != NULL && kvsm_view_has_change_indices(reader->shown.view) &&
+      !is_news(reader, reader->shown.view, reader->index)) {
+    reader->unchanged_index = kvsm_view_index(reader->shown.view);
     if (watch_skip_until(reader->watcher, reader->unchanged_index)) {
-      release_view(reader);
+      held_view_release(reader->api, &reader->shown);
       return HTTP_NEXT_MORE;
     }
   }
   stop_blocking(reader);
   /* The age matters only now: a stale read may block at a node that is too old for a while. */
   if (reader->is_fresh) return begin_response(reader, out);
-  release_view(reader);
+  held_view_release(reader->api, &reader->shown);
   return await_leader(reader, out);
 }
 
@@ -365,8 +361,9 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   struct reader *reader = context;
   struct httpapi *api = reader->api;
   struct gate_state *state;
-  if (reader->has_begun) return reader->view != NULL ? write_items(reader, out) : HTTP_NEXT_FAILED;
-  if (reader->is_measuring) return reader->view != NULL ? measure(reader, out) : HTTP_NEXT_FAILED;
+  if (reader->has_begun) return reader->shown.view != NULL ? write_items(reader, out) : HTTP_NEXT_FAILED;
+  if (reader->is_measuring)
+    return reader->shown.view != NULL ? measure(reader, out) : fail(reader, ERR_OVERLOADED, HELD_VIEW_LOST, out);
   list_remove(&reader->held_link);
   if (!access_is_valid(api, &reader->pass)) return fail(reader, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
   if (api->contact == STATUS_REMOVED && (reader->watcher != NULL || reader->held_until_ms != 0))
@@ -403,7 +400,7 @@ static void end_reader(void *context) {
   struct reader *reader = context;
   stop_blocking(reader);
   list_remove(&reader->held_link);
-  release_view(reader);
+  held_view_release(reader->api, &reader->shown);
   buffer_deinit(&reader->text);
   free(reader);
 }
@@ -418,11 +415,6 @@ void consul_turn(struct httpapi *api) {
     consul->sessions_index = gate_sessions_index(api->dkv);
     for (struct list *link = readers->next; link != readers; link = link->next)
       http_exchange_wake((CONTAINER_OF(link, struct reader, session_link))->exchange);
-  }
-  while (!list_empty(&consul->viewers)) {
-    struct reader *oldest = CONTAINER_OF(consul->viewers.next, struct reader, view_link);
-    if (gate_view_bytes(api->dkv, oldest->view) <= API_VIEW_BYTES_MAX) return;
-    release_view(oldest);
   }
 }
 
@@ -479,7 +471,6 @@ static void finish_read(struct call *call, struct gate_state *state) {
   reader->key = bytes_make(reader->text.data, key.len);
   list_init(&reader->session_link);
   list_init(&reader->held_link);
-  list_init(&reader->view_link);
   if (params->index > 0) {
     bool of_sessions = reads_sessions(params->subject);
     reader->watcher = watch_begin(call, of_sessions ? bytes_make(no_key, sizeof no_key) : reader->key,

@@ -40,13 +40,12 @@ static void *create(struct httpapi *api) {
   (void)api;
   list_init(&consul->session_readers);
   list_init(&consul->held_readers);
-  list_init(&consul->viewers);
   return consul;
 }
 
 static void destroy(void *state) {
   struct consul *consul = state;
-  CHECK(list_empty(&consul->session_readers) && list_empty(&consul->held_readers) && list_empty(&consul->viewers));
+  CHECK(list_empty(&consul->session_readers) && list_empty(&consul->held_readers));
   free(consul);
 }
 

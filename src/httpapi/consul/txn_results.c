@@ -153,7 +153,7 @@ struct txn_read {
 };
 
 static void begin_walk(struct txn_read *read) {
-  read->walk = (struct walk){.view = read->response.view, .rest = buffer_view(&read->response.input)};
+  read->walk = (struct walk){.view = read->response.held.view, .rest = buffer_view(&read->response.input)};
 }
 
 /* Returns false if there are more entries to check. */

@@ -106,17 +106,17 @@ static void choose_branch(struct response *response) {
     struct entry entry = {0};
     pb_read(MESSAGE_COMPARE, field.bytes, &fields);
     struct etcd_item item = keys_comparison(&fields);
-    kvsm_view_get(response->base.view, item.key, &entry.value, &entry.versions);
+    kvsm_view_get(response->base.held.view, item.key, &entry.value, &entry.versions);
     if (!etcd_compare(&item, &entry.versions, entry.value)) branch->part = TXN_ELSE;
   }
-  response->revision = kvsm_view_revisions(response->base.view).last_change;
+  response->revision = kvsm_view_revisions(response->base.held.view).last_change;
   list_answers(response, bytes_make(NULL, 0));
 }
 
 /* ---- measuring ---- */
 
 static void open_answer(struct response *response, const struct answer *answer) {
-  const struct kvsm_view *view = response->base.view;
+  const struct kvsm_view *view = response->base.held.view;
   uint64_t revision = (uint64_t)answer->old_revision;
   if (answer->selection == NULL) {
     response->position++;
@@ -157,7 +157,7 @@ static void replay_next(struct response *response, struct selection *selection) 
   if (op.kind == KEYS_DELETE) overlay_hide(&selection->overlay, op.range);
   if (op.kind != KEYS_PUT || !key_range_has(selection->query.range, op.range.first)) return;
   struct entry entry = {.key = op.range.first, .versions.created = response->write_index};
-  kvsm_view_get(response->base.view, entry.key, &entry.value, &entry.versions);
+  kvsm_view_get(response->base.held.view, entry.key, &entry.value, &entry.versions);
   entry.versions.modified = response->write_index;
   entry.versions.writes++;
   if (!pb_bool(&op.fields, F_PUT_IGNORE_VALUE)) entry.value = pb_bytes(&op.fields, F_PUT_VALUE);
@@ -167,7 +167,7 @@ static void replay_next(struct response *response, struct selection *selection) 
 }
 
 static void measure_answer(struct response *response, struct selection *selection) {
-  enum selection_progress progress = selection_measure(selection, response->base.view, &response->work_bytes);
+  enum selection_progress progress = selection_measure(selection, response->base.held.view, &response->work_bytes);
   if (progress == SELECTION_NO_MEMORY) fail(response, ERR_OVERLOADED, ETCD_NO_MEMORY);
   if (progress == SELECTION_TOO_MANY)
     fail(response, ERR_BAD_REQUEST,
@@ -318,7 +318,7 @@ static struct response *create_response(struct call *call, enum txn_part part) {
 static bool reply_at_once(struct call *call, struct response *response, struct kvsm_view *view) {
   struct httpapi *api = call->api;
   bool is_whole;
-  response->base.view = view;
+  response->base.held.view = view;
   buffer_clear(&api->reply);
   do
     is_whole = make_piece(response, &api->reply);

@@ -98,7 +98,6 @@ struct request {
 };
 
 #define API_STEP_BYTES ((size_t)threshold(THRESHOLD_STEP_BYTES))
-enum { API_VIEW_BYTES_MAX = 1 << 26 }; /* maximum size of the overwritten values that all views together keep */
 /* The size of httpapi.read_memory, in addition to twice --watch-history-bytes. */
 enum { API_READ_MEMORY_BYTES = 1 << 26 };
 
@@ -125,10 +124,10 @@ struct httpapi {
   struct list inflight; /* struct call, by `link`: calls that DistributedKV has not completed yet */
   struct list idle;     /* struct call, by `link`: unused calls that are kept for reuse */
   size_t idle_count;
-  uint64_t tokens_index;      /* the result of access_refresh in the last turn */
-  enum status contact;        /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
-  uint64_t relayed_index;     /* the highest X-Raft-Index in the responses that this node has relayed */
-  struct list view_responses; /* struct view_response: those that have a view, oldest first */
+  uint64_t tokens_index;  /* the result of access_refresh in the last turn */
+  enum status contact;    /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
+  uint64_t relayed_index; /* the highest X-Raft-Index in the responses that this node has relayed */
+  struct list held_views; /* struct held_view, oldest first */
   struct read_memory read_memory;
   struct access_list *access; /* owned; the access tokens; NULL without --tokens */
   struct trust *trust;        /* owned */

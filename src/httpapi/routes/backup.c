@@ -6,7 +6,7 @@
  * pieces per millisecond.
  *
  * Keys and values that are overwritten or deleted during a backup stay in memory for this copy. A client is too slow if
- * this memory exceeds both KEPT_BYTES_MIN and half the size of the current state. Then the oldest backup ends, and its
+ * this memory exceeds both KEPT_BYTES_MIN and half the size of the current state. Then its backup ends, and its
  * connection is reset. The client can recognize an incomplete backup, because the last line is missing. */
 #include <inttypes.h>
 #include <stdlib.h>
@@ -74,23 +74,24 @@ static void end(void *context) {
 
 static const struct http_source source = {next_piece, end};
 
-static void end_slow_backup(struct httpapi *api, struct native *native) {
-  if (list_empty(&native->backups)) return;
-  struct backup *oldest = (struct backup *)native->backups.next;
-  uint64_t kept = gate_snapshot_bytes(api->dkv, oldest->snapshot);
+static void end_if_slow(struct httpapi *api, struct backup *backup) {
+  uint64_t kept = gate_snapshot_bytes(api->dkv, backup->snapshot);
   if (kept <= KEPT_BYTES_MIN) return;
   struct kvsm_stats stats;
   gate_stats(api->dkv, &stats);
   if (kept <= stats.bytes / 2) return;
-  LOG_WARN("http", "backup_too_slow", LOG_U64("index", kvsm_snapshot_index(oldest->snapshot)),
+  LOG_WARN("http", "backup_too_slow", LOG_U64("index", kvsm_snapshot_index(backup->snapshot)),
            LOG_U64("kept_bytes", kept));
-  release(oldest);
-  http_exchange_wake(oldest->exchange);
+  release(backup);
+  http_exchange_wake(backup->exchange);
 }
 
 void backups_run(struct httpapi *api) {
   struct native *native = native_of(api);
-  end_slow_backup(api, native);
+  for (struct list *link = native->backups.next, *next; link != &native->backups; link = next) {
+    next = link->next;
+    end_if_slow(api, (struct backup *)link);
+  }
   bool any_paused = false;
   for (struct list *link = native->backups.next; link != &native->backups; link = link->next) {
     struct backup *backup = (struct backup *)link;

@@ -76,7 +76,6 @@ static void on_backup_timer(void *context) {
 
 static void *create(struct httpapi *api) {
   struct native *native = xcalloc(1, sizeof *native);
-  list_init(&native->pieces);
   list_init(&native->backups);
   native->backup_timer = io_timer_create(api->options.loop, on_backup_timer, NULL);
   return native;
@@ -84,15 +83,10 @@ static void *create(struct httpapi *api) {
 
 static void destroy(void *state) {
   struct native *native = state;
-  CHECK(list_empty(&native->pieces) && list_empty(&native->backups));
+  CHECK(list_empty(&native->backups));
   io_timer_destroy(native->backup_timer);
   buffer_deinit(&native->openapi);
   free(native);
-}
-
-static void end_turn(struct httpapi *api) {
-  pieces_trim(api);
-  backups_run(api);
 }
 
 const struct dialect native_dialect = {
@@ -105,5 +99,5 @@ const struct dialect native_dialect = {
     .refuse_path = refuse_path,
     .create = create,
     .destroy = destroy,
-    .end_turn = end_turn,
+    .end_turn = backups_run,
 };

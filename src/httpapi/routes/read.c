@@ -3,8 +3,7 @@
  * A response of up to API_STEP_BYTES is built at once. A larger one is built in pieces while the client reads it. All
  * pieces come from one view of the state, so the whole response shows the state at one moment.
  *
- * A view keeps overwritten values in memory. When all views together keep more than API_VIEW_BYTES_MAX, the oldest
- * responses lose their view:
+ * A response can lose its view (calls/held_views.h):
  *   - A listing ends early, and its `next` says where the client can continue.
  *   - A response with a single value continues from a copy of the value's remaining bytes.
  *   - An unfinished mget fails, and its connection is reset.
@@ -13,6 +12,7 @@
  * still change. */
 #include "base/check.h"
 #include "base/encoding.h"
+#include "httpapi/calls/held_views.h"
 #include "httpapi/routes/past.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
@@ -20,9 +20,8 @@
 #include <stdlib.h>
 
 enum {
-  VIEWS_RELEASED_MAX = 16, /* maximum number of views that are released in one turn of the loop */
-  KEY_WORK_BYTES = 128,    /* the cost of looking up a key, as a number of bytes read */
-  RUN_KEYS = 2048,         /* number of keys of an mget that are sorted at a time */
+  KEY_WORK_BYTES = 128, /* the cost of looking up a key, as a number of bytes read */
+  RUN_KEYS = 2048,      /* number of keys of an mget that are sorted at a time */
   RUNS_MAX = BATCH_ITEMS_MAX / RUN_KEYS + 1
 };
 
@@ -39,13 +38,12 @@ struct read_call {
 
 /* A response that is built in pieces. */
 struct pieces {
-  struct list link; /* link in native.pieces while `view` is set; must be the first member */
   struct httpapi *api;
   struct http_exchange *exchange;
   struct read_call read;
-  struct kvsm_view *view; /* the state that the response shows; NULL after lose_view */
-  struct buffer text;     /* call.kept: the requested key, keys or prefix */
-  const char *start;      /* the text at the beginning of the body; NULL after it was written */
+  struct held_view held; /* the state that the response shows */
+  struct buffer text;    /* call.kept: the requested key, keys or prefix */
+  const char *start;     /* the text at the beginning of the body; NULL after it was written */
   /* Appends the text before the next value and calls begin_value. After the last value, appends the end of the body
    * and returns HTTP_NEXT_LAST. Can append nothing if the next value was not found yet. */
   enum http_next (*next_item)(struct pieces *pieces, struct buffer *out);
@@ -78,14 +76,14 @@ struct pieces {
 /* ---- values ---- */
 
 static bool find_entry(const struct pieces *pieces, struct bytes key, struct entry *out) {
-  if (pieces->past != NULL) return overlay_get(&pieces->past->overlay, pieces->view, key, out);
-  return kvsm_view_get(pieces->view, key, &out->value, &out->versions);
+  if (pieces->past != NULL) return overlay_get(&pieces->past->overlay, pieces->held.view, key, out);
+  return kvsm_view_get(pieces->held.view, key, &out->value, &out->versions);
 }
 
 /* Like find_entry, but saves the search for the lease of a current key. */
 static bool find_value(const struct pieces *pieces, struct bytes key, struct bytes *out) {
   struct entry entry;
-  if (pieces->past == NULL) return kvsm_view_get(pieces->view, key, out, NULL);
+  if (pieces->past == NULL) return kvsm_view_get(pieces->held.view, key, out, NULL);
   if (!find_entry(pieces, key, &entry)) return false;
   *out = entry.value;
   return true;
@@ -144,7 +142,7 @@ static struct pieces pieces_of(struct call *call, struct gate_state *state, cons
   return (struct pieces){.api = call->api,
                          .exchange = call->exchange,
                          .read = *CALL_DATA(call, struct read_call),
-                         .view = gate_take_view(state),
+                         .held.view = gate_take_view(state),
                          .start = start,
                          .next_item = next_item};
 }
@@ -212,8 +210,7 @@ static enum http_next next_piece(void *context, struct buffer *out) {
 
 static void end_pieces(void *context) {
   struct pieces *pieces = context;
-  if (pieces->view != NULL) gate_release_view(pieces->api->dkv, pieces->view);
-  list_remove(&pieces->link);
+  held_view_release(pieces->api, &pieces->held);
   past_destroy(pieces->past);
   free_buffers(pieces);
   free(pieces);
@@ -221,13 +218,25 @@ static void end_pieces(void *context) {
 
 static const struct http_source source_of_pieces = {next_piece, end_pieces};
 
+/* Builds the first piece if it does not exist yet. Without this piece, a listing could end with no entries, and its
+ * client could not continue from `next`. */
+static void lose_view(struct held_view *held) {
+  struct pieces *pieces = CONTAINER_OF(held, struct pieces, held);
+  if (pieces->start != NULL && !pieces->is_rewinding) make_piece(pieces, &pieces->first);
+  buffer_append_bytes(&pieces->kept, pieces->value);
+  pieces->value = buffer_view(&pieces->kept);
+  past_destroy(pieces->past);
+  pieces->past = NULL;
+}
+
 /* Copies `pieces` to the heap. The copy takes ownership of call->kept. */
 static struct pieces *keep_pieces(struct call *call, const struct pieces *pieces) {
   struct pieces *kept = xmalloc(sizeof *kept);
   *kept = *pieces;
   kept->text = call->kept;
   buffer_init(&call->kept);
-  list_push_back(&native_of(call->api)->pieces, &kept->link);
+  kept->held.on_loss = lose_view;
+  held_view_keep(call->api, &kept->held, pieces->held.view);
   return kept;
 }
 
@@ -240,7 +249,7 @@ static void respond(struct call *call, const struct pieces *pieces, struct bytes
   bool fits = make_piece(&whole, &api->reply) == HTTP_NEXT_LAST;
   free_buffers(&whole);
   if (fits) {
-    gate_release_view(api->dkv, pieces->view);
+    gate_release_view(api->dkv, pieces->held.view);
     http_exchange_reply(call->exchange, 200, API_JSON, headers, buffer_view(&api->reply));
     return;
   }
@@ -252,34 +261,12 @@ static void respond(struct call *call, const struct pieces *pieces, struct bytes
 static void respond_from_past(struct call *call, const struct pieces *pieces, bool (*wants)(void *, struct bytes)) {
   struct pieces *kept = keep_pieces(call, pieces);
   kept->is_rewinding = true;
-  kept->past = past_create(call->api, kept->view, kept->read.at, kept->read.range);
+  kept->past = past_create(call->api, kept->held.view, kept->read.at, kept->read.range);
   kept->past->page = kept->read.page;
   kept->past->rewind.wants = wants;
   kept->past->rewind.context = kept;
   http_exchange_stream(call->exchange, 200, API_JSON, bytes_make(NULL, 0), HTTP_LENGTH_UNKNOWN, &source_of_pieces,
                        kept);
-}
-
-/* Releases the view of a response. Before that, builds the first piece if it does not exist yet. Without this piece, a
- * listing could end with no entries, and its client could not continue from `next`. */
-static void lose_view(struct pieces *pieces) {
-  if (pieces->start != NULL && !pieces->is_rewinding) make_piece(pieces, &pieces->first);
-  buffer_append_bytes(&pieces->kept, pieces->value);
-  pieces->value = buffer_view(&pieces->kept);
-  gate_release_view(pieces->api->dkv, pieces->view);
-  pieces->view = NULL;
-  past_destroy(pieces->past);
-  pieces->past = NULL;
-  list_remove(&pieces->link);
-}
-
-void pieces_trim(struct httpapi *api) {
-  struct list *all = &native_of(api)->pieces;
-  for (int released = 0; released < VIEWS_RELEASED_MAX && !list_empty(all); released++) {
-    struct pieces *oldest = (struct pieces *)all->next;
-    if (gate_view_bytes(api->dkv, oldest->view) <= API_VIEW_BYTES_MAX) return;
-    lose_view(oldest);
-  }
 }
 
 /* A node that has not caught up since its start would report old keys as missing, unless the read names an index. A
@@ -405,14 +392,14 @@ void route_kv_get(struct request *request) {
 
 static enum http_next next_entry(struct pieces *pieces, struct buffer *out) {
   struct entry entry;
-  if (pieces->view == NULL && pieces->written == 0) return HTTP_NEXT_FAILED; /* there is no key for `next` */
-  enum key_walk_step step = pieces->view != NULL ? key_walk_next(&pieces->walk, &entry) : WALK_END;
+  if (pieces->held.view == NULL && pieces->written == 0) return HTTP_NEXT_FAILED; /* there is no key for `next` */
+  enum key_walk_step step = pieces->held.view != NULL ? key_walk_next(&pieces->walk, &entry) : WALK_END;
   if (step == WALK_SKIPPED) {
     pieces->work_bytes += KEY_WORK_BYTES;
     return HTTP_NEXT_MORE;
   }
   if (step == WALK_END || !page_add(&pieces->read.page, &entry)) {
-    bool more = pieces->view == NULL || step == WALK_FOUND;
+    bool more = pieces->held.view == NULL || step == WALK_FOUND;
     buffer_append_text(out, "],\"next\":");
     json_write_string(out, more ? buffer_view(&pieces->last_key) : bytes_make(NULL, 0));
     buffer_append_byte(out, '}');
@@ -435,7 +422,7 @@ static enum http_next next_entry(struct pieces *pieces, struct buffer *out) {
 
 static enum http_next begin_past_scan(struct pieces *pieces, struct buffer *out) {
   (void)out;
-  key_walk_begin(&pieces->walk, pieces->view, &pieces->past->overlay, pieces->past->rewind.range, false);
+  key_walk_begin(&pieces->walk, pieces->held.view, &pieces->past->overlay, pieces->past->rewind.range, false);
   return HTTP_NEXT_MORE;
 }
 
@@ -446,8 +433,8 @@ static void finish_scan(struct call *call, struct gate_state *state) {
     pieces.on_rewound = begin_past_scan;
     respond_from_past(call, &pieces, NULL);
   } else {
-    key_walk_begin(&pieces.walk, pieces.view, &no_overlay, pieces.read.range, false);
-    respond(call, &pieces, api_headers(call->api, kvsm_view_index(pieces.view), ""));
+    key_walk_begin(&pieces.walk, pieces.held.view, &no_overlay, pieces.read.range, false);
+    respond(call, &pieces, api_headers(call->api, kvsm_view_index(pieces.held.view), ""));
   }
 }
 
@@ -517,7 +504,7 @@ static enum http_next next_binary(struct pieces *pieces, struct buffer *out) {
     return HTTP_NEXT_LAST;
   }
   struct bytes key = keys_of(&pieces->binary)[pieces->written];
-  if (pieces->view == NULL) return HTTP_NEXT_FAILED;
+  if (pieces->held.view == NULL) return HTTP_NEXT_FAILED;
   CHECK(find_value(pieces, key, &value));
   write_found(pieces, key, value, out);
   return HTTP_NEXT_MORE;
@@ -536,7 +523,7 @@ static enum http_next next_found(struct pieces *pieces, struct buffer *out) {
   } else if (!bytes_equal(key, pieces->previous_key)) { /* skips duplicates: JSON field names must be unique */
     pieces->previous_key = key;
     pieces->work_bytes += KEY_WORK_BYTES;
-    if (pieces->view == NULL) return HTTP_NEXT_FAILED;
+    if (pieces->held.view == NULL) return HTTP_NEXT_FAILED;
     if (!find_value(pieces, key, &value)) return HTTP_NEXT_MORE;
     pieces->work_bytes += value.len;
     if (utf8_valid(value))
@@ -563,7 +550,7 @@ static void finish_mget(struct call *call, struct gate_state *state) {
   if (pieces.read.is_past)
     respond_from_past(call, &pieces, is_requested);
   else
-    respond(call, &pieces, api_headers(call->api, kvsm_view_index(pieces.view), ""));
+    respond(call, &pieces, api_headers(call->api, kvsm_view_index(pieces.held.view), ""));
 }
 
 void route_kv_mget(struct request *request) {

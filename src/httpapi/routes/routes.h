@@ -19,7 +19,6 @@ extern const struct api_schema api_schemas[];
 
 /* The state that the routes share. */
 struct native {
-  struct list pieces;  /* struct pieces: responses that are sent in pieces, oldest first; see read.c */
   struct list backups; /* struct backup: backups that are being sent, oldest first; see backup.c */
   uint32_t backups_count;
   struct io_timer *backup_timer; /* owned; begins a turn in which paused backups can continue */
@@ -32,8 +31,6 @@ static inline struct native *native_of(const struct httpapi *api) {
 
 /* Appends the fields that follow the value of an entry, and closes its object. A past entry has no expires_in_ms. */
 void entry_append_end(const struct key_versions *versions, bool is_past, struct buffer *out);
-/* Releases the views of the oldest responses in pieces if these keep too much memory. */
-void pieces_trim(struct httpapi *api);
 /* Continues the backups that have yielded to other requests, and ends the oldest backup if its client reads too
  * slowly. */
 void backups_run(struct httpapi *api);

@@ -23,7 +23,7 @@ struct txn_read {
 static struct bytes read_key(const struct txn_read *read, struct bytes key, struct key_versions *versions) {
   struct bytes value = {0};
   *versions = (struct key_versions){0};
-  kvsm_view_get(read->response.view, key, &value, versions);
+  kvsm_view_get(read->response.held.view, key, &value, versions);
   return value;
 }
 
@@ -40,7 +40,7 @@ static void check_condition(struct txn_read *read, const struct txn_item *item) 
 static bool begin_body(struct txn_read *read, struct buffer *out) {
   struct view_response *response = &read->response;
   struct apply_result *result = &read->result;
-  uint64_t index = kvsm_view_index(response->view);
+  uint64_t index = kvsm_view_index(response->held.view);
   read->is_decided = true;
   http_exchange_add_headers(response->exchange, api_headers(response->api, index, ""));
   if (result->succeeded || read->has_else) {

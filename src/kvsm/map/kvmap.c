@@ -35,7 +35,7 @@
 enum {
   NODE_SLOTS_LOW = 16,            /* number of slots below which a delete merges or refills a node */
   NODE_MERGED_MAX = 48,           /* maximum number of slots in a merged node; leaves room for inserts */
-  MOVED_KEPT_BYTES_MAX = 1 << 22, /* a compaction waits while a snapshot keeps more garbage than this */
+  MOVED_KEPT_BYTES_MAX = 1 << 22, /* a compaction waits while snapshots keep more garbage than this */
   RECLAIMED_PER_KEPT = 2          /* number of steps of kvmap_reclaim for each item that is kept for a snapshot */
 };
 
@@ -93,7 +93,11 @@ static struct kvmap_snapshot *snapshot_of(struct list *link) {
   return (struct kvmap_snapshot *)link; /* `link` is the first member */
 }
 
-static void dead_push(struct kvmap_snapshot *snapshot, struct garbage item) {
+static void dead_push(struct kvmap *map, struct kvmap_snapshot *snapshot, struct garbage item) {
+  size_t bytes = item.bytes + sizeof item;
+  map->kept_bytes += bytes;
+  snapshot->kept_bytes += bytes;
+  if (snapshot->sum != NULL) *snapshot->sum += bytes;
   struct dead_chunk *chunk = snapshot->dead;
   if (chunk == NULL || chunk->count == sizeof(chunk->item) / sizeof(chunk->item[0])) {
     chunk = xmalloc(sizeof(*chunk));
@@ -119,8 +123,11 @@ static bool free_garbage(struct kvmap *map, size_t *steps);
 /* Frees an entry or a node that the map no longer needs, or keeps it for a snapshot. */
 static void retire(struct kvmap *map, struct garbage item) {
   if (kvmap_is_shared(map, item.birth)) {
-    map->kept_bytes += item.bytes + sizeof item;
-    dead_push(snapshot_of(map->snapshots.prev), item);
+    for (struct list *link = map->measured.next; link != &map->measured; link = link->next) {
+      struct kvmap_snapshot *measured = CONTAINER_OF(link, struct kvmap_snapshot, measured_link);
+      if (item.birth <= measured->generation) *measured->needed_bytes += item.bytes + sizeof item;
+    }
+    dead_push(map, snapshot_of(map->snapshots.prev), item);
     free_garbage(map, &(size_t){RECLAIMED_PER_KEPT});
   } else {
     free_item(map, item);
@@ -463,6 +470,7 @@ struct kvmap *kvmap_create(void) {
   struct kvmap *map = xmalloc(sizeof(*map));
   *map = (struct kvmap){.generation = counter_start(1, UINT32_MAX)}; /* 0 in `shared` means no snapshot */
   list_init(&map->snapshots);
+  list_init(&map->measured);
   list_init(&map->released);
   return map;
 }
@@ -487,10 +495,6 @@ uint64_t kvmap_count(const struct kvmap *map) {
 
 uint64_t kvmap_bytes(const struct kvmap *map) {
   return map->bytes;
-}
-
-uint64_t kvmap_kept_bytes(const struct kvmap *map) {
-  return map->kept_bytes;
 }
 
 void kvmap_put(struct kvmap *map, struct bytes key, struct bytes value) {
@@ -636,8 +640,7 @@ struct bytes kvmap_append(struct kvmap *map, struct bytes key, struct bytes head
 
 struct kvmap_snapshot *kvmap_snapshot_take(struct kvmap *map) {
   struct kvmap_snapshot *snapshot = xmalloc(sizeof(*snapshot));
-  *snapshot = (struct kvmap_snapshot){
-      .root = map->root, .count = map->count, .generation = map->generation, .kept_bytes = map->kept_bytes};
+  *snapshot = (struct kvmap_snapshot){.root = map->root, .count = map->count, .generation = map->generation};
   list_push_back(&map->snapshots, &snapshot->link);
   map->shared = map->generation++;
   if ((uint32_t)map->generation == 0) map->generation++; /* in an entry, 0 stands for an earlier era */
@@ -650,6 +653,9 @@ void kvmap_snapshot_release(struct kvmap *map, struct kvmap_snapshot *snapshot) 
     map->generation = snapshot->generation; /* nothing was created since, so no new generation is needed */
     map->changed = true;
   }
+  map->kept_bytes -= snapshot->kept_bytes;
+  if (snapshot->sum != NULL) *snapshot->sum -= snapshot->kept_bytes;
+  if (snapshot->needed_bytes != NULL) list_remove(&snapshot->measured_link);
   list_remove(&snapshot->link);
   map->shared = list_empty(&map->snapshots) ? 0 : snapshot_of(map->snapshots.prev)->generation;
   if (snapshot->dead == NULL) {
@@ -661,6 +667,21 @@ void kvmap_snapshot_release(struct kvmap *map, struct kvmap_snapshot *snapshot) 
 
 uint64_t kvmap_snapshot_count(const struct kvmap_snapshot *snapshot) {
   return snapshot->count;
+}
+
+uint64_t kvmap_snapshot_kept_bytes(const struct kvmap_snapshot *snapshot) {
+  return snapshot->kept_bytes;
+}
+
+void kvmap_snapshot_count_in(struct kvmap_snapshot *snapshot, uint64_t *sum) {
+  if (snapshot == NULL) return;
+  CHECK(snapshot->kept_bytes == 0);
+  snapshot->sum = sum;
+}
+
+void kvmap_snapshot_measure(struct kvmap *map, struct kvmap_snapshot *snapshot, uint64_t *needed_bytes) {
+  snapshot->needed_bytes = needed_bytes;
+  list_push_back(&map->measured, &snapshot->measured_link);
 }
 
 static struct kvmap_snapshot *older_neighbour(struct kvmap *map, const struct kvmap_snapshot *snapshot) {
@@ -678,7 +699,7 @@ static size_t drop_dead(struct kvmap *map, struct kvmap_snapshot *snapshot, size
   for (; steps < steps_max && snapshot->dead != NULL; steps++) {
     struct garbage item = dead_pop(snapshot);
     if (older != NULL && item.birth <= older->generation) {
-      dead_push(older, item);
+      dead_push(map, older, item);
     } else {
       free_item(map, item);
     }
@@ -756,8 +777,7 @@ static size_t compact_next_leaf(struct kvmap *map) {
 /* A snapshot keeps the old copies of moved items. So a compaction waits for the end of a snapshot that lasts long. */
 static bool can_compact(const struct kvmap *map) {
   if (map->is_dismantled || !(map->is_compacting || slabs_are_sparse(map->slabs))) return false;
-  return list_empty(&map->snapshots) ||
-         map->kept_bytes - snapshot_of(map->snapshots.next)->kept_bytes < MOVED_KEPT_BYTES_MAX;
+  return map->kept_bytes < MOVED_KEPT_BYTES_MAX;
 }
 
 bool kvmap_reclaim(struct kvmap *map, size_t *steps) {

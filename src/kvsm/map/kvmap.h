@@ -21,10 +21,6 @@ void kvmap_destroy(struct kvmap *map); /* release all snapshots first */
 uint64_t kvmap_count(const struct kvmap *map);
 uint64_t kvmap_bytes(const struct kvmap *map); /* size of all keys and values */
 
-/* Returns the total size of all replaced nodes and entries that were ever kept in memory for snapshots. The growth of
- * this counter since a snapshot was taken is an upper bound on the memory that this snapshot costs. */
-uint64_t kvmap_kept_bytes(const struct kvmap *map);
-
 /* Finds the value of a key. *value is borrowed until the map changes. Returns false if the key does not exist. In
  * memory, the key of an entry directly precedes its value: see kvmap_content. */
 bool kvmap_get(const struct kvmap *map, struct bytes key, struct bytes *value);
@@ -49,6 +45,14 @@ static inline struct bytes kvmap_content(size_t key_bytes, struct bytes value) {
 struct kvmap_snapshot *kvmap_snapshot_take(struct kvmap *map);
 void kvmap_snapshot_release(struct kvmap *map, struct kvmap_snapshot *snapshot);
 uint64_t kvmap_snapshot_count(const struct kvmap_snapshot *snapshot);
+/* Returns the memory of the replaced nodes and entries that are kept for this snapshot. Each counts once, for the
+ * newest snapshot that needs it. When that one is released, kvmap_reclaim frees it or passes it to an older one. */
+uint64_t kvmap_snapshot_kept_bytes(const struct kvmap_snapshot *snapshot);
+/* Makes *sum include the kept bytes of a new snapshot, until its release. Does nothing if `snapshot` is NULL. */
+void kvmap_snapshot_count_in(struct kvmap_snapshot *snapshot, uint64_t *sum);
+/* Makes the map add to *needed_bytes each replaced node and entry that a new snapshot needs, whichever others need it
+ * too. Only a few snapshots may be measured, because each change visits them all. */
+void kvmap_snapshot_measure(struct kvmap *map, struct kvmap_snapshot *snapshot, uint64_t *needed_bytes);
 /* Finds the value of a key in a snapshot. *value is borrowed until the snapshot is released. */
 bool kvmap_snapshot_get(const struct kvmap_snapshot *snapshot, struct bytes key, struct bytes *value);
 

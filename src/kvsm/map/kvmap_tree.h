@@ -38,8 +38,11 @@ struct kvmap_snapshot {
   struct list link;              /* node in the list kvmap.snapshots or kvmap.released */
   const struct kvmap_node *root; /* NULL when empty */
   uint64_t count;
-  uint64_t generation; /* the newest generation of nodes and entries that the snapshot needs */
-  uint64_t kept_bytes; /* kvmap.kept_bytes when the snapshot was taken */
+  uint64_t generation;    /* the newest generation of nodes and entries that the snapshot needs */
+  uint64_t kept_bytes;    /* the memory of `dead` */
+  uint64_t *sum;          /* see kvmap_snapshot_count_in; NULL: none */
+  uint64_t *needed_bytes; /* see kvmap_snapshot_measure; NULL: none */
+  struct list measured_link;
   /* Garbage that this snapshot needs (see kvmap.c); only the thread that owns the map may use this list. */
   struct dead_chunk *dead;
 };
@@ -52,8 +55,9 @@ struct kvmap {
   uint64_t generation; /* its lower 32 bits are never all 0 */
   uint64_t shared;     /* the newest generation that is shared with a snapshot; 0: none */
   bool changed;
-  uint64_t kept_bytes;
+  uint64_t kept_bytes;   /* the sum for `snapshots` */
   struct list snapshots; /* oldest first */
+  struct list measured;  /* those with `needed_bytes`, by `measured_link` */
   struct list released;  /* released snapshots whose `dead` is not empty */
   bool is_dismantled;    /* kvmap_dismantle has begun */
   bool is_compacting;
