@@ -188,6 +188,17 @@ describe("the data of format 2", function()
     assert_opens(dir, "new", "stopped")
   end)
 
+  it("in a backup is restored above the index that its own version would choose, unless an option says so", function()
+    local dir <close> = unpacked(2)
+    local former <const> = (os.time() - 1704067200) * 1000000
+    local function index(name, ...)
+      local done <const> = child.run { "--restore", dir.path .. "/backup", "--data", dir.path .. "/" .. name, ... }
+      return tonumber(done.stdout:match "continues at index (%d+)" or error(done.stderr))
+    end
+    assert.is_true(index "default" >= former)
+    assert.is_true(index("small", "--revisions", "small") < former // 4)
+  end)
+
   for _, source in ipairs { "stopped", "killed", "backup" } do
     it(("is upgraded, and keeps write counts and the last change through a restore: %s"):format(source), function()
       local dir <close> = unpacked "2-level-5"

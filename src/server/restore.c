@@ -14,7 +14,7 @@
 #include "server/backup_file.h"
 #include "server/datadir.h"
 
-enum { READ_BYTES = 1 << 18, FIRST_TERM = 1 };
+enum { READ_BYTES = 1 << 18, FIRST_TERM = 1, SMALL_TICK_US = 8 };
 
 /* The shortest jump for a source that is ahead of the clock. No cluster writes this many entries after a backup. */
 #define INDEX_STEP RESTORED_INDEX_MIN
@@ -222,7 +222,12 @@ static enum status read_source(const char *source, struct kvsm *sm, struct resto
 
 /* ---- writing the new directory ---- */
 
-/* Sets *index to the index of the new cluster, as restore.h explains. `clock` counts from RESTORE_EPOCH_US. */
+/* Returns at least INDEX_STEP. */
+static uint64_t ticks_of(uint64_t now_us, bool is_small) {
+  return INDEX_STEP + (now_us - RESTORE_EPOCH_US - INDEX_STEP) / (is_small ? SMALL_TICK_US : 1);
+}
+
+/* Sets *index to the index of the new cluster, as restore.h explains. `clock` comes from ticks_of. */
 static enum status choose_index(struct restore_report *report, uint64_t clock, uint64_t *index, struct error *err) {
   report->is_ahead = report->source_index + 1 >= clock;
   /* The rounding gives an older and a newer backup of one cluster the same base. */
@@ -246,8 +251,9 @@ static void renew_tokens(struct kvsm *sm, uint64_t index) {
 }
 
 /* Makes this node the only member of a new cluster. */
-static void found_cluster(struct kvsm *sm, const struct config *config, uint64_t number, uint64_t index) {
-  struct members members = {.cluster = machine_random()};
+static void found_cluster(struct kvsm *sm, const struct config *config, uint64_t number, uint64_t index,
+                          bool is_small) {
+  struct members members = {.cluster = cluster_id_make(machine_random(), is_small)};
   struct buffer encoded = {0};
   members_put(&members, &(struct member){.at = config->self, .number = number, .role = MEMBER_VOTER});
   members_encode(&members, &encoded);
@@ -321,15 +327,23 @@ enum status restore_prepare(struct disk *disk, const struct config *config, uint
 }
 
 enum status restore_write(struct disk *disk, const struct config *config, uint64_t number, struct kvsm *sm,
-                          uint64_t now_us, struct restore_report *report, struct error *err) {
-  struct members members;
+                          struct restore_clock clock, struct restore_report *report, struct error *err) {
+  struct members members = {0};
   uint64_t index;
   kvsm_stats(sm, &report->stats);
   report->source_index = report->stats.last_applied;
-  enum status status = choose_index(report, now_us - RESTORE_EPOCH_US, &index, err);
+  kvsm_members(sm, &members);
+  bool was_small = cluster_id_has_small_indices(members.cluster);
+  bool is_small = clock.indices == RESTORE_LIKE_SOURCE ? was_small : clock.indices == RESTORE_SMALL;
+  enum status status = choose_index(report, ticks_of(clock.now_us, is_small), &index, err);
   if (status != STATUS_OK) return status;
+  if (is_small && !was_small && report->is_ahead)
+    return error_set(err, STATUS_INVALID,
+                     "the last index, %" PRIu64 ", is too high for --revisions small, because indices must not go "
+                     "back; restore without this option, or copy the keys to a new cluster",
+                     report->source_index);
   renew_tokens(sm, index - 1);
-  found_cluster(sm, config, number, index);
+  found_cluster(sm, config, number, index, is_small);
   kvsm_restart_change_indices(sm);
   kvsm_stats(sm, &report->stats);
   kvsm_members(sm, &members);
@@ -338,11 +352,11 @@ enum status restore_write(struct disk *disk, const struct config *config, uint64
   return status == STATUS_OK ? datadir_end_restore(disk, err) : status;
 }
 
-enum status restore_run(const struct config *config, const char *source, uint64_t now_us, struct restore_report *report,
-                        struct error *err) {
+enum status restore_run(const struct config *config, const char *source, struct restore_clock clock,
+                        struct restore_report *report, struct error *err) {
   struct disk *disk;
   *report = (struct restore_report){0};
-  if (now_us < RESTORE_EPOCH_US + INDEX_STEP || now_us > RESTORE_EPOCH_US + INDEX_MAX)
+  if (clock.now_us < RESTORE_EPOCH_US + INDEX_STEP || clock.now_us > RESTORE_EPOCH_US + INDEX_MAX)
     return error_set(err, STATUS_INVALID,
                      "the clock of this machine is wrong; set the date and time, because a restore derives the index "
                      "of the new cluster from them");
@@ -354,7 +368,7 @@ enum status restore_run(const struct config *config, const char *source, uint64_
   status = restore_prepare(disk, config, number, err);
   if (status == STATUS_OK) {
     status = read_source(source, sm, report, err);
-    if (status == STATUS_OK) status = restore_write(disk, config, number, sm, now_us, report, err);
+    if (status == STATUS_OK) status = restore_write(disk, config, number, sm, clock, report, err);
     if (report->cluster == 0) failing = source; /* nothing was written yet */
   }
   kvsm_destroy(sm);

@@ -7,8 +7,12 @@
  *
  * The keys, their versions and the last requests of clients stay the same. The index must jump above every index that
  * clients have seen, so that an index never refers to two different writes. The source cannot tell how far the lost
- * cluster, or an earlier restore of any backup, has come. So the new index is the wall clock: the microseconds since
- * RESTORE_EPOCH_US. A cluster writes fewer than a million entries per second, so its index never overtakes the clock.
+ * cluster, or an earlier restore of any backup, has come. So the new index is the wall clock, counted from
+ * RESTORE_EPOCH_US in ticks that are faster than the log grows on average:
+ *   - Small indices have 125,000 ticks per second. They stay below 10^14 until 2049; lua-cjson rounds longer numbers.
+ *   - Large indices have a million. Versions before 0.3.0 know only these.
+ * All restores of a cluster and of its descendants must use the same ticks, so the id of the cluster names them. A
+ * cluster that an older version has founded keeps large indices, because that version may have restored it before.
  *
  * If the index of the source is ahead of the clock, this clock or that of an earlier restore is wrong. Then the clock
  * is added to the index of the source, so that a later restore of the same source still gets a higher index.
@@ -36,6 +40,14 @@
 enum status restore_read_snapshot(struct disk *disk, const char *name, bool only_checks, struct kvsm *sm,
                                   uint64_t *bytes, struct error *err);
 
+enum restore_indices { RESTORE_LIKE_SOURCE, RESTORE_SMALL, RESTORE_LARGE };
+
+/* What the index of the new cluster is made from. */
+struct restore_clock {
+  uint64_t now_us; /* the wall clock, in microseconds since 1970 */
+  enum restore_indices indices;
+};
+
 struct restore_report {
   uint64_t source_index; /* the last index in the source */
   uint64_t source_bytes; /* size of the backup, or of the snapshot in the directory */
@@ -47,17 +59,18 @@ struct restore_report {
 
 /* Restores `source`, a backup (backup_file.h) or a data directory, into config->data. This directory must be empty or
  * new, and its parent must exist. The only member of the new cluster is config->self. Does not change the source. After
- * an error, `err` names the directory or the file. `now_us` is the wall clock, in microseconds since 1970. Errors:
- *   STATUS_INVALID       a directory cannot be used, the source has no data, or the clock is obviously wrong
+ * an error, `err` names the directory or the file. Errors:
+ *   STATUS_INVALID       a directory cannot be used, the source has no data or too high an index, or the clock is
+ *                        obviously wrong
  *   STATUS_CORRUPT       the source is damaged
  *   STATUS_UNSUPPORTED   a newer version wrote the source */
-enum status restore_run(const struct config *config, const char *source, uint64_t now_us, struct restore_report *report,
-                        struct error *err);
+enum status restore_run(const struct config *config, const char *source, struct restore_clock clock,
+                        struct restore_report *report, struct error *err);
 
 /* The steps of restore_run before and after it reads the source, for a directory that is already open. `number` is the
  * random number of the new directory, and `sm` is the state of the source. */
 enum status restore_prepare(struct disk *disk, const struct config *config, uint64_t number, struct error *err);
 enum status restore_write(struct disk *disk, const struct config *config, uint64_t number, struct kvsm *sm,
-                          uint64_t now_us, struct restore_report *report, struct error *err);
+                          struct restore_clock clock, struct restore_report *report, struct error *err);
 
 #endif

@@ -157,9 +157,9 @@ static enum status restore_once(struct sim_node *node, struct bytes backup, stru
   else
     kvsm_restore_abort(reader);
   struct machine *outer = machine_use(&node->machine);
-  uint64_t now_us = RESTORE_EPOCH_US + RESTORED_INDEX_MIN + node->world->now_us;
+  struct restore_clock clock = {.now_us = RESTORE_EPOCH_US + RESTORED_INDEX_MIN + node->world->now_us};
   if (status == STATUS_OK) status = restore_prepare(disk, &config, node->disk, err);
-  if (status == STATUS_OK) status = restore_write(disk, &config, node->disk, sm, now_us, &report, err);
+  if (status == STATUS_OK) status = restore_write(disk, &config, node->disk, sm, clock, &report, err);
   machine_use(outer);
   kvsm_destroy(sm);
   return status;

@@ -14,6 +14,16 @@ enum { HOST_BYTES_MAX = 255, ADDRESS_CHARS_MAX = HOST_BYTES_MAX + 9 /* size of "
 /* The log of a cluster that was made by a restore begins at this index or later (server/restore.h). */
 #define RESTORED_INDEX_MIN UINT64_C(1000000000000)
 
+/* The last 16 bits of a cluster's id say that its restores use small indices (server/restore.h). The mark is even,
+ * because versions without small indices found clusters with odd ids. */
+enum { CLUSTER_MARK_BITS = 0xffff, CLUSTER_MARK_SMALL = 0x5a3c };
+static inline uint64_t cluster_id_make(uint64_t random, bool has_small_indices) {
+  return has_small_indices ? (random & ~(uint64_t)CLUSTER_MARK_BITS) | CLUSTER_MARK_SMALL : random | 1;
+}
+static inline bool cluster_id_has_small_indices(uint64_t id) {
+  return (id & CLUSTER_MARK_BITS) == CLUSTER_MARK_SMALL;
+}
+
 /* The id of a node, and the address at which other nodes reach it. */
 struct node_address {
   char id[NODE_ID_BYTES_MAX + 1];

@@ -331,6 +331,9 @@ M.rows = {
     help = "Write the data directory of a new cluster with this node as its only member, and exit. FILE is a backup. "
       .. "DIR is the data directory of a node whose cluster has lost its quorum, or a directory of format 1. The "
       .. "target directory (--data) must be empty or new. Restore only one node; the others join it" },
+  { name = "revisions", argument = "SIZE", choices = { "small", "large" }, flag_only = true,
+    help = "With --restore: small revisions have at most 14 digits. They can go back if the same cluster was ever "
+      .. "restored with large ones (default: large if a version before 0.3.0 has founded the cluster)" },
   { name = "pki", argument = "DIR ID=HOST ...", parse = path, completes = "directory", flag_only = true,
     help = "Create certificates for the members of a cluster, and exit. The certificate authority is in DIR/ca.pem "
       .. "and DIR/ca.key. Each member gets DIR/ID/cert.pem and DIR/ID/key.pem. Commas separate several hosts. "
@@ -365,7 +368,7 @@ M.of_node.async_ops_max = { parse = values.integer(1, 1000000), default = 100000
 M.modes = {
   { key = "script", takes = { "config", "seed", "log_level", "log_format", "script_memory_bytes" }, words_max = 0 },
   { key = "inspect", takes = { "json", "records" }, words_max = 0 },
-  { key = "restore", takes = { "config" }, of_node = true, words_max = 0 },
+  { key = "restore", takes = { "config", "revisions" }, of_node = true, words_max = 0 },
   { key = "pki", takes = {}, words_max = math.huge },
   { key = "lab", takes = { "seed" }, words_max = 1 },
   { key = "print_config", takes = { "config" }, of_node = true, words_max = 0 },

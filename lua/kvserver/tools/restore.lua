@@ -133,7 +133,8 @@ end
 --- Writes the data directory of a new cluster, and prints how to start the nodes of this cluster.
 -- @tparam table complete the configuration of the new node
 -- @tparam string source a backup, or a data directory
-function M.restore(complete, source)
+-- @tparam[opt] string revisions "small" or "large"; default: like those of the source
+function M.restore(complete, source, revisions)
   check_restore_options(complete)
   -- No node can connect to a wildcard address. The stored address changes when the node starts with --advertise.
   local address = address_of(complete)
@@ -141,7 +142,7 @@ function M.restore(complete, source)
     address = (address:find "^%[" and "[::1]:" or "127.0.0.1:") .. address:match "%d+$"
   end
   local node <const> = config.of_node(copy_with(complete, { advertise = address, peers = false, join = false }))
-  local report <const>, status, message = datadir.restore(node, source)
+  local report <const>, status, message = datadir.restore(node, source, nil, revisions)
   if not report then fail(message, REFUSED[status] and EXIT_REFUSED or EXIT_FAILED) end
   io.stdout:write(([[
 restored %s to %s

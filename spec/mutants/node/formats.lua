@@ -29,7 +29,7 @@ return {
     name = "restore-trusts-unset-clock", seen = "this project",
     bug = "a restore derives the index from a clock that was never set",
     spec = RESTORE_SPEC, expect = { "is not derived from a clock that is obviously wrong" },
-    edits = { { RESTORE, "now_us < RESTORE_EPOCH_US + INDEX_STEP || ", "" } },
+    edits = { { RESTORE, "clock.now_us < RESTORE_EPOCH_US + INDEX_STEP || ", "" } },
   },
   {
     name = "restore-index-unbounded", seen = "this project",

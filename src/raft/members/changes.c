@@ -167,7 +167,7 @@ void changes_begin_term(struct changes *changes, enum raft_append_source source,
   struct raft_context *context = changes->context;
   if (source == RAFT_APPEND_FOUNDING) {
     struct members members = context->members; /* each attempt gets a new cluster number */
-    members.cluster = hash64_mix(context->options.new_cluster, context->core.hard_state.term) | 1;
+    members.cluster = cluster_id_make(hash64_mix(context->options.new_cluster, context->core.hard_state.term), true);
     encode_command(&members, out);
     return;
   }

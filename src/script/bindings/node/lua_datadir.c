@@ -33,10 +33,10 @@
  *     check:feed(piece) -> true                       after a failure, the check is closed
  *     check:finish() -> the same as check_snapshot    closes the check
  *
- *   datadir.restore(options, source [, now_us]) -> {source_index =, log_entries =, is_ahead =, cluster =, index =,
- *                                                   keys =, clients =, digest =, keys_digest =}
+ *   datadir.restore(options, source [, now_us [, indices]]) -> {source_index =, log_entries =, is_ahead =, cluster =,
+ *                                                               index =, keys =, clients =, digest =, keys_digest =}
  *     makes a new data directory (server/restore.h); the options are those of kvserver.server. `now_us` replaces the
- *     wall clock, in microseconds since 1970 */
+ *     wall clock, in microseconds since 1970. `indices` is "source" (the default), "small" or "large" */
 #include "script/bindings/node/lua_datadir.h"
 
 #include <lauxlib.h>
@@ -397,11 +397,14 @@ static int restore(lua_State *L) {
   struct timespec now;
   CHECK(clock_gettime(CLOCK_REALTIME, &now) == 0);
   uint64_t now_us = (uint64_t)luaL_optinteger(L, 3, (lua_Integer)now.tv_sec * 1000000 + now.tv_nsec / 1000);
+  static const char *const names[] = {
+      [RESTORE_LIKE_SOURCE] = "source", [RESTORE_SMALL] = "small", [RESTORE_LARGE] = "large", NULL};
+  struct restore_clock clock = {now_us, (enum restore_indices)luaL_checkoption(L, 4, "source", names)};
   struct config config = {0};
   struct restore_report report;
   struct error err = {""};
   lua_node_config_read(L, 1, &config);
-  enum status status = restore_run(&config, source, now_us, &report, &err);
+  enum status status = restore_run(&config, source, clock, &report, &err);
   if (status != STATUS_OK) return lua_push_failure(L, status, &err);
   lua_createtable(L, 0, 9);
   lua_set_integer(L, "source_index", report.source_index);
