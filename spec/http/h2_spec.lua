@@ -1,72 +1,16 @@
 -- Tests the server side of a connection in HTTP/2, frame by frame and in virtual time. The heads of responses, and
 -- gRPC, are in spec/httpapi/etcd/grpc_spec.lua.
 local frames = require "spec.support.h2_frames"
+local h2 = require "spec.support.h2_client"
 local http = require "native.http"
 
 local head <const>, data <const> = frames.head, frames.data
+local open <const>, many <const>, get <const>, put <const> = h2.open, h2.many, h2.get, h2.put
+local replies_with <const> = h2.replies_with
 local KIB <const>, MIB <const> = 1 << 10, 1 << 20
 local WINDOW <const>, DEFAULT_WINDOW <const>, STREAMS_MAX <const> = 16 * KIB, 65535, 2048
 local REQUEST_TIMEOUT_MS <const>, IDLE_TIMEOUT_MS <const> = 5000, 60000
 local NO_ERROR <const>, INTERNAL_ERROR <const>, REFUSED_STREAM <const> = 0, 2, 7
-
-local Client = {}
-Client.__index = Client
-
-function Client:__close() self.connection:close() end
-
--- Lets the connection work, and sorts its frames into the fields of the client, by their streams.
-function Client:read()
-  repeat
-    self.connection:resume()
-    frames.split(self.connection:output(), function(kind, flags, id, payload)
-      if kind == frames.DATA then self.bodies[id] = (self.bodies[id] or "") .. payload end
-      if kind <= frames.HEADERS and flags & 1 == 1 then self.ended[id] = self.bodies[id] or "" end
-      if kind == frames.RESET then self.resets[id] = (">I4"):unpack(payload) end
-      if kind == frames.WINDOW then self.credit[id] = (self.credit[id] or 0) + (">I4"):unpack(payload) end
-      if kind == frames.PING then self.pong = payload end
-      if kind == frames.GOAWAY then self.goaway = ("last %d, error %d"):format((">I4I4"):unpack(payload)) end
-    end)
-  until not self.connection:wants_resume()
-  return self
-end
-
-function Client:send(bytes)
-  self.connection:feed(bytes)
-  return self:read()
-end
-
-function Client:at(ms)
-  self.connection:tick(ms)
-  return self:read()
-end
-
--- By default, the handler only records a request by its path. The body of an error begins with its status.
-local function open(options)
-  local c <const> = { exchanges = {}, requests = {}, bodies = {}, ended = {}, resets = {}, credit = {} }
-  options = options or {}
-  options.handle = options.handle or function(request, exchange)
-    c.requests[request.path], c.exchanges[request.path] = request, exchange
-  end
-  function options.error_body(status, text) return status .. " " .. text end
-  c.connection = http.connection(options)
-  return setmetatable(c, Client):send(options.hello or frames.HELLO)
-end
-
-local function many(count, make)
-  local parts <const> = {}
-  for i = 1, count do parts[i] = make(2 * i - 1) end
-  return table.concat(parts)
-end
-
-local function get(id) return head(id, "GET /" .. id) end
-local function put(id, bytes) return head(id, "PUT /" .. id, bytes and { "content-length", bytes }) end
-
-local function replies_with(bytes)
-  return function(_, exchange)
-    local function reply() exchange:reply(200, nil, "", exchange:alive() and ("x"):rep(bytes) or "") end
-    if not exchange:wait_for_space(reply) then reply() end
-  end
-end
 
 describe("a connection in HTTP/2", function()
   it("handles reads and writes at the same time, and responds in any order", function()
@@ -153,9 +97,15 @@ describe("a connection in HTTP/2", function()
   it("stays throttled while the flood goes on at the speed that it is read", function()
     local function useless() return frames.window(0, 1) end
     local c <close> = open():send(many(8200, useless))
-    c:at(900):send(many(600, useless))
+    c:at(900):send(many(1000, useless))
     assert.is_true(c:at(1899).connection:throttled())
     assert.is_false(c:at(1900).connection:throttled())
+  end)
+
+  it("saves up the resets of at most a minute", function()
+    local c <close> = open():send(get(1)):at(3600000):send(frames.reset(1))
+    assert.is_false(c:send(frames.reset(1):rep(60 * 1024)).connection:throttled())
+    assert.is_true(c:send(frames.reset(1)).connection:throttled())
   end)
 
   it("resets only the stream whose response fails", function()
@@ -176,13 +126,23 @@ describe("a connection in HTTP/2", function()
     local c <close> = open():at(1000)
     assert.equal("12345678", c:send(frames.frame(frames.PING, 0, 0, "12345678")).pong)
     assert.is_nil(c:at(IDLE_TIMEOUT_MS).goaway)
-    assert.equal("last 0, error 0", c:at(IDLE_TIMEOUT_MS + 1000).goaway)
+    assert.equal(h2.FIRST_GOAWAY, c:at(IDLE_TIMEOUT_MS + 1000).goaway)
+    assert.equal(h2.FIRST_GOAWAY, c:at(IDLE_TIMEOUT_MS + 1499).goaway)
+    assert.equal("last 0, error 0", c:at(IDLE_TIMEOUT_MS + 1500).goaway)
     assert.is_true(c.connection:finished())
   end)
 
-  it("finishes the streams before its GOAWAY, and handles no later one, which the client would repeat", function()
+  it("does not say CANCEL, after which clients repeat a call, when the input ends", function()
     local c <close> = open():send(put(1))
+    c.connection:finish()
+    assert.same({ INTERNAL_ERROR }, c:read().resets)
+  end)
+
+  it("finishes the streams that cross its first GOAWAY, and handles none after the last one", function()
+    local c <close> = open()
     c.connection:drain()
+    assert.same({ h2.FIRST_GOAWAY, frames.PING }, { c:read().goaway, c.last_kind })
+    c.connection:feed(put(1) .. frames.frame(frames.PING, 1, 0, c.ping))
     assert.equal("last 1, error 0", c:send(get(3) .. data(1, "a", true)).goaway)
     assert.is_nil(c.requests["/3"])
     assert.is_false(c.connection:finished())

@@ -11,6 +11,7 @@
 /* A client that begins with these bytes speaks HTTP/2 (RFC 9113, section 3.4). */
 static const char preface[] = "PRI * HTTP/2.0";
 enum { PREFACE_BYTES = sizeof preface - 1 };
+enum { ARREARS_MS = 500 }; /* a slow sender must make up for this much before it has the minimum speed again */
 
 /* ---- memory ---- */
 
@@ -75,16 +76,19 @@ struct bytes connection_common_headers(const struct http_connection *connection)
 /* Returns the deadline for the rest of a request. The client gets the request timeout, plus 1 ms for every
  * HTTP_BYTES_PER_MS_MIN bytes of the body that have arrived. The extra time ends early if the client is silent for too
  * long. The limit for this silence is normally the idle timeout. While other connections wait for memory, the limit is
- * the request timeout. */
+ * the request timeout.
+ *
+ * A request can also be late because it waits behind other streams, or because the node has paused. So it gets up to
+ * one more idle timeout while the connection receives at the minimum speed. */
 uint64_t connection_request_deadline_ms(const struct http_connection *connection, uint64_t since_ms,
                                         size_t body_bytes) {
   const struct http_limits *limits = connection->request_limits;
   uint64_t body_ms = body_bytes / HTTP_BYTES_PER_MS_MIN;
   uint64_t due_ms = since_ms + limits->request_timeout_ms;
-  bool is_short = connection->memory != NULL && http_memory_is_short(connection->memory);
+  bool is_short = connection_is_memory_short(connection);
   uint64_t silent_ms = connection->received_ms + (is_short ? limits->request_timeout_ms : limits->idle_timeout_ms);
-  if (silent_ms < due_ms) return due_ms;
-  return due_ms + body_ms < silent_ms ? due_ms + body_ms : silent_ms;
+  due_ms = later(due_ms, earlier(due_ms + body_ms, silent_ms));
+  return later(due_ms, earlier(due_ms + limits->idle_timeout_ms, connection->receiving_until_ms));
 }
 
 void connection_explain_timeout(const struct http_connection *connection, char out[REFUSAL_TEXT_MAX]) {
@@ -157,6 +161,9 @@ static void choose_framing(struct http_connection *connection, struct bytes in) 
 void http_connection_feed(struct http_connection *connection, struct bytes in, uint64_t now_ms) {
   enter(connection, now_ms);
   connection->received_ms = now_ms;
+  connection->receiving_until_ms = earlier(later(connection->receiving_until_ms, now_ms - earlier(now_ms, ARREARS_MS)) +
+                                               in.len / HTTP_BYTES_PER_MS_MIN,
+                                           now_ms + connection->request_limits->request_timeout_ms);
   if (connection->preface_bytes < PREFACE_BYTES) choose_framing(connection, in);
   connection->framing->feed(connection, in);
   leave(connection);

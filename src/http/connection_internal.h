@@ -123,11 +123,24 @@ struct http_connection {
 
   uint64_t throttled_until_ms; /* loop time; for a flood of frames */
   uint64_t received_ms;
-  uint64_t entered_ms; /* the time of the last call from the owner */
+  uint64_t receiving_until_ms; /* the latest bytes keep up the minimum speed until this time */
+  uint64_t entered_ms;         /* the time of the last call from the owner */
 
   void (*ready)(void *context);
   void *ready_context;
 };
+
+static inline uint64_t earlier(uint64_t a_ms, uint64_t b_ms) {
+  return a_ms < b_ms ? a_ms : b_ms;
+}
+
+static inline uint64_t later(uint64_t a_ms, uint64_t b_ms) {
+  return a_ms > b_ms ? a_ms : b_ms;
+}
+
+static inline bool connection_is_memory_short(const struct http_connection *connection) {
+  return connection->memory != NULL && http_memory_is_short(connection->memory);
+}
 
 static inline size_t unsent_bytes(const struct http_connection *connection) {
   return connection->output.len - connection->output_sent;

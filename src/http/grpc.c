@@ -61,7 +61,7 @@ enum grpc_code grpc_code_of_status(int status) {
   if (status == 404 || status == 405) return GRPC_UNIMPLEMENTED;
   if (status == 401) return GRPC_UNAUTHENTICATED;
   if (status == 403) return GRPC_PERMISSION_DENIED;
-  if (status == 429 || status == 431) return GRPC_RESOURCE_EXHAUSTED;
-  if (status == 503 || status == 504) return GRPC_UNAVAILABLE;
+  if (status == 431) return GRPC_RESOURCE_EXHAUSTED;
+  if (status == 408 || status == 429 || (status >= 502 && status <= 504)) return GRPC_UNAVAILABLE;
   return status < 500 ? GRPC_INVALID_ARGUMENT : GRPC_INTERNAL;
 }

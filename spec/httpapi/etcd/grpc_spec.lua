@@ -207,18 +207,21 @@ describe("gRPC at a follower", function()
     assert.same({ "open", "open" }, { strict:send { { "a" } }:status(), patient:send { { "a" } }:status() })
     sim_worlds.isolate(c.world, c.follower)
     local range <const> = client:call("KV/Range", { "a" }, "grpc-timeout", "200m")
-    assert.same({ "open", "4 context deadline exceeded" }, { range:status(190), range:status(80) })
+    assert.same({ "open", "14 etcdserver: request timed out" }, { range:status(190), range:status(80) })
     assert.same({ "14 etcdserver: no leader", "open" }, { strict:status(10000), patient:status() })
     assert.equal("14 etcdserver: no leader", client:call("KV/Put", { "a" }, "hasleader", "true"):status(20))
   end)
 
-  it("ends its streams and says GOAWAY when the node stops", function()
+  it("ends its streams when the node stops, and answers a call that crosses the GOAWAY", function()
     local watch <const>, keep <const> = client:open(WATCH):send { { "a" } }, client:open(KEEP_ALIVE):send { 1 }
     client:run()
     c.world:stop(c.follower)
-    assert.equal("14 etcdserver: server stopped", watch:status(500))
+    assert.equal("14 etcdserver: server stopped", watch:status())
     assert.matches("^14 ", keep:status(0))
-    assert.same({ (">I4I4"):pack(keep.id, 0), "down" }, { client.goaway, c.world:state(c.follower) })
+    c:put("a", "new")
+    local crossing <const> = client:call("KV/Range", { "a" })
+    assert.equal("new", field(crossing:read(600)[1], 2, 5))
+    assert.same({ (">I4I4"):pack(crossing.id, 0), "down" }, { client.goaway, c.world:state(c.follower) })
   end)
 
   it("shares its connection with the native API", function()
@@ -267,6 +270,18 @@ describe("gRPC", function()
     end
     assert.matches("^14 .*first message", silent:status(60000))
     assert.same({ "open", "open" }, { quiet:status(), watch:status() })
+  end)
+
+  it("does not take the renewals of many leases, each in frames of its own, for a flood", function()
+    local c <close> = etcd.cluster()
+    local client <const> = connect(c)
+    local stream <const>, bytes <const> = client:open(KEEP_ALIVE), message { 1 }
+    local round <const> = (frames.data(stream.id, bytes:sub(1, 5)) .. frames.data(stream.id, bytes:sub(6))):rep(1000)
+    for _ = 1, 20 do
+      client.socket:write(round .. frames.window(stream.id, 1 << 20))
+      assert.equal(1000, #stream:read(100))
+    end
+    assert.is_nil(client.goaway)
   end)
 
   it("renews the window of a stream that has sent more than it before it knew the settings", function()

@@ -8,7 +8,7 @@
  * of that has gone. While all streams together keep too much, no large response or piece is made. So a client that never
  * reads costs bounded memory.
  *
- * session.c has the connection, requests.c and responses.c the two directions of a stream. */
+ * session.c has the connection, requests.c and responses.c the two directions of a stream, deadlines.c its time limits. */
 #ifndef KV_HTTP_H2_INTERNAL_H
 #define KV_HTTP_H2_INTERNAL_H
 
@@ -17,6 +17,7 @@
 #include "http/blocks.h"
 #include "http/connection_internal.h"
 #include "http/grpc.h"
+#include "http/h2/flood.h"
 #include "http/h2/head.h"
 
 enum {
@@ -27,9 +28,10 @@ enum {
 };
 
 struct h2_stream {
-  struct list link;       /* in h2.streams; must be the first member */
-  struct list ready_link; /* in h2.ready or h2.blocked */
-  struct list claim_link; /* in h2.claimants */
+  struct list link;         /* in h2.streams; must be the first member */
+  struct list ready_link;   /* in h2.ready */
+  struct list blocked_link; /* in h2.blocked */
+  struct list claim_link;   /* in h2.claimants */
   struct http_connection *connection;
   int32_t id;
   bool is_closed;        /* nghttp2 no longer knows the stream */
@@ -76,18 +78,18 @@ struct h2 {
   struct h2_stream *in_head; /* the stream whose head is arriving; NULL: none */
   size_t bytes;              /* the memory of all streams, without granted bodies */
   size_t granted_bytes;
-  size_t unsent_bytes; /* of all streams */
-  size_t made_bytes;   /* of responses, since the frames were last written */
-  uint64_t due_ms;     /* no stream has an earlier deadline */
-  uint64_t active_ms;  /* when a stream last ended */
-  uint64_t granted_ms; /* when a body last had granted memory */
-  uint64_t paced_ms;   /* as in a stream, for all streams together */
-  bool has_said_goaway;
-  bool needs_writing; /* nghttp2 may have frames */
+  size_t unsent_bytes;         /* of all streams */
+  size_t made_bytes;           /* of responses, since the frames were last written */
+  uint64_t due_ms;             /* no stream has an earlier deadline */
+  uint64_t active_ms;          /* when a stream last ended */
+  uint64_t granted_ms;         /* when a body last had granted memory */
+  uint64_t moved_ms, paced_ms; /* as in a stream, for all streams together */
+  bool needs_writing;          /* nghttp2 may have frames */
+  struct flood flood;
 
-  uint64_t period_ms;  /* the beginning of the second in which the next two numbers were counted */
-  int64_t idle_frames; /* received frames that have led to nothing */
-  uint32_t resets;
+  enum { GOAWAY_NONE, GOAWAY_FIRST_QUEUED, GOAWAY_FIRST_SENT, GOAWAY_PINGED, GOAWAY_CONFIRMED, GOAWAY_LAST } goaway;
+  bool is_draining;        /* the connection closes, but still takes the requests that are on their way */
+  uint64_t last_goaway_ms; /* when it stops waiting for them; UINT64_MAX: it does not wait */
 };
 
 static inline size_t h2_unsent(const struct h2_stream *stream) {
@@ -97,8 +99,18 @@ static inline size_t h2_unsent(const struct h2_stream *stream) {
 /* ---- session.c ---- */
 
 void h2_make_ready(struct h2_stream *stream);
+/* Returns the response of a stream if it is paused; otherwise NULL. */
+struct piecewise *h2_paused(const struct h2_stream *stream);
+/* Like h2_make_ready, but also continues a paused response. */
+void h2_wake(struct h2_stream *stream);
 /* Counts the memory of a stream, and notes its deadline. Call this after it has changed. */
 void h2_update(struct h2_stream *stream);
+
+/* ---- deadlines.c ---- */
+
+/* Lowers h2.due_ms to the next deadline of the stream. */
+void h2_note_deadlines(struct h2_stream *stream);
+void h2_tick_streams(struct http_connection *connection);
 /* Postpones the deadlines for reading, because the client's window has taken these bytes. */
 void h2_note_reading(struct h2_stream *stream, size_t bytes);
 
@@ -127,7 +139,8 @@ void h2_make_response(struct h2_stream *stream);
 void h2_send_continue(struct h2_stream *stream);
 /* Ends the response to a gRPC request after the messages that it has. */
 void h2_end_call(struct h2_stream *stream, enum grpc_code code, const char *text);
-/* Resets the stream, unless it is closed, and abandons its exchanges. Must not run in a call of the handler. */
+/* Resets the stream, unless it is closed, and abandons its exchanges. Must not run in a call of the handler.
+ * Never pass CANCEL or REFUSED_STREAM: clients repeat the request after them. */
 void h2_reset(struct h2_stream *stream, uint32_t error);
 
 #endif

@@ -155,11 +155,17 @@ static void consume(struct h2_stream *stream, struct bytes rest) {
   h2_make_ready(stream);
 }
 
+static bool take_message(const struct h2_stream *stream, struct bytes *rest, struct bytes *message) {
+  if (!grpc_take_message(rest, message)) return false;
+  flood_count(&stream->connection->h2->flood, FLOOD_MESSAGE, 1);
+  return true;
+}
+
 bool http_exchange_receive(struct http_exchange *exchange, struct buffer *out) {
   struct h2_stream *stream = exchange->h2;
   if (stream == NULL || stream->request != REQUEST_MESSAGES) return false;
   struct bytes rest = buffer_view(&stream->body);
-  for (struct bytes message; grpc_take_message(&rest, &message);)
+  for (struct bytes message; take_message(stream, &rest, &message);)
     buffer_append_bytes(out, message);
   consume(stream, rest);
   return !stream->has_ended || stream->body.len > 0;
@@ -172,7 +178,7 @@ static bool can_take_message(const struct h2_stream *stream) {
 
 static void take_each(struct h2_stream *stream) {
   struct bytes rest = buffer_view(&stream->body), message;
-  for (int i = 0; i < HTTP_PIPELINE_MAX && can_take_message(stream) && grpc_take_message(&rest, &message); i++) {
+  for (int i = 0; i < HTTP_PIPELINE_MAX && can_take_message(stream) && take_message(stream, &rest, &message); i++) {
     struct http_exchange *exchange = add_exchange(stream);
     buffer_append_bytes(&exchange->message, message);
     call_handler(exchange);

@@ -242,12 +242,12 @@ bool h2_wait_for_space(struct http_exchange *exchange) {
   return true;
 }
 
-/* If the connection has no space for a response, makes the stream wait for it, and returns false. */
+/* If the connection has no space for a response, makes the stream wait for it, and returns false. A stream that
+ * waits already keeps its place. */
 static bool find_space(struct h2_stream *stream) {
   struct http_connection *connection = stream->connection;
   if (h2_has_space(connection) && connection_claim_response(connection)) return true;
-  list_remove(&stream->ready_link);
-  list_push_back(&connection->h2->blocked, &stream->ready_link);
+  if (list_empty(&stream->blocked_link)) list_push_back(&connection->h2->blocked, &stream->blocked_link);
   return false;
 }
 
@@ -259,7 +259,10 @@ static void make_piece(struct h2_stream *stream, struct http_exchange *exchange)
   struct bytes piece = buffer_view(&pieces->piece), extra = buffer_view(&pieces->extra);
   bool is_last = next == HTTP_NEXT_LAST;
   if (next == HTTP_NEXT_FAILED) {
-    h2_reset(stream, NGHTTP2_INTERNAL_ERROR);
+    if (stream->head.is_grpc && !pieces->begun)
+      h2_refuse(stream, 504, "the node has given up the response; a write may have taken effect");
+    else /* no status can follow a part of a message */
+      h2_reset(stream, NGHTTP2_INTERNAL_ERROR);
     return;
   }
   if (!pieces->begun && (is_last || piece.len > 0)) exchange_report_response(exchange, pieces->status);

@@ -13,28 +13,8 @@ enum {
   SERVED_PER_CLOCK = 8,
   SERVING_US = 1000,
   LINGER_MS = 2000, /* for how long the rest of an answered request is dropped */
-
-  /* A connection that exceeds one of two numbers within a period is throttled for another period. */
-  PERIOD_MS = 1000,
-  RESETS_MAX = H2_STREAMS_MAX,
-  IDLE_FRAMES_MAX = 4 * H2_STREAMS_MAX,
-  THROTTLED_WEIGHT = 16,       /* a flood that is read slowly must still reach these limits */
-  HEAD_BYTES_PER_FRAME = 1024, /* this much of a decompressed head counts as a further frame */
-  FRAMES_PER_SENT = 4,         /* each frame of a response excuses this many received ones */
-  DATA_BYTES_PER_FRAME = 256   /* so do this many bytes of a request for one */
+  FAREWELL_MS = 500 /* the longest time between the two GOAWAYs */
 };
-
-static uint64_t earlier(uint64_t a_ms, uint64_t b_ms) {
-  return a_ms < b_ms ? a_ms : b_ms;
-}
-
-static uint64_t later(uint64_t a_ms, uint64_t b_ms) {
-  return a_ms > b_ms ? a_ms : b_ms;
-}
-
-static bool is_memory_short(const struct http_connection *connection) {
-  return connection->memory != NULL && http_memory_is_short(connection->memory);
-}
 
 /* ---- streams ---- */
 
@@ -44,15 +24,14 @@ void h2_make_ready(struct h2_stream *stream) {
   wake_owner(stream->connection);
 }
 
-/* Returns the response of a stream if it is paused; otherwise NULL. */
-static struct piecewise *paused_of(const struct h2_stream *stream) {
+struct piecewise *h2_paused(const struct h2_stream *stream) {
   if (list_empty(&stream->exchanges)) return NULL;
   struct piecewise *pieces = ((struct http_exchange *)stream->exchanges.next)->pieces;
   return pieces != NULL && pieces->is_paused ? pieces : NULL;
 }
 
-static void wake_stream(struct h2_stream *stream) {
-  struct piecewise *paused = paused_of(stream);
+void h2_wake(struct h2_stream *stream) {
+  struct piecewise *paused = h2_paused(stream);
   if (paused != NULL) paused->is_paused = false;
   h2_make_ready(stream);
 }
@@ -60,7 +39,7 @@ static void wake_stream(struct h2_stream *stream) {
 static void wake_streams(struct http_connection *connection) {
   struct list *streams = &connection->h2->streams;
   for (struct list *link = streams->next; link != streams; link = link->next)
-    wake_stream((struct h2_stream *)link);
+    h2_wake((struct h2_stream *)link);
 }
 
 static void free_stream(struct h2 *h2, struct h2_stream *stream) {
@@ -70,121 +49,64 @@ static void free_stream(struct h2 *h2, struct h2_stream *stream) {
   h2->active_ms = stream->connection->entered_ms;
   list_remove(&stream->link);
   list_remove(&stream->ready_link);
+  list_remove(&stream->blocked_link);
   h2_head_deinit(&stream->head);
   buffer_deinit(&stream->trailers);
   http_block_give(stream);
 }
 
-/* ---- deadlines; UINT64_MAX: none ---- */
-
-/* A body that waits for memory holds its first window, and many of them could fill the memory that they wait for. So a
- * connection that gets no memory soon gives up all bodies but its first one. */
-static uint64_t claim_deadline_ms(const struct h2_stream *stream) {
-  const struct http_connection *connection = stream->connection;
-  const struct h2 *h2 = connection->h2;
-  uint64_t since_ms = later(stream->body_since_ms, h2->granted_bytes > 0 ? connection->entered_ms : h2->granted_ms);
-  bool is_first = h2->claimants.next == &stream->claim_link;
-  return earlier(stream->body_since_ms + connection->limits->idle_timeout_ms,
-                 is_first ? UINT64_MAX : since_ms + connection->limits->request_timeout_ms);
-}
-
-static uint64_t request_deadline_ms(const struct h2_stream *stream) {
-  if (stream->request == REQUEST_TAKEN || stream->has_ended || stream->body_since_ms == UINT64_MAX) return UINT64_MAX;
-  if (!list_empty(&stream->claim_link)) return claim_deadline_ms(stream);
-  return connection_request_deadline_ms(stream->connection, stream->body_since_ms, stream->body.len);
-}
-
-/* Before the first message of HTTP_INPUT_EACH, the token is not checked, and no quota counts the stream. */
-static uint64_t first_message_deadline_ms(const struct h2_stream *stream, bool is_urgent) {
-  const struct http_limits *limits = stream->connection->limits;
-  if (stream->request != REQUEST_MESSAGES || stream->was_handled) return UINT64_MAX;
-  return stream->begun_ms + earlier(limits->idle_timeout_ms, is_urgent ? limits->request_timeout_ms : UINT64_MAX);
-}
-
-/* The client must read some of the response. While others wait for the memory, it must keep a minimum speed. */
-static uint64_t reading_deadline_ms(const struct h2_stream *stream, bool is_urgent) {
-  const struct http_limits *limits = stream->connection->limits;
-  if ((h2_unsent(stream) == 0 && stream->response != RESPONSE_COMPLETE) || stream->moved_ms == UINT64_MAX)
-    return UINT64_MAX;
-  return earlier(stream->moved_ms + limits->idle_timeout_ms,
-                 is_urgent ? stream->paced_ms + limits->request_timeout_ms : UINT64_MAX);
-}
-
-static void start_reading_clocks(struct h2_stream *stream) {
-  const struct http_connection *connection = stream->connection;
-  if (stream->moved_ms == UINT64_MAX) stream->moved_ms = stream->paced_ms = connection->entered_ms;
-  if (connection->h2->paced_ms == UINT64_MAX) connection->h2->paced_ms = connection->entered_ms;
-}
-
-void h2_note_reading(struct h2_stream *stream, size_t bytes) {
-  struct h2 *h2 = stream->connection->h2;
-  uint64_t now_ms = stream->connection->entered_ms, earned_ms = bytes / HTTP_BYTES_PER_MS_MIN;
-  start_reading_clocks(stream);
-  stream->moved_ms = now_ms;
-  stream->paced_ms = earlier(stream->paced_ms + earned_ms, now_ms);
-  h2->paced_ms = earlier(h2->paced_ms + earned_ms, now_ms);
-}
-
-static uint64_t call_deadline_ms(const struct h2_stream *stream) {
-  bool has_one = stream->head.is_grpc && stream->head.timeout_ms != UINT64_MAX && stream->response < RESPONSE_COMPLETE;
-  return has_one ? stream->begun_ms + stream->head.timeout_ms : UINT64_MAX;
-}
-
 void h2_update(struct h2_stream *stream) {
-  const struct http_connection *connection = stream->connection;
-  struct h2 *h2 = connection->h2;
-  const struct piecewise *paused = paused_of(stream);
+  struct h2 *h2 = stream->connection->h2;
   size_t bytes = sizeof *stream + LIBRARY_STREAM_BYTES + stream->head.text.capacity + stream->head.headers.capacity +
                  stream->unsent.capacity + (stream->granted_bytes == 0 ? stream->body.capacity : 0);
   for (struct list *link = stream->exchanges.next; link != &stream->exchanges; link = link->next)
     bytes += ((struct http_exchange *)link)->message.capacity;
   h2->bytes += bytes - stream->counted_bytes;
   stream->counted_bytes = bytes;
-  start_reading_clocks(stream);
-  uint64_t urgent_ms = earlier(reading_deadline_ms(stream, true), first_message_deadline_ms(stream, true));
-  if (urgent_ms <= connection->entered_ms) urgent_ms = connection->entered_ms + PERIOD_MS; /* it can become urgent */
-  h2->due_ms = earlier(earlier(h2->due_ms, urgent_ms), earlier(request_deadline_ms(stream), call_deadline_ms(stream)));
-  if (stream->reset_at_ms != 0) h2->due_ms = earlier(h2->due_ms, stream->reset_at_ms);
-  if (paused != NULL) h2->due_ms = earlier(h2->due_ms, paused->wake_at_ms);
+  h2_note_deadlines(stream);
 }
 
-/* A stream whose window is open only waits for the socket, which the owner watches. */
-static bool is_stalled(const struct h2_stream *stream, bool is_urgent) {
-  const struct http_connection *connection = stream->connection;
-  nghttp2_session *session = connection->h2->session;
-  if (reading_deadline_ms(stream, is_urgent) > connection->entered_ms) return false;
-  if (nghttp2_session_get_stream_remote_window_size(session, stream->id) <= 0) return true;
-  if (nghttp2_session_get_remote_window_size(session) > 0) return false;
-  uint64_t behind_ms = connection->entered_ms - earlier(connection->h2->paced_ms, connection->entered_ms);
-  return reading_deadline_ms(stream, false) <= connection->entered_ms ||
-         (is_memory_short(connection) && behind_ms >= connection->limits->request_timeout_ms);
+/* ---- the end of a connection (RFC 9113, section 6.8) ----
+ *
+ * The first GOAWAY refuses nothing, but makes the client send new requests on another connection. When the client has
+ * answered a ping behind it, no request is on its way any more, and the last GOAWAY follows. */
+
+static void say_first_goaway(struct h2 *h2) {
+  if (h2->goaway != GOAWAY_NONE) return;
+  h2->goaway = GOAWAY_FIRST_QUEUED;
+  h2->needs_writing = true;
+  nghttp2_submit_shutdown_notice(h2->session);
 }
 
-static void tick_stream(struct h2_stream *stream, bool is_urgent) {
-  struct http_connection *connection = stream->connection;
-  const struct piecewise *paused = paused_of(stream);
-  uint64_t now_ms = connection->entered_ms;
-  char text[REFUSAL_TEXT_MAX];
-  if (is_stalled(stream, is_urgent)) {
-    h2_reset(stream, NGHTTP2_INTERNAL_ERROR);
-  } else if (stream->reset_at_ms != 0 && stream->reset_at_ms <= now_ms) {
-    stream->reset_at_ms = 0;
-    h2_reset(stream, NGHTTP2_NO_ERROR);
-  } else if (call_deadline_ms(stream) <= now_ms) {
-    h2_end_call(stream, GRPC_DEADLINE_EXCEEDED, "context deadline exceeded");
-  } else if (request_deadline_ms(stream) <= now_ms && stream->request == REQUEST_IN_HEAD) {
-    connection->failed = true; /* no other frame can come before the rest of a head */
-  } else if (first_message_deadline_ms(stream, is_urgent) <= now_ms) {
-    h2_end_call(stream, GRPC_UNAVAILABLE, "the stream has not sent its first message in time; open another one");
-  } else if (request_deadline_ms(stream) <= now_ms && !list_empty(&stream->claim_link)) {
-    h2_refuse(stream, 503, "the node has no memory for the body, see --connections-bytes; nothing was done, try again");
-  } else if (request_deadline_ms(stream) <= now_ms) {
-    connection_explain_timeout(connection, text);
-    h2_refuse(stream, 408, text);
-  } else if (paused != NULL && paused->wake_at_ms <= now_ms) {
-    wake_stream(stream);
+static void say_last_goaway(struct http_connection *connection) {
+  struct h2 *h2 = connection->h2;
+  if (connection->failed || h2->goaway == GOAWAY_LAST) return;
+  h2->goaway = GOAWAY_LAST;
+  h2->last_goaway_ms = UINT64_MAX;
+  h2->needs_writing = true;
+  nghttp2_submit_goaway(h2->session, NGHTTP2_FLAG_NONE, nghttp2_session_get_last_proc_stream_id(h2->session),
+                        NGHTTP2_NO_ERROR, NULL, 0);
+  wake_streams(connection);
+}
+
+static void drain(struct http_connection *connection) {
+  if (connection->failed) return;
+  connection->h2->is_draining = connection->h2->needs_writing = true;
+  say_first_goaway(connection->h2);
+  wake_streams(connection);
+}
+
+/* A connection that closes because its client is refused, or has ended its input, waits for no further request. */
+static void continue_closing(struct http_connection *connection) {
+  struct h2 *h2 = connection->h2;
+  if (!h2->is_draining || connection->input_ended || h2->goaway == GOAWAY_CONFIRMED) {
+    say_last_goaway(connection);
+  } else if (h2->goaway == GOAWAY_FIRST_SENT) { /* in the queue of nghttp2, the ping would overtake the GOAWAY */
+    h2->goaway = GOAWAY_PINGED;
+    h2->last_goaway_ms = connection->entered_ms + FAREWELL_MS;
+    h2->needs_writing = true;
+    nghttp2_submit_ping(h2->session, NGHTTP2_FLAG_NONE, NULL);
   }
-  h2_update(stream);
 }
 
 static uint64_t idle_deadline_ms(const struct http_connection *connection) {
@@ -196,16 +118,14 @@ static uint64_t idle_deadline_ms(const struct http_connection *connection) {
 }
 
 static uint64_t deadline_ms(const struct http_connection *connection) {
-  return list_empty(&connection->h2->streams) ? idle_deadline_ms(connection) : connection->h2->due_ms;
+  const struct h2 *h2 = connection->h2;
+  return earlier(h2->last_goaway_ms, list_empty(&h2->streams) ? idle_deadline_ms(connection) : h2->due_ms);
 }
 
 static void tick(struct http_connection *connection) {
-  struct h2 *h2 = connection->h2;
-  bool is_urgent = (h2_is_congested(connection) && !list_empty(&h2->blocked)) || is_memory_short(connection);
-  if (idle_deadline_ms(connection) <= connection->entered_ms) connection->closing = true;
-  h2->due_ms = UINT64_MAX;
-  for (struct list *link = h2->streams.next; link != &h2->streams; link = link->next)
-    tick_stream((struct h2_stream *)link, is_urgent);
+  if (connection->h2->last_goaway_ms <= connection->entered_ms) say_last_goaway(connection);
+  if (idle_deadline_ms(connection) <= connection->entered_ms) http_connection_drain(connection);
+  h2_tick_streams(connection);
 }
 
 /* ---- the callbacks of nghttp2 ---- */
@@ -233,7 +153,7 @@ static void *on_realloc(void *block, size_t bytes, void *context) {
 static int on_begin_frame(nghttp2_session *session, const nghttp2_frame_hd *frame, void *context) {
   struct h2 *h2 = ((struct http_connection *)context)->h2;
   (void)session, (void)frame;
-  h2->idle_frames++;
+  flood_count(&h2->flood, FLOOD_FRAME, 1);
   return 0;
 }
 
@@ -241,8 +161,8 @@ static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame
   struct http_connection *connection = context;
   connection->h2->in_head = NULL;
   if (frame->hd.type != NGHTTP2_HEADERS || frame->headers.cat != NGHTTP2_HCAT_REQUEST)
-    return 0;                                    /* trailers are dropped */
-  if (connection->h2->has_said_goaway) return 0; /* the GOAWAY, which is still queued, lets the client repeat it */
+    return 0;                                          /* trailers are dropped */
+  if (connection->h2->goaway == GOAWAY_LAST) return 0; /* it is still queued, and lets the client repeat this */
   struct h2_stream *stream = http_block_take(sizeof *stream);
   *stream = (struct h2_stream){.connection = connection,
                                .id = frame->hd.stream_id,
@@ -250,9 +170,13 @@ static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame
                                .body_since_ms = connection->entered_ms};
   list_push_back(&connection->h2->streams, &stream->link);
   list_push_back(&connection->h2->ready, &stream->ready_link);
+  list_init(&stream->blocked_link);
   list_init(&stream->claim_link);
   list_init(&stream->exchanges);
   connection->h2->in_head = stream;
+  /* Incremental streams take turns, frame by frame (RFC 9218). Otherwise the oldest one would send all that it has. */
+  nghttp2_extpri priority = {.urgency = NGHTTP2_EXTPRI_DEFAULT_URGENCY, .inc = 1};
+  nghttp2_session_change_extpri_stream_priority(session, stream->id, &priority, 1);
   return nghttp2_session_set_stream_user_data(session, stream->id, stream);
 }
 
@@ -269,7 +193,7 @@ static int on_data(nghttp2_session *session, uint8_t flags, int32_t id, const ui
   struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, id);
   (void)flags;
   if (stream != NULL && stream->request != REQUEST_TAKEN) {
-    ((struct http_connection *)context)->h2->idle_frames -= (int64_t)(len / DATA_BYTES_PER_FRAME);
+    flood_count(&((struct http_connection *)context)->h2->flood, FLOOD_BODY_BYTE, len);
     http_block_reserve(&stream->body, len);
     buffer_append(&stream->body, data, len);
   }
@@ -284,27 +208,31 @@ static void renew_windows(struct h2 *h2) {
 
 /* Whether a cancellation arrives before the response is a matter of timing, and the work was wasted in both cases. But a
  * client may close a finished call with NO_ERROR. */
-static bool is_cancellation(nghttp2_session *session, const nghttp2_rst_stream *reset) {
-  return reset->error_code != NGHTTP2_NO_ERROR ||
-         nghttp2_session_get_stream_user_data(session, reset->hd.stream_id) != NULL;
+static void count_reset(struct h2 *h2, const nghttp2_rst_stream *reset) {
+  if (nghttp2_session_get_stream_user_data(h2->session, reset->hd.stream_id) != NULL)
+    flood_count(&h2->flood, FLOOD_RESET, 1);
+  else if (reset->error_code != NGHTTP2_NO_ERROR)
+    flood_count(&h2->flood, FLOOD_LATE_RESET, 1);
 }
 
 static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *context) {
   struct h2 *h2 = ((struct http_connection *)context)->h2;
   if (frame->hd.type == NGHTTP2_SETTINGS && (frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) renew_windows(h2);
-  if (frame->hd.type == NGHTTP2_RST_STREAM && is_cancellation(session, &frame->rst_stream)) h2->resets++;
+  if (frame->hd.type == NGHTTP2_RST_STREAM) count_reset(h2, &frame->rst_stream);
+  if (frame->hd.type == NGHTTP2_PING && (frame->hd.flags & NGHTTP2_FLAG_ACK) != 0 && h2->goaway == GOAWAY_PINGED)
+    h2->goaway = GOAWAY_CONFIRMED;
   if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
   struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
   if (stream == NULL) return 0;
   if (stream == h2->in_head && stream->request == REQUEST_IN_HEAD) {
     h2_head_finish(&stream->head);
     stream->request = REQUEST_NEW;
-    h2->idle_frames += (int64_t)(stream->head.text.len / HEAD_BYTES_PER_FRAME);
+    flood_count(&h2->flood, FLOOD_HEAD_KIB, stream->head.text.len >> 10);
     h2_update(stream); /* a few bytes can stand for a large head */
   }
   h2->in_head = NULL;
   if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0) stream->has_ended = true;
-  wake_stream(stream);
+  h2_wake(stream);
   return 0;
 }
 
@@ -322,11 +250,14 @@ static void end_early(nghttp2_session *session, struct h2_stream *stream) {
 
 static int on_frame_sent(nghttp2_session *session, const nghttp2_frame *frame, void *context) {
   struct h2 *h2 = ((struct http_connection *)context)->h2;
-  if (frame->hd.type == NGHTTP2_RST_STREAM && frame->rst_stream.error_code != NGHTTP2_NO_ERROR) h2->resets++;
+  if (frame->hd.type == NGHTTP2_RST_STREAM && frame->rst_stream.error_code != NGHTTP2_NO_ERROR)
+    flood_count(&h2->flood, FLOOD_RESET, 1);
+  if (frame->hd.type == NGHTTP2_GOAWAY && h2->goaway == GOAWAY_FIRST_QUEUED) h2->goaway = GOAWAY_FIRST_SENT;
   if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
-  h2->idle_frames -= FRAMES_PER_SENT;
-  if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0 &&
-      nghttp2_session_get_stream_remote_close(session, frame->hd.stream_id) == 0)
+  flood_count(&h2->flood, FLOOD_SENT_FRAME, 1);
+  if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) == 0) return 0;
+  flood_count(&h2->flood, FLOOD_RESPONSE, 1);
+  if (nghttp2_session_get_stream_remote_close(session, frame->hd.stream_id) == 0)
     end_early(session, nghttp2_session_get_stream_user_data(session, frame->hd.stream_id));
   return 0;
 }
@@ -367,8 +298,9 @@ static void open_framing(struct http_connection *connection) {
   list_init(&h2->ready);
   list_init(&h2->blocked);
   list_init(&h2->claimants);
-  h2->due_ms = UINT64_MAX;
-  h2->active_ms = h2->period_ms = connection->entered_ms;
+  h2->due_ms = h2->last_goaway_ms = UINT64_MAX;
+  h2->active_ms = connection->entered_ms;
+  flood_init(&h2->flood, connection->entered_ms);
   connection->body_claim.granted = h2_on_body_granted;
   CHECK(nghttp2_session_callbacks_new(&callbacks) == 0 && nghttp2_option_new(&options) == 0);
   nghttp2_session_callbacks_set_on_begin_frame_callback(callbacks, on_begin_frame);
@@ -382,7 +314,7 @@ static void open_framing(struct http_connection *connection) {
   nghttp2_option_set_no_http_messaging(options, 1); /* see head.h */
   nghttp2_option_set_no_closed_streams(options, 1);
   nghttp2_option_set_no_auto_window_update(options, 1);
-  nghttp2_option_set_stream_reset_rate_limit(options, UINT64_MAX, 0); /* it uses the real clock; see RESETS_MAX */
+  nghttp2_option_set_stream_reset_rate_limit(options, UINT64_MAX, 0); /* it uses the real clock; see flood.h */
   CHECK(nghttp2_session_server_new3(&h2->session, callbacks, connection, options, &allocator) == 0);
   nghttp2_session_callbacks_del(callbacks);
   nghttp2_option_del(options);
@@ -425,25 +357,20 @@ static void serve_streams(struct http_connection *connection) {
       if (until_us == 0) until_us = now_us + SERVING_US;
       if (now_us >= until_us) break;
     }
-    serve_stream(connection->h2, CONTAINER_OF(list_pop_front(from), struct h2_stream, ready_link));
+    struct list *link = list_pop_front(from);
+    serve_stream(connection->h2, from == &connection->h2->ready ? CONTAINER_OF(link, struct h2_stream, ready_link)
+                                                                : CONTAINER_OF(link, struct h2_stream, blocked_link));
   }
 }
 
 static void feed(struct http_connection *connection, struct bytes in) {
   struct h2 *h2 = connection->h2;
-  uint64_t now_ms = connection->entered_ms;
-  if (now_ms >= h2->period_ms + PERIOD_MS && now_ms >= connection->throttled_until_ms) {
-    h2->period_ms = now_ms;
-    h2->idle_frames = h2->resets = 0;
-  }
   if (!connection->failed && nghttp2_session_mem_recv(h2->session, in.data, in.len) < 0) connection->failed = true;
   if (connection->failed) return;
   if (h2->in_head != NULL) h2_update(h2->in_head);
-  int weight = now_ms < connection->throttled_until_ms ? THROTTLED_WEIGHT : 1;
-  if ((int64_t)h2->resets * weight > RESETS_MAX || h2->idle_frames * weight > IDLE_FRAMES_MAX) {
-    connection->throttled_until_ms = now_ms + PERIOD_MS;
-    h2->idle_frames = h2->resets = 0;
-  }
+  /* An honest client can send faster than a throttled connection is read. A new connection frees it of its backlog. */
+  if (flood_judge(&h2->flood, connection->entered_ms)) say_first_goaway(h2);
+  connection->throttled_until_ms = h2->flood.until_ms;
   if (nghttp2_session_want_write(h2->session) != 0) h2->needs_writing = true;
   serve_streams(connection);
 }
@@ -466,21 +393,11 @@ static void resume(struct http_connection *connection) {
   connection->response_granted = false;
 }
 
-/* The client repeats the requests that it sends from now on at another node. */
-static void drain(struct http_connection *connection) {
-  struct h2 *h2 = connection->h2;
-  if (connection->failed) return;
-  h2->has_said_goaway = h2->needs_writing = true;
-  nghttp2_submit_goaway(h2->session, NGHTTP2_FLAG_NONE, nghttp2_session_get_last_proc_stream_id(h2->session),
-                        NGHTTP2_NO_ERROR, NULL, 0);
-  wake_streams(connection);
-}
-
 static void end(struct http_connection *connection) {
   struct list *streams = &connection->h2->streams;
   connection->closing = true;
   for (struct list *link = streams->next; link != streams; link = link->next)
-    if (!((struct h2_stream *)link)->has_ended) h2_reset((struct h2_stream *)link, NGHTTP2_CANCEL);
+    if (!((struct h2_stream *)link)->has_ended) h2_reset((struct h2_stream *)link, NGHTTP2_INTERNAL_ERROR);
   wake_streams(connection);
 }
 
@@ -492,8 +409,8 @@ static void settle(struct http_connection *connection) {
   h2_claim_bodies(connection);
   if (is_done(connection))
     connection->closing = true; /* after a GOAWAY of either side */
-  else if (connection->closing && !connection->h2->has_said_goaway)
-    drain(connection);
+  else if (connection->closing)
+    continue_closing(connection);
 }
 
 static bool wants_input(const struct http_connection *connection) {
@@ -516,7 +433,7 @@ static bool is_idle(const struct http_connection *connection) {
 static size_t read_bytes(const struct http_connection *connection) {
   if (http_connection_is_throttled(connection, connection->entered_ms)) return THROTTLED_READ_BYTES;
   if (connection->h2->granted_bytes > 0) return HTTP_STEP_BYTES;
-  return is_memory_short(connection) ? SHORT_READ_BYTES : READ_BYTES;
+  return connection_is_memory_short(connection) ? SHORT_READ_BYTES : READ_BYTES;
 }
 
 static size_t memory(const struct http_connection *connection) {

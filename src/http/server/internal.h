@@ -47,6 +47,7 @@ struct http_server {
   struct io_timer *drain_timer;   /* owned; timer that closes the remaining connections when a drain times out */
   int drain_turns;                /* turns left until a drain closes the idle connections; 0: no countdown */
   bool is_closing;                /* the countdown has ended; each connection is drained after one more read */
+  bool closes_members;            /* no client is left, so the connections of members are drained, too */
   void (*drained)(void *context); /* callback for the end of the drain; NULL before a drain and after the callback */
   void *drained_context;
 };

@@ -201,7 +201,8 @@ static void send_output(struct connection *connection, uint64_t now) {
 /* Serves a connection: one step and one write. The step comes first, because it can produce output. */
 static void serve(struct connection *connection, uint64_t now) {
   struct http_server *server = connection->server;
-  if (server->is_closing && list_empty(&connection->arrived)) http_connection_drain(connection->http);
+  bool closes = http_connection_is_member(connection->http) ? server->closes_members : server->is_closing;
+  if (closes && list_empty(&connection->arrived)) http_connection_drain(connection->http);
   bool may_be_long = http_connection_resume(connection->http, now);
   list_remove(&connection->ready);
   if (http_connection_failed(connection->http)) {
@@ -238,6 +239,16 @@ static void count_drain_turn(struct http_server *server) {
   server->is_closing = true;
   for (struct list *item = server->connections.next; item != &server->connections; item = item->next)
     read_later((struct connection *)item);
+}
+
+/* The connections of members close last, because the requests of clients can wait for the entries that they bring. */
+static void close_members_if_alone(struct http_server *server) {
+  if (!server->is_closing || server->closes_members) return;
+  for (struct list *item = server->connections.next; item != &server->connections; item = item->next)
+    if (!http_connection_is_member(((struct connection *)item)->http)) return;
+  server->closes_members = true;
+  for (struct list *item = server->connections.next; item != &server->connections; item = item->next)
+    http_server_mark_ready((struct connection *)item);
 }
 
 /* Returns the first connection of a ready list; NULL if all connections of the list were served in this turn. A
@@ -293,6 +304,7 @@ static void end_of_turn(struct io_hook *hook) {
   if (server->scan_is_due) http_deadlines_scan(server, now);
   serve_ready(server, now);
   http_admission_free_memory(server);
+  close_members_if_alone(server);
   if (server->limits->memory != NULL && http_memory_is_short(server->limits->memory))
     http_deadlines_scan_by(server, now + SHORT_SCAN_MS);
   for (enum ready list = 0; list < READY_LISTS; list++) {

@@ -88,6 +88,8 @@ enum err_code api_code_of_status(int status) {
     return ERR_TOO_MANY_REQUESTS;
   case 503:
     return ERR_OVERLOADED;
+  case 504:
+    return ERR_TIMEOUT;
   default:
     return status < 500 || status == 501 || status == 505 ? ERR_BAD_REQUEST : ERR_INTERNAL;
   }
