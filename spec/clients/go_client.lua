@@ -1,10 +1,9 @@
 -- Runs `kvserver --test` on scenarios/programs/mutex.go, which is built with Debian's copy of etcd's Go client.
 local directory = require "spec.support.directory"
+local go = require "spec.support.go"
 local process = require "kvserver.process"
-local uv = require "luv"
 
 local TIMEOUT_MS <const> = 900000
-local GOPATH <const> = "/usr/share/gocode"
 local CHECK <const> = '[ "$(curl -s "$KVSERVER_URL/kv/count?raw")" = 2 ]'
 local FORMS <const> = { processes = "./mutex %s a & ./mutex %s b; wait", goroutines = "./mutex %s a b" }
 
@@ -12,16 +11,7 @@ describe("a counter under Go's concurrency.Mutex", function()
   local dir
   lazy_setup(function()
     dir = directory.new()
-    local source = directory.read_file "scenarios/programs/mutex.go"
-    if not uv.fs_stat(GOPATH .. "/src/go.etcd.io/etcd/client/v3") then -- etcd 3.4 of Debian 12
-      source = source:gsub("etcd/client/v3", "etcd/clientv3")
-    end
-    dir:write("mutex.go", source)
-    local built <const> = process.run {
-      args = { "go", "build", "mutex.go" }, cwd = dir.path, timeout_ms = TIMEOUT_MS,
-      env = { CGO_ENABLED = "0", GOPATH = GOPATH, GO111MODULE = "off" },
-    }
-    assert.equal(0, built.code, built.stderr)
+    go.build("scenarios/programs/mutex.go", dir)
   end)
   lazy_teardown(function() dir:remove() end)
 

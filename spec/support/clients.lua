@@ -19,6 +19,9 @@ local M = {}
 --- The time that a spec waits for a program.
 M.TIMEOUT_MS = 180000
 
+--- The path of the real etcd.
+M.ETCD = os.getenv "KVSERVER_SPEC_ETCD" or "/usr/bin/etcd"
+
 local POLL_MS <const> = 200
 local LOG_TAIL_BYTES <const> = 3000
 
@@ -180,7 +183,7 @@ end
 function Site:start_etcd()
   local address <const> = self.host .. ":2379"
   self:spawn {
-    "/usr/bin/etcd", "--unsafe-no-fsync", "--listen-peer-urls", ("http://%s:2380"):format(self.host),
+    M.ETCD, "--unsafe-no-fsync", "--listen-peer-urls", ("http://%s:2380"):format(self.host),
     "--listen-client-urls", "http://" .. address, "--advertise-client-urls", "http://" .. address,
   }
   self:await("etcd", function() return M.ask(address, "GET /health").status == 200 end)
