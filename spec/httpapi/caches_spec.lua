@@ -28,8 +28,9 @@ describe("Date and Cache-Control: no-store", function()
     node:ask("PUT /kv/1?raw", "1", { token })
     for _, route in ipairs(routes.list(node.server)) do
       local line <const> = route:gsub("{.-}", "1") .. (route == "GET /watch" and "?prefix=&wait=0ms" or "")
-      assert_common_headers(node:ask(line, nil, { token }), route)
-      assert_common_headers(node:ask(line), route)
+      local body <const> = (route:find "/Watch$" or route:find "/observe$") and "[]" or nil -- refused, not endless
+      assert_common_headers(node:ask(line, body, { token }), route)
+      assert_common_headers(node:ask(line, body), route)
     end
   end)
 

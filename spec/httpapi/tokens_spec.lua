@@ -106,6 +106,8 @@ local REQUESTS <const> = {
   ["GET /ui/{file}"] = { { "nothing", "GET /ui/" }, { "nothing", "GET /ui/style.css" } },
   ["GET /version"] = { { "nothing", "GET /version" } },
   ["GET /health"] = { { "nothing", "GET /health" } },
+  ["POST /grpc.health.v1.Health/Check"] = { { "nothing", "POST /grpc.health.v1.Health/Check" } },
+  ["POST /grpc.health.v1.Health/Watch"] = { { "nothing", "POST /grpc.health.v1.Health/Watch", "[]" } },
 }
 
 -- The calls of etcd's API, each with a body for each permission. KEY stands for the field with the key app/a.
@@ -125,7 +127,9 @@ for call, bodies in pairs {
   ["lease/timetolive"] = { token = '{"ID":1}' },
   ["lease/leases"] = { token = "{}" },
   ["cluster/member/list"] = { nothing = "{}" },
-  ["maintenance/status"] = { token = "{}" },
+  ["maintenance/status"] = { nothing = "{}" },
+  ["maintenance/transfer-leadership"] = { admin = "{}" },
+  ["auth/status"] = { nothing = "{}" },
   ["maintenance/alarm"] = { token = "{}" },
   ["maintenance/defragment"] = { token = "{}" },
   ["auth/authenticate"] = { nothing = "{}" },

@@ -11,7 +11,7 @@ int luaopen_native_routes(lua_State *L);
 
 static bool is_foreign(const char *path) {
   return strncmp(path, "/v1/", 4) == 0 || strncmp(path, "/v3/", 4) == 0 || strcmp(path, "/version") == 0 ||
-         strcmp(path, "/health") == 0;
+         strcmp(path, "/health") == 0 || strncmp(path, "/grpc.", 6) == 0;
 }
 
 static int list(lua_State *L) {

@@ -36,7 +36,6 @@ describe("etcd's API", function()
       { "auth/enable", {}, "--tokens" }, { "auth/user/add", {}, "kvctl token" }, { "auth/role/add", {}, "kvctl token" },
       { "cluster/member/add", {}, "kvctl member" }, { "cluster/member/remove", {}, "kvctl member" },
       { "maintenance/snapshot", {}, "kvctl backup" }, { "maintenance/hash", {}, "state_digest" },
-      { "maintenance/transfer-leadership", {}, "/cluster/leader" },
       { "maintenance/alarm", { action = "ACTIVATE" }, "no alarms" },
       { "lock/lock", {}, "kvctl lock" }, { "election/campaign", {}, "client library" },
       { "lease/grant", { TTL = 5, ID = 7 }, "send 0" },
@@ -103,6 +102,35 @@ describe("etcd's API", function()
     c:put(("k"):rep(100), ("v"):rep(1000))
     local most <const> = { compare = repeated({ key = "a" }, 128), success = { PUT }, failure = repeated(read, 128) }
     assert.equal(128, #c:call("kv/txn", most).responses)
+  end)
+
+  it("takes standard and URL-safe Base64, with and without padding", function()
+    for text, bytes in pairs {
+      YQ = "a", YWI = "ab", ["-_8"] = "\xFB\xFF", ["-_8="] = "\xFB\xFF", ["+/8"] = "\xFB\xFF", ["YWJj\\nZA"] = "abcd",
+    } do
+      c:call("kv/put", ('{"key":"YQ","value":"%s"}'):format(text))
+      assert.equal(bytes, c:get("a").value)
+    end
+    for _, text in ipairs { "Y", "YWJjZ", "YQ=", "YQ===", "Y=Q", "=" } do
+      assert.equal("3 key: expected a string in Base64", c:try("kv/put", ('{"key":"%s"}'):format(text)), text)
+    end
+  end)
+
+  it("takes each notation of an integer, with and without quotes, and never rounds", function()
+    for _, form in ipairs { '{"ID":%s}', '{"ID":"%s"}' } do
+      for text, number in pairs {
+        ["1e3"] = 1000, ["1.5E+3"] = 1500, ["1500.00"] = 1500, ["15000e-1"] = 1500, ["0.0015e6"] = 1500, ["-0"] = 0,
+        ["0e99999999999999999999"] = 0, ["9.223372036854775807e18"] = math.maxinteger,
+        ["-9223372036854775808"] = math.mininteger,
+      } do
+        assert.equal(number, c:call("lease/timetolive", form:format(text)).ID or 0, text)
+      end
+      for text in ("1e-1 1.05e1 1e19 1e99999999999999999999 -9223372036854775809 1e 1. .1 01 - 1x"):gmatch "%S+" do
+        assert.matches("^3 ", (c:try("lease/timetolive", form:format(text))))
+      end
+    end
+    assert.matches("unsigned", (c:try("maintenance/alarm", '{"memberID":-1}')))
+    assert.equal("ok", c:try("maintenance/alarm", '{"memberID":18446744073709551615,"action":2.0,"alarm":null}'))
   end)
 
   it("takes older paths, both spellings of a field and null, and lists unknown fields", function()

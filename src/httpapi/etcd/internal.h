@@ -33,6 +33,9 @@ struct etcd {
   } conditions;
   size_t watches; /* their total weight; see watch.c */
   uint32_t client_watches[CLIENT_HASHES];
+
+  struct list health_streams; /* of the call Health.Watch */
+  enum health health;         /* what these streams were last woken for */
 };
 
 static inline struct etcd *etcd_of(const struct httpapi *api) {
@@ -99,11 +102,14 @@ bool etcd_check_rights(const struct request *request, const struct command *comm
 void etcd_finish_write(struct call *call, const struct apply_result *result);
 /* Wakes the streams of watches if one of them may have to end. */
 void etcd_review_streams(struct httpapi *api);
+/* Wakes the streams of Health.Watch if they have something to send. */
+void etcd_review_health(struct httpapi *api);
 
 api_route route_etcd_range, route_etcd_put, route_etcd_delete, route_etcd_txn, route_etcd_compact;
 api_route route_etcd_watch;
 api_route route_etcd_grant, route_etcd_revoke, route_etcd_keep_alive, route_etcd_time_to_live, route_etcd_leases;
 api_route route_etcd_status, route_etcd_members, route_etcd_alarm, route_etcd_defragment, route_etcd_authenticate;
-api_route route_etcd_version, route_etcd_health;
+api_route route_etcd_move_leader, route_etcd_auth_status, route_etcd_version;
+api_route route_etcd_health, route_etcd_check_health, route_etcd_watch_health;
 
 #endif

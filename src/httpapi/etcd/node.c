@@ -1,5 +1,6 @@
-/* What this node knows about itself and its cluster, in etcd's terms, and the login. */
+/* What this node knows about itself and its cluster, in etcd's terms; moving the leader; and the login. */
 #include "httpapi/access/audit.h"
+#include "httpapi/access/trust.h"
 #include "httpapi/etcd/internal.h"
 
 void route_etcd_version(struct request *request) {
@@ -7,27 +8,18 @@ void route_etcd_version(struct request *request) {
                  bytes_of("{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION "\"}"));
 }
 
-/* With ?serializable=true, as in liveness probes, a running node is healthy. Otherwise it must be ready. */
-void route_etcd_health(struct request *request) {
-  struct httpapi *api = request->api;
-  struct raft_status raft;
-  struct kvsm_stats stats;
-  struct leader_hint hint;
-  struct bytes local;
-  dkv_status(api->dkv, &raft, &stats);
-  dkv_leader_hint(api->dkv, &hint);
-  const char *reason = hint.leader_id[0] == '\0' ? "RAFT NO LEADER" : raft.unready != NULL ? raft.unready->text : "";
-  if (api->stopping) reason = "the node is stopping";
-  if (http_query_find(request->http->query, "serializable", &local) && bytes_equal(local, bytes_of("true")))
-    reason = "";
-  buffer_clear(&api->reply);
-  buffer_append_format(&api->reply, "{\"health\":\"%s\",\"reason\":", reason[0] == '\0' ? "true" : "false");
-  json_write_string(&api->reply, bytes_of(reason));
-  buffer_append_byte(&api->reply, '}');
-  api_write_json(api, request->exchange, reason[0] == '\0' ? 200 : 503, 0, "", buffer_view(&api->reply));
+/* For a route that needs no token: a token that the client sends nevertheless must pass the usual checks. */
+static bool admit_optional_token(const struct request *request) {
+  if (!request->has_secret && request->named_token == 0) return true;
+  struct route route = *request->route;
+  struct request checked = *request;
+  route.access = ACCESS_TOKEN;
+  checked.route = &route;
+  return trust_admit(&checked) && access_check_route(&checked);
 }
 
 void route_etcd_status(struct request *request) {
+  if (!admit_optional_token(request)) return;
   struct httpapi *api = request->api;
   struct raft_status raft;
   struct kvsm_stats stats;
@@ -36,15 +28,16 @@ void route_etcd_status(struct request *request) {
   dkv_leader_hint(api->dkv, &hint);
   const struct member *leader = members_find(dkv_members(api->dkv), hint.leader_id);
   const struct member *self = members_find(dkv_members(api->dkv), api->config->id);
+  uint64_t size = request->token != NULL ? stats.snapshot_bytes_max : 0;
   struct buffer *message = etcd_begin_message(api);
   pb_append_bytes(message, F_STATUS_REPLY_VERSION, bytes_of(ETCD_VERSION));
-  pb_append_number(message, F_STATUS_REPLY_DB_SIZE, stats.snapshot_bytes_max);
+  pb_append_number(message, F_STATUS_REPLY_DB_SIZE, size);
   pb_append_number(message, F_STATUS_REPLY_LEADER, leader != NULL ? leader->number : 0);
   pb_append_number(message, F_STATUS_REPLY_RAFT_INDEX, raft.commit_index);
   pb_append_number(message, F_STATUS_REPLY_RAFT_TERM, raft.term);
   pb_append_number(message, F_STATUS_REPLY_RAFT_APPLIED_INDEX, raft.last_applied);
   if (leader == NULL) pb_append_bytes(message, F_STATUS_REPLY_ERRORS, bytes_of(ETCD_TEXT "no leader"));
-  pb_append_number(message, F_STATUS_REPLY_DB_SIZE_IN_USE, stats.snapshot_bytes_max);
+  pb_append_number(message, F_STATUS_REPLY_DB_SIZE_IN_USE, size);
   pb_append_number(message, F_STATUS_REPLY_IS_LEARNER, self != NULL && self->role != MEMBER_VOTER);
   etcd_reply(api, request->exchange, 0, message);
 }
@@ -104,7 +97,48 @@ void route_etcd_defragment(struct request *request) {
   etcd_reply(request->api, request->exchange, 0, etcd_begin_message(request->api));
 }
 
+/* ---- moving the leader ---- */
+
+/* etcd's API has no codes for the causes of a refusal, so only the text names them. */
+static void finish_move(struct call *call, const struct apply_result *result) {
+  struct apply_result shown = *result;
+  if (shown.err_code == ERR_NOT_FOUND) shown.err_msg = ETCD_TEXT "bad leader transferee";
+  if (shown.err_code == ERR_NOT_FOUND || shown.err_code == ERR_UNREACHABLE || shown.err_code == ERR_CHANGE_IN_PROGRESS)
+    shown.err_code = ERR_CONDITION_FAILED;
+  etcd_finish_write(call, &shown);
+}
+
+void route_etcd_move_leader(struct request *request) {
+  struct distributedkv *dkv = request->api->dkv;
+  struct member_change change = {.kind = MEMBER_LEAD};
+  struct apply_result refused = {.err_code = ERR_NOT_FOUND};
+  enum status status = STATUS_INVALID;
+  struct pb_fields fields;
+  if (!trust_admit_write(request)) return;
+  etcd_read(request, &fields);
+  const struct member *target = members_find_number(dkv_members(dkv), (uint64_t)pb_int(&fields, F_MOVE_TARGET_ID));
+  struct call *call = call_begin_write(request);
+  call->write.finish = finish_move;
+  if (target != NULL) {
+    memcpy(change.at.id, target->at.id, sizeof change.at.id);
+    audit_set_target(request->exchange, bytes_of(change.at.id));
+    status = dkv_change_members(dkv, &call->request, &change, &refused);
+  }
+  if (status == STATUS_INVALID)
+    finish_move(call, &refused);
+  else
+    call_proposed(call, status, NULL);
+}
+
 /* ---- the login: the user is the name of an access token, and its secret is both the password and the result ---- */
+
+void route_etcd_auth_status(struct request *request) {
+  struct httpapi *api = request->api;
+  struct buffer *message = etcd_begin_message(api);
+  pb_append_number(message, F_AUTH_REPLY_ENABLED, api->config->tokens);
+  pb_append_number(message, F_AUTH_REPLY_REVISION, api->tokens_index > 0 ? api->tokens_index : 1);
+  etcd_reply(api, request->exchange, 0, message);
+}
 
 static void refuse_login(struct httpapi *api, struct http_exchange *exchange) {
   audit_refusal(exchange, 401);

@@ -9,9 +9,11 @@
   .details = &(const struct etcd_call) {                                                                               \
     {(const uint8_t *)(grpc), sizeof(grpc) - 1}, MESSAGE_##in, MESSAGE_##out                                           \
   }
-#define CALL(path, grpc, right, state, function, in, out)                                                              \
-  ROUTE(POST, "/v3/" path, "", right, state, route_etcd_##function, NULL), .body = FORM_OWN,                           \
-                                                                           DETAILS("/etcdserverpb." grpc, in, out)
+#define CALL_AT(path, grpc, right, state, function, in, out)                                                           \
+  ROUTE(POST, path, "", right, state, route_etcd_##function, NULL), .body = FORM_OWN, DETAILS(grpc, in, out)
+#define CALL(path, grpc, ...) CALL_AT("/v3/" path, "/etcdserverpb." grpc, __VA_ARGS__)
+#define HEALTH_CALL(name, function)                                                                                    \
+  CALL_AT("/grpc.health.v1.Health/" name, "/grpc.health.v1.Health/" name, OPEN, ANY, function, HEALTH, HEALTH_REPLY)
 /* All further paths that begin like this one. The summary says what to do instead. */
 #define UNSUPPORTED(path, grpc, advice)                                                                                \
   ROUTE(POST, "/v3/" path, "{call}", OPEN, ANY, refuse_call, advice), DETAILS(grpc, EMPTY, EMPTY)
@@ -33,12 +35,16 @@ static const struct route rows[] = {
     {CALL("lease/revoke", "Lease/LeaseRevoke", KEYS, LOG, revoke, LEASE, ONLY_HEADER)},
     {CALL("lease/timetolive", "Lease/LeaseTimeToLive", KEYS, POLICY, time_to_live, LIFETIME, LEASE_REPLY)},
     {CALL("lease/leases", "Lease/LeaseLeases", TOKEN, POLICY, leases, EMPTY, LEASES_REPLY)},
-    /* Patroni asks for the members before it logs in. */
+    /* Before they log in, Patroni asks for the members, and RabbitMQ for the status. */
     {CALL("cluster/member/list", "Cluster/MemberList", OPEN, ANY, members, MEMBERS, MEMBERS_REPLY)},
-    {CALL("maintenance/status", "Maintenance/Status", TOKEN, ANY, status, EMPTY, STATUS_REPLY)},
+    {CALL("maintenance/status", "Maintenance/Status", OPEN, ANY, status, EMPTY, STATUS_REPLY)},
     {CALL("maintenance/alarm", "Maintenance/Alarm", TOKEN, ANY, alarm, ALARM, ONLY_HEADER)},
     {CALL("maintenance/defragment", "Maintenance/Defragment", TOKEN, ANY, defragment, EMPTY, ONLY_HEADER)},
+    {CALL("maintenance/transfer-leadership", "Maintenance/MoveLeader", ADMIN, LEADER, move_leader, MOVE, ONLY_HEADER)},
+    {CALL("auth/status", "Auth/AuthStatus", OPEN, ANY, auth_status, EMPTY, AUTH_REPLY)},
     {CALL("auth/authenticate", "Auth/Authenticate", OPEN, POLICY, authenticate, LOGIN, LOGIN_REPLY)},
+    {HEALTH_CALL("Check", check_health)},
+    {HEALTH_CALL("Watch", watch_health)},
     {ROUTE(GET, "/version", "", OPEN, ANY, route_etcd_version, NULL)},
     {ROUTE(GET, "/health", "", OPEN, ANY, route_etcd_health, NULL)},
 
@@ -47,8 +53,7 @@ static const struct route rows[] = {
                  "start the nodes with --tokens, and use `kvctl token` for users and roles")},
     {UNSUPPORTED("cluster/", "/etcdserverpb.Cluster/", "change the members with `kvctl member`")},
     {UNSUPPORTED("maintenance/", "/etcdserverpb.Maintenance/",
-                 "use `kvctl backup` for a snapshot, state_digest of GET /status for a hash, and "
-                 "POST /cluster/leader to move the leader")},
+                 "use `kvctl backup` for a snapshot, and state_digest of GET /status for a hash")},
     {UNSUPPORTED("lock/", "/v3lockpb.Lock/", "use the lock of your client library, or `kvctl lock`")},
     {UNSUPPORTED("election/", "/v3electionpb.Election/", "use the election of your client library, or `kvctl lock`")},
 };
@@ -86,6 +91,7 @@ static void *create(struct httpapi *api) {
   struct etcd *etcd = xcalloc(1, sizeof *etcd);
   (void)api;
   list_init(&etcd->streams);
+  list_init(&etcd->health_streams);
   return etcd;
 }
 
@@ -94,6 +100,11 @@ static void destroy(void *state) {
   CHECK(list_empty(&etcd->streams));
   buffer_deinit(&etcd->scratch);
   free(etcd);
+}
+
+static void after_apply(struct httpapi *api) {
+  etcd_review_streams(api);
+  etcd_review_health(api);
 }
 
 static void end_turn(struct httpapi *api) {
@@ -119,6 +130,6 @@ const struct dialect etcd_dialect = {
     .level = REVISIONS_LEVEL,
     .create = create,
     .destroy = destroy,
-    .after_apply = etcd_review_streams,
+    .after_apply = after_apply,
     .end_turn = end_turn,
 };

@@ -2,17 +2,16 @@
 
 #include "base/check.h"
 #include "base/encoding.h"
+#include "httpapi/etcd/wire/scalars.h"
 
 /* ---- from JSON ---- */
 
 static const char *refuse_value(struct gateway_reader *reader) {
-  static const char *const expected[] = {[TYPE_INT] = "an integer of 64 bits",
-                                         [TYPE_UINT] = "an unsigned integer of 64 bits",
-                                         [TYPE_BOOL] = "true or false",
-                                         [TYPE_ENUM] = "a number, or a name in capitals such as ",
-                                         [TYPE_BYTES] = "a string in Base64, with padding",
-                                         [TYPE_TEXT] = "a string",
-                                         [TYPE_MESSAGE] = "an object"};
+  static const char *const expected[] = {
+      [TYPE_INT] = "an integer of 64 bits", [TYPE_UINT] = "an unsigned integer of 64 bits",
+      [TYPE_BOOL] = "true or false",        [TYPE_ENUM] = "a number, or a name in capitals such as ",
+      [TYPE_BYTES] = "a string in Base64",  [TYPE_TEXT] = "a string",
+      [TYPE_MESSAGE] = "an object"};
   if (reader->depth == 0) return "the body: expected a JSON object";
   const struct gateway_object *object = &reader->objects[reader->depth - 1];
   const struct field_row *field = object->field;
@@ -24,7 +23,6 @@ static const char *refuse_value(struct gateway_reader *reader) {
 }
 
 static bool parse_number(const struct field_row *field, enum json_kind kind, struct bytes text, uint64_t *out) {
-  int64_t number;
   if (field->type == TYPE_BOOL) {
     *out = bytes_equal(text, bytes_of("true"));
     return kind == JSON_BOOLEAN;
@@ -34,10 +32,7 @@ static bool parse_number(const struct field_row *field, enum json_kind kind, str
       if (bytes_equal(text, bytes_of(field->names[*out]))) return true;
     return false;
   }
-  if (field->type == TYPE_UINT) return json_number_u64(text, UINT64_MAX, out);
-  if (!json_number_i64(text, &number)) return false;
-  *out = (uint64_t)number;
-  return true;
+  return scalar_read_integer(text, field->type != TYPE_UINT, out);
 }
 
 static bool append_scalar(struct buffer *out, const struct field_row *field, enum json_kind kind, struct bytes text) {
@@ -50,7 +45,7 @@ static bool append_scalar(struct buffer *out, const struct field_row *field, enu
   if (kind != JSON_STRING || field->type == TYPE_MESSAGE) return false;
   size_t begun = pb_begin(out, field->number);
   if (field->type == TYPE_TEXT) buffer_append_bytes(out, text);
-  if (field->type == TYPE_BYTES && base64_decode_lenient(text, out) != STATUS_OK) return false;
+  if (field->type == TYPE_BYTES && !scalar_read_bytes(text, out)) return false;
   pb_end(out, begun);
   return true;
 }

@@ -8,6 +8,7 @@ static const char *const filters[] = {"NOPUT", "NODELETE", NULL};
 static const char *const event_types[] = {"PUT", "DELETE", NULL};
 static const char *const alarm_actions[] = {"GET", "ACTIVATE", "DEACTIVATE", NULL};
 static const char *const alarms[] = {"NONE", "NOSPACE", "CORRUPT", NULL};
+static const char *const healths[] = {"UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN", NULL};
 
 #define NAMES(list)     TYPE_ENUM, .names = (list)
 #define INSIDE(message) TYPE_MESSAGE, .inside = MESSAGE_##message

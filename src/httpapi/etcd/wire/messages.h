@@ -39,6 +39,20 @@ enum message_type {
   MESSAGE_ALARM,
   MESSAGE_LOGIN,
   MESSAGE_LOGIN_REPLY,
+  MESSAGE_AUTH_REPLY,
+  MESSAGE_MOVE,
+  MESSAGE_HEALTH,
+  MESSAGE_HEALTH_REPLY,
+  MESSAGE_LOCK,
+  MESSAGE_LOCK_REPLY,
+  MESSAGE_UNLOCK,
+  MESSAGE_CAMPAIGN,
+  MESSAGE_WINNER,
+  MESSAGE_CAMPAIGN_REPLY,
+  MESSAGE_PROCLAIM,
+  MESSAGE_RESIGN,
+  MESSAGE_ELECTION,
+  MESSAGE_ELECTION_REPLY,
   MESSAGE_TYPES
 };
 
@@ -168,10 +182,36 @@ enum message_type {
   ROW(LOGIN, NAME, 1, "name", TYPE_TEXT)                                                                               \
   ROW(LOGIN, PASSWORD, 2, "password", TYPE_TEXT)                                                                       \
   ROW(LOGIN_REPLY, HEADER, 1, "header", INSIDE(HEADER))                                                                \
-  ROW(LOGIN_REPLY, TOKEN, 2, "token", TYPE_TEXT)
+  ROW(LOGIN_REPLY, TOKEN, 2, "token", TYPE_TEXT)                                                                       \
+  ROW(AUTH_REPLY, HEADER, 1, "header", INSIDE(HEADER))                                                                 \
+  ROW(AUTH_REPLY, ENABLED, 2, "enabled", TYPE_BOOL)                                                                    \
+  ROW(AUTH_REPLY, REVISION, 3, "authRevision", TYPE_UINT)                                                              \
+  ROW(MOVE, TARGET_ID, 1, "targetID", TYPE_UINT)                                                                       \
+  ROW(HEALTH, SERVICE, 1, "service", TYPE_TEXT)                                                                        \
+  ROW(HEALTH_REPLY, STATUS, 1, "status", NAMES(healths))                                                               \
+  ROW(LOCK, NAME, 1, "name", TYPE_BYTES)                                                                               \
+  ROW(LOCK, LEASE, 2, "lease", TYPE_INT)                                                                               \
+  ROW(LOCK_REPLY, HEADER, 1, "header", INSIDE(HEADER))                                                                 \
+  ROW(LOCK_REPLY, KEY, 2, "key", TYPE_BYTES)                                                                           \
+  ROW(UNLOCK, KEY, 1, "key", TYPE_BYTES)                                                                               \
+  ROW(CAMPAIGN, NAME, 1, "name", TYPE_BYTES)                                                                           \
+  ROW(CAMPAIGN, LEASE, 2, "lease", TYPE_INT)                                                                           \
+  ROW(CAMPAIGN, VALUE, 3, "value", TYPE_BYTES)                                                                         \
+  ROW(WINNER, NAME, 1, "name", TYPE_BYTES)                                                                             \
+  ROW(WINNER, KEY, 2, "key", TYPE_BYTES)                                                                               \
+  ROW(WINNER, REV, 3, "rev", TYPE_INT)                                                                                 \
+  ROW(WINNER, LEASE, 4, "lease", TYPE_INT)                                                                             \
+  ROW(CAMPAIGN_REPLY, HEADER, 1, "header", INSIDE(HEADER))                                                             \
+  ROW(CAMPAIGN_REPLY, LEADER, 2, "leader", INSIDE(WINNER))                                                             \
+  ROW(PROCLAIM, LEADER, 1, "leader", INSIDE(WINNER))                                                                   \
+  ROW(PROCLAIM, VALUE, 2, "value", TYPE_BYTES)                                                                         \
+  ROW(RESIGN, LEADER, 1, "leader", INSIDE(WINNER))                                                                     \
+  ROW(ELECTION, NAME, 1, "name", TYPE_BYTES)                                                                           \
+  ROW(ELECTION_REPLY, HEADER, 1, "header", INSIDE(HEADER))                                                             \
+  ROW(ELECTION_REPLY, KV, 2, "kv", INSIDE(KV))
 
 #define FIELD_NUMBER(message, field, number, ...) F_##message##_##field = (number),
-enum { FIELD_ROWS(FIELD_NUMBER) F_HEADER = 1 /* of every response */ };
+enum { FIELD_ROWS(FIELD_NUMBER) F_HEADER = 1 /* of every response but HEALTH_REPLY */ };
 #undef FIELD_NUMBER
 
 enum sort_order { ORDER_NONE, ORDER_ASCEND, ORDER_DESCEND };
@@ -179,6 +219,7 @@ enum sort_target { SORT_KEY, SORT_VERSION, SORT_CREATED, SORT_MODIFIED, SORT_VAL
 enum { FILTER_NO_PUT, FILTER_NO_DELETE };
 enum { EVENT_TYPE_PUT, EVENT_TYPE_DELETE };
 enum { ALARM_GET, ALARM_ACTIVATE, ALARM_DEACTIVATE };
+enum health { HEALTH_UNKNOWN, HEALTH_SERVING, HEALTH_NOT_SERVING, HEALTH_SERVICE_UNKNOWN };
 
 /* The types from TYPE_BYTES on are encoded with a length. */
 enum field_type { TYPE_INT, TYPE_UINT, TYPE_BOOL, TYPE_ENUM, TYPE_BYTES, TYPE_TEXT, TYPE_MESSAGE };

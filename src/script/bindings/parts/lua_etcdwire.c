@@ -2,7 +2,7 @@
  * files, raw bytes, integers, and enums by name. A field that is not in the message is nil.
  *
  * A message is named by the gRPC path of its call, and by "request" or "response". The table `paths` maps each gRPC
- * path to the path in the JSON gateway. */
+ * path to the path in the JSON gateway, if there is one. */
 #include "httpapi/etcd/etcd.h"
 #include "httpapi/etcd/wire/protobuf.h"
 #include "script/bindings/bindings.h"
@@ -158,7 +158,7 @@ int luaopen_kvserver_etcdwire(lua_State *L) {
   luaL_newlib(L, functions);
   lua_newtable(L);
   for (const struct route *row = etcd_routes.rows; row < etcd_routes.rows + etcd_routes.count; row++) {
-    if (call_of(row) == NULL) continue;
+    if (call_of(row) == NULL || bytes_equal(call_of(row)->grpc_path, bytes_of(row->path))) continue;
     lua_push_bytes(L, call_of(row)->grpc_path);
     lua_push_bytes(L, bytes_make(row->path, row->path_bytes));
     lua_rawset(L, -3);
