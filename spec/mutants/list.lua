@@ -1246,7 +1246,8 @@ local mutants = {
     bug = "a restored cluster has the number of the old cluster, so their nodes accept each other's messages",
     spec = "spec/server/restore_spec.lua",
     expect = { "creates a cluster with the same keys, one member and a much higher index" },
-    edits = { { "src/server/restore.c", "  struct members members = {.cluster = cluster_id_make(machine_random(), is_small)};",
+    edits = { { "src/server/restore.c",
+      "  struct members members = {.cluster = cluster_id_make(machine_random(), is_small)};",
       "  struct members members;\n  kvsm_members(sm, &members);\n  members.count = 0;" } },
   },
   {
