@@ -121,11 +121,12 @@ local function watch_idly(client)
   client:watch({ { create_request = request } }, function() return false end)
 end
 
--- Stops a node cleanly while puts are on their way to it, so that its GOAWAY divides them.
+-- Stops a node cleanly while puts are on their way to it. If some never arrive, its last GOAWAY must refuse them.
 local function restart_under_load(client)
   local node <const> = client.node
   local puts <const> = kv.spawn(function() workload.put_together(client, 0.3) end)
   client:sleep(1 + math.random())
+  if math.random(3) == 1 then client.transport.channel:mute(node) end
   node:restart()
   puts:join()
 end

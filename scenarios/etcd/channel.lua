@@ -79,7 +79,7 @@ local function flush(connection)
   local session <const> = connection.session
   local bytes <const>, is_in_use <const> = session:output()
   for _, event in ipairs(session:events()) do handle(connection, event) end
-  if bytes ~= "" then connection.tcp:write(bytes) end
+  if bytes ~= "" and not connection.is_mute then connection.tcp:write(bytes) end
   if not is_in_use then disconnect(connection) end
 end
 
@@ -110,6 +110,13 @@ function Channel:is_ready(node, backoff_ms)
   if old and not old.is_retired then return old.is_established == true end
   if not old or old.is_established or self.world:now() >= old.dialed_ms + backoff_ms then flush(connect(self, node)) end
   return false
+end
+
+--- Lets no more bytes reach a node on the current connection. The other direction still works.
+-- @param node
+function Channel:mute(node)
+  local connection <const> = self.connections[node.id]
+  if connection then connection.is_mute = true end
 end
 
 --- Opens a stream. Its head leaves with the first Stream:send.

@@ -9,7 +9,6 @@ local wire = require "kvserver.etcdwire"
 local M = {}
 
 local PREFIX_BYTES <const> = 5
-local DEADLINE_EXCEEDED <const> = 4
 local GRACE_MS <const> = 50 -- lets the node notice a deadline before the client does
 local PATHS <const> = {} -- by method
 for path in pairs(wire.paths) do PATHS[path:match "%w+$"] = path end
@@ -83,9 +82,8 @@ end
 local function failure(call)
   local stream <const> = call.stream
   call.judge:saw("refused stream", stream.ending == "refused")
-  call.judge:saw("deadline at the node", call.code == DEADLINE_EXCEEDED)
+  call.judge:saw("deadline at the node", (stream.headers["x-cause"] or ""):find "^the deadline of the call")
   if not call.code then return nil, stream.ending or "timeout" end
-  if call.code == DEADLINE_EXCEEDED then return nil, "timeout" end
   return nil, call:message(), call.code
 end
 
@@ -143,7 +141,7 @@ end
 -- @tparam[opt] boolean is_slow whether a stream of watches gets only one window for each `read`
 -- @treturn table
 function M.new(channel, is_slow)
-  local transport <const>, renewals <const> = { is_duplex = true }, {}
+  local transport <const>, renewals <const> = { is_duplex = true, channel = channel }, {}
   function transport.call(node, method, request, timeout_ms)
     if method == "LeaseKeepAlive" then return renew(channel, renewals, node, request, timeout_ms) end
     return call_once(channel, node, method, request, timeout_ms)
