@@ -137,6 +137,25 @@ describe("a client certificate", function()
     end
   end)
 
+  it("of a member has all rights in all APIs through a follower, and no other client can claim them", function()
+    start_cluster(function(own) own.n3.tokens, own.n3.tls_client_ca = false, nil end)
+    local member <const> = connect(7002, "n3")
+    assert.equal(200, (put(member, "other")))
+    assert.equal(200, member:http("POST", "/v3/kv/put", { body = '{"key":"YQ=="}' }).status)
+    local session <const> = json.decode(member:http("PUT", "/v1/session/create", { body = '{"TTL":"1h"}' }).body).ID
+    assert.matches('"Node":"n2"', member:http("GET", "/v1/session/info/" .. session).body)
+    local claim <const> = { ["X-Forwarded-For-Member"] = "n1" }
+    for port = 7001, 7003 do
+      assert.equal(401, (put(connect(port), "other", claim)))
+      assert.equal(port == 7003 and 401 or 403, (put(connect(port, "app"), "other", claim)))
+    end
+    assert.equal(401, (put(connect(7001, "n9"), "other", claim)))
+    assert.equal(401, (put(connect(7003, "n9"), "other")))
+    assert.equal(401, (put(connect(7001, "n2"), "other", { ["X-Forwarded-For-Member"] = "n9" })))
+    claim["X-Forwarded-By-Member"] = "n2" -- an older follower passes the client's header on
+    assert.equal(401, (put(connect(7001, "n2"), "other", claim)))
+  end)
+
   it("is believed in a header only if a member has proved its id", function()
     local _, _, c = start_cluster(function(own)
       for _, options in pairs(own) do options.tls_required = false end

@@ -220,6 +220,9 @@ const char *http_exchange_client_name(const struct http_exchange *exchange);
 uint64_t http_exchange_started_us(const struct http_exchange *exchange);
 /* Returns whether the body of the request was not read; see http_plan.skips_body. */
 bool http_exchange_lacks_body(const struct http_exchange *exchange);
+/* Notes that an attempt to execute the request may have taken effect, for a handler that makes another one. */
+void http_exchange_set_in_doubt(struct http_exchange *exchange);
+bool http_exchange_is_in_doubt(const struct http_exchange *exchange);
 /* What the handler knows about a client of server-sent events. It is kept until the response. */
 struct http_event_client {
   bool wants_events;

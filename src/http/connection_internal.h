@@ -53,6 +53,7 @@ struct http_exchange {
   http_step *step;          /* reads the next part of the request; see http_exchange_yield; NULL: none */
   void *step_context;
   bool is_held;                   /* `step` waits for http_exchange_continue */
+  bool is_in_doubt;               /* see http_exchange_set_in_doubt */
   bool lacks_body;                /* the handler was called before the body was read */
   const struct http_notes *notes; /* callbacks and size of `note`; NULL: the request has no note */
   max_align_t note[];

@@ -175,6 +175,14 @@ bool http_exchange_lacks_body(const struct http_exchange *exchange) {
   return exchange->lacks_body;
 }
 
+void http_exchange_set_in_doubt(struct http_exchange *exchange) {
+  exchange->is_in_doubt = true;
+}
+
+bool http_exchange_is_in_doubt(const struct http_exchange *exchange) {
+  return exchange->is_in_doubt;
+}
+
 struct http_event_client *http_exchange_event_client(struct http_exchange *exchange) {
   return &exchange->event_client;
 }

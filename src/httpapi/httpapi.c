@@ -122,10 +122,6 @@ const char *httpapi_console_secret(const struct httpapi *api) {
   return access_console_secret(api);
 }
 
-bool httpapi_is_credential_header(struct bytes name) {
-  return access_reads_header(api_dialects, name);
-}
-
 void httpapi_set_starting(struct httpapi *api, bool is_starting) {
   trust_set_starting(api, is_starting);
 }

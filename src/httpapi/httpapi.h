@@ -43,9 +43,6 @@ bool httpapi_wake_watchers(struct httpapi *api);
 /* Returns the secret that gives the console of this node all rights; "" without --tokens. Borrowed from `api`. */
 const char *httpapi_console_secret(const struct httpapi *api);
 
-/* Returns whether a client can send its token in the header with this name. */
-bool httpapi_is_credential_header(struct bytes name);
-
 const struct httpapi_metrics *httpapi_metrics(const struct httpapi *api); /* borrowed from `api` */
 
 #endif

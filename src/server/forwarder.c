@@ -8,7 +8,6 @@
 #include "http/client/client.h"
 #include "raft/transporthttp/transporthttp.h"
 #include "types/json.h"
-#include "types/result.h"
 
 enum {
   RESPONSE_BYTES_MAX = 1 << 27, /* maximum size of a response; exceeds the largest response to a transaction */
@@ -17,15 +16,10 @@ enum {
   LINK_REQUESTS_MAX = 1024, /* maximum number of requests in flight on one connection to a member */
   LINK_BUSY_REQUESTS = 64,  /* fewer writes stay on one link, where they share system calls */
   SENDERS = 4096,           /* size of the table of senders */
-  ADDED_HEADERS = 4,        /* FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host, Content-Length */
-  ADDED_HEAD_BYTES = 1024   /* maximum size of the added headers and the request line, without the path */
-};
-
-/* The connections to one member. */
-struct target {
-  struct node_address at;
-  size_t inflight;
-  struct http_client *links[FORWARDER_LINKS]; /* the connections; links[0] is for reads; NULL: not used yet */
+  REVIEW_MS = 25,           /* longest time between two turns while a link pauses, or leads to a replaced leader */
+  BYSTANDER_WAIT_MS = 100,  /* see must_pause */
+  /* A link pauses only after a read, so the spools need space for the last reads of all links. */
+  SPOOLS_MARGIN_BYTES = 2 * FORWARDER_LINKS * HTTP_STEP_BYTES
 };
 
 /* The client connections with the same hash. While they have writes in flight, further ones take the same link. */
@@ -34,159 +28,232 @@ struct sender {
   uint32_t place; /* position in target.links */
 };
 
+/* A connection to a member. */
+struct link {
+  struct http_client *client;  /* owned; NULL: not used yet */
+  struct list requests;        /* struct forwarded, oldest first */
+  uint64_t heard_ms;           /* the last time at which a response advanced, or waited for its client */
+  struct spool *spool;         /* of the last large response, until the link is idle; NULL: none */
+  const struct sender *reader; /* the sender that reads `spool` */
+};
+
+/* The connections to one member. */
+struct target {
+  struct node_address at;
+  size_t inflight;
+  bool is_replaced;                   /* another member leads */
+  uint64_t replaced_ms;               /* since when */
+  struct link links[FORWARDER_LINKS]; /* links[0] is for reads */
+};
+
 struct forwarder {
   struct io_loop *loop;
   struct tls *tls;
   const struct config *config;
-  size_t bytes; /* total size of the requests in flight */
+  struct io_timer *timer; /* owned; only causes a turn */
+  size_t bytes;           /* total size of the requests in flight */
+  struct spools spools;
+  size_t spooling_links;
   struct target targets[MEMBERS_MAX];
   struct sender senders[SENDERS];
   struct sender unordered[SENDERS]; /* for HTTP/2: by connection and route; they leave a link that is busy */
-  struct buffer path;               /* the path and query of a request */
-  struct buffer headers;            /* the header lines of a request or response */
 };
 
 struct forwarded {
+  struct list item; /* link in link.requests; must be the first member */
   struct forwarder *forwarder;
   struct target *target;
+  struct link *link;
   struct http_client_usage *usage;
-  struct http_exchange *exchange;
-  struct forward_receiver *receiver; /* NULL: the client gets the response */
+  struct forward_receiver *receiver; /* NULL: it has got its outcome */
+  struct sender *sender;             /* NULL: the request is a read */
   size_t bytes;
-  struct sender *sender; /* NULL: the request is a read */
+  uint64_t sent_ms;
+  bool is_for_leader, is_repeatable, takes_spool;
+  bool is_spooling; /* link.spool has its response */
 };
+
+static void on_timer(void *context) {
+  io_loop_wake(((struct forwarder *)context)->loop);
+}
 
 struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const struct config *config) {
   struct forwarder *forwarder = xcalloc(1, sizeof *forwarder);
   forwarder->loop = loop;
   forwarder->tls = tls;
   forwarder->config = config;
+  forwarder->timer = io_timer_create(loop, on_timer, forwarder);
+  spools_init(&forwarder->spools, config->connections_bytes + SPOOLS_MARGIN_BYTES);
   return forwarder;
 }
 
 static void disconnect(struct target *target) {
-  for (size_t i = 0; i < FORWARDER_LINKS; i++) {
-    if (target->links[i] != NULL) http_client_destroy(target->links[i]);
-    target->links[i] = NULL;
+  for (struct link *link = target->links; link < target->links + FORWARDER_LINKS; link++) {
+    if (link->client != NULL) http_client_destroy(link->client);
+    link->client = NULL;
   }
 }
 
 void forwarder_destroy(struct forwarder *forwarder) {
   for (size_t i = 0; i < MEMBERS_MAX; i++)
     disconnect(&forwarder->targets[i]);
-  buffer_deinit(&forwarder->path);
-  buffer_deinit(&forwarder->headers);
+  CHECK(forwarder->spools.bytes == 0);
+  io_timer_destroy(forwarder->timer);
   free(forwarder);
 }
 
-/* Returns whether a header is local, and so is not forwarded. Local headers are the hop-by-hop headers, and the headers
- * that this node has already checked (httpapi/access/site.h). The headers that identify the client
- * (httpapi/access/access.h) are never local, so that both nodes see the same token. */
-static bool is_local_header(const struct http_message *message, struct bytes name) {
-  static const char *const local[] = {"Host",           "Content-Length",   "Transfer-Encoding",
-                                      "Expect",         "Connection",       "Upgrade",
-                                      "Keep-Alive",     "Proxy-Connection", "TE",
-                                      "Trailer",        "Origin",           "Sec-Fetch-Site",
-                                      "Sec-Fetch-Mode", FORWARDED_HEADER};
-  struct bytes options;
-  for (size_t i = 0; i < sizeof local / sizeof *local; i++)
-    if (http_text_equal(name, local[i])) return true;
-  if (!http_header_find(message, "Connection", &options) || httpapi_is_credential_header(name)) return false;
-  while (options.len > 0) { /* the Connection header lists more hop-by-hop headers (RFC 9110, section 7.6.1) */
-    size_t separators = 0;
-    while (separators < options.len && strchr(", \t", options.data[separators]) != NULL)
-      separators++;
-    options = bytes_make(options.data + separators, options.len - separators);
-    size_t len = http_prefix_bytes(options, HTTP_TOKEN);
-    if (len > 0 && http_bytes_equal(bytes_make(options.data, len), name)) return true;
-    if (len == 0 && separators == 0) return false;
-    options = bytes_make(options.data + len, options.len - len);
-  }
-  return false;
+/* ---- responses ---- */
+
+static struct forwarded *first_request(const struct link *link) {
+  return (struct forwarded *)link->requests.next;
 }
 
-/* Returns whether this node adds a header to every response itself (http/common_headers.h). */
-static bool is_common_header(struct bytes name) {
-  return http_text_equal(name, "Date") || http_text_equal(name, "Cache-Control") ||
-         http_text_equal(name, CLUSTER_HEADER);
+static void report(struct forwarded *request, const struct forward_outcome *outcome) {
+  struct forward_receiver *receiver = request->receiver;
+  request->receiver = NULL;
+  if (receiver != NULL) receiver->done(receiver, outcome);
 }
 
-/* Appends the headers to forward, and returns their number. */
-static size_t append_headers(const struct http_message *message, struct buffer *out) {
-  size_t count = 0;
-  for (size_t i = 0; i < message->headers_count; i++) {
-    if (is_local_header(message, message->headers[i].name)) continue;
-    if (message->status != 0 && is_common_header(message->headers[i].name)) continue;
-    buffer_append_bytes(out, message->headers[i].name);
-    buffer_append_text(out, ": ");
-    buffer_append_bytes(out, message->headers[i].value);
-    buffer_append_text(out, "\r\n");
-    count++;
-  }
-  return count;
+static void report_failure(struct forwarded *request, bool may_have_arrived, const char *why) {
+  char text[WHY_BYTES_MAX];
+  if (may_have_arrived)
+    snprintf(text, sizeof text, "%s did not respond (%s); %s", request->target->at.id, why,
+             request->sender != NULL ? "the outcome is unknown" : "try again");
+  else
+    snprintf(text, sizeof text, "%s cannot be reached (%s); nothing was done, try again", request->target->at.id, why);
+  report(request, &(struct forward_outcome){.failure = may_have_arrived ? ERR_TIMEOUT : ERR_NO_LEADER, .why = text});
 }
 
-static void refuse(struct http_exchange *exchange, struct forward_receiver *receiver, int status, enum err_code code,
-                   const char *text) {
-  struct buffer body = {0};
-  if (receiver != NULL) {
-    receiver->done(receiver, &(struct forward_outcome){.failure = code, .body = bytes_of(text)});
-    return;
-  }
-  json_write_error(&body, err_code_name(code), text);
-  buffer_append_byte(&body, '}');
-  http_exchange_reply(exchange, status, "application/json",
-                      bytes_of(status == 503 || status == 429 ? HTTP_RETRY_AFTER : ""), buffer_view(&body));
-  buffer_deinit(&body);
+static void close_spool(struct forwarder *forwarder, struct link *link) {
+  if (link->spool == NULL) return;
+  spool_close_writer(link->spool);
+  link->spool = NULL;
+  forwarder->spooling_links--;
+  http_client_pause(link->client, false);
+}
+
+/* The rest of a response for which nobody waits also goes to on_piece, which drops it. */
+static bool wants_pieces(void *context, size_t arrived_bytes) {
+  const struct forwarded *request = first_request(context);
+  return request->receiver == NULL || (request->takes_spool && arrived_bytes > HTTP_SMALL_BYTES);
+}
+
+static const char *on_piece(void *context, struct bytes piece) {
+  struct link *link = context;
+  struct forwarded *request = first_request(link);
+  struct forwarder *forwarder = request->forwarder;
+  link->heard_ms = io_loop_now_ms(forwarder->loop);
+  if (request->is_spooling) spool_write(link->spool, piece);
+  if (request->receiver == NULL) return NULL;
+  close_spool(forwarder, link);
+  link->spool = spool_create(&forwarder->spools);
+  link->reader = request->sender;
+  forwarder->spooling_links++;
+  request->is_spooling = true;
+  struct forward_outcome outcome = {.head = http_client_head(link->client), .body = piece, .rest = link->spool};
+  struct bytes length;
+  bool has_length = http_header_find(outcome.head, "Content-Length", &length) &&
+                    json_number_u64(length, UINT64_MAX, &outcome.rest_bytes);
+  outcome.rest_bytes = has_length ? outcome.rest_bytes - piece.len : HTTP_LENGTH_UNKNOWN;
+  report(request, &outcome);
+  return NULL;
 }
 
 static void on_response(void *context, enum status status, const struct http_message *response, const char *why) {
   struct forwarded *request = context;
   struct forwarder *forwarder = request->forwarder;
-  char text[WHY_BYTES_MAX];
+  struct link *link = request->link;
+  list_remove(&request->item);
   forwarder->bytes -= request->bytes;
   request->usage->forwarded_bytes -= request->bytes;
   request->usage->forwarded_requests--;
   request->target->inflight--;
   if (request->sender != NULL) request->sender->inflight--;
-  if (status == STATUS_OK && response->status != 307) {
-    buffer_clear(&forwarder->headers);
-    append_headers(response, &forwarder->headers);
-    struct forward_outcome outcome = {ERR_NONE, response->status, buffer_view(&forwarder->headers), response->body};
-    if (request->receiver != NULL)
-      request->receiver->done(request->receiver, &outcome);
-    else
-      http_exchange_reply(request->exchange, outcome.status, NULL, outcome.headers, outcome.body);
-  } else if (status == STATUS_OK) {
-    refuse(request->exchange, request->receiver, 503, ERR_NO_LEADER,
-           "the leader has just changed; nothing was done, try again");
-  } else if (status == STATUS_IO) {
-    snprintf(text, sizeof text, "%s cannot be reached (%s); nothing was done, try again", request->target->at.id, why);
-    refuse(request->exchange, request->receiver, 503, ERR_NO_LEADER, text);
-  } else {
-    const char *advice = "the outcome is unknown, and only a retry with the same client_id and seq is safe";
-    if (request->receiver != NULL) advice = "the outcome is unknown";
-    snprintf(text, sizeof text, "%s did not respond (%s); %s", request->target->at.id, why,
-             request->sender != NULL ? advice : "try again");
-    refuse(request->exchange, request->receiver, 504, ERR_TIMEOUT, text);
-  }
+  link->heard_ms = io_loop_now_ms(forwarder->loop);
+  if (request->is_spooling && status == STATUS_OK) spool_complete(link->spool);
+  if (status != STATUS_OK || list_empty(&link->requests)) close_spool(forwarder, link);
+  if (status == STATUS_OK)
+    report(request, &(struct forward_outcome){.head = response, .body = response->body});
+  else
+    report_failure(request, status != STATUS_IO, why);
   free(request);
+}
+
+/* ---- a turn ---- */
+
+/* Returns whether a link must wait for the client of its last large response. A bystander is a request of another
+ * sender behind this response. For its sake, the link soon uses more memory, and finally goes on even if spools break. */
+static bool must_pause(const struct forwarder *forwarder, const struct link *link) {
+  size_t quarter = forwarder->config->connections_bytes / 4;
+  if (forwarder->spools.bytes < quarter || spool_unread_bytes(link->spool) == 0) return false;
+  for (const struct list *item = link->requests.next; item != &link->requests; item = item->next) {
+    const struct forwarded *request = (const struct forwarded *)item;
+    if (request->sender == link->reader) continue;
+    bool has_memory = forwarder->spools.bytes < 3 * quarter;
+    uint64_t waited_ms = io_loop_now_ms(forwarder->loop) - request->sent_ms;
+    return waited_ms < (has_memory ? BYSTANDER_WAIT_MS : forwarder->config->request_timeout_ms);
+  }
+  return true;
+}
+
+/* A leader that has handed over still answers the writes that it has taken. So a request that cannot be repeated ends
+ * only after a silence that is longer than an election timeout. */
+static void leave_replaced(struct forwarder *forwarder, const struct target *target, struct link *link) {
+  static const char why[] = "another member has become the leader";
+  const struct config *config = forwarder->config;
+  uint64_t since_ms = link->heard_ms > target->replaced_ms ? link->heard_ms : target->replaced_ms;
+  bool is_silent = io_loop_now_ms(forwarder->loop) - since_ms >= config->election_min_ms + config->election_max_ms;
+  bool is_only_for_leader = true;
+  for (struct list *item = link->requests.next; item != &link->requests; item = item->next) {
+    struct forwarded *request = (struct forwarded *)item;
+    is_only_for_leader &= request->is_for_leader;
+    if (request->receiver != NULL && request->is_for_leader && request->is_repeatable)
+      report_failure(request, true, why);
+  }
+  if (is_only_for_leader && (is_silent || !http_client_is_connected(link->client)))
+    http_client_abort(link->client, why);
+}
+
+void forwarder_turn(struct forwarder *forwarder, const char *leader) {
+  if (forwarder->bytes == 0) return;
+  uint64_t now_ms = io_loop_now_ms(forwarder->loop);
+  for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++) {
+    if (target->inflight == 0) continue;
+    if (!target->is_replaced) target->replaced_ms = now_ms;
+    if (leader != NULL) target->is_replaced = strcmp(leader, target->at.id) != 0;
+    if (!target->is_replaced && forwarder->spooling_links == 0) continue;
+    io_timer_arm(forwarder->timer, REVIEW_MS);
+    for (struct link *link = target->links; link < target->links + FORWARDER_LINKS; link++) {
+      if (link->client == NULL || list_empty(&link->requests)) continue;
+      if (http_client_is_paused(link->client)) link->heard_ms = now_ms;
+      if (link->spool != NULL) http_client_pause(link->client, must_pause(forwarder, link));
+      if (target->is_replaced) leave_replaced(forwarder, target, link);
+    }
+  }
+}
+
+/* ---- requests ---- */
+
+/* Returns the number of requests of a link. A link with a large response counts as busy. */
+static size_t load_of(const struct link *link) {
+  if (link->client == NULL) return 0;
+  return http_client_requests(link->client) + (link->spool != NULL ? LINK_BUSY_REQUESTS : 0);
 }
 
 /* Chooses the link for a write. A link answers in order, so a write waits for all earlier ones on it. Each pair of a
  * client and a route may use only its own random half of the links (shuffle sharding), and takes the one with the
- * fewest requests. So a flood of costly writes leaves links for other clients, and for the renewals of the same one. */
-static uint32_t choose_place(const struct target *target, const struct http_exchange *exchange) {
+ * lowest load. So a flood of costly writes leaves links for other clients, and for the renewals of the same one. */
+static uint32_t choose_place(const struct target *target, const struct forward_origin *origin) {
   uint8_t pair[8];
-  le_store(le_store(pair, http_exchange_client(exchange), 4), http_exchange_route(exchange), 4);
+  le_store(le_store(pair, origin->client, 4), origin->route, 4);
   uint64_t allowed = hash64_of(bytes_make(pair, sizeof pair), 0);
   uint32_t best = 1;
-  size_t fewest = SIZE_MAX;
-  for (uint32_t place = 1; place < FORWARDER_LINKS && fewest > 0; place++) {
+  size_t lowest = SIZE_MAX;
+  for (uint32_t place = 1; place < FORWARDER_LINKS && lowest > 0; place++) {
     if ((allowed >> place & 1) == 0) continue;
-    size_t requests = target->links[place] != NULL ? http_client_requests(target->links[place]) : 0;
-    if (requests < fewest) best = place;
-    if (requests < fewest) fewest = requests;
+    size_t load = load_of(&target->links[place]);
+    if (load < lowest) best = place;
+    if (load < lowest) lowest = load;
   }
   return best;
 }
@@ -206,97 +273,72 @@ static struct target *find_target(struct forwarder *forwarder, const struct node
   return unused;
 }
 
-static struct sender *find_sender(struct forwarder *forwarder, const struct http_exchange *exchange) {
-  uint64_t connection = http_exchange_connection(exchange);
-  if (http_exchange_is_ordered(exchange)) return &forwarder->senders[connection % SENDERS];
-  return &forwarder->unordered[(connection + http_exchange_route(exchange)) % SENDERS];
+static struct sender *find_sender(struct forwarder *forwarder, const struct forward_origin *origin) {
+  if (origin->is_ordered) return &forwarder->senders[origin->connection % SENDERS];
+  return &forwarder->unordered[(origin->connection + origin->route) % SENDERS];
 }
 
-static bool keeps_link(const struct sender *sender, const struct target *target, const struct http_exchange *exchange) {
-  const struct http_client *link = target->links[sender->place];
-  if (sender->inflight == 0) return false;
-  return http_exchange_is_ordered(exchange) || link == NULL || http_client_requests(link) < LINK_BUSY_REQUESTS;
+static bool keeps_link(const struct sender *sender, const struct target *target, const struct forward_origin *origin) {
+  return sender->inflight > 0 && (origin->is_ordered || load_of(&target->links[sender->place]) < LINK_BUSY_REQUESTS);
 }
 
 /* Returns the connection for a request. Reads do not share a connection with writes, because a read waits for all
  * earlier writes of its connection. */
-static struct http_client *find_link(struct forwarder *forwarder, struct target *target,
-                                     const struct http_exchange *exchange, struct sender *sender) {
-  if (sender != NULL && !keeps_link(sender, target, exchange)) sender->place = choose_place(target, exchange);
-  struct http_client **link = &target->links[sender != NULL ? sender->place : 0];
-  if (*link == NULL) {
-    *link = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);
-    http_client_set_requests_max(*link, LINK_REQUESTS_MAX);
-    if (forwarder->tls != NULL)
-      http_client_use_tls(*link, forwarder->tls, target->at.id, forwarder->config->tls_required);
-  }
-  return *link;
+static struct link *find_link(struct forwarder *forwarder, struct target *target, const struct forward_origin *origin,
+                              struct sender *sender) {
+  if (sender != NULL && !keeps_link(sender, target, origin)) sender->place = choose_place(target, origin);
+  struct link *link = &target->links[sender != NULL ? sender->place : 0];
+  if (link->client != NULL) return link;
+  list_init(&link->requests);
+  link->client = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);
+  http_client_set_requests_max(link->client, LINK_REQUESTS_MAX);
+  http_client_set_sink(link->client, on_piece, link);
+  http_client_select_bodies(link->client, wants_pieces);
+  if (forwarder->tls != NULL)
+    http_client_use_tls(link->client, forwarder->tls, target->at.id, forwarder->config->tls_required);
+  return link;
 }
 
-void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct http_message *request,
-                    struct http_exchange *exchange, struct forward_receiver *receiver) {
-  static const char *const methods[] = {[HTTP_METHOD_GET] = "GET",
-                                        [HTTP_METHOD_HEAD] = "GET", /* the reply to the client omits the body */
-                                        [HTTP_METHOD_PUT] = "PUT",
-                                        [HTTP_METHOD_POST] = "POST",
-                                        [HTTP_METHOD_DELETE] = "DELETE"};
+static void refuse(struct forward_receiver *receiver, enum err_code code, const char *why) {
+  receiver->done(receiver, &(struct forward_outcome){.failure = code, .why = why});
+}
+
+void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct forward_request *request,
+                    struct forward_receiver *receiver) {
   const struct config *config = forwarder->config;
-  const char *method = methods[request->method];
-  bool is_write = strcmp(method, "GET") != 0;
-  struct http_client_usage *usage = http_exchange_usage(exchange);
+  struct http_client_usage *usage = request->origin.usage;
   struct target *target = find_target(forwarder, to);
-  struct sender *sender = is_write ? find_sender(forwarder, exchange) : NULL;
-  struct http_client *link = target != NULL ? find_link(forwarder, target, exchange, sender) : NULL;
+  struct sender *sender = strcmp(request->method, "GET") != 0 ? find_sender(forwarder, &request->origin) : NULL;
+  struct link *link = target != NULL ? find_link(forwarder, target, &request->origin, sender) : NULL;
+  size_t requests = link != NULL ? http_client_requests(link->client) : 0;
   if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, config->connections_bytes) ||
-      (link != NULL && exceeds_share(usage->forwarded_requests, http_client_requests(link), LINK_REQUESTS_MAX))) {
-    refuse(exchange, receiver, 429, ERR_TOO_MANY_REQUESTS,
+      exceeds_share(usage->forwarded_requests, requests, LINK_REQUESTS_MAX)) {
+    refuse(receiver, ERR_TOO_MANY_REQUESTS,
            "your token or address has too many forwarded requests in flight; nothing was done, try again later");
     return;
   }
-  if (link == NULL || forwarder->bytes + request->body.len > config->connections_bytes) {
-    refuse(exchange, receiver, 503, ERR_OVERLOADED,
-           "too many forwarded requests are in flight; nothing was done, try again");
+  if (link == NULL || requests == LINK_REQUESTS_MAX ||
+      forwarder->bytes + request->body.len > config->connections_bytes) {
+    refuse(receiver, ERR_OVERLOADED, "too many forwarded requests are in flight; nothing was done, try again");
     return;
   }
-  buffer_clear(http_exchange_headers(exchange)); /* the member's response has these headers, too */
-  char address[HTTP_ADDRESS_CHARS];
-  http_address_format(http_exchange_address(exchange), address);
-  buffer_clear(&forwarder->path);
-  buffer_append_bytes(&forwarder->path, request->path);
-  if (request->query.len > 0) buffer_append_byte(&forwarder->path, '?');
-  buffer_append_bytes(&forwarder->path, request->query);
-  buffer_clear(&forwarder->headers);
-  buffer_append_format(&forwarder->headers, FORWARDED_HEADER ": %s\r\n", receiver != NULL ? config->id : "1");
-  buffer_append_format(&forwarder->headers, CLIENT_ADDRESS_HEADER ": %s\r\n", address);
-  const char *name = http_exchange_client_name(exchange);
-  size_t added = ADDED_HEADERS + (name[0] != '\0' ? 1U : 0U);
-  if (name[0] != '\0') buffer_append_format(&forwarder->headers, FORWARDED_HEADER ": " FORWARDED_NAME "%s\r\n", name);
-  /* Refuses an oversized request head. The member would reject it by closing the connection, which other clients
-   * share. */
-  if (append_headers(request, &forwarder->headers) + added > HTTP_HEADERS_MAX ||
-      forwarder->path.len + forwarder->headers.len + ADDED_HEAD_BYTES > HTTP_HEAD_BYTES_MAX) {
-    refuse(exchange, receiver, 431, ERR_TOO_LARGE,
-           "the headers are too large to be forwarded; send the request to the leader");
-    return;
-  }
-
-  struct forwarded *forwarded = xcalloc(1, sizeof *forwarded);
+  struct forwarded *forwarded = xmalloc(sizeof *forwarded);
   *forwarded = (struct forwarded){.forwarder = forwarder,
                                   .target = target,
+                                  .link = link,
                                   .usage = usage,
-                                  .exchange = exchange,
                                   .receiver = receiver,
-                                  .bytes = forwarder->path.len + forwarder->headers.len + request->body.len,
-                                  .sender = sender};
+                                  .sender = sender,
+                                  .bytes = request->target.len + request->headers.len + request->body.len,
+                                  .sent_ms = io_loop_now_ms(forwarder->loop),
+                                  .is_for_leader = request->to == NULL,
+                                  .is_repeatable = request->is_repeatable,
+                                  .takes_spool = request->takes_spool};
   uint64_t timeout_ms = config->request_timeout_ms + TIMEOUT_MARGIN_MS + request->body.len / LINK_BYTES_PER_MS_MIN;
-  enum status status = http_client_send(link, method, buffer_view(&forwarder->path), buffer_view(&forwarder->headers),
-                                        request->body, timeout_ms, on_response, forwarded);
-  if (status != STATUS_OK) {
-    free(forwarded);
-    refuse(exchange, receiver, 503, ERR_OVERLOADED,
-           "too many forwarded requests are in flight; nothing was done, try again");
-    return;
-  }
+  CHECK(http_client_send(link->client, request->method, request->target, request->headers, request->body, timeout_ms,
+                         on_response, forwarded) == STATUS_OK);
+  list_push_back(&link->requests, &forwarded->item);
+  if (forwarded->is_for_leader) target->is_replaced = false;
   target->inflight++;
   if (sender != NULL) sender->inflight++;
   usage->forwarded_requests++;

@@ -147,6 +147,20 @@ static void drain(struct server *server) {
   http_server_drain(server->http, server->stop_deadline_ms, on_drained, server);
 }
 
+/* A node that drains takes no new connections. So it first waits until its successor has connected and sent an entry,
+ * and gives the other members a heartbeat to learn where their writes must go. */
+static void continue_transfer(struct server *server, uint64_t now_ms) {
+  const struct raft *core = raft_node_core(server->raft);
+  if (now_ms >= server->transfer_deadline_ms) {
+    drain(server);
+    return;
+  }
+  if (transfer_leadership(server, now_ms) || raft_node_writes_waiting(server->raft) > 0) return;
+  uint64_t soon_ms = now_ms + server->config.heartbeat_ms;
+  if (core->last_term == core->hard_state.term && soon_ms < server->transfer_deadline_ms)
+    server->transfer_deadline_ms = soon_ms;
+}
+
 void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void *context), void *context) {
   CHECK(server->stopped == NULL);
   uint64_t now_ms = io_loop_now_ms(server->loop);
@@ -181,10 +195,7 @@ static void on_raft_turn(struct io_hook *hook) {
   raft_host_turn(&server->host, now_ms);
   if (server->starting_until_ms != 0) end_starting(server, now_ms);
   if (httpapi_wake_watchers(server->api)) io_loop_wake(server->loop);
-  if (server->is_transferring &&
-      (now_ms >= server->transfer_deadline_ms ||
-       (!transfer_leadership(server, now_ms) && raft_node_writes_waiting(server->raft) == 0)))
-    drain(server);
+  if (server->is_transferring) continue_transfer(server, now_ms);
   raft_host_plan_turn(&server->host, now_ms, server->is_transferring ? server->transfer_deadline_ms : UINT64_MAX);
 }
 
@@ -205,8 +216,14 @@ static void create_raft(struct server *server) {
 
 /* ---- serving ---- */
 
+static const struct member *find_leader(const struct server *server) {
+  return members_find_number(raft_node_members(server->raft), raft_node_core(server->raft)->leader);
+}
+
 static void on_turn_end(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, end_hook);
+  const struct member *leader = find_leader(server);
+  forwarder_turn(server->forwarder, leader != NULL ? leader->at.id : NULL);
   dkv_expire(server->dkv);
   httpapi_end_turn(server->api);
   bool more = kvsm_reclaim(server->sm, RECLAIM_STEPS_PER_TURN);
@@ -223,23 +240,16 @@ static void handle_member(void *context, const struct http_message *request, str
   transporthttp_handle(((struct server *)context)->host.transport, request, exchange);
 }
 
-static bool relay(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange,
-                  struct forward_receiver *receiver) {
+static bool forward(void *context, const struct forward_request *request, struct forward_receiver *receiver) {
   struct server *server = context;
-  const struct raft *core = raft_node_core(server->raft);
-  const struct members *members = raft_node_members(server->raft);
-  const struct member *member = to != NULL ? members_find(members, to) : members_find_number(members, core->leader);
-  struct bytes forwarded;
-  if (member == NULL || member->number == core->config.self) return false;
-  if (http_header_find(request, FORWARDED_HEADER, &forwarded)) return false;
+  const struct member *member =
+      request->to != NULL ? members_find(raft_node_members(server->raft), request->to) : find_leader(server);
+  if (server->forwarder == NULL || member == NULL || member->number == raft_node_core(server->raft)->config.self)
+    return false;
   const struct node_address *address = raft_node_address(server->raft, member->at.id);
   if (address == NULL) return false;
-  forwarder_send(server->forwarder, address, request, exchange, receiver);
+  forwarder_send(server->forwarder, address, request, receiver);
   return true;
-}
-
-static bool forward(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange) {
-  return relay(context, to, request, exchange, NULL);
 }
 
 static void write_metrics(void *context, struct buffer *out) {
@@ -291,7 +301,6 @@ static void create_api(struct server *server) {
                                 .is_member_path = transporthttp_has_path,
                                 .handle_member = handle_member,
                                 .forward = forward,
-                                .relay = relay,
                                 .member_limits = &server->member_limits};
   server->forwarder = forwarder_create(server->loop, server->tls, config);
   server->api = httpapi_create(server->dkv, config, &api);
@@ -362,8 +371,10 @@ void server_destroy(struct server *server) {
     loopback_check_end(&server->loopback);
     /* Connections are closed first, so that clients get no responses to requests that are cancelled here. */
     if (server->http != NULL) http_server_close(server->http);
+    struct forwarder *forwarder = server->forwarder;
+    server->forwarder = NULL; /* the requests that end now cannot be sent again */
+    forwarder_destroy(forwarder);
     httpapi_destroy(server->api);
-    forwarder_destroy(server->forwarder);
     io_hook_remove(&server->end_hook);
     io_hook_remove(&server->raft_hook);
     raft_host_close(&server->host);

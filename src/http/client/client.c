@@ -29,8 +29,10 @@ struct http_client {
   uint16_t port;
   char host_header[288]; /* HOST:PORT */
   uint64_t body_bytes_max;
-  http_client_sink *sink; /* NULL: responses contain their bodies */
+  http_client_sink *sink;                                  /* NULL: responses contain their bodies */
+  bool (*sink_wants)(void *context, size_t arrived_bytes); /* NULL: the bodies with the status 200 */
   void *sink_context;
+  bool is_paused;
   bool times_silence;
   struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
   char member[NODE_ID_BYTES_MAX + 1];
@@ -85,7 +87,7 @@ static void arm_timer(struct http_client *client) {
   uint64_t nearest = client->distrust != NULL ? client->distrust_until_ms : UINT64_MAX;
   for (struct list *item = client->requests.next; item != &client->requests; item = item->next) {
     const struct request *request = (const struct request *)item;
-    if (request->deadline_ms < nearest) nearest = request->deadline_ms;
+    if (request->deadline_ms < nearest && !client->is_paused) nearest = request->deadline_ms;
   }
   if (nearest == UINT64_MAX) {
     io_timer_disarm(client->timer);
@@ -127,6 +129,7 @@ static void drop_successor(struct http_client *client) {
 
 static void disconnect(struct http_client *client) {
   drop_successor(client);
+  client->is_paused = false;
   client->distrust = NULL;
   if (client->tcp != NULL) io_tcp_close(client->tcp);
   client->tcp = NULL;
@@ -197,10 +200,12 @@ static bool take_response(struct http_client *client) {
 
 /* Passes the new part of a body to the sink. Returns false if the sink has failed. */
 static bool feed_sink(struct http_client *client) {
-  if (http_parser_message(client->parser)->status != 200) return true;
-  struct request *request = first_request(client);
+  bool is_wanted = client->sink_wants != NULL
+                       ? client->sink_wants(client->sink_context, http_parser_body_bytes(client->parser))
+                       : http_client_head(client)->status == 200;
+  if (!is_wanted) return true;
   const char *why = client->sink(client->sink_context, http_parser_drain_body(client->parser));
-  request->deadline_ms = io_loop_now_ms(client->loop) + request->timeout_ms;
+  restart_timeouts(client);
   if (why != NULL) fail_all(client, STATUS_INVALID, why);
   return why == NULL;
 }
@@ -338,6 +343,7 @@ static void on_flush(struct io_hook *hook) {
 static void on_timeout(void *context) {
   struct http_client *client = context;
   check_upload(client);
+  if (client->is_paused) restart_timeouts(client);
   uint64_t now = io_loop_now_ms(client->loop);
   for (struct list *item = client->requests.next; item != &client->requests; item = item->next) {
     if (((const struct request *)item)->deadline_ms > now) continue;
@@ -379,6 +385,34 @@ void http_client_use_tls(struct http_client *client, struct tls *tls, const char
 void http_client_set_sink(struct http_client *client, http_client_sink *sink, void *context) {
   client->sink = sink;
   client->sink_context = context;
+}
+
+void http_client_select_bodies(struct http_client *client, bool (*wants)(void *context, size_t arrived_bytes)) {
+  client->sink_wants = wants;
+}
+
+const struct http_message *http_client_head(const struct http_client *client) {
+  return http_parser_message(client->parser);
+}
+
+void http_client_pause(struct http_client *client, bool is_paused) {
+  if (!client->connected || client->is_paused == is_paused) return;
+  client->is_paused = is_paused;
+  io_tcp_read(client->tcp, !is_paused);
+  restart_timeouts(client);
+  arm_timer(client);
+}
+
+bool http_client_is_paused(const struct http_client *client) {
+  return client->is_paused;
+}
+
+bool http_client_is_connected(const struct http_client *client) {
+  return client->connected;
+}
+
+void http_client_abort(struct http_client *client, const char *why) {
+  fail_all(client, client->connected ? STATUS_CLOSED : STATUS_IO, why);
 }
 
 void http_client_time_silence(struct http_client *client) {

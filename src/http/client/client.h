@@ -29,10 +29,23 @@ void http_client_destroy(struct http_client *client);
 void http_client_use_tls(struct http_client *client, struct tls *tls, const char *id, bool required);
 
 /* Makes the client pass the bodies of responses with the status 200 to `sink`, piece by piece, instead of keeping them.
- * Each piece restarts the timeout of its request. The sink borrows the piece. It returns NULL, or an error message with
+ * Each piece restarts the timeouts. The sink borrows the piece. It returns NULL, or an error message with
  * which all requests fail as STATUS_INVALID. */
 typedef const char *http_client_sink(void *context, struct bytes piece);
 void http_client_set_sink(struct http_client *client, http_client_sink *sink, void *context);
+/* Lets `wants` choose the bodies for the sink, whatever their status. It gets the sink's context, and the number of
+ * bytes that the sink would get. After it has returned true, it must do so until the end of this body. */
+void http_client_select_bodies(struct http_client *client, bool (*wants)(void *context, size_t arrived_bytes));
+/* Returns the head of the response. Only the sink may call this, and borrows the result. */
+const struct http_message *http_client_head(const struct http_client *client);
+
+/* Stops or continues reading from the open connection. No request times out during a pause, and all timeouts restart
+ * after it. The end of the connection ends the pause. */
+void http_client_pause(struct http_client *client, bool is_paused);
+bool http_client_is_paused(const struct http_client *client);
+bool http_client_is_connected(const struct http_client *client);
+/* Ends all requests during this call: with STATUS_CLOSED if the client is connected, otherwise with STATUS_IO. */
+void http_client_abort(struct http_client *client, const char *why);
 
 /* Makes the timeouts measure silence, so that a large request or response can cross a slow link. Each received byte
  * restarts the timeouts of all requests, and so does each byte of the oldest request that the server acknowledges. */

@@ -25,6 +25,7 @@ struct h1 {
   bool has_head;                 /* the request in the parser is incomplete, but its head is valid */
   bool has_early_plan;           /* `plan` was made before the body of this request was read */
   bool owes_continue;            /* a 100 Continue must be sent after all earlier responses */
+  bool owes_farewell;            /* see http_responses_send_farewell */
   enum awaited awaited;
   uint64_t awaited_since_ms;
 };
@@ -35,6 +36,9 @@ struct h1 {
 struct http_exchange *http_responses_add(struct http_connection *connection, enum http_effect effect);
 /* Sends the 100 Continue that the connection owes, if all earlier responses are complete and the body has memory. */
 void http_responses_send_continue(struct http_connection *connection);
+/* Tells a forwarding member that the connection closes, if no response has said so and all are complete. Otherwise the
+ * member could not know that a write which crosses the FIN was not handled. */
+void http_responses_send_farewell(struct http_connection *connection);
 /* Returns whether http_responses_make has work. */
 bool http_responses_can_make(const struct http_connection *connection);
 /* Makes about HTTP_STEP_BYTES of the responses that have waited for space, or that are sent in pieces. */

@@ -282,7 +282,7 @@ static void tick(struct http_connection *connection) {
     connection_explain_timeout(connection, text);
     refuse(connection, 408, text);
   } else if (unsent_bytes(connection) == 0) {
-    connection->closing = true;
+    http_connection_drain(connection);
   } else {
     connection->h1->awaited = AWAIT_NOTHING; /* the client is still reading a response, so the idle timeout restarts */
   }
@@ -291,8 +291,12 @@ static void tick(struct http_connection *connection) {
 static void drain(struct http_connection *connection) {
   connection->h1->owes_continue = false;
   connection->h1->awaited = AWAIT_NOTHING;
-  if (connection->h1->has_pending_request || list_empty(&connection->h1->exchanges)) return;
-  ((struct http_exchange *)connection->h1->exchanges.prev)->close = true;
+  if (connection->h1->has_pending_request) return;
+  struct list *exchanges = &connection->h1->exchanges;
+  struct http_exchange *last = list_empty(exchanges) ? NULL : (struct http_exchange *)exchanges->prev;
+  if (last != NULL) last->close = true;
+  connection->h1->owes_farewell = last == NULL || last->answered || (last->pieces != NULL && last->pieces->begun);
+  http_responses_send_farewell(connection);
 }
 
 static bool wants_input(const struct http_connection *connection) {

@@ -42,6 +42,15 @@ void http_responses_send_continue(struct http_connection *connection) {
   buffer_append_text(&connection->output, "HTTP/1.1 100 Continue\r\n\r\n");
 }
 
+/* Every version takes a 307 to mean that nothing was done, and ignores a response on an idle connection. */
+void http_responses_send_farewell(struct http_connection *connection) {
+  if (!connection->h1->owes_farewell || connection->h1->exchanges_count > 0) return;
+  connection->h1->owes_farewell = false;
+  struct bytes none = bytes_make(NULL, 0);
+  if (connection->usage.sender == HTTP_SENDER_FORWARDER)
+    http_encode_response(&connection->output, 307, NULL, none, none, none, false, true);
+}
+
 /* Removes the oldest exchange, whose response is in `output`. Then moves the held responses that follow it to
  * `output`. */
 static void retire(struct http_connection *connection) {
@@ -49,6 +58,7 @@ static void retire(struct http_connection *connection) {
     struct http_exchange *first = (struct http_exchange *)list_pop_front(&connection->h1->exchanges);
     connection->h1->exchanges_count--;
     exchange_destroy(first);
+    http_responses_send_farewell(connection);
     if (list_empty(&connection->h1->exchanges)) return;
     first = (struct http_exchange *)connection->h1->exchanges.next;
     if (!first->answered) return;

@@ -167,11 +167,26 @@ bool access_has_credentials(const struct request *request) {
   return request->has_secret ? request->secret.len == SECRET_CHARS : request->member[0] != '\0';
 }
 
-/* Returns the id in the sender's certificate. Returns "" for a forwarded request, because the certificate then belongs
- * to the forwarding member, not to the client. */
+static bool is_member(const struct httpapi *api, const char *id) {
+  return id[0] != '\0' && members_find(dkv_members(api->dkv), id) != NULL;
+}
+
+/* Returns the id in the client's certificate; "": none. The certificate of a forwarded request belongs to the
+ * forwarding member, so only an id that this member passes on counts. */
 static const char *certified_id(const struct request *request) {
-  struct bytes forwarded;
-  return http_header_find(request->http, FORWARDED_HEADER, &forwarded) ? "" : request->member;
+  struct bytes id;
+  if (request->member[0] == '\0' || http_header_find(request->http, FORWARDED_HEADER, &id)) return "";
+  if (!http_header_find(request->http, FOR_MEMBER_HEADER, &id)) return request->member;
+  if (!is_member(request->api, request->member)) return "";
+  const struct members *members = dkv_members(request->api->dkv);
+  for (uint8_t i = 0; i < members->count; i++)
+    if (bytes_equal(id, bytes_of(members->list[i].at.id))) return members->list[i].at.id;
+  return "";
+}
+
+const char *access_member_of(const struct request *request) {
+  const char *id = certified_id(request);
+  return !request->has_secret && is_member(request->api, id) ? id : NULL;
 }
 
 /* Returns the token with this secret; NULL if there is none, or if the secret has expired. Sets *expires_ms to the time
@@ -194,10 +209,6 @@ static const struct token *find_token(struct httpapi *api, struct bytes secret, 
   }
   *expires_ms = known->expires_ms;
   return known->expires_ms == 0 || known->expires_ms > api->options.wall_ms() ? &known->token : NULL;
-}
-
-static bool is_member(const struct httpapi *api, const char *id) {
-  return id[0] != '\0' && members_find(dkv_members(api->dkv), id) != NULL;
 }
 
 /* Returns whether a web page may have made a browser send this write. A browser adds its certificate by itself, like a
@@ -376,6 +387,8 @@ bool access_check_route(const struct request *request) {
   if (api->access == NULL || access == ACCESS_OPEN) return true;
   struct bytes name = bytes_of("");
   if (request->named_token != 0 && find_name(request, &name)) audit_set_certificate(exchange, name);
+  const char *member = request->is_forwarded ? access_member_of(request) : NULL;
+  if (member != NULL) audit_set_certificate(exchange, bytes_of(member));
   if (!access_is_identified(request)) {
     refuse_stranger(request, name);
     return false;

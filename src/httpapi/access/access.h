@@ -6,7 +6,7 @@
  *   - if the request has no secret, the token that the client's certificate names (--tls-client-ca). A member that
  *     forwards the request passes on this name;
  *   - if the request has no secret, a cluster member that proves its id with a certificate. A member has all rights,
- *     because it can write to the log anyway;
+ *     because it can write to the log anyway. A member that forwards the request passes on this id;
  *   - the console of this node, which gets httpapi_console_secret over the admin socket. It has all rights, too.
  * Without --tokens, every request has all rights.
  *
@@ -46,6 +46,8 @@ void access_resume(struct request *request, void (*then)(struct request *request
 static inline bool access_has_token(const struct request *request) {
   return request->token != NULL && request->token->number != 0;
 }
+/* Returns the id of the member whose certificate the client relies on, borrowed; NULL: none. */
+const char *access_member_of(const struct request *request);
 /* Returns whether the request has a well-formed secret or a certificate, so that a newer state could accept it. */
 bool access_has_credentials(const struct request *request);
 /* Returns whether the token with this id has this secret, and has not expired. Needs --tokens. */

@@ -2,76 +2,153 @@
 
 #include "base/check.h"
 #include "httpapi/calls/call.h"
+#include "httpapi/calls/forward.h"
 #include "httpapi/input/input.h"
 
 #include <stdlib.h>
 
 struct relay {
-  struct forward_receiver receiver; /* must be the first member */
-  struct httpapi *api;
-  const struct dialect *dialect;
+  struct forward_call call; /* must be the first member */
   struct http_exchange *exchange;
-  bool has_ended;
-  bool is_abandoned;     /* the client has disconnected */
+  bool is_write, is_repeatable;
+  enum { SENDING, HELD, RELEASED } request; /* only a request that is held can be admitted again */
+  bool has_outcome;
+
   enum err_code failure; /* see struct forward_outcome */
+  struct buffer why;     /* with a NUL */
   int status;
   struct buffer headers;
-  struct buffer body; /* after a failure: its text, with a NUL */
+  struct buffer body;   /* of a small response */
+  struct spool *spool;  /* of a large response; NULL: none */
+  uint64_t spool_bytes; /* see http_exchange_stream */
+  bool has_begun;       /* the client has got a part of `spool` */
 };
 
-static void free_relay(struct relay *relay) {
+static void free_relay(void *context) {
+  struct relay *relay = context;
+  if (relay->spool != NULL) spool_close_reader(relay->spool);
+  buffer_deinit(&relay->why);
   buffer_deinit(&relay->headers);
   buffer_deinit(&relay->body);
   free(relay);
 }
 
-static void note_index(struct httpapi *api, struct bytes headers) {
-  static const char name[] = "X-Raft-Index: ";
-  const char *line = headers.len > 0 ? memmem(headers.data, headers.len, name, strlen(name)) : NULL;
-  uint64_t index = line != NULL ? strtoull(line + strlen(name), NULL, 10) : 0; /* the line ends with CR LF */
-  if (index > api->relayed_index) api->relayed_index = index;
+/* ---- the response ---- */
+
+static void wake(void *context) {
+  http_exchange_wake(((struct relay *)context)->exchange);
 }
 
-static void on_forwarded(struct forward_receiver *receiver, const struct forward_outcome *outcome) {
-  struct relay *relay = (struct relay *)(void *)receiver;
-  relay->has_ended = true;
-  relay->failure = outcome->failure;
-  relay->status = outcome->failure == ERR_NONE ? outcome->status : relay->dialect->http_status(outcome->failure);
-  if (relay->is_abandoned) {
-    api_drop(relay->exchange, relay->status);
-    free_relay(relay);
-    return;
-  }
-  note_index(relay->api, outcome->headers);
-  buffer_append_bytes(&relay->headers, outcome->headers);
-  buffer_append_bytes(&relay->body, outcome->body);
-  if (outcome->failure != ERR_NONE) buffer_append_byte(&relay->body, '\0');
-  http_exchange_continue(relay->exchange);
-}
-
-/* Returns whether the request has not reached a leader. See dialect.hides_leader for the response of a member. */
-static bool has_found_no_leader(const struct relay *relay) {
-  if (relay->failure != ERR_NONE) return relay->failure == ERR_NO_LEADER;
-  return relay->status == relay->dialect->http_status(ERR_NO_LEADER) && relay->headers.len > 0 &&
-         memmem(relay->headers.data, relay->headers.len, HTTP_RETRY_AFTER, strlen(HTTP_RETRY_AFTER)) != NULL;
-}
-
-static void end_relay(void *context, const struct http_message *message) {
+static enum http_next next_piece(void *context, struct buffer *out) {
   struct relay *relay = context;
-  if (!relay->has_ended) {
-    relay->is_abandoned = true;
+  enum spool_state state = spool_read(relay->spool, out);
+  if (state == SPOOL_BROKEN && relay->has_begun) return HTTP_NEXT_FAILED;
+  if (state == SPOOL_BROKEN)
+    return api_fail_piece(relay->call.api, relay->exchange, ERR_TIMEOUT,
+                          "the leader's response was interrupted, or not read in time; the outcome is unknown", out);
+  if (!relay->has_begun) http_exchange_add_headers(relay->exchange, buffer_view(&relay->headers));
+  relay->has_begun = true;
+  if (state == SPOOL_COMPLETE) return HTTP_NEXT_LAST;
+  return out->len > 0 ? HTTP_NEXT_MORE : HTTP_NEXT_LATER;
+}
+
+static void write_failure(struct relay *relay) {
+  const struct dialect *dialect = relay->call.dialect;
+  const char *why = (const char *)relay->why.data;
+  if (relay->failure != ERR_TOO_LARGE || dialect->hides_leader) {
+    api_write_error(relay->call.api, relay->exchange, relay->failure, why);
     return;
   }
-  if (message == NULL) {
-    api_drop(relay->exchange, relay->status);
-  } else if (has_found_no_leader(relay) && api_retry_later(relay->api, relay->exchange)) {
-    /* The request is admitted again. */
+  const char *type = dialect->append_error(relay->exchange, &relay->body, relay->failure, why);
+  http_exchange_reply(relay->exchange, 431, type, bytes_make(NULL, 0), buffer_view(&relay->body));
+}
+
+/* Takes `relay`. */
+static void respond(struct relay *relay) {
+  static const struct http_source source = {next_piece, free_relay};
+  struct http_exchange *exchange = relay->exchange;
+  if (!http_exchange_alive(exchange)) {
+    api_drop(exchange, relay->status);
   } else if (relay->failure != ERR_NONE) {
-    api_write_error(relay->api, relay->exchange, relay->failure, (const char *)relay->body.data);
+    write_failure(relay);
+  } else if (relay->spool == NULL) {
+    http_exchange_reply(exchange, relay->status, NULL, buffer_view(&relay->headers), buffer_view(&relay->body));
   } else {
-    http_exchange_reply(relay->exchange, relay->status, NULL, buffer_view(&relay->headers), buffer_view(&relay->body));
+    spool_on_change(relay->spool, wake, relay);
+    http_exchange_stream(exchange, relay->status, NULL, bytes_make(NULL, 0), relay->spool_bytes, &source, relay);
+    return;
   }
   free_relay(relay);
+}
+
+/* ---- the request ---- */
+
+static void keep_failure(struct relay *relay, const struct forward_outcome *outcome) {
+  const struct dialect *dialect = relay->call.dialect;
+  relay->failure = outcome->failure;
+  relay->status = dialect->http_status(outcome->failure);
+  buffer_append_text(&relay->why, outcome->why);
+  if (outcome->failure == ERR_TIMEOUT && relay->is_write && !dialect->hides_leader)
+    buffer_append_text(&relay->why, ", and only a retry with the same client_id and seq is safe");
+  buffer_append_byte(&relay->why, '\0');
+}
+
+static void keep_response(struct relay *relay, const struct forward_outcome *outcome) {
+  relay->status = outcome->head->status;
+  forward_append_headers(outcome->head, &relay->headers);
+  if (outcome->rest == NULL) {
+    buffer_append_bytes(&relay->body, outcome->body);
+    return;
+  }
+  relay->spool = outcome->rest;
+  relay->spool_bytes = outcome->rest_bytes + (outcome->rest_bytes != HTTP_LENGTH_UNKNOWN ? outcome->body.len : 0);
+  spool_write(relay->spool, outcome->body);
+}
+
+static void on_outcome(struct forward_call *call, const struct forward_outcome *outcome) {
+  struct relay *relay = (struct relay *)(void *)call;
+  relay->has_outcome = true;
+  (outcome->failure != ERR_NONE ? keep_failure : keep_response)(relay, outcome);
+  if (relay->request == HELD)
+    http_exchange_continue(relay->exchange);
+  else if (relay->request == RELEASED)
+    respond(relay);
+}
+
+static void end_hold(void *context, const struct http_message *message) {
+  struct relay *relay = context;
+  relay->request = RELEASED;
+  if (!relay->has_outcome) return; /* the client has left; the audit log still gets the status */
+  bool repeats = relay->failure == ERR_TIMEOUT ? relay->is_repeatable
+                                               : relay->failure == ERR_NO_LEADER && relay->call.dialect->hides_leader;
+  if (message == NULL || !repeats || !api_retry_later(relay->call.api, relay->exchange)) {
+    respond(relay);
+    return;
+  }
+  if (relay->failure == ERR_TIMEOUT && relay->is_write) http_exchange_set_in_doubt(relay->exchange);
+  free_relay(relay);
+}
+
+bool leader_relay(const struct request *request, const char *to) {
+  struct relay *relay = xmalloc(sizeof *relay);
+  *relay = (struct relay){.call.done = on_outcome,
+                          .exchange = request->exchange,
+                          .is_write = route_writes(request->route),
+                          .is_repeatable = to == NULL && forward_is_repeatable(request)};
+  if (!forward_pass(request, to, &relay->call)) {
+    free_relay(relay);
+    return false;
+  }
+  input_forget_ignored(request); /* the member's response lists them, too */
+  if (relay->has_outcome) {
+    respond(relay);
+  } else if (relay->is_repeatable || request->route->dialect->hides_leader) {
+    relay->request = HELD;
+    http_exchange_hold(request->exchange, end_hold, relay);
+  } else {
+    relay->request = RELEASED; /* so the next writes of a pipeline need not wait for this one */
+  }
+  return true;
 }
 
 /* Returns whether the leader runs a version without this dialect. Clients would misread its 404. */
@@ -85,33 +162,11 @@ static bool has_old_leader(struct distributedkv *dkv, const struct dialect *dial
   return leader->program.level != 0 && stats.level < dialect->level;
 }
 
-static void begin_relay(const struct request *request) {
-  static const char unknown[] = "the leader is not known, or has just changed; nothing was done, try again";
-  struct httpapi *api = request->api;
-  const struct dialect *dialect = request->route->dialect;
-  if (request->is_forwarded) {
-    request_refuse(request, ERR_NO_LEADER, unknown);
-    return;
-  }
-  if (has_old_leader(api->dkv, dialect)) {
-    call_proposed(call_begin_write(request), STATUS_UNSUPPORTED, NULL);
-    return;
-  }
-  input_forget_ignored(request);
-  struct relay *relay = xcalloc(1, sizeof *relay);
-  *relay = (struct relay){.receiver = {on_forwarded}, .api = api, .dialect = dialect, .exchange = request->exchange};
-  http_exchange_hold(request->exchange, end_relay, relay);
-  if (!api->options.relay(api->options.context, NULL, request->http, request->exchange, &relay->receiver))
-    on_forwarded(&relay->receiver, &(struct forward_outcome){.failure = ERR_NO_LEADER, .body = bytes_of(unknown)});
-}
-
 void leader_pass(const struct request *request) {
-  const struct httpapi_options *options = &request->api->options;
-  if (request->route->dialect->hides_leader) {
-    begin_relay(request);
-    return;
-  }
+  const struct dialect *dialect = request->route->dialect;
   input_forget_ignored(request);
-  if (!request->params.forwards || !options->forward(options->context, NULL, request->http, request->exchange))
+  if (dialect->hides_leader && !request->is_forwarded && has_old_leader(request->api->dkv, dialect))
+    call_proposed(call_begin_write(request), STATUS_UNSUPPORTED, NULL);
+  else if (!request->params.forwards || !leader_relay(request, NULL))
     call_proposed(call_begin_write(request), STATUS_NOT_LEADER, NULL);
 }

@@ -1,11 +1,11 @@
-/* Brings a write to the leader. Only the loop thread may use this module.
+/* Lets another member answer a request. Only the loop thread may use this module.
  *
  * Normally, a follower redirects the client, or forwards the request if params.forwards is set. The client sees every
- * error, and retries itself.
- *
- * If the dialect hides the leader, the follower relays the request: it holds the request in its connection meanwhile,
- * so that it can admit the request again until the request timeout. That happens only after an error that says that
- * nothing was done. A write with an unknown outcome is never repeated. */
+ * error, and retries itself. In two cases, the follower holds the request in its connection meanwhile, and admits it
+ * again until the request timeout:
+ *   - The dialect hides the leader, and the request has reached none.
+ *   - The request is a read or a renewal, and its response is lost, or the leader has been replaced.
+ * No other write with an unknown outcome is ever repeated. */
 #ifndef KV_HTTPAPI_CALLS_LEADER_H
 #define KV_HTTPAPI_CALLS_LEADER_H
 
@@ -13,5 +13,7 @@
 
 /* Responds to a request for which api_is_for_leader is true, at once or later. */
 void leader_pass(const struct request *request);
+/* Responds with the response of the member `to` (NULL: the leader). Returns false instead if forward_pass does. */
+bool leader_relay(const struct request *request, const char *to);
 
 #endif

@@ -116,7 +116,7 @@ static struct bytes first_node(const struct request *request) {
   struct bytes id;
   if (request->is_forwarded && http_header_find(request->http, FORWARDED_HEADER, &id) && is_member(request->api, id))
     return id;
-  return bytes_of(request->api->config->id);
+  return bytes_of(request->is_forwarded && request->member[0] != '\0' ? request->member : request->api->config->id);
 }
 
 /* Checks the body, and fills in `session`. Consul reports most of these errors with 500, and Patroni relies on that. */

@@ -180,6 +180,7 @@ bool etcd_check_rights(const struct request *request, const struct command *comm
 static enum read_policy choose_policy(const struct httpapi *api, const struct plan *plan) {
   if (plan->is_linearizable || !plan->reads) return READ_POLICY_READINDEX;
   uint64_t applied = history_last(gate_history(api->dkv));
+  if (applied < api->relayed_revision) return READ_POLICY_READINDEX; /* even if that fails */
   bool is_behind = applied < api->relayed_index || applied < (uint64_t)plan->revision_max;
   return is_behind && api->contact == STATUS_OK ? READ_POLICY_READINDEX : READ_POLICY_STALE;
 }

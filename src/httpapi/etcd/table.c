@@ -1,5 +1,6 @@
 /* The dialect of etcd's API, and the table of its calls. */
 #include "base/check.h"
+#include "httpapi/etcd/adopt.h"
 #include "httpapi/etcd/internal.h"
 
 #include <stdlib.h>
@@ -31,7 +32,7 @@ static const struct route rows[] = {
     {CALL("watch", "Watch/Watch", KEYS, POLICY, watch, WATCH, WATCH_REPLY), .input = HTTP_INPUT_STREAM},
     {CALL("lease/grant", "Lease/LeaseGrant", KEYS, LOG, grant, GRANT, LEASE_REPLY)},
     {CALL("lease/keepalive", "Lease/LeaseKeepAlive", KEYS, LOG, keep_alive, LEASE, LEASE_REPLY),
-     .input = HTTP_INPUT_EACH},
+     .input = HTTP_INPUT_EACH, .is_repeatable = true},
     {CALL("lease/revoke", "Lease/LeaseRevoke", KEYS, LOG, revoke, LEASE, ONLY_HEADER)},
     {CALL("lease/timetolive", "Lease/LeaseTimeToLive", KEYS, POLICY, time_to_live, LIFETIME, LEASE_REPLY)},
     {CALL("lease/leases", "Lease/LeaseLeases", TOKEN, POLICY, leases, EMPTY, LEASES_REPLY)},
@@ -127,6 +128,7 @@ const struct dialect etcd_dialect = {
     .refuse_path = etcd_refuse_path,
     .writes_all_errors = true,
     .hides_leader = true,
+    .adopt_response = etcd_adopt_response,
     .level = REVISIONS_LEVEL,
     .create = create,
     .destroy = destroy,

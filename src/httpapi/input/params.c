@@ -191,8 +191,9 @@ static bool read_forward(struct request *request) {
   bool *forwards = &request->params.forwards;
   *forwards = request->api->config->forward_writes;
   if (!read_bool(request, PARAM_FORWARD, forwards)) return false;
-  /* A client with the certificate of a member is redirected, because the leader needs to see this certificate. */
-  if (request->api->access != NULL && !request->has_secret && request->named_token == 0) *forwards = false;
+  /* A node that joins is redirected, because the leader needs to see its certificate. */
+  if (request->api->access != NULL && !request->has_secret && request->named_token == 0 && request->token == NULL)
+    *forwards = false;
   return true;
 }
 

@@ -35,6 +35,7 @@ bool api_is_for_leader(const struct httpapi *api, const struct route *route) {
 
 bool api_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member) {
   struct bytes value;
+  if (member[0] != '\0' && http_header_find(request, FOR_MEMBER_HEADER, &value)) return true;
   return (member[0] != '\0' || !api->config->tls_required) && http_header_find(request, FORWARDED_HEADER, &value);
 }
 
@@ -78,7 +79,9 @@ static void try_again(void *context, const struct http_message *message) {
 }
 
 bool api_retry_later(struct httpapi *api, struct http_exchange *exchange) {
-  if (api->stopping || api_time_left_ms(api, exchange) == 0) return false;
+  uint64_t left_ms = api_time_left_ms(api, exchange), waited_ms = api->config->request_timeout_ms - left_ms;
+  /* A node that stops waits for its successor, but not for a cluster that has lost its majority. */
+  if (left_ms == 0 || (api->stopping && waited_ms >= api->config->election_max_ms)) return false;
   struct pause *pause = xmalloc(sizeof *pause);
   *pause = (struct pause){api, exchange, io_timer_create(api->options.loop, on_pause_over, pause)};
   io_timer_arm(pause->timer, RETRY_MS);

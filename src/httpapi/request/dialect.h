@@ -60,6 +60,9 @@ struct dialect {
   /* true: clients know one address, and follow no redirects. A follower relays each write, and a request that finds no
    * leader waits for one. write_error must add Retry-After to each error for which api_is_leaderless is true. */
   bool hides_leader;
+  /* Optional. Gets the body of a response with the status 200 from another member, or at least its first
+   * HTTP_SMALL_BYTES. Returns true if `out`, which was empty, has the bytes that this node sends in their place. */
+  bool (*adopt_response)(struct httpapi *api, struct bytes body, struct buffer *out);
   uint32_t level; /* the COMMAND_LEVEL of the first version that has this dialect */
 
   /* The state that its routes share; see api_dialect_state. */

@@ -3,29 +3,63 @@
 #define KV_HTTPAPI_REQUEST_HOST_H
 
 #include "http/connection.h"
+#include "http/spool.h"
 #include "metrics/histogram.h"
 #include "types/result.h"
 
 struct io_loop;
 
 /* A member adds this header when it forwards a client's request. The receiver must not forward the request again.
- * After httpapi_options.relay, the value is the id of the member. */
+ * The value is the id of the member; older versions can send "1". */
 #define FORWARDED_HEADER "X-Forwarded-By-Member"
 /* A second FORWARDED_HEADER has this text and the name in the client's certificate. No version forwards a client's own
  * FORWARDED_HEADER, whereas an older member would pass on a header with a new name. */
 #define FORWARDED_NAME "certificate="
+/* Replaces FORWARDED_HEADER if the client has the certificate of a member, whose id is the value. An older version
+ * takes such a request for one of the forwarding member itself, which has the same rights. */
+#define FOR_MEMBER_HEADER "X-Forwarded-For-Member"
 /* The header with the client's address in a forwarded request. Only its first occurrence counts. The audit log and the
  * limits per client use this address. */
 #define CLIENT_ADDRESS_HEADER "X-Client-Address"
 /* The header with the id of the cluster. Every response has it. A request can use it to name the expected cluster. */
 #define CLUSTER_HEADER "X-Cluster"
 
-/* The end of a forwarded request. The views are borrowed. */
-struct forward_outcome {
-  enum err_code failure; /* ERR_NONE: the member has responded; otherwise `body` is the text of the error */
-  int status;
+/* The client whose share pays for a forwarded request. The functions http_exchange_* give these values. */
+struct forward_origin {
+  struct http_client_usage *usage;
+  uint64_t connection;
+  uint32_t client;
+  uint32_t route;
+  bool is_ordered;
+};
+
+struct forward_request {
+  const char *to; /* the id of a member; NULL: the leader */
+  const char *method;
+  struct bytes target;  /* the path and the query */
   struct bytes headers; /* complete lines */
   struct bytes body;
+  struct forward_origin origin;
+  bool is_repeatable; /* the request ends with ERR_TIMEOUT as soon as another member leads */
+  bool takes_spool;   /* see forward_outcome.rest */
+};
+
+/* The end of a forwarded request. The receiver borrows everything but `rest`. */
+struct forward_outcome {
+  /* ERR_NONE: the member has responded. ERR_TIMEOUT: the request may have taken effect. Otherwise nothing was done:
+   *   ERR_NO_LEADER          the member cannot be reached, or does not lead
+   *   ERR_TOO_MANY_REQUESTS  this client has too many requests or bytes in flight (exceeds_share)
+   *   ERR_OVERLOADED         too many requests, or more than --connections-bytes, are in flight
+   *   ERR_TOO_LARGE          the headers are too large */
+  enum err_code failure;
+  const char *why; /* the text of the failure */
+
+  const struct http_message *head; /* the status and the headers of the response */
+  uint64_t index;                  /* its X-Raft-Index; 0: none */
+  struct bytes body;
+  /* Unless it is NULL, `body` is only the beginning. The receiver becomes the reader of this spool, which is empty. */
+  struct spool *rest;
+  uint64_t rest_bytes; /* the size of the rest, or HTTP_LENGTH_UNKNOWN */
 };
 struct forward_receiver {
   void (*done)(struct forward_receiver *receiver, const struct forward_outcome *outcome);
@@ -42,14 +76,9 @@ struct httpapi_options {
   /* Returns whether a path is for requests from other cluster members. `handle_member` handles these requests. */
   bool (*is_member_path)(struct bytes path);
   void (*handle_member)(void *context, const struct http_message *request, struct http_exchange *exchange);
-  /* Forwards a request to the member `to` (NULL: the leader), and relays the response to the client. Returns false if:
-   *   - no such member is known,
-   *   - the member is this node, or
-   *   - another member has already forwarded the request. */
-  bool (*forward)(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange);
-  /* Like `forward`, but does not respond. If it returns true, receiver->done runs once, possibly during the call. */
-  bool (*relay)(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange,
-                struct forward_receiver *receiver);
+  /* Sends a request to another member. Borrows `request`. Returns false if the member is unknown, or is this node.
+   * Otherwise receiver->done runs once, possibly during the call. */
+  bool (*forward)(void *context, const struct forward_request *request, struct forward_receiver *receiver);
   const struct http_limits *member_limits; /* limits for requests from other members; NULL: the limits for clients */
 };
 

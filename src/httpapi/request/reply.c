@@ -148,7 +148,13 @@ void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, e
                           const struct leader_hint *hint, const char *header, struct bytes value) {
   const struct dialect *dialect = dialect_of(api, exchange);
   if (dialect->hides_leader && api_is_leaderless(code) && wait_for_leader(api, exchange)) return;
-  dialect->write_error(api, exchange, &(struct api_error){code, text, hint, header, value});
+  struct api_error error = {code, text, hint, header, value};
+  bool is_passing = api_is_leaderless(code) || code == ERR_TOO_MANY_REQUESTS || api_http_status(code) >= 500;
+  if (is_passing && http_exchange_is_in_doubt(exchange))
+    error = (struct api_error){.code = ERR_TIMEOUT,
+                               .text = "the leader did not respond, and another attempt has failed; the outcome is "
+                                       "unknown, and a retry is safe"};
+  dialect->write_error(api, exchange, &error);
 }
 
 enum http_next api_fail_piece(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,

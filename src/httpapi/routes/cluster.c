@@ -4,6 +4,7 @@
 #include "httpapi/access/access.h"
 #include "httpapi/access/audit.h"
 #include "httpapi/access/trust.h"
+#include "httpapi/calls/leader.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
 
@@ -40,7 +41,7 @@ void route_cluster_get(struct request *request) {
   struct kvsm_stats stats;
   struct leader_hint hint;
   struct buffer *out = &api->reply;
-  if (api->options.forward(api->options.context, NULL, request->http, request->exchange)) return;
+  if (leader_relay(request, NULL)) return;
   dkv_status(api->dkv, &raft, &stats);
   dkv_leader_hint(api->dkv, &hint);
   buffer_clear(out);

@@ -1,5 +1,6 @@
 /* The routes that write keys, and GET /ops/{op_id}, which returns the result of an asynchronous write. A write request
  * is converted to a command, and DistributedKV executes the command. */
+#include "httpapi/calls/leader.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
 
@@ -91,17 +92,18 @@ static void write_operation(struct httpapi *api, struct http_exchange *exchange,
   api_write_json(api, exchange, 200, operation->index, extra, buffer_view(out));
 }
 
-static void send_to_owner(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
-                          const struct op_id *id, bool forwards) {
+static void send_to_owner(const struct request *request, const struct op_id *id) {
+  struct httpapi *api = request->api;
+  struct http_exchange *exchange = request->exchange;
   const struct member *owner = members_find(dkv_members(api->dkv), id->node);
   const char *redirected = param_rows[PARAM_REDIRECTED].name;
   struct buffer *location = &api->value;
   struct bytes mark;
   if (owner == NULL) {
     api_write_error(api, exchange, ERR_NOT_FOUND, why_not_found(OP_OF_OTHER_NODE));
-  } else if (forwards && api->options.forward(api->options.context, id->node, request, exchange)) {
+  } else if (request->params.forwards && leader_relay(request, id->node)) {
     return;
-  } else if (http_query_find(request->query, redirected, &mark)) {
+  } else if (http_query_find(request->http->query, redirected, &mark)) {
     api_write_error(api, exchange, ERR_NOT_FOUND,
                     "op_id: another node accepted this write, but that node's address leads here; check --peers");
   } else {
@@ -138,7 +140,7 @@ void route_ops_get(struct request *request) {
   if (found == OP_FOUND)
     write_operation(api, exchange, &id, &operation);
   else if (found == OP_OF_OTHER_NODE)
-    send_to_owner(api, request->http, exchange, &id, request->params.forwards);
+    send_to_owner(request, &id);
   else
     api_write_error(api, exchange, ERR_NOT_FOUND, why_not_found(found));
 }

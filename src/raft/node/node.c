@@ -146,6 +146,7 @@ enum status raft_node_transfer(struct raft_node *node, const char *id, uint64_t 
   if (member == NULL || member->role != MEMBER_VOTER) return STATUS_NOT_FOUND;
   if (member->number == node->context.options.number && raft_leads(&node->context.core)) return STATUS_INVALID;
   begin_event(node, now_ms);
+  proposals_append(&node->proposals); /* during the transfer, the queued writes would be refused */
   struct raft_event event = {.type = RAFT_EVENT_TRANSFER, .peer = member->number};
   return raft_context_step(&node->context, event)->accepted ? STATUS_OK : STATUS_NOT_LEADER;
 }
@@ -211,12 +212,12 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
     discovery_run(&node->discovery);
     changes_run(&node->changes);
   }
-  member_request_run(&node->member_request);
   lease_clock_observe(&node->lease_clock);
 
   proposals_release(&node->proposals);
   if (!proposals_append(&node->proposals) && disk_is_full(node))
     proposals_refuse_queued(&node->proposals, STATUS_DISK_FULL);
+  member_request_run(&node->member_request); /* after the queued writes, which a transfer would refuse */
   lease_clock_run(&node->lease_clock);
   reads_start(&node->reads);
   const uint64_t *allowance = backlogs_allowance(&node->backlogs, context);

@@ -1,0 +1,198 @@
+-- Tests that a simulated follower answers as the leader would, also while the leader changes or a node stops.
+local etcd = require "spec.support.etcd"
+local frames = require "spec.support.h2_frames"
+local json = require "cjson"
+local sim_worlds = require "spec.support.sim_worlds"
+
+local MIB <const> = 1 << 20
+local c, at
+
+local function start(options)
+  c = etcd.cluster { nodes = 3, options = options }
+  at = { node = c.follower }
+end
+
+describe("the header of a follower's response", function()
+  before_each(start)
+  after_each(function() c:__close() end)
+
+  it("has the follower's id in JSON", function()
+    local id <const> = c:call("maintenance/status", {}, at).header.member_id
+    local lease <const> = c:call("lease/grant", { TTL = 60 }, at)
+    assert.equal(id, lease.header.member_id)
+    assert.equal(id, c:call("lease/keepalive", { ID = lease.ID }, at).header.member_id)
+    for _, bytes in ipairs { 1, 20000, 300000 } do
+      c:put("a", ("v"):rep(bytes))
+      local put <const> = c:call("kv/put", { key = "a", prev_kv = true }, at)
+      assert.same({ id, bytes }, { put.header.member_id, #put.prev_kv.value })
+    end
+  end)
+
+  it("has the follower's id in gRPC", function()
+    local function header_of(name, message)
+      local body <const> = c:ask("POST /etcdserverpb.KV/" .. name, (">xs4"):pack(message),
+        { node = c.follower, headers = { ["Content-Type"] = "application/grpc" } }).body
+      local length <const>, header <const> = (">xI4xs1"):unpack(body)
+      assert.equal(#body - 5, length)
+      return header
+    end
+    for _, bytes in ipairs { 1, 300000 } do
+      c:put("a", ("v"):rep(bytes))
+      local forwarded <const> = header_of("Put", "\10\1a\32\1") -- with prev_kv
+      assert.equal(header_of("Range", "\10\1a"), forwarded)
+    end
+  end)
+
+  it("has no revision behind one that the follower has given out", function()
+    c:put("a", "old")
+    assert.equal("a=old", c:list(nil, at))
+    c.world:net({ delay_us = 30000 }, c.leader, c.follower)
+    local revision <const> = c:put("a", "new", at)
+    sim_worlds.isolate(c.world, c.follower)
+    c:run(2000)
+    assert.is_true(c.world:status(c.follower).last_applied < revision)
+    assert.equal(revision, c:call("maintenance/status", {}, at).header.revision)
+    assert.matches("^14 ", (c:try("kv/range", { key = "a", serializable = true }, at)))
+    c.world:heal()
+    assert.equal("a=new", c:list({ key = "a", serializable = true }, at))
+  end)
+end)
+
+describe("when the leader freezes, a follower", function()
+  local renewals
+  before_each(function()
+    start()
+    local lease <const> = c:call("lease/grant", { TTL = 60 }).ID
+    renewals = {
+      { "POST /v3/lease/keepalive", ('{"ID":"%d"}'):format(lease) }, { "PUT /v1/session/renew/" .. c:session() },
+      { ("POST /leases/%d/renew?forward=true"):format(lease) },
+    }
+    c.world:pause(c.leader)
+  end)
+  after_each(function() c:__close() end)
+
+  it("sends renewals and reads to the new leader", function()
+    local outcomes <const> = { c:send("GET /cluster", nil, at), c:begin("kv/range", { key = "a" }, at) }
+    for _, renewal in ipairs(renewals) do outcomes[#outcomes + 1] = c:send(renewal[1], renewal[2], at) end
+    local third <const> = 6 - c.leader - c.follower
+    assert(c.world:run(3000, function()
+      return c.world:status(c.follower).role == "leader" or c.world:status(third).role == "leader"
+    end))
+    c:run(200)
+    for i, outcome in ipairs(outcomes) do assert.equal(200, assert(outcome(), i).status) end
+  end)
+
+  it("soon reports the outcome of a write as unknown, and does not repeat it", function()
+    local native <const> = c:send("PUT /kv/a?raw&forward=true", "1", at)
+    local put <const> = c:begin("kv/put", { key = "a" }, at)
+    c:run(2500)
+    assert.same({ 504, "etcdserver: request timed out" }, { native().status, put().json.message })
+    assert.is_nil(c:get("a", at))
+  end)
+
+  it("does not say `nothing was done` of a lost renewal that finds no other leader", function()
+    local outcomes <const> = {}
+    for i, renewal in ipairs(renewals) do outcomes[i] = c:send(renewal[1], renewal[2], at) end
+    c:run(50)
+    c.world:kill(6 - c.leader - c.follower)
+    c.world:kill(c.leader)
+    for _, outcome in ipairs(outcomes) do
+      local response <const> = c:await(outcome)
+      assert.matches("the outcome is unknown", response.headers["x-cause"] or response.body)
+    end
+  end)
+end)
+
+describe("no write fails or is applied twice", function()
+  after_each(function() c:__close() end)
+
+  -- Sends writes to all nodes in short intervals, and calls `act` in between.
+  local function write_during(act)
+    local outcomes <const> = {}
+    for round = 1, 200 do
+      for node = 1, 3 do outcomes[#outcomes + 1] = c:begin("kv/put", { key = "a" }, { node = node }) end
+      if round == 100 then act() end
+      c:run(0.2)
+    end
+    for _, outcome in ipairs(outcomes) do assert.equal(200, c:await(outcome).status, outcome().body) end
+    assert.equal(#outcomes, c:get("a", at).version)
+    assert.not_equal(c.leader, c.world:leader())
+  end
+
+  it("while the leader stops", function()
+    start()
+    write_during(function() c.world:stop(c.leader) end)
+  end)
+
+  it("while the leader hands over", function()
+    start()
+    write_during(function() c:send("POST /cluster/leader", ('{"id":"n%d"}'):format(c.follower)) end)
+  end)
+
+  it("if it crosses the closing of an idle link", function()
+    start { idle_timeout_ms = 1000 }
+    c.world:net({ delay_us = 40000 }, c.leader, c.follower)
+    for i = 1, 12 do
+      c:put("a", "v", at)
+      assert.equal(i, c:get("a").version)
+      c:run(900 + 10 * i)
+    end
+  end)
+end)
+
+describe("with responses that exceed its memory, a follower", function()
+  local VALUE_BYTES <const>, CALLS <const> = 300000, 30
+  local FAILING_CAS <const> = json.encode {
+    compare = { { key = "YQ==" } }, success = { { request_put = { key = "YQ==" } } },
+    failure = { { request_range = { key = "YQ==" } } },
+  }
+
+  before_each(function()
+    start { connections_bytes = 2 * MIB }
+    c:put("a", ("v"):rep(VALUE_BYTES))
+  end)
+  after_each(function() c:__close() end)
+
+  -- Sends calls in HTTP/2. Returns a function that lets the node send more bytes, and returns the number of responses
+  -- that have arrived with the whole value.
+  local function send_calls(count)
+    local socket <const>, sizes <const>, input, whole = c.world:connect(c.follower), {}, "", 0
+    socket:write(frames.HELLO)
+    for id = 1, 2 * count, 2 do
+      socket:write(frames.head(id, "POST /v3/kv/txn") .. frames.data(id, FAILING_CAS, true) .. frames.window(id, MIB))
+    end
+    return function(bytes)
+      socket:write(frames.window(0, bytes))
+      c:run(100)
+      input = frames.split(input .. socket:read(), function(kind, flags, id, payload)
+        if kind ~= frames.DATA then return end
+        sizes[id] = (sizes[id] or 0) + #payload
+        if flags & 1 == 1 and sizes[id] > VALUE_BYTES * 4 / 3 then whole = whole + 1 end
+      end)
+      return whole
+    end
+  end
+
+  it("answers every call of a client that reads for longer than the request timeout", function()
+    local read <const> = send_calls(CALLS)
+    for _ = 1, 300 do read(100000) end
+    assert.equal(CALLS, read(1))
+  end)
+
+  it("serves others while clients that do not read have responses on all links", function()
+    local readers <const> = {}
+    for i = 1, 32 do readers[i] = send_calls(2) end
+    c:run(500)
+    assert.equal(VALUE_BYTES, #c:call("kv/txn", FAILING_CAS, at).responses[1].response_range.kvs[1].value)
+    assert.equal(0, readers[1](1))
+  end)
+
+  it("never passes off a part of a response as the whole, if the leader dies", function()
+    local read <const> = send_calls(CALLS)
+    read(1)
+    c.world:kill(c.leader)
+    for _ = 1, 20 do read(MIB) end
+    assert.is_true(read(1) < CALLS)
+    c:put("a", "v", at)
+  end)
+end)

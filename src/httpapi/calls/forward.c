@@ -1,0 +1,195 @@
+#include "httpapi/calls/forward.h"
+
+#include "httpapi/access/access.h"
+#include "types/json.h"
+
+enum {
+  ADDED_HEADERS = 2,      /* Host and Content-Length */
+  ADDED_HEAD_BYTES = 1024 /* maximum size of these headers and the request line, without the target */
+};
+
+/* ---- headers ---- */
+
+/* Returns whether a header is local, and so is not forwarded. Local headers are the hop-by-hop headers, the headers
+ * that this node has already checked (access/site.h), and those that only a member may set. */
+static bool is_local_header(const struct http_message *message, struct bytes name) {
+  static const char *const local[] = {"Host",           "Content-Length",   "Transfer-Encoding",
+                                      "Expect",         "Connection",       "Upgrade",
+                                      "Keep-Alive",     "Proxy-Connection", "TE",
+                                      "Trailer",        "Origin",           "Sec-Fetch-Site",
+                                      "Sec-Fetch-Mode", FORWARDED_HEADER,   FOR_MEMBER_HEADER};
+  struct bytes options;
+  for (size_t i = 0; i < sizeof local / sizeof *local; i++)
+    if (http_text_equal(name, local[i])) return true;
+  if (!http_header_find(message, "Connection", &options)) return false;
+  while (options.len > 0) { /* the Connection header lists more hop-by-hop headers (RFC 9110, section 7.6.1) */
+    size_t separators = 0;
+    while (separators < options.len && strchr(", \t", options.data[separators]) != NULL)
+      separators++;
+    options = bytes_make(options.data + separators, options.len - separators);
+    size_t len = http_prefix_bytes(options, HTTP_TOKEN);
+    if (len > 0 && http_bytes_equal(bytes_make(options.data, len), name)) return true;
+    if (len == 0 && separators == 0) return false;
+    options = bytes_make(options.data + len, options.len - len);
+  }
+  return false;
+}
+
+/* Returns whether this node adds a header to every response itself (http/common_headers.h). */
+static bool is_common_header(struct bytes name) {
+  return http_text_equal(name, "Date") || http_text_equal(name, "Cache-Control") ||
+         http_text_equal(name, CLUSTER_HEADER);
+}
+
+static void append_line(struct buffer *out, struct bytes name, struct bytes value) {
+  buffer_append_bytes(out, name);
+  buffer_append_text(out, ": ");
+  buffer_append_bytes(out, value);
+  buffer_append_text(out, "\r\n");
+}
+
+void forward_append_headers(const struct http_message *head, struct buffer *out) {
+  for (size_t i = 0; i < head->headers_count; i++) {
+    const struct http_header *header = &head->headers[i];
+    if (!is_local_header(head, header->name) && !is_common_header(header->name))
+      append_line(out, header->name, header->value);
+  }
+}
+
+/* ---- the client ---- */
+
+static void add_header(struct forward_client *client, struct bytes name, struct bytes value) {
+  append_line(&client->headers, name, value);
+  client->headers_count++;
+}
+
+/* The headers with the token always pass, even if Connection lists them, so that both nodes see the same token. */
+static void describe_client(struct forward_client *client, const struct request *request, bool takes_all_headers) {
+  const struct http_exchange *exchange = request->exchange;
+  struct httpapi *api = request->api;
+  *client = (struct forward_client){.api = api,
+                                    .dialect = request->route->dialect,
+                                    .origin = {.usage = http_exchange_usage(exchange),
+                                               .connection = http_exchange_connection(exchange),
+                                               .client = http_exchange_client(exchange),
+                                               .route = http_exchange_route(exchange),
+                                               .is_ordered = http_exchange_is_ordered(exchange)}};
+  char address[HTTP_ADDRESS_CHARS];
+  http_address_format(http_exchange_address(exchange), address);
+  const char *member = access_member_of(request);
+  add_header(client, bytes_of(member != NULL ? FOR_MEMBER_HEADER : FORWARDED_HEADER),
+             bytes_of(member != NULL ? member : api->config->id));
+  add_header(client, bytes_of(CLIENT_ADDRESS_HEADER), bytes_of(address));
+  if (request->client_name[0] != '\0') {
+    buffer_append_format(&client->headers, FORWARDED_HEADER ": " FORWARDED_NAME "%s\r\n", request->client_name);
+    client->headers_count++;
+  }
+  for (size_t i = 0; i < request->http->headers_count; i++) {
+    const struct http_header *header = &request->http->headers[i];
+    if ((takes_all_headers && !is_local_header(request->http, header->name)) ||
+        access_reads_header(api->dialects, header->name))
+      add_header(client, header->name, header->value);
+  }
+}
+
+void forward_client_init(struct forward_client *client, const struct request *request) {
+  describe_client(client, request, false);
+}
+
+void forward_client_deinit(struct forward_client *client) {
+  buffer_deinit(&client->headers);
+}
+
+/* ---- the outcome ---- */
+
+static void fail(struct forward_call *call, enum err_code code, const char *why) {
+  call->done(call, &(struct forward_outcome){.failure = code, .why = why});
+}
+
+/* Returns whether a member has done nothing, because it does not lead; see dialect.hides_leader. */
+static bool is_leaderless(const struct dialect *dialect, const struct http_message *head) {
+  struct bytes seconds;
+  return head->status == 307 || (dialect->hides_leader && head->status == dialect->http_status(ERR_NO_LEADER) &&
+                                 http_header_find(head, "Retry-After", &seconds));
+}
+
+static void on_outcome(struct forward_receiver *receiver, const struct forward_outcome *outcome) {
+  struct forward_call *call = (struct forward_call *)(void *)receiver;
+  const struct dialect *dialect = call->dialect;
+  if (outcome->failure != ERR_NONE) {
+    call->done(call, outcome);
+    return;
+  }
+  if (is_leaderless(dialect, outcome->head)) {
+    if (outcome->rest != NULL) spool_close_reader(outcome->rest);
+    fail(call, ERR_NO_LEADER, FORWARD_NO_LEADER);
+    return;
+  }
+  struct forward_outcome own = *outcome;
+  struct buffer body = {0};
+  struct bytes index;
+  if (http_header_find(own.head, "X-Raft-Index", &index) && json_number_u64(index, UINT64_MAX, &own.index) &&
+      own.index > call->api->relayed_index)
+    call->api->relayed_index = own.index;
+  if (own.head->status == 200 && dialect->adopt_response != NULL && dialect->adopt_response(call->api, own.body, &body))
+    own.body = buffer_view(&body);
+  call->done(call, &own);
+  buffer_deinit(&body);
+}
+
+/* ---- sending ---- */
+
+/* Takes `client`. Returns the result of httpapi_options.forward. */
+static bool send_request(struct forward_client *client, struct forward_request *request, struct forward_call *call) {
+  const struct httpapi_options *options = &client->api->options;
+  bool is_taken = true;
+  call->receiver.done = on_outcome;
+  call->api = client->api;
+  call->dialect = client->dialect;
+  request->origin = client->origin;
+  request->headers = buffer_view(&client->headers);
+  /* The member would reject an oversized head by closing the connection, which other clients share. */
+  if (client->headers_count + ADDED_HEADERS > HTTP_HEADERS_MAX ||
+      request->target.len + request->headers.len + ADDED_HEAD_BYTES > HTTP_HEAD_BYTES_MAX)
+    fail(call, ERR_TOO_LARGE, "the headers are too large to be forwarded; send the request to the leader");
+  else
+    is_taken = options->forward(options->context, request, &call->receiver);
+  forward_client_deinit(client);
+  return is_taken;
+}
+
+bool forward_is_repeatable(const struct request *request) {
+  return !route_writes(request->route) || request->route->is_repeatable;
+}
+
+bool forward_pass(const struct request *request, const char *to, struct forward_call *call) {
+  const struct http_message *http = request->http;
+  struct forward_client client;
+  struct buffer target = {0};
+  struct bytes by;
+  if (request->is_forwarded || http_header_find(http, FORWARDED_HEADER, &by)) return false;
+  if (to == NULL && dkv_is_leader(request->api->dkv)) return false;
+  describe_client(&client, request, true);
+  buffer_append_bytes(&target, http->path);
+  if (http->query.len > 0) buffer_append_byte(&target, '?');
+  buffer_append_bytes(&target, http->query);
+  struct forward_request passed = {.to = to,
+                                   .method = request->route->method_name, /* GET for HEAD */
+                                   .target = buffer_view(&target),
+                                   .body = http->body,
+                                   .is_repeatable = forward_is_repeatable(request),
+                                   .takes_spool = true};
+  bool is_taken = send_request(&client, &passed, call);
+  buffer_deinit(&target);
+  return is_taken;
+}
+
+void forward_write(const struct forward_client *client, const struct forward_write *write, struct forward_call *call) {
+  struct forward_client copy = *client;
+  buffer_init(&copy.headers);
+  buffer_append_bytes(&copy.headers, buffer_view(&client->headers));
+  add_header(&copy, bytes_of("Content-Type"), bytes_of(write->content_type));
+  struct forward_request request = {
+      .method = "POST", .target = bytes_of(write->path), .body = write->body, .is_repeatable = write->is_repeatable};
+  if (!send_request(&copy, &request, call)) fail(call, ERR_NO_LEADER, FORWARD_NO_LEADER);
+}
