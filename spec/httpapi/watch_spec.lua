@@ -392,7 +392,7 @@ describe("GET /watch", function()
       local leader <const>, others <const> = c:wait_leader()
       local far <const> = others[1]
       local watcher <const> = c:connect(far)
-      watcher:start(http.request "GET /watch?key=never&wait=1m")
+      watcher:start(http.request "GET /watch?key=a&wait=1m")
       local function is_watching()
         return c:ask(far, "GET /metrics").body:find("\nkvserver_watch_watchers 1\n", 1, true)
       end

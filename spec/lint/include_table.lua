@@ -36,7 +36,7 @@ local rows <const> = {
   { "httpapi/access", { "base", "types", "http", "tls/secret.h", "httpapi/request" } },
   { "httpapi/input", { "base", "types", "http", "httpapi/request", "httpapi/access" } },
   { "httpapi/calls", { "base", "types", "io/loop.h", "httpapi/request", "httpapi/access", "httpapi/input" } },
-  { "httpapi/watch", { "base", "httpapi/calls" } },
+  { "httpapi/watch", { "base", "types", "kvsm/gap.h", "httpapi/calls" } },
   { "httpapi/routes", {
     "base", "types", "metrics", "http/negotiation.h", "tls/secret.h", "ui", "io/loop.h", "httpapi/request",
     "httpapi/access", "httpapi/input", "httpapi/calls", "httpapi/watch",

@@ -182,6 +182,15 @@ void deletions_restart(struct sessions *sessions, uint64_t index) {
   sessions_set_indices(sessions, index, index);
 }
 
+struct kvmap *deletions_copy(const struct sessions *sessions) {
+  struct kvmap *copy = kvmap_create();
+  struct kvmap_cursor cursor;
+  kvmap_seek(sessions->maps[SESSIONS_DELETIONS], no_bytes, &cursor);
+  for (struct bytes key, value; kvmap_next(&cursor, &key, &value);)
+    kvmap_append(copy, key, no_bytes, value);
+  return copy;
+}
+
 uint64_t deletions_index(const struct sessions_snapshot *snapshot, struct bytes key, bool is_prefix) {
   uint64_t index = snapshot->since;
   struct kvmap_cursor cursor;

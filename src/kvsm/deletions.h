@@ -35,6 +35,8 @@ void deletions_put(struct sessions *sessions, const struct deletion *range);
 void deletions_restart(struct sessions *sessions, uint64_t index);
 /* Returns an index after which the key, or any key with this prefix, was not deleted. The record must have begun. */
 uint64_t deletions_index(const struct sessions_snapshot *snapshot, struct bytes key, bool is_prefix);
+/* Copies the ranges, for deletions_next. Returns owned. */
+struct kvmap *deletions_copy(const struct sessions *sessions);
 /* Returns the range at a cursor, and moves to the next one. Returns false at the end. */
 bool deletions_next(struct kvmap_cursor *cursor, struct deletion *out);
 

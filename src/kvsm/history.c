@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "kvsm/map/kvmap.h"
 #include "kvsm/ring.h"
 #include "types/command.h"
 
@@ -21,8 +22,8 @@ struct history {
   struct ring previous;
   uint64_t previous_bytes; /* what the current command has added to `previous`, even if it did not fit */
   uint64_t last;
-  uint64_t rebuilt_index; /* of the rebuilt record, which can be empty; 0: there is none */
-  uint64_t rebuilt_number;
+  uint64_t snapshot_start; /* where the history has started after the last snapshot */
+  struct kvmap *deletions; /* owned; of this snapshot; NULL: there was none */
 };
 
 struct history *history_create(uint64_t bytes_max) {
@@ -35,6 +36,7 @@ struct history *history_create(uint64_t bytes_max) {
 void history_destroy(struct history *history) {
   ring_deinit(&history->changes);
   ring_deinit(&history->previous);
+  if (history->deletions != NULL) kvmap_destroy(history->deletions);
   free(history);
 }
 
@@ -77,21 +79,14 @@ void history_commit(struct history *history, uint64_t index) {
   history->previous_bytes = 0;
 }
 
-void history_restart(struct history *history, uint64_t last_change, uint64_t index) {
+void history_restart(struct history *history, uint64_t last_change, uint64_t index, struct kvmap *deletions) {
   history->last = index;
   history->previous_bytes = 0;
-  history->rebuilt_index = 0;
+  if (history->deletions != NULL) kvmap_destroy(history->deletions);
+  history->deletions = deletions;
+  history->snapshot_start = last_change;
   ring_restart(&history->changes, last_change);
   ring_restart(&history->previous, last_change);
-}
-
-void history_commit_rebuilt(struct history *history) {
-  uint64_t index = history->changes.start;
-  bool fits = !history->changes.is_too_large;
-  ring_commit(&history->changes, index);
-  history_restart(history, index, history->last);
-  history->rebuilt_index = fits ? index : 0;
-  history->rebuilt_number = ring_find(&history->changes, index - 1);
 }
 
 /* ---- reading ---- */
@@ -104,11 +99,21 @@ uint64_t history_start(const struct history *history) {
   return history->changes.start;
 }
 
-uint64_t history_rebuilt_start(const struct history *history) {
-  const struct ring *ring = &history->changes;
-  bool has_record =
-      ring->start != 0 && ring->start == history->rebuilt_index && ring->first_number <= history->rebuilt_number;
-  return has_record ? ring->start - 1 : ring->start;
+const struct kvmap *history_deletions_at_start(const struct history *history) {
+  return history->changes.start == history->snapshot_start ? history->deletions : NULL;
+}
+
+static uint64_t lasting_index(const struct ring *ring) {
+  uint64_t number = ring->first_number + (ring->next_number - ring->first_number) / 4, index;
+  struct bytes record;
+  bool is_filled = ring->bytes > ring->bytes_max / 2 && ring_get(ring, number, &index, &record);
+  return is_filled && index > ring->start ? index : ring->start + 1;
+}
+
+uint64_t history_lasting_index(const struct history *history, bool needs_previous) {
+  uint64_t of_changes = lasting_index(&history->changes);
+  uint64_t of_previous = needs_previous ? lasting_index(&history->previous) : 0;
+  return of_previous > of_changes ? of_previous : of_changes;
 }
 
 uint64_t history_past_start(const struct history *history) {
@@ -176,6 +181,13 @@ bool history_previous(const struct history *history, uint64_t index, const struc
 
 struct history_cursor history_seek(const struct history *history, uint64_t after) {
   return (struct history_cursor){.passed = after, .number = history_find(history, after)};
+}
+
+struct history_cursor history_seek_change(const struct history *history, uint64_t number, size_t at) {
+  struct history_record record;
+  CHECK(history_get(history, number, &record));
+  return (struct history_cursor){
+      .passed = record.index - 1, .index = at > 0 ? record.index : record.index - 1, .number = number, .at = at};
 }
 
 bool history_next(const struct history *history, struct history_cursor *cursor, uint64_t until, struct change *out) {

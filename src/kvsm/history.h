@@ -13,6 +13,9 @@
 #include "types/entry.h"
 
 struct history;
+struct kvmap;
+
+enum { CHANGE_WORK_BYTES = 16 }; /* the cost of passing a change, as a number of bytes copied */
 
 enum change_kind { CHANGE_PUT, CHANGE_DELETE, CHANGE_EXPIRE /* the lease or session has expired */ };
 
@@ -42,18 +45,19 @@ void history_add(struct history *history, const struct change *change, const str
 /* Makes the changes of the command at `index` visible to readers. Call this after the command was applied. */
 void history_commit(struct history *history, uint64_t index);
 /* Starts an empty history after `last_change`. Call this after a snapshot at `index` has replaced the state, because
- * a snapshot does not contain the changes that led to it. */
-void history_restart(struct history *history, uint64_t last_change, uint64_t index);
-/* Makes the changes that were added since history_restart the record of its `last_change` (kvsm/last_change.h). */
-void history_commit_rebuilt(struct history *history);
+ * a snapshot does not contain the changes that led to it. Takes `deletions`, the result of deletions_copy. */
+void history_restart(struct history *history, uint64_t last_change, uint64_t index, struct kvmap *deletions);
 
 /* ---- for readers ---- */
 
 uint64_t history_last(const struct history *history); /* the last applied index */
 /* Returns the index after which the history has all changes. Earlier changes can be missing. */
 uint64_t history_start(const struct history *history);
-/* The same for a reader that also accepts a rebuilt record. */
-uint64_t history_rebuilt_start(const struct history *history);
+/* Returns the deletions of the snapshot at which the history starts, borrowed; NULL: it starts at no snapshot. */
+const struct kvmap *history_deletions_at_start(const struct history *history);
+/* Returns the first index for a reader that has to start anew. The next writes remove the oldest records of a full
+ * history, so the index leaves out a quarter of it. */
+uint64_t history_lasting_index(const struct history *history, bool needs_previous);
 /* Returns the index after which the history also has all previous entries. All keys can be read as they were then. */
 uint64_t history_past_start(const struct history *history);
 uint64_t history_bytes(const struct history *history); /* of the changes */
@@ -68,7 +72,7 @@ bool change_next(struct bytes *changes, struct change *out);
  * Returns false if the history no longer has the entry. */
 bool history_previous(const struct history *history, uint64_t index, const struct change *change, struct entry *out);
 
-/* A position between two changes. It is valid while `passed` is not less than history_rebuilt_start. */
+/* A position between two changes. It is valid while `passed` is not less than history_start. */
 struct history_cursor {
   uint64_t passed; /* all changes up to this index are behind the cursor */
   uint64_t index;  /* the index of the change that history_next has returned */
@@ -77,6 +81,8 @@ struct history_cursor {
 };
 /* `after` may be greater than history_last; the cursor then skips the coming changes up to this index. */
 struct history_cursor history_seek(const struct history *history, uint64_t after);
+/* Returns the position before a change, which must exist. `number` and `at` are as in the cursor. */
+struct history_cursor history_seek_change(const struct history *history, uint64_t number, size_t at);
 /* Returns the next change, unless there is none up to the index `until`. */
 bool history_next(const struct history *history, struct history_cursor *cursor, uint64_t until, struct change *out);
 

@@ -7,7 +7,6 @@ enum {
   HEAD_BYTES = 32,         /* before each value of an overlay: u64 created, modified, writes, lease */
   ENTRY_FRAME_BYTES = 40,  /* what the map and the allocator add to an entry */
   PAGE_KEYS_MAX = 1 << 14, /* bounds the time of find_page_last */
-  CHANGE_WORK_BYTES = 16,  /* the cost of passing a change, as a number of bytes copied */
   ENTRY_WORK_BYTES = 128   /* the same for adding an entry */
 };
 

@@ -1,6 +1,5 @@
 #include "httpapi/etcd/events.h"
 
-enum { CHANGE_WORK_BYTES = 16 };              /* the cost of passing a change, as a number of bytes written */
 enum { EVENTS_BYTES_MAX = INT32_MAX - 1024 }; /* a message of protobuf has less than 2 GiB */
 
 struct event {
@@ -30,17 +29,21 @@ static bool make_event(const struct batch *batch, uint64_t index, const struct c
 }
 
 static bool is_lost(const struct batch *batch, const struct history_cursor *cursor) {
-  return cursor->passed < history_rebuilt_start(batch->history);
+  return cursor->passed < history_start(batch->history);
 }
 
-uint64_t batch_first_revision(const struct history *history, const struct event_filter *filter) {
-  return 1 + (filter->previous_after != UINT64_MAX ? history_past_start(history) : history_start(history));
+/* Call this after a change that is no event. */
+static void skip_others(const struct batch *batch, struct history_cursor *cursor, size_t *work_bytes) {
+  if (batch->catalog != NULL) catalog_skip(batch->catalog, batch->history, batch->filter->range, cursor, work_bytes);
 }
 
-void batch_begin(struct batch *batch, const struct history *history, const struct event_filter *filter,
-                 uint64_t after) {
-  *batch = (struct batch){
-      .history = history, .filter = filter, .until = history_last(history), .measured = history_seek(history, after)};
+void batch_begin(struct batch *batch, const struct history *history, struct catalog *catalog,
+                 const struct event_filter *filter, uint64_t after) {
+  *batch = (struct batch){.history = history,
+                          .catalog = catalog,
+                          .filter = filter,
+                          .until = history_last(history),
+                          .measured = history_seek(history, after)};
 }
 
 enum batch_progress batch_measure(struct batch *batch, size_t piece_bytes, size_t *work_bytes) {
@@ -57,9 +60,12 @@ enum batch_progress batch_measure(struct batch *batch, size_t piece_bytes, size_
       batch->bytes += pb_sized_bytes(event.bytes);
       batch->revision = cursor->index;
       if (batch->bytes > EVENTS_BYTES_MAX) return BATCH_COMPACTED;
+    } else {
+      skip_others(batch, cursor, work_bytes);
     }
     *work_bytes += CHANGE_WORK_BYTES;
-    if (batch->bytes >= piece_bytes || *work_bytes >= step_bytes) batch->until = cursor->index;
+    bool is_full = batch->bytes >= piece_bytes || *work_bytes >= step_bytes;
+    if (is_full && cursor->index < batch->until) batch->until = cursor->index;
   } while (*work_bytes < step_bytes);
   return BATCH_MORE;
 }
@@ -91,6 +97,8 @@ enum batch_progress batch_write(struct batch *batch, size_t piece_bytes, struct 
     if (matches(batch->filter, &change)) {
       if (!make_event(batch, next.index, &change, &event)) return BATCH_COMPACTED;
       if (!write_event(batch, &event, message, piece_bytes)) break;
+    } else {
+      skip_others(batch, &next, &work_bytes);
     }
     batch->written = next;
   }

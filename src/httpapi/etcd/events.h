@@ -5,6 +5,7 @@
 #define KV_HTTPAPI_ETCD_EVENTS_H
 
 #include "httpapi/etcd/internal.h"
+#include "httpapi/watch/watchers.h"
 
 /* Which events a watch gets. */
 struct event_filter {
@@ -15,6 +16,7 @@ struct event_filter {
 
 struct batch {
   const struct history *history;
+  struct catalog *catalog; /* of this history; NULL: all its changes are in the range of the filter */
   const struct event_filter *filter;
   uint64_t until;                                        /* the batch covers all changes up to this index */
   uint64_t bytes;                                        /* of the events, as fields; 0: there are none */
@@ -27,14 +29,13 @@ struct batch {
 
 enum batch_progress { BATCH_MORE, BATCH_DONE, BATCH_COMPACTED /* the history no longer has what the batch needs */ };
 
-/* Begins a batch for the changes after an index. Keeps `history` and `filter`. */
-void batch_begin(struct batch *batch, const struct history *history, const struct event_filter *filter, uint64_t after);
+/* Begins a batch for the changes after an index. Keeps the pointers. */
+void batch_begin(struct batch *batch, const struct history *history, struct catalog *catalog,
+                 const struct event_filter *filter, uint64_t after);
 /* Sets `until`, `bytes` and `revision`. Adds its cost to *work_bytes, and stops when that has reached API_STEP_BYTES.
  * The batch ends with the revision that fills `piece_bytes`. */
 enum batch_progress batch_measure(struct batch *batch, size_t piece_bytes, size_t *work_bytes);
 /* Appends the next events, until the message has about `piece_bytes`. */
 enum batch_progress batch_write(struct batch *batch, size_t piece_bytes, struct buffer *message);
-/* Returns the first revision at which a watch with this filter is sure to find its events. */
-uint64_t batch_first_revision(const struct history *history, const struct event_filter *filter);
 
 #endif

@@ -5,7 +5,10 @@
  * most one message.
  *
  * A client continues after the revision in the last header that it has seen. So the header of a batch has the revision
- * of its last event, and progress is reported only for watches that have passed all changes. */
+ * of its last event, and progress is reported only for watches that have passed all changes.
+ *
+ * Clients take the end of a watch as final, but open a failed stream again. So a temporary problem ends the stream, with
+ * ERR_NOT_READY. */
 #include "base/check.h"
 #include "httpapi/access/audit.h"
 #include "httpapi/etcd/events.h"
@@ -19,6 +22,7 @@ enum {
   WATCH_WEIGHT_BYTES = 256, /* a watch weighs 1, and 1 more for this many bytes of its bounds */
   COMPACTED_IDS_MAX = 128,  /* per stream; a client need not cancel a compacted watch, so older ids become free */
   PROGRESS_MS = 5000,       /* far less than in etcd, because a revision leaves the history sooner */
+  RETRY_PAUSE_MS = 100,     /* before an error that clients retry, because some of them do not pause */
   STEP_WORK_BYTES = 256,    /* the cost of a request or a batch, as a number of bytes written */
   NO_WATCH = -1             /* the id in a message about the whole stream, or about a watch that was refused */
 };
@@ -36,7 +40,8 @@ struct watch {
   struct event_filter filter;
   uint64_t after; /* it gets the events after this revision */
   uint32_t weight;
-  bool is_before_mark;
+  bool is_announced;   /* the client was told that it is created */
+  bool is_compacted;   /* its next batch ends it */
   bool wants_progress; /* progress_notify */
   bool is_quiet;       /* it has had no event in this period of PROGRESS_MS */
   bool owes_progress;
@@ -46,6 +51,7 @@ struct watch {
 struct stream {
   struct dkv_request confirmation; /* must be the first member */
   bool is_confirming;              /* `requests` wait for it */
+  bool is_confirmed;               /* the state is as new as `requests` */
   struct list link;                /* in etcd.streams */
   struct httpapi *api;
   struct http_exchange *exchange;
@@ -63,6 +69,10 @@ struct stream {
   int64_t next_id;
   uint64_t progress_requests; /* that have no answer yet */
   uint64_t progress_at_ms;    /* the end of this period */
+
+  struct watch *behind; /* the watch whose gap (kvsm/gap.h) is being checked; requests wait for it; NULL: none */
+  struct gap *rebuilt;  /* owned; has the history of `batch`; NULL: that is the history of the node */
+  uint64_t referral_ms; /* when the stream ends, so that its client tries another node; 0: it does not */
 
   struct watch *current; /* the watch of `batch`; NULL: none */
   struct batch batch;
@@ -169,11 +179,15 @@ static void cancel_watch(struct stream *stream, int64_t id, uint64_t first_revis
 
 /* ---- requests ---- */
 
+static bool may_read(const struct stream *stream, struct key_range range) {
+  return access_allowed_until_ms(stream->api, &stream->pass, RIGHT_READ, key_range_prefix(range)) != 0;
+}
+
 /* Returns why a watch cannot be created; NULL if it can. */
 static const char *find_refusal(struct stream *stream, int64_t id, struct key_range range) {
   const struct etcd *etcd = etcd_of(stream->api);
   size_t weight = weight_of(range);
-  if (access_allowed_until_ms(stream->api, &stream->pass, RIGHT_READ, key_range_prefix(range)) == 0) {
+  if (!may_read(stream, range)) {
     audit_set_key(stream->exchange, key_range_prefix(range));
     audit_refusal(stream->exchange, 403);
     return "rpc error: code = PermissionDenied desc = " ETCD_TEXT "permission denied";
@@ -202,6 +216,18 @@ static void read_filters(struct event_filter *filter, struct bytes request) {
   }
 }
 
+static void announce(struct stream *stream, int64_t id, const char *refusal, struct buffer *out) {
+  struct buffer *message = begin_message(stream, last_change(stream), id);
+  pb_append_number(message, F_WATCH_REPLY_CREATED, true);
+  pb_append_number(message, F_WATCH_REPLY_CANCELED, refusal != NULL);
+  if (refusal != NULL) pb_append_bytes(message, F_WATCH_REPLY_CANCEL_REASON, bytes_of(refusal));
+  send_message(stream, message, out);
+}
+
+static void refer_to_others(struct stream *stream) {
+  stream->referral_ms = dkv_now_ms(stream->api->dkv) + RETRY_PAUSE_MS;
+}
+
 static void create_watch(struct stream *stream, struct bytes request, struct buffer *out) {
   struct revisions revisions = gate_revisions(stream->api->dkv);
   struct pb_fields fields;
@@ -209,21 +235,28 @@ static void create_watch(struct stream *stream, struct bytes request, struct buf
   struct bytes key = pb_bytes(&fields, F_CREATE_KEY);
   struct key_range range = etcd_range(key.len > 0 ? key : bytes_make("", 1), pb_bytes(&fields, F_CREATE_RANGE_END));
   int64_t id = pb_int(&fields, F_CREATE_WATCH_ID), start = pb_int(&fields, F_CREATE_START_REVISION);
-  const char *refusal = find_refusal(stream, id, range);
-  if (refusal == NULL) {
-    for (bool is_chosen = id != 0; !is_chosen; is_chosen = !is_taken(stream, id))
-      id = stream->next_id++;
-    struct watch *watch = add_watch(stream, id, range, start > 0 ? (uint64_t)start - 1 : revisions.last_change);
-    watch->is_before_mark = start != 0 && start < (int64_t)revisions.mark;
-    watch->wants_progress = pb_bool(&fields, F_CREATE_PROGRESS_NOTIFY);
-    watch->filter.previous_after = pb_bool(&fields, F_CREATE_PREV_KV) ? revisions.mark : UINT64_MAX;
-    read_filters(&watch->filter, request);
+  if (!stream->is_confirmed && !may_read(stream, range)) { /* the right may be new */
+    refer_to_others(stream);
+    return;
   }
-  struct buffer *message = begin_message(stream, revisions.last_change, refusal == NULL ? id : NO_WATCH);
-  pb_append_number(message, F_WATCH_REPLY_CREATED, true);
-  pb_append_number(message, F_WATCH_REPLY_CANCELED, refusal != NULL);
-  if (refusal != NULL) pb_append_bytes(message, F_WATCH_REPLY_CANCEL_REASON, bytes_of(refusal));
-  send_message(stream, message, out);
+  const char *refusal = find_refusal(stream, id, range);
+  if (refusal != NULL) {
+    announce(stream, NO_WATCH, refusal, out);
+    return;
+  }
+  for (bool is_chosen = id != 0; !is_chosen; is_chosen = !is_taken(stream, id))
+    id = stream->next_id++;
+  struct watch *watch = add_watch(stream, id, range, start > 0 ? (uint64_t)start - 1 : revisions.last_change);
+  watch->is_compacted = start != 0 && start < (int64_t)revisions.mark;
+  watch->wants_progress = pb_bool(&fields, F_CREATE_PROGRESS_NOTIFY);
+  watch->filter.previous_after = pb_bool(&fields, F_CREATE_PREV_KV) ? revisions.mark : UINT64_MAX;
+  read_filters(&watch->filter, request);
+  /* jetcd resumes at the revision of the announcement. So at another node, it would skip the changes in the gap. */
+  watch->is_announced = watch->is_compacted || !watch_has_gap(watch->watcher);
+  if (watch->is_announced)
+    announce(stream, id, NULL, out);
+  else
+    stream->behind = watch;
 }
 
 /* As in etcd, a request without content and the end of an unknown watch get no answer. Returns false if the request has
@@ -257,7 +290,8 @@ static enum http_next take_request(struct stream *stream, struct buffer *out) {
 
 static void on_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {
   struct stream *stream = (struct stream *)(void *)request;
-  (void)status, (void)result;
+  (void)result;
+  stream->is_confirmed = status == STATUS_OK;
   stream->is_confirming = false;
   http_exchange_wake(stream->exchange);
 }
@@ -267,6 +301,7 @@ static void on_confirmed(struct dkv_request *request, enum status status, const 
 static bool receive_requests(struct stream *stream) {
   struct httpapi *api = stream->api;
   bool has_more = http_exchange_receive(stream->exchange, &stream->requests);
+  stream->is_confirmed = false;
   if (stream->requests.len == 0 || api->contact != STATUS_OK) return has_more;
   stream->confirmation = (struct dkv_request){
       .done = on_confirmed, .wait.deadline_ms = dkv_now_ms(api->dkv) + api->config->request_timeout_ms};
@@ -282,7 +317,9 @@ static void end_batch(struct stream *stream, struct buffer *out) {
   stream->current = NULL;
   watch_skip_until(watch->watcher, batch->until);
   if (batch->bytes > 0) watch->is_quiet = watch->owes_progress = false;
-  if (batch->until < history_last(batch->history)) {
+  if (stream->rebuilt != NULL) gap_destroy(stream->rebuilt);
+  stream->rebuilt = NULL;
+  if (watch->watcher->seen < history_last(gate_history(stream->api->dkv))) {
     make_ready(watch);
     return;
   }
@@ -304,7 +341,7 @@ static enum http_next continue_batch(struct stream *stream, struct buffer *out) 
   bool is_new = stream->output.left == 0;
   size_t piece_bytes = watch_piece_bytes(watch->watcher);
   enum batch_progress progress = is_new ? batch_measure(batch, piece_bytes, &stream->work_bytes) : BATCH_DONE;
-  if (watch->is_before_mark) progress = BATCH_COMPACTED;
+  if (watch->is_compacted) progress = BATCH_COMPACTED;
   if (progress == BATCH_MORE) return HTTP_NEXT_MORE;
   if (progress == BATCH_DONE && batch->bytes > 0) {
     struct buffer *message = is_new ? begin_message(stream, batch->revision, watch->id) : etcd_scratch(stream->api);
@@ -322,17 +359,56 @@ static enum http_next continue_batch(struct stream *stream, struct buffer *out) 
     end_batch(stream, out);
     return HTTP_NEXT_MORE;
   }
-  uint64_t first = batch_first_revision(batch->history, &watch->filter), mark = gate_revisions(stream->api->dkv).mark;
   stream->current = NULL;
+  if (!watch->is_compacted && watch_has_gap(watch->watcher)) {
+    stream->behind = watch;
+    return HTTP_NEXT_MORE;
+  }
+  uint64_t first = history_lasting_index(batch->history, watch->filter.previous_after != UINT64_MAX);
+  uint64_t mark = gate_revisions(stream->api->dkv).mark;
   cancel_watch(stream, watch->id, first > mark ? first : mark, out);
   return HTTP_NEXT_MORE;
 }
 
-static enum http_next begin_batch(struct stream *stream, struct buffer *out) {
-  struct watch *watch = CONTAINER_OF(list_pop_front(&stream->ready), struct watch, ready_link);
+static void make_current(struct stream *stream, struct watch *watch) {
+  list_remove(&watch->ready_link);
   stream->current = watch;
-  batch_begin(&stream->batch, gate_history(stream->api->dkv), &watch->filter, watch_resume(watch->watcher));
+  if (stream->rebuilt != NULL)
+    batch_begin(&stream->batch, gap_rebuilt(stream->rebuilt), NULL, &watch->filter, watch->after);
+  else
+    batch_begin(&stream->batch, gate_history(stream->api->dkv), watchers_catalog(stream->api), &watch->filter,
+                watch_resume(watch->watcher));
+}
+
+static enum http_next begin_batch(struct stream *stream, struct buffer *out) {
+  make_current(stream, CONTAINER_OF(stream->ready.next, struct watch, ready_link));
   return continue_batch(stream, out);
+}
+
+/* Only the first revision of a watch is rebuilt, because its events lose their order. Only clients of gRPC turn to
+ * another node by themselves. */
+static enum http_next pass_gap(struct stream *stream, struct buffer *out) {
+  struct watch *watch = stream->behind;
+  struct gap_query query = {.range = watch->filter.range,
+                            .skips_puts = watch->filter.skips_puts,
+                            .takes_rebuilt = !watch->is_announced,
+                            .needs_previous = watch->after >= watch->filter.previous_after};
+  enum gap_verdict verdict;
+  if (!watch_pass_gap(watch->watcher, &query, &stream->work_bytes, &verdict, &stream->rebuilt)) {
+    watch_pause(watch->watcher, UINT64_MAX);
+    return HTTP_NEXT_LATER;
+  }
+  if (verdict == GAP_UNDECIDED) return HTTP_NEXT_MORE;
+  stream->behind = NULL;
+  watch->is_compacted = verdict == GAP_CHANGED;
+  if (watch->is_compacted && stream->output.is_grpc && watchers_refer_to_others(stream->api)) {
+    refer_to_others(stream);
+    return HTTP_NEXT_MORE;
+  }
+  if (!watch->is_announced) announce(stream, watch->id, NULL, out);
+  watch->is_announced = true;
+  make_current(stream, watch);
+  return HTTP_NEXT_MORE;
 }
 
 /* ---- progress ---- */
@@ -370,6 +446,14 @@ static enum http_next take_step(struct stream *stream, struct buffer *out) {
     struct apply_result failure = dkv_write_failure(api->contact, false);
     return etcd_fail_stream(stream->exchange, failure.err_code, failure.err_msg, out);
   }
+  if (stream->referral_ms > now_ms) {
+    http_exchange_wake_at(stream->exchange, stream->referral_ms);
+    return HTTP_NEXT_LATER;
+  }
+  if (stream->referral_ms != 0)
+    return etcd_fail_stream(stream->exchange, ERR_NOT_READY,
+                            "this node lacks changes that a watch needs; try another node", out);
+  if (stream->behind != NULL) return pass_gap(stream, out);
   bool has_requests = stream->requests.len > 0 || receive_requests(stream);
   if (stream->requests.len > 0 && !stream->is_confirming) return take_request(stream, out);
   if (now_ms >= stream->progress_at_ms) begin_period(stream, now_ms);
@@ -400,6 +484,7 @@ static void end_stream(void *context) {
   for (struct list *link; (link = list_pop_front(&stream->watches)) != NULL;)
     free_watch(stream, (struct watch *)link);
   if (stream->is_confirming) dkv_cancel(&stream->confirmation);
+  if (stream->rebuilt != NULL) gap_destroy(stream->rebuilt);
   list_remove(&stream->link);
   kvmap_destroy(stream->by_id);
   buffer_deinit(&stream->compacted_ids);
@@ -410,8 +495,9 @@ static void end_stream(void *context) {
 static void begin_stream(struct call *call, struct gate_state *state) {
   static const struct http_source source = {next_piece, end_stream};
   struct stream *stream = xmalloc(sizeof *stream);
-  (void)state; /* a watch reads only the history */
-  *stream = (struct stream){.api = call->api,
+  (void)state;
+  *stream = (struct stream){.is_confirmed = true,
+                            .api = call->api,
                             .exchange = call->exchange,
                             .pass = call->read.pass,
                             .client = http_exchange_client(call->exchange),
@@ -440,8 +526,10 @@ void etcd_review_streams(struct httpapi *api) {
 
 /* The stream begins with a linearizable read, so that a watch without a revision gets no write from before it. */
 void route_etcd_watch(struct request *request) {
-  if (request->api->contact == STATUS_NO_LEADER) { /* the read would only time out */
-    api_write_old_state(request->api, request->exchange);
+  struct httpapi *api = request->api;
+  if (api->contact == STATUS_NO_LEADER) { /* the read would only time out */
+    bool is_early = api_time_left_ms(api, request->exchange) + RETRY_PAUSE_MS > api->config->request_timeout_ms;
+    if (!is_early || !api_retry_later(api, request->exchange)) api_write_old_state(api, request->exchange);
     return;
   }
   struct call *call = call_begin_read(request, begin_stream);

@@ -4,8 +4,8 @@
  *   - one response with the next changes. If there are none, the response waits for them.
  *   - an endless stream of server-sent events. The id of each event is an index from which the client can continue.
  *
- * If the history no longer has the next changes of a watcher, its client must read the keys again. The client learns
- * this in one of these ways:
+ * If a watcher may have missed a change that the history no longer has, its client must read the keys again. The
+ * client learns this in one of these ways:
  *   - It gets a 410 if nothing was sent yet.
  *   - It gets an event if its stream has begun.
  *   - Its connection is reset if an event was sent only in part.
@@ -194,8 +194,8 @@ static enum http_next end_without_contact(const struct watch *watch, struct buff
 
 /* ---- the response ---- */
 
-/* Ends the response, or waits for more changes. Call this when all changes were written, or when the client has lost
- * the right to read them. */
+/* Ends the response, or waits for more changes. Call this when all changes were written, when the client has lost
+ * the right to read them, or while a snapshot is being loaded. */
 static enum http_next end_or_wait(struct watch *watch, uint64_t until_ms, struct buffer *out) {
   struct watcher *watcher = watch->watcher;
   uint64_t now_ms = dkv_now_ms(watch->api->dkv);
@@ -220,10 +220,15 @@ static enum http_next write_piece(struct watch *watch, struct buffer *out) {
   struct watcher *watcher = watch->watcher;
   uint64_t until_ms = access_allowed_until_ms(watch->api, &watcher->pass, RIGHT_READ, watch_key(watcher));
   struct watch_walk walk;
+  if (!watch->lacks_previous && watch->place.written == 0 && watch_has_gap(watcher)) {
+    enum gap_verdict verdict;
+    if (!watch_pass_gap(watcher, NULL, &(size_t){0}, &verdict, NULL)) return end_or_wait(watch, until_ms, out);
+    if (verdict != GAP_CHANGED && watch_has_gap(watcher)) return HTTP_NEXT_MORE;
+  }
   if (watch->lacks_previous || !watch_walk_begin(&walk, watcher) || watcher->seen > history_last(walk.history))
     return end_compacted(watch, out);
   while (watch_walk_next_record(&walk)) {
-    bool is_allowed = watcher->at > 0 || until_ms > dkv_now_ms(watch->api->dkv);
+    bool is_allowed = watch->place.written > 0 || until_ms > dkv_now_ms(watch->api->dkv);
     if (!is_allowed) break;
     if (!write_record(watch, &walk, out)) return HTTP_NEXT_MORE;
     if (!watch->params.is_stream && watch->bytes + out->len >= SCAN_BYTES_MAX) return end_response(watch, out);
@@ -256,7 +261,7 @@ static void refuse_without_contact(struct call *call) {
 static void finish_watch(struct call *call, struct gate_state *state) {
   struct httpapi *api = call->api;
   const struct watch_params *params = CALL_DATA(call, struct watch_params);
-  (void)state; /* a watch reads only the history */
+  (void)state;
   if (api->stopping) {
     api_write_status(call, STATUS_CLOSED, NULL);
     return;

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/list.h"
+#include "types/key_range.h"
 
 struct filters;
 
@@ -16,7 +17,7 @@ struct filter {
   struct list waiting; /* the watchers that wait for changes; the caller manages this list */
   bool is_prefix;
   size_t text_bytes;
-  uint8_t text[];
+  uint8_t text[]; /* followed by KEY_RANGE_TOP */
 };
 
 struct filters *filters_create(uint64_t seed);
@@ -29,6 +30,11 @@ void filters_release(struct filters *filters, struct filter *filter);
 static inline bool filter_matches(const struct filter *filter, struct bytes key) {
   return (filter->is_prefix ? key.len >= filter->text_bytes : key.len == filter->text_bytes) &&
          memcmp(key.data, filter->text, filter->text_bytes) == 0;
+}
+
+static inline struct key_range filter_range(const struct filter *filter) {
+  return (struct key_range){bytes_make(filter->text, filter->text_bytes),
+                            bytes_make(filter->text, filter->is_prefix ? filter->text_bytes + 1 : 0)};
 }
 
 /* Calls `found` for each filter that matches the key. */

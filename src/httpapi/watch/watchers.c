@@ -5,8 +5,11 @@
 
 #include <stdlib.h>
 
-enum { CHANGE_WORK_BYTES = 16 }; /* the cost of comparing a change with the filter, as a number of bytes written */
-enum { SMALL_PIECE_DIVISOR = 16 };
+enum {
+  SMALL_PIECE_DIVISOR = 16,
+  LOADING_POLL_MS = 50,
+  REFERRAL_MS = 2000 /* see watchers_refer_to_others */
+};
 
 /* The number of changes for which one turn wakes the watchers. One command can have millions of changes. The number is
  * greater than what a turn can apply, so waking does not fall behind. */
@@ -17,18 +20,27 @@ struct watchers {
   struct filters *filters; /* owned; the watched keys and prefixes */
   uint64_t woken_index;    /* log index up to which watchers were woken for changes */
   size_t woken_bytes;      /* the same for the changes in the next record of the history */
+  struct catalog *catalog; /* owned */
+  uint64_t referral_start; /* the history_start for which clients were last referred to other members */
+  uint64_t referral_until_ms;
 };
 
 struct watchers *watchers_create(uint64_t seed) {
   struct watchers *watchers = xcalloc(1, sizeof *watchers);
   list_init(&watchers->all);
   watchers->filters = filters_create(seed);
+  watchers->catalog = catalog_create();
   return watchers;
 }
 
 void watchers_destroy(struct watchers *watchers) {
   filters_destroy(watchers->filters);
+  catalog_destroy(watchers->catalog);
   free(watchers);
+}
+
+struct catalog *watchers_catalog(const struct httpapi *api) {
+  return api->watchers->catalog;
 }
 
 /* ---- waking ---- */
@@ -81,6 +93,7 @@ bool watchers_wake_changed(struct httpapi *api) {
   struct watchers *watchers = api->watchers;
   const struct history *history = gate_history(api->dkv);
   uint64_t seen = watchers->woken_index;
+  catalog_expire(watchers->catalog, dkv_now_ms(api->dkv));
   if (seen == history_last(history)) return false;
   if (seen < history_start(history)) { /* wakes all watchers, so that they detect the gap in the history */
     for (struct list *link = watchers->all.next; link != &watchers->all; link = link->next)
@@ -131,6 +144,7 @@ void watch_end(struct watcher *watcher) {
   list_remove(&watcher->link);
   list_remove(&watcher->filter_link);
   filters_release(watcher->api->watchers->filters, watcher->filter);
+  if (watcher->gap != NULL) gap_destroy(watcher->gap);
   free(watcher);
 }
 
@@ -150,7 +164,10 @@ bool watch_can_wait(const struct watcher *watcher) {
 
 void watch_pause(struct watcher *watcher, uint64_t until_ms) {
   list_remove(&watcher->filter_link);
-  list_push_back(&watcher->filter->waiting, &watcher->filter_link);
+  if (watcher->gap == NULL)
+    list_push_back(&watcher->filter->waiting, &watcher->filter_link);
+  else /* in that list, it would count as having seen all changes */
+    until_ms = dkv_now_ms(watcher->api->dkv) + LOADING_POLL_MS;
   http_exchange_wake_at(watcher->exchange, watcher->deadline_ms < until_ms ? watcher->deadline_ms : until_ms);
 }
 
@@ -169,6 +186,43 @@ bool watch_skip_until(struct watcher *watcher, uint64_t index) {
   return dkv_now_ms(watcher->api->dkv) < watcher->deadline_ms;
 }
 
+/* ---- gaps ---- */
+
+bool watch_has_gap(struct watcher *watcher) {
+  return watch_resume(watcher) < history_start(gate_history(watcher->api->dkv));
+}
+
+bool watch_pass_gap(struct watcher *watcher, const struct gap_query *query, size_t *work_bytes,
+                    enum gap_verdict *verdict, struct gap **rebuilt) {
+  struct httpapi *api = watcher->api;
+  struct gap_query all = {.range = filter_range(watcher->filter)};
+  struct gate_state *state;
+  if (watcher->gap == NULL)
+    watcher->gap = gap_create(query != NULL ? query : &all, watcher->seen, api->watchers->catalog, &api->read_memory);
+  if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) return false;
+  struct kvsm_view *view = gate_take_view(state);
+  *verdict = gap_step(watcher->gap, view, work_bytes);
+  gate_release_view(api->dkv, view);
+  if (*verdict == GAP_UNDECIDED) return true;
+  if (*verdict == GAP_PASSED) end_wait(watcher, gap_end(watcher->gap));
+  if (*verdict == GAP_PASSED && gap_rebuilt(watcher->gap) != NULL)
+    *rebuilt = watcher->gap;
+  else
+    gap_destroy(watcher->gap);
+  watcher->gap = NULL;
+  return true;
+}
+
+bool watchers_refer_to_others(struct httpapi *api) {
+  struct watchers *watchers = api->watchers;
+  const struct history *history = gate_history(api->dkv);
+  uint64_t now_ms = dkv_now_ms(api->dkv);
+  if (history_deletions_at_start(history) == NULL || dkv_members(api->dkv)->count < 2) return false;
+  if (watchers->referral_start != history_start(history)) watchers->referral_until_ms = now_ms + REFERRAL_MS;
+  watchers->referral_start = history_start(history);
+  return now_ms < watchers->referral_until_ms;
+}
+
 /* ---- reading the changes ---- */
 
 uint64_t watch_resume(struct watcher *watcher) {
@@ -182,7 +236,7 @@ size_t watch_piece_bytes(const struct watcher *watcher) {
 
 bool watch_walk_begin(struct watch_walk *walk, struct watcher *watcher) {
   const struct history *history = gate_history(watcher->api->dkv);
-  if (watch_resume(watcher) < history_start(history)) return false;
+  if (watch_has_gap(watcher)) return false;
   *walk =
       (struct watch_walk){.watcher = watcher, .history = history, .next_number = history_find(history, watcher->seen)};
   return true;
@@ -197,14 +251,21 @@ bool watch_walk_next_record(struct watch_walk *walk) {
 enum watch_news watch_walk_find(struct watch_walk *walk, size_t piece_bytes, struct change *out) {
   struct watcher *watcher = walk->watcher;
   struct bytes changes = walk->record.changes;
-  for (struct bytes rest = bytes_make(changes.data + watcher->at, changes.len - watcher->at);
-       change_next(&rest, out);) {
+  while (watcher->at < changes.len) {
     if (piece_bytes + walk->work_bytes >= API_STEP_BYTES) return WATCH_UNDECIDED;
     if (piece_bytes > 0 && piece_bytes >= watch_piece_bytes(watcher)) return WATCH_UNDECIDED;
+    struct history_cursor cursor = history_seek_change(walk->history, walk->next_number - 1, watcher->at);
+    CHECK(history_next(walk->history, &cursor, UINT64_MAX, out));
     walk->work_bytes += CHANGE_WORK_BYTES;
-    walk->next_at = changes.len - rest.len;
+    walk->next_at = cursor.at > 0 ? cursor.at : changes.len;
     if (filter_matches(watcher->filter, out->key)) return WATCH_CHANGED;
-    watch_walk_pass(walk);
+    catalog_skip(watcher->api->watchers->catalog, walk->history, filter_range(watcher->filter), &cursor,
+                 &walk->work_bytes);
+    watcher->at = cursor.at;
+    if (cursor.number < walk->next_number) continue;
+    watcher->seen = cursor.passed;
+    walk->next_number = cursor.number;
+    return WATCH_UNCHANGED;
   }
   watcher->at = 0;
   watcher->seen = walk->record.index;

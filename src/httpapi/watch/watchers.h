@@ -10,6 +10,7 @@
 #define KV_HTTPAPI_WATCH_WATCHERS_H
 
 #include "httpapi/calls/call.h"
+#include "kvsm/gap.h"
 
 /* Deadlines are rounded to a multiple of this time, so that connections are scanned less often. */
 enum { WATCH_DEADLINE_STEP_MS = 250 };
@@ -23,6 +24,11 @@ bool watchers_wake_changed(struct httpapi *api);
 void watchers_wake_all(const struct httpapi *api);
 /* Returns whether the watchers of all applied changes were woken. */
 bool watchers_are_woken(const struct httpapi *api);
+struct catalog *watchers_catalog(const struct httpapi *api); /* of the node's history; borrowed */
+/* Call this for a watcher that cannot pass its gap. Returns whether its client should try another member first: this
+ * node lacks the changes only because of its snapshot. A client may know no other member, so the result is true only
+ * for a short time after the first such watcher. */
+bool watchers_refer_to_others(struct httpapi *api);
 
 /* ---- one watcher ---- */
 
@@ -39,6 +45,7 @@ struct watcher {
   uint64_t deadline_ms;           /* end of the wait */
   void (*changed)(void *context); /* see watch_on_change */
   void *context;
+  struct gap *gap; /* owned; the running check of watch_pass_gap; NULL: none */
 };
 
 /* Begins to watch for changes after the index `after`, for the exchange and the token of a read. Returns owned. */
@@ -76,6 +83,14 @@ bool watch_skip_until(struct watcher *watcher, uint64_t index);
 
 /* Ends the wait of a watcher, if it waits. Returns the index up to which it has passed all changes. */
 uint64_t watch_resume(struct watcher *watcher);
+
+/* Like watch_resume. Returns whether the history starts after the position of the watcher. */
+bool watch_has_gap(struct watcher *watcher);
+/* Returns false while the keys of a snapshot are being loaded. watch_pause then waits for them. Otherwise, does one step
+ * of the check in kvsm/gap.h, and sets *verdict. `query` is NULL for all changes of the key or prefix.
+ * With GAP_PASSED, the watcher has moved. If it has passed a rebuilt record, *rebuilt is set to the check, owned. */
+bool watch_pass_gap(struct watcher *watcher, const struct gap_query *query, size_t *work_bytes,
+                    enum gap_verdict *verdict, struct gap **rebuilt);
 
 /* Returns the size at which a piece of the response ends. One write makes a piece for each of thousands of watchers,
  * which may not read. So the pieces are small unless the connections have spare memory. */

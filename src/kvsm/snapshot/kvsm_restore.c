@@ -6,7 +6,6 @@
 #include "kvsm/deletions.h"
 #include "kvsm/kvsm_check.h"
 #include "kvsm/kvsm_state.h"
-#include "kvsm/last_change.h"
 #include "kvsm/snapshot/line.h"
 #include "kvsm/snapshot/packed_leases.h"
 #include "kvsm/snapshot/snapshot_format.h"
@@ -447,7 +446,6 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   if (lease != 0 && restore->is_check) packed_leases_attach(&restore->leases, lease, key, is_guest);
   if (lease != 0 && !restore->is_check) leases_attach(&restore->state->leases, lease, key, is_guest);
-  if (versions.modified == restore->state->revisions.last_change) last_change_note(restore->state, key, value);
   skip_last_key(restore);
   restore->last_key = kvsm_state_append(restore->state, STATE_ENTRIES, key, key_versions_encode(versions, head), value);
   return NULL;
