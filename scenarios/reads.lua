@@ -163,10 +163,12 @@ local function take_response(text)
   return response, text:sub(at)
 end
 
+function Run:installs() return self.c.world.inner:stats().snapshots.installed end
+
 -- Sends many reads at once. Their responses wait for space: behind a watch, or because the client is slow.
 function Run:pipeline(node)
   local stream <close>, reads <const>, sent_ms <const> = self.c.world.inner:connect(node.number), {}, kv.now()
-  local is_slow <const> = math.random(4) == 1
+  local is_slow <const>, installs <const> = math.random(4) == 1, self:installs()
   if is_slow then
     stream:control "pause"
     stream:write(("GET /openapi.json HTTP/1.1\r\nHost: kv\r\n\r\n"):rep(2)) -- fills the buffers of the network
@@ -198,7 +200,8 @@ function Run:pipeline(node)
       if not response then break end
       text, number = rest, number + 1
       if reads[number] then self:check_response(node, reads[number], response, sent_ms) end
-      if response.status == 410 then self.events["a snapshot overtakes a pipeline"] = true end
+      local is_early <const> = not is_slow and number == 0 and response.status == 200 and kv.now() < sent_ms + 3000
+      if is_early and self:installs() > installs then self.events["a snapshot overtakes a pipeline"] = true end
     end
   end
 end

@@ -68,3 +68,31 @@ describe("a hook whose node has caught up with a snapshot", function()
     assert.same({ 1, WRITES + 1 }, { gaps, got[#got] })
   end)
 end)
+
+describe("a hook that a busy history has overtaken", function()
+  it("gets changes again while the writes go on", function()
+    local c <close> = kv.cluster { sim = { nodes = 3, connections = true, options = { watch_history_bytes = 4096 } } }
+    local fd <const>, changes, gaps = assert(processgroup.memory_file()), 0, 0
+    finally(function() uv.fs_close(fd) end)
+    assert(c.world:run(function()
+      c:start()
+      local node <const>, client <const>, kept <const> = c:wait_leader(), c:client(), positions.new(positions.file(fd))
+      local function write() assert(client:put("k", ("x"):rep(100)).ok) end
+      write()
+      kept:look(node:status(), node:status())
+      for _ = 1, WRITES do write() end
+      local busy <const> = { changes = function(_, request) -- a write precedes each request
+        write()
+        return client:changes(request)
+      end }
+      local hook <const> = c.world:spawn(function()
+        kept:claim({ "" })[1]:follow(busy, c:client(), {
+          changed = function() changes = changes + 1 end, missed = function() gaps = gaps + 1 end, failed = error,
+        })
+      end)
+      c.world:sleep(2000)
+      hook:cancel()
+    end))
+    assert.same({ 2, true }, { gaps, changes > 0 })
+  end)
+end)

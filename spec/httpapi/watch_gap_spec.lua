@@ -7,7 +7,8 @@ local HISTORY_BYTES <const> = 65536
 
 local function cluster(config)
   config = config or {}
-  config.step_bytes, config.deletions_max, config.options = 1024, 16, { watch_history_bytes = HISTORY_BYTES }
+  config.step_bytes, config.deletions_max, config.options = 1024, 16, config.options or {}
+  config.options.watch_history_bytes = HISTORY_BYTES
   return etcd.cluster(config)
 end
 
@@ -26,8 +27,6 @@ local function overflow(c)
   for _ = 1, 9 do c:put("other", ("x"):rep(HISTORY_BYTES // 8)) end
 end
 
-local function oversize(c) c:put("huge", ("x"):rep(HISTORY_BYTES)) end
-
 -- The next two functions return the changes after an index as Stream:events does, or "compacted". A name that ends with
 -- a slash is a prefix.
 local function of_native(c, name, after)
@@ -45,13 +44,13 @@ end
 local function of_etcd(c, name, after, filters)
   local request <const>, words <const> = { key = name, start_revision = after + 1, filters = filters }, {}
   local watch <const> = c:watch(name:find "/$" and etcd.prefix(name, request) or request)
+  local _ <close> = watch.connection
   for _, message in ipairs(watch:read()) do
     if message.compact_revision then words[#words + 1] = "compacted" end
     for _, event in ipairs(message.events or {}) do
       words[#words + 1] = event.type == "DELETE" and "-" .. event.kv.key or etcd.shown { event.kv }
     end
   end
-  watch.connection:close()
   return table.concat(words, " ")
 end
 
@@ -61,7 +60,8 @@ local function expect(c, after, expected)
   end
 end
 
-for cause, forget in pairs { ["a restart"] = restart, ["many writes"] = overflow, ["a huge write"] = oversize } do
+for _, row in ipairs { { "a restart", restart }, { "many writes", overflow } } do
+  local cause <const>, forget <const> = table.unpack(row)
   describe("a watch from before " .. cause, function()
     it("continues if the history has all changes of its keys", function()
       local c <close> = cluster()
@@ -125,26 +125,29 @@ describe("a watch", function()
     expect(c, after, { ["a/"] = "a/1= -a/1", ["a/1"] = "a/1= -a/1" })
   end)
 
-  it("keeps waiting during a huge write, and while its node installs and loads a snapshot", function()
+  it("keeps waiting while its node installs and loads a snapshot", function()
     local c <close> = cluster {
-      nodes = 3, snapshot_threshold = 10, snapshot_tail = 0, catch_up_bytes = 0, install_window = 32768,
-      load_piece_bytes = 256,
+      nodes = 3, snapshot_threshold = 10, snapshot_tail = 0, catch_up_bytes = 0, install_window = 4096,
+      options = { election_ms = "2000-3000" },
     }
     local at <const> = { node = c.follower }
     local quiet <const>, busy <const> = c:watch({ key = "quiet" }, at), c:watch({ key = "busy" }, at)
-    local native_quiet <const> = c:send("GET /watch?key=quiet", nil, at)
-    local native_busy <const> = c:send("GET /watch?key=busy", nil, at)
-    oversize(c)
+    local native <const> = c:send("GET /watch?key=busy", nil, at)
+    local stream <close> = c.world:connect(c.follower)
+    stream:write "GET /watch?key=quiet HTTP/1.1\r\nHost: kv\r\nAccept: text/event-stream\r\n\r\n"
+    c:fill("k", 200)
     c:run(200)
-    sim_worlds.isolate(c.world, c.follower)
-    for _ = 1, 30 do c:put "busy" end
+    c.world:net({ loss = 1 }, c.leader, c.follower)
+    for _ = 1, 30 do c:put("busy", ("x"):rep(1000)) end
     assert.equal(200, c:ask("POST /snapshot").status)
     c:run(400)
-    c.world:heal()
-    assert.is_true(busy:read(1000)[1].canceled)
-    assert.equal(410, c:await(native_busy).status)
-    local index <const> = c:put("quiet", "1")
-    assert.same({ "quiet=1", index }, { quiet:events(), c:await(native_quiet).json.events[1].index })
+    c.world:slow_disk(c.follower, 50)
+    c.world:net({ loss = 0 }, c.leader, c.follower)
+    assert.is_true(busy:read(5000)[1].canceled)
+    assert.equal(410, c:ask(("GET /watch?key=busy&after=%d"):format(c:await(native).json.index), nil, at).status)
+    c:put("quiet", "1")
+    assert.equal("quiet=1", quiet:events())
+    assert.matches("event: change", (stream:read()))
   end)
 
   it("can start at the compact_revision that it was given, although the writes go on", function()
@@ -171,7 +174,7 @@ describe("a watch", function()
       log[round] = exists[key] and { key = key, index = c:put(key, tostring(round)), text = key .. "=" .. round }
         or { key = key, index = delete(c, key), text = "-" .. key }
       if random.chance(50) then c:fill(random.int(7) .. "x", random.int(150)) end
-      if random.chance(8) then random.pick { restart, overflow, oversize }(c) end
+      if random.chance(8) then random.pick { restart, overflow }(c) end
       local name <const>, words <const> = some_key():sub(1, random.int(2, 3)), {}
       local after <const> = log[math.max(1, round - random.int(25))].index - random.int(0, 1)
       for _, change in ipairs(log) do

@@ -193,6 +193,18 @@ describe("GET /watch", function()
     assert.equal("quiet", keys_of(json.decode(watcher:receive().body)))
   end)
 
+  it("ends only for the keys of a write that is larger than the history", function()
+    local node <close> = http.node { watch_history_bytes = 4096 }
+    node:put("quiet", "1")
+    local after <const> = node:ask("GET /watch?key=quiet&wait=0ms").body:match '"index":(%d+)'
+    local watcher <close> = node:connect()
+    watcher:start(http.request("GET /watch?key=quiet&after=" .. after))
+    node:put("huge", ("x"):rep(5000))
+    assert.equal(410, node:ask("GET /watch?key=huge&after=" .. after).status)
+    node:put("quiet", "2")
+    assert.equal("quiet", keys_of(json.decode(watcher:receive().body)))
+  end)
+
   it("splits many changes across several responses, but keeps the changes of one command together", function()
     local node <close> = http.node { max_value_bytes = 2 * MIB }
     for i = 1, 3 do node:put("k" .. i, ("x"):rep(2 * MIB)) end

@@ -22,7 +22,6 @@ enum {
   WATCH_WEIGHT_BYTES = 256, /* a watch weighs 1, and 1 more for this many bytes of its bounds */
   COMPACTED_IDS_MAX = 128,  /* per stream; a client need not cancel a compacted watch, so older ids become free */
   PROGRESS_MS = 5000,       /* far less than in etcd, because a revision leaves the history sooner */
-  RETRY_PAUSE_MS = 100,     /* before an error that clients retry, because some of them do not pause */
   STEP_WORK_BYTES = 256,    /* the cost of a request or a batch, as a number of bytes written */
   NO_WATCH = -1             /* the id in a message about the whole stream, or about a watch that was refused */
 };
@@ -51,7 +50,6 @@ struct watch {
 struct stream {
   struct dkv_request confirmation; /* must be the first member */
   bool is_confirming;              /* `requests` wait for it */
-  bool is_confirmed;               /* the state is as new as `requests` */
   struct list link;                /* in etcd.streams */
   struct httpapi *api;
   struct http_exchange *exchange;
@@ -72,7 +70,6 @@ struct stream {
 
   struct watch *behind; /* the watch whose gap (kvsm/gap.h) is being checked; requests wait for it; NULL: none */
   struct gap *rebuilt;  /* owned; has the history of `batch`; NULL: that is the history of the node */
-  uint64_t referral_ms; /* when the stream ends, so that its client tries another node; 0: it does not */
 
   struct watch *current; /* the watch of `batch`; NULL: none */
   struct batch batch;
@@ -179,15 +176,11 @@ static void cancel_watch(struct stream *stream, int64_t id, uint64_t first_revis
 
 /* ---- requests ---- */
 
-static bool may_read(const struct stream *stream, struct key_range range) {
-  return access_allowed_until_ms(stream->api, &stream->pass, RIGHT_READ, key_range_prefix(range)) != 0;
-}
-
 /* Returns why a watch cannot be created; NULL if it can. */
 static const char *find_refusal(struct stream *stream, int64_t id, struct key_range range) {
   const struct etcd *etcd = etcd_of(stream->api);
   size_t weight = weight_of(range);
-  if (!may_read(stream, range)) {
+  if (access_allowed_until_ms(stream->api, &stream->pass, RIGHT_READ, key_range_prefix(range)) == 0) {
     audit_set_key(stream->exchange, key_range_prefix(range));
     audit_refusal(stream->exchange, 403);
     return "rpc error: code = PermissionDenied desc = " ETCD_TEXT "permission denied";
@@ -224,10 +217,6 @@ static void announce(struct stream *stream, int64_t id, const char *refusal, str
   send_message(stream, message, out);
 }
 
-static void refer_to_others(struct stream *stream) {
-  stream->referral_ms = dkv_now_ms(stream->api->dkv) + RETRY_PAUSE_MS;
-}
-
 static void create_watch(struct stream *stream, struct bytes request, struct buffer *out) {
   struct revisions revisions = gate_revisions(stream->api->dkv);
   struct pb_fields fields;
@@ -235,10 +224,6 @@ static void create_watch(struct stream *stream, struct bytes request, struct buf
   struct bytes key = pb_bytes(&fields, F_CREATE_KEY);
   struct key_range range = etcd_range(key.len > 0 ? key : bytes_make("", 1), pb_bytes(&fields, F_CREATE_RANGE_END));
   int64_t id = pb_int(&fields, F_CREATE_WATCH_ID), start = pb_int(&fields, F_CREATE_START_REVISION);
-  if (!stream->is_confirmed && !may_read(stream, range)) { /* the right may be new */
-    refer_to_others(stream);
-    return;
-  }
   const char *refusal = find_refusal(stream, id, range);
   if (refusal != NULL) {
     announce(stream, NO_WATCH, refusal, out);
@@ -290,8 +275,7 @@ static enum http_next take_request(struct stream *stream, struct buffer *out) {
 
 static void on_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {
   struct stream *stream = (struct stream *)(void *)request;
-  (void)result;
-  stream->is_confirmed = status == STATUS_OK;
+  (void)status, (void)result;
   stream->is_confirming = false;
   http_exchange_wake(stream->exchange);
 }
@@ -301,7 +285,6 @@ static void on_confirmed(struct dkv_request *request, enum status status, const 
 static bool receive_requests(struct stream *stream) {
   struct httpapi *api = stream->api;
   bool has_more = http_exchange_receive(stream->exchange, &stream->requests);
-  stream->is_confirmed = false;
   if (stream->requests.len == 0 || api->contact != STATUS_OK) return has_more;
   stream->confirmation = (struct dkv_request){
       .done = on_confirmed, .wait.deadline_ms = dkv_now_ms(api->dkv) + api->config->request_timeout_ms};
@@ -401,10 +384,9 @@ static enum http_next pass_gap(struct stream *stream, struct buffer *out) {
   if (verdict == GAP_UNDECIDED) return HTTP_NEXT_MORE;
   stream->behind = NULL;
   watch->is_compacted = verdict == GAP_CHANGED;
-  if (watch->is_compacted && stream->output.is_grpc && watchers_refer_to_others(stream->api)) {
-    refer_to_others(stream);
-    return HTTP_NEXT_MORE;
-  }
+  if (watch->is_compacted && stream->output.is_grpc && watchers_refer_to_others(stream->api))
+    return etcd_fail_stream(stream->exchange, ERR_NOT_READY,
+                            "this node lacks changes that a watch needs; try another node", out);
   if (!watch->is_announced) announce(stream, watch->id, NULL, out);
   watch->is_announced = true;
   make_current(stream, watch);
@@ -446,13 +428,6 @@ static enum http_next take_step(struct stream *stream, struct buffer *out) {
     struct apply_result failure = dkv_write_failure(api->contact, false);
     return etcd_fail_stream(stream->exchange, failure.err_code, failure.err_msg, out);
   }
-  if (stream->referral_ms > now_ms) {
-    http_exchange_wake_at(stream->exchange, stream->referral_ms);
-    return HTTP_NEXT_LATER;
-  }
-  if (stream->referral_ms != 0)
-    return etcd_fail_stream(stream->exchange, ERR_NOT_READY,
-                            "this node lacks changes that a watch needs; try another node", out);
   if (stream->behind != NULL) return pass_gap(stream, out);
   bool has_requests = stream->requests.len > 0 || receive_requests(stream);
   if (stream->requests.len > 0 && !stream->is_confirming) return take_request(stream, out);
@@ -496,8 +471,7 @@ static void begin_stream(struct call *call, struct gate_state *state) {
   static const struct http_source source = {next_piece, end_stream};
   struct stream *stream = xmalloc(sizeof *stream);
   (void)state;
-  *stream = (struct stream){.is_confirmed = true,
-                            .api = call->api,
+  *stream = (struct stream){.api = call->api,
                             .exchange = call->exchange,
                             .pass = call->read.pass,
                             .client = http_exchange_client(call->exchange),
@@ -526,10 +500,8 @@ void etcd_review_streams(struct httpapi *api) {
 
 /* The stream begins with a linearizable read, so that a watch without a revision gets no write from before it. */
 void route_etcd_watch(struct request *request) {
-  struct httpapi *api = request->api;
-  if (api->contact == STATUS_NO_LEADER) { /* the read would only time out */
-    bool is_early = api_time_left_ms(api, request->exchange) + RETRY_PAUSE_MS > api->config->request_timeout_ms;
-    if (!is_early || !api_retry_later(api, request->exchange)) api_write_old_state(api, request->exchange);
+  if (request->api->contact == STATUS_NO_LEADER) { /* the read would only time out */
+    api_write_old_state(request->api, request->exchange);
     return;
   }
   struct call *call = call_begin_read(request, begin_stream);

@@ -222,7 +222,9 @@ static enum http_next write_piece(struct watch *watch, struct buffer *out) {
   struct watch_walk walk;
   if (!watch->lacks_previous && watch->place.written == 0 && watch_has_gap(watcher)) {
     enum gap_verdict verdict;
-    if (!watch_pass_gap(watcher, NULL, &(size_t){0}, &verdict, NULL)) return end_or_wait(watch, until_ms, out);
+    /* A snapshot can load for long. The next request waits for it with a timeout, like any read. */
+    if (!watch_pass_gap(watcher, NULL, &(size_t){0}, &verdict, NULL))
+      return watch->params.is_stream ? end_or_wait(watch, until_ms, out) : end_response(watch, out);
     if (verdict != GAP_CHANGED && watch_has_gap(watcher)) return HTTP_NEXT_MORE;
   }
   if (watch->lacks_previous || !watch_walk_begin(&walk, watcher) || watcher->seen > history_last(walk.history))

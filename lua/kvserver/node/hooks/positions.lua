@@ -180,17 +180,21 @@ function Position:follow(client, cluster, on)
   while get(self.owner, HAS_START) ~= 1 do client.clock:sleep(START_POLL_MS) end
   local start <const>, log_end <const> = get(self.owner, START), get(self.owner, LOG_END)
   if start > self.after then self:move(start, 0) end
-  local last_problem
+  local last_problem, was_overtaken
   while true do
     local news <const>, kind, text = client:changes { prefix = self.prefix, after = self.after, wait_ms = WAIT_MS }
     if news and news.ok then
-      last_problem = nil
+      last_problem, was_overtaken = nil, false
       deliver(self, news, on.changed)
     elseif news and news.err_code == "compacted" and news.first_index - 1 > self.after then
       -- Up to log_end, nobody knows which changes the hook has got before the node started. So they are not fetched.
       local is_doubtful <const> = self.after < log_end
-      local last <const> = math.min(news.first_index - 1, is_doubtful and log_end or math.maxinteger)
+      local last = math.min(news.first_index - 1, is_doubtful and log_end or math.maxinteger)
       if is_doubtful or not fill_gap(self, cluster, last, on.changed) then
+        -- The start of a busy history moves on before the next request arrives, so the second attempt begins halfway.
+        local now <const> = was_overtaken and client:changes { prefix = self.prefix, wait_ms = 0 }
+        if now and now.ok then last = (last + now.index) // 2 end
+        was_overtaken = not is_doubtful
         on.missed(self.after + 1, last)
         self:move(last, 0)
       end
