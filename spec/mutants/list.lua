@@ -1320,17 +1320,6 @@ local mutants = {
       { "src/httpapi/routes/watch.c", " || watcher->seen > history_last(walk.history)", "" },
     },
   },
-  {
-    name = "quiet-watcher-falls-behind", seen = "this project",
-    bug = "a watcher of keys that do not change stays at an old index until the history no longer covers it",
-    spec = "spec/httpapi/watch_spec.lua",
-    expect = { "returns a change to a waiting client, even if changes of other keys have overflowed the history" },
-    edits = {
-      { "src/httpapi/watch/watchers.c", "  if (!list_empty(&watcher->filter_link)) end_wait(watcher, "
-        .. "watcher->api->watchers->woken_index);", "  list_remove(&watcher->filter_link);" },
-      { "src/httpapi/watch/watchers.c", "  end_wait(watcher, seen);", "  end_wait(watcher, watcher->seen);" },
-    },
-  },
 
   -- ---- metrics, readiness and log messages ----
   {
@@ -1361,7 +1350,7 @@ local mutants = {
 for _, subject in ipairs {
   "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats", "consul", "bounds", "gate",
   "slow", "damage", "sizes",
-  "fairness", "retries", "hooks", "etcd",
+  "fairness", "retries", "hooks", "etcd", "gaps",
 } do
   local more = require("spec.mutants.node." .. subject)
   table.move(more, 1, #more, #mutants + 1, mutants)

@@ -9,6 +9,7 @@
 #include "kvsm/kvsm_internal.h"
 #include "kvsm/work.h"
 
+enum { FIRST_DELETION_INDEX = 3 }; /* the first entry of a log writes no key, so the second one cannot delete any */
 enum { REBUILT_HEAD_BYTES = 128 }; /* more than a map or a history needs besides the key and the value */
 #define REBUILT_WORK_MAX (4 * threshold(THRESHOLD_PART_ITEMS))
 #define STEP_BYTES       threshold(THRESHOLD_STEP_BYTES)
@@ -217,7 +218,8 @@ enum gap_verdict gap_step(struct gap *gap, const struct kvsm_view *view, size_t 
     gap->known = gap->after + (gap->query.takes_rebuilt && view->state->level >= REVISIONS_LEVEL);
   }
   /* Earlier deletions have left no trace, and a restore may have undone changes that the watcher has seen. */
-  if (!kvsm_view_has_change_indices(view) || kvsm_view_changes_since(view) > gap->known) return GAP_CHANGED;
+  uint64_t since = kvsm_view_changes_since(view);
+  if (!kvsm_view_has_change_indices(view) || (since > gap->known && since > FIRST_DELETION_INDEX)) return GAP_CHANGED;
   if (gap->start == 0) {
     verdict = read_keys(gap, view, work_bytes);
     if (verdict != GAP_PASSED) return verdict;

@@ -6,7 +6,6 @@
 #include "base/mutex.h"
 #include "kvsm/deletions.h"
 #include "kvsm/kvsm_internal.h"
-#include "kvsm/last_change.h"
 
 static const struct bytes no_bytes;
 
@@ -474,7 +473,9 @@ void kvsm_replace_state(struct kvsm *sm, struct kvsm_state *state) {
   kvsm_end_parts(sm);
   if (state->sessions.since == 0) sessions_set_indices(&state->sessions, 0, state->last_applied);
   state->history = sm->state->history;
-  if (state->history != NULL) last_change_restart_history(state);
+  if (state->history != NULL)
+    history_restart(state->history, kvsm_state_revisions(state).last_change, state->last_applied,
+                    deletions_copy(&state->sessions));
   list_push_back(&sm->retired, &sm->state->link);
   sm->state = state;
   mutex_unlock(&sm->mutex);

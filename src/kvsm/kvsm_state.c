@@ -70,7 +70,6 @@ void kvsm_state_destroy(struct kvsm_state *state) {
   sessions_deinit(&state->sessions);
   buffer_deinit(&state->tokens);
   buffer_deinit(&state->tokens_by_number);
-  buffer_deinit(&state->last_keys);
   free(state);
 }
 

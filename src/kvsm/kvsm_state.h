@@ -79,8 +79,6 @@ struct kvsm_state {
   uint64_t skipped_keys;    /* the keys that it lacks, so that its figures are those of the whole state */
   uint64_t skipped_bytes;   /* their size in kvmap_bytes */
   uint64_t skipped_clients; /* the clients that a check has forgotten (kvsm/kvsm_check.h) */
-  struct buffer last_keys;  /* during a restore: the keys of the last change (kvsm/last_change.h) */
-  uint64_t last_keys_work;  /* the work of recording them */
   uint64_t snapshots_count; /* number of snapshots that are not released yet */
   struct history *history;  /* the history of `entries`, owned by the state machine; NULL: changes are not recorded */
 };

@@ -1,0 +1,32 @@
+--- Bugs of watches that are far behind. ../list.lua describes the fields.
+
+local GAP <const>, CATALOG <const> = "src/kvsm/gap.c", "src/kvsm/catalog.c"
+local MISSES <const> = "ends if it would miss a change"
+
+local function bug(name, text, title, edit)
+  return {
+    name = name, seen = "this project", bug = text, spec = "spec/httpapi/watch_gap_spec.lua", expect = { title },
+    edits = { edit },
+  }
+end
+
+return {
+  bug("gap-ends-quiet-watch", "a watch of unchanged keys ends when the history leaves it behind",
+    "continues if the history has all changes", { GAP, "!kvsm_view_has_change_indices(view) ||", "since > 0 ||" }),
+  bug("gap-hides-write", "a watch misses a write if the key is written again after the gap", MISSES,
+    { GAP, "&previous, gap->start)", "&previous, 0)" }),
+  bug("gap-hides-deletion", "a watch misses a deletion if the key is deleted again after the gap", MISSES,
+    { GAP, "gap->doubts++;", "continue;" }),
+  bug("gap-before-upgrade", "a watch misses a deletion that the state has not recorded", "from before the upgrade",
+    { GAP, "since > gap->known &&", "since > view->index &&" }),
+  bug("gap-skipped-while-loading", "a watch skips its gap after it has waited for the keys of a snapshot",
+    "installs and loads a snapshot",
+    { "src/httpapi/watch/watchers.c", "!= GATE_OPEN) return false;",
+      "!= GATE_OPEN) return watch_skip_history(watcher), false;" }),
+  bug("compact-revision-at-the-edge", "the next write removes the revision that a compacted watch was given",
+    "can start at the compact_revision", { "src/kvsm/history.c", "first_number) / 4,", "first_number) * 0," }),
+  bug("catalog-has-no-pages", "each resumed watch reads the whole history", "share their pass",
+    { CATALOG, "next == NULL && page.count < count_max", "next == NULL" }),
+  bug("catalog-skips-change", "a watch overlooks a change in a page of the catalog", "gets exactly its changes",
+    { CATALOG, "i = from; i < to;", "i = from + 1; i < to;" }),
+}
