@@ -47,7 +47,7 @@ FUZZ_PACKAGES := clang libclang-rt-dev
 UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
 PROXY_PACKAGES := nginx-light varnish
 CLIENT_PACKAGES := python3-consul python3-etcd3 python3-etcd3gw etcd-client etcd-server patroni postgresql haproxy \
-                   python3-etcd golang-go golang-etcd-server-dev $(if $(shell command -v npm),,npm)
+                   python3-etcd golang-go golang-etcd-server-dev rabbitmq-server $(if $(shell command -v npm),,npm)
 NPM_CLIENT_PACKAGES := etcd3@1.1.2
 DEB_PACKAGES := dpkg-dev binutils
 # Debian 12 has promtool only in the package of the Prometheus server.

@@ -28,7 +28,8 @@ describe("Date and Cache-Control: no-store", function()
     node:ask("PUT /kv/1?raw", "1", { token })
     for _, route in ipairs(routes.list(node.server)) do
       local line <const> = route:gsub("{.-}", "1") .. (route == "GET /watch" and "?prefix=&wait=0ms" or "")
-      local body <const> = (route:find "/Watch$" or route:find "/observe$") and "[]" or nil -- refused, not endless
+      local waits <const> = route:find "/Watch$" or route:find "/observe$" or route:find "/campaign$"
+      local body <const> = waits and "[]" or nil -- a valid call would not end
       assert_common_headers(node:ask(line, body, { token }), route)
       assert_common_headers(node:ask(line, body), route)
     end

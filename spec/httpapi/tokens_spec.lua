@@ -137,8 +137,13 @@ for call, bodies in pairs {
   ["auth/{call}"] = { nothing = "{}" },
   ["cluster/{call}"] = { nothing = "{}" },
   ["maintenance/{call}"] = { nothing = "{}" },
-  ["lock/{call}"] = { nothing = "{}" },
-  ["election/{call}"] = { nothing = "{}" },
+  ["lock/lock"] = { both = '{"name":"YXBw","lease":1}' }, -- the name is app
+  ["lock/unlock"] = { write = "{KEY}" },
+  ["election/campaign"] = { both = '{"name":"YXBw","lease":1}' },
+  ["election/proclaim"] = { both = '{"leader":{KEY,"rev":1}}' },
+  ["election/resign"] = { both = '{"leader":{KEY,"rev":1}}' },
+  ["election/leader"] = { read = '{"name":"YXBw"}' },
+  ["election/observe"] = { token = "[]" }, -- a valid stream has no end: etcd/locks_spec.lua
 } do
   local route <const> = "POST /v3/" .. call
   REQUESTS[route] = {}

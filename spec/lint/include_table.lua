@@ -47,7 +47,7 @@ local rows <const> = {
   { "httpapi/etcd/wire", { "base", "types" } },
   { "httpapi/etcd", {
     "base", "types", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls", "httpapi/watch",
-    "httpapi/etcd/wire", "http/grpc.h",
+    "httpapi/etcd/wire", "http/grpc.h", "io/loop.h",
   } },
   { "httpapi", {
     "base", "types", "http", "distributedkv", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls",

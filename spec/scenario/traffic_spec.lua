@@ -427,3 +427,30 @@ describe("a random mix of all routes", function()
     end)
   end
 end)
+
+describe("the history of etcd's services Lock and Election", function()
+  local name <const> = types.base64_encode "job"
+  local function call(program, path, message) return (select(2, program:send("POST", "/v3/" .. path, message))) end
+
+  it("explains each value that a program reads, also after a lost response or without a lease", function()
+    with_program(function(program, c)
+      local lease <const> = call(program, "lease/grant", { TTL = 600 }).ID
+      local key <const> = types.base64_encode(("job/%x"):format(lease))
+      local function read() return (call(program, "kv/range", { key = key }).kvs or { { value = false } })[1].value end
+      program:lose("POST", "/v3/lock/lock", { name = name, lease = lease })
+      assert.is_nil(read())
+      call(program, "lock/unlock", { key = key })
+      assert.is_false(read())
+      local leader <const> = call(program, "election/campaign", { name = name, lease = lease, value = "YQ" }).leader
+      call(program, "election/resign", { leader = { key = key, rev = 1 } })
+      assert.equal("YQ==", read())
+      call(program, "election/proclaim", { leader = leader, value = "Yg" })
+      assert.equal("Yg==", read())
+      call(program, "election/resign", { leader = leader })
+      call(program, "election/proclaim", { leader = leader, value = "Yw" })
+      assert.is_false(read())
+      call(program, "kv/range", { key = call(program, "lock/lock", { name = "eA" }).key })
+      assert.matches("without a lease are left out: x/%x+$", check_all(c)[1])
+    end)
+  end)
+end)

@@ -2,8 +2,9 @@
 --
 --     kvserver --script spec/support/contenders.lua API unfenced|fenced TTL NAME...
 --
--- API is native, consul, json or grpc, and TTL is in seconds. A contender takes the lock only when both have a lease,
--- which they tell each other through files in TMPDIR. It adds a line to the file `added` there if its write succeeds.
+-- API is native, consul, json, grpc or service (etcd's Lock), and TTL is in seconds. A contender takes the lock only
+-- when both have a lease, which they tell each other through files in TMPDIR.
+-- It adds a line to the file `added` there if its write succeeds.
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local messages = require "kvserver.scenario.history.traffic.etcd_messages"
@@ -67,7 +68,7 @@ function consul.write(id, value)
   }).status == 200
 end
 
-local function etcd(is_grpc)
+local function etcd(is_grpc, uses_service)
   local api <const>, has_joined <const> = {}, {}
   local function bytes(text) return is_grpc and text or types.base64_encode(text) end
   local function key_of(id) return ("lock/%x"):format(id) end
@@ -82,6 +83,11 @@ local function etcd(is_grpc)
   function api.renew(id) call("lease/keepalive", "Lease/LeaseKeepAlive", { ID = id }) end
   function api.revoke(id) call("lease/revoke", "Lease/LeaseRevoke", { ID = id }) end
   function api.try(id)
+    if uses_service then
+      if not call("lock/lock", nil, { name = bytes "lock", lease = id }).key then return nil end
+      has_joined[id] = ask("GET", "/kv/" .. key_of(id)).created
+      return has_joined[id] and true
+    end
     local key <const> = bytes(key_of(id))
     has_joined[id] = has_joined[id] or call("kv/txn", "KV/Txn", {
       compare = { { key = key, target = 1, create_revision = 0 } },
@@ -104,7 +110,9 @@ local function etcd(is_grpc)
   return api
 end
 
-local api <const> = ({ native = native, consul = consul, json = etcd(false), grpc = etcd(true) })[api_name]
+local api <const> = ({
+  native = native, consul = consul, json = etcd(false), grpc = etcd(true), service = etcd(false, true),
+})[api_name]
 
 -- Appends a text to a file in TMPDIR, and returns the size of the file.
 local function append(name, text)

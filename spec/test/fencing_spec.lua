@@ -8,6 +8,7 @@ local CHECK <const> = '[ "$(curl -s "$KVSERVER_URL/kv/n?raw")" = $(wc -l <$TMPDI
 local WRITES <const> = {
   native = { "PUT:/kv/n", "POST:/txn" }, consul = { "PUT:/v1/kv/n", "PUT:/v1/txn" },
   json = { "POST:/v3/kv/put", "POST:/v3/kv/txn?key=n" }, grpc = { "POST:/etcdserverpb.KV/Put", "POST:key=n" },
+  service = { "POST:/v3/kv/put", "POST:/v3/kv/txn?key=n" },
 }
 local LOST <const> = "left only after the holder of the lock had been paused until its lease had ended, and overwrote "
   .. "what the next holder had written; then check exited with 1"
@@ -29,7 +30,7 @@ local function test(code, script, ...)
   return done.stdout
 end
 
-for _, api in ipairs { "native", "consul", "json", "grpc" } do
+for _, api in ipairs { "native", "consul", "json", "grpc", "service" } do
   describe("a lock in the API " .. api, function()
     it("loses an update of two processes in the first run of the search", function()
       local output <const> = test(1, contenders(api, "unfenced", "processes"), "--jobs", "1", "--for", "10m")

@@ -108,9 +108,11 @@ end
 -- have had an empty value. Counters are left out, because the checks do not know sums.
 local function keys_of(history, is_quiet)
   local keys <const>, seen <const>, left_out <const>, emptied <const>, unchecked = {}, {}, {}, {}, nil
+  local unchecked_prefixes <const> = {}
   for i = 1, #history do
     local op <const> = history[i]
     unchecked = unchecked or op.unchecked and op
+    if op.unchecked_prefix then unchecked_prefixes[op.unchecked_prefix] = true end
     local key <const> = op.key
     if key and not op.is_prefix then
       if not seen[key] then keys[#keys + 1], seen[key] = key, true end
@@ -118,10 +120,13 @@ local function keys_of(history, is_quiet)
       if op.value == "" then emptied[key] = true end
     end
   end
-  local counters <const>, omitted <const> = {}, {}
+  local counters <const>, omitted <const>, chosen <const> = {}, {}, {}
   for _, key in ipairs(keys) do
     counters[#counters + 1] = left_out[key] and key or nil
     if is_omitted(history, key) then omitted[#omitted + 1], left_out[key] = key, true end
+    if next(unchecked_prefixes) and unchecked_prefixes[key:match "^.*/"] then
+      chosen[#chosen + 1], left_out[key] = key, true
+    end
     if unchecked then left_out[key] = true end
   end
   if is_quiet then return keys, left_out, emptied end
@@ -130,6 +135,7 @@ local function keys_of(history, is_quiet)
   else
     log_left_out("counters are left out", counters)
     log_left_out("the keys of clients with record = false are left out", omitted)
+    log_left_out("the keys of locks and elections without a lease are left out", chosen)
   end
   return keys, left_out, emptied
 end

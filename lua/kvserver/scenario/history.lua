@@ -42,6 +42,7 @@
 --   ends_lease        the id of the lease or session that a program's request has given up
 --   range             what a watch or a filtered range of etcd's API asks for (src/manual/reports.md)
 --   unchecked         true for a request that has changed keys in an unknown way
+--   unchecked_prefix  the prefix below which a request may have written a key whose name the node has chosen
 --
 -- The field `watches` of the history lists the watches that c:load has started. Each has `prefix`, `after` (the index
 -- after which the watch began) and `events`. The field `watchers` lists the tasks that follow these watches. Each has
@@ -78,6 +79,7 @@ local FIELDS <const> = {
   "id", "client", "kind", "key", "value", "expected", "condition", "saw", "modified", "outcome", "called", "returned",
   "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more", "request", "response",
   "number", "ends_with", "entries", "after", "last", "unchecked", "process", "lock", "lease", "ends_lease", "range",
+  "unchecked_prefix",
 }
 
 --- Returns those fields of an operation that are written to reports.

@@ -37,7 +37,6 @@ describe("etcd's API", function()
       { "cluster/member/add", {}, "kvctl member" }, { "cluster/member/remove", {}, "kvctl member" },
       { "maintenance/snapshot", {}, "kvctl backup" }, { "maintenance/hash", {}, "state_digest" },
       { "maintenance/alarm", { action = "ACTIVATE" }, "no alarms" },
-      { "lock/lock", {}, "kvctl lock" }, { "election/campaign", {}, "client library" },
       { "lease/grant", { TTL = 5, ID = 7 }, "send 0" },
       { "kv/txn", { success = { PUT }, failure = { { request_txn = {} } } }, "into one transaction" },
       { "kv/txn", { compare = { etcd.prefix "a" }, failure = { PUT } }, "compare single keys" },

@@ -34,6 +34,10 @@ struct etcd {
   size_t watches; /* their total weight; see watch.c */
   uint32_t client_watches[CLIENT_HASHES];
 
+  struct list deputies; /* see deputy.h */
+  size_t deputies_count;
+  uint32_t client_deputies[CLIENT_HASHES];
+
   struct list health_streams; /* of the call Health.Watch */
   enum health health;         /* what these streams were last woken for */
 };
@@ -108,6 +112,8 @@ void etcd_review_health(struct httpapi *api);
 api_route route_etcd_range, route_etcd_put, route_etcd_delete, route_etcd_txn, route_etcd_compact;
 api_route route_etcd_watch;
 api_route route_etcd_grant, route_etcd_revoke, route_etcd_keep_alive, route_etcd_time_to_live, route_etcd_leases;
+api_route route_etcd_contend, route_etcd_unlock, route_etcd_proclaim, route_etcd_resign;
+api_route route_etcd_leader, route_etcd_observe;
 api_route route_etcd_status, route_etcd_members, route_etcd_alarm, route_etcd_defragment, route_etcd_authenticate;
 api_route route_etcd_move_leader, route_etcd_auth_status, route_etcd_version;
 api_route route_etcd_health, route_etcd_check_health, route_etcd_watch_health;

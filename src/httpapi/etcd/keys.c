@@ -5,7 +5,6 @@
 
 #include <inttypes.h>
 
-#define NO_KEY       ETCD_TEXT "key is not provided"
 #define TOO_MANY_OPS ETCD_TEXT "too many operations in txn request"
 
 /* ---- reading a request ---- */
@@ -69,7 +68,7 @@ static bool add_comparisons(struct plan *plan, struct bytes message) {
   struct pb_fields fields;
   for (struct pb_field field; pb_find(&message, F_TXN_COMPARE, &field);) {
     pb_read(MESSAGE_COMPARE, field.bytes, &fields);
-    if (pb_bytes(&fields, F_COMPARE_KEY).len == 0) return request_refuse(request, ERR_BAD_REQUEST, NO_KEY);
+    if (pb_bytes(&fields, F_COMPARE_KEY).len == 0) return request_refuse(request, ERR_BAD_REQUEST, KEYS_NO_KEY);
     if ((uint64_t)pb_int(&fields, F_COMPARE_TARGET) > ETCD_IF_LEASE ||
         (uint64_t)pb_int(&fields, F_COMPARE_RESULT) > ETCD_NOT_EQUAL)
       return request_refuse(request, ERR_BAD_REQUEST, "compare: unknown target or result");
@@ -91,9 +90,22 @@ static bool add_range(struct plan *plan, const struct pb_fields *fields) {
   return true;
 }
 
+bool keys_check_put(const struct request *request, struct bytes key, struct bytes value) {
+  const struct config *config = request->api->config;
+  if (key.len > config->key_bytes_max)
+    return request_refuse(request, ERR_TOO_LARGE, "key: longer than --max-key-bytes %" PRIu64, config->key_bytes_max);
+  if (value.len > config->value_bytes_max)
+    return request_refuse(request, ERR_TOO_LARGE, "value: longer than --max-value-bytes %" PRIu64,
+                          config->value_bytes_max);
+  if (key_validate(key) != NULL)
+    return request_refuse(request, ERR_BAD_REQUEST,
+                          "key: expected UTF-8 without NUL, because all APIs of kvserver share the keys; encode a "
+                          "binary key, for example in hex");
+  return true;
+}
+
 static bool add_put(struct plan *plan, enum txn_part part, const struct pb_fields *fields) {
   const struct request *request = plan->request;
-  const struct config *config = request->api->config;
   bool keeps_value = pb_bool(fields, F_PUT_IGNORE_VALUE), keeps_lease = pb_bool(fields, F_PUT_IGNORE_LEASE);
   struct etcd_item item = {.part = part,
                            .kind = ETCD_PUT,
@@ -104,15 +116,7 @@ static bool add_put(struct plan *plan, enum txn_part part, const struct pb_field
   if (keeps_value && item.operand.len > 0)
     return request_refuse(request, ERR_BAD_REQUEST, ETCD_TEXT "value is provided");
   if (keeps_lease && item.number != 0) return request_refuse(request, ERR_BAD_REQUEST, ETCD_TEXT "lease is provided");
-  if (item.key.len > config->key_bytes_max)
-    return request_refuse(request, ERR_TOO_LARGE, "key: longer than --max-key-bytes %" PRIu64, config->key_bytes_max);
-  if (item.operand.len > config->value_bytes_max)
-    return request_refuse(request, ERR_TOO_LARGE, "value: longer than --max-value-bytes %" PRIu64,
-                          config->value_bytes_max);
-  if (key_validate(item.key) != NULL)
-    return request_refuse(request, ERR_BAD_REQUEST,
-                          "key: expected UTF-8 without NUL, because all APIs of kvserver share the keys; encode a "
-                          "binary key, for example in hex");
+  if (!keys_check_put(request, item.key, item.operand)) return false;
   etcd_append_item(plan->items, &item);
   return true;
 }
@@ -125,7 +129,7 @@ static bool add_op(struct plan *plan, enum txn_part part, const struct keys_op *
   if (op->kind == KEYS_TXN)
     return request_refuse(request, ERR_UNSUPPORTED,
                           "kvserver does not support nested transactions; put all compares into one transaction");
-  if (op->range.first.len == 0) return request_refuse(request, ERR_BAD_REQUEST, NO_KEY);
+  if (op->range.first.len == 0) return request_refuse(request, ERR_BAD_REQUEST, KEYS_NO_KEY);
   if (op->reads && !access_check_prefix(request, RIGHT_READ, key_range_prefix(op->range))) return false;
   if (op->kind == KEYS_RANGE) return add_range(plan, &op->fields);
   plan->writes = true;

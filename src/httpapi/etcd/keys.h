@@ -6,6 +6,8 @@
 #include "httpapi/etcd/internal.h"
 #include "types/etcd.h"
 
+#define KEYS_NO_KEY ETCD_TEXT "key is not provided"
+
 /* The numbers are those of the fields in MESSAGE_OP and MESSAGE_OP_REPLY. */
 enum keys_kind { KEYS_INVALID, KEYS_RANGE, KEYS_PUT, KEYS_DELETE, KEYS_TXN };
 
@@ -23,6 +25,8 @@ struct keys_branch {
   struct bytes rest; /* the message of the request, at first */
 };
 
+/* Refuses the request, and returns false, if this key or value cannot be stored. */
+bool keys_check_put(const struct request *request, struct bytes key, struct bytes value);
 bool keys_next_op(struct keys_branch *branch, struct keys_op *out);
 /* Makes an item from a message MESSAGE_COMPARE that was checked. */
 struct etcd_item keys_comparison(const struct pb_fields *fields);

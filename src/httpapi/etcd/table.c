@@ -1,7 +1,7 @@
 /* The dialect of etcd's API, and the table of its calls. */
 #include "base/check.h"
 #include "httpapi/etcd/adopt.h"
-#include "httpapi/etcd/internal.h"
+#include "httpapi/etcd/deputy.h"
 
 #include <stdlib.h>
 
@@ -13,6 +13,9 @@
 #define CALL_AT(path, grpc, right, state, function, in, out)                                                           \
   ROUTE(POST, path, "", right, state, route_etcd_##function, NULL), .body = FORM_OWN, DETAILS(grpc, in, out)
 #define CALL(path, grpc, ...) CALL_AT("/v3/" path, "/etcdserverpb." grpc, __VA_ARGS__)
+/* A follower runs these calls itself, and sends only their writes to the leader (deputy.h). */
+#define QUEUE_WRITE(path, grpc, ...)     CALL_AT("/v3/" path, grpc, KEYS, LOG, __VA_ARGS__), .may_only_read = true
+#define QUEUE_READ(path, grpc, function) CALL_AT("/v3/" path, grpc, KEYS, POLICY, function, ELECTION, ELECTION_REPLY)
 #define HEALTH_CALL(name, function)                                                                                    \
   CALL_AT("/grpc.health.v1.Health/" name, "/grpc.health.v1.Health/" name, OPEN, ANY, function, HEALTH, HEALTH_REPLY)
 /* All further paths that begin like this one. The summary says what to do instead. */
@@ -36,6 +39,13 @@ static const struct route rows[] = {
     {CALL("lease/revoke", "Lease/LeaseRevoke", KEYS, LOG, revoke, LEASE, ONLY_HEADER)},
     {CALL("lease/timetolive", "Lease/LeaseTimeToLive", KEYS, POLICY, time_to_live, LIFETIME, LEASE_REPLY)},
     {CALL("lease/leases", "Lease/LeaseLeases", TOKEN, POLICY, leases, EMPTY, LEASES_REPLY)},
+    {QUEUE_WRITE("lock/lock", "/v3lockpb.Lock/Lock", contend, LOCK, LOCK_REPLY)},
+    {QUEUE_WRITE("lock/unlock", "/v3lockpb.Lock/Unlock", unlock, UNLOCK, ONLY_HEADER)},
+    {QUEUE_WRITE("election/campaign", "/v3electionpb.Election/Campaign", contend, CAMPAIGN, CAMPAIGN_REPLY)},
+    {QUEUE_WRITE("election/proclaim", "/v3electionpb.Election/Proclaim", proclaim, PROCLAIM, ONLY_HEADER)},
+    {QUEUE_WRITE("election/resign", "/v3electionpb.Election/Resign", resign, RESIGN, ONLY_HEADER)},
+    {QUEUE_READ("election/leader", "/v3electionpb.Election/Leader", leader)},
+    {QUEUE_READ("election/observe", "/v3electionpb.Election/Observe", observe)},
     /* Before they log in, Patroni asks for the members, and RabbitMQ for the status. */
     {CALL("cluster/member/list", "Cluster/MemberList", OPEN, ANY, members, MEMBERS, MEMBERS_REPLY)},
     {CALL("maintenance/status", "Maintenance/Status", OPEN, ANY, status, EMPTY, STATUS_REPLY)},
@@ -55,8 +65,6 @@ static const struct route rows[] = {
     {UNSUPPORTED("cluster/", "/etcdserverpb.Cluster/", "change the members with `kvctl member`")},
     {UNSUPPORTED("maintenance/", "/etcdserverpb.Maintenance/",
                  "use `kvctl backup` for a snapshot, and state_digest of GET /status for a hash")},
-    {UNSUPPORTED("lock/", "/v3lockpb.Lock/", "use the lock of your client library, or `kvctl lock`")},
-    {UNSUPPORTED("election/", "/v3electionpb.Election/", "use the election of your client library, or `kvctl lock`")},
 };
 const struct route_table etcd_routes = {rows, sizeof rows / sizeof *rows};
 
@@ -93,12 +101,14 @@ static void *create(struct httpapi *api) {
   (void)api;
   list_init(&etcd->streams);
   list_init(&etcd->health_streams);
+  list_init(&etcd->deputies);
   return etcd;
 }
 
 static void destroy(void *state) {
   struct etcd *etcd = state;
   CHECK(list_empty(&etcd->streams));
+  deputies_discard(etcd);
   buffer_deinit(&etcd->scratch);
   free(etcd);
 }

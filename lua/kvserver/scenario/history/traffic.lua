@@ -127,7 +127,7 @@ local function meaning_of(action, is_consul)
   end
   for _, key in ipairs(action.keys or {}) do add(key) end
   for _, op in ipairs(action.ops or {}) do
-    add(op.key)
+    if op.key then add(op.key) end
     overwrites = overwrites or (op.kind == "put" or op.kind == "delete") and not op.condition
   end
   return {

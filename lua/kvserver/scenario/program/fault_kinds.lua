@@ -63,7 +63,8 @@ M.lose_event = { takes = "after", apply = function(faults, fault, request)
 end }
 
 local function needs_history(request)
-  return request.meaning.waits and (request.meaning.etcd or request.target:find "[?&]after=%d")
+  if request.meaning.etcd then return request.meaning.etcd.name == "watch" end
+  return request.meaning.waits and request.target:find "[?&]after=%d"
 end
 
 -- Cancels the watch that gets the next change. In gRPC, the other watches of its stream continue.

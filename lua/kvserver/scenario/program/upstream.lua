@@ -115,7 +115,7 @@ end
 function M.send(world, request, channel)
   local self <const> = setmetatable({
     signal = world:signal(), pieces = {}, parser = http.parser { kind = "response", max_body = RESPONSE_BYTES_MAX },
-    watch = request.meaning.waits and request.meaning.etcd,
+    watch = (request.meaning.etcd or {}).has_events and request.meaning.etcd,
   }, Upstream)
   if self.watch and self.watch.is_grpc and channel.read then return send_stream(self, world, request, channel) end
   if request.method == "HEAD" then self.parser:expect_head() end

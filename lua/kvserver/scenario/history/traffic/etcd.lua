@@ -9,6 +9,7 @@ local texts = require "kvserver.base.texts"
 local M = {}
 
 local OK <const>, TIMEOUT <const>, SERVER_ERROR <const>, UNIMPLEMENTED <const> = 200, 408, 500, 501
+local UNAUTHORIZED <const> = 401
 local MS_PER_SECOND <const> = 1000
 local TARGETS <const> = { [0] = "VERSION", "CREATE", "MOD", "VALUE" }
 -- With one of these fields, a range does not show the current keys.
@@ -167,7 +168,7 @@ end
 
 local function watch(request)
   local first <const> = request.create_request
-  return { waits = true, keys = { first and (scope_of(first)) }, range = first and range_of(first) }
+  return { keys = { first and (scope_of(first)) }, range = first and range_of(first) }
 end
 
 -- ---- leases ----
@@ -187,12 +188,56 @@ local function revoke(request)
   return { writes = true, uses_lease = path, leases = function() return nil, path end }
 end
 
+-- ---- the services Lock and Election ----
+
+-- If the client leaves, the node deletes the key. To the checks, that looks like the end of its lease.
+local function contend(request)
+  local queue <const>, key <const> = queues.keys_of(request)
+  local action <const> = { writes = true, waits = true, is_conditional = true }
+  if key then
+    action.ops = { { kind = "put", key = key, value = request.value or "", expires = true } }
+    action.uses_lease = lease_path(request.lease)
+    function action.leases(_, known) return known.leases[request.lease] end
+  else
+    action.ops, action.keys = { { kind = "request", unchecked_prefix = queue } }, { queue }
+  end
+  return action
+end
+
+local function unlock(request)
+  return { writes = true, ops = { { kind = "delete", key = request.key or "", saw_any = true } } }
+end
+
+local function proclaim(request)
+  local key <const> = (request.leader or {}).key or ""
+  local op <const> = { kind = "put", key = key, value = request.value or "", expires = true }
+  return { writes = true, is_conditional = true, ops = { op } }
+end
+
+-- The response does not say whether the key was deleted. The history has such a deletion only for a prefix.
+local function resign(request)
+  local key <const> = (request.leader or {}).key or ""
+  local op <const> = { kind = "delete", key = key, is_prefix = true, more = true, saw_any = true }
+  return { writes = true, is_conditional = true, ops = { op } }
+end
+
+local function read_queue(request)
+  return { keys = { (queues.keys_of(request)) } }
+end
+
+-- ---- all calls ----
+
 local CALLS <const> = {
+  ["lock/lock"] = contend, ["lock/unlock"] = unlock, ["election/campaign"] = contend, ["election/proclaim"] = proclaim,
+  ["election/resign"] = resign, ["election/leader"] = read_queue, ["election/observe"] = read_queue,
   ["kv/range"] = single "range", ["kv/put"] = single "put", ["kv/deleterange"] = single "delete_range",
   ["kv/txn"] = txn, ["kv/compaction"] = function() return { writes = true } end, watch = watch,
   ["lease/grant"] = keep_lease, ["lease/keepalive"] = keep_lease, ["lease/revoke"] = revoke,
 }
-local CHANGES_KEYS <const> = { ["kv/put"] = true, ["kv/deleterange"] = true, ["kv/txn"] = true }
+local CHANGES_KEYS <const> = {
+  ["kv/put"] = true, ["kv/deleterange"] = true, ["kv/txn"] = true, ["lock/lock"] = true, ["lock/unlock"] = true,
+  ["election/campaign"] = true, ["election/proclaim"] = true, ["election/resign"] = true,
+}
 
 --- Returns the action of a request. Adds the first key to `request.line`, because the path has none.
 -- @tparam table request the result of http.parse
@@ -203,10 +248,10 @@ function M.describe(request, known)
   local describe <const> = CALLS[call.name]
   local message <const> = describe and messages.decode(call, "request", request.body)
   local action <const> = message and describe(message)
-    or { writes = CHANGES_KEYS[call.name], is_unreadable = CHANGES_KEYS[call.name], waits = describe == watch }
-  action.etcd = call
+    or { writes = CHANGES_KEYS[call.name], is_unreadable = CHANGES_KEYS[call.name] }
+  action.etcd, action.waits = call, action.waits or call.has_events
   if message then action.contender, action.has_turn = queues.describe(call.name, message, known.contenders) end
-  request.line = http.with_key(request.line, (action.keys or {})[1])
+  request.line = http.with_key(request.line, (action.keys or {})[1] or ((action.ops or {})[1] or {}).key)
   return action
 end
 
@@ -226,6 +271,9 @@ function M.decode(response, action)
   reply.err_code = text and http.unescape(text):match "^etcdserver: ([ -~]+)"
   local is_refused <const> = status < SERVER_ERROR and status ~= TIMEOUT or status == UNIMPLEMENTED
     or reply.err_code == "no leader"
+  if reply.err_code == "requested lease not found" or text == "election: not leader" then return reply, "refused" end
+  -- A token can end while its call waits, and so after the write.
+  if action.waits and action.writes and status == UNAUTHORIZED then return reply, "unknown" end
   return reply, is_refused and "refused" or "unknown"
 end
 

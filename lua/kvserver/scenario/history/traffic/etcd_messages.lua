@@ -11,22 +11,30 @@ local M = {}
 
 local PREFIX_BYTES <const> = 5
 local NAMES <const> = { ID = "ID", TTL = "TTL" }
+local HEALTH <const> = {
+  ["/grpc.health.v1.Health/Check"] = "health/check", ["/grpc.health.v1.Health/Watch"] = "health/watch",
+}
+local STREAMS <const> = { watch = true, ["election/observe"] = true, ["health/watch"] = true }
 local FORMS <const> = {}
 for form, names in pairs {
-  bytes = "key value range_end",
+  bytes = "key value range_end name",
   integer = [[ID TTL lease revision mod_revision create_revision version count deleted watch_id min_mod_revision
     max_mod_revision min_create_revision max_create_revision start_revision]],
-  table = "compare success failure request_range request_put request_delete_range create_request",
+  table = "compare success failure request_range request_put request_delete_range create_request leader",
 } do
   for name in names:gmatch "%S+" do FORMS[name] = form end
 end
 
 --- Returns the call that a path names.
 -- @tparam string path
--- @treturn ?table name (as in the JSON gateway), path and is_grpc; nil if the path belongs to another API
+-- @treturn ?table name (as in the JSON gateway), path, is_grpc and has_events (the response is an endless stream); nil
+-- if the path belongs to another API
 function M.call_of(path)
-  local name <const> = (etcdwire.paths[path] or path):match "^/v3%l*/(.+)$"
-  return name and { name = name:gsub("^kv/lease/", "lease/"), path = path, is_grpc = etcdwire.paths[path] ~= nil }
+  local name <const> = HEALTH[path] or (etcdwire.paths[path] or path):match "^/v3%l*/(.+)$"
+  return name and {
+    name = name:gsub("^kv/lease/", "lease/"), path = path, is_grpc = (HEALTH[path] or etcdwire.paths[path]) ~= nil,
+    has_events = STREAMS[name],
+  }
 end
 
 --- Returns the size of the first message of a gRPC body, with its prefix.

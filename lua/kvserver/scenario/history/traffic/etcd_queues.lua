@@ -9,6 +9,7 @@
 --   * The transaction that creates its key also reads the oldest key, and finds its own.
 --   * A range finds no key that is older than its own.
 --   * After that range, newer clients read their own key, because its lease may have ended while they waited.
+--   * The call Lock or Campaign succeeds.
 local M = {}
 
 local function join(request, contenders)
@@ -41,6 +42,22 @@ local function look(request, contenders)
   end
 end
 
+--- Returns the keys that a request of the service Lock or Election names.
+-- @tparam table request
+-- @treturn string the prefix of the queue
+-- @treturn ?string the key of the contender; nil if the request has no lease
+function M.keys_of(request)
+  local queue <const> = (request.name or "") .. "/"
+  return queue, (request.lease or 0) ~= 0 and queue .. ("%x"):format(request.lease) or nil
+end
+
+local function wait(request, contenders)
+  local queue <const>, key <const> = M.keys_of(request)
+  if not key then return nil end
+  contenders[key] = contenders[key] or { queue = queue, key = key }
+  return contenders[key], function() return true end
+end
+
 --- Returns the contender that asks for its turn with a call.
 -- @tparam string name the name of the call, such as "kv/txn"
 -- @tparam table request its message
@@ -49,6 +66,7 @@ end
 -- @treturn ?function records the response, and returns whether it gives the lock to the contender
 function M.describe(name, request, contenders)
   if name == "kv/txn" then return join(request, contenders) end
+  if name == "lock/lock" or name == "election/campaign" then return wait(request, contenders) end
   if name == "kv/range" then return look(request, contenders) end
 end
 

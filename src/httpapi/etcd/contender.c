@@ -1,0 +1,270 @@
+/* Lock.Lock and Election.Campaign: a contender puts its key into a queue (queue.h), and waits until no older key is
+ * left. It watches only its own key and the one before it, so a release wakes one contender. After each wake, it reads
+ * the state instead of the history. So no snapshot and no change of the leader ends its wait.
+ *
+ * If the client leaves, the contender deletes its key. But the client may repeat the call with the same lease, at any
+ * node, and get the lock before that deletion arrives. So each call writes the key, which keeps its place, and a
+ * deletion has the condition that no later call has done so. A call that has not created the key must also spare an
+ * earlier call's lock. So it deletes the key only while an older key exists.
+ *
+ * A node that stops leaves the keys, so that their clients can continue at another node. */
+#include "base/check.h"
+#include "httpapi/etcd/deputy.h"
+#include "httpapi/etcd/keys.h"
+#include "httpapi/etcd/queue.h"
+#include "httpapi/watch/watchers.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+enum { OWN_LEASE_SECONDS = 60 }; /* as in etcd, a call without a lease gets one, which nobody renews */
+
+struct contender {
+  struct deputy deputy; /* must be the first member */
+  struct etcd_output output;
+  struct buffer key;
+  size_t prefix_bytes;
+  struct buffer value; /* until the key is written */
+  uint64_t lease;
+
+  uint64_t written;  /* the revision at which this call has written the key; 0: it has not, or nobody knows */
+  bool is_confirmed; /* this node has caught up with the cluster since that write, and since the last wait */
+  bool has_won;
+  struct queue_search search;  /* for the key before the own one */
+  struct watcher *watchers[2]; /* owned; for these two keys; NULL unless the contender waits */
+};
+
+static struct contender *contender_of(struct deputy *deputy) {
+  return (struct contender *)(void *)deputy;
+}
+
+static void free_contender(struct deputy *deputy) {
+  struct contender *contender = contender_of(deputy);
+  deputy_deinit(deputy);
+  queue_search_deinit(&contender->search);
+  buffer_deinit(&contender->key);
+  buffer_deinit(&contender->value);
+  free(contender);
+}
+
+/* ---- the place in the queue ---- */
+
+enum place { PLACE_LOADING, PLACE_SEARCHING, PLACE_LOST, PLACE_FIRST, PLACE_BEHIND /* the key search.found */ };
+
+/* Sets *own to the versions of the contender's key. The state must have the write of this key. */
+static enum place find_place(struct contender *contender, struct key_versions *own) {
+  struct httpapi *api = contender->deputy.api;
+  struct queue_search *search = &contender->search;
+  struct gate_state *state;
+  if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) return PLACE_LOADING;
+  *own = queue_versions(api, state, buffer_view(&contender->key));
+  if (own->created == 0 || own->created > contender->written) return PLACE_LOST;
+  if (!search->is_running && search->created != 0 &&
+      queue_versions(api, state, buffer_view(&search->found)).created == search->created)
+    return PLACE_BEHIND;
+  bool is_complete =
+      queue_search_step(search, api, state, bytes_make(contender->key.data, contender->prefix_bytes), own->created);
+  return is_complete && search->created == 0 ? PLACE_FIRST : PLACE_SEARCHING;
+}
+
+/* ---- leaving ---- */
+
+static deputy_step leave;
+
+static void on_deletion_tried(struct deputy *deputy) {
+  enum err_code code = deputy->outcome.code;
+  if (deputy->outcome.succeeded || code == ERR_UNAUTHORIZED || code == ERR_FORBIDDEN || code == ERR_BAD_REQUEST)
+    free_contender(deputy);
+  else
+    deputy_pause(deputy, QUEUE_RETRY_MS, leave);
+}
+
+static void delete_key(struct deputy *deputy) {
+  struct contender *contender = contender_of(deputy);
+  struct key_versions own = {0};
+  if (deputy->outcome.code != ERR_NONE || deputy->api->stopping) {
+    leave(deputy);
+    return;
+  }
+  enum place place = find_place(contender, &own);
+  bool is_creator = own.created == contender->written;
+  struct etcd_item items[] = {
+      {.part = TXN_IF,
+       .kind = ETCD_IF_CREATED,
+       .key = buffer_view(&contender->search.found),
+       .number = contender->search.created},
+      {.part = TXN_IF, .kind = ETCD_IF_MODIFIED, .key = buffer_view(&contender->key), .number = contender->written},
+      {.part = TXN_THEN, .kind = ETCD_DELETE, .key = buffer_view(&contender->key)}};
+  if (place == PLACE_LOADING || (place == PLACE_SEARCHING && !is_creator))
+    deputy_pause(deputy, place == PLACE_LOADING ? QUEUE_RETRY_MS : 1, delete_key);
+  else if (own.modified != contender->written || (place == PLACE_FIRST && !is_creator))
+    free_contender(deputy);
+  else if (is_creator)
+    deputy_write(deputy, items + 1, 2, on_deletion_tried);
+  else
+    deputy_write(deputy, items, 3, on_deletion_tried);
+}
+
+/* Runs after the end of the response, until the key is deleted or must stay. */
+static void leave(struct deputy *deputy) {
+  const struct contender *contender = contender_of(deputy);
+  if (contender->has_won || contender->written == 0 || queue_check_wait(deputy->api, &deputy->pass).code != ERR_NONE)
+    free_contender(deputy);
+  else
+    deputy_confirm(deputy, delete_key);
+}
+
+/* ---- joining ---- */
+
+static void continue_call(struct contender *contender) {
+  if (contender->deputy.exchange != NULL)
+    http_exchange_wake(contender->deputy.exchange);
+  else
+    leave(&contender->deputy);
+}
+
+static void on_confirmed(struct deputy *deputy) {
+  contender_of(deputy)->is_confirmed = deputy->outcome.code == ERR_NONE;
+  continue_call(contender_of(deputy));
+}
+
+static void on_joined(struct deputy *deputy) {
+  if (deputy->outcome.code == ERR_NONE) {
+    contender_of(deputy)->written = deputy->outcome.revision;
+    deputy_confirm(deputy, on_confirmed);
+  } else {
+    continue_call(contender_of(deputy));
+  }
+}
+
+static void join(struct contender *contender, uint64_t lease) {
+  contender->lease = lease;
+  buffer_append_format(&contender->key, "%" PRIx64, lease);
+  struct etcd_item put = {.part = TXN_THEN,
+                          .kind = ETCD_PUT,
+                          .number = lease,
+                          .key = buffer_view(&contender->key),
+                          .operand = buffer_view(&contender->value)};
+  deputy_write(&contender->deputy, &put, 1, on_joined);
+  buffer_deinit(&contender->value);
+}
+
+static void on_granted(struct deputy *deputy) {
+  struct contender *contender = contender_of(deputy);
+  if (deputy->outcome.code == ERR_NONE && contender->deputy.exchange != NULL)
+    join(contender, deputy->outcome.lease);
+  else
+    continue_call(contender);
+}
+
+/* ---- the response ---- */
+
+static enum http_next fail(struct contender *contender, struct api_error error, struct buffer *out) {
+  return api_fail_piece(contender->deputy.api, contender->deputy.exchange, error.code, error.text, out);
+}
+
+static enum http_next win(struct contender *contender, uint64_t created, struct buffer *out) {
+  struct buffer *message = etcd_begin_message(contender->deputy.api);
+  contender->has_won = true;
+  if (contender->output.call->response == MESSAGE_LOCK_REPLY) {
+    pb_append_bytes(message, F_LOCK_REPLY_KEY, buffer_view(&contender->key));
+  } else {
+    size_t begun = pb_begin(message, F_CAMPAIGN_REPLY_LEADER);
+    pb_append_bytes(message, F_WINNER_NAME, bytes_make(contender->key.data, contender->prefix_bytes - 1));
+    pb_append_bytes(message, F_WINNER_KEY, buffer_view(&contender->key));
+    pb_append_number(message, F_WINNER_REV, created);
+    pb_append_number(message, F_WINNER_LEASE, contender->lease);
+    pb_end(message, begun);
+  }
+  etcd_output_begin(&contender->output, message->len, out);
+  etcd_output_write(&contender->output, buffer_view(message), out);
+  return HTTP_NEXT_LAST;
+}
+
+static void begin_wait(struct contender *contender) {
+  struct httpapi *api = contender->deputy.api;
+  struct bytes keys[] = {buffer_view(&contender->key), buffer_view(&contender->search.found)};
+  contender->is_confirmed = false;
+  for (size_t i = 0; i < 2; i++) {
+    contender->watchers[i] =
+        watch_open(api, contender->deputy.exchange, keys[i], false, history_last(gate_history(api->dkv)));
+    watch_pause(contender->watchers[i], access_valid_until_ms(api, &contender->deputy.pass));
+  }
+}
+
+static void end_wait(struct contender *contender) {
+  for (size_t i = 0; i < 2; i++) {
+    if (contender->watchers[i] != NULL) watch_end(contender->watchers[i]);
+    contender->watchers[i] = NULL;
+  }
+}
+
+static enum http_next next_piece(void *context, struct buffer *out) {
+  static const struct api_error gone = {.code = ERR_TIMEOUT, .text = "the client has closed its connection"};
+  static const struct api_error lost = {.code = ERR_OF_QUEUE, .text = "mutex: session is expired"};
+  struct contender *contender = context;
+  struct deputy *deputy = &contender->deputy;
+  struct httpapi *api = deputy->api;
+  struct key_versions own = {0};
+  end_wait(contender);
+  if (http_exchange_input_ended(contender->deputy.exchange)) return fail(contender, gone, out);
+  if (deputy_is_busy(deputy)) return HTTP_NEXT_LATER;
+  if (contender->written == 0) return fail(contender, queue_error(deputy->outcome.code, deputy->outcome.why.text), out);
+
+  struct api_error end = queue_check_wait(api, &deputy->pass);
+  enum place place = gate_last_applied(api->dkv) >= contender->written ? find_place(contender, &own) : PLACE_LOADING;
+  if (place == PLACE_FIRST && contender->is_confirmed && end.code != ERR_UNAUTHORIZED)
+    return win(contender, own.created, out);
+  if (end.code != ERR_NONE) return fail(contender, end, out);
+  switch (place) {
+  case PLACE_SEARCHING:
+    return HTTP_NEXT_MORE;
+  case PLACE_LOST:
+    return fail(contender, lost, out);
+  case PLACE_BEHIND:
+    begin_wait(contender);
+    break;
+  case PLACE_LOADING: /* a confirmation also waits for the keys */
+  case PLACE_FIRST:   /* the lease may have ended in entries that this node lacks */
+    deputy_confirm(deputy, on_confirmed);
+    break;
+  }
+  return HTTP_NEXT_LATER;
+}
+
+static void end_response(void *context) {
+  struct contender *contender = context;
+  end_wait(contender);
+  contender->deputy.exchange = NULL;
+  if (!deputy_is_busy(&contender->deputy)) leave(&contender->deputy);
+}
+
+/* MESSAGE_LOCK is like MESSAGE_CAMPAIGN without a value. */
+void route_etcd_contend(struct request *request) {
+  static const struct http_source source = {next_piece, end_response};
+  struct buffer *key = etcd_scratch(request->api);
+  struct pb_fields fields;
+  etcd_read(request, &fields);
+  uint64_t lease = (uint64_t)pb_int(&fields, F_CAMPAIGN_LEASE);
+  struct bytes value = pb_bytes(&fields, F_CAMPAIGN_VALUE);
+  queue_append_prefix(request, key);
+  size_t prefix_bytes = key->len;
+  if (!access_check_prefix(request, RIGHT_READ, buffer_view(key)) ||
+      !access_check_prefix(request, RIGHT_WRITE, buffer_view(key)))
+    return;
+  buffer_append_format(key, "%" PRIx64, lease != 0 ? lease : UINT64_MAX); /* a new lease can have any length */
+  if (!keys_check_put(request, buffer_view(key), value) || !deputy_admit(request)) return;
+
+  struct contender *contender = xmalloc(sizeof *contender);
+  *contender = (struct contender){.prefix_bytes = prefix_bytes};
+  buffer_append(&contender->key, key->data, prefix_bytes);
+  buffer_append_bytes(&contender->value, value);
+  deputy_init(&contender->deputy, request, free_contender);
+  etcd_output_init(&contender->output, request->api, request->exchange);
+  if (lease != 0)
+    join(contender, lease);
+  else
+    deputy_grant(&contender->deputy, OWN_LEASE_SECONDS, on_granted);
+  http_exchange_stream(request->exchange, 200, contender->output.content_type, bytes_make(NULL, 0), HTTP_LENGTH_UNKNOWN,
+                       &source, contender);
+}
