@@ -23,7 +23,7 @@ const char *consul_append_error(struct http_exchange *exchange, struct buffer *o
 
 void consul_write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error) {
   enum err_code code = error->code;
-  /* Retry-After also tells a forwarding member that nothing was done; see calls/leader.c. */
+  /* Retry-After also tells a forwarding member that nothing was done; see calls/forward.c. */
   bool try_again = api_is_leaderless(code) || code == ERR_OVERLOADED || code == ERR_TOO_MANY_REQUESTS;
   buffer_clear(&api->reply);
   consul_append_error(exchange, &api->reply, code, error->text);

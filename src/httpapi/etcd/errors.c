@@ -125,7 +125,7 @@ void etcd_write_error(struct httpapi *api, struct http_exchange *exchange, const
     row = translate(ERR_BAD_REQUEST, ETCD_TEXT "user name is empty");
     audit_refusal(exchange, 401);
   }
-  /* With 503, Retry-After also tells a forwarding member that there is no leader; see calls/leader.c. */
+  /* With 503, Retry-After also tells a forwarding member that there is no leader; see calls/forward.c. */
   bool try_again = api_is_leaderless(error->code) || error->code == ERR_TOO_MANY_REQUESTS;
   reply_row(api, exchange, row, error->text, try_again ? HTTP_RETRY_AFTER : "");
 }

@@ -11,7 +11,7 @@
 #include <stdlib.h>
 
 enum {
-  /* A follower that relays a write keeps its whole response in memory, and JSON can be six times as large. */
+  /* A follower of an older version keeps the whole response in memory, and JSON can be six times as large. */
   WRITE_RESPONSE_BYTES_MAX = 20 << 20,
   READ_RESPONSE_BYTES_MAX = INT32_MAX /* the limit of protobuf */
 };
