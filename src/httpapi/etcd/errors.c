@@ -66,8 +66,10 @@ static struct error_row translate_for_call(const struct httpapi *api, const stru
   bool is_grpc = http_exchange_is_grpc(exchange);
   if (route != NULL && route_writes(route)) {
     struct error_row row = translate(code, text);
-    /* A stopping node cannot wait for a leader. This text makes the Go client send the write to its next endpoint. */
-    if (is_grpc && api->stopping && api_is_leaderless(code)) row.text = "there is no connection available";
+    /* A write cannot wait for the next leader if its node stops, or has already proposed it. This text makes the Go
+     * client send a write to its next endpoint. */
+    bool has_time = api_time_left_ms(api, exchange) > 0 && !must_report_no_leader(api, exchange);
+    if (is_grpc && api_is_leaderless(code) && has_time) row.text = "there is no connection available";
     return row;
   }
   /* "no leader" ends all watches of a stream for good. The Go client logs in before it opens a stream, and there each
