@@ -18,6 +18,7 @@ from gateway import Gateway
 
 TRANSPORTS = {"json": Gateway, "grpc": Channel}
 STREAMS_MAX = 8
+PROGRESS_ID = "-1"
 EVERYTHING = {"key": encode(b"\0"), "range_end": encode(b"\0")}
 
 
@@ -55,10 +56,14 @@ class Stream:
         self.translate = translate
         self.created = []
         self.watches = collections.defaultdict(list)
-        progress = requests.count({"progress_request": {}})
         creations = sum("create_request" in request for request in requests)
-        while len(self.created) < creations or len(self.watches["-1"]) < progress:
+        while len(self.created) < creations:
             self.read()
+
+    def take_progress(self):
+        while not self.watches[PROGRESS_ID]:
+            self.read()
+        return self.watches[PROGRESS_ID].pop(0)
 
     def read(self):
         try:
@@ -140,6 +145,8 @@ class Comparison:
             self.counts.update(f"refused: {name}" for name, code in refusals.items() if code == ours["code"])
             return
         theirs = self.etcd.call(method, differences.for_etcd(self.etcd, method, request))
+        if "status" in theirs:  # Debian's build of the gateway of etcd 3.5 omits this copy of the text
+            theirs.setdefault("error", theirs["message"])
         if "code" not in theirs and "code" not in ours:
             if int(theirs["header"]["revision"]) > calls.revision:
                 calls.revision = int(theirs["header"]["revision"])
@@ -163,6 +170,10 @@ class Comparison:
         theirs = Stream(self.etcd, requests, lambda response: response)
         ours = Stream(self.kvserver, self.to_kvserver(requests, "Watch"), self.from_kvserver)
         self.expect_equal("the creation of watches", requests, theirs.created, ours.created)
+        # etcd 3.5 drops a progress request if the stream has no watch, or one that is behind. kvserver must answer.
+        for _ in range(requests.count({"progress_request": {}})):
+            progress = {"header": theirs.created[0]["header"], "watch_id": PROGRESS_ID}
+            self.expect_equal("the progress", requests, progress, ours.take_progress())
         self.streams.append((theirs, ours, self.calls.mark))
         self.counts.update(["calls", "Watch", *(one.get("cancel_reason", "watches") for one in theirs.created)])
 
@@ -180,6 +191,7 @@ class Comparison:
                 if "canceled" not in created and (has_events or 0 != start < mark):
                     for stream in (theirs, ours):
                         stream.read_until(created.get("watch_id", "0"), self.calls.revision - ("NOPUT" in filters))
+            theirs.watches.pop(PROGRESS_ID, None)
             logs = theirs.take(), ours.take()
             for watch_id in sorted({*logs[0], *logs[1]}):
                 pairs = zip(*(differences.comparable(log.get(watch_id, []), mark) + [None] for log in logs))

@@ -1,4 +1,4 @@
-"""All deliberate differences between kvserver and etcd 3.4 that compare.py meets. src/manual/etcd.md lists them too."""
+"""The deliberate differences from etcd 3.4 and 3.5 that compare.py meets. src/manual/etcd.md lists them too."""
 import copy
 
 from calls import contains, decode
