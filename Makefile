@@ -41,13 +41,15 @@ names_of = $(subst $(comma), ,$(lastword $(subst :, ,$(1))))
 PACKAGES := gcc libc6-dev pkgconf $(foreach library,$(LIBRARIES),$(call package_of,$(library))) lua-argparse \
             lua-luassert lua5.4
 TEST_PACKAGES := curl lua-busted jq openssl python3-requests
-LINT_PACKAGES := clang clang-format clang-tidy lua-check shellcheck python3-pyflakes $(if $(shell command -v npm),,npm)
+LINT_PACKAGES := clang clang-format clang-tidy lua-check shellcheck python3-pyflakes golang-go \
+                 $(if $(shell command -v npm),,npm)
 NPM_LINT_PACKAGES := eslint@9.30.1 @eslint/js@9.30.1 globals@16.3.0 typescript@5.8.3 typescript-eslint@8.35.1
 FUZZ_PACKAGES := clang libclang-rt-dev
 UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
 PROXY_PACKAGES := nginx-light varnish
+GO_CLIENT_PACKAGES := golang-go golang-etcd-server-dev
 CLIENT_PACKAGES := python3-consul python3-etcd3 python3-etcd3gw etcd-client etcd-server patroni postgresql haproxy \
-                   python3-etcd golang-go golang-etcd-server-dev rabbitmq-server $(if $(shell command -v npm),,npm)
+                   python3-etcd $(GO_CLIENT_PACKAGES) rabbitmq-server $(if $(shell command -v npm),,npm)
 NPM_CLIENT_PACKAGES := etcd3@1.1.2
 DEB_PACKAGES := dpkg-dev binutils
 # Debian 12 has promtool only in the package of the Prometheus server.
@@ -168,7 +170,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 .PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
 .PHONY: deps-clients deps-python-client test-clients test-python-client deps-etcdctl test-etcdctl test-long
-.PHONY: deps-build deb deb-now test-package test-kubernetes test-alerts
+.PHONY: deps-build deb deb-now test-package test-kubernetes test-alerts deps-go-client test-go-client
 all: program native $(DOCUMENTS)
 program: $(BUILD)/kvserver $(BUILD)/kvctl
 
@@ -333,6 +335,11 @@ test-etcdctl: deps-etcdctl
 	+@$(AGAIN) all
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-etcdctl.xml ARGS=spec/clients/etcdctl_client.lua
 
+test-go-client: deps-go-client
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-go.xml TEST_TIMEOUT=$(CLIENTS_TIMEOUT) \
+	  ARGS=spec/clients/short_ride_client.lua
+
 test-openapi:
 	+@$(AGAIN) all
 	@spec/httpapi/typescript/run.sh $(BUILD)/kvserver $(BUILD)/typescript
@@ -427,9 +434,10 @@ lint-js: # tsc checks the types in the files that have the comment @ts-check
 	$(Q)! grep -L '^// @ts-check' $(TYPED_JS) | sed 's/$$/: expected the line "\/\/ @ts-check"/' | grep .
 	$(Q)$(NPM_LINT)/node_modules/.bin/tsc --allowJs --noEmit --strict --target es2022 --module es2022 $(TYPED_JS)
 lint-scripts:
-	$(call show,shellcheck and pyflakes)
+	$(call show,shellcheck$(comma) pyflakes and gofmt)
 	$(Q)shellcheck --severity=warning $(SHELL_FILES)
 	$(Q)/usr/bin/python3 -I -m pyflakes spec scenarios
+	$(Q)gofmt -d spec scenarios | { ! grep .; }
 lint-tidy: $(TIDY)
 
 # make rebuilds the object file when an included header has changed, and then clang-tidy checks the file again. The
@@ -486,6 +494,8 @@ deps-python-client: deps
 	@$(call install,python3-consul)
 deps-etcdctl: deps
 	@$(call install,etcd-client)
+deps-go-client: deps
+	@$(call install,$(GO_CLIENT_PACKAGES))
 deps-clients: deps
 	@$(call install,$(CLIENT_PACKAGES),spec/clients/without_services.sh)
 	@[ -d build/npm-clients/node_modules/etcd3 ] || \
