@@ -81,8 +81,9 @@ describe("a hook that a busy history has overtaken", function()
       write()
       kept:look(node:status(), node:status())
       for _ = 1, WRITES do write() end
-      local busy <const> = { changes = function(_, request) -- a write precedes each request
-        write()
+      local busy <const> = { changes = function(_, request) -- some writes precede each request
+        for _ = 1, 4 do write() end
+        c.world:sleep(100)
         return client:changes(request)
       end }
       local hook <const> = c.world:spawn(function()
@@ -93,6 +94,6 @@ describe("a hook that a busy history has overtaken", function()
       c.world:sleep(2000)
       hook:cancel()
     end))
-    assert.same({ 2, true }, { gaps, changes > 0 })
+    assert.is_true(gaps > 0 and changes > 5 * gaps, ("%d gaps, %d changes"):format(gaps, changes))
   end)
 end)

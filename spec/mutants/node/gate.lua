@@ -19,6 +19,8 @@ return {
     { "src/kvsm/kvsm.c", "  CHECK(!state->lacks_keys);\n", "" },
     { "src/kvsm/kvsm.c", "  CHECK(!sm->state->lacks_keys);\n", "" },
     { "src/kvsm/kvsm.c", " && !sm->state->lacks_keys", "" },
+    { "src/httpapi/watch/watchers.c", "!= GATE_OPEN)",
+      "!= GATE_OPEN || kvsm_lacks_keys(*(struct kvsm **)(void *)state))" },
     { CONSUL, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
       "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN || "
         .. "kvsm_lacks_keys(*(struct kvsm **)(void *)state)) {" }),
