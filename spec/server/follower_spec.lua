@@ -112,7 +112,10 @@ describe("no write fails or is applied twice", function()
     for round = 1, 200 do
       for node = 1, 3 do outcomes[#outcomes + 1] = c:begin("kv/put", { key = "a" }, { node = node }) end
       if round == 100 then act() end
+      c.world:pause(c.leader) -- so the writes share their turns with the messages of the members
       c:run(0.2)
+      c.world:resume(c.leader)
+      c:run(0.01)
     end
     for _, outcome in ipairs(outcomes) do assert.equal(200, c:await(outcome).status, outcome().body) end
     assert.equal(#outcomes, c:get("a", at).version)
@@ -131,12 +134,15 @@ describe("no write fails or is applied twice", function()
 
   it("if it crosses the closing of an idle link", function()
     start { idle_timeout_ms = 1000 }
-    c.world:net({ delay_us = 40000 }, c.leader, c.follower)
-    for i = 1, 12 do
-      c:put("a", "v", at)
-      assert.equal(i, c:get("a").version)
-      c:run(900 + 10 * i)
-    end
+    c:put("a", "1", at)
+    c:run(950)
+    c.world:cut(c.leader, c.follower) -- delays the FIN
+    c:run(150)
+    local outcome <const> = c:begin("kv/put", { key = "a" }, at)
+    c:run(20)
+    c.world:heal()
+    assert.equal(200, c:await(outcome).status)
+    assert.equal(2, c:get("a").version)
   end)
 end)
 
@@ -147,10 +153,10 @@ describe("with responses that exceed its memory, a follower", function()
     failure = { { request_range = { key = "YQ==" } } },
   }
 
-  before_each(function()
-    start { connections_bytes = 2 * MIB }
+  local function start_with(memory_bytes)
+    start { connections_bytes = memory_bytes, idle_timeout_ms = 600000 }
     c:put("a", ("v"):rep(VALUE_BYTES))
-  end)
+  end
   after_each(function() c:__close() end)
 
   -- Sends calls in HTTP/2. Returns a function that lets the node send more bytes, and returns the number of responses
@@ -167,27 +173,42 @@ describe("with responses that exceed its memory, a follower", function()
       input = frames.split(input .. socket:read(), function(kind, flags, id, payload)
         if kind ~= frames.DATA then return end
         sizes[id] = (sizes[id] or 0) + #payload
-        if flags & 1 == 1 and sizes[id] > VALUE_BYTES * 4 / 3 then whole = whole + 1 end
+        if flags & 1 == 0 or payload:find "request timed out" then return end
+        assert(sizes[id] > VALUE_BYTES * 4 / 3, "an incomplete response has ended without an error")
+        whole = whole + 1
       end)
       return whole
     end
   end
 
   it("answers every call of a client that reads for longer than the request timeout", function()
+    start_with(2 * MIB)
     local read <const> = send_calls(CALLS)
-    for _ = 1, 300 do read(100000) end
+    for _ = 1, 810 do read(15000) end
     assert.equal(CALLS, read(1))
   end)
 
   it("serves others while clients that do not read have responses on all links", function()
-    local readers <const> = {}
-    for i = 1, 32 do readers[i] = send_calls(2) end
-    c:run(500)
-    assert.equal(VALUE_BYTES, #c:call("kv/txn", FAILING_CAS, at).responses[1].response_range.kvs[1].value)
-    assert.equal(0, readers[1](1))
+    start_with(8 * MIB)
+    c:put("a", ("v"):rep(1000000))
+    local function send(txn)
+      local socket <const> = c.world:connect(c.follower)
+      socket:write(("POST /v3/kv/txn HTTP/1.1\r\nHost: kv\r\nContent-Length: %d\r\n\r\n%s"):format(#txn, txn))
+      return socket
+    end
+    for _ = 1, 32 do
+      local idler <const> = send(FAILING_CAS)
+      c:run(10) -- only an open connection can pause
+      idler:control "pause"
+      c:run(3000)
+      local other <const> = send '{"success":[{"request_put":{"key":"Yg=="}}]}'
+      c:run(10000) -- the request timeout, and the time for the rest of one response
+      assert.matches("^HTTP/1.1 200", (other:read()))
+    end
   end)
 
   it("never passes off a part of a response as the whole, if the leader dies", function()
+    start_with(2 * MIB)
     local read <const> = send_calls(CALLS)
     read(1)
     c.world:kill(c.leader)
