@@ -32,10 +32,18 @@ describe("the guard against floods", function()
     assert.is_false(is_throttled_by(c, 12000, cancelled))
   end)
 
-  it("spares a busy client that cancels as many calls as it has completed", function()
+  it("spares a busy client that cancels eight times as many calls as it has completed", function()
     local c <close> = open { handle = replies_with(1) }
-    assert.is_false(is_throttled_by(c, 6000, get))
-    assert.is_false(is_throttled_by(c, 6000, cancelled))
+    assert.is_false(is_throttled_by(c, 1000, get))
+    assert.is_false(is_throttled_by(c, 8000, cancelled))
+  end)
+
+  it("spares a client whose backlog exceeds its share of the requests", function()
+    local shared <const> = http.shared(MIB)
+    shared:requests(49152, 64)
+    local c <close> = open { shared = shared }:at(2000):send(window(0, MIB))
+    assert.is_false(is_throttled_by(c, 4000, get))
+    assert.matches("^429 ", c.ended[7999])
   end)
 
   it("spares cancelled writes, which are slow to read in a throttled connection", function()

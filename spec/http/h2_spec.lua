@@ -102,9 +102,16 @@ describe("a connection in HTTP/2", function()
     assert.is_false(c:at(1900).connection:throttled())
   end)
 
+  it("is throttled after a flood of requests that exceed its quota", function()
+    local c <close> = open { handle = function(_, exchange) exchange:reply(429) end }
+    assert.is_false(c:send(many(2048, get)):send(get(4097)).connection:throttled())
+    assert.is_true(c:send(get(4099)).connection:throttled())
+  end)
+
+  -- The reset of a closed stream costs nine times as much.
   it("saves up the resets of at most a minute", function()
     local c <close> = open():send(get(1)):at(3600000):send(frames.reset(1))
-    assert.is_false(c:send(frames.reset(1):rep(60 * 1024)).connection:throttled())
+    assert.is_false(c:send(frames.reset(1):rep(60 * 2048 // 9)).connection:throttled())
     assert.is_true(c:send(frames.reset(1)).connection:throttled())
   end)
 

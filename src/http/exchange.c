@@ -53,8 +53,9 @@ void exchange_report_response(const struct http_exchange *exchange, int status) 
   if (exchange->notes != NULL) exchange->notes->end(exchange->note, status);
   const struct http_connection *connection = exchange->connection;
   if (connection == NULL) return;
-  /* A 429 that closes the connection means "too many connections". It does not throttle the other connections. */
-  if (status == 429 && !exchange->close)
+  /* A 429 that closes the connection means "too many connections". It does not throttle the other connections.
+   * In HTTP/2, the backlog of a pause can cause many a 429, so h2/flood.h decides. */
+  if (status == 429 && !exchange->close && exchange->h2 == NULL)
     http_usage_throttle(&connection->usage, &exchange->account, connection->entered_ms + RETRY_AFTER_MS);
   const struct http_handler *handler = connection->handler;
   if (handler->answered == NULL) return;

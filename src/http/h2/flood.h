@@ -1,8 +1,8 @@
-/* Recognizes a client that floods its connection with resets, or with frames that lead to nothing.
+/* Recognizes a client that floods its connection with resets, refused requests, or frames that lead to nothing.
  *
  * A rate cannot tell a flood from a backlog: after a pause of the node or the link, the cancellations of many seconds
  * arrive at once. If they were read slowly, the calls behind them would be cancelled, too, and so on for ever. So a
- * connection saves up two allowances, from the passing time and from useful traffic. It is throttled only when it has
+ * connection saves up allowances, from the passing time and from useful traffic. It is throttled only when it has
  * spent one of them. Only the loop thread may use this module. */
 #ifndef KV_HTTP_H2_FLOOD_H
 #define KV_HTTP_H2_FLOOD_H
@@ -16,6 +16,7 @@ enum flood_event {
   FLOOD_HEAD_KIB,   /* of a decompressed head */
   FLOOD_RESET,      /* of an open stream, by either side */
   FLOOD_LATE_RESET, /* a cancellation after the end of the response */
+  FLOOD_REFUSAL,    /* a response with the status 429 */
   FLOOD_BODY_BYTE,  /* of a request */
   FLOOD_MESSAGE,    /* in a stream of requests */
   FLOOD_SENT_FRAME, /* of a response */
@@ -23,12 +24,10 @@ enum flood_event {
   FLOOD_MILLISECOND
 };
 
-struct flood_allowance {
-  int64_t resets, frames; /* in thousandths */
-};
+enum flood_allowance { ALLOWED_RESETS, ALLOWED_REFUSALS, ALLOWED_FRAMES, ALLOWANCES };
 
 struct flood {
-  struct flood_allowance left;
+  int64_t left[ALLOWANCES]; /* in thousandths */
   uint64_t judged_ms;
   uint64_t since_ms, until_ms; /* the latest period of throttling */
 };

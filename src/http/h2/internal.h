@@ -63,6 +63,7 @@ struct h2_stream {
   enum { RESPONSE_NONE, RESPONSE_BEGUN, RESPONSE_COMPLETE /* its rest is in `unsent` */, RESPONSE_ENDED } response;
   struct buffer unsent;
   size_t unsent_at;
+  bool exceeds_quota;     /* the status is 429 */
   bool is_deferred;       /* nghttp2 waits for more of the body */
   uint64_t moved_ms;      /* when `unsent` last got its first bytes, or lost some */
   uint64_t paced_ms;      /* like `moved_ms`, but it falls behind if the client reads slowly; see h2_note_reading */

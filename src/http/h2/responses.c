@@ -193,6 +193,7 @@ static bool has_status(struct bytes lines) {
 static void send_whole(struct h2_stream *stream, int status, const char *content_type, struct bytes extra,
                        struct bytes body) {
   if (stream->response >= RESPONSE_COMPLETE) return;
+  stream->exceeds_quota = status == 429;
   if (!stream->head.is_grpc || (status == 200 && (body.len > 0 || !has_status(extra)))) {
     send_head(stream, status, content_type, extra, body.len);
     send_body(stream, body, stream->plan.input != HTTP_INPUT_EACH);

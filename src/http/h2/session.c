@@ -256,9 +256,10 @@ static int on_frame_sent(nghttp2_session *session, const nghttp2_frame *frame, v
   if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
   flood_count(&h2->flood, FLOOD_SENT_FRAME, 1);
   if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) == 0) return 0;
+  struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
   flood_count(&h2->flood, FLOOD_RESPONSE, 1);
-  if (nghttp2_session_get_stream_remote_close(session, frame->hd.stream_id) == 0)
-    end_early(session, nghttp2_session_get_stream_user_data(session, frame->hd.stream_id));
+  if (stream->exceeds_quota) flood_count(&h2->flood, FLOOD_REFUSAL, 1);
+  if (nghttp2_session_get_stream_remote_close(session, frame->hd.stream_id) == 0) end_early(session, stream);
   return 0;
 }
 
