@@ -28,8 +28,8 @@ local OPTIONS <const> = {
 
 -- These scenario files run with half of the seeds, and only in the simulator.
 local IS_LONG <const> = {
-  campaign = true, chaos = true, consul = true, etcd = true, fairness = true, hooks = true, members = true,
-  reads = true,
+  campaign = true, chaos = true, consul = true, etcd = true, etcd_clients = true, fairness = true, hooks = true,
+  members = true, reads = true,
 }
 
 local DIRECTORY <const> = arg[0]:match "^(.*)/[^/]*$" or "."
