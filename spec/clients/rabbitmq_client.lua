@@ -21,7 +21,7 @@ describe("two nodes of RabbitMQ", function()
     local home <const>, names <const> = site.home.path, { "a@" .. site.host, "b@" .. site.host }
     site.home:write("plugins", "[rabbitmq_peer_discovery_etcd].\n")
     site.home:write("rabbitmq.conf", site:configuration("RabbitMQ", "etcd"):gsub("certs/", home .. "/certs/")
-      .. "listeners.tcp = none\n")
+      :gsub("verify_peer", "verify_none") .. "listeners.tcp = none\n") -- the site has no host name
     for name, value in pairs {
       ERL_EPMD_ADDRESS = site.host, ERL_EPMD_PORT = free_port(), RABBITMQ_USE_LONGNAME = "true",
       ERL_AFLAGS = ("-start_epmd false -kernel inet_dist_use_interface {%s}"):format(site.host:gsub("%.", ",")),

@@ -1,5 +1,6 @@
 -- Tests etcd's services Lock and Election. spec/clients/services_client.lua compares them with etcd over gRPC.
 local etcd = require "spec.support.etcd"
+local grpc = require "spec.support.grpc"
 local sim_worlds = require "spec.support.sim_worlds"
 
 local JOB <const> = require("kvserver.types").base64_encode "job"
@@ -213,6 +214,22 @@ describe("a waiter for a lock", function()
     c.world:heal()
     c:run(ELECTION_MS)
     assert.equal(moved.key .. "=", c:list())
+  end)
+
+  it("gives up its place at its deadline, among a thousand waiters on one connection of gRPC", function()
+    local holder <const>, client <const>, ids <const> = lock(), grpc.connect(c, c.follower), {}
+    for i = 1, 1000 do ids[i] = lease() end
+    for i, id in ipairs(ids) do
+      client:request("POST /v3lockpb.Lock/Lock", {
+        ":authority", "kv", "content-type", "application/grpc", "grpc-timeout", i == 500 and "1H" or "2S",
+      }):send({ "job", id }, true)
+    end
+    assert.equal("open", client.streams[500]:status(1500))
+    assert.equal(1001, c:call("kv/range", etcd.prefix("job/", { count_only = true })).count)
+    assert.equal("open", client.streams[500]:status(3000))
+    holder.unlock()
+    assert.equal(key_of(ids[500]), grpc.field(client.streams[500]:read(SETTLE_MS)[1], 2))
+    assert.equal(key_of(ids[500]) .. "=", c:list())
   end)
 
   it("finds the holder behind more keys than one step reads", function()
