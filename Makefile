@@ -459,7 +459,8 @@ fuzz-now: $(FUZZ_TARGETS)
 	@for target in $^; do \
 	  corpus=$$target.corpus; mkdir -p $$corpus; \
 	  echo "$$target for $(FUZZ_SECONDS) s"; \
-	  $$target -max_total_time=$(FUZZ_SECONDS) -rss_limit_mb=1024 -print_final_stats=1 -artifact_prefix=$$target. \
+	  FUZZ_CORPUS=$$corpus $$target -max_total_time=$(FUZZ_SECONDS) -len_control=0 -rss_limit_mb=1024 \
+	    -print_final_stats=1 -artifact_prefix=$$target. \
 	    $$corpus $$(ls -d spec/fuzz/$$(basename $$target).corpus 2>/dev/null || true); \
 	done
 

@@ -14,10 +14,10 @@
 #include "base/check.h"
 #include "http/connection.h"
 #include "http/grpc.h"
+#include "input.h"
 
-int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
-
-enum { CLIENTS = 2, CALLS_MAX = 24, BODY_BYTES_MAX = 150000, ROUNDS_MAX = 20000, FIELDS_MAX = 10 };
+enum { CLIENTS = 2, CALLS_MAX = 24, BODY_BYTES_MAX = 150000, ROUNDS_MAX = 20000, FIELDS_MAX = 10, SAMPLES = 512 };
+enum { INPUT_BYTES_MAX = 512 }; /* enough for CALLS_MAX calls; longer inputs would only be slower */
 enum { REQUEST_TIMEOUT_MS = 100, IDLE_TIMEOUT_MS = 3000 };
 
 struct client {
@@ -35,7 +35,7 @@ struct call {
   struct client *client;
   int32_t id;
   size_t message_bytes, bytes, sent_bytes, unread_bytes;
-  bool is_paused, is_late, was_handled;
+  bool is_paused, is_late, is_cancelled, was_handled;
 };
 
 /* A request, as the handler sees it. */
@@ -48,9 +48,8 @@ struct job {
 };
 
 static struct world {
-  struct bytes input;
+  size_t bytes_left; /* for bodies; without this limit, a short input could stand for many megabytes */
   uint64_t now_ms;
-  struct http_usage usage;
   struct http_memory memory;
   struct client clients[CLIENTS];
   struct call calls[CALLS_MAX];
@@ -58,23 +57,25 @@ static struct world {
   struct list jobs;
   size_t events; /* grows with any progress */
 } world;
+static struct http_usage usage; /* too large to clear for each input */
 
 static const uint8_t zeros[2 * BODY_BYTES_MAX];
-
-/* Returns 0 at the end of the input. So the first choice is always one that leads to an end. */
-static size_t draw(size_t limit) {
-  struct bytes byte;
-  return bytes_take(&world.input, 1, &byte) ? byte.data[0] % limit : 0;
-}
 
 static size_t draw_size(void) {
   static const size_t sizes[] = {0, 1, 9, 50, 300, 3000, 8187, 16379, 16384, 30000, 70000, 140000, 200000};
   return sizes[draw(sizeof sizes / sizeof *sizes)];
 }
 
+static size_t draw_body_size(void) {
+  size_t bytes = draw_size();
+  if (bytes > world.bytes_left) return 1;
+  world.bytes_left -= bytes;
+  return bytes;
+}
+
 static struct bytes draw_text(void) {
   struct bytes text;
-  return bytes_take(&world.input, draw(40), &text) ? text : bytes_of("");
+  return bytes_take(&input, draw(40), &text) ? text : bytes_of("");
 }
 
 /* ---- the handler ---- */
@@ -93,7 +94,7 @@ static void reply(void *context) {
   static const int statuses[] = {200, 200, 200, 204, 404, 429};
   struct job *job = context;
   int status = statuses[draw(sizeof statuses / sizeof *statuses)];
-  http_exchange_reply(job->exchange, status, "text/plain", bytes_of("X-A: b\r\n"), bytes_make(zeros, draw_size()));
+  http_exchange_reply(job->exchange, status, "text/plain", bytes_of("X-A: b\r\n"), bytes_make(zeros, draw_body_size()));
   end_job(job);
 }
 
@@ -101,7 +102,7 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   struct job *job = context;
   size_t choice = draw(8);
   bool has_more = choice < 6 && http_exchange_receive(job->exchange, out);
-  buffer_append(out, zeros, draw_size());
+  buffer_append(out, zeros, draw_body_size());
   if (choice == 0) return has_more ? HTTP_NEXT_LATER : HTTP_NEXT_LAST;
   if (choice == 1) return HTTP_NEXT_FAILED;
   if (choice == 2) return HTTP_NEXT_MORE;
@@ -256,8 +257,8 @@ static int on_data(nghttp2_session *session, uint8_t flags, int32_t id, const ui
 static int on_close(nghttp2_session *session, int32_t id, uint32_t error, void *context) {
   struct call *call = nghttp2_session_get_stream_user_data(session, id);
   if (call == NULL || ((struct client *)context)->is_hostile) return 0;
-  CHECK(error == NGHTTP2_NO_ERROR || error == NGHTTP2_CANCEL || error == NGHTTP2_INTERNAL_ERROR ||
-        (error == NGHTTP2_REFUSED_STREAM && !call->was_handled));
+  CHECK(error == NGHTTP2_NO_ERROR || (error == NGHTTP2_CANCEL && call->is_cancelled) ||
+        error == NGHTTP2_INTERNAL_ERROR || (error == NGHTTP2_REFUSED_STREAM && !call->was_handled));
   return 0;
 }
 
@@ -272,7 +273,7 @@ static void begin_call(struct client *client) {
   size_t kind = draw(KINDS), count = 4;
   char path[] = {'/', (char)('a' + world.calls_count), (char)('0' + kind), '\0'}, length[24];
   struct call *call = &world.calls[world.calls_count++];
-  *call = (struct call){.client = client, .message_bytes = kind >= PUT ? GRPC_PREFIX_BYTES + draw_size() : 0};
+  *call = (struct call){.client = client, .message_bytes = kind >= PUT ? GRPC_PREFIX_BYTES + draw_body_size() : 0};
   call->bytes = call->message_bytes * (kind >= EACH ? 1 + draw(call->message_bytes < 1000 ? 150 : 4) : 1);
   call->is_paused = draw(4) == 1;
   snprintf(length, sizeof length, "%zu", call->bytes);
@@ -309,6 +310,15 @@ static void write_any_frame(struct client *client) {
   write_frames(client);
   buffer_append(&client->wire, head, sizeof head);
   buffer_append_bytes(&client->wire, payload);
+}
+
+/* Changes one of the last bytes that are on their way. */
+static void damage_frames(struct client *client) {
+  write_frames(client);
+  if (client->wire.len == 0) return;
+  size_t at = client->wire.len - 1 - draw(client->wire.len);
+  client->wire.data[at] = (uint8_t)draw(256);
+  client->is_hostile = true;
 }
 
 /* Lets a call send the rest of its request, and read its response. */
@@ -379,7 +389,8 @@ static void act_rarely(struct client *client) {
   if (choice == 3 && !client->has_ended) http_connection_end(client->connection, world.now_ms);
   if (choice == 3) client->has_ended = true;
   if (choice == 4) disconnect(client);
-  if (choice >= 5) write_any_frame(client);
+  if (choice == 5) damage_frames(client);
+  if (choice >= 6) write_any_frame(client);
   client->is_ready = true;
 }
 
@@ -403,7 +414,9 @@ static void act(void) {
     act_rarely(client);
   } else if (world.calls_count > 0) {
     struct call *call = &world.calls[draw(world.calls_count)];
-    if (draw(4) == 1)
+    bool cancels = draw(4) == 1;
+    call->is_cancelled = call->is_cancelled || cancels;
+    if (cancels)
       nghttp2_submit_rst_stream(call->client->session, NGHTTP2_FLAG_NONE, call->id, NGHTTP2_CANCEL);
     else
       continue_call(call);
@@ -455,17 +468,19 @@ static void connect_client(struct client *client, const struct http_handler *han
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
   struct http_limits limits = {BODY_BYTES_MAX, REQUEST_TIMEOUT_MS, IDLE_TIMEOUT_MS, .memory = &world.memory,
-                               .usage = &world.usage};
+                               .usage = &usage};
   struct http_handler handlers[CLIENTS];
   memset(&world, 0, sizeof world);
-  world.input = bytes_make(data, size);
+  memset(usage.clients, 0, CLIENTS * sizeof *usage.clients);
+  input = bytes_make(data, size < INPUT_BYTES_MAX ? size : INPUT_BYTES_MAX);
+  world.bytes_left = draw(8) == 1 ? 600000 : 40000;
   list_init(&world.jobs);
-  http_memory_init(&world.memory, (size_t)1 << (22 - draw(6)), &world.usage);
+  http_memory_init(&world.memory, (size_t)1 << (22 - draw(6)), &usage);
   for (size_t i = 0; i < CLIENTS; i++) {
     handlers[i] = (struct http_handler){&world.clients[i], resolve, handle, error_body, .refuse = refuse};
     connect_client(&world.clients[i], &handlers[i], &limits);
   }
-  while (world.input.len > 0)
+  while (input.len > 0)
     act();
   finish();
   /* A hostile client can leave a stream of messages open. Responses can wait for the memory of open streams. */
@@ -476,8 +491,23 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     nghttp2_session_del(client->session);
     buffer_deinit(&client->wire);
   }
-  CHECK(list_empty(&world.jobs) && world.usage.requests == 0 && world.usage.connections == 0);
+  CHECK(list_empty(&world.jobs) && usage.requests == 0 && usage.connections == 0);
   CHECK(world.memory.used == 0 && !http_memory_is_short(&world.memory) && list_empty(&world.memory.over_quota));
-  CHECK(world.usage.clients[0].memory_bytes == 0 && world.usage.clients[1].memory_bytes == 0);
+  CHECK(usage.clients[0].memory_bytes == 0 && usage.clients[1].memory_bytes == 0);
+  return 0;
+}
+
+/* The corpus begins with conversations in which correct clients get several requests handled. */
+/* NOLINTNEXTLINE(readability-non-const-parameter): libFuzzer defines the signature */
+int LLVMFuzzerInitialize(int *argc, char ***argv) {
+  (void)argc, (void)argv;
+  for (unsigned seed = 0; seed < SAMPLES; seed++) {
+    struct bytes choices = random_choices(seed, (uint8_t)(32 + seed % 128));
+    size_t handled = 0;
+    LLVMFuzzerTestOneInput(choices.data, choices.len);
+    for (size_t i = 0; i < world.calls_count; i++)
+      handled += world.calls[i].was_handled;
+    if (handled > 1 && !world.clients[0].is_hostile && !world.clients[1].is_hostile) add_to_corpus(choices);
+  }
   return 0;
 }
