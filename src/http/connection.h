@@ -82,7 +82,8 @@ struct http_handler {
   /* Appends the JSON body of an error response to `out`, for errors that the connection detects (400, 408, 413,
    * ...). */
   void (*error_body)(void *context, int status, const char *text, struct buffer *out);
-  /* Optional. Runs before `error_body` if the head of the request is known. Returns true if it has replied itself. */
+  /* Optional. Runs before `error_body` if the head of the request is known. Returns true if it has replied itself.
+   * The status 504 ends a call of gRPC that `handle` may have executed. */
   bool (*refuse)(void *context, const struct http_message *head, struct http_exchange *exchange, int status,
                  const char *text);
   /* Optional. Returns the header lines that every final response has, including the errors that the connection
@@ -148,7 +149,8 @@ void http_connection_tick(struct http_connection *connection, uint64_t now_ms);
 /* Returns the loop time of the next deadline; UINT64_MAX if there is none. */
 uint64_t http_connection_deadline_ms(const struct http_connection *connection);
 /* Stops accepting requests. An idle connection closes at once. Any other connection closes after the responses to the
- * requests in flight. The last response has "Connection: close", unless its head was already written. */
+ * requests in flight. The last response has "Connection: close", unless its head was already written. HTTP/2 first
+ * takes the requests that are on their way. */
 void http_connection_drain(struct http_connection *connection);
 
 /* Returns the output that was not sent yet. Report the number of sent bytes with http_connection_sent. */
@@ -171,9 +173,9 @@ bool http_connection_finished(const struct http_connection *connection);
 bool http_connection_is_member(const struct http_connection *connection);
 /* Returns whether the owner should throttle the connection. Cluster members are never throttled, even if they
  * forward the requests of clients. Other connections are throttled in these cases:
- *   - The address or the token of the connection got a 429, and the time in Retry-After has not passed.
+ *   - The address or the token of the connection got a 429 in HTTP/1.1, and the time in Retry-After has not passed.
  *   - The connection has had HTTP_STRANGER_REQUESTS requests or more, and all were from a stranger.
- *   - The client floods the connection with resets or other frames of HTTP/2. */
+ *   - The client floods the connection in HTTP/2 (h2/flood.h). */
 bool http_connection_is_throttled(const struct http_connection *connection, uint64_t now_ms);
 /* Returns the hash of the connection's token (http_exchange_bind_token); without a token, the hash of the address. */
 uint32_t http_connection_client(const struct http_connection *connection);
