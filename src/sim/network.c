@@ -26,6 +26,7 @@ enum {
   BACKOFF_MIN_US = 10000,      /* as in transporthttp.c */
   BACKOFF_MAX_US = 320000,     /* as in transporthttp.c */
   INFLIGHT_BYTES_FACTOR = 32,  /* limit for the entry bytes in flight, as a multiple of message_bytes_max */
+  REQUEST_HEAD_BYTES = 200,    /* size of a request without its entries */
   RESET_NOTICED_US = 2000,     /* longest time until a node notices a reset */
   RETRANSMIT_US_MAX = 1000000, /* longest time until packets continue after a cut */
   STILL_ARRIVES_PPM = 500000   /* fraction of requests on a broken connection that still arrive */
@@ -203,6 +204,7 @@ static void close_connection(struct sim_world *world, struct sim_connection *con
   connection->bytes = 0;
   connection->peer_start = 0;
   connection->is_reset = false;
+  connection->is_silent = false;
   connection->look = 0;
 }
 
@@ -256,6 +258,14 @@ static void send_request(struct sim_world *world, struct sim_packet *packet) {
   connection->exchanges[(connection->first + connection->count++) % HTTP_PIPELINE_MAX] = packet->exchange;
   connection->bytes += bytes;
   if (connection->look == 0) look_at(world, connection, packet->exchange->deadline_us);
+  if (connection->fatal_bytes != 0 && REQUEST_HEAD_BYTES + bytes >= connection->fatal_bytes)
+    connection->is_silent = true;
+  if (connection->is_silent) {
+    world->faults[SIM_FAULT_LOST]++;
+    lose_exchange(world, packet->exchange);
+    sim_packet_free(world, packet);
+    return;
+  }
   send_packet(world, packet);
 }
 
@@ -547,6 +557,17 @@ void sim_world_release(struct sim_world *world, uint8_t from, uint8_t to) {
     post(world, packet, true);
 }
 
+void sim_world_silence(struct sim_world *world, uint8_t from, uint8_t to, enum raft_lane lane, size_t bytes) {
+  if (bytes == 0)
+    world->connections[from][to][lane].is_silent = true;
+  else
+    world->connections[from][to][lane].fatal_bytes = bytes;
+}
+
+void sim_world_silence_forwarding(struct sim_world *world, uint8_t from, uint8_t to) {
+  if (world->nodes[to].up) io_virtual_silence(world->nodes[to].loop, &world->nodes[from].host);
+}
+
 void sim_world_heal(struct sim_world *world) {
   for (uint8_t from = 0; from < world->config.nodes_count; from++) {
     for (uint8_t to = 0; to < world->config.nodes_count; to++) {
@@ -555,6 +576,8 @@ void sim_world_heal(struct sim_world *world) {
       struct sim_direction *direction = &world->directions[from][to];
       memset(direction->drop_next, 0, sizeof direction->drop_next);
       memset(direction->delay_next_us, 0, sizeof direction->delay_next_us);
+      for (int lane = 0; lane < RAFT_LANES; lane++)
+        world->connections[from][to][lane].fatal_bytes = 0;
     }
   }
   sim_fault_count(world, SIM_FAULT_HEAL, SIM_NO_NODE, SIM_NO_NODE, 0);

@@ -275,6 +275,11 @@ struct sim_pending sim_world_pending(struct sim_world *world, uint8_t from, uint
 /* Holds messages of this type (SIM_MESSAGE_TYPES: of any type) until sim_world_release. Other types pass. */
 void sim_world_hold(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type);
 void sim_world_release(struct sim_world *world, uint8_t from, uint8_t to);
+/* Makes the open connection of a lane lose all further requests, without a reset. Needs sim_config.connections. If
+ * `bytes` is not 0, this happens instead to each connection of the lane, at its first request of at least this size. */
+void sim_world_silence(struct sim_world *world, uint8_t from, uint8_t to, enum raft_lane lane, size_t bytes);
+/* Makes the open connections for forwarded requests lose all further bytes from `from` to `to`. */
+void sim_world_silence_forwarding(struct sim_world *world, uint8_t from, uint8_t to);
 /* Ends all cuts, holds, pending drops and pending delays, in all directions. Keeps the settings of sim_world_net. */
 void sim_world_heal(struct sim_world *world);
 bool sim_world_link_down(struct sim_world *world, uint8_t number, uint8_t peer);

@@ -94,6 +94,8 @@ struct sim_connection {
   uint64_t peer_start;   /* start number of `to` when the first request arrived; 0: none has arrived */
   uint64_t look;         /* sequence number of the SIM_CONNECTION event that checks for a late response; 0: none */
   bool is_reset;         /* `to` has reset the connection; `from` notices this at the next SIM_CONNECTION event */
+  bool is_silent;        /* the open connection loses all further requests */
+  size_t fatal_bytes;    /* a request of this size makes any connection of this lane silent; 0: no size does */
   uint32_t failures;
   uint64_t retry_us;
 };

@@ -45,6 +45,7 @@ struct virtual_socket {
   uint64_t error_us;
   int error;
   bool has_sent_fin;
+  bool is_silenced; /* see io_virtual_silence */
 };
 
 static struct virtual_socket *of(struct io_socket *socket) {
@@ -65,6 +66,7 @@ static struct segment *first_segment(const struct virtual_socket *socket) {
 
 static bool hears_peer(const struct virtual_socket *socket) {
   struct io_host *host = socket->loop->host;
+  if (socket->is_silenced) return false;
   return host->hears == NULL || socket->peer_host == NULL || host->hears(host, socket->peer_host);
 }
 
@@ -337,6 +339,14 @@ void io_virtual_free_sockets(struct virtual_loop *loop) {
 
 void io_virtual_kill(struct io_loop *loop) {
   virtual_loop_of(loop)->is_killed = true;
+}
+
+void io_virtual_silence(struct io_loop *loop, const struct io_host *peer) {
+  struct list *sockets = &virtual_loop_of(loop)->sockets;
+  for (struct list *link = sockets->next; link != sockets; link = link->next) {
+    struct virtual_socket *socket = CONTAINER_OF(link, struct virtual_socket, link);
+    if (socket->peer_host == peer) socket->is_silenced = true;
+  }
 }
 
 void io_network_init(struct io_network *network, const uint64_t *now) {

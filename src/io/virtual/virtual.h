@@ -54,6 +54,8 @@ uint64_t io_virtual_next_ms(const struct io_loop *loop);
 uint64_t io_virtual_next_us(const struct io_loop *loop);
 /* Makes all connections of the loop end with a reset, as when its process is killed. Call this before closing them. */
 void io_virtual_kill(struct io_loop *loop);
+/* Makes the open connections of the loop with `peer` receive nothing any more, not even a reset. */
+void io_virtual_silence(struct io_loop *loop, const struct io_host *peer);
 
 void io_virtual_job_run(struct io_virtual_job *job);
 void io_virtual_job_done(struct io_virtual_job *job); /* takes */

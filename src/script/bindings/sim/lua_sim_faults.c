@@ -46,6 +46,9 @@
  *                                The blocked messages are then delivered. In a world without `connections`, they are
  *                                lost instead
  *   world:link_down(n, peer)     reports to node n that its connection to `peer` broke
+ *   world:silence(from, to, kind [, bytes])   the open connection of this kind ("control", "entries", "snapshot" or
+ *                                "forwarding") loses all further bytes. With `bytes`: each connection of a lane does,
+ *                                from its first request of this size on, until world:heal()
  *   world:net{delay_us =, jitter_us =, tail =, tail_us =, loss =, duplicate =, reorder =}     between all nodes
  *   world:net({...}, from, to)                                                                in one direction
  *   world:drop_next(from, to [, type])   drops the next message
@@ -279,6 +282,23 @@ static int world_link_down(lua_State *L) {
   return push_happened(L, sim_world_link_down(lua_sim_check(L), node, lua_sim_check_node(L, 3)));
 }
 
+static int world_silence(lua_State *L) {
+  static const char *const kinds[] = {[RAFT_LANE_CONTROL] = "control",
+                                      [RAFT_LANE_ENTRIES] = "entries",
+                                      [RAFT_LANE_SNAPSHOT] = "snapshot",
+                                      [RAFT_LANES] = "forwarding",
+                                      NULL};
+  uint8_t from = lua_sim_check_node(L, 2), to = lua_sim_check_node(L, 3);
+  int kind = luaL_checkoption(L, 4, NULL, kinds);
+  lua_Integer bytes = luaL_optinteger(L, 5, 0);
+  luaL_argcheck(L, bytes == 0 || (bytes > 0 && kind != RAFT_LANES), 5, "expected a positive size, and only for a lane");
+  if (kind == RAFT_LANES)
+    sim_world_silence_forwarding(lua_sim_check(L), from, to);
+  else
+    sim_world_silence(lua_sim_check(L), from, to, (enum raft_lane)kind, (size_t)bytes);
+  return 0;
+}
+
 static void set_net_everywhere(struct sim_world *world, const struct sim_net *net) {
   uint8_t count = sim_world_nodes_count(world);
   for (uint8_t from = 0; from < count; from++) {
@@ -464,6 +484,7 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"hold", world_hold},
                                      {"release", world_release},
                                      {"link_down", world_link_down},
+                                     {"silence", world_silence},
                                      {"net", world_net},
                                      {NULL, NULL}};
   luaL_setfuncs(L, methods, 0);
