@@ -10,6 +10,7 @@ local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local directory = require "spec.support.directory"
+local process = require "kvserver.process"
 local rawsocket = require "native.rawsocket"
 local sanitizer = require "spec.support.sanitizer"
 
@@ -399,8 +400,14 @@ describe("HTTP server", function()
     assert_grown_less(2048, before_kib)
   end)
 
+  -- A node fits its connections only to the limit that it has at its start.
+  local function lower_descriptors(node, limit)
+    assert.equal(0, process.run { args = { "prlimit", "--pid", tostring(node.pid), "--nofile=" .. limit } }.code)
+  end
+
   it("waits without using the CPU when it has no file descriptors left, and accepts connections again later", function()
-    local node <close> = child.node({ "--memory" }, { prefix = "ulimit -n 48; exec" })
+    local node <close> = child.node { "--memory" }
+    lower_descriptors(node, 48)
     local crowd = {}
     for i = 1, 80 do
       crowd[i] = rawsocket.open { port = node.port }
@@ -422,7 +429,8 @@ describe("HTTP server", function()
   it("reserves file descriptors for the Raft log, even if there are many connections", function()
     local home <close> = directory.new()
     local options <const> = { "--segment-bytes", "4096", "--data", home.path .. "/n1" }
-    local node <close> = child.node(options, { prefix = "ulimit -n 64; exec" })
+    local node <close> = child.node(options)
+    lower_descriptors(node, 64)
     local writer <close> = httpclient.open { port = node.port }
     local crowd = {}
     assert.equal(200, writer:request { method = "PUT", target = "/kv/a", body = '{"value":"b"}' }.status)

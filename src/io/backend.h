@@ -38,6 +38,7 @@ struct io_loop {
   /* Connections that only wait for the peer's FIN; see io_tcp_close_lingering. */
   struct list lingering; /* struct io_tcp, oldest first */
   size_t lingering_count;
+  size_t lingering_max;          /* LINGERING_MAX, or less if descriptors are scarce */
   struct io_timer *linger_timer; /* owned; timer for the deadline of the oldest lingering connection */
 };
 
@@ -80,7 +81,8 @@ struct io_backend {
   void (*timer_stop)(struct io_timer *timer);
   void (*timer_destroy)(struct io_timer *timer);
 
-  void (*allow_sockets)(uint64_t count); /* NULL: the back end has no limit */
+  /* Tries to allow `count` descriptors, and returns how many of them are allowed. NULL: the back end has no limit. */
+  uint64_t (*allow_descriptors)(uint64_t count);
   /* The socket becomes writable when the attempt has ended; then `error` has the result. */
   struct io_socket *(*connect)(struct io_loop *loop, const struct sockaddr_storage *address);
   bool (*is_taken)(struct io_loop *loop, const struct sockaddr_storage *address);

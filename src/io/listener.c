@@ -9,7 +9,11 @@
 #include <errno.h>
 #include <stdlib.h>
 
-enum { ACCEPTS_PER_TURN_MAX = 128 /* leaves time for the existing connections */ };
+enum {
+  ACCEPTS_PER_TURN_MAX = 128, /* leaves time for the existing connections */
+  OWN_DESCRIPTORS = 256,      /* for files and outgoing connections; at most two thirds of a low limit */
+  LINGERING_DIVISOR = 16      /* the share of a low limit that lingering connections get */
+};
 
 struct io_listener {
   struct io_loop *loop;
@@ -84,8 +88,17 @@ static enum status listen_failed(const char *host, uint16_t port, const char *wh
   return error_set(err, STATUS_IO, "listen %s%s%s:%u: %s", ipv6 ? "[" : "", host, ipv6 ? "]" : "", (unsigned)port, why);
 }
 
-void io_allow_connections(struct io_loop *loop, uint64_t count) {
-  if (loop->backend->allow_sockets != NULL) loop->backend->allow_sockets(count + LINGERING_MAX);
+static uint64_t smaller(uint64_t a, uint64_t b) {
+  return a < b ? a : b;
+}
+
+uint64_t io_allow_connections(struct io_loop *loop, uint64_t count) {
+  if (loop->backend->allow_descriptors == NULL) return count;
+  uint64_t limit = loop->backend->allow_descriptors(count + LINGERING_MAX + OWN_DESCRIPTORS);
+  uint64_t sockets = limit - smaller(OWN_DESCRIPTORS, limit * 2 / 3);
+  uint64_t allowed = smaller(count, sockets - smaller(LINGERING_MAX, 1 + limit / LINGERING_DIVISOR));
+  loop->lingering_max = smaller(LINGERING_MAX, sockets - allowed);
+  return allowed;
 }
 
 enum status io_listen(struct io_loop *loop, const char *host, uint16_t port,

@@ -515,6 +515,7 @@ static void on_linger_timeout(void *context) {
 
 void io_lingering_init(struct io_loop *loop) {
   list_init(&loop->lingering);
+  loop->lingering_max = LINGERING_MAX;
   loop->linger_timer = io_timer_create_weak(loop, on_linger_timeout, loop);
 }
 
@@ -531,7 +532,7 @@ void io_tcp_close_lingering(struct io_tcp *tcp) {
     io_tcp_close(tcp);
     return;
   }
-  if (loop->lingering_count == LINGERING_MAX) end_lingering(oldest_lingering(loop));
+  if (loop->lingering_count >= loop->lingering_max) end_lingering(oldest_lingering(loop));
   if (list_empty(&loop->lingering)) io_timer_arm(loop->linger_timer, LINGER_MS);
   tcp->backend->shutdown(tcp->socket, true);
   tcp->state = TCP_LINGERING;

@@ -278,7 +278,6 @@ static void create_api(struct server *server) {
   server->dkv = dkv_create(raft_node_consensus(server->raft), server->sm, &dkv);
 
   http_memory_init(&server->memory, config->connections_bytes, &server->usage);
-  server->usage.connections_max = config->connections_max;
   server->limits = (struct http_limits){.body_bytes_max = config->body_bytes_max,
                                         .request_timeout_ms = config->request_timeout_ms,
                                         .idle_timeout_ms = config->idle_timeout_ms,
@@ -357,6 +356,11 @@ enum status server_serve(struct server *server, struct error *err) {
   io_hook_add(server->loop, &server->end_hook);
   if (status != STATUS_OK) return status;
   if (server->tls != NULL) http_server_use_tls(server->http, server->tls, config->tls_required);
+  uint32_t connections_max = http_server_connections_max(server->http);
+  if (connections_max < config->connections_max)
+    LOG_WARN("http", "few_descriptors", LOG_U64("max_connections", connections_max),
+             LOG_U64("wanted", config->connections_max), LOG_STR("action", "raise the hard limit of open files"));
+  server->usage.connections_max = config->connections_max = connections_max;
   config->listen_port = http_server_port(server->http);
   raft_node_set_port(server->raft, config->listen_port);
   server->starting_until_ms = io_loop_now_ms(server->loop) + config->request_timeout_ms;

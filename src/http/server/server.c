@@ -335,15 +335,17 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
     free(server);
     return status;
   }
-  if (handler->limits_of != NULL) server->member_connections = HTTP_MEMBER_CONNECTIONS;
-  io_allow_connections(loop, connections_max + server->member_connections);
+  size_t reserve = handler->limits_of != NULL ? HTTP_MEMBER_CONNECTIONS : 0;
+  size_t allowed = io_allow_connections(loop, connections_max + reserve);
+  size_t for_clients = allowed - (reserve < allowed / 3 ? reserve : allowed / 3);
+  server->connections_max = for_clients < connections_max ? for_clients : connections_max;
+  server->member_connections = allowed - server->connections_max;
   server->loop = loop;
   server->port = io_listener_port(server->listener);
   server->seed = machine_clock_ns(); /* prevents clients from choosing addresses with equal hashes */
   server->handler = handler;
   server->limits = limits;
   server->usage = limits->usage != NULL ? limits->usage : xcalloc(1, sizeof *server->usage);
-  server->connections_max = connections_max;
   server->scan_at_ms = UINT64_MAX;
   list_init(&server->connections);
   list_init(&server->reserved);
@@ -373,6 +375,10 @@ uint16_t http_server_port(const struct http_server *server) {
 
 size_t http_server_connections(const struct http_server *server) {
   return server->connections_count;
+}
+
+uint32_t http_server_connections_max(const struct http_server *server) {
+  return (uint32_t)server->connections_max;
 }
 
 uint64_t http_server_accepted(const struct http_server *server) {

@@ -37,7 +37,8 @@ enum {
  *   - A new connection gets a 429 if its client already has too many connections (exceeds_share).
  *   - If `handler->limits_of` is set, HTTP_MEMBER_CONNECTIONS additional connections are reserved for cluster members,
  *     so clients cannot keep members out.
- * If possible, this call raises the process's limit on open files to allow all these connections.
+ * If possible, this call raises the process's limit on open files to allow all these connections. Otherwise it lowers
+ * `connections_max`, and the reserve to at most a third of the connections that fit.
  *
  * This call adds a hook that sends the responses. Hooks that complete requests must be added before this call. */
 enum status http_server_open(struct io_loop *loop, const char *host, uint16_t port, uint32_t connections_max,
@@ -48,6 +49,7 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
 void http_server_use_tls(struct http_server *server, struct tls *tls, bool required);
 uint16_t http_server_port(const struct http_server *server);
 size_t http_server_connections(const struct http_server *server);
+uint32_t http_server_connections_max(const struct http_server *server); /* the limit in force */
 uint64_t http_server_accepted(const struct http_server *server);
 uint64_t http_server_refused(const struct http_server *server);
 /* Stops listening, and closes each connection after its requests were answered. At `deadline_ms` (loop time), closes

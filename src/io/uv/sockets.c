@@ -17,6 +17,11 @@
 #include <unistd.h>
 
 enum {
+  /* The kernel probes a quiet connection, and ends it if the peer's machine has not replied for 45 s. The probes also
+   * keep firewalls from forgetting the connection. */
+  KEEPALIVE_IDLE_SECONDS = 15,
+  KEEPALIVE_INTERVAL_SECONDS = 5,
+  KEEPALIVE_PROBES = 6,
   RESERVED_FDS = 64,  /* number of descriptors that are reserved for files */
   RESERVE_DIVISOR = 3 /* at most 1/RESERVE_DIVISOR of all descriptors are reserved */
 };
@@ -65,10 +70,18 @@ static void set_option(int fd, int level, int name, int value) {
   setsockopt(fd, level, name, &value, sizeof value);
 }
 
+static void set_connection_options(int fd) {
+  set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
+  set_option(fd, IPPROTO_TCP, TCP_KEEPIDLE, KEEPALIVE_IDLE_SECONDS);
+  set_option(fd, IPPROTO_TCP, TCP_KEEPINTVL, KEEPALIVE_INTERVAL_SECONDS);
+  set_option(fd, IPPROTO_TCP, TCP_KEEPCNT, KEEPALIVE_PROBES);
+  set_option(fd, SOL_SOCKET, SO_KEEPALIVE, 1);
+}
+
 static struct io_socket *connect_to(struct io_loop *loop, const struct sockaddr_storage *address) {
   int fd = open_fd(address);
   if (fd < 0) return NULL;
-  set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
+  set_connection_options(fd);
   bool begun = connect(fd, (const struct sockaddr *)address, io_address_bytes(address)) == 0 || errno == EINPROGRESS;
   return begun ? wrap(io_loop_uv(loop), fd) : give_up(fd);
 }
@@ -78,13 +91,11 @@ static bool bind_to(int fd, const struct sockaddr_storage *address) {
   return bind(fd, (const struct sockaddr *)address, io_address_bytes(address)) == 0;
 }
 
-static void allow_sockets(uint64_t count) {
-  enum { OTHER_FILES = 256 }; /* number of descriptors that the process needs in addition to client sockets */
+static uint64_t allow_descriptors(uint64_t count) {
   struct rlimit limit;
-  rlim_t wanted = (rlim_t)count + OTHER_FILES;
-  if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur >= wanted) return;
-  limit.rlim_cur = wanted < limit.rlim_max ? wanted : limit.rlim_max;
-  setrlimit(RLIMIT_NOFILE, &limit); /* failure is tolerable: the listener pauses when descriptors run out */
+  if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur >= count) return count;
+  struct rlimit raised = {count < limit.rlim_max ? count : limit.rlim_max, limit.rlim_max};
+  return setrlimit(RLIMIT_NOFILE, &raised) == 0 ? raised.rlim_cur : limit.rlim_cur;
 }
 
 static bool is_taken(struct io_loop *loop, const struct sockaddr_storage *address) {
@@ -100,7 +111,7 @@ static bool is_taken(struct io_loop *loop, const struct sockaddr_storage *addres
 static struct io_socket *listen_at(struct io_loop *loop, const struct sockaddr_storage *address, uint16_t *port) {
   int fd = open_fd(address);
   if (fd < 0) return NULL;
-  set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
+  set_connection_options(fd);
   set_option(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, ACCEPTED_UNSENT_BYTES);
   if (!bind_to(fd, address) || listen(fd, LISTEN_BACKLOG) != 0) return give_up(fd);
   struct sockaddr_storage bound = {.ss_family = AF_UNSPEC};
@@ -192,7 +203,7 @@ static void close_socket(struct io_socket *socket, bool reset, void *owner) {
 
 void io_uv_add_sockets(struct io_backend *backend) {
   backend->connect = connect_to;
-  backend->allow_sockets = allow_sockets;
+  backend->allow_descriptors = allow_descriptors;
   backend->is_taken = is_taken;
   backend->listen = listen_at;
   backend->accept = accept_from;
