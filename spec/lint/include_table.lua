@@ -116,7 +116,7 @@ local outside <const> = {
   { header = "^unistd%.h$", allowed = { "^base/", "^io/", "^faults/", "^server/", "^script/", "^main%.c$" } },
   { header = "^fcntl%.h$", allowed = { "^base/", "^io/", "^faults/", "^server/", "^script/" } },
   { header = "^dirent%.h$", allowed = { "^io/", "^server/metrics%.c$" } },
-  { header = "^poll%.h$", allowed = { "^base/", "^io/", "^script/vm/interrupt%.c$" } },
+  { header = "^poll%.h$", allowed = { "^base/", "^io/", "^script/vm/interrupt%.c$", "^script/vm/streams%.c$" } },
   { header = "^spawn%.h$", allowed = { "^io/processgroup%.c$" } },
   { header = "^setjmp%.h$", allowed = { "^script/vm/longjmp%.c$" } },
   { header = "^signal%.h$", allowed = { "^io/", "^faults/", "^server/", "^script/", "^main%.c$" } },

@@ -158,7 +158,11 @@ static enum status read_file(const char *path, bool only_checks, struct kvsm *sm
   struct error cause = {""}, why = {""};
   kvsm_restore_allow_version_1(text.restore);
   if (only_checks) kvsm_restore_only_check(text.restore);
+  /* zlib cannot wait for a non-blocking pipe. Another process can share the flag, so it is set again afterwards. */
+  int flags = fcntl(fd, F_GETFL);
+  fcntl(fd, F_SETFL, flags & ~O_NONBLOCK);
   status = feed_file(file, &text, &cause, &why);
+  fcntl(fd, F_SETFL, flags);
   gzclose(file);
   if (status == STATUS_OK)
     status = kvsm_restore_finish(text.restore, sm, &why);

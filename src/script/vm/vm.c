@@ -4,6 +4,7 @@
 #include "script/vm/heap.h"
 #include "script/vm/interrupt.h"
 #include "script/vm/luv_bridge.h"
+#include "script/vm/streams.h"
 #include "script/vm/task.h"
 
 #include <fcntl.h>
@@ -57,8 +58,8 @@ int script_enter(lua_State *L, int args_count, int results_count) {
 
 static int print_error(lua_State *L) {
   const char *text = script_error_text(L, 1);
-  fflush(stdout);
-  fprintf(stderr, "kvserver: %s\n", text);
+  fflush(streams_get(STDOUT_FILENO));
+  fprintf(streams_get(STDERR_FILENO), "kvserver: %s\n", text);
   return 0;
 }
 
@@ -68,7 +69,8 @@ void script_report(struct script_vm *vm) {
   lua_insert(vm->L, -2);
   if (lua_pcall(vm->L, 1, 0, 0) == LUA_OK) return;
   lua_pop(vm->L, 1);
-  fputs("kvserver: an error occurred, but the error value could not be converted to text\n", stderr);
+  fputs("kvserver: an error occurred, but the error value could not be converted to text\n",
+        streams_get(STDERR_FILENO));
 }
 
 void script_request_exit(struct script_vm *vm, int code) {
@@ -125,6 +127,7 @@ static int os_exit(lua_State *L) {
 
 static int boot(lua_State *L) {
   luaL_openlibs(L);
+  streams_install(L);
   preload_install(L);
   scheduler_wrap_coroutines(L);
   lua_getglobal(L, "os");
