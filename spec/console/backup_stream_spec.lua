@@ -2,6 +2,7 @@
 local backup = require "kvserver.admin.transfer.backup"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
+local newer_backup = require "kvserver.admin.transfer.newer_backup"
 local process = require "kvserver.process"
 local remote = require "kvserver.tools.console.remote"
 local task = require "kvserver.task"
@@ -156,6 +157,46 @@ describe("a backup", function()
       end
       assert.same(before, dir:names "kept")
     end
+  end)
+
+  it("of ordinary keys states a level that released tools can verify", function()
+    assert.matches('^{"format":"kvserver%-snapshot","version":2,"last_index":%d+,"level":7,', whole)
+  end)
+
+  -- Returns the backup as a newer version could write it, with an unknown line and unknown fields.
+  local function newer(field)
+    return (whole:gsub('"' .. field .. '":%d+', "%00", 1):gsub("\n", '\n{"novel":1}\n', 1):gsub("}\n", ',"more":1}\n'))
+  end
+
+  it("of a newer version is kept and rotated, with a warning that says what is not verified", function()
+    for field, novelty in pairs { level = "command level 70", version = "format 20" } do
+      local body <const> = newer(field)
+      local server <close> = serve(function(socket) socket:write(HEAD:format(#body) .. body) end)
+      local result <const> = shell("./kvctl backup newer --keep 1", server.address)
+      assert.equal(0, result.code, result.stderr)
+      assert.matches("a complete backup of 2 keys", result.stdout)
+      assert.matches("could not verify its content and its digest, because it does not know " .. novelty, result.stderr)
+      assert.equal(body, shell("cat newer/*").stdout)
+      assert.equal(body, shell("./kvctl backup - 2>&1 | cat", server.address).stdout)
+      assert.matches('"unverified":"', shell("./kvctl backup newer -o json", server.address).stdout)
+    end
+  end)
+
+  it("of a newer version is refused if it is cut, lacks a key, or goes on after its end", function()
+    local text <const> = newer "level"
+    for _, body in ipairs { text:gsub('{"keys".*', ""), text:gsub('{"key":"b".-\n', ""), text .. "{" } do
+      local server <close> = serve(function(socket) socket:write(HEAD:format(#body) .. body) end)
+      local result <const> = shell("./kvctl backup refused", server.address)
+      assert.same({ 1 }, { result.code, (uv.fs_stat(dir.path .. "/refused")) })
+      assert.matches("the download is no valid backup: line [2-9]", result.stderr)
+    end
+  end)
+
+  it("of a newer version is complete only with its last byte", function()
+    local text <const> = newer("level"):gsub("xx+", ("x"):rep(5000))
+    local check <close> = newer_backup.begin_check(text)
+    for byte in text:gmatch "." do assert(check:finish().what and check:feed(byte)) end
+    assert.same({ 2, #text }, { check:finish().keys, check:finish().bytes })
   end)
 
   for signal, left in pairs { sigterm = 0, sigkill = 1 } do

@@ -117,7 +117,8 @@ return {
         local result <const> = shell:call("backup", call.values[1], call.options)
         if shell.has_file_on_stdout then return end
         if shell.format then return shell:show(result) end
-        shell:print(("%s: a verified backup of %s"):format(result.path, keys_text(result.keys)))
+        local quality <const> = result.unverified and "complete" or "verified"
+        shell:print(("%s: a %s backup of %s"):format(result.path, quality, keys_text(result.keys)))
         for _, path in ipairs(result.deleted or {}) do shell:print("deleted " .. path) end
       end,
     },

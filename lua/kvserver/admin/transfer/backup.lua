@@ -5,10 +5,12 @@
 --
 -- Standard output and other streams get each piece as soon as it is checked, so they need no temporary file. If the
 -- download fails, they lack the last line of the backup, and every reader of backups refuses them.
+local arguments = require "kvserver.base.arguments"
 local datadir = require "kvserver.datadir"
 local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
 local link = require "kvserver.admin.transfer.link"
+local newer_backup = require "kvserver.admin.transfer.newer_backup"
 local rotation = require "kvserver.admin.transfer.rotation"
 local spool = require "kvserver.admin.transfer.spool"
 local uv = require "luv"
@@ -16,6 +18,7 @@ local uv = require "luv"
 local M = {}
 
 local INVALID <const> = "the download is no valid backup: "
+local HEAD_BYTES <const> = 4096 -- enough to recognize the header of a newer version
 
 -- Stands between a link and a file or a stream of kvserver.admin.transfer.spool, and checks all that passes.
 local Verifier = {}
@@ -23,12 +26,22 @@ Verifier.__index = Verifier
 
 function Verifier:clear()
   self:__close()
-  self.check = datadir.begin_check()
+  self.check, self.head = datadir.begin_check(), ""
   self.out:clear()
 end
 
 function Verifier:write(piece)
-  local ok <const>, _, why = self.check:feed(piece)
+  local unchecked = piece
+  if self.head then
+    local head <const> = self.head .. piece
+    local newer <const> = newer_backup.begin_check(head)
+    self.head = not newer and #head < HEAD_BYTES and head or nil
+    if newer then
+      self:__close()
+      self.check, unchecked = newer, head
+    end
+  end
+  local ok <const>, _, why = self.check:feed(unchecked)
   if not ok then error(INVALID .. why, 0) end
   self.out:write(piece)
 end
@@ -67,7 +80,8 @@ end
 -- @param node the connection of a console (see kvserver.tools.console.node)
 -- @tparam string path a file, a directory, a pipe, or "-" for standard output
 -- @tparam[opt] table options `keep`: the number of backups that stay in the directory
--- @treturn table `path`, `bytes`, `index`, `keys`; with `keep` also `deleted`, a list of paths
+-- @treturn table `path`, `bytes`, `index`, `keys`; with `keep` also `deleted`, a list of paths; for a backup of a
+-- newer version also `unverified`, the text of the warning
 function M.run(node, path, options)
   if path == "" then error("path: expected a file or a directory, got an empty string", 0) end
   local keep <const> = options and options.keep
@@ -84,8 +98,11 @@ function M.run(node, path, options)
     out.target, out.directory = path, directory
   end
   out:publish()
+  if found.unverified and not (spool.is_stdout(target) and spool.is_stderr_merged()) then
+    arguments.warn(found.unverified) -- never into the backup itself
+  end
   return {
-    path = path, bytes = found.bytes, index = found.index, keys = found.keys,
+    path = path, bytes = found.bytes, index = found.index, keys = found.keys, unverified = found.unverified,
     deleted = keep and rotation.delete_old(path, found.index, keep) or nil,
   }
 end
