@@ -25,6 +25,8 @@ describe("kvctl health", function()
     c:kill "n3"
     assert.same({ { 1, "n1 ready, n2 ready, n3 no_response" }, "kvctl: health: not ready: n3 (no_response)\n" },
       { health { endpoints = c.addresses.n3 .. "," .. c.addresses.n1 } })
+    assert.equal(("kvctl: health: not ready: n3 (no_response); n2 is ready; to ask only this node, use --node %s\n")
+      :format(c.addresses.n2), select(2, health { endpoints = c.addresses.n2 }))
     assert.same({ 0, "n2 ready" }, (health({ endpoints = c.addresses.n1 }, "--node", c.addresses.n2)))
     assert.same({ 3, "? no_response" }, (health({ endpoints = c.addresses.n1 }, "--node", c.addresses.n3)))
 

@@ -48,6 +48,7 @@ local function ask_for_members(access, address, timeout_ms)
   if not answer or not answer.members[1] then return { failure = why } end
   -- A single node is often behind a forwarded port, where its own address is of no use.
   if #answer.members == 1 and answer.members[1].id == own.id then answer.members[1].address = address end
+  answer.endpoint_id = own.id
   return answer
 end
 
@@ -98,16 +99,20 @@ local function run(shell, call)
     return ask_member(access, member, found.cluster, left_ms)
   end)
   local rows <const>, problems <const>, is_led = setmetatable({}, ROWS), {}, false
+  local hint = ""
   for i, member in ipairs(members) do
     local row <const> = answers[i] or silent "no response in time"
     row.id, row.address, row.ready = member.id or row.id, member.address, row.ready or false
     row.behind = row.behind ~= 0 and row.behind or nil
     rows[i], is_led = setmetatable(row, ROWS), is_led or not LEADERLESS[row.reason]
     if not row.ready then problems[#problems + 1] = ("%s (%s)"):format(row.id or row.address, row.reason) end
+    if #endpoints == 1 and row.ready and row.id == found.endpoint_id then
+      hint = ("; %s is ready; to ask only this node, use --node %s"):format(row.id, endpoints[1].address)
+    end
   end
   shell:show(rows)
   if problems[1] then
-    error(errors.failure(not is_led and "no_leader" or nil, "not ready: " .. table.concat(problems, ", ")))
+    error(errors.failure(not is_led and "no_leader" or nil, "not ready: " .. table.concat(problems, ", ") .. hint))
   end
   if not (found.members or call.given.node or lacks_token) then
     errors.raise("timeout", "no endpoint has listed the members")
