@@ -40,6 +40,14 @@ describe("the former Lua modules", function()
     assert.equal("function\n", child.run_script('print(type(require("kvserver.power_cut").undo))').stdout)
   end)
 
+  it("include the campaign of the first release, with its options", function()
+    local file <close> = child.file 'require("kvserver.sim.campaign").main(...)'
+    local result <const> = child.run { "--script", file.path, "--seeds", "1..2", "--trace", "60", "--jobs", "1" }
+    assert.equal(0, result.code, result.stdout .. result.stderr)
+    assert.matches("2 seeds.*kill: %d.*PASS", result.stdout)
+    assert.matches("--trace: has no effect", result.stderr, 1, true)
+  end)
+
   it("are part of the program", function()
     local result <const> = child.run_script [[
       package.cpath = ""

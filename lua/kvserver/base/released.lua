@@ -27,6 +27,7 @@ M.modules = {
   ["kvserver.scenario.plan"] = "kvserver.scenario.verbs.plan",
   ["kvserver.scenario.runner"] = "kvserver.scenario.run.runner",
   ["kvserver.signature"] = "kvserver.base.signature",
+  ["kvserver.sim.campaign"] = "kvserver.scenario.former_campaign",
   ["kvserver.texts"] = "kvserver.base.texts",
 }
 
