@@ -8,7 +8,7 @@ describe("config.complete", function()
       read_policy = "readindex", write_mode = "sync", forward_writes = false, async_result_ttl = 60,
       max_body_bytes = 8388608, max_key_bytes = 4096, max_value_bytes = 1048576, max_connections = 10000,
       request_timeout_ms = 5000, idle_timeout_ms = 60000, connections_bytes = 134217728, watch_history_bytes = 67108864,
-      tls_required = false, insecure = false, tokens = false, script_memory_bytes = 0,
+      tls_required = false, prefer_http1 = false, insecure = false, tokens = false, script_memory_bytes = 0,
       log_level = "info", log_format = "logfmt",
       admin_socket = "./kvdata/admin.sock", enable_faults = false,
     }, (config.complete {}))

@@ -31,18 +31,21 @@ static int check_security(const SSL *ssl, const SSL_CTX *context, int operation,
   return atomic_load(&default_check)(ssl, context, operation, bits, nid, subject, data);
 }
 
-/* Prefers HTTP/2 (ALPN, RFC 7301). A client that offers neither protocol gets no answer, and can speak both. */
+static const char http2_first[] = "\x02h2\x08http/1.1";
+static const char http1_first[] = "\x08http/1.1\x02h2";
+
+/* Chooses the first protocol of the list `own` that the client offers (ALPN, RFC 7301). A client that offers neither
+ * protocol gets no answer, and can speak both. */
 static int choose_protocol(SSL *ssl, const unsigned char **out, unsigned char *out_len, const unsigned char *offered,
-                           unsigned int offered_len, void *context) {
-  static const unsigned char own[] = "\x02h2\x08http/1.1";
-  (void)ssl, (void)context;
-  int found = SSL_select_next_proto((unsigned char **)out, out_len, own, sizeof own - 1, offered, offered_len);
+                           unsigned int offered_len, void *own) {
+  (void)ssl;
+  int found = SSL_select_next_proto((unsigned char **)out, out_len, own, (unsigned)strlen(own), offered, offered_len);
   return found == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_NOACK;
 }
 
 /* Session resumption is disabled: connections are long-lived, and a resumed session would keep an old certificate in
  * use. */
-static SSL_CTX *create_context(void) {
+static SSL_CTX *create_context(bool prefers_http1) {
   SSL_CTX *context = SSL_CTX_new(TLS_method());
   CHECK(context != NULL);
   CHECK(SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION) == 1);
@@ -58,7 +61,7 @@ static SSL_CTX *create_context(void) {
   SSL_CTX_set_read_ahead(context, 1); /* reads the header and the content of a record together */
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
   SSL_CTX_set_cert_verify_callback(context, tls_verify_peer, NULL);
-  SSL_CTX_set_alpn_select_cb(context, choose_protocol, NULL);
+  SSL_CTX_set_alpn_select_cb(context, choose_protocol, (void *)(prefers_http1 ? http1_first : http2_first));
   return context;
 }
 
@@ -158,7 +161,7 @@ static enum status load_client_authorities(const char *path, struct credentials 
 
 /* Fills *loaded, which the caller must free even after a failure. */
 static enum status load(const struct tls_files *files, struct credentials *loaded, struct error *err) {
-  loaded->context = create_context();
+  loaded->context = create_context(files->prefers_http1);
   if (files->cert[0] != '\0') {
     EVP_PKEY *key = NULL;
     enum status status = read_file("--tls-cert", files->cert, &loaded->chain, NULL, err);
@@ -285,9 +288,12 @@ static char *copy_of(const char *text) {
 
 enum status tls_create(const struct tls_files *files, struct tls **out, struct error *err) {
   struct tls *tls = xcalloc(1, sizeof *tls);
-  tls->files = (struct tls_files){copy_of(files->cert), copy_of(files->key), copy_of(files->ca),
+  tls->files = (struct tls_files){copy_of(files->cert),
+                                  copy_of(files->key),
+                                  copy_of(files->ca),
                                   files->id != NULL ? copy_of(files->id) : NULL,
-                                  copy_of(files->client_ca != NULL ? files->client_ca : "")};
+                                  copy_of(files->client_ca != NULL ? files->client_ca : ""),
+                                  files->prefers_http1};
   tls->files_stamp = stamp_of(files);
   enum status status = load(&tls->files, &tls->current, err);
   if (status != STATUS_OK) {

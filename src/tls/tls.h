@@ -25,13 +25,15 @@
 struct tls;
 struct tls_session;
 
-/* Paths of PEM files. A process that is only a client needs no certificate: then `cert` and `key` are "". */
+/* Paths of PEM files, and how they are used. A process that is only a client needs no certificate: then `cert` and
+ * `key` are "". */
 struct tls_files {
   const char *cert;      /* --tls-cert: the certificate of this node and any intermediate CAs, in any order */
   const char *key;       /* --tls-key: the unencrypted private key of this node */
   const char *ca;        /* --tls-ca: the certificate authorities that sign the certificates of members */
   const char *id;        /* id of the member that uses the files; NULL: the process is not a node */
   const char *client_ca; /* --tls-client-ca: the CAs that sign the certificates of clients; NULL or "": none */
+  bool prefers_http1;    /* --prefer-http1: a client that offers both protocols gets HTTP/1.1 */
 };
 
 enum {

@@ -35,6 +35,7 @@ struct config {
   char tls_key[DATA_PATH_BYTES_MAX + 1];
   char tls_ca[DATA_PATH_BYTES_MAX + 1];
   char tls_client_ca[DATA_PATH_BYTES_MAX + 1]; /* --tls-client-ca: PEM file; "": none */
+  bool prefer_http1;                           /* --prefer-http1: a TLS client that offers HTTP/1.1 gets it */
   bool tls_required;                           /* --tls-required: connections without TLS are refused */
   bool tokens;                                 /* --tokens: requests need an access token */
   uint64_t segment_bytes;                      /* --segment-bytes */

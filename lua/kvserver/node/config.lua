@@ -97,6 +97,8 @@ local function check_tls(config)
   end
   if config.tls_client_ca and not config.tls_cert then
     return nil, "--tls-client-ca: requires TLS; add --tls-cert, --tls-key and --tls-ca"
+  elseif config.prefer_http1 and not config.tls_cert then
+    return nil, "--prefer-http1: requires TLS; without TLS, each client chooses its protocol"
   elseif config.tls_client_ca and not config.tokens then
     return nil, "--tls-client-ca: requires --tokens, because every client has all rights without it"
   end

@@ -28,7 +28,7 @@ local STOP_TIMEOUT_MS <const> = 2000 -- the time after which a real node exits, 
 -- are reported and not refused, because scenarios of earlier releases may set them for their runs with real nodes.
 local UNUSED <const> = {
   id = true, listen = true, advertise = true, peers = true, join = true, data = true, seed = true, tls_cert = true,
-  tls_key = true, tls_ca = true, tls_client_ca = true, tls_required = true, enable_faults = true,
+  tls_key = true, tls_ca = true, tls_client_ca = true, tls_required = true, prefer_http1 = true, enable_faults = true,
 }
 
 -- Returns the configuration of the simulated world. Adds the options that it does not use to the list `unused`.

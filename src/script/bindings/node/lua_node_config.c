@@ -111,6 +111,7 @@ void lua_node_config_read(lua_State *L, int table, struct config *config) {
   read_text(L, "tls_ca", config->tls_ca, sizeof config->tls_ca);
   read_text(L, "tls_client_ca", config->tls_client_ca, sizeof config->tls_client_ca);
   config->tls_required = flag_field(L, "tls_required");
+  config->prefer_http1 = flag_field(L, "prefer_http1");
   config->forward_writes = flag_field(L, "forward_writes");
   config->tokens = flag_field(L, "tokens");
   config->segment_bytes = number_field(L, "segment_bytes");
