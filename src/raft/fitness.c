@@ -37,6 +37,9 @@ static const char *why_unfit(const struct fitness *fitness, const struct raft_co
 void fitness_update(struct fitness *fitness, struct raft_context *context, const struct freshness *freshness,
                     const struct stalls *stalls) {
   const struct raft *core = &context->core;
+  if (core->has_made_way && !fitness->has_made_way)
+    LOG_WARN("raft", "entries_lost", LOG_STR("effect", "this node has stepped down, so that another voter can lead"));
+  fitness->has_made_way = core->has_made_way;
   const char *why = why_unfit(fitness, context, stalls, measure_lag(fitness, context, freshness_lag(freshness)));
   bool is_unfit = why != NULL, hangs = stalls_should_hand_over(stalls, context);
   if (context->failed || (is_unfit == core->is_unfit && hangs == core->disk_hangs)) return;

@@ -4,6 +4,11 @@
 
 #include "base/check.h"
 
+enum {
+  PROBE_AFTER_TIMEOUTS = 2, /* election timeouts from a reply to the first probe; then each timeout has another one */
+  PROBES_TOLERATED = 3
+};
+
 /* A follower's request for a read index, while it waits on the leader. */
 struct remote_read {
   struct list link;
@@ -187,11 +192,36 @@ static void ask_leader(struct reads *reads) {
                                 bytes_make(NULL, 0));
 }
 
+static void postpone_probes(struct reads *reads) {
+  const struct raft_context *context = reads->context;
+  reads->probed_leader = context->core.leader;
+  reads->probe_ms = context->now_ms + (uint64_t)PROBE_AFTER_TIMEOUTS * context->options.election_max_ms;
+  reads->probes = 0;
+}
+
+/* Needs no deadline, because each heartbeat causes a turn. It counts probes instead of time, so that a pause of this
+ * process is not taken for a silence of the leader. */
+static void probe_leader(struct reads *reads) {
+  const struct raft_context *context = reads->context;
+  const struct raft *core = &context->core;
+  if (core->leader == RAFT_NONE || !core->members.is_founded) return;
+  if (core->leader != reads->probed_leader) postpone_probes(reads);
+  if (core->role == RAFT_LEADER || context->now_ms < reads->probe_ms) return;
+  reads->probe_ms = context->now_ms + context->options.election_max_ms;
+  reads->probes++;
+  ask_leader(reads);
+}
+
+bool reads_leader_is_unreachable(const struct reads *reads) {
+  return reads->probes > PROBES_TOLERATED;
+}
+
 /* A reply is valid for all reads that arrived before the matching request was sent, even if this node has sent more
  * requests since then. */
 void reads_receive_reply(struct reads *reads, const struct raft_message *message) {
   const struct raft_read_reply *reply = &message->as.read_reply;
   const struct raft *core = &reads->context->core;
+  if (message->from == core->leader) postpone_probes(reads);
   if (core->role == RAFT_LEADER || reply->to_start != core->start || !reply->ok) return;
   struct raft_event event = {.type = RAFT_EVENT_LEARN, .term = message->term, .index = reply->index};
   raft_context_step(reads->context, event);
@@ -214,6 +244,7 @@ void reads_start(struct reads *reads) {
     end_all(reads, STATUS_REMOVED);
     return;
   }
+  probe_leader(reads);
   if (context->core.role == RAFT_LEADER) {
     if (!list_empty(&reads->unsent) || !list_empty(&reads->remote_unsent)) begin_round(reads);
     return;

@@ -3,7 +3,10 @@
  * once for all reads of a turn. In both cases, the read ends when this node has applied all entries up to the read
  * index.
  *
- * When the leader changes, unconfirmed reads are restarted. */
+ * When the leader changes, unconfirmed reads are restarted.
+ *
+ * Heartbeats arrive on the leader's connections, so they do not show that a follower can connect to the leader. A
+ * follower without reads therefore asks for a read index from time to time, as a probe. */
 #ifndef KV_RAFT_READS_H
 #define KV_RAFT_READS_H
 
@@ -24,6 +27,10 @@ struct reads {
   uint64_t request_id; /* follower: id of the newest read request to the leader */
   uint64_t retry_ms;   /* follower: when to ask the leader again; UINT64_MAX: no reply is expected */
 
+  uint64_t probed_leader; /* the last known leader */
+  uint64_t probe_ms;      /* follower: when to send the next probe */
+  uint64_t probes;        /* follower: number of probes since the last reply of `probed_leader` */
+
   uint32_t remote_count;
   struct list remote_unsent; /* leader: struct remote_read, the read requests of followers */
   struct list remote_sent;
@@ -39,6 +46,8 @@ void reads_receive_request(struct reads *reads, const struct raft_message *messa
 void reads_receive_reply(struct reads *reads, const struct raft_message *message);
 /* Begins one round, or sends one request to the leader, for all new reads together. */
 void reads_start(struct reads *reads);
+/* Returns whether the leader has not replied to the requests of this follower for several election timeouts. */
+bool reads_leader_is_unreachable(const struct reads *reads);
 /* Handles the reads whose round is confirmed:
  * - Reads of this node begin to wait until their read index is applied.
  * - Requests of followers get a reply. */

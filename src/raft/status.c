@@ -23,6 +23,12 @@ static const struct raft_unready applying_lags = {
     "wait; if this happens often, delete or write fewer keys with one request"};
 static const struct raft_unready leader_blocked = {"writes_blocked", "the leader cannot complete writes",
                                                    "/readyz of the leader names the cause"};
+static const struct raft_unready no_entries = {
+    "no_entries", "the node gets heartbeats from the leader, but not the committed entries",
+    "if this persists, check that large packets from the leader arrive here (MTU)"};
+static const struct raft_unready leader_unreachable = {
+    "leader_unreachable", "the node gets heartbeats from the leader, but no replies to its own requests",
+    "check that this node can connect to the address of the leader"};
 static const struct raft_unready no_leader = {
     "no_leader", "no leader is known",
     "if this persists, check that a majority of the members is running, and that they can reach each other"};
@@ -84,7 +90,9 @@ static const struct raft_unready *why_unready(const struct readiness *readiness,
   if (!readiness->caught_up || context->lacks_keys) return &catching_up;
   if (core->role != RAFT_LEADER && pending_work_lags(readiness->pending)) return &applying_lags;
   if (core->role == RAFT_LEADER) return why_blocked(readiness, context);
-  return readiness->is_blocked ? &leader_blocked : NULL;
+  if (readiness->is_blocked) return &leader_blocked;
+  if (reads_leader_is_unreachable(readiness->reads)) return &leader_unreachable;
+  return freshness_get(readiness->freshness).contact != STATUS_OK ? &no_entries : NULL;
 }
 
 static void fill_leader(const struct raft_context *context, struct raft_status *out) {

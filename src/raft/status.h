@@ -3,7 +3,7 @@
  *
  * A follower has caught up when it has applied all entries that its leader has reported as committed. Once it has
  * caught up, it stays ready while it lags by at most NODE_READY_LAG_MAX entries. Without this tolerance, a follower
- * under load would often not be ready.
+ * under load would often not be ready. But the entries must keep arriving, and the leader must reply to the follower.
  *
  * No node is ready while writes cannot succeed. Only the leader knows this, so it tells the followers. */
 #ifndef KV_RAFT_STATUS_H
@@ -11,11 +11,13 @@
 
 #include "raft/freshness.h"
 #include "raft/pending_work.h"
+#include "raft/reads.h"
 #include "raft/stalls.h"
 
 struct readiness {
   const struct freshness *freshness;
   const struct pending_work *pending;
+  const struct reads *reads;
   bool caught_up;
   bool is_blocked; /* the leader cannot complete writes, as far as this node knows */
   struct stalls stalls;

@@ -19,6 +19,8 @@
 
 #include "base/check.h"
 
+enum { MAKE_WAY_TIMEOUTS = 5 }; /* leaves the other voters time for several attempts to elect one of them */
+
 static bool is_learner_or_reader(const struct raft *raft) {
   int position = raft_position_of(&raft->members, raft->config.self);
   return position >= 0 && raft->members.list[position].role != MEMBER_VOTER;
@@ -39,6 +41,8 @@ void raft_reset_election_timer(struct raft *raft) {
   /* Learners, readers, unfit nodes and nodes with a full disk wait longer, so that a voter that can serve wins. */
   bool yields = raft->disk_full || raft->is_unfit || is_learner_or_reader(raft);
   if (yields) raft->election_deadline_ms += raft->config.election_max_ms;
+  /* A leader that could not deliver its entries has the longest log, so it would win any election that it starts. */
+  if (raft->has_made_way) raft->election_deadline_ms += (uint64_t)MAKE_WAY_TIMEOUTS * raft->config.election_max_ms;
   /* If no other node can lead, the election begins at once. */
   bool leads_without_votes = raft->members.fixed_leader == raft->config.self && !raft_is_founding(raft);
   if (leads_without_votes || raft_can_decide(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;

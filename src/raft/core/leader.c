@@ -14,6 +14,9 @@
  * leader checks with a message without entries (check_arrival). A slow disk or link alone never causes the leader to
  * resend entries.
  *
+ * A link can pass heartbeats and lose all entries, for example with a wrong MTU. Such a peer is starved. If the other
+ * peers are too few to commit, the leader steps down, because its heartbeats would prevent an election for ever.
+ *
  * The first leader of a cluster founds it. The first entry contains the founders. When all founders have this entry
  * on their disks, the leader appends the second entry. From then on, a majority of the voters can commit entries. */
 #include "raft/core/internal.h"
@@ -21,6 +24,10 @@
 #include <string.h>
 
 #include "base/check.h"
+
+/* A peer is starved if its connections keep failing for this many election timeouts. The timeout of a request is
+ * longer, so the second silent connection in a row is enough. */
+enum { STARVED_TIMEOUTS = 4 };
 
 static uint64_t bit(uint8_t position) {
   return UINT64_C(1) << position;
@@ -107,6 +114,7 @@ enum rank { RANK_FULL, RANK_UNFIT, RANK_UNKNOWN, RANK_SERVES };
 
 static enum rank rank_of(const struct raft_peer *peer) {
   if (peer->disk_full) return RANK_FULL;
+  if (peer->is_starved) return RANK_UNFIT;
   if (peer->is_unfit || peer->state == RAFT_PEER_SNAPSHOT) return RANK_UNFIT;
   return peer->state == RAFT_PEER_REPLICATE && peer->match_index > 0 ? RANK_SERVES : RANK_UNKNOWN;
 }
@@ -349,6 +357,16 @@ static bool is_irreplaceable(const struct raft *raft) {
   return raft->config.has_fixed_leader || (raft_leads(raft) && !raft_can_decide(raft, ~raft_own_bit(raft)));
 }
 
+/* Returns whether this leader is in contact with a majority only if starved peers count. */
+static bool is_stuck(const struct raft *raft) {
+  uint64_t supplied = raft_own_bit(raft);
+  for (uint8_t i = 0; i < raft->members.count; i++) {
+    const struct raft_peer *peer = &raft->peers[i];
+    if (!peer->is_starved && raft->now_ms - peer->contact_ms < raft->config.election_min_ms) supplied |= bit(i);
+  }
+  return !raft_can_decide(raft, supplied) && raft_has_contact(raft);
+}
+
 static void try_timeout_now(struct raft *raft, struct raft_output *out) {
   if (raft->transfer_to == RAFT_NONE || raft->transfer_sent) return;
   int position = raft_position_of(&raft->members, raft->transfer_to);
@@ -363,6 +381,11 @@ void raft_leader_timeout(struct raft *raft, struct raft_output *out) {
   if (raft->now_ms < raft->heartbeat_deadline_ms) return;
   subtract_own_pause(raft);
   if (!is_irreplaceable(raft) && !raft_has_contact(raft)) {
+    raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
+    return;
+  }
+  if (!is_irreplaceable(raft) && is_stuck(raft)) {
+    raft->has_made_way = true;
     raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
     return;
   }
@@ -401,10 +424,28 @@ void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out) {
   try_timeout_now(raft, out);
 }
 
+static void forget_losses(struct raft_peer *peer) {
+  peer->lost_ms = 0;
+  peer->is_starved = false;
+}
+
+/* Decides after a failed connection whether the peer is starved. Time alone is no evidence: a large entry can take long
+ * on a slow link. A slow disk can cause timeouts, but then the replies to heartbeats show that the entries arrive. */
+static void note_loss(const struct raft *raft, struct raft_peer *peer) {
+  bool lacks_entries = peer->received_index < raft->last_index && !peer->disk_full;
+  if (!lacks_entries || raft->now_ms - peer->contact_ms >= raft->config.election_min_ms)
+    forget_losses(peer);
+  else if (peer->lost_ms == 0)
+    peer->lost_ms = raft->now_ms;
+  else
+    peer->is_starved = raft->now_ms - peer->lost_ms >= (uint64_t)STARVED_TIMEOUTS * raft->config.election_max_ms;
+}
+
 void raft_peer_down(struct raft *raft, uint64_t peer) {
   int position = raft_position_of(&raft->members, peer);
-  if (raft->role == RAFT_LEADER && position >= 0)
-    probe(raft, &raft->peers[position], raft->peers[position].received_index + 1);
+  if (raft->role != RAFT_LEADER || position < 0) return;
+  note_loss(raft, &raft->peers[position]);
+  probe(raft, &raft->peers[position], raft->peers[position].received_index + 1);
 }
 
 /* ---- sending ---- */
@@ -489,6 +530,7 @@ void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output
  * overload. */
 static void advance(const struct raft *raft, struct raft_peer *peer, uint64_t match_index, uint64_t received_index) {
   uint64_t received = raft_max(match_index, received_index);
+  if (received > peer->received_index) forget_losses(peer);
   if (received > peer->received_index)
     peer->window = (uint32_t)raft_min((uint64_t)2 * peer->window, raft->config.inflight_max);
   peer->match_index = raft_max(peer->match_index, match_index);
@@ -587,6 +629,7 @@ void raft_handle_install_reply(struct raft *raft, const struct raft_message *mes
   struct raft_peer *peer = &raft->peers[position];
   const struct raft_install_reply *reply = &message->as.install_reply;
   peer->contact_ms = raft->now_ms;
+  forget_losses(peer);
   if (!reply->done || reply->index > raft->commit_index || reply->index <= peer->match_index) return;
   if (peer->start != message->start) restarted(raft, peer, message->start);
   advance(raft, peer, reply->index, reply->index);

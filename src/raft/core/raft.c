@@ -92,6 +92,7 @@ void raft_advance_commit(struct raft *raft, uint64_t index) {
   /* The first entry of a cluster is committed only when the log has a second entry. Until then, the attempt to found
    * the cluster can still fail. */
   if (raft_is_founding(raft) && raft->last_index == 1) return;
+  if (index > raft->commit_index) raft->has_made_way = false;
   raft->commit_index = raft_max(raft->commit_index, index);
 }
 

@@ -231,6 +231,8 @@ struct raft_peer {
   bool heartbeat_due;
   bool disk_full;      /* the peer's last reply reported a full disk */
   bool is_unfit;       /* the peer's last reply reported that it could not serve as the leader */
+  bool is_starved;     /* the peer replies to heartbeats, but each connection for its entries fails */
+  uint64_t lost_ms;    /* when a connection with entries first failed since the peer last received any; 0: none has */
   uint64_t entries_ms; /* REPLICATE: when the last entries were sent */
   uint64_t check_ms;   /* REPLICATE: when to check whether these entries have arrived */
   uint32_t window;     /* REPLICATE: how many messages with entries can be in flight, 1 .. inflight_max */
@@ -273,9 +275,10 @@ struct raft {
   uint64_t confirmed_round;
   uint64_t transfer_to; /* the target of the leadership transfer; RAFT_NONE: no transfer */
   bool transfer_sent;
-  bool disk_full;  /* this node has no space for entries */
-  bool disk_hangs; /* this node's disk makes no progress, so another voter should lead */
-  bool is_unfit;   /* this node could not serve clients as the leader now (raft/fitness.h) */
+  bool disk_full;    /* this node has no space for entries */
+  bool disk_hangs;   /* this node's disk makes no progress, so another voter should lead */
+  bool is_unfit;     /* this node could not serve clients as the leader now (raft/fitness.h) */
+  bool has_made_way; /* this node has stepped down for starved peers, and no entry was committed since then */
   uint64_t transfer_deadline_ms;
   uint64_t now_ms;
   uint64_t random;

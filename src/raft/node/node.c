@@ -306,6 +306,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   freshness_init(&node->freshness, context);
   node->readiness.freshness = &node->freshness;
   node->readiness.pending = &node->pending;
+  node->readiness.reads = &node->reads;
   list_init(&node->works_done);
   node->configuration.context = context;
   configuration_reset(&node->configuration);

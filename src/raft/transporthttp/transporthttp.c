@@ -200,6 +200,7 @@ static void open_peer(struct transporthttp *transport, struct peer *peer, const 
     link->peer = peer;
     link->lane = lanes[lane];
     link->client = http_client_create(transport->options.loop, at->host, at->port, RESPONSE_BYTES_MAX);
+    if (lane != RAFT_LANE_CONTROL) http_client_time_silence(link->client); /* a slow link is not a broken one */
     if (transport->options.tls != NULL)
       http_client_use_tls(link->client, transport->options.tls, at->id, transport->options.tls_required);
   }
