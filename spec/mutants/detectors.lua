@@ -6,6 +6,7 @@
 local M = {
   { name = "one cluster", "^one cluster:", "responds as the cluster" },
   { name = "refused write", "refused write:" },
+  { name = "readiness", "^readiness:" },
   { name = "tokens", "^tokens:" },
   { name = "backup", "^backup:" },
   { name = "old state", "^old state:" },

@@ -1350,7 +1350,7 @@ local mutants = {
 for _, subject in ipairs {
   "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats", "consul", "bounds", "gate",
   "slow", "damage", "sizes",
-  "fairness", "retries", "hooks", "etcd", "etcd_locks", "etcd_clients", "follower", "gaps",
+  "fairness", "retries", "hooks", "etcd", "etcd_locks", "etcd_clients", "follower", "gaps", "silent_links",
 } do
   local more = require("spec.mutants.node." .. subject)
   table.move(more, 1, #more, #mutants + 1, mutants)

@@ -149,6 +149,17 @@ describe("a link between two Raft nodes", function()
     assert.equal(2, rpc.take(a).down)
   end)
 
+  it("keeps a slow connection for entries while it makes progress", function()
+    local b <close> = rpc.serve "n2"
+    local a <close> = rpc.serve("n1", { n2 = b:port() }, { timeout_ms = 500 })
+    for term = 1, 4 do a:send { type = "append", to = 2, term = term, after_entries = true } end
+    for term = 1, 4 do
+      task.sleep(300)
+      b:reply(rpc.take(b).token, { type = "append_reply", from = 2, to = 1, term = term })
+      assert.is_nil(rpc.take(a).down)
+    end
+  end)
+
   local responses <const> = {
     { "the response 403", "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n" },
     { "a response that is not HTTP", "nonsense\r\n\r\n" },

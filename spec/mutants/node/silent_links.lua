@@ -1,0 +1,44 @@
+--- Bugs that show when a link fails in part, and reports nothing. ../list.lua describes the fields.
+
+local LEADER <const> = "src/raft/core/leader.c"
+local SCENARIO <const> = "scenarios/silent_links.lua"
+local SPEC <const> = "spec/raft/node/silent_link_spec.lua"
+
+return {
+  {
+    name = "silent-link-leader-stays", seen = "this project",
+    bug = "a leader that delivers heartbeats, but no entries, leads for ever",
+    campaign = SCENARIO, expect = { "liveness" },
+    edits = { { LEADER, "&& is_stuck(raft)", "&& false && is_stuck(raft)" } },
+  },
+  {
+    name = "silent-link-leader-wins-again", seen = "this project",
+    bug = "a leader that has made way campaigns as early as the others",
+    spec = SPEC, expect = { "steps down when the second connection" },
+    edits = { { LEADER, "raft->has_made_way = true;", "" } },
+  },
+  {
+    name = "silent-link-mistaken-for-slow-disk", seen = "this project",
+    bug = "timeouts of slow disks depose the leader",
+    spec = SPEC, expect = { "stays if slow disks cause the timeouts" },
+    edits = { { LEADER, "lacks_entries = peer->received_index", "lacks_entries = peer->match_index" } },
+  },
+  {
+    name = "silent-link-ready-without-entries", seen = "this project",
+    bug = "a follower that gets only heartbeats stays ready",
+    campaign = SCENARIO, expect = { "readiness" },
+    edits = { { "src/raft/status.c", "!= STATUS_OK ? &no_entries", "== STATUS_REMOVED ? &no_entries" } },
+  },
+  {
+    name = "silent-link-ready-without-leader", seen = "this project",
+    bug = "a follower that cannot connect to its leader stays ready",
+    campaign = SCENARIO, expect = { "readiness" },
+    edits = { { "src/raft/reads.c", "reads->probes++;", "" } },
+  },
+  {
+    name = "silent-link-mistaken-for-slow-link", seen = "this project",
+    bug = "a connection for entries times out although it makes progress",
+    spec = "spec/raft/transporthttp/link_spec.lua", expect = { "keeps a slow connection for entries" },
+    edits = { { "src/raft/transporthttp/transporthttp.c", "if (lane != RAFT_LANE_CONTROL)", "if (false)" } },
+  },
+}
