@@ -1,5 +1,6 @@
 -- Tests etcd's API with much data, with slow clients, and at its quotas. Small thresholds make a little data large.
 local etcd = require "spec.support.etcd"
+local grpc = require "spec.support.grpc"
 
 local prefix <const> = etcd.prefix
 
@@ -208,5 +209,27 @@ describe("the watches of etcd's API", function()
     streams[1].connection:control "reset"
     c:run(100)
     assert.is_nil(refusal(2000))
+  end)
+
+  it("that resume at a full node fail their stream after a pause, so that a client of gRPC tries again", function()
+    local c <close>, long <const> = etcd.cluster { byte_ns = 0 }, ("k"):rep(4000)
+    local client <const>, resume <const> = grpc.connect(c), { { long, long .. "z", c:put "other" } }
+    local stream <const>, requests <const> = client:open("Watch/Watch"):send { { "a" } }, {}
+    assert.equal(1, #stream:read())
+    for i = 1, 90 do requests[i] = { create_request = { key = long, range_end = long .. "z" } } end
+    local others <const> = {}
+    for i = 1, 41 do others[i] = c:stream("watch", requests) end
+    c:run(2000)
+    local new <const> = client:open("Watch/Watch"):send { { long, long .. "z" } }
+    assert.equal("open", new:status())
+    assert.matches("too many watches", new:read()[1])
+
+    assert.same({}, stream:send(resume):read())
+    c:put("a", "still served")
+    assert.matches("still served", stream:read()[1])
+    assert.matches("^14 .*too many watches", stream:status(1000))
+    others[1].connection:control "reset"
+    c:run(100)
+    assert.not_matches("too many", client:open("Watch/Watch"):send(resume):read()[1])
   end)
 end)

@@ -22,6 +22,7 @@ enum {
   WATCH_WEIGHT_BYTES = 256, /* a watch weighs 1, and 1 more for this many bytes of its bounds */
   COMPACTED_IDS_MAX = 128,  /* per stream; a client need not cancel a compacted watch, so older ids become free */
   PROGRESS_MS = 5000,       /* far less than in etcd, because a revision leaves the history sooner */
+  FULL_PAUSE_MS = 1000,     /* before a full node fails a stream, because clients open the next one at once */
   STEP_WORK_BYTES = 256,    /* the cost of a request or a batch, as a number of bytes written */
   NO_WATCH = -1             /* the id in a message about the whole stream, or about a watch that was refused */
 };
@@ -29,6 +30,9 @@ enum {
 /* In JSON, a batch of up to this size is written in one piece, because etcd3gw parses each chunk of the response by
  * itself. It has room for a value of 1 MiB with its previous value. */
 #define WHOLE_BYTES_MAX (40 * API_STEP_BYTES)
+
+static const char too_many_watches[] =
+    "the node, or your token or address, has too many watches; cancel some, or use another node";
 
 struct watch {
   struct list link;       /* in stream.watches */
@@ -60,6 +64,7 @@ struct stream {
   struct buffer requests;    /* as etcd.message */
   size_t requests_at;        /* the offset of the next one */
   uint64_t relayed_revision; /* of the node, when they arrived; the state reaches it unless their confirmation fails */
+  uint64_t fails_at_ms;      /* a watch has found no room, so no further request is taken; UINT64_MAX: none has */
 
   struct list watches;
   struct list ready;
@@ -199,7 +204,7 @@ static const char *find_refusal(struct stream *stream, int64_t id, struct key_ra
     return "the stream has 16384 watches, the maximum; open another one";
   if (etcd->watches + weight > WATCHES_MAX ||
       exceeds_share(etcd->client_watches[stream->client] + weight, etcd->watches + weight, WATCHES_MAX))
-    return "the node, or your token or address, has too many watches; cancel some, or use another node";
+    return too_many_watches;
   return NULL;
 }
 
@@ -233,6 +238,11 @@ static void create_watch(struct stream *stream, struct bytes request, struct buf
   struct key_range range = etcd_range(key.len > 0 ? key : bytes_make("", 1), pb_bytes(&fields, F_CREATE_RANGE_END));
   int64_t id = pb_int(&fields, F_CREATE_WATCH_ID), start = pb_int(&fields, F_CREATE_START_REVISION);
   const char *refusal = find_refusal(stream, id, range);
+  /* This may be a running watch, whose node has stopped, or whose old connection still counts. */
+  if (refusal == too_many_watches && start > 0 && stream->output.is_grpc) {
+    stream->fails_at_ms = dkv_now_ms(stream->api->dkv) + FULL_PAUSE_MS;
+    return;
+  }
   if (refusal != NULL) {
     announce(stream, NO_WATCH, refusal, out);
     return;
@@ -438,8 +448,10 @@ static enum http_next take_step(struct stream *stream, struct buffer *out) {
     return etcd_fail_stream(stream->exchange, failure.err_code, failure.err_msg, out);
   }
   if (stream->behind != NULL) return pass_gap(stream, out);
-  bool has_requests = stream->requests.len > 0 || receive_requests(stream);
-  if (stream->requests.len > 0 && !stream->is_confirming) return take_request(stream, out);
+  if (now_ms >= stream->fails_at_ms) return etcd_fail_stream(stream->exchange, ERR_NOT_READY, too_many_watches, out);
+  bool is_full = stream->fails_at_ms != UINT64_MAX;
+  bool has_requests = is_full || stream->requests.len > 0 || receive_requests(stream);
+  if (stream->requests.len > 0 && !stream->is_confirming && !is_full) return take_request(stream, out);
   if (now_ms >= stream->progress_at_ms) begin_period(stream, now_ms);
   if (!list_empty(&stream->ready)) return begin_batch(stream, out);
   bool is_current = stream->progress_requests > 0 && last_change(stream) >= stream->relayed_revision;
@@ -452,6 +464,7 @@ static enum http_next take_step(struct stream *stream, struct buffer *out) {
     return HTTP_NEXT_LAST;
   uint64_t due_ms =
       stream->progress_requests > 0 ? now_ms + (is_current ? 1 : WATCH_DEADLINE_STEP_MS) : stream->progress_at_ms;
+  if (stream->fails_at_ms < due_ms) due_ms = stream->fails_at_ms;
   http_exchange_wake_at(stream->exchange, due_ms < valid_until_ms ? due_ms : valid_until_ms);
   return HTTP_NEXT_LATER;
 }
@@ -488,6 +501,7 @@ static void begin_stream(struct call *call, struct gate_state *state) {
                             .client = http_exchange_client(call->exchange),
                             .needs_leader = *CALL_DATA(call, bool),
                             .requests = call->kept,
+                            .fails_at_ms = UINT64_MAX,
                             .by_id = kvmap_create()};
   buffer_init(&call->kept);
   list_push_back(&etcd_of(call->api)->streams, &stream->link);
