@@ -1,4 +1,7 @@
 -- Tests the limit on the old values that slow readers keep in memory: it counts only what these readers need.
+local etcd = require "spec.support.etcd"
+local frames = require "spec.support.h2_frames"
+local grpc = require "spec.support.grpc"
 local http = require "spec.support.http"
 
 local MIB <const> = 1 << 20
@@ -47,5 +50,24 @@ describe("a slow reader", function()
     local _ <close> = begin(node, "GET /backup")
     for i = 1, 17 do node:put("x" .. i, "") end
     assert.is_true(listing:receive().body == expected)
+  end)
+end)
+
+describe("a write whose response loses its view before its first byte", function()
+  it("gets the error after which clients do not repeat it", function()
+    local c <close> = etcd.cluster { byte_ns = 0, output_bytes_max = 4096, options = { max_value_bytes = #LARGE } }
+    for i = 1, 17 do assert.equal(200, c:ask(("PUT /kv/x%d?raw"):format(i), LARGE).status) end
+    c:put("unread", ("u"):rep(MIB))
+    local no_window <const> = frames.frame(frames.SETTINGS, 0, 0, (">I2I4"):pack(4, 0))
+    local client <const> = grpc.connect(c, c.leader, frames.HELLO .. no_window)
+    for _ = 1, 4 do client:request("GET /kv/unread?raw", { ":authority", "kv" }) end
+    client:run()
+    local put <const> = client:call("KV/Put", { "unread", "new", [4] = 1 }) -- with prev_kv
+    assert.equal("open", put:status())
+    for i = 1, 17 do c:put("x" .. i) end
+    for i = 1, 4 do client.socket:write(frames.reset(client.streams[i].id)) end
+    assert.equal("14 etcdserver: request timed out", put:status())
+    assert.matches("the write was applied", put.fields["x-cause"])
+    assert.equal("new", c:get("unread").value)
   end)
 end)
