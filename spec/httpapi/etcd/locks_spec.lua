@@ -242,3 +242,45 @@ describe("a waiter for a lock", function()
     assert.equal("holds", again.state())
   end)
 end)
+
+describe("the waiters for locks leave room for Unlock", function()
+  local PER_CONNECTION <const>, PER_CLIENT <const> = 2000, 24576 * 8 // 9 + 1
+  local holder, id
+  before_each(function()
+    c = etcd.cluster()
+    holder, id = lock(), lease()
+  end)
+  after_each(function() c:__close() end)
+
+  -- Returns the last of these calls.
+  local function wait(client, name, count)
+    for _ = 1, count do
+      client:request("POST /v3lockpb.Lock/Lock", { ":authority", "kv", "content-type", "application/grpc" })
+        :send({ name, id }, true)
+    end
+    c:run(SETTLE_MS)
+    return client.streams[#client.streams]
+  end
+
+  it("among the streams of their connection", function()
+    local client <const> = grpc.connect(c)
+    local last <const> = wait(client, "job", PER_CONNECTION)
+    c:put "taken/holder"
+    assert.matches("^14 .*open another connection", wait(client, "taken", 1):status())
+    assert.equal("taken/holder=", c:list(etcd.prefix "taken/"))
+    assert.same({ "open", "0" }, { last:status(), wait(client, "free", 1):status() })
+    holder.unlock()
+    assert.same({ "0", "open" }, { last:status(1000), wait(client, "taken", 1):status() })
+  end)
+
+  it("among the requests of their node", function()
+    local calls <const> = {}
+    for left = PER_CLIENT, 1, -PER_CONNECTION do
+      calls[#calls + 1] = wait(grpc.connect(c), "job", math.min(left, PER_CONNECTION))
+    end
+    assert.same({ "open", "etcdserver: too many requests" }, { calls[#calls]:status(), lock().state() })
+    holder.unlock()
+    c:run(SETTLE_MS)
+    assert.equal("waits", lock().state())
+  end)
+end)

@@ -18,6 +18,8 @@
 #include <stdlib.h>
 
 enum { OWN_LEASE_SECONDS = 60 }; /* as in etcd, a call without a lease gets one, which nobody renews */
+/* Fewer than H2_STREAMS_MAX. Otherwise, the Unlock of a holder on the same connection would never get a stream. */
+enum { CONNECTION_WAITERS_MAX = 2000 };
 
 struct contender {
   struct deputy deputy; /* must be the first member */
@@ -26,10 +28,12 @@ struct contender {
   size_t prefix_bytes;
   struct buffer value; /* until the key is written */
   uint64_t lease;
+  uint64_t connection;
 
   uint64_t written;  /* the revision at which this call has written the key; 0: it has not, or nobody knows */
   bool is_confirmed; /* this node has caught up with the cluster since that write, and since the last wait */
   bool has_won;
+  bool has_waited;             /* it counts in etcd.waiters until its response ends */
   struct queue_search search;  /* for the key before the own one */
   struct watcher *watchers[2]; /* owned; for these two keys; NULL unless the contender waits */
 };
@@ -181,6 +185,26 @@ static enum http_next win(struct contender *contender, uint64_t created, struct 
   return HTTP_NEXT_LAST;
 }
 
+/* Adds `change` to the number of waiters on the contender's connection, and returns the sum. */
+static int count_waiters(const struct contender *contender, int change) {
+  struct kvmap *waiters = etcd_of(contender->deputy.api)->waiters;
+  struct bytes key = bytes_make(&contender->connection, sizeof contender->connection), found;
+  int count = 0;
+  if (kvmap_get(waiters, key, &found)) memcpy(&count, found.data, sizeof count);
+  count += change;
+  if (count > 0)
+    kvmap_put(waiters, key, bytes_make(&count, sizeof count));
+  else
+    kvmap_delete(waiters, key);
+  return count;
+}
+
+static bool admit_wait(struct contender *contender) {
+  if (contender->has_waited) return true;
+  contender->has_waited = true;
+  return count_waiters(contender, 1) <= CONNECTION_WAITERS_MAX;
+}
+
 static void begin_wait(struct contender *contender) {
   struct httpapi *api = contender->deputy.api;
   struct bytes keys[] = {buffer_view(&contender->key), buffer_view(&contender->search.found)};
@@ -202,6 +226,10 @@ static void end_wait(struct contender *contender) {
 static enum http_next next_piece(void *context, struct buffer *out) {
   static const struct api_error gone = {.code = ERR_TIMEOUT, .text = "the client has closed its connection"};
   static const struct api_error lost = {.code = ERR_OF_QUEUE, .text = "mutex: session is expired"};
+  static const struct api_error crowded = {
+      .code = ERR_OVERLOADED,
+      .text =
+          "too many calls of this connection wait for locks or elections; try again later, or open another connection"};
   struct contender *contender = context;
   struct deputy *deputy = &contender->deputy;
   struct httpapi *api = deputy->api;
@@ -222,6 +250,7 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   case PLACE_LOST:
     return fail(contender, lost, out);
   case PLACE_BEHIND:
+    if (!admit_wait(contender)) return fail(contender, crowded, out);
     begin_wait(contender);
     break;
   case PLACE_LOADING: /* a confirmation also waits for the keys */
@@ -235,6 +264,7 @@ static enum http_next next_piece(void *context, struct buffer *out) {
 static void end_response(void *context) {
   struct contender *contender = context;
   end_wait(contender);
+  if (contender->has_waited) count_waiters(contender, -1);
   contender->deputy.exchange = NULL;
   if (!deputy_is_busy(&contender->deputy)) leave(&contender->deputy);
 }
@@ -256,7 +286,8 @@ void route_etcd_contend(struct request *request) {
   if (!keys_check_put(request, buffer_view(key), value) || !deputy_admit(request)) return;
 
   struct contender *contender = xmalloc(sizeof *contender);
-  *contender = (struct contender){.prefix_bytes = prefix_bytes};
+  *contender =
+      (struct contender){.prefix_bytes = prefix_bytes, .connection = http_exchange_connection(request->exchange)};
   buffer_append(&contender->key, key->data, prefix_bytes);
   buffer_append_bytes(&contender->value, value);
   deputy_init(&contender->deputy, request, free_contender);

@@ -3,7 +3,8 @@
 #include "base/check.h"
 #include "io/loop.h"
 
-enum { DEPUTIES_MAX = 1 << 16, RETRY_MS = 25, MS_PER_SECOND = 1000 };
+enum { DEPUTIES_MAX = HTTP_REQUESTS_MAX / 2 }; /* waiters must leave room for the request that releases their lock */
+enum { RETRY_MS = 25, MS_PER_SECOND = 1000 };
 
 /* ---- the end of a step ---- */
 

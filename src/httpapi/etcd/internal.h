@@ -37,6 +37,7 @@ struct etcd {
   struct list deputies; /* see deputy.h */
   size_t deputies_count;
   uint32_t client_deputies[CLIENT_HASHES];
+  struct kvmap *waiters; /* owned; maps a connection to the number of its contenders that have had to wait */
 
   struct list health_streams; /* of the call Health.Watch */
   enum health health;         /* what these streams were last woken for */

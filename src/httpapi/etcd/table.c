@@ -102,6 +102,7 @@ static void *create(struct httpapi *api) {
   list_init(&etcd->streams);
   list_init(&etcd->health_streams);
   list_init(&etcd->deputies);
+  etcd->waiters = kvmap_create();
   return etcd;
 }
 
@@ -109,6 +110,7 @@ static void destroy(void *state) {
   struct etcd *etcd = state;
   CHECK(list_empty(&etcd->streams));
   deputies_discard(etcd);
+  kvmap_destroy(etcd->waiters);
   buffer_deinit(&etcd->scratch);
   free(etcd);
 }
