@@ -574,6 +574,15 @@ describe("a node to which openssl connects", function()
     end
   end)
 
+  it("chooses HTTP/2 with --prefer-http1 only for a client that does not offer HTTP/1.1", function()
+    local other <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", prefer_http1 = true })))
+    for offered, chosen in pairs { ["h2,http/1.1"] = "http/1.1", ["grpc-exp,h2"] = "h2" } do
+      local args <const> = { "openssl", "s_client", "-alpn", offered, "-port", tostring(other:port()) }
+      assert.equal(chosen, process.run({ args = args }).stdout:match "ALPN protocol: (%S+)")
+    end
+    assert.error_matches(function() server.start { prefer_http1 = true } end, "requires TLS")
+  end)
+
   it("refuses older versions and all weaker ciphers", function()
     for _, options in ipairs {
       "-tls1 -cipher ALL:@SECLEVEL=0", "-tls1_1 -cipher ALL:@SECLEVEL=0",

@@ -343,7 +343,8 @@ enum status server_serve(struct server *server, struct error *err) {
                               .key = config->tls_key,
                               .ca = config->tls_ca,
                               .id = config->id,
-                              .client_ca = config->tls_client_ca};
+                              .client_ca = config->tls_client_ca,
+                              .prefers_http1 = config->prefer_http1};
     enum status read = tls_create(&files, &server->tls, err);
     if (read != STATUS_OK) return read;
     check_certificate(server);
