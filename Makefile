@@ -340,6 +340,20 @@ test-go-client: deps-go-client
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-go.xml TEST_TIMEOUT=$(CLIENTS_TIMEOUT) \
 	  ARGS=spec/clients/short_ride_client.lua
 
+# Each released commit is built once, with its own Makefile, and without the settings of this make.
+RELEASES := $(shell sed -n 's/^  { commit = "\([0-9a-f]*\)".*/\1/p' spec/releases/releases.lua 2>/dev/null)
+.PHONY: test-releases
+test-releases: deps
+	+@$(AGAIN) all $(RELEASES:%=build/releases/%/build/kvserver)
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-releases.xml TEST_TIMEOUT=$(CLIENTS_TIMEOUT) \
+	  ARGS="$(or $(ARGS),$(wildcard spec/releases/*_release.lua))"
+build/releases/%/build/kvserver:
+	$(call show,release $*)
+	@git cat-file -e '$*^{commit}' || { echo "The commit $* is missing. Use a full clone of the repository." >&2; exit 1; }
+	$(Q)mkdir -p build/releases/$*/build && git archive $* | tar -x -C build/releases/$*
+	$(Q)ln -sf kvserver $(@D)/kvctl
+	$(Q)env -u MAKEFLAGS make -C build/releases/$* SAN= CFLAGS='-O0 -w' build/kvserver >/dev/null
+
 test-openapi:
 	+@$(AGAIN) all
 	@spec/httpapi/typescript/run.sh $(BUILD)/kvserver $(BUILD)/typescript
@@ -602,6 +616,7 @@ make test-long    run the specs that need many seeds
 make test-ui      click on the web pages in a real browser   ARGS="spec/ui/cluster_browser.lua ..."
 make test-proxies use a node through nginx and Varnish, and from a real browser
 make test-clients run Patroni, Vault, OpenTofu, Traefik and other clients of Consul and etcd while the leader is killed
+make test-releases   build the released commits; use their tools, scenarios, manuals and data with this version
 make test-openapi generate a TypeScript client from /openapi.json and run it; needs npm
 make test-package check the package with lintian; use it, and make install, on a bare Debian; needs root   MIRROR=URL
 make test-kubernetes   apply the manifests to a real API server, and run the pods' configuration; needs micromamba

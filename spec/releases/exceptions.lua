@@ -1,0 +1,36 @@
+--- What a release did, and this version does not: commit -> name of the check -> `error`, a part of the message with
+-- which the check must fail, and the `reason`. src/manual/upgrade.md tells users what to do.
+
+local NO_STORE <const> = {
+  error = "Cache-Control: no-store",
+  reason = "Reads have no-store instead of no-cache, so that no cache can answer with an old value.",
+}
+local OLD_VERIFIER <const> = {
+  error = "this version supports at most level 5",
+  reason = "This tool refuses levels above 5, and each backup has the revisions of level 7. It must be upgraded.",
+}
+
+return {
+  ["9aadc17"] = {
+    ["scenarios/smoke.lua"] = {
+      error = "smoke.lua:43: Expected objects to be the same",
+      reason = "It compares whole entries of a scan, which have the additional fields created and modified.",
+    },
+  },
+  c98920ce = { ["src/httpapi/README.md:65"] = NO_STORE, ["src/httpapi/README.md:82"] = NO_STORE },
+  ["5b8ac32b"] = {
+    ["kvctl backup"] = OLD_VERIFIER,
+    ["console backup"] = OLD_VERIFIER,
+    ["lua/KVCTL.md:178 with its own kvctl"] = OLD_VERIFIER,
+    ["lua/KVCTL.md:180 with its own kvctl"] = OLD_VERIFIER,
+    ["lua/KVCTL.md:153"] = {
+      error = "would add a\nwould add port\nwould import 2 keys (json)",
+      reason = "import --dry-run lists the changes before its summary, as the manual of e426a17d shows.",
+    },
+    ["lua/KVCTL.md:196"] = {
+      error = "no node with this id replies at this address",
+      reason = "member add --dry-run fails if no node has the address, as the real command does.",
+    },
+  },
+  e426a17d = {},
+}

@@ -1,0 +1,55 @@
+--- The released commits, which `make test-releases` has built in build/releases/.
+--
+--     for _, release in ipairs(releases.list) do releases.run { release.kvserver, "--version" } end
+local luassert = require "luassert"
+local process = require "kvserver.process"
+local uv = require "luv"
+
+local M = {}
+
+--- The timeout of a program or a request.
+M.TIMEOUT_MS = 600000
+
+--- The releases, oldest first: `commit`, the `format` of its data, and the paths `root`, `kvserver` and, if the release
+-- has this program, `kvctl`. The Makefile reads the commits from these lines.
+M.list = {
+  { commit = "9aadc17", format = 1 },
+  { commit = "c98920ce", format = 2 },
+  { commit = "5b8ac32b", format = 2, has_kvctl = true },
+  { commit = "e426a17d", format = 2, has_kvctl = true },
+}
+for _, release in ipairs(M.list) do
+  release.root = ("%s/build/releases/%s"):format(uv.cwd(), release.commit)
+  release.kvserver = release.root .. "/build/kvserver"
+  release.kvctl = release.has_kvctl and release.root .. "/build/kvctl"
+end
+
+--- Runs a program that must succeed.
+-- @tparam table command the program and its arguments; optionally `cwd` and `env`
+-- @treturn string its standard output
+function M.run(command)
+  local result <const> = process.run {
+    args = { table.unpack(command) }, cwd = command.cwd, env = command.env, timeout_ms = M.TIMEOUT_MS,
+  }
+  if result.code ~= 0 or result.signal ~= 0 then
+    error(("%s: exit code %d, signal %d\n%s%s"):format(table.concat(command, " "), result.code, result.signal,
+      result.stdout, result.stderr), 0)
+  end
+  return result.stdout
+end
+
+--- Runs a check. If spec/releases/exceptions.lua lists it, it must fail as listed, and the reason is printed.
+-- @tparam table release
+-- @tparam string name the key in that file
+-- @tparam function check raises an error if it fails
+function M.check(release, name, check)
+  local exception <const> = require("spec.releases.exceptions")[release.commit][name]
+  local where <const>, ok <const>, why <const> = release.commit .. ": " .. name, pcall(check)
+  local message <const> = type(why) == "table" and why.message or tostring(why)
+  if not exception then return ok or error(where .. "\n" .. message, 0) end
+  luassert(not ok, where .. " works; remove it from spec/releases/exceptions.lua")
+  luassert.matches(exception.error, message, 1, true)
+  io.stderr:write(("EXCEPTION %s\n  %s\n"):format(where, exception.reason))
+end
+
+return M

@@ -1,0 +1,37 @@
+-- Runs the scenarios of each release with this version, in the simulator.
+local directory = require "spec.support.directory"
+local files = require "kvserver.base.files"
+local process = require "kvserver.process"
+local releases = require "spec.releases.releases"
+local scenario_files = require "kvserver.scenario.run.scenario_files"
+
+for _, release in ipairs(releases.list) do
+  describe(release.commit, function()
+    local paths <const> = scenario_files.list(release.root .. "/scenarios")
+    assert(#paths > 10)
+    if release.format == 1 then paths[#paths + 1] = release.root .. "/scenarios/campaign.lua" end
+    paths[#paths + 1] = release.root .. "/scenarios/smoke.lua"
+    for _, path in ipairs(paths) do
+      local name <const> = path:sub(#release.root + 2)
+      it("has the scenario " .. name .. ", which passes", function()
+        local dir <close> = directory.new()
+        local command <const> = { process.self(), "--script", name, cwd = release.root, env = { TMPDIR = dir.path } }
+        if name ~= "scenarios/smoke.lua" then table.move({ "--seed", "2", "--quiet" }, 1, 3, #command + 1, command) end
+        releases.check(release, name, function() releases.run(command) end)
+      end)
+    end
+
+    -- This also covers the benchmarks, torture.lua and soak.lua, which take too long to run.
+    it("requires in its scripts and documents only modules that exist", function()
+      local found <const> = {}
+      for _, name in ipairs(files.list(release.root)) do
+        if name:find "%.md$" or name:find "^scenarios/" or name:find "^lua/" and not name:find "^lua/kvserver/" then
+          for module in directory.read_file(release.root .. "/" .. name):gmatch 'require[ (]"(kvserver[%w_.]*)"' do
+            found[module] = require(module)
+          end
+        end
+      end
+      assert.is_table(found["kvserver.scenario"])
+    end)
+  end)
+end

@@ -1,0 +1,61 @@
+-- Uses a node of this version with the console and the kvctl of each release.
+local child = require "spec.support.child"
+local directory = require "spec.support.directory"
+local kvctl = require "spec.support.kvctl"
+local process = require "kvserver.process"
+local releases = require "spec.releases.releases"
+
+-- Each row has a statement or a command line, and a pattern for its output. manuals_release.lua runs more of kvctl.
+local STATEMENTS <const> = {
+  { "status()", "leader" }, { 'status("all")', "n1" }, { 'kv.get("greeting")', "hello" }, { "kv.scan()", "greeting" },
+  { 'kv.put("a", "written") return kv.get("a")', "written" }, { "raft.log()", "put" },
+}
+local COMMANDS <const> = {
+  { "status", "leader" }, { "health", "ready" }, { "member ls", "voter" }, { "export", '"value":"hello"' },
+  { "lock job -- echo held", "held" }, { "token create app --admin", "%w+" }, { "token ls", "app" },
+}
+
+for _, release in ipairs(releases.list) do
+  describe(release.commit, function()
+    local dir, node, address
+
+    lazy_setup(function()
+      dir = directory.new()
+      node = child.node { "--data", dir.path .. "/n1" }
+      address = "127.0.0.1:" .. node.port
+      assert.equal(0, kvctl.run({ endpoints = address }, "put", "greeting", "hello", "--ttl", "1h").code)
+    end)
+    lazy_teardown(function()
+      node:__close()
+      dir:remove()
+    end)
+
+    local function console(statement)
+      return releases.run { release.kvserver, "--console", "n1", "--rw", "-e", statement, cwd = dir.path }
+    end
+    local function ctl(line)
+      local command <const> = { release.kvctl, "--endpoints", address, "--timeout", "1m", cwd = dir.path }
+      for word in line:gmatch "%S+" do command[#command + 1] = word end
+      return releases.run(command)
+    end
+    local function works(name, check)
+      it("works with this version: " .. name, function() releases.check(release, name, check) end)
+    end
+
+    for _, row in ipairs(STATEMENTS) do
+      works("console " .. row[1], function() assert.matches(row[2], console(row[1])) end)
+    end
+    if not release.kvctl then return end
+    for _, row in ipairs(COMMANDS) do
+      works("kvctl " .. row[1], function() assert.matches(row[2], ctl(row[1])) end)
+    end
+    works("kvctl backup", function()
+      assert.matches("a verified backup", ctl "backup first")
+      releases.run { process.self(), "--inspect", dir.path .. "/first" }
+    end)
+    works("console backup", function()
+      console 'backup "second"'
+      releases.run { process.self(), "--inspect", dir.path .. "/second" }
+    end)
+  end)
+end
