@@ -340,10 +340,12 @@ test-go-client: deps-go-client
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-go.xml TEST_TIMEOUT=$(CLIENTS_TIMEOUT) \
 	  ARGS=spec/clients/short_ride_client.lua
 
-# Each released commit is built once, with its own Makefile, and without the settings of this make.
+# Each released commit is built once, with its own Makefile, and without the settings of this make. The first one needs
+# the library yajl.
 RELEASES := $(shell sed -n 's/^  { commit = "\([0-9a-f]*\)".*/\1/p' spec/releases/releases.lua 2>/dev/null)
 .PHONY: test-releases
 test-releases: deps
+	@$(call install,git libyajl-dev)
 	+@$(AGAIN) all $(RELEASES:%=build/releases/%/build/kvserver)
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-releases.xml TEST_TIMEOUT=$(CLIENTS_TIMEOUT) \
 	  ARGS="$(or $(ARGS),$(wildcard spec/releases/*_release.lua))"
