@@ -520,6 +520,18 @@ function Client:status(options)
   return call(self, "GET", "/status", nil, options)
 end
 
+--- Lists the largest folders below a prefix: `folders` = {{folder=, keys=, bytes=}, ...}. `folders_count`, `keys` and
+-- `bytes` are the totals.
+-- @tparam[opt] table options prefix, limit, and the options of every read
+function Client:usage(options)
+  return call(self, "GET", "/usage" .. query(options, { "prefix", "limit", "read", "min_index" }), nil, options)
+end
+
+--- Lists the busiest clients of the node: `clients` = {{token=, address=, requests=, written_bytes=, ...}, ...}.
+function Client:clients(options)
+  return call(self, "GET", "/clients", nil, options)
+end
+
 --- Lists the members of the cluster: `members` = {{id=, address=, role=, match_index=, ...}, ...}.
 function Client:cluster(options)
   return call(self, "GET", "/cluster", nil, options)

@@ -1,14 +1,18 @@
 --- Measures a backup, a restore and a joining member, in a durable cluster with 1,000,000 keys. The parts share one
--- cluster per build.
+-- cluster per build. Also measures kvctl du.
 local files = require "kvserver.base.files"
 local fill = require "scenarios.bench.fill"
+local json = require "kvserver.json"
 local peers = require "scenarios.bench.peers"
+local process = require "kvserver.process"
 local results = require "scenarios.bench.results"
 local task = require "kvserver.task"
 local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
 local KEYS <const> = 1000000
+local DU_KEYS <const>, DU_VALUE_BYTES <const> = 10000000, 16
+local KVCTL <const> = process.self():match "^.*/" .. "kvctl"
 
 -- Returns the clusters, by build.
 local function clusters(b)
@@ -39,6 +43,38 @@ end
 -- Downloads a backup. Returns its size in MB.
 local function download(nodes, path)
   return peers.execute("curl", "-sSf", "-o", path, "-w", "%{size_download}", nodes.url .. "/backup") / 1e6
+end
+
+-- Compares kvctl du with a backup, both beside a load. It has a cluster of its own, with more and smaller keys.
+local function du(b)
+  local nodes <close> = peers.kvserver { durable = true }
+  nodes.keys = b:keys(DU_KEYS)
+  fill.run(nodes.address, nodes.keys, { value_bytes = DU_VALUE_BYTES })
+  nodes:settle()
+  local function repeated(work)
+    return function(seconds)
+      local count = 0
+      local busy <const> = disturb(nodes, seconds, function()
+        local end_ms <const> = task.now_ms() + seconds * 1000
+        repeat
+          work()
+          count = count + 1
+        until task.now_ms() >= end_ms
+      end)
+      busy.each_s = busy.seconds / count
+      return busy
+    end
+  end
+  local got <const> = b:rounds {
+    { "du", run = repeated(function()
+      local rows <const> = peers.execute(KVCTL, "du", "--endpoints", nodes.address, "-o", "json")
+      assert(json.decode(rows)[1].keys == nodes.keys, rows)
+    end) },
+    { "backup", run = repeated(function() download(nodes, "/dev/null") end) },
+  }
+  b:row { ("kvctl du over %s keys"):format(results.number(nodes.keys)), "s", got.du.each_s, "backup",
+    got.backup.each_s, at_most = 1 }
+  b:row { "p99 of PUT meanwhile", "ms", got.du.p99_ms, "no du", got.du.quiet_p99_ms, at_most = 3 }
 end
 
 local function backup(b)
@@ -97,4 +133,7 @@ local function restore(b)
   b:row { "speed of this restore", "MB/s", got.speed }
 end
 
-return { { "backup", backup, shares = true }, { "restore", restore, shares = true }, { "join", join, shares = true } }
+return {
+  { "backup", backup, shares = true }, { "restore", restore, shares = true }, { "join", join, shares = true },
+  { "du", du },
+}

@@ -109,6 +109,8 @@ describe("GET /openapi.json", function()
     end
     assert(#ask(200, "GET /watch", "/watch?prefix=&after=1").events > 3)
     ask(410, "GET /watch", "/watch?prefix=&after=99999")
+    ask(200, "GET /usage", "/usage")
+    ask(200, "GET /clients", "/clients")
     ask(200, "GET /backup", "/backup?read=stale")
     for _, file in ipairs { "", "api.js" } do
       ask(200, "GET /ui/{file}", "/ui/" .. file, nil, "Accept-Encoding: gzip")

@@ -67,6 +67,8 @@ local REQUESTS <const> = {
   ["DELETE /cluster/dry-run/members/{id}"] = { { "admin", "DELETE /cluster/dry-run/members/n9" } },
   ["POST /cluster/leader"] = { { "admin", "POST /cluster/leader", '{"id":"n1"}' } },
   ["POST /snapshot"] = { { "admin", "POST /snapshot" } },
+  ["GET /usage"] = { { "read", "GET /usage?prefix=app/" } },
+  ["GET /clients"] = { { "admin", "GET /clients" } },
   ["GET /backup"] = { { "admin", "GET /backup" } },
   ["GET /tokens"] = { { "admin", "GET /tokens" } },
   ["POST /tokens"] = { { "admin", "POST /tokens", '{"id":"-","grants":{"":"rw"}}' } },

@@ -140,6 +140,7 @@ void http_connection_destroy(struct http_connection *connection) {
   CHECK(!connection->entered);
   connection->entered = true; /* the owner must not be called any more */
   connection->framing->close(connection);
+  if (connection->handler->notes != NULL) connection->handler->notes->close(connection->note);
   http_usage_remove_connection(&connection->usage);
   connection_leave_memory(connection);
   buffer_deinit(&connection->output);
@@ -274,6 +275,8 @@ void http_connection_set_encrypted(struct http_connection *connection, const cha
 }
 
 void http_connection_set_client(struct http_connection *connection, struct bytes address, uint32_t client) {
+  const struct http_handler *handler = connection->handler;
+  if (handler->notes != NULL) connection->note = handler->notes->open(handler->context, address);
   connection->address = address;
   connection->usage.account.address = client;
   connection->memory_share.client = client;

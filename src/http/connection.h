@@ -39,16 +39,32 @@ struct http_exchange;
 enum http_effect { HTTP_EFFECT_READ, HTTP_EFFECT_WRITE };
 enum { HTTP_EFFECTS_COUNT = HTTP_EFFECT_WRITE + 1 };
 
-/* A note is per-request memory in which the handler keeps data about the request until the status of the response is
- * known; see http_exchange_note. */
+/* How a request has ended. */
+struct http_outcome {
+  uint32_t route;
+  enum http_effect effect;
+  int status;          /* 0: the client has left before the first piece of the response */
+  uint64_t body_bytes; /* of the response */
+  uint64_t started_us;
+  /* The time until the response began or first paused (HTTP_NEXT_LATER), and the time for making further pieces before
+   * such a pause. So neither a slow reader nor a wait for events counts. */
+  uint64_t took_us;
+  bool is_timed; /* false: the client has left before `took_us` was measured */
+};
+
+/* A note is per-request memory in which the handler keeps data about the request until it ends; see http_exchange_note. */
 struct http_notes {
   size_t bytes; /* the size of a note; a new note is filled with zeros */
-  /* Runs before `handle`. Also runs before the connection itself refuses a request with 403, 429 or 503. `context` is
-   * the handler's context. Borrows `head`. */
+  /* Optional. Runs before `handle`, or before the connection itself refuses a request with 403, 429 or 503. `context`
+   * is the handler's context. Borrows `head`. */
   void (*begin)(void *context, const struct http_message *head, struct http_exchange *exchange);
-  /* Runs when a response, or its first piece, is ready. After http_exchange_reply, it runs even if the connection is
-   * closed. */
+  /* Optional. Runs when a response, or its first piece, is ready. After http_exchange_reply, it runs even if the
+   * connection is closed. */
   void (*end)(const void *note, int status);
+  void (*finish)(const void *note, const struct http_outcome *outcome); /* runs once, before the note is freed */
+  /* Returns the first note of a connection, when its address is known; see http_exchange_connection_note. */
+  void *(*open)(void *context, struct bytes address);
+  void (*close)(void *connection_note); /* gets the last one, or NULL */
 };
 
 enum http_body {
@@ -248,6 +264,8 @@ bool http_exchange_bind_token(struct http_exchange *exchange, bool is_shared);
 void http_exchange_set_sender(struct http_exchange *exchange, enum http_sender sender);
 /* Returns the note of a request; NULL if the handler has no `notes`. The note is valid until the reply. */
 void *http_exchange_note(struct http_exchange *exchange);
+/* Returns the place of the connection's note, which the handler can replace. Call this only while it is connected. */
+void **http_exchange_connection_note(struct http_exchange *exchange);
 /* Returns a buffer for complete header lines that the response gets, whichever code sends it. Empty at first. */
 struct buffer *http_exchange_headers(struct http_exchange *exchange);
 /* Returns http_plan.route, unless http_exchange_set_route has changed it. */

@@ -36,7 +36,10 @@ struct http_exchange {
   enum http_effect effect;
   uint32_t route;
   struct http_account account;
-  uint64_t started_us; /* time at which the handler was called, from http_handler.clock_us */
+  uint64_t started_us;          /* time at which the handler was called, from http_handler.clock_us */
+  uint64_t took_us, body_bytes; /* these four are for http_outcome */
+  int status;
+  bool is_timed;
   bool answered;
   bool head_only;
   bool close; /* the connection closes after this response */
@@ -98,6 +101,7 @@ struct http_connection {
   const struct http_limits *request_limits;   /* the limits of the current or last request */
   struct http_common_headers *common_headers; /* NULL: responses have only the headers of the handler */
   struct bytes address;
+  void *note; /* see http_exchange_connection_note */
   struct http_connection_usage usage;
   const char *member;      /* id of the cluster member at the other end; see http_exchange_member */
   const char *client_name; /* see http_exchange_client_name */
@@ -174,7 +178,7 @@ void exchange_destroy(struct http_exchange *exchange);
 /* Takes an exchange out of its list and its connection. The handler must still reply to it. */
 void exchange_abandon(struct http_exchange *exchange);
 void exchange_report_request(struct http_exchange *exchange, const struct http_message *head);
-void exchange_report_response(const struct http_exchange *exchange, int status);
+void exchange_report_response(struct http_exchange *exchange, int status);
 
 /* The handler can reply in the following functions, so they can free the exchange. */
 void exchange_handle(struct http_exchange *exchange, const struct http_message *request, uint32_t route);

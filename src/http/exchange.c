@@ -43,14 +43,23 @@ void exchange_destroy(struct http_exchange *exchange) {
     buffer_deinit(&exchange->pieces->trailers);
     free(exchange->pieces);
   }
+  if (exchange->notes != NULL)
+    exchange->notes->finish(exchange->note, &(struct http_outcome){.route = exchange->route,
+                                                                   .effect = exchange->effect,
+                                                                   .status = exchange->status,
+                                                                   .body_bytes = exchange->body_bytes,
+                                                                   .started_us = exchange->started_us,
+                                                                   .took_us = exchange->took_us,
+                                                                   .is_timed = exchange->is_timed});
   if (exchange->held.data != NULL) buffer_deinit(&exchange->held);
   if (exchange->message.data != NULL) buffer_deinit(&exchange->message);
   if (exchange->headers.data != NULL) buffer_deinit(&exchange->headers);
   http_block_give(exchange);
 }
 
-void exchange_report_response(const struct http_exchange *exchange, int status) {
-  if (exchange->notes != NULL) exchange->notes->end(exchange->note, status);
+void exchange_report_response(struct http_exchange *exchange, int status) {
+  exchange->status = status;
+  if (exchange->notes != NULL && exchange->notes->end != NULL) exchange->notes->end(exchange->note, status);
   const struct http_connection *connection = exchange->connection;
   if (connection == NULL) return;
   /* A 429 that closes the connection means "too many connections". It does not throttle the other connections.
@@ -60,6 +69,8 @@ void exchange_report_response(const struct http_exchange *exchange, int status) 
   const struct http_handler *handler = connection->handler;
   if (handler->answered == NULL) return;
   uint64_t duration_us = handler->clock_us(handler->context) - exchange->started_us;
+  if (!exchange->is_timed) exchange->took_us = duration_us;
+  exchange->is_timed = true;
   handler->answered(handler->context, exchange->route, status, duration_us);
 }
 
@@ -88,7 +99,7 @@ void exchange_run_answer(struct http_exchange *exchange) {
 
 void exchange_report_request(struct http_exchange *exchange, const struct http_message *head) {
   const struct http_handler *handler = exchange->connection->handler;
-  if (handler->notes != NULL) handler->notes->begin(handler->context, head, exchange);
+  if (handler->notes != NULL && handler->notes->begin != NULL) handler->notes->begin(handler->context, head, exchange);
 }
 
 void exchange_handle(struct http_exchange *exchange, const struct http_message *request, uint32_t route) {
@@ -114,7 +125,15 @@ enum http_next exchange_next_piece(struct http_exchange *exchange, struct buffer
   struct piecewise *pieces = exchange->pieces;
   pieces->is_paused = true; /* lets http_exchange_wake take effect inside `next` */
   pieces->wake_at_ms = UINT64_MAX;
+  const struct http_handler *handler = exchange->connection->handler;
+  bool measures = handler->answered != NULL && !pieces->has_paused;
+  uint64_t since_us = measures && exchange->is_timed ? handler->clock_us(handler->context) : exchange->started_us;
   enum http_next next = pieces->source->next(pieces->context, piece);
+  exchange->body_bytes += piece->len;
+  if (measures && (exchange->is_timed || next == HTTP_NEXT_LATER)) {
+    exchange->took_us += handler->clock_us(handler->context) - since_us;
+    exchange->is_timed = true;
+  }
   if (next != HTTP_NEXT_LATER) pieces->is_paused = false;
   if (next == HTTP_NEXT_LATER && !pieces->has_paused) {
     pieces->has_paused = true;
@@ -213,6 +232,10 @@ void *http_exchange_note(struct http_exchange *exchange) {
   return exchange->notes != NULL ? exchange->note : NULL;
 }
 
+void **http_exchange_connection_note(struct http_exchange *exchange) {
+  return &exchange->connection->note;
+}
+
 struct buffer *http_exchange_headers(struct http_exchange *exchange) {
   return &exchange->headers;
 }
@@ -254,6 +277,7 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
   }
   CHECK(!exchange->answered && exchange->pieces == NULL && exchange->step == NULL);
   exchange->answered = true;
+  exchange->body_bytes = body.len;
   connection->has_reply = true;
   stop_waiting_for_space(exchange);
   exchange_uncount(exchange);

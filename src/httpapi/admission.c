@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "httpapi/access/access.h"
 #include "httpapi/access/site.h"
+#include "httpapi/access/trace.h"
 #include "httpapi/access/trust.h"
 #include "httpapi/calls/leader.h"
 #include "httpapi/input/input.h"
@@ -189,6 +190,9 @@ static void check_and_run(struct request *request) {
   if ((route->params & PARAM(LAST_EVENT_ID)) != 0) events_note_client(request->http, request->exchange);
   if (!trust_admit(request) || !access_check_route(request) || !params_read(request, PARAM(FORWARD))) return;
   if (api_is_for_leader(request->api, route) && !(route->may_only_read && request->params.forwards)) {
+    struct bytes path = request->http->path;
+    if (strcmp(route->path + route->path_bytes, "{key}") == 0) /* only the leader decodes the key */
+      trace_set_key(request, bytes_make(path.data + route->path_bytes, path.len - route->path_bytes));
     leader_pass(request);
     return;
   }
@@ -213,6 +217,7 @@ static void begin_exchange(struct request *request, struct httpapi *api, const s
   begin_request(request, api, message, http_exchange_route(exchange), http_exchange_member(exchange),
                 http_exchange_client_name(exchange));
   request->exchange = exchange;
+  trace_begin(request);
   enum http_sender sender = request->is_forwarded ? HTTP_SENDER_FORWARDER : HTTP_SENDER_CLIENT;
   http_exchange_set_sender(exchange,
                            request->token != NULL || request->member[0] != '\0' ? sender : HTTP_SENDER_STRANGER);
@@ -245,7 +250,13 @@ static bool refuse(void *context, const struct http_message *head, struct http_e
                    const char *text) {
   struct httpapi *api = context;
   const struct route *route = find_route(api, head);
-  if (route == NULL || !route->dialect->writes_all_errors) return false;
+  if (route == NULL) return false;
+  struct request request;
+  begin_request(&request, api, head, (uint32_t)(ROUTE_FIRST + (route - api->routes)), http_exchange_member(exchange),
+                http_exchange_client_name(exchange));
+  request.exchange = exchange;
+  trace_begin(&request);
+  if (!route->dialect->writes_all_errors) return false;
   route->dialect->write_error(api, exchange, &(struct api_error){.code = api_code_of_status(status), .text = text});
   return true;
 }

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "httpapi/access/access.h"
 #include "httpapi/access/audit.h"
+#include "httpapi/access/trace.h"
 #include "httpapi/access/trust.h"
 #include "httpapi/calls/held_views.h"
 #include "httpapi/input/input.h"
@@ -78,10 +79,11 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   name_routes(api);
   api->handler = (struct http_handler){.context = api,
                                        .error_body = api_connection_error,
-                                       .notes = config->tokens ? &audit_notes : NULL,
+                                       .notes = config->tokens ? &audit_notes : &trace_notes,
                                        .clock_us = clock_us,
                                        .answered = answered};
   admission_init(api);
+  trace_init(api);
   list_init(&api->inflight);
   list_init(&api->idle);
   list_init(&api->held_views);
@@ -102,6 +104,7 @@ void httpapi_destroy(struct httpapi *api) {
   trust_destroy(api->trust);
   for (size_t i = 0; api->dialects[i] != NULL; i++)
     api->dialects[i]->destroy(api->dialect_states[i]);
+  trace_deinit(api);
   free(api->dialect_states);
   free(api->routes);
   free(api->metrics.routes);

@@ -57,6 +57,7 @@ struct config {
   uint64_t value_bytes_max;     /* --max-value-bytes */
   uint32_t connections_max;     /* --max-connections */
   uint32_t request_timeout_ms;  /* --request-timeout-ms: time limit to receive a request, and to respond */
+  uint32_t slow_request_ms;     /* --slow-request-ms; 0: off */
   uint32_t idle_timeout_ms;     /* --idle-timeout-ms: how long a connection may be idle */
   uint64_t connections_bytes;   /* --connections-bytes: memory for requests and responses of all clients */
   uint64_t watch_history_bytes; /* --watch-history-bytes: memory for the latest changes */

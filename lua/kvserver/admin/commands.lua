@@ -45,6 +45,7 @@ local SUBJECTS <const> = {
   (require "kvserver.admin.commands.help"),
   (require "kvserver.admin.commands.status"),
   (require "kvserver.admin.commands.health"),
+  (require "kvserver.admin.commands.usage"),
   (require "kvserver.admin.commands.keys"),
   (require "kvserver.admin.commands.txn"),
   (require "kvserver.admin.commands.watch"),

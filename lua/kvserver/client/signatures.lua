@@ -96,6 +96,8 @@ M.methods = {
   rotate_token = { ID, optional("change", { fields = { expires_in_ms = "integer" } }), request() },
   remove_token = { ID, request() },
   status = { request() },
+  usage = { request(M.READ, { prefix = "word", limit = "word" }) },
+  clients = { request() },
   cluster = { request() },
   create_snapshot = { request() },
   tokens = { request() },

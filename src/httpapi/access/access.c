@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "httpapi/access/audit.h"
+#include "httpapi/access/trace.h"
 
 enum {
   KNOWN_MAX = 256,          /* maximum number of cached secrets */
@@ -420,7 +421,8 @@ static const struct token *identify(const struct request *request) {
 
 bool access_check_prefix(const struct request *request, enum token_right right, struct bytes prefix) {
   const struct token *token = identify(request);
-  return token_allows(token, right, prefix) || forbid(request, token, right, prefix);
+  trace_set_key(request, prefix);
+  return token->admin || token_allows(token, right, prefix) || forbid(request, token, right, prefix);
 }
 
 bool access_check_join(const struct request *request, struct bytes id) {
@@ -468,7 +470,6 @@ static bool check_items(const struct request *request, enum token_right right, c
   enum op_type op = command->op;
   struct bytes rest = command->items, key, value;
   bool allowed = true;
-  if (token->admin) return true;
   while (allowed && rest.len > 0) {
     struct txn_item item;
     uint64_t lease = command_item_lease(op, rest);
@@ -479,6 +480,8 @@ static bool check_items(const struct request *request, enum token_right right, c
     } else if (op == OP_TXN || !command_next_item(op, &rest, &key, &value)) {
       break;
     }
+    trace_set_key(request, key);
+    if (token->admin) break;
     allowed = token_allows(token, right, key) || forbid(request, token, right, key);
     if (allowed && lease != 0 && lease < LEASE_NEW) allowed = check_lease(request, command, lease);
   }
@@ -487,7 +490,7 @@ static bool check_items(const struct request *request, enum token_right right, c
 
 bool access_check_read(const struct request *request) {
   const struct route *route = request->route;
-  if (request->api->access == NULL || route->access != ACCESS_KEYS || route_writes(route)) return true;
+  if (route->access != ACCESS_KEYS || route_writes(route)) return true;
   if ((route->params & PARAM(PATH_LEASE)) != 0)
     return check_lease(request, &(struct command){0}, request->params.lease);
   if ((route->required & BODY_BIT(BODY_KEYS)) != 0)
@@ -499,7 +502,6 @@ bool access_check_read(const struct request *request) {
 bool access_check_command(const struct request *request, const struct command *command) {
   enum op_rights rights = command_row(command)->rights;
   bool reads = rights == RIGHTS_READ_WRITE || command->condition.type != CONDITION_NONE;
-  if (request->api->access == NULL) return true;
   switch (rights) {
   case RIGHTS_WRITE:
   case RIGHTS_READ_WRITE:

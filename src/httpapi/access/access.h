@@ -62,7 +62,8 @@ bool access_is_identified(const struct request *request);
 /* Responds with 401, because the token of the request is unknown or has expired. */
 void access_refuse_token(struct httpapi *api, struct http_exchange *exchange);
 
-/* If the client lacks a right, the following functions refuse the request and return false. */
+/* If the client lacks a right, the following functions refuse the request and return false. The first key that they
+ * check becomes the key of the request (trace.h), also without --tokens. */
 
 /* Checks the right to use the route, and counts the request against its token. */
 bool access_check_route(const struct request *request);

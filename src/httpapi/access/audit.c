@@ -1,7 +1,7 @@
 #include "httpapi/access/audit.h"
 
 #include "base/log.h"
-#include "httpapi/request/api.h"
+#include "httpapi/access/trace.h"
 
 #define USER_HEADER "X-Console-User"
 
@@ -31,6 +31,11 @@ struct record {
   char target[NODE_ID_BYTES_MAX + 1];
 };
 
+static struct record *record_of(struct http_exchange *exchange) {
+  struct trace *trace = http_exchange_note(exchange);
+  return trace->has_audit ? (struct record *)(void *)trace->audit : NULL;
+}
+
 static void copy_text(char *out, size_t size, struct bytes text) {
   size_t len = text.len < size ? text.len : size - 1;
   if (len > 0) memcpy(out, text.data, len);
@@ -39,7 +44,9 @@ static void copy_text(char *out, size_t size, struct bytes text) {
 
 static void begin_record(void *context, const struct http_message *head, struct http_exchange *exchange) {
   const struct httpapi *api = context;
-  struct record *record = http_exchange_note(exchange);
+  struct trace *trace = http_exchange_note(exchange);
+  struct record *record = (struct record *)(void *)trace->audit;
+  trace->has_audit = true;
   struct bytes peer = http_exchange_address(exchange), client;
   if (peer.len == ADDRESS_BYTES) {
     memcpy(record->peer, peer.data, peer.len);
@@ -53,7 +60,7 @@ static void begin_record(void *context, const struct http_message *head, struct 
 }
 
 void audit_set_identity(struct http_exchange *exchange, const struct http_message *request, const struct token *token) {
-  struct record *record = http_exchange_note(exchange);
+  struct record *record = record_of(exchange);
   struct bytes user;
   if (record == NULL) return;
   copy_text(record->token, sizeof record->token, token->id);
@@ -62,34 +69,34 @@ void audit_set_identity(struct http_exchange *exchange, const struct http_messag
 }
 
 void audit_set_certificate(struct http_exchange *exchange, struct bytes name) {
-  struct record *record = http_exchange_note(exchange);
+  struct record *record = record_of(exchange);
   if (record != NULL) copy_text(record->certificate, sizeof record->certificate, name);
 }
 
 void audit_set_key(struct http_exchange *exchange, struct bytes key) {
-  struct record *record = http_exchange_note(exchange);
+  struct record *record = record_of(exchange);
   if (record != NULL) copy_text(record->key, sizeof record->key, key);
 }
 
 void audit_set_administrative(struct http_exchange *exchange) {
-  struct record *record = http_exchange_note(exchange);
+  struct record *record = record_of(exchange);
   if (record != NULL) record->is_administrative = true;
 }
 
 void audit_set_target(struct http_exchange *exchange, struct bytes id) {
-  struct record *record = http_exchange_note(exchange);
+  struct record *record = record_of(exchange);
   if (record != NULL) copy_text(record->target, sizeof record->target, id);
 }
 
 void audit_set_token_options(struct http_exchange *exchange, bool admin, bool remove_others) {
   static const char *const names[2][2] = {{NULL, "remove_others"}, {"admin", "admin,remove_others"}};
-  struct record *record = http_exchange_note(exchange);
+  struct record *record = record_of(exchange);
   if (record != NULL) record->options = names[admin][remove_others];
 }
 
 /* Writes a line to the audit log if the request is an administrative action or was refused. */
 static void end_record(const void *note, int status) {
-  const struct record *record = note;
+  const struct record *record = (const void *)((const struct trace *)note)->audit;
   const char *refusal = status == 401   ? "unauthorized"
                         : status == 403 ? "forbidden"
                         : status == 429 ? "too_many_requests"
@@ -116,8 +123,12 @@ static void end_record(const void *note, int status) {
 }
 
 void audit_refusal(struct http_exchange *exchange, int status) {
-  const struct record *record = http_exchange_note(exchange);
-  if (record != NULL) end_record(record, status);
+  if (record_of(exchange) != NULL) end_record(http_exchange_note(exchange), status);
 }
 
-const struct http_notes audit_notes = {sizeof(struct record), begin_record, end_record};
+const struct http_notes audit_notes = {.bytes = sizeof(struct trace) + sizeof(struct record),
+                                       .begin = begin_record,
+                                       .end = end_record,
+                                       .finish = trace_finish,
+                                       .open = trace_open,
+                                       .close = trace_close};

@@ -11,7 +11,7 @@
 #include "http/connection.h"
 #include "types/tokens.h"
 
-/* The value for http_handler.notes; the handler's context must be a struct httpapi. */
+/* The value for http_handler.notes with --tokens (see trace.h); the handler's context must be a struct httpapi. */
 extern const struct http_notes audit_notes;
 
 /* Records the identity of the request (access.h). */

@@ -2,6 +2,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "httpapi/access/trace.h"
 #include "httpapi/access/trust.h"
 #include "httpapi/input/input.h"
 #include "io/loop.h"
@@ -145,6 +146,8 @@ struct call *call_begin_read(const struct request *request, call_reader *finish)
   call->read.finish = finish;
   call->read.need = (struct gate_need){0};
   call->request.min_index = request->params.min_index;
+  if (call->request.min_index > 0 && call->request.min_index > gate_last_applied(call->api->dkv))
+    trace_set_waiting(call->exchange);
   access_keep(request, &call->read.pass);
   return call;
 }
@@ -238,6 +241,7 @@ static void on_delay_over(void *context) {
 }
 
 void call_delay(struct call *call, uint64_t delay_ms, void (*then)(struct call *call)) {
+  trace_set_waiting(call->exchange);
   call->delay.then = then;
   call->delay.timer = io_timer_create(call->api->options.loop, on_delay_over, call);
   io_timer_arm(call->delay.timer, delay_ms);

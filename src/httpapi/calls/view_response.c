@@ -24,13 +24,15 @@ struct call *view_response_admit(const struct request *request, const struct com
   return call_begin_read(request, finish);
 }
 
+static enum http_next fail(struct view_response *response, enum err_code code, const char *text, struct buffer *out) {
+  return response->has_sent ? HTTP_NEXT_FAILED : api_fail_piece(response->api, response->exchange, code, text, out);
+}
+
 static enum http_next fail_without_view(struct view_response *response, struct buffer *out) {
-  if (response->has_sent) return HTTP_NEXT_FAILED;
-  if (!response->is_written)
-    return api_fail_piece(response->api, response->exchange, ERR_OVERLOADED, HELD_VIEW_LOST, out);
+  if (!response->is_written) return fail(response, ERR_OVERLOADED, HELD_VIEW_LOST, out);
   /* Clients take every other error to mean that nothing was done. */
-  return api_fail_piece(response->api, response->exchange, ERR_TIMEOUT,
-                        "the write was applied, but too many values were overwritten while its response waited", out);
+  return fail(response, ERR_TIMEOUT,
+              "the write was applied, but too many values were overwritten while its response waited", out);
 }
 
 static enum http_next next_piece(void *context, struct buffer *out) {
@@ -38,11 +40,10 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   struct httpapi *api = response->api;
   if (!response->has_begun) {
     struct gate_state *state;
-    if (!access_is_valid(api, &response->pass))
-      return api_fail_piece(api, response->exchange, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
+    if (!access_is_valid(api, &response->pass)) return fail(response, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
     enum gate_verdict verdict = gate_enter(api->dkv, response->need, &state);
-    if (verdict == GATE_TOO_OLD) return api_fail_piece(api, response->exchange, ERR_NO_LEADER, API_OLD_STATE, out);
-    if (verdict != GATE_OPEN) return api_fail_piece(api, response->exchange, ERR_NOT_READY, API_LOADING, out);
+    if (verdict == GATE_TOO_OLD) return fail(response, ERR_NO_LEADER, API_OLD_STATE, out);
+    if (verdict != GATE_OPEN) return fail(response, ERR_NOT_READY, API_LOADING, out);
     response->has_begun = true;
     held_view_keep(api, &response->held, gate_take_view(state));
   }
@@ -52,14 +53,20 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   return next;
 }
 
-static void release_route(struct held_view *held) {
+static void lose_view(struct held_view *held) {
   struct view_response *response = CONTAINER_OF(held, struct view_response, held);
-  if (response->release != NULL) response->release(response);
+  if (response->leave_view != NULL) {
+    response->leave_view(response);
+    response->has_begun = false;
+  } else if (response->release != NULL) {
+    response->release(response);
+  }
 }
 
 static void end(void *context) {
   struct view_response *response = context;
-  if (response->held.view != NULL) release_route(&response->held);
+  if (response->release != NULL && (response->held.view != NULL || response->leave_view != NULL))
+    response->release(response);
   held_view_release(response->api, &response->held);
   buffer_deinit(&response->input);
   buffer_deinit(&response->scratch);
@@ -70,7 +77,7 @@ static void start(struct call *call, struct view_response *response, struct byte
   static const struct http_source source = {next_piece, end};
   response->api = call->api;
   response->exchange = call->exchange;
-  response->held.on_loss = release_route;
+  response->held.on_loss = lose_view;
   response->pass = call->read.pass;
   response->need = call->read.need;
   response->input = call->kept;

@@ -12,11 +12,14 @@
 
 enum { VIEW_KEY_WORK_BYTES = 128 }; /* the cost of finding a key, as a number of bytes written */
 
-/* The first member of a route's own struct. The route sets the first three members, and this module sets the rest. */
+/* The first member of a route's own struct. The route sets the first four members, and this module sets the rest. */
 struct view_response {
   enum http_next (*write)(struct view_response *response, struct buffer *out); /* appends the next piece */
   void (*release)(struct view_response *response); /* optional; frees what the route owns, when the view goes */
-  const char *content_type;                        /* NULL: JSON */
+  /* Optional, for a response that need not show one moment. Runs when it loses its view; the next piece then gets a new
+   * one, and `release` runs only at the end. */
+  void (*leave_view)(struct view_response *response);
+  const char *content_type; /* NULL: JSON */
   struct httpapi *api;
   struct http_exchange *exchange;
   struct access_pass pass;

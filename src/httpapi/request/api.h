@@ -130,9 +130,11 @@ struct httpapi {
   uint64_t relayed_revision; /* the highest revision in their bodies; see dialect.adopt_response */
   struct list held_views;    /* struct held_view, oldest first */
   struct read_memory read_memory;
-  struct access_list *access; /* owned; the access tokens; NULL without --tokens */
-  struct trust *trust;        /* owned */
-  struct watchers *watchers;  /* owned */
+  struct access_list *access;       /* owned; the access tokens; NULL without --tokens */
+  struct trust *trust;              /* owned */
+  struct activity *activity;        /* owned */
+  struct slow_window *slow_windows; /* owned; one for each value of http_plan.route */
+  struct watchers *watchers;        /* owned */
 
   struct route *routes; /* owned; the rows of all tables */
   size_t routes_count;

@@ -1,9 +1,5 @@
 /* GET /backup: a snapshot of the state as a file. The file is generated in pieces while the client reads it. All pieces
- * come from one immutable copy of the state. The node continues to work meanwhile.
- *
- * The loop thread makes the pieces. At full speed, a backup would delay each step of a write or a read, and other
- * threads would wait for the processor that the loop occupies. So while clients are active, a backup makes only a few
- * pieces per millisecond.
+ * come from one immutable copy of the state. The node continues to work meanwhile (bulk.h).
  *
  * Keys and values that are overwritten or deleted during a backup stay in memory for this copy. A client is too slow if
  * this memory exceeds both KEPT_BYTES_MIN and half the size of the current state. Then its backup ends, and its
@@ -13,18 +9,15 @@
 
 #include "base/check.h"
 #include "base/log.h"
-#include "base/pace.h"
 #include "httpapi/access/trust.h"
+#include "httpapi/routes/bulk.h"
 #include "httpapi/routes/routes.h"
-#include "io/loop.h"
 
 #define API_LINES "application/x-ndjson"
 
 enum {
-  BUSY_PIECES_PER_MS = 2,   /* limit while a write or a read waits: 130 MB/s */
-  ACTIVE_PIECES_PER_MS = 8, /* limit for PACE_ACTIVE_MS afterwards: 520 MB/s */
-  BACKUPS_MAX = 4,          /* maximum number of concurrent backups; further requests get a 503 */
-  KEPT_BYTES_MIN = 1 << 26  /* size of the overwritten data that a backup may always keep in memory */
+  BACKUPS_MAX = 4,         /* maximum number of concurrent backups; further requests get a 503 */
+  KEPT_BYTES_MIN = 1 << 26 /* size of the overwritten data that a backup may always keep in memory */
 };
 
 struct backup {
@@ -32,11 +25,7 @@ struct backup {
   struct httpapi *api;
   struct kvsm_snapshot *snapshot; /* the state that is sent; NULL after the backup was ended */
   struct kvsm_writer writer;
-  struct http_exchange *exchange;
-  uint64_t piece_ms;        /* the time of the last piece */
-  uint32_t pieces;          /* the number of pieces that were made at `piece_ms` */
-  uint64_t active_until_ms; /* until when clients count as active */
-  bool is_paused;
+  struct bulk bulk;
 };
 
 static void release(struct backup *backup) {
@@ -46,22 +35,10 @@ static void release(struct backup *backup) {
   list_remove(&backup->link);
 }
 
-static bool must_yield(struct backup *backup) {
-  const struct httpapi *api = backup->api;
-  uint64_t now_ms = api->options.now_ms(api->options.context);
-  if (now_ms != backup->piece_ms) backup->pieces = 0;
-  backup->piece_ms = now_ms;
-  if (!list_empty(&api->inflight)) backup->active_until_ms = now_ms + PACE_ACTIVE_MS;
-  if (now_ms >= backup->active_until_ms) return false;
-  return backup->pieces >= (list_empty(&api->inflight) ? ACTIVE_PIECES_PER_MS : BUSY_PIECES_PER_MS);
-}
-
 static enum http_next next_piece(void *context, struct buffer *out) {
   struct backup *backup = context;
   if (backup->snapshot == NULL) return HTTP_NEXT_FAILED;
-  backup->is_paused = must_yield(backup);
-  if (backup->is_paused) return HTTP_NEXT_LATER;
-  backup->pieces++;
+  if (bulk_pauses(backup->api, &backup->bulk)) return HTTP_NEXT_LATER;
   return kvsm_writer_next(&backup->writer, API_STEP_BYTES, out) ? HTTP_NEXT_MORE : HTTP_NEXT_LAST;
 }
 
@@ -69,6 +46,7 @@ static void end(void *context) {
   struct backup *backup = context;
   release(backup);
   native_of(backup->api)->backups_count--;
+  bulk_end(&backup->bulk);
   free(backup);
 }
 
@@ -83,26 +61,15 @@ static void end_if_slow(struct httpapi *api, struct backup *backup) {
   LOG_WARN("http", "backup_too_slow", LOG_U64("index", kvsm_snapshot_index(backup->snapshot)),
            LOG_U64("kept_bytes", kept));
   release(backup);
-  http_exchange_wake(backup->exchange);
+  http_exchange_wake(backup->bulk.exchange);
 }
 
-void backups_run(struct httpapi *api) {
+void backups_end_slow(struct httpapi *api) {
   struct native *native = native_of(api);
   for (struct list *link = native->backups.next, *next; link != &native->backups; link = next) {
     next = link->next;
     end_if_slow(api, (struct backup *)link);
   }
-  bool any_paused = false;
-  for (struct list *link = native->backups.next; link != &native->backups; link = link->next) {
-    struct backup *backup = (struct backup *)link;
-    if (!backup->is_paused) continue;
-    backup->is_paused = must_yield(backup);
-    if (backup->is_paused)
-      any_paused = true;
-    else
-      http_exchange_wake(backup->exchange);
-  }
-  if (any_paused) io_timer_arm(native->backup_timer, 1);
 }
 
 struct backup_call {
@@ -120,7 +87,7 @@ static void finish_backup(struct call *call, struct gate_state *state) {
   }
   struct backup *backup = xcalloc(1, sizeof *backup);
   backup->api = api;
-  backup->exchange = call->exchange;
+  bulk_begin(&backup->bulk, call->exchange);
   backup->snapshot = gate_take_snapshot(state);
   list_push_back(&native->backups, &backup->link);
   native->backups_count++;

@@ -21,8 +21,9 @@ extern const struct api_schema api_schemas[];
 struct native {
   struct list backups; /* struct backup: backups that are being sent, oldest first; see backup.c */
   uint32_t backups_count;
-  struct io_timer *backup_timer; /* owned; begins a turn in which paused backups can continue */
-  struct buffer openapi;         /* the response to GET /openapi.json; empty until the first request */
+  struct list paused;           /* struct bulk */
+  struct io_timer *pause_timer; /* owned; begins a turn in which these responses can continue */
+  struct buffer openapi;        /* the response to GET /openapi.json; empty until the first request */
 };
 
 static inline struct native *native_of(const struct httpapi *api) {
@@ -31,9 +32,8 @@ static inline struct native *native_of(const struct httpapi *api) {
 
 /* Appends the fields that follow the value of an entry, and closes its object. A past entry has no expires_in_ms. */
 void entry_append_end(const struct key_versions *versions, bool is_past, struct buffer *out);
-/* Continues the backups that have yielded to other requests, and ends the oldest backup if its client reads too
- * slowly. */
-void backups_run(struct httpapi *api);
+/* Ends the backups whose clients read too slowly. */
+void backups_end_slow(struct httpapi *api);
 
 api_route route_kv_get, route_kv_scan, route_kv_mget, route_watch;
 api_route route_kv_put, route_kv_delete, route_kv_delete_prefix, route_kv_cas, route_kv_mput, route_kv_mdelete;
@@ -41,7 +41,7 @@ api_route route_kv_add, route_txn, route_ops_get;
 api_route route_lease_grant, route_lease_renew, route_lease_get, route_lease_list, route_lease_release;
 api_route route_cluster_get, route_member_add, route_member_update, route_member_remove, route_cluster_leader;
 api_route route_member_try_add, route_member_try_update, route_member_try_remove;
-api_route route_snapshot, route_backup;
+api_route route_snapshot, route_backup, route_usage, route_clients;
 api_route route_tokens_get, route_token_create, route_token_rotate, route_token_remove;
 api_route route_healthz, route_readyz, route_status, route_metrics, route_openapi;
 api_route route_session_get, route_session_begin, route_session_end, route_ui;

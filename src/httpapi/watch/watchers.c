@@ -1,6 +1,7 @@
 #include "httpapi/watch/watchers.h"
 
 #include "base/check.h"
+#include "httpapi/access/trace.h"
 #include "httpapi/watch/filters.h"
 
 #include <stdlib.h>
@@ -117,6 +118,7 @@ struct watcher *watch_open(struct httpapi *api, struct http_exchange *exchange, 
   struct watcher *watcher = xmalloc(sizeof *watcher);
   *watcher = (struct watcher){.api = api,
                               .exchange = exchange,
+                              .client = activity_hold(trace_client(exchange), HOLDER_WATCH),
                               .filter = filters_use(api->watchers->filters, key, is_prefix),
                               .deadline_ms = UINT64_MAX,
                               .seen = after};
@@ -141,6 +143,7 @@ void watch_on_change(struct watcher *watcher, void (*changed)(void *context), vo
 
 void watch_end(struct watcher *watcher) {
   watcher->api->metrics.watchers--;
+  activity_release(watcher->client, HOLDER_WATCH);
   list_remove(&watcher->link);
   list_remove(&watcher->filter_link);
   filters_release(watcher->api->watchers->filters, watcher->filter);

@@ -38,6 +38,7 @@ struct watcher {
   struct list filter_link; /* link in filter->waiting while the watcher waits */
   struct httpapi *api;
   struct http_exchange *exchange;
+  struct client_activity *client; /* held; NULL: none */
   struct filter *filter;
   struct access_pass pass;
   uint64_t seen;                  /* log index up to which the watcher has passed all changes */

@@ -1,8 +1,10 @@
 --- The admin commands that show the state of a node and of its cluster (see kvserver.admin.commands).
 local client = require "kvserver.client"
 local common = require "kvserver.admin.commands.common"
+local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
+local public = require "kvserver.admin.commands.public"
 local released = require "kvserver.base.released"
 local signature = require "kvserver.base.signature"
 local task = require "kvserver.task"
@@ -25,9 +27,18 @@ local ALL_COLUMNS <const> = {
 
 local function ask_member(node, member)
   local http <close> = client.connect(member.address, node.access)
-  local now <const>, kind, text = http:status { timeout_ms = STATUS_TIMEOUT_MS, retry_ms = 0 }
-  if not now then return { id = member.id, response = ("%s: %s"):format(kind, text) } end
-  if now.err_code then return { id = member.id, response = ("%s: %s"):format(now.err_code, now.err_msg) } end
+  local once <const> = { timeout_ms = STATUS_TIMEOUT_MS, retry_ms = 0 }
+  local health <const>, silence = checked(http:healthz(once))
+  if not health then return { id = member.id, response = tostring(silence) } end
+  local now <const>, why = checked(http:status(once))
+  if not now then
+    local row <const>, kind <const> = { id = member.id, response = tostring(why) }, errors.kind_of(why)
+    if not errors.is_outage(kind) then return row end
+    if kind == "no_leader" then row.response = "no_leader: runs, but cannot check tokens" end
+    row.role, row.term, row.leader_id = health.role, health.term, health.leader_id
+    row.applied, row.commit = public.progress(node.access, member.address, STATUS_TIMEOUT_MS)
+    return row
+  end
   return {
     id = member.id, role = now.role, term = now.term, leader_id = now.leader_hint and now.leader_hint.leader_id,
     applied = now.last_applied, commit = now.commit_index, last = now.last_index, snapshot_index = now.snapshot_index,
@@ -83,7 +94,7 @@ return {
         if rows[i].role == "leader" and (not leader or rows[i].term > leader.term) then leader = rows[i] end
       end
       for _, row in ipairs(rows) do
-        row.trails_leader_by = leader and row.last and math.max(0, leader.last - row.last) or nil
+        row.trails_leader_by = leader and leader.last and row.last and math.max(0, leader.last - row.last) or nil
       end
       return setmetatable(rows, { columns = ALL_COLUMNS })
     end,

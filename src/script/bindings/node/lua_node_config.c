@@ -123,6 +123,7 @@ void lua_node_config_read(lua_State *L, int table, struct config *config) {
   config->value_bytes_max = number_field(L, "max_value_bytes");
   config->connections_max = (uint32_t)number_field(L, "max_connections");
   config->request_timeout_ms = (uint32_t)number_field(L, "request_timeout_ms");
+  config->slow_request_ms = (uint32_t)number_field(L, "slow_request_ms");
   config->idle_timeout_ms = (uint32_t)number_field(L, "idle_timeout_ms");
   config->connections_bytes = number_field(L, "connections_bytes");
   config->watch_history_bytes = number_field(L, "watch_history_bytes");

@@ -1,0 +1,109 @@
+--- The admin commands that show which keys and clients use the store (see kvserver.admin.commands).
+local client = require "kvserver.client"
+local common = require "kvserver.admin.commands.common"
+local errors = require "kvserver.errors"
+local json = require "kvserver.json"
+local signature = require "kvserver.base.signature"
+local task = require "kvserver.task"
+
+local expect <const> = common.expect
+
+local COUNT_MS <const> = 60000 -- a busy node counts some million keys per second, and is silent meanwhile
+local MEMBER_MS <const> = 3000
+local SUMS <const> = { "connections", "watches", "requests", "refused", "written_bytes", "load" }
+
+local function checked(reply, ...)
+  if reply and reply.err_code == "not_found" then
+    return nil, errors.failure("unsupported", "the node is too old for this command; upgrade it first")
+  end
+  return common.checked(reply, ...)
+end
+
+local function ask_member(node, address)
+  local http <close> = client.connect(address, node.access)
+  local reply <const>, failure = checked(http:clients { timeout_ms = node.timeout_ms or MEMBER_MS, retry_ms = 0 })
+  return reply or { failure = failure }
+end
+
+-- Adds the clients of the member `id` to `rows`, in which `known` finds them.
+local function add(rows, known, id, clients)
+  for _, one in ipairs(clients) do
+    local name <const> = one.token .. " " .. one.address
+    local row <const> = known[name]
+    if row then
+      for _, sum in ipairs(SUMS) do row[sum] = row[sum] + one[sum] end
+      row.nodes = row.nodes .. "," .. id
+    else
+      known[name], rows[#rows + 1], one.nodes = one, one, id
+    end
+  end
+end
+
+local function busiest_first(a, b)
+  if a.load ~= b.load then return a.load > b.load end
+  if a.token ~= b.token then return a.token < b.token end
+  return a.address < b.address
+end
+
+local function list_clients(node)
+  local members <const>, asked <const> = expect(node:call "raft.peers"), {}
+  for i, member in ipairs(members) do
+    -- A single node is often behind a forwarded port, where its own address is of no use.
+    asked[i] = task.spawn(ask_member, node, #members == 1 and node.about.address or member.address)
+  end
+  local rows <const>, known <const>, gaps <const>, failures <const> = json.array {}, {}, {}, {}
+  for i, member in ipairs(members) do
+    local reply <const> = asked[i]:join()
+    add(rows, known, member.id, reply.clients or {})
+    failures[#failures + 1] = reply.failure
+    if reply.failure then gaps[#gaps + 1] = ("the clients of %s (%s)"):format(member.id, reply.failure) end
+    if reply.more then gaps[#gaps + 1] = "the least busy clients of " .. member.id end
+  end
+  if failures[#members] then error(failures[1], 0) end
+  table.sort(rows, busiest_first)
+  for _, row in ipairs(rows) do row.load = nil end
+  if not gaps[1] then return rows end
+  return rows, table.concat(gaps, ", and ")
+end
+
+return {
+  {
+    name = "du",
+    takes = { signature.optional("prefix", "string"), signature.options { limit = "count" } },
+    summary = "Shows the size of each folder below a prefix, the largest first",
+    help = "A folder ends with the next / after the prefix. The row with the prefix itself has the keys that are in no "
+      .. "such folder. bytes: the size of the keys and values. limit is 100 by default, and 10000 at most. The token "
+      .. "needs the right to read the prefix.",
+    returns = "a list of records. If there are more folders, also a record with their number, keys and bytes",
+    example = "du()",
+    columns = { "folder", "keys", "bytes" },
+    in_console = function(node, prefix, options)
+      local reply <const> = expect(checked(node:http():usage {
+        prefix = prefix, limit = options and options.limit or nil, read = common.LINEARIZABLE.read,
+        timeout_ms = node.timeout_ms or COUNT_MS,
+      }))
+      local rest <const> = { folders = reply.folders_count - #reply.folders, keys = reply.keys, bytes = reply.bytes }
+      if rest.folders == 0 then return reply.folders end
+      for _, row in ipairs(reply.folders) do rest.keys, rest.bytes = rest.keys - row.keys, rest.bytes - row.bytes end
+      return reply.folders, rest
+    end,
+    cut = function(results, prefix)
+      local rest <const> = results[2]
+      return prefix or "", rest and ("the list is cut; further folders: %d, with %d keys and %d bytes in all")
+        :format(rest.folders, rest.keys, rest.bytes)
+    end,
+    kvctl = { options = { limit = "Show at most this many folders (default: 100)" } },
+  },
+  {
+    name = "clients",
+    takes = {},
+    summary = "Lists the clients of all members by token and address, the busiest first",
+    help = "requests, refused and written_bytes count the last 10 minutes. written_bytes: the size of the accepted "
+      .. "write requests. nodes: the members to which the client has connected. The command needs an admin token.",
+    returns = "a list of records. If the list is incomplete, also a text that says what it lacks",
+    example = "clients()",
+    columns = { "token", "address", "connections", "watches", "requests", "refused", "written_bytes", "nodes" },
+    in_console = list_clients,
+    cut = function(results) return "", results[2] and "the list lacks " .. results[2] end,
+  },
+}

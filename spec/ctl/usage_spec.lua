@@ -1,0 +1,76 @@
+-- Tests kvctl du and kvctl clients, and kvctl status for a cluster with tokens and without a leader.
+local admin_commands = require "kvserver.admin.commands"
+local directory = require "spec.support.directory"
+local http = require "spec.support.http"
+local json = require "kvserver.json"
+local kvctl = require "spec.support.kvctl"
+local nodes = require "spec.support.nodes"
+local remote = require "kvserver.tools.console.remote"
+local task = require "kvserver.task"
+
+-- Runs an admin command as kvctl does, but in this process, which has the virtual time of the cluster.
+local function run(address, token, name, ...)
+  local node <close> = assert(remote.new(address, { token = token, retry_ms = 10000 }))
+  return admin_commands.by_name[name].in_console(node, ...)
+end
+
+local function create_token(c, leader, token)
+  return c:client(leader, { token = c.servers[leader]:console_secret() }):create_token(token).secret
+end
+
+describe("kvctl du", function()
+  it("prints the largest folders as text, and says what it has left out", function()
+    local node <close> = http.node()
+    assert.equal(200, node:ask("PUT /v1/kv/a/%1B%5B2J/1", "12345").status)
+    node:put("a/b/1", "1")
+    local result <const> = kvctl.run({ endpoints = node:url() }, "du", "a/", "--limit", "1", "-o", "json")
+    assert.same({ { folder = "a/\27[2J/", keys = 1, bytes = 13 } }, json.decode(result.stdout))
+    assert.matches("further folders: 1, with 1 keys and 6 bytes", result.stderr)
+    assert.matches("^[^\27]*%[2J/[^\27]*a/b/[^\27]*$", kvctl.run({ endpoints = node:url() }, "du", "a/").stdout)
+  end)
+end)
+
+describe("kvctl clients", function()
+  it("adds the counts of all members, names a member that is missing, and needs an admin", function()
+    local c <close> = nodes.cluster { tokens = true }
+    local leader <const>, others <const> = c:wait_leader()
+    local ops <const> = create_token(c, leader, { id = "ops", admin = true })
+    local writer <const> = create_token(c, leader, { id = "writer", grants = { a = "w" } })
+    for id in pairs(c.peers) do
+      c:wait_applied(id, c.servers[leader]:status().last_applied) -- an unknown token cannot send a large body
+      local response <const> = c:ask(id, "PUT /v1/kv/a", ("x"):rep(9992), { "X-Token: " .. writer })
+      assert.equal(200, response.status, response.body)
+    end
+    local rows <const>, gaps <const> = run(c.peers[leader], ops, "clients")
+    local first <const> = rows[1]
+    assert.same({ "writer", 3, 30000, "n1,n2,n3" }, { first.token, first.requests, first.written_bytes, first.nodes })
+    assert.is_nil(gaps)
+    assert.matches("forbidden", tostring(select(2, pcall(run, c.peers[leader], writer, "clients"))))
+    c:crash(others[1])
+    assert.matches("^the clients of " .. others[1], select(2, run(c.peers[leader], ops, "clients")))
+  end)
+end)
+
+describe("kvctl status without a quorum", function()
+  it("shows what needs no token, also after a restart, while the node accepts no token", function()
+    local home <close>, own <const> = directory.new(), {}
+    for i = 1, 3 do own["n" .. i] = { data = home.path .. "/n" .. i } end
+    local c <close> = nodes.cluster({ tokens = true }, own)
+    local ops <const> = create_token(c, c:wait_leader(), { id = "ops", admin = true })
+    local function check()
+      local rows <const>, now <const> = run(c.peers.n1, ops, "status", "all"), c.servers.n1:status()
+      assert.same({ 3, "n1", now.term, now.last_applied }, { #rows, rows[1].id, rows[1].term, rows[1].applied })
+      assert.is_string(rows[1].role)
+      assert.is_nil(rows[1].keys)
+      assert.matches("^connect", rows[2].response)
+      assert.equal(503, c:ask("n1", "GET /status", nil, { "X-Token: " .. ops }).status)
+    end
+    c:crash "n2"
+    c:crash "n3"
+    task.sleep(2000)
+    check()
+    c:crash "n1"
+    c:start "n1"
+    check()
+  end)
+end)
