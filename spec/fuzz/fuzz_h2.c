@@ -24,6 +24,7 @@ struct client {
   struct http_connection *connection; /* NULL: closed */
   nghttp2_session *session;
   struct buffer wire; /* bytes on their way to the server */
+  size_t fed_bytes;   /* of `wire`; with sanitizers, removing them would take half of the time */
   bool is_ready;      /* the owner would serve the connection */
   bool is_hostile;
   bool has_ended;
@@ -316,7 +317,7 @@ static void write_any_frame(struct client *client) {
 static void damage_frames(struct client *client) {
   write_frames(client);
   if (client->wire.len == 0) return;
-  size_t at = client->wire.len - 1 - draw(client->wire.len);
+  size_t at = client->wire.len - 1 - draw(client->wire.len - client->fed_bytes);
   client->wire.data[at] = (uint8_t)draw(256);
   client->is_hostile = true;
 }
@@ -345,11 +346,12 @@ static void disconnect(struct client *client) {
 
 static void feed(struct client *client, size_t len) {
   write_frames(client);
-  if (len > client->wire.len) len = client->wire.len;
+  if (len > client->wire.len - client->fed_bytes) len = client->wire.len - client->fed_bytes;
   if (len > http_connection_read_bytes(client->connection)) len = http_connection_read_bytes(client->connection);
   if (len == 0 || !http_connection_wants_input(client->connection)) return;
-  http_connection_feed(client->connection, bytes_make(client->wire.data, len), world.now_ms);
-  buffer_consume(&client->wire, len);
+  http_connection_feed(client->connection, bytes_make(client->wire.data + client->fed_bytes, len), world.now_ms);
+  client->fed_bytes += len;
+  if (client->fed_bytes == client->wire.len) client->fed_bytes = client->wire.len = 0;
   client->is_ready = true;
   world.events++;
 }
