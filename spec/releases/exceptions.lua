@@ -1,5 +1,8 @@
---- What a release did, and this version does not: commit -> name of the check -> `error`, a part of the message with
--- which the check must fail, and the `reason`. src/manual/upgrade.md tells users what to do.
+--- What a release did, and this version does not: commit -> name of the check -> a table with these fields:
+--
+--     reason       is printed in each run
+--     error        a part of the message with which the check must fail; without it, the check must pass
+--     correction   for a scenario: a pattern and its replacement, which are applied before the run
 
 local NO_STORE <const> = {
   error = "Cache-Control: no-store",
@@ -12,12 +15,23 @@ local OLD_VERIFIER <const> = {
 
 return {
   ["9aadc17"] = {
+    console = {
+      error = "admin.sock: id: unknown field",
+      reason = "It sends its statements to the node, which for safety runs no Lua of clients. Use the new console.",
+    },
     ["scenarios/smoke.lua"] = {
-      error = "smoke.lua:43: Expected objects to be the same",
+      correction = { "local page = .-\n", "%0for _, e in ipairs(page.entries) do e.created, e.modified = nil end\n" },
       reason = "It compares whole entries of a scan, which have the additional fields created and modified.",
     },
   },
-  c98920ce = { ["src/httpapi/README.md:65"] = NO_STORE, ["src/httpapi/README.md:82"] = NO_STORE },
+  c98920ce = {
+    ["src/httpapi/README.md:65"] = NO_STORE,
+    ["src/httpapi/README.md:82"] = NO_STORE,
+    ["scenarios/watch.lua"] = {
+      correction = { "event.index == last_event", "watchers[i].copy.k0" },
+      reason = "It never ends if a watcher gets the last event before the writer gets its response.",
+    },
+  },
   ["5b8ac32b"] = {
     ["kvctl backup"] = OLD_VERIFIER,
     ["console backup"] = OLD_VERIFIER,
@@ -32,5 +46,9 @@ return {
       reason = "member add --dry-run fails if no node has the address, as the real command does.",
     },
   },
-  e426a17d = {},
+  e426a17d = {
+    ["scenarios/etcd.lua"] = {
+      reason = "Single seeds pass. With 50 or more, it demands status 4 from the node at a deadline, a wrong result.",
+    },
+  },
 }

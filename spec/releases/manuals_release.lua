@@ -17,7 +17,7 @@ local MANUALS <const> = {
   c98920ce = {
     http = "src/httpapi/README.md",
     specs = {
-      ["console/readme"] = "admin script", ["lua/readme"] = "example script", ["server/readme"] = "cluster example",
+      ["console/readme"] = ".", ["lua/readme"] = "example script", ["server/readme"] = "cluster example",
       ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
     },
   },
@@ -125,7 +125,8 @@ for _, release in ipairs(releases.list) do
       it("has examples that pass its " .. path, function()
         releases.check(release, path, function()
           assert.matches("[1-9]%d* success%a* / 0 failures / 0 errors / 0 pending", releases.run {
-            process.self(), arg[0], "--ignore-lua", "--output=plainTerminal", "--filter=" .. titles, path,
+            process.self(), arg[0], "--ignore-lua", "--output=plainTerminal", "--filter=" .. titles,
+            "--helper=" .. uv.cwd() .. "/spec/releases/adapter.lua", path,
             cwd = release.root, env = { KVSERVER_SPEC_CPATH = process.self():match "^.*/" .. "spec/?.so" },
           })
         end)

@@ -1,6 +1,7 @@
 --- The released commits, which `make test-releases` has built in build/releases/.
 --
 --     for _, release in ipairs(releases.list) do releases.run { release.kvserver, "--version" } end
+local exceptions = require "spec.releases.exceptions"
 local luassert = require "luassert"
 local process = require "kvserver.process"
 local uv = require "luv"
@@ -38,18 +39,21 @@ function M.run(command)
   return result.stdout
 end
 
---- Runs a check. If spec/releases/exceptions.lua lists it, it must fail as listed, and the reason is printed.
+--- Runs a check. If spec/releases/exceptions.lua lists it, it must end as listed, and the reason is printed.
 -- @tparam table release
 -- @tparam string name the key in that file
--- @tparam function check raises an error if it fails
+-- @tparam function check gets the `correction` of the exception; raises an error if it fails
 function M.check(release, name, check)
-  local exception <const> = require("spec.releases.exceptions")[release.commit][name]
-  local where <const>, ok <const>, why <const> = release.commit .. ": " .. name, pcall(check)
+  local exception <const> = exceptions[release.commit][name] or {}
+  local where <const>, ok <const>, why <const> = release.commit .. ": " .. name, pcall(check, exception.correction)
   local message <const> = type(why) == "table" and why.message or tostring(why)
-  if not exception then return ok or error(where .. "\n" .. message, 0) end
-  luassert(not ok, where .. " works; remove it from spec/releases/exceptions.lua")
-  luassert.matches(exception.error, message, 1, true)
-  io.stderr:write(("EXCEPTION %s\n  %s\n"):format(where, exception.reason))
+  if exception.error then
+    luassert(not ok, where .. " works; remove it from spec/releases/exceptions.lua")
+    luassert.matches(exception.error, message, 1, true)
+  elseif not ok then
+    error(where .. "\n" .. message, 0)
+  end
+  if exception.reason then io.stderr:write(("EXCEPTION %s\n  %s\n"):format(where, exception.reason)) end
 end
 
 return M

@@ -1,5 +1,6 @@
 -- Runs the scenarios of each release with this version, in the simulator.
 local directory = require "spec.support.directory"
+local examples = require "spec.support.examples"
 local files = require "kvserver.base.files"
 local process = require "kvserver.process"
 local releases = require "spec.releases.releases"
@@ -17,9 +18,41 @@ for _, release in ipairs(releases.list) do
         local dir <close> = directory.new()
         local command <const> = { process.self(), "--script", name, cwd = release.root, env = { TMPDIR = dir.path } }
         if name ~= "scenarios/smoke.lua" then table.move({ "--seed", "2", "--quiet" }, 1, 3, #command + 1, command) end
-        releases.check(release, name, function() releases.run(command) end)
+        releases.check(release, name, function(correction)
+          if correction then
+            local text <const>, count <const> = directory.read_file(path):gsub(table.unpack(correction))
+            assert.equal(1, count)
+            dir:write("corrected.lua", text)
+            command[3] = dir.path .. "/corrected.lua"
+          end
+          releases.run(command)
+        end)
       end)
     end
+
+    -- A seed has another run in each version, so only the verdicts are compared. Some examples fail on purpose.
+    it("shows scenarios in its manual that get the same verdict as with the release", function()
+      local dir <close> = directory.new()
+      local function exit_code(program)
+        return process.run({
+          args = { program, "--script", "example.lua", "--seed", "1", "--quiet" }, cwd = dir.path,
+          env = { TMPDIR = dir.path }, timeout_ms = releases.TIMEOUT_MS,
+        }).code
+      end
+      local passed = 0
+      for _, name in ipairs(files.list(release.root)) do
+        for _, block in ipairs(name:find "%.md$" and examples.open(release.root .. "/" .. name):fenced() or {}) do
+          local text <const> = table.concat(block.lines, "\n")
+          if text:find 'require "kvserver.scenario".*\nkv%.scenario%(' then
+            dir:write("example.lua", text)
+            local code <const> = exit_code(release.kvserver)
+            assert.equal(code, exit_code(process.self()), name .. ":" .. block.line)
+            if code == 0 then passed = passed + 1 end
+          end
+        end
+      end
+      assert(passed > 0)
+    end)
 
     -- This also covers the benchmarks, torture.lua and soak.lua, which take too long to run.
     it("requires in its scripts and documents only modules that exist", function()

@@ -1,4 +1,4 @@
--- Uses a node of this version with the console and the kvctl of each release.
+-- Uses a node of this version with the console and the kvctl of each release, and compares options and metrics.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local kvctl = require "spec.support.kvctl"
@@ -14,6 +14,15 @@ local COMMANDS <const> = {
   { "status", "leader" }, { "health", "ready" }, { "member ls", "voter" }, { "export", '"value":"hello"' },
   { "lock job -- echo held", "held" }, { "token create app --admin", "%w+" }, { "token ls", "app" },
 }
+
+-- Asserts that the text `new` has each match of the pattern in the text `old`.
+local function assert_kept(pattern, old, new)
+  local missing <const> = {}
+  for name in old:gmatch(pattern) do missing[name] = true end
+  assert(next(missing))
+  for name in new:gmatch(pattern) do missing[name] = nil end
+  assert.same({}, missing)
+end
 
 for _, release in ipairs(releases.list) do
   describe(release.commit, function()
@@ -42,9 +51,20 @@ for _, release in ipairs(releases.list) do
       it("works with this version: " .. name, function() releases.check(release, name, check) end)
     end
 
-    for _, row in ipairs(STATEMENTS) do
-      works("console " .. row[1], function() assert.matches(row[2], console(row[1])) end)
-    end
+    works("options", function()
+      assert_kept("%-%-%l[%w-]+", releases.run { release.kvserver, "--help" },
+        releases.run { process.self(), "--help" })
+    end)
+    works("metrics", function()
+      local old <close> = process.spawn {
+        args = { release.kvserver, "--data", "old", "--listen", "127.0.0.1:0" }, cwd = dir.path,
+      }
+      local function metrics(url) return releases.run { "curl", "-sSf", "--noproxy", "*", url .. "/metrics" } end
+      assert_kept("# TYPE [^\n]+", metrics(old:wait_line("ready on (%S+)\n", releases.TIMEOUT_MS)), metrics(address))
+    end)
+    works("console", function()
+      for _, row in ipairs(STATEMENTS) do assert.matches(row[2], console(row[1])) end
+    end)
     if not release.kvctl then return end
     for _, row in ipairs(COMMANDS) do
       works("kvctl " .. row[1], function() assert.matches(row[2], ctl(row[1])) end)

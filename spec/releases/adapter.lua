@@ -1,0 +1,18 @@
+--- Lets the specs of a release run in this version. Busted runs this file first, in the tree of the release.
+require "spec.support.quiet"
+
+-- Only these specs use these modules, so the program has no aliases for them.
+for former, current in pairs { pty = "native.pty", ["kvserver.config_file"] = "kvserver.node.config_file" } do
+  package.preload[former] = function() return (require(current)) end
+end
+
+-- The first line of a console session has the version.
+if package.searchpath("spec.support.examples", package.path) then
+  local examples <const> = require "spec.support.examples"
+  local open <const> = examples.open
+  function examples.open(path)
+    local page <const> = open(path)
+    page.text = page.text:gsub("\nkvserver [%d.]+, node", ("\nkvserver %s, node"):format(require "kvserver.version"))
+    return page
+  end
+end
