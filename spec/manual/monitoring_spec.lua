@@ -47,7 +47,10 @@ describe("src/manual/log.md", function()
     local sources <close> = assert(io.popen(
       "find src lua/kvserver -name '*.c' -o -name '*.lua' | xargs cat | tr -s ' \\n' ' '"))
     local text = sources:read "a"
-    for _, pattern in ipairs { 'LOG_%u+%( ?"(%a+)", "([^"]+)"', 'log%.write%("%a+", "(%a+)", "([^"]+)"' } do
+    for _, pattern in ipairs {
+      'LOG_%u+%( ?"(%a+)", "([^"]+)"', 'log%.write%("%a+", "(%a+)", "([^"]+)"',
+      'log_write%(LOG_LEVEL_%u+, "(%a+)", "([^"]+)"',
+    } do
       for module, event in text:gmatch(pattern) do
         if not text:find(('LOG_STR("%s", "%s"'):format(module, event), 1, true) then
           written[module .. " " .. event] = true

@@ -3,6 +3,7 @@
  *
  *   start()   stop()   now_ns()
  *   advance(ms)   moves the clock, as if the calling code took this long
+ *   show_log()    prints the whole log from now on, and not only the errors
  *
  * The clock stands still while code runs, while a job of a worker thread runs, and while the process is stopped. So
  * neither a slow build nor a stall of the machine can make a timeout expire. When the loop has nothing to do, the clock
@@ -58,6 +59,7 @@ struct job {
 static struct {
   const struct io_backend *real;
   struct io_backend backend;
+  bool shows_log;
   struct list deadlines;   /* struct deadline, earliest first */
   struct list jobs;        /* struct job: jobs whose `done` has not run yet */
   struct io_timer *keeper; /* a real timer that keeps libuv polling; NULL: the clock is not running */
@@ -87,14 +89,15 @@ static uint64_t next_random(struct machine *machine) { /* SplitMix64 */
   return z ^ (z >> 31);
 }
 
-static void log_errors(struct machine *machine, struct bytes line) {
+static void log_line(struct machine *machine, struct bytes line) {
   static const char level[] = "level=error";
   (void)machine;
-  if (memmem(line.data, line.len, level, sizeof level - 1) != NULL) log_say(bytes_make(line.data, line.len - 1));
+  if (state.shows_log || memmem(line.data, line.len, level, sizeof level - 1) != NULL)
+    log_say(bytes_make(line.data, line.len - 1));
 }
 
 static struct machine virtual_machine = {
-    .clock_ns = clock_ns, .wall_ms = wall_ms, .random = next_random, .log = log_errors};
+    .clock_ns = clock_ns, .wall_ms = wall_ms, .random = next_random, .log = log_line};
 
 /* ---- timers ---- */
 
@@ -325,10 +328,21 @@ static int clock_advance(lua_State *L) {
   return 0;
 }
 
+static int clock_show_log(lua_State *L) {
+  (void)L;
+  state.shows_log = true;
+  return 0;
+}
+
 /* The loop keeps the changed back end until the process ends, so the Makefile links native.so with `nodelete`. */
 int luaopen_native_clock(lua_State *L) {
-  static const luaL_Reg functions[] = {{"start", clock_start},   {"stop", clock_stop}, {"advance", clock_advance},
-                                       {"now_ns", clock_now_ns}, {"__gc", clock_stop}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"start", clock_start},
+                                       {"stop", clock_stop},
+                                       {"advance", clock_advance},
+                                       {"now_ns", clock_now_ns},
+                                       {"show_log", clock_show_log},
+                                       {"__gc", clock_stop},
+                                       {NULL, NULL}};
   struct io_loop *loop = script_loop(L);
   if (state.real == NULL) {
     list_init(&state.deadlines);

@@ -68,18 +68,8 @@ return {
       return rows
     end,
     over_http = function(node)
-      local http <const> = node:http()
-      local address <const> = http.targets[http.at].address
-      local cluster, why = checked(http:cluster { retry_ms = 0 })
-      if not cluster and errors.is_outage(errors.kind_of(why)) then
-        local health <const> = http:healthz { retry_ms = 0 }
-        local members <const> = health and health.leader_id == "" and public.members(node.access, address)
-        if members then return members end
-      end
-      if not cluster then cluster, why = checked(http:cluster()) end
-      if not cluster then
-        return errors.is_outage(errors.kind_of(why)) and public.members(node.access, address) or nil, why
-      end
+      local cluster <const>, why = public.cluster(node)
+      if not cluster then return nil, why end
       for _, member in ipairs(cluster.members) do
         member.role = member.id == cluster.leader_id and "leader" or nil
         for name, value in pairs(member) do member[name] = value ~= json.null and value or nil end

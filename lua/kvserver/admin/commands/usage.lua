@@ -2,7 +2,6 @@
 local client = require "kvserver.client"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
-local json = require "kvserver.json"
 local signature = require "kvserver.base.signature"
 local task = require "kvserver.task"
 
@@ -51,7 +50,7 @@ local function list_clients(node)
     -- A single node is often behind a forwarded port, where its own address is of no use.
     asked[i] = task.spawn(ask_member, node, #members == 1 and node.about.address or member.address)
   end
-  local rows <const>, known <const>, gaps <const>, failures <const> = json.array {}, {}, {}, {}
+  local rows <const>, known <const>, gaps <const>, failures <const> = {}, {}, {}, {}
   for i, member in ipairs(members) do
     local reply <const> = asked[i]:join()
     add(rows, known, member.id, reply.clients or {})
