@@ -63,7 +63,7 @@ describe("completion", function()
     assert.same({ "debug", "error", "info", "warn" }, complete { "--log-level", "" })
     assert.same({ "readindex" }, complete { "--memory", "--read-policy", "r" })
     local with_choices <const> = flags(function(row) return row.choices end)
-    assert.equal(4, #with_choices)
+    assert.equal(5, #with_choices)
     for _, flag in ipairs(with_choices) do assert.is_true(#complete { flag, "" } > 0, flag) end
   end)
 
