@@ -115,10 +115,12 @@ describe("GET /clients", function()
     local node <close> = http.node()
     local staying <close> = http.connect_from("127.0.0.8", node.server:port())
     local member <close> = node:connect()
-    staying:start ""
+    staying:start(http.request "GET /status") -- after a health check, which does not count
+    staying:receive()
     do
       local leaving <close> = http.connect_from("127.0.0.9", node.server:port())
-      leaving:start ""
+      leaving:start(http.request "GET /status")
+      leaving:receive()
     end
     wait_until(function() return row_of(node:ask "GET /clients", "127.0.0.9").connections == 0 end)
     for i = 1, 4096 do

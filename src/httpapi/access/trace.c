@@ -124,12 +124,19 @@ static bool is_refusal(int status) {
   return status >= 400 && status != 404 && status != 409 && status != 412;
 }
 
+/* Health checks would lead the list of a quiet cluster, and each "not ready" would count as a refusal. */
+static bool is_probe(const struct httpapi *api, uint32_t route) {
+  if (route < ROUTE_FIRST) return false;
+  const struct route *row = &api->routes[route - ROUTE_FIRST];
+  return row->access == ACCESS_OPEN && row->method == HTTP_METHOD_GET;
+}
+
 void trace_finish(const void *note, const struct http_outcome *outcome) {
   const struct trace *trace = note;
   if (trace->client == NULL) return;
   const struct httpapi *api = trace->api;
   uint64_t now_ms = api->options.now_ms(api->options.context);
-  if (!trace->is_forwarded) {
+  if (!trace->is_forwarded && !is_probe(api, outcome->route)) {
     struct activity_counts *counts = activity_counts(trace->client, now_ms);
     counts->requests++;
     if (is_refusal(outcome->status)) counts->refused++;

@@ -4,9 +4,8 @@
 --     local members = assert(public.cluster(node)).members
 local client = require "kvserver.client"
 local common = require "kvserver.admin.commands.common"
-local errors = require "kvserver.errors"
 local json = require "kvserver.json"
-local task = require "kvserver.task"
+local retry = require "kvserver.client.retry"
 
 local M = {}
 
@@ -19,14 +18,13 @@ local function ask(access, address, path, timeout_ms)
   return type(reply) == "table" and reply or nil
 end
 
--- Lists the members that a node has in its log, if the node has refused GET /cluster because it has no leader.
-local function instead_of(failure, access, address)
-  if errors.kind_of(failure) ~= "no_leader" then return nil end
-  local reply <const>, members <const> = ask(access, address, "/v3/cluster/member/list"), {}
+-- Lists the members that a node has in its log.
+local function list_members(access, address, timeout_ms)
+  local reply <const>, members <const> = ask(access, address, "/v3/cluster/member/list", timeout_ms), {}
   for i, member in ipairs(reply and reply.members or {}) do
     members[i] = { id = member.name, address = member.clientURLs[1]:match "//(.*)" }
   end
-  return members[1] and { members = members, leader_id = "" }
+  return members[1] and { ok = true, status = 200, members = members, leader_id = "" }
 end
 
 --- Sends GET /cluster, but does not wait for a leader. Without one, a member can have only its `id` and `address`.
@@ -34,14 +32,16 @@ end
 -- @treturn ?table the response; or nil and a failure
 function M.cluster(node)
   local http <const> = node:http()
-  local address <const>, deadline_ms <const> = http.targets[http.at].address, task.now_ms() + http.retry_ms
-  local cluster, why = common.checked(http:cluster { retry_ms = 0 })
-  cluster = cluster or instead_of(why, node.access, address)
-  if not cluster and errors.is_outage(errors.kind_of(why)) and task.now_ms() < deadline_ms then
-    cluster, why = common.checked(http:cluster { retry_ms = deadline_ms - task.now_ms() })
-    cluster = cluster or instead_of(why, node.access, address)
+  local function send(timeout_ms)
+    local address <const> = http.targets[http.at].address
+    local reply <const>, kind, text = http:cluster { timeout_ms = timeout_ms, retry_ms = 0 } -- moves on if it fails
+    local is_leaderless <const> = reply and reply.err_code == "no_leader"
+    return is_leaderless and list_members(node.access, address, timeout_ms) or reply, kind, text
   end
-  return cluster, not cluster and why or nil
+  local last <const> = retry.run(http.clock, { send = send, move_on = function() return "other" end }, {
+    effect = "read", retry_ms = http.retry_ms, timeout_ms = http.timeout_ms, is_bounded = http.is_bounded,
+  })
+  return common.checked(last.response, last.kind, last.text)
 end
 
 --- Returns the progress of a node, or nothing if the node does not tell it.

@@ -97,8 +97,9 @@ return {
     name = "clients",
     takes = {},
     summary = "Lists the clients of all members by token and address, the busiest first",
-    help = "requests, refused and written_bytes count the last 10 minutes. written_bytes: the size of the accepted "
-      .. "write requests. nodes: the members to which the client has connected. The command needs an admin token.",
+    help = "requests, refused and written_bytes count the last 10 minutes, without health checks. written_bytes: the "
+      .. "size of the accepted write requests. nodes: the members to which the client has connected. The command needs "
+      .. "an admin token.",
     returns = "a list of records. If the list is incomplete, also a text that says what it lacks",
     example = "clients()",
     columns = { "token", "address", "connections", "watches", "requests", "refused", "written_bytes", "nodes" },
