@@ -72,7 +72,7 @@ func count(name string) {
 
 func harm(name string, cause any) {
 	count(name)
-	log.Printf("harm: %s: %v", name, cause)
+	log.Printf("%s: %v", name, cause)
 }
 
 // call makes one call with a deadline, and returns whether it has succeeded.
@@ -89,7 +89,7 @@ func call(timeout time.Duration, action func(context.Context) error) bool {
 	case err != nil && timeout < *deadline && took > timeout-poll: // a server's timer can be early
 		count("expired_hasty_calls")
 	case err != nil:
-		harm("failed_calls", err)
+		harm("failed_calls", fmt.Sprintf("%v, after %d of %d ms", err, took.Milliseconds(), timeout.Milliseconds()))
 	}
 	return err == nil
 }
@@ -224,10 +224,13 @@ func (c *client) write() {
 
 // ---- sessions ----
 
-// The next four methods implement stats.Handler, which tells which node gRPC has chosen for a stream.
+// The next four methods implement stats.Handler, which sees the node of each stream, and the causes of errors.
 func (c *client) HandleRPC(_ context.Context, event stats.RPCStats) {
 	if head, ok := event.(*stats.OutHeader); ok && strings.HasSuffix(head.FullMethod, "/LeaseKeepAlive") {
 		locked(func() { c.renewsAt = head.RemoteAddr.String() })
+	}
+	if end, ok := event.(*stats.InTrailer); ok && len(end.Trailer["x-cause"]) > 0 {
+		log.Print("X-Cause: ", end.Trailer["x-cause"][0])
 	}
 }
 func (*client) HandleConn(context.Context, stats.ConnStats)                       {}
@@ -298,7 +301,19 @@ func (c *client) passLock() {
 	for session := c.session(longTTL); ; count("lock_turns") {
 		lock := acquire(session, "busy-lock", new(atomic.Bool))
 		time.Sleep(*pace)
-		insist(lock.Unlock)
+		if call(*deadline, lock.Unlock) {
+			continue
+		}
+		// A paused node may still apply this deletion, so the next turn needs another key.
+		session.Orphan()
+		insist(func(ctx context.Context) error {
+			_, err := c.Revoke(ctx, session.Lease())
+			if err != nil && strings.HasSuffix(err.Error(), "lease not found") {
+				return nil
+			}
+			return err
+		})
+		session = c.session(longTTL)
 	}
 }
 
@@ -374,7 +389,8 @@ func (c *client) start(number int) {
 
 func main() {
 	flag.Parse()
-	log.SetFlags(log.Lmicroseconds)
+	log.SetFlags(0)
+	log.SetPrefix("ride: ")
 	var clients [clientCount]client
 	var releases [clientCount]func()
 	forEachClient(func(i int) {
@@ -400,6 +416,9 @@ func main() {
 				}
 			})
 		case "finish":
+			var turns int
+			locked(func() { turns = counts["lock_turns"] })
+			await(func() bool { return !*contend || counts["lock_turns"] > turns+clientCount })
 			forEachClient(func(i int) {
 				releases[i]()
 				clients[i].busy.check()

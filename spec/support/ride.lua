@@ -99,7 +99,7 @@ end
 -- @treturn string
 function Run:harms()
   local seen <const>, lines <const> = {}, {}
-  for line in self.load.stderr:gmatch " harm: ([^\n]*)" do
+  for line in self.load.stderr:gmatch "ride: ([^\n]*)" do
     local kind <const> = line:gsub("%d+", "")
     if not seen[kind] then seen[kind], lines[#lines + 1] = true, line end
   end
