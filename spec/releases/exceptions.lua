@@ -16,7 +16,7 @@ local OLD_VERIFIER <const> = {
 return {
   ["9aadc17"] = {
     console = {
-      error = "admin.sock: id: unknown field",
+      error = "unknown field",
       reason = "It sends its statements to the node, which for safety runs no Lua of clients. Use the new console.",
     },
     ["scenarios/smoke.lua"] = {

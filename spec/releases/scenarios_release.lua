@@ -30,12 +30,13 @@ for _, release in ipairs(releases.list) do
       end)
     end
 
-    -- A seed has another run in each version, so only the verdicts are compared. Some examples fail on purpose.
+    -- A seed has another run in each version, so only the verdicts are compared. An example that fails on
+    -- purpose can need another seed for this.
     it("shows scenarios in its manual that get the same verdict as with the release", function()
       local dir <close> = directory.new()
-      local function exit_code(program)
+      local function exit_code(program, seeds)
         return process.run({
-          args = { program, "--script", "example.lua", "--seed", "1", "--quiet" }, cwd = dir.path,
+          args = { program, "--script", "example.lua", "--seeds", seeds, "--jobs", "1" }, cwd = dir.path,
           env = { TMPDIR = dir.path }, timeout_ms = releases.TIMEOUT_MS,
         }).code
       end
@@ -45,8 +46,8 @@ for _, release in ipairs(releases.list) do
           local text <const> = table.concat(block.lines, "\n")
           if text:find 'require "kvserver.scenario".*\nkv%.scenario%(' then
             dir:write("example.lua", text)
-            local code <const> = exit_code(release.kvserver)
-            assert.equal(code, exit_code(process.self()), name .. ":" .. block.line)
+            local code <const> = exit_code(release.kvserver, "1..1")
+            assert.equal(code, exit_code(process.self(), code == 0 and "1..1" or "1..40"), name .. ":" .. block.line)
             if code == 0 then passed = passed + 1 end
           end
         end
