@@ -23,7 +23,7 @@ M.CODES = {
   change_in_progress = "temporary", disk_full = "temporary", no_leader = "temporary", no_quorum = "temporary",
   not_leader = "temporary", not_ready = "temporary", overloaded = "temporary", removed = "temporary",
   request_timeout = "temporary", too_many_requests = "temporary", unreachable = "temporary",
-  would_lose_quorum = "temporary",
+  store_full = "temporary", would_lose_quorum = "temporary",
 
   bad_request = "refused", forbidden = "refused", foreign = "refused", foreign_site = "refused", id_used = "refused",
   idempotency_key_reused = "refused", lease_not_found = "refused", method_not_allowed = "refused",

@@ -235,6 +235,7 @@ describe("the HTTP API", function()
       '"leader_hint":{"leader_id":"n1","leader_addr":"127.0.0.1:' .. port .. '"},"commit_index":3,"first_index":1,' ..
       '"last_index":3,"last_term":1,"snapshot_index":0,"snapshot_term":0,"last_applied":3,"state_digest":"' ..
       stats.digest .. '","keys_digest":"' .. keys_digest .. '","digest_version":2,"keys":1,"clients":1,' ..
+      '"store_used_ratio":0.000,"store_limited_by":"memory",' ..
       '"leases":0,"leases_late_ms":0,"watchers":0,"watch_events":0,"watch_first_index":1,"peers":{},' ..
       '"read_policy":"stale","uptime_ms":0,"version":"' .. version .. '"}'
     assert.equal(expected, (body:gsub('"uptime_ms":%d+', '"uptime_ms":0')))

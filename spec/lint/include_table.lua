@@ -21,7 +21,7 @@ local rows <const> = {
   { "kvsm/snapshot", { "base", "types", "kvsm" } },
   { "opcache", { "base", "types" } },
   { "distributedkv", { "base", "types", "kvsm", "opcache" } },
-  { "raft/core", { "base/check.h", "types/members.h" } },
+  { "raft/core", { "base/check.h", "types/members.h", "types/store_limits.h" } },
   { "raft/storage", { "base", "types", "metrics/histogram.h", "raft/core" } },
   { "io", { "base", "types/limits.h", "metrics/histogram.h", "tls", "raft/storage/disk.h" } },
   { "io/uv", { "base", "io" } },
@@ -36,7 +36,7 @@ local rows <const> = {
   { "httpapi/access", { "base", "types", "http", "tls/secret.h", "httpapi/request" } },
   { "httpapi/input", { "base", "types", "http", "httpapi/request", "httpapi/access" } },
   { "httpapi/calls", { "base", "types", "io/loop.h", "httpapi/request", "httpapi/access", "httpapi/input" } },
-  { "httpapi/watch", { "base", "types", "kvsm/gap.h", "httpapi/calls" } },
+  { "httpapi/watch", { "base", "types", "kvsm/gap.h", "httpapi/access/trace.h", "httpapi/calls" } },
   { "httpapi/routes", {
     "base", "types", "metrics", "http/negotiation.h", "tls/secret.h", "ui", "io/loop.h", "httpapi/request",
     "httpapi/access", "httpapi/input", "httpapi/calls", "httpapi/watch",

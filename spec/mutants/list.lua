@@ -703,8 +703,8 @@ local mutants = {
     name = "log-fills-disk", seen = "this project",
     bug = "no snapshot is taken when the log has filled the disk, although a snapshot would free most of the disk",
     spec = "spec/sim/small_disk_spec.lua", expect = { "keeps accepting writes" },
-    edits = { { STORE .. "wal.c", "  return bytes / 2 > wal->segments.left_bytes &&",
-      "  return bytes / 2 > wal->segments.left_bytes + bytes &&" } },
+    edits = { { STORE .. "wal.c", "  return bytes / 2 > surely_left(&wal->segments) &&",
+      "  return bytes / 2 > surely_left(&wal->segments) + bytes &&" } },
   },
   {
     name = "spare-takes-reserve", seen = "this project",
@@ -1349,7 +1349,7 @@ local mutants = {
 
 for _, subject in ipairs {
   "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats", "consul", "bounds", "gate",
-  "slow", "damage", "sizes",
+  "slow", "damage", "sizes", "store_full",
   "fairness", "retries", "hooks", "etcd", "etcd_locks", "etcd_clients", "follower", "gaps", "silent_links",
 } do
   local more = require("spec.mutants.node." .. subject)

@@ -6,12 +6,14 @@
  *           reserve(n) view() -> bytes  capacity() -> n
  *   probe.error_text(text) -> the text that error_set stores
  *   probe.status_names() -> {name, ...} in the order of enum status
+ *   probe.cgroup_limit(list, mount) -> the result of memory_limit_of_cgroups; -1: none
  *   probe.check(condition)              calls CHECK */
 #include <lauxlib.h>
 #include <lua.h>
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/memory_limit.h"
 #include "base/status.h"
 #include "binding.h"
 #include "script/bindings/lua_values.h"
@@ -125,6 +127,13 @@ static int status_names(lua_State *L) {
   return 1;
 }
 
+static int cgroup_limit(lua_State *L) {
+  uint64_t bytes = UINT64_MAX;
+  CHECK(memory_limit_of_cgroups(luaL_checkstring(L, 1), luaL_checkstring(L, 2), &bytes));
+  lua_pushinteger(L, (lua_Integer)bytes);
+  return 1;
+}
+
 static int check(lua_State *L) {
   CHECK(lua_toboolean(L, 1));
   return 0;
@@ -132,8 +141,8 @@ static int check(lua_State *L) {
 
 int luaopen_native_base(lua_State *L) {
   static const luaL_Reg functions[] = {
-      {"buffer", buffer_new}, {"error_text", error_text}, {"status_names", status_names}, {"check", check},
-      {NULL, NULL},
+      {"buffer", buffer_new}, {"error_text", error_text},     {"status_names", status_names},
+      {"check", check},       {"cgroup_limit", cgroup_limit}, {NULL, NULL},
   };
   lua_register_type(L, buffer_type, buffer_methods);
   luaL_newlib(L, functions);

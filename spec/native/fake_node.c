@@ -143,6 +143,7 @@ static void fake_status(struct consensus *node, struct raft_status *out) {
   const struct fake *fake = fake_of(node);
   *out = fake->status;
   out->role = fake->role;
+  out->store.resource = "memory";
   out->unready = fake->not_ready[0] == '\0' ? NULL : &fake->unready;
 }
 

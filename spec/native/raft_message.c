@@ -60,6 +60,9 @@ static void push_append_reply(lua_State *L, const struct raft_append_reply *repl
   if (reply->is_unfit) lua_set_boolean(L, "unfit", true);
   lua_set_integer(L, "digest_index", reply->digest_index);
   lua_set_integer(L, "digest", reply->digest);
+  if (reply->limits.bytes[STORE_QUOTA] > 0) lua_set_integer(L, "quota", reply->limits.bytes[STORE_QUOTA]);
+  if (reply->limits.bytes[STORE_MEMORY] > 0) lua_set_integer(L, "memory", reply->limits.bytes[STORE_MEMORY]);
+  if (reply->limits.bytes[STORE_DISK] > 0) lua_set_integer(L, "disk", reply->limits.bytes[STORE_DISK]);
 }
 
 static void push_vote(lua_State *L, const struct raft_vote *vote) {
@@ -160,17 +163,20 @@ static enum raft_message_type check_type(lua_State *L, int table) {
 }
 
 static void check_append_reply(lua_State *L, int table, struct raft_append_reply *out) {
-  *out = (struct raft_append_reply){.success = lua_raft_boolean(L, table, "success"),
-                                    .match_index = lua_raft_integer(L, table, "match_index"),
-                                    .received_index = lua_raft_integer(L, table, "received_index"),
-                                    .prev_index = lua_raft_integer(L, table, "prev_index"),
-                                    .conflict_index = lua_raft_integer(L, table, "conflict_index"),
-                                    .conflict_term = lua_raft_integer(L, table, "conflict_term"),
-                                    .round = lua_raft_integer(L, table, "round"),
-                                    .disk_full = lua_raft_boolean(L, table, "disk_full"),
-                                    .is_unfit = lua_raft_boolean(L, table, "unfit"),
-                                    .digest_index = lua_raft_integer(L, table, "digest_index"),
-                                    .digest = lua_raft_integer(L, table, "digest")};
+  *out =
+      (struct raft_append_reply){.success = lua_raft_boolean(L, table, "success"),
+                                 .match_index = lua_raft_integer(L, table, "match_index"),
+                                 .received_index = lua_raft_integer(L, table, "received_index"),
+                                 .prev_index = lua_raft_integer(L, table, "prev_index"),
+                                 .conflict_index = lua_raft_integer(L, table, "conflict_index"),
+                                 .conflict_term = lua_raft_integer(L, table, "conflict_term"),
+                                 .round = lua_raft_integer(L, table, "round"),
+                                 .disk_full = lua_raft_boolean(L, table, "disk_full"),
+                                 .is_unfit = lua_raft_boolean(L, table, "unfit"),
+                                 .digest_index = lua_raft_integer(L, table, "digest_index"),
+                                 .digest = lua_raft_integer(L, table, "digest"),
+                                 .limits = {{lua_raft_integer(L, table, "quota"), lua_raft_integer(L, table, "memory"),
+                                             lua_raft_integer(L, table, "disk")}}};
 }
 
 static void copy_text(lua_State *L, int table, const char *field, char *out, size_t size) {

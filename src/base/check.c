@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 #include "base/machine.h"
@@ -103,6 +104,13 @@ void memory_warm(void) {
 
 size_t memory_block_bytes(void *block) {
   return malloc_usable_size(block);
+}
+
+void memory_save_addresses(void) {
+#ifdef __GLIBC__
+  struct rlimit limit;
+  if (getrlimit(RLIMIT_AS, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY) (void)mallopt(M_ARENA_MAX, 1);
+#endif
 }
 
 void memory_trim(void) {

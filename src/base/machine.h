@@ -20,6 +20,7 @@ struct machine {
   const uint64_t *thresholds;     /* indexed by enum threshold (base/thresholds.h); NULL: those of production */
   struct machine_work work;
   int64_t memory_bytes, memory_bytes_peak; /* see machine_count_memory */
+  uint64_t memory_bytes_max;               /* see base/memory_limit.h; 0: no limit */
 };
 
 extern _Thread_local struct machine *machine_of_thread; /* only for the functions of this header */

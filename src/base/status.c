@@ -18,6 +18,7 @@ const char *status_name(enum status status) {
       [STATUS_TOO_MANY] = "too_many",
       [STATUS_TIMEOUT] = "timeout",
       [STATUS_DISK_FULL] = "disk_full",
+      [STATUS_STORE_FULL] = "store_full",
       [STATUS_CORRUPT] = "corrupt",
       [STATUS_UNSUPPORTED] = "unsupported",
       [STATUS_IO] = "io",

@@ -17,6 +17,7 @@ enum status {
   STATUS_TOO_MANY,   /* one client has used up its share of a queue; nothing was done */
   STATUS_TIMEOUT,    /* the deadline passed; for a write the outcome is unknown */
   STATUS_DISK_FULL,  /* the disk has no space; for a client's write, nothing was done */
+  STATUS_STORE_FULL, /* the data would exceed the quota or the memory; nothing was done */
   STATUS_CORRUPT,
   STATUS_UNSUPPORTED, /* the data needs a newer version of the program */
   STATUS_IO,          /* an error of the operating system */

@@ -14,6 +14,7 @@
 #include "types/limits.h"
 #include "types/members.h"
 #include "types/result.h"
+#include "types/store_limits.h"
 
 struct leader_hint {
   char leader_id[NODE_ID_BYTES_MAX + 1]; /* id of the leader; empty if no leader is known */
@@ -79,6 +80,7 @@ struct raft_status {
   /* The entries up to this index were in the log when the node started, and no leader has replaced them since. The
    * index can only decrease, and is final when last_applied has reached it. */
   uint64_t kept_index;
+  struct store_usage store;
   uint32_t peers_count; /* number of other members; only a leader sets this */
   struct raft_peer_status peers[RAFT_PEERS_MAX];
   const struct raft_unready *unready; /* why the node is not ready; NULL: the node is ready */

@@ -129,6 +129,11 @@ void metrics_gauge(struct buffer *out, const char *name, const char *help, uint6
   metrics_value(out, name, NULL, value);
 }
 
+void metrics_ratio(struct buffer *out, const char *name, const char *help, uint32_t thousandths) {
+  metrics_family(out, name, METRIC_GAUGE, help);
+  buffer_append_format(out, "%s %u.%03u\n", name, thousandths / 1000, thousandths % 1000);
+}
+
 void metrics_durations(struct buffer *out, const char *name, const char *help, const struct histogram *histogram) {
   metrics_family(out, name, METRIC_HISTOGRAM, help);
   metrics_histogram(out, name, NULL, histogram);

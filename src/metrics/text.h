@@ -35,5 +35,6 @@ void metrics_histogram(struct buffer *out, const char *name, const struct metric
 void metrics_durations(struct buffer *out, const char *name, const char *help, const struct histogram *histogram);
 void metrics_counter(struct buffer *out, const char *name, const char *help, uint64_t value);
 void metrics_gauge(struct buffer *out, const char *name, const char *help, uint64_t value);
+void metrics_ratio(struct buffer *out, const char *name, const char *help, uint32_t thousandths); /* a gauge */
 
 #endif

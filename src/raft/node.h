@@ -72,6 +72,8 @@ void raft_node_leave(struct raft_node *node);
  * - STATUS_INVALID: the newest snapshot already covers all applied entries.
  * - STATUS_IO: the node has failed, or is stopping. */
 enum status raft_node_create_snapshot(struct raft_node *node, uint64_t now_ms);
+/* Sets how much data this node can hold (raft/capacity.h). At first, there are no limits. */
+void raft_node_set_limits(struct raft_node *node, struct store_limits limits);
 /* Reports the size of a snapshot's file; 0 if it is missing. The node replaces a file that has the wrong size. */
 void raft_node_check_snapshot(struct raft_node *node, struct snapshot_mark mark, uint64_t bytes);
 

@@ -20,6 +20,7 @@ void proposals_init(struct proposals *proposals, struct raft_context *context, s
                     struct lease_clock *lease_clock) {
   proposals->context = context;
   proposals->pending = pending;
+  proposals->capacity.context = context;
   proposals->lease_clock = lease_clock;
   held_writes_init(&proposals->held);
   list_init(&proposals->holding);
@@ -100,6 +101,7 @@ static enum status check_level(const struct raft_context *context, struct bytes 
 static void count_refused(struct proposals *proposals, enum status status, uint64_t count) {
   if (status == STATUS_OVERLOADED) proposals->context->metrics.proposals_overloaded += count;
   if (status == STATUS_DISK_FULL) proposals->context->metrics.proposals_disk_full += count;
+  if (status == STATUS_STORE_FULL) proposals->context->metrics.proposals_store_full += count;
 }
 
 static uint64_t work_ahead(const struct proposals *proposals) {
@@ -132,6 +134,20 @@ static bool must_hold(const struct proposals *proposals, struct bytes command) {
   return !is_small || !takes_work(proposals, SMALL_FACTOR * PENDING_WORK_MAX);
 }
 
+static bool has_writes_ahead(const struct proposals *proposals) {
+  const struct raft_context *context = proposals->context;
+  if (proposals->queued_count > 0 || context->last_applied < context->core.term_first_index) return true;
+  return context->last_applied < proposals->last_write_index && context->last_applied < context->core.last_index;
+}
+
+/* Returns whether the store refuses a command that would enter the queue next. Sets `awaits_results` if that is open. */
+static enum status check_growth(struct proposals *proposals, struct bytes command) {
+  const struct writes_ahead ahead = {has_writes_ahead(proposals), proposals->entries.len};
+  enum status status = capacity_admit(&proposals->capacity, command, ahead);
+  proposals->awaits_results = status == STATUS_OVERLOADED;
+  return proposals->awaits_results ? STATUS_OK : status;
+}
+
 /* Marks all held writes as refused. proposals_release ends them. */
 static void refuse_held(struct proposals *proposals, enum status status) {
   list_move_all(&proposals->holding, &proposals->refused);
@@ -144,6 +160,12 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   if (status == STATUS_OK && command.len > COMMAND_BYTES_MAX) status = STATUS_TOO_LARGE;
   if (status == STATUS_OK) status = check_level(proposals->context, command);
   if (status == STATUS_OK && !has_space(proposals, command)) status = STATUS_OVERLOADED;
+  bool changes_tokens = command_is_tokens(command), is_held = false;
+  if (status == STATUS_OK && !changes_tokens) {
+    is_held = must_hold(proposals, command);
+    if (!is_held) status = check_growth(proposals, command);
+    if (proposals->awaits_results) is_held = true;
+  }
   if (status != STATUS_OK) {
     count_refused(proposals, status, 1);
     return status;
@@ -152,9 +174,8 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   wait->is_write = true;
   /* A change of the tokens is never held, so that an admin can stop a client that overloads the cluster. No write of a
    * removed token may follow it in the log, so the held writes are refused. */
-  bool changes_tokens = command_is_tokens(command);
   if (changes_tokens) refuse_held(proposals, STATUS_OVERLOADED);
-  if (!changes_tokens && must_hold(proposals, command)) {
+  if (is_held) {
     held_writes_add(&proposals->held, wait, command, work_of(proposals, command, PENDING_WORK_MAX / ROUGH_DIVISOR));
     list_push_back(&proposals->holding, &wait->link);
     proposals->context->metrics.proposals_held++;
@@ -169,7 +190,9 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
 }
 
 bool proposals_can_release(const struct proposals *proposals) {
-  return !list_empty(&proposals->refused) || (proposals->held.count > 0 && takes_work(proposals, PENDING_WORK_MAX));
+  if (!list_empty(&proposals->refused)) return true;
+  if (proposals->held.count == 0 || (proposals->awaits_results && has_writes_ahead(proposals))) return false;
+  return takes_work(proposals, PENDING_WORK_MAX);
 }
 
 void proposals_release(struct proposals *proposals) {
@@ -187,6 +210,13 @@ void proposals_release(struct proposals *proposals) {
     const struct held_write *first = held_writes_first(&proposals->held);
     struct raft_wait *wait = first->wait;
     struct bytes command = bytes_make(first->command, first->command_bytes);
+    status = check_growth(proposals, command);
+    if (proposals->awaits_results) return;
+    if (status != STATUS_OK) {
+      count_refused(proposals, status, 1);
+      proposals_end(proposals, wait, status, NULL);
+      continue;
+    }
     list_remove(&wait->link);
     enqueue(proposals, command, wait);
     held_writes_remove(&proposals->held, wait);
@@ -296,6 +326,7 @@ bool proposals_append(struct proposals *proposals) {
   }
   if (count == proposals->queued_count) pending_work_add(proposals->pending, proposals->queued_work);
   drop_queued(proposals, count, bytes);
+  proposals->last_write_index = first + count - 1;
   time_batch(proposals, first + count - 1, count);
   return true;
 }

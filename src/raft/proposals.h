@@ -6,10 +6,12 @@
  *
  * While the log has too much work that is not applied yet, writes are held back in front of the queue, and enter it
  * in a fair order. So a client that sends many costly commands delays the write of another client by about one of
- * them. A write that is still held back at its deadline ends with STATUS_OVERLOADED. */
+ * them. A write that is still held back at its deadline ends with STATUS_OVERLOADED. Writes are also held back if
+ * only the results of earlier writes can show whether the store has room for them (raft/capacity.h). */
 #ifndef KV_RAFT_PROPOSALS_H
 #define KV_RAFT_PROPOSALS_H
 
+#include "raft/capacity.h"
 #include "raft/context.h"
 #include "raft/held_writes.h"
 #include "raft/lease_clock.h"
@@ -30,6 +32,10 @@ struct proposals {
   /* struct raft_wait: the held writes. Those in `refused` never enter the log, and wait for their turn to end. */
   struct list holding, refused;
   enum status refusal; /* the status for `refused`: the newest reason to refuse held writes */
+
+  struct capacity capacity;
+  bool awaits_results;       /* the held writes wait until all earlier writes are applied */
+  uint64_t last_write_index; /* the last entry that was appended from the queue */
 
   struct list queued;    /* struct raft_wait: the queued writes, except cancelled ones; sorted by queue_number */
   struct buffer entries; /* the queued commands, including cancelled ones, encoded as log entries */

@@ -87,6 +87,7 @@ struct raft_node_metrics {
   uint64_t proposals_held;       /* number of writes that were held back (raft/held_writes.h) */
   uint64_t proposals_overloaded; /* number of writes that were refused with STATUS_OVERLOADED */
   uint64_t proposals_disk_full;  /* number of writes that were refused because of a full disk */
+  uint64_t proposals_store_full; /* number of writes that were refused with STATUS_STORE_FULL */
   uint64_t reads_overloaded;     /* number of reads that were refused with STATUS_OVERLOADED */
   uint64_t applied;
   uint64_t snapshot_sent_bytes;

@@ -91,6 +91,8 @@ static void write_status(const struct metrics_sources *sources, struct buffer *o
   metrics_gauge(out, "kvserver_state_keys", "Keys in the state.", state.keys);
   metrics_gauge(out, "kvserver_state_bytes", "Total size of all keys and values in the state.", state.bytes);
   metrics_gauge(out, "kvserver_state_clients", "Clients in the deduplication table.", state.clients);
+  metrics_ratio(out, "kvserver_store_used_ratio", "How near the data is to its limit by quota, memory or disk.",
+                raft.store.thousandths);
   write_leases(sources->dkv, out);
 }
 
@@ -102,6 +104,7 @@ static void write_refused(const struct raft_node_metrics *raft, struct buffer *o
     uint64_t count;
   } rows[] = {{"write", "overloaded", raft->proposals_overloaded},
               {"write", "disk_full", raft->proposals_disk_full},
+              {"write", "store_full", raft->proposals_store_full},
               {"read", "overloaded", raft->reads_overloaded}};
   metrics_family(out, name, METRIC_COUNTER, "Requests refused before anything was done.");
   for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {

@@ -8,6 +8,7 @@
 #include "base/machine.h"
 #include "io/disk.h"
 #include "io/workers.h"
+#include "kvsm/growth.h"
 #include "raft/node.h"
 #include "raft/storage/ballast.h"
 #include "raft/storage/memory.h"
@@ -34,6 +35,8 @@ struct storage {
   struct disk *disk;         /* `faults` or `system` */
   struct snapshot_files *snapshots;
   struct wal *wal;
+  struct kvsm *sm; /* NULL: the node takes no snapshots by itself, so the disk has no budget */
+  uint64_t snapshot_bytes_max;
 
   /* storage_start sets the following members. */
   struct io_loop *loop;
@@ -46,9 +49,10 @@ struct storage {
   uint32_t spare_pieces; /* how many pieces this run of spare_job fills */
   struct pace pace;
 
-  /* The check of the files. A worker thread uses `check` and `snapshot_file` while it runs. */
+  /* The check of the files. A worker thread uses `check`, `usage` and `snapshot_file` while it runs. */
   struct io_timer *check_timer;
   struct wal_check *check;
+  struct disk_usage usage;
   struct storage_snapshot_file snapshot_file;
   bool has_snapshot_file; /* storage_take_snapshot_file has not returned `snapshot_file` yet */
 
@@ -147,16 +151,32 @@ static void run_check(void *subject) {
   struct storage_snapshot_file *file = &storage->snapshot_file;
   struct snapshot_reader *reader;
   wal_check_run(storage->check);
+  if (storage->sm != NULL) disk_usage_measure(storage->disk, &storage->usage);
   if (file->mark.index == 0) return;
   enum status status = store->ops->open(store, file->mark, &reader, &file->bytes, NULL);
   if (status == STATUS_OK) store->ops->close(store, reader);
   if (status != STATUS_OK && status != STATUS_NOT_FOUND) file->mark.index = 0; /* the size is unknown */
 }
 
+static void plan_space(struct storage *storage) {
+  if (storage->sm == NULL || kvsm_lacks_keys(storage->sm)) return;
+  storage->snapshot_bytes_max =
+      wal_plan_space(storage->wal, storage->usage, kvsm_data_size(storage->sm).snapshot_bytes);
+}
+
+uint64_t storage_snapshot_bytes_max(const struct storage *storage) {
+  return storage->snapshot_bytes_max;
+}
+
+bool storage_is_in_memory(const struct storage *storage) {
+  return storage->memory != NULL;
+}
+
 static void on_check_done(void *owner, void *subject) {
   struct storage *storage = owner;
   (void)subject;
   wal_check_done(storage->wal);
+  plan_space(storage);
   storage->has_snapshot_file = storage->snapshot_file.mark.index > 0;
   io_timer_arm(storage->check_timer, CHECK_PAUSE_MS);
 }
@@ -221,6 +241,12 @@ enum status storage_open(struct storage *storage, const struct config *config, s
     return STATUS_OK;
   }
   enum status status = open_directory(storage, config, sm, err);
+  uint64_t threshold = storage->probe != NULL ? storage->probe->sizes.snapshots.threshold : config->snapshot_threshold;
+  if (status == STATUS_OK && threshold > 0) {
+    storage->sm = sm;
+    disk_usage_measure(storage->disk, &storage->usage);
+    plan_space(storage);
+  }
   /* A system error only says what happened, so advice is added here. Other errors already contain advice. */
   const char *advice = NULL;
   if (status == STATUS_DISK_FULL) advice = "free some space, or choose a directory on another disk with --data";

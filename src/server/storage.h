@@ -67,4 +67,8 @@ struct storage_snapshot_file {
 /* Returns false if no check has ended since the last call. */
 bool storage_take_snapshot_file(struct storage *storage, struct storage_snapshot_file *out);
 
+bool storage_is_in_memory(const struct storage *storage);
+/* Returns how large a snapshot may become on this disk, as in struct store_limits. */
+uint64_t storage_snapshot_bytes_max(const struct storage *storage);
+
 #endif

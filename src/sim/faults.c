@@ -300,6 +300,10 @@ void sim_world_repair_disk(struct sim_world *world, uint8_t number) {
   storage->faulty = false;
 }
 
+void sim_world_set_memory(struct sim_world *world, uint8_t number, uint64_t bytes) {
+  node_of(world, number)->machine.memory_bytes_max = bytes;
+}
+
 void sim_world_set_free_space(struct sim_world *world, uint8_t number, uint64_t bytes) {
   sim_storage_set_free_space(&node_of(world, number)->storage, bytes);
   if (bytes != SIMDISK_UNLIMITED) sim_fault_count(world, SIM_FAULT_FULL_DISK, number, SIM_NO_NODE, bytes);

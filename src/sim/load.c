@@ -358,8 +358,9 @@ static bool is_one_of(struct bytes code, const char *const *codes) {
 
 static void take_response(struct sim_client *client, const struct http_message *response) {
   static const char *const results[] = {"", "not_found", "cas_failed", "condition_failed", "lease_not_found", NULL};
-  static const char *const refusals[] = {"not_leader", "no_leader",         "no_quorum",       "removed", "overloaded",
-                                         "disk_full",  "too_many_requests", "request_timeout", NULL};
+  static const char *const refusals[] = {"not_leader",      "no_leader", "no_quorum",  "removed",
+                                         "overloaded",      "disk_full", "store_full", "too_many_requests",
+                                         "request_timeout", NULL};
   struct sim_world *world = client->world;
   struct bytes code = sim_http_field(response, "err_code");
   bool is_result = is_one_of(code, results);

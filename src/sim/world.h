@@ -247,6 +247,8 @@ void sim_world_hang_disk(struct sim_world *world, uint8_t number, bool hangs);
 bool sim_world_fail_disk(struct sim_world *world, uint8_t number, const struct simdisk_fault *fault);
 /* Takes this fault back, unless a call has already failed; then it lasts until the node has ended. */
 void sim_world_repair_disk(struct sim_world *world, uint8_t number);
+/* Sets the memory of a machine, from which its node derives a limit for the data; 0: unlimited. */
+void sim_world_set_memory(struct sim_world *world, uint8_t number, uint64_t bytes);
 /* Limits the free space of the disk to `bytes`; SIMDISK_UNLIMITED removes the limit. */
 void sim_world_set_free_space(struct sim_world *world, uint8_t number, uint64_t bytes);
 /* Makes the disk copy on write (simdisk_copy_on_write). Returns false if the node is running. */

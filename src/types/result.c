@@ -26,6 +26,7 @@ static const char *const names[] = {
     [ERR_OVERLOADED] = "overloaded",
     [ERR_TIMEOUT] = "timeout",
     [ERR_DISK_FULL] = "disk_full",
+    [ERR_STORE_FULL] = "store_full",
     [ERR_CHANGE_IN_PROGRESS] = "change_in_progress",
     [ERR_UNREACHABLE] = "unreachable",
     [ERR_ID_USED] = "id_used",

@@ -296,6 +296,9 @@ M.rows = {
   { name = "idle-timeout-ms", argument = "MS", parse = time(1, 1, 3600000), default = 60000,
     help = "Close a connection after this time without a request, or if the client does not read a response in this "
       .. "time" },
+  { name = "max-data-bytes", argument = "SIZE", parse = values.size(0, math.maxinteger), default = 0,
+    help = "Quota for the data, counted as M in the sizing rules. Writes that would exceed the lowest quota of a voter "
+      .. "get 507. With 0, only a lack of memory or disk refuses writes" },
   { name = "connections-bytes", argument = "SIZE", parse = values.size(MIB, math.maxinteger), default = 128 * MIB,
     help = "Memory limit for the requests and responses of all clients together. At this limit, new requests wait" },
   { name = "watch-history-bytes", argument = "SIZE", parse = values.size(4096, 1024 * GIB), default = 64 * MIB,

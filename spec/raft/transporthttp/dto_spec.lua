@@ -41,6 +41,8 @@ local function random_message(random, kind)
   end
   if kind == "append" then
     message.prev_index, message.prev_term, message.term = random.int(0, 9), 0, math.maxinteger
+  elseif kind == "append_reply" and message.success then
+    message.conflict_index, message.conflict_term = 0, 0
   elseif kind == "install" then
     message.index, message.snapshot_term = random.int(99), random.int(99)
     message.term, message.offset = message.snapshot_term + random.int(0, 9), random.int(0, 1 << 60)
@@ -221,6 +223,14 @@ describe("the binary format of Raft messages", function()
       local decoded <const> = raftrpc.decode("binary", cluster, "append", body)
       assert.same({ message.differs, message.blocked }, { decoded.differs, decoded.blocked or false })
     end
+  end)
+
+  it("carries the limits of a member in a successful reply of the released size", function()
+    local body <const> = raftrpc.encode("binary", cluster, { type = "append_reply", from = 2, to = 1, term = 1,
+      success = true, quota = 0x23456789abc, memory = 1 << 50, disk = 0x3edcba98765 })
+    local decoded <const> = raftrpc.decode("binary", cluster, "append_reply", body)
+    assert.same({ 116, 0x23456789abc, (1 << 42) - 1, 0x3edcba98765, 0, 0 },
+      { #body, decoded.quota, decoded.memory, decoded.disk, decoded.conflict_index, decoded.conflict_term })
   end)
 
   it("keeps `unfit` in the byte of `disk_full`, so that older versions can decode a reply without it", function()

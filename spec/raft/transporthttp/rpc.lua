@@ -58,7 +58,7 @@ local BIG <const> = 9223372036854775807
 M.messages = {
   append = { type = "append", from = 1, to = 2, term = 6, start = -1, prev_index = 7, prev_term = 1, commit_index = 4,
     round = -3, differs = true },
-  append_reply = { type = "append_reply", from = 1, to = 2, term = BIG, start = 11, success = true, match_index = 12,
+  append_reply = { type = "append_reply", from = 1, to = 2, term = BIG, start = 11, success = false, match_index = 12,
     received_index = 17, prev_index = 13, conflict_index = 14, conflict_term = 15, round = -16, disk_full = true,
     digest_index = 18, digest = -19 },
   vote = { type = "vote", from = 1, to = 2, term = BIG, start = 21, pre = true, transfer = false, last_index = BIG,

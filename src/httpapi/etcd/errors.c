@@ -24,6 +24,7 @@ static const struct error_row {
     /* A 429 would throttle the client, although these two are not its fault. */
     [ERR_OVERLOADED] = {GRPC_RESOURCE_EXHAUSTED, 503, ETCD_TEXT "too many requests"},
     [ERR_DISK_FULL] = {GRPC_RESOURCE_EXHAUSTED, 507, ETCD_TEXT "mvcc: database space exceeded"},
+    [ERR_STORE_FULL] = {GRPC_RESOURCE_EXHAUSTED, 507, ETCD_TEXT "mvcc: database space exceeded"},
     [ERR_CONDITION_FAILED] = {GRPC_FAILED_PRECONDITION, 412, NULL},
     [ERR_OTHER_CLUSTER] = {GRPC_FAILED_PRECONDITION, 412, NULL},
     [ERR_COMPACTED] = {GRPC_OUT_OF_RANGE, 400, ETCD_TEXT "mvcc: required revision has been compacted"},

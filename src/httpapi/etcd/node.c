@@ -3,6 +3,8 @@
 #include "httpapi/access/trust.h"
 #include "httpapi/etcd/internal.h"
 
+#include <inttypes.h>
+
 void route_etcd_version(struct request *request) {
   api_write_json(request->api, request->exchange, 200, 0, "",
                  bytes_of("{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION "\"}"));
@@ -37,6 +39,11 @@ void route_etcd_status(struct request *request) {
   pb_append_number(message, F_STATUS_REPLY_RAFT_TERM, raft.term);
   pb_append_number(message, F_STATUS_REPLY_RAFT_APPLIED_INDEX, raft.last_applied);
   if (leader == NULL) pb_append_bytes(message, F_STATUS_REPLY_ERRORS, bytes_of(ETCD_TEXT "no leader"));
+  if (raft.store.thousandths == STORE_USED_WHOLE) {
+    size_t begun = pb_begin(message, F_STATUS_REPLY_ERRORS);
+    buffer_append_format(message, "memberID:%" PRIu64 " alarm:NOSPACE ", raft.store.member);
+    pb_end(message, begun);
+  }
   pb_append_number(message, F_STATUS_REPLY_DB_SIZE_IN_USE, size);
   pb_append_number(message, F_STATUS_REPLY_IS_LEARNER, self != NULL && self->role != MEMBER_VOTER);
   etcd_reply(api, request->exchange, 0, message);
@@ -83,14 +90,27 @@ void route_etcd_members(struct request *request) {
     reply_members(request->api, request->exchange);
 }
 
+/* Only the leader knows the limits of all voters. The alarm ends by itself, so there is nothing to deactivate. */
 void route_etcd_alarm(struct request *request) {
   struct pb_fields fields;
+  struct raft_status raft;
+  struct kvsm_stats stats;
   etcd_read(request, &fields);
-  if (pb_int(&fields, F_ALARM_ACTION) == ALARM_GET || pb_int(&fields, F_ALARM_ACTION) == ALARM_DEACTIVATE)
-    etcd_reply(request->api, request->exchange, 0, etcd_begin_message(request->api));
-  else
-    request_refuse(request, ERR_UNSUPPORTED,
-                   "kvserver has no alarms; it refuses writes by itself while its disks are full");
+  const int64_t action = pb_int(&fields, F_ALARM_ACTION), wanted = pb_int(&fields, F_ALARM_ALARM);
+  if (action != ALARM_GET && action != ALARM_DEACTIVATE) {
+    request_refuse(request, ERR_UNSUPPORTED, "clients can raise no alarms; kvserver reports NOSPACE while it is full");
+    return;
+  }
+  dkv_status(request->api->dkv, &raft, &stats);
+  struct buffer *message = etcd_begin_message(request->api);
+  if (action == ALARM_GET && (wanted == ALARM_NONE || wanted == ALARM_NOSPACE) &&
+      raft.store.thousandths == STORE_USED_WHOLE) {
+    size_t begun = pb_begin(message, F_ALARM_REPLY_ALARMS);
+    pb_append_number(message, F_RAISED_MEMBER_ID, raft.store.member);
+    pb_append_number(message, F_RAISED_ALARM, ALARM_NOSPACE);
+    pb_end(message, begun);
+  }
+  etcd_reply(request->api, request->exchange, 0, message);
 }
 
 void route_etcd_defragment(struct request *request) {

@@ -49,7 +49,7 @@ static const struct route rows[] = {
     /* Before they log in, Patroni asks for the members, and RabbitMQ for the status. */
     {CALL("cluster/member/list", "Cluster/MemberList", OPEN, ANY, members, MEMBERS, MEMBERS_REPLY)},
     {CALL("maintenance/status", "Maintenance/Status", OPEN, ANY, status, EMPTY, STATUS_REPLY)},
-    {CALL("maintenance/alarm", "Maintenance/Alarm", TOKEN, ANY, alarm, ALARM, ONLY_HEADER)},
+    {CALL("maintenance/alarm", "Maintenance/Alarm", TOKEN, LEADER, alarm, ALARM, ALARM_REPLY)},
     {CALL("maintenance/defragment", "Maintenance/Defragment", TOKEN, ANY, defragment, EMPTY, ONLY_HEADER)},
     {CALL("maintenance/transfer-leadership", "Maintenance/MoveLeader", ADMIN, LEADER, move_leader, MOVE, ONLY_HEADER)},
     {CALL("auth/status", "Auth/AuthStatus", OPEN, ANY, auth_status, EMPTY, AUTH_REPLY)},

@@ -66,6 +66,7 @@ int api_http_status(enum err_code code) {
   case ERR_TIMEOUT:
     return 504;
   case ERR_DISK_FULL:
+  case ERR_STORE_FULL:
     return 507;
   case ERR_UNSUPPORTED:
     return 501;

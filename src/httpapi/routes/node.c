@@ -145,6 +145,9 @@ void route_status(struct request *request) {
   append_text_field(out, "{\"id\":", api->config->id);
   append_raft(out, &raft, &hint);
   append_state(out, &stats, request->token);
+  buffer_append_format(out, ",\"store_used_ratio\":%u.%03u,\"store_limited_by\":\"%s\"",
+                       raft.store.thousandths / STORE_USED_WHOLE, raft.store.thousandths % STORE_USED_WHOLE,
+                       raft.store.resource);
   append_watches_and_leases(out, api);
   append_peers(out, &raft);
   append_text_field(out, ",\"read_policy\":", read_policy_name(api->config->read_policy));

@@ -3,6 +3,7 @@
  * The tables describe a JSON object as words that are separated by spaces. A word is the name of a field and its type:
  *   name          a string
  *   name#         a 64-bit integer
+ *   name%         a number from 0 to 1
  *   name?         a boolean
  *   name=a,b      one of these strings
  *   name:Entry    an object that api_schemas describes
@@ -59,7 +60,11 @@ static void write_type(struct bytes type, struct buffer *out) {
     if (is_nullable) buffer_append_text(out, ",{\"type\":\"null\"}]}");
     return;
   }
-  const char *name = is_array ? "array" : is_map ? "object" : mark == '#' ? "integer" : "string";
+  const char *name = is_array      ? "array"
+                     : is_map      ? "object"
+                     : mark == '#' ? "integer"
+                     : mark == '%' ? "number"
+                                   : "string";
   buffer_append_format(out, is_nullable ? "{\"type\":[\"%s\",\"null\"]" : "{\"type\":\"%s\"",
                        mark == '?' ? "boolean" : name);
   if (is_array || is_map) {

@@ -149,6 +149,7 @@ const struct api_schema api_schemas[] = {
     {"Change", "op=put,delete key ~value ~value_base64 ~created# ~modified# ~reason=deleted,expired ~previous:Entry|"},
     {"Status", "id role term# voted_for leader_hint:LeaderHint commit_index# first_index# last_index# last_term# "
                "snapshot_index# snapshot_term# last_applied# ~state_digest ~keys_digest digest_version# keys# clients# "
+               "store_used_ratio% store_limited_by=quota,memory,disk "
                "leases# leases_late_ms# watchers# watch_events# watch_first_index# peers:Peer{} read_policy uptime_ms# "
                "version"},
     {"Peer", "match_index# next_index# inflight# last_contact_ms#"},

@@ -10,6 +10,7 @@
 #include <stdint.h>
 
 #include "types/members.h"
+#include "types/store_limits.h"
 
 enum { RAFT_NONE = 0 /* an invalid disk number, which stands for no vote, no leader, or no receiver */ };
 
@@ -52,6 +53,8 @@ struct raft_append_reply {
   bool is_unfit;           /* the sender could not serve clients as the leader (raft/fitness.h) */
   uint64_t digest_index;   /* the newest index with a digest (raft/digests.h); 0: none */
   uint64_t digest;         /* digest of the sender's state after this index */
+
+  struct store_limits limits; /* success: how much data the sender can hold (raft/capacity.h) */
 };
 
 /* A piece of a snapshot. Snapshots with the same index and term have the same bytes on every node. So a new leader can

@@ -117,6 +117,7 @@ void raft_node_receive(struct raft_node *node, const struct raft_message *messag
     struct raft_event event = {.type = RAFT_EVENT_MESSAGE, .message = message};
     step_core(&node->context, &event, entries, token);
     digests_receive(&node->digests, message);
+    capacity_receive(&node->proposals.capacity, message);
     freshness_receive_reply(&node->freshness, message);
     if (message->type == RAFT_INSTALL_REPLY) snapshot_sender_receive(&node->sender, message);
   }
@@ -159,6 +160,10 @@ void raft_node_leave(struct raft_node *node) {
 enum status raft_node_create_snapshot(struct raft_node *node, uint64_t now_ms) {
   node->context.now_ms = now_ms;
   return snapshot_taker_begin(&node->taker);
+}
+
+void raft_node_set_limits(struct raft_node *node, struct store_limits limits) {
+  capacity_set_own(&node->proposals.capacity, limits);
 }
 
 void raft_node_check_snapshot(struct raft_node *node, struct snapshot_mark mark, uint64_t bytes) {
@@ -233,6 +238,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
     proposals_measure_commits(&node->proposals);
     applier_run(&node->applier);
     pending_work_update(&node->pending);
+    capacity_update(&node->proposals.capacity);
     lease_clock_observe(&node->lease_clock);
     readiness_update(&node->readiness, context);
     freshness_update(&node->freshness, node->proposals.queued_count > 0);

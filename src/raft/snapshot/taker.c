@@ -60,6 +60,14 @@ static uint64_t start_of_tail(struct log_store *log, uint64_t last, uint64_t byt
   return low;
 }
 
+/* Returns true if the log must give up its covered entries: they take much of the space, or the next snapshot is due
+ * for lack of space, and may not fit beside them. */
+static bool needs_covered_space(const struct raft_context *context) {
+  struct raft_storage *storage = context->storage;
+  return storage->ops->is_short(storage, context->snapshot.index) ||
+         storage->ops->is_short(storage, context->last_applied);
+}
+
 /* Removes the entries that the newest snapshot covers. Unless disk space is low, these entries are kept:
  * - the last covered entries (`tail`)
  * - the entries that other members need in order to catch up */
@@ -74,7 +82,7 @@ static void cut_log(struct snapshot_taker *taker) {
   uint64_t start = start_of_tail(log, covered, options->tail_bytes);
   if (index < start) index = start;
   uint64_t needed = snapshot_sender_needed_after(taker->sender);
-  if (context->storage->ops->is_short(context->storage, covered)) {
+  if (needs_covered_space(context)) {
     index = covered;
   } else if (needed < index) {
     taker->kept_until = index;
@@ -271,11 +279,12 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   struct raft_storage *storage = context->storage;
   uint64_t covered = context->snapshot.index, applied = context->last_applied;
   if (context->now_ms >= snapshot_taker_deadline_ms(taker)) submit(taker);
+  bool is_automatic = options->threshold > 0 && !context->lacks_keys; /* without the keys, state_bytes is wrong */
+  if (is_automatic) storage->ops->reserve(storage, reserve_bytes(taker));
   bool caught_up = taker->kept_until > 0 && snapshot_sender_needed_after(taker->sender) >= taker->kept_until;
-  if (caught_up || storage->ops->is_short(storage, covered)) cut_log(taker);
+  if (caught_up || needs_covered_space(context)) cut_log(taker);
   repair(taker);
-  if (options->threshold == 0 || context->lacks_keys) return; /* without the keys, state_bytes would be wrong */
-  storage->ops->reserve(storage, reserve_bytes(taker));
+  if (!is_automatic) return;
   if (taker->view != NULL || context->now_ms < taker->retry_ms) return;
   uint64_t bytes = storage->log->ops->bytes(storage->log, covered + 1, applied);
   bool enough = applied - covered >= options->threshold || bytes >= options->threshold_bytes;

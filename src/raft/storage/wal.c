@@ -617,13 +617,36 @@ static bool storage_full(struct raft_storage *base) {
 }
 
 static void storage_reserve(struct raft_storage *base, uint64_t bytes) {
-  wal_of(base)->segments.reserve_bytes = bytes;
+  struct wal_segments *segments = &wal_of(base)->segments;
+  segments->reserve_bytes =
+      segments->budget.snapshot_bytes_max == STORE_DISK_OVERFULL ? bytes / WAL_OVERFULL_SHARE : bytes;
+}
+
+uint64_t wal_plan_space(struct wal *wal, struct disk_usage usage, uint64_t snapshot_bytes) {
+  struct wal_segments *segments = &wal->segments;
+  const struct disk_demand demand = {wal_segments_least(segments), segments->usual_bytes,
+                                     wal_segments_bytes_until(segments, 0, wal->now.snapshot_index),
+                                     wal->now.snapshot_index, snapshot_bytes};
+  disk_budget_update(&segments->budget, usage, &demand);
+  if (segments->reserve_bytes == 0) storage_reserve(&wal->base, snapshot_bytes); /* for the first spare after a start */
+  return segments->budget.snapshot_bytes_max;
+}
+
+/* Returns the space for more spares, less what the next snapshot can grow until the log looks at the disk again. */
+static uint64_t surely_left(const struct wal_segments *segments) {
+  uint64_t limit = segments->budget.snapshot_bytes_max,
+           growth = WAL_GROWTH_SEGMENTS * segments->budget.segment_bytes_max;
+  if (limit <= segments->reserve_bytes) return segments->left_bytes;
+  if (growth > limit - segments->reserve_bytes) growth = limit - segments->reserve_bytes;
+  return segments->left_bytes > growth ? segments->left_bytes - growth : 0;
 }
 
 static bool storage_is_short(struct raft_storage *base, uint64_t index) {
   const struct wal *wal = wal_of(base);
+  /* A snapshot that began before the covered segments are removed could fail for lack of their space. */
+  if (index > wal->now.snapshot_index && wal_segments_gives_back(&wal->segments, covered(wal, &wal->now))) return false;
   uint64_t bytes = wal_segments_bytes_until(&wal->segments, covered(wal, &wal->now), index);
-  return bytes / 2 > wal->segments.left_bytes && bytes >= wal->segments.reserve_bytes / WAL_WORTH_SHARE;
+  return bytes / 2 > surely_left(&wal->segments) && bytes >= wal->segments.reserve_bytes / WAL_WORTH_SHARE;
 }
 
 static uint64_t storage_progress(struct raft_storage *base) {

@@ -34,6 +34,7 @@
 #include "base/pace.h"
 #include "metrics/histogram.h"
 #include "raft/storage/disk.h"
+#include "raft/storage/disk_budget.h"
 #include "raft/storage/storage.h"
 
 struct wal;
@@ -50,6 +51,8 @@ enum {
   WAL_RESERVE_BYTES = 65536,       /* maximum space in a segment that is reserved for hard states and no-ops */
   WAL_LEAST_SHARE = 16,            /* on an almost full disk, segments shrink down to 1/16 of the usual size */
   WAL_WORTH_SHARE = 16,            /* an early snapshot must free at least 1/16 of its own size */
+  WAL_GROWTH_SEGMENTS = 8,         /* the entries of two segments can add this many segments' worth to a snapshot */
+  WAL_OVERFULL_SHARE = 4,          /* an overfull disk keeps only 1/4 of the reserve, so that the log takes deletions */
   WAL_SLOW_MS = 100                /* duration above which a write is logged as slow */
 };
 
@@ -117,6 +120,9 @@ bool wal_take_completed(struct wal *wal, uint64_t *number, uint64_t *last_index)
 void wal_make_space(struct wal *wal);
 /* Returns whether the log waits for disk space: for a spare segment, a batch or the ballast. */
 bool wal_disk_full(const struct wal *wal);
+/* Adapts the log to a new measurement of its disk, and to data whose snapshot would have `snapshot_bytes`. Returns the
+ * limit for this size, as in struct store_limits. */
+uint64_t wal_plan_space(struct wal *wal, struct disk_usage usage, uint64_t snapshot_bytes);
 const struct wal_metrics *wal_metrics(const struct wal *wal);
 const char *wal_failure(const struct wal *wal); /* error message if the log has failed; otherwise NULL */
 

@@ -374,11 +374,12 @@ struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint6
   uint64_t need = starved || waiting_bytes > segments->announced_bytes ? waiting_bytes : segments->announced_bytes;
   uint64_t least = wal_segments_least(segments);
   if (least < need) least = need;
+  uint64_t usual = segments->budget.segment_bytes_max > 0 ? segments->budget.segment_bytes_max : segments->usual_bytes;
   struct wal_spare_job *job = &segments->job;
   *job = (struct wal_spare_job){.task = WAL_MAKE_SPARE,
                                 .disk = segments->disk,
                                 .segment_bytes = segments->usual_bytes,
-                                .usual_bytes = segments->usual_bytes > least ? segments->usual_bytes : least,
+                                .usual_bytes = usual > least ? usual : least,
                                 .least_bytes = least,
                                 .reserve_bytes = segments->reserve_bytes,
                                 .waiting_bytes = waiting_bytes,

@@ -110,6 +110,7 @@ struct wal_segments {
   bool job_busy;
   struct stride stride;     /* what the last job has learned about the disk */
   uint64_t announced_bytes; /* size of the spare for entries that want_space has announced (storage.h); 0: none */
+  struct disk_budget budget;
   uint64_t reserve_bytes;
   uint64_t left_bytes; /* disk space for more spares after the last job */
   bool disk_full;      /* the last job found no disk space, so the next attempt waits for a retry */

@@ -239,6 +239,28 @@ enum status dto_identify(struct dto *dto, const struct members *members, uint64_
 
 enum { VERSION = 3, CHECKSUM_BYTES = 8 };
 
+/* A successful reply to AppendEntries has no conflict. So its two fields for a conflict carry the sender's limits, each
+ * one limit and a half. Versions without limits send zeros, and ignore these fields. */
+enum { HALF_LIMIT_BITS = STORE_LIMIT_BITS / 2 };
+#define LIMIT_MAX ((UINT64_C(1) << STORE_LIMIT_BITS) - 1)
+
+static void pack_limits(struct raft_append_reply *reply) {
+  uint64_t *bytes = reply->limits.bytes;
+  for (int i = 0; i < STORE_RESOURCES; i++)
+    if (bytes[i] > LIMIT_MAX) bytes[i] = LIMIT_MAX;
+  reply->conflict_index = bytes[STORE_QUOTA] | bytes[STORE_DISK] >> HALF_LIMIT_BITS << STORE_LIMIT_BITS;
+  reply->conflict_term = bytes[STORE_MEMORY] | (bytes[STORE_DISK] & LIMIT_MAX >> HALF_LIMIT_BITS) << STORE_LIMIT_BITS;
+}
+
+static void unpack_limits(struct raft_append_reply *reply) {
+  uint64_t *bytes = reply->limits.bytes;
+  bytes[STORE_QUOTA] = reply->conflict_index & LIMIT_MAX;
+  bytes[STORE_MEMORY] = reply->conflict_term & LIMIT_MAX;
+  bytes[STORE_DISK] =
+      reply->conflict_index >> STORE_LIMIT_BITS << HALF_LIMIT_BITS | reply->conflict_term >> STORE_LIMIT_BITS;
+  reply->conflict_index = reply->conflict_term = 0;
+}
+
 /* ---- writing ---- */
 
 static size_t field_bytes(const struct dto_field *field) {
@@ -250,7 +272,9 @@ static uint64_t checksum_of(struct bytes body) {
 }
 
 void dto_binary_encode(const struct dto *dto, struct buffer *out) {
-  const struct raft_message *message = &dto->message;
+  struct raft_message packed = dto->message;
+  if (packed.type == RAFT_APPEND_REPLY && packed.as.append_reply.success) pack_limits(&packed.as.append_reply);
+  const struct raft_message *message = &packed;
   const struct dto_shape *shape = dto_shape_of(message->type);
   buffer_clear(out);
   buffer_append_le(out, 0, CHECKSUM_BYTES);
@@ -328,6 +352,7 @@ enum status dto_binary_decode(struct bytes body, enum raft_message_type type, st
   memset(&dto, 0, sizeof dto);
   enum status status = take_head(&body, type, &dto, err);
   if (status == STATUS_OK) status = take_fields(&body, &dto.message, err);
+  if (type == RAFT_APPEND_REPLY && dto.message.as.append_reply.success) unpack_limits(&dto.message.as.append_reply);
   bool has_address = type == RAFT_HELLO || type == RAFT_IDENTITY;
   if (status == STATUS_OK && has_address && !node_address_decode(&body, &dto.message.as.identity.at))
     status = error_set(err, STATUS_INVALID, "%s", invalid_address);

@@ -199,6 +199,7 @@ static void hold_standard_descriptors(void) {
 }
 
 int script_main(int argc, char **argv) {
+  memory_save_addresses();
   (void)argc;
   signals_open();
   hold_standard_descriptors();

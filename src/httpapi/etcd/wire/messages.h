@@ -37,6 +37,8 @@ enum message_type {
   MESSAGE_MEMBER,
   MESSAGE_MEMBERS_REPLY,
   MESSAGE_ALARM,
+  MESSAGE_RAISED,
+  MESSAGE_ALARM_REPLY,
   MESSAGE_LOGIN,
   MESSAGE_LOGIN_REPLY,
   MESSAGE_AUTH_REPLY,
@@ -179,6 +181,10 @@ enum message_type {
   ROW(ALARM, ACTION, 1, "action", NAMES(alarm_actions))                                                                \
   ROW(ALARM, MEMBER_ID, 2, "memberID", TYPE_UINT)                                                                      \
   ROW(ALARM, ALARM, 3, "alarm", NAMES(alarms))                                                                         \
+  ROW(RAISED, MEMBER_ID, 1, "memberID", TYPE_UINT)                                                                     \
+  ROW(RAISED, ALARM, 2, "alarm", NAMES(alarms))                                                                        \
+  ROW(ALARM_REPLY, HEADER, 1, "header", INSIDE(HEADER))                                                                \
+  ROW(ALARM_REPLY, ALARMS, 2, "alarms", INSIDE(RAISED), REPEATED)                                                      \
   ROW(LOGIN, NAME, 1, "name", TYPE_TEXT)                                                                               \
   ROW(LOGIN, PASSWORD, 2, "password", TYPE_TEXT)                                                                       \
   ROW(LOGIN_REPLY, HEADER, 1, "header", INSIDE(HEADER))                                                                \
@@ -219,6 +225,7 @@ enum sort_target { SORT_KEY, SORT_VERSION, SORT_CREATED, SORT_MODIFIED, SORT_VAL
 enum { FILTER_NO_PUT, FILTER_NO_DELETE };
 enum { EVENT_TYPE_PUT, EVENT_TYPE_DELETE };
 enum { ALARM_GET, ALARM_ACTIVATE, ALARM_DEACTIVATE };
+enum { ALARM_NONE, ALARM_NOSPACE };
 enum health { HEALTH_UNKNOWN, HEALTH_SERVING, HEALTH_NOT_SERVING, HEALTH_SERVICE_UNKNOWN };
 
 /* The types from TYPE_BYTES on are encoded with a length. */

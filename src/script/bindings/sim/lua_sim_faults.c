@@ -29,6 +29,7 @@
  *   world:sync_latency(n, ms)    makes each sync in a job take exactly `ms` longer
  *   world:hang_disk(n, hangs)    keeps all work of the disk from completing, or lets it continue
  *   world:set_free_space(n [, bytes])  sets the free space of the disk; the default is unlimited
+ *   world:set_memory(n [, bytes])  sets the memory that the node believes to have; the default is unlimited
  *   world:copy_on_write(n)       makes the disk need free space for every write, like ZFS. The node must be down
  *   world:fail_disk(n [, {call = "write", after = 0, once = false, status = "io"}])
  *                                makes calls of the disk fail. Without `call`, calls of any kind fail
@@ -169,6 +170,13 @@ static int world_set_free_space(lua_State *L) {
   luaL_argcheck(L, bytes >= 0, 3, "expected 0 or more");
   sim_world_set_free_space(lua_sim_check(L), lua_sim_check_node(L, 2),
                            bytes == LUA_MAXINTEGER ? SIMDISK_UNLIMITED : (uint64_t)bytes);
+  return 0;
+}
+
+static int world_set_memory(lua_State *L) {
+  lua_Integer bytes = luaL_optinteger(L, 3, 0);
+  luaL_argcheck(L, bytes >= 0, 3, "expected 0 or more");
+  sim_world_set_memory(lua_sim_check(L), lua_sim_check_node(L, 2), (uint64_t)bytes);
   return 0;
 }
 
@@ -472,6 +480,7 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"fail_disk", world_fail_disk},
                                      {"repair_disk", world_repair_disk},
                                      {"set_free_space", world_set_free_space},
+                                     {"set_memory", world_set_memory},
                                      {"copy_on_write", world_copy_on_write},
                                      {"disk_calls", world_disk_calls},
                                      {"clock_rate", world_clock_rate},

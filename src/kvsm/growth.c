@@ -1,0 +1,315 @@
+#include "kvsm/growth.h"
+
+#include "base/mutex.h"
+#include "kvsm/kvsm_internal.h"
+#include "kvsm/snapshot_size.h"
+#include "types/etcd.h"
+#include "types/json.h"
+
+/* The table of the sizing rules, without the keys, values and texts. */
+static const struct data_size of_key = {50, 70}, of_leased_key = {80, 40}, of_lease = {130, 120}, of_marks = {110, 110},
+                              of_session = {180, 230}, of_delay = {80, 50}, of_client = {130, 230};
+
+enum {
+  /* What the maps store per item, besides its key or its texts. */
+  STORED_NUMBER_BYTES = 8,
+  STORED_MARKS_BYTES = 32,
+  STORED_SESSION_BYTES = 81,
+  /* An estimate runs in one turn. So it looks up only the keys of this many parts, and further keys count as new. */
+  LOOKUP_PARTS_MAX = 20,
+  FREED_KEYS_MAX = 128,        /* further deleted keys do not make up for the writes of the same command */
+  UNLOCK_VALUE_BYTES_MAX = 256 /* an unlock of Consul's API also writes a value; a short one is no growth */
+};
+
+static uint64_t text_bytes(const struct kvmap *map, uint64_t stored_bytes) {
+  return kvmap_bytes(map) - kvmap_count(map) * stored_bytes;
+}
+
+/* Returns M for the items of a map, whose texts are in memory `copies` times. */
+static uint64_t memory_of(const struct kvmap *map, uint64_t stored_bytes, uint64_t copies, struct data_size item) {
+  return copies * text_bytes(map, stored_bytes) + kvmap_count(map) * item.memory_bytes;
+}
+
+struct data_size kvsm_data_size(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  const struct kvsm_state *state = sm->state;
+  uint64_t bytes = memory_of(state->entries, KEY_VERSIONS_BYTES, 1, of_key);
+  bytes += state->skipped_bytes + state->skipped_keys * (of_key.memory_bytes - KEY_VERSIONS_BYTES);
+  bytes += kvmap_count(state->leases.maps[LEASES_BY_ID]) * of_lease.memory_bytes;
+  bytes += memory_of(state->leases.maps[LEASES_KEYS], STORED_NUMBER_BYTES, 2, of_leased_key);
+  bytes += memory_of(state->sessions.maps[SESSIONS_BY_ID], STORED_SESSION_BYTES, 1, of_session);
+  bytes += memory_of(state->sessions.maps[SESSIONS_MARKS], STORED_MARKS_BYTES, 2, of_marks);
+  bytes += memory_of(state->sessions.maps[SESSIONS_DELAYS], STORED_NUMBER_BYTES, 2, of_delay);
+  bytes += memory_of(state->by_index, INDEX_KEY_BYTES, 2, of_client);
+  struct data_size size = {bytes, snapshot_size_max(state)};
+  mutex_unlock(&sm->mutex);
+  return size;
+}
+
+/* ---- sizes of keys ---- */
+
+static struct data_size plus(struct data_size a, struct data_size b) {
+  return (struct data_size){a.memory_bytes + b.memory_bytes, a.snapshot_bytes + b.snapshot_bytes};
+}
+
+/* Subtracts, but not below 0. */
+static struct data_size minus(struct data_size a, struct data_size b) {
+  return (struct data_size){a.memory_bytes > b.memory_bytes ? a.memory_bytes - b.memory_bytes : 0,
+                            a.snapshot_bytes > b.snapshot_bytes ? a.snapshot_bytes - b.snapshot_bytes : 0};
+}
+
+static struct data_size smaller(struct data_size a, struct data_size b) {
+  return minus(a, minus(a, b));
+}
+
+/* A key as it is stored, or as a command would write it. */
+struct key_shape {
+  struct bytes key;
+  struct bytes value;
+  uint64_t lease; /* as in command_append_leased_item; with LEASE_NEW, the lease exists only for this key */
+  bool has_marks;
+  bool keeps_value; /* a write leaves the size of an existing value about as it is */
+};
+
+/* Looks for characters that need escapes only in values of up to `scanned_max` bytes. */
+static struct data_size size_of(const struct key_shape *shape, size_t scanned_max) {
+  const struct data_size copies = {2 * shape->key.len, 0};
+  size_t value_bytes = shape->value.len <= scanned_max ? json_value_bytes(shape->value) : shape->value.len;
+  struct data_size size = {shape->key.len + shape->value.len, json_text_bytes(shape->key) + value_bytes};
+  if (shape->lease != 0) size = plus(size, plus(of_leased_key, copies));
+  if (shape->lease >= LEASE_NEW) size = plus(size, of_lease);
+  if (shape->has_marks) size = plus(size, plus(of_marks, copies));
+  return plus(size, of_key);
+}
+
+/* ---- the estimate ---- */
+
+struct estimate {
+  const struct kvsm_state *state;
+  uint64_t lookups_left;
+  bool is_chosen; /* the current item is executed if the command is applied next */
+  struct growth growth;
+  /* The sizes of all that the chosen items write, and of the keys that they replace or delete. */
+  struct data_size written, freed;
+  struct bytes freed_keys[FREED_KEYS_MAX];
+  uint32_t freed_count;
+};
+
+/* Finds a key. If it is missing, its value is empty and its versions are 0. */
+static bool look_up(struct estimate *estimate, struct bytes key, struct key_shape *out, struct key_versions *versions) {
+  const struct kvsm_state *state = estimate->state;
+  struct bytes stored;
+  struct lease lease;
+  *out = (struct key_shape){.key = key};
+  *versions = (struct key_versions){0};
+  if (estimate->lookups_left == 0) return false;
+  estimate->lookups_left--;
+  if (!kvmap_get(state->entries, key, &stored)) return false;
+  out->value = key_versions_split(stored, versions);
+  out->lease = versions->lease = leases_of_key(&state->leases, key);
+  if (out->lease != 0 && leases_find(&state->leases, out->lease, &lease) && lease.ends_with_keys && lease.keys == 1)
+    out->lease = LEASE_NEW;
+  out->has_marks = !key_marks_equal(sessions_marks(&state->sessions, key), (struct key_marks){0});
+  return true;
+}
+
+static bool can_free(const struct estimate *estimate) {
+  return estimate->is_chosen && estimate->freed_count < FREED_KEYS_MAX;
+}
+
+static void count_freed(struct estimate *estimate, struct bytes key, struct data_size size) {
+  if (!can_free(estimate)) return;
+  for (uint32_t i = 0; i < estimate->freed_count; i++)
+    if (bytes_equal(estimate->freed_keys[i], key)) return;
+  estimate->freed_keys[estimate->freed_count++] = key;
+  estimate->freed = plus(estimate->freed, size);
+}
+
+static void count_change(struct estimate *estimate, struct data_size before, struct data_size after) {
+  estimate->growth.most = plus(estimate->growth.most, minus(after, before));
+  if (!estimate->is_chosen) return;
+  estimate->growth.next = plus(estimate->growth.next, minus(after, before));
+  estimate->written = plus(estimate->written, after);
+}
+
+static void count_put(struct estimate *estimate, struct key_shape shape) {
+  enum { ESCAPE_BYTES_MAX = 6 }; /* an old value that is so many times longer is also longer in a snapshot */
+  const size_t scanned_max = ESCAPE_BYTES_MAX * shape.value.len;
+  struct key_shape old;
+  struct key_versions versions;
+  struct data_size before = {0};
+  if (look_up(estimate, shape.key, &old, &versions)) {
+    if (shape.keeps_value) shape.value = old.value;
+    before = size_of(&old, scanned_max);
+  }
+  struct data_size after = size_of(&shape, scanned_max);
+  /* The lease and the marks of the old key can outlive the write, so a write does not make up for other writes. */
+  if (before.memory_bytes > 0) count_freed(estimate, shape.key, smaller(before, after));
+  count_change(estimate, before, after);
+  if (estimate->is_chosen) estimate->growth.writes_keys = true;
+}
+
+static void count_delete(struct estimate *estimate, struct bytes key) {
+  struct key_shape old;
+  struct key_versions versions;
+  if (!can_free(estimate) || !look_up(estimate, key, &old, &versions)) return;
+  count_freed(estimate, key, size_of(&old, 0));
+  estimate->growth.is_upkeep = true;
+}
+
+/* Counts the deletion of the keys in `range`; with `is_prefix`, of those that begin with range.first. */
+static void count_delete_all(struct estimate *estimate, struct key_range range, bool is_prefix) {
+  struct kvmap_cursor cursor;
+  struct bytes key, stored, prefix = is_prefix ? range.first : (struct bytes){0};
+  kvmap_seek(estimate->state->entries, range.first, &cursor);
+  while (can_free(estimate) && estimate->lookups_left > 0 &&
+         kvsm_next_with_prefix(&cursor, prefix, (struct bytes){0}, &key, &stored) &&
+         (is_prefix || !key_range_ends_before(range, key)))
+    count_delete(estimate, key);
+}
+
+/* ---- commands ---- */
+
+static void count_batch(struct estimate *estimate, const struct command *command) {
+  struct key_shape item = {0};
+  for (struct bytes items = command->items; items.len > 0;) {
+    item.lease = command_item_lease(command->op, items);
+    if (!command_next_item(command->op, &items, &item.key, &item.value)) return;
+    if (command->op == OP_BATCH_DELETE)
+      count_delete(estimate, item.key);
+    else
+      count_put(estimate, item);
+  }
+}
+
+static void count_txn(struct estimate *estimate, struct bytes items) {
+  bool holds = true, is_known = true;
+  struct key_shape old;
+  struct key_versions versions;
+  for (struct txn_item item; txn_next_item(&items, &item);) {
+    estimate->is_chosen = !is_known || item.part == (holds ? TXN_THEN : TXN_ELSE);
+    if (item.part == TXN_IF) {
+      is_known = estimate->lookups_left > 0;
+      look_up(estimate, item.key, &old, &versions);
+      holds = holds && condition_is_true(item.condition, item.value, versions.created, versions.modified, old.value);
+    } else if (item.op == TXN_DELETE) {
+      count_delete(estimate, item.key);
+    } else if (item.op != TXN_GET) {
+      count_put(estimate, (struct key_shape){item.key, item.value, item.lease, .keeps_value = item.op == TXN_ADD});
+    }
+  }
+}
+
+static void count_etcd_txn(struct estimate *estimate, struct bytes items) {
+  bool holds = true;
+  struct key_shape old;
+  struct key_versions versions;
+  for (struct etcd_item item; etcd_next_item(&items, &item);) {
+    estimate->is_chosen = item.part == (holds ? TXN_THEN : TXN_ELSE);
+    if (item.part == TXN_IF) {
+      look_up(estimate, item.key, &old, &versions);
+      holds = holds && etcd_compare(&item, &versions, old.value);
+    } else if (item.kind == ETCD_DELETE) {
+      count_delete_all(estimate, etcd_item_range(&item), false);
+    } else if (item.kind == ETCD_PUT) {
+      bool keeps_value = (item.flags & ETCD_KEEPS_VALUE) != 0;
+      count_put(estimate, (struct key_shape){item.key, item.operand, item.number, .keeps_value = keeps_value});
+    }
+  }
+}
+
+static void count_consul_txn(struct estimate *estimate, struct bytes ops) {
+  for (struct consul_op op; consul_next_op(&ops, &op);) {
+    if (!consul_verb_writes(op.verb) || (op.verb == VERB_UNLOCK && op.value.len <= UNLOCK_VALUE_BYTES_MAX)) continue;
+    bool has_marks = op.flags != 0 || op.verb == VERB_LOCK || op.verb == VERB_UNLOCK;
+    if (op.verb == VERB_DELETE_TREE)
+      count_delete_all(estimate, (struct key_range){.first = op.key}, true);
+    else if (op.verb == VERB_DELETE || op.verb == VERB_DELETE_CAS)
+      count_delete(estimate, op.key);
+    else
+      count_put(estimate, (struct key_shape){op.key, op.value, .has_marks = has_marks});
+  }
+}
+
+static void count_session(struct estimate *estimate, struct bytes encoded) {
+  struct session session;
+  if (!session_decode(encoded, &session)) return;
+  struct data_size texts = {session.name.len + session.node.len + session.ttl_text.len,
+                            json_text_bytes(session.name) + json_text_bytes(session.node) + session.ttl_text.len};
+  count_change(estimate, (struct data_size){0}, plus(of_session, texts));
+}
+
+static void count_command(struct estimate *estimate, const struct command *command) {
+  const uint64_t lease = command->ttl_ms != 0 ? LEASE_NEW : command->lease;
+  switch (command->op) {
+  case OP_PUT:
+  case OP_CAS:
+  case OP_ADD:
+    count_put(estimate, (struct key_shape){command->key, command->value, lease, .keeps_value = command->op == OP_ADD});
+    break;
+  case OP_DELETE:
+    count_delete(estimate, command->key);
+    break;
+  case OP_DELETE_PREFIX:
+    count_delete_all(estimate, (struct key_range){.first = command->key}, true);
+    break;
+  case OP_BATCH_PUT:
+  case OP_BATCH_PUT_LEASED:
+  case OP_BATCH_DELETE:
+    count_batch(estimate, command);
+    break;
+  case OP_TXN:
+    count_txn(estimate, command->items);
+    break;
+  case OP_ETCD_TXN:
+    count_etcd_txn(estimate, command->value);
+    break;
+  case OP_CONSUL_TXN:
+    count_consul_txn(estimate, command->value);
+    break;
+  case OP_LEASE:
+    count_change(estimate, (struct data_size){0}, of_lease);
+    break;
+  case OP_SESSION_CREATE:
+    count_session(estimate, command->value);
+    break;
+  case OP_RENEW:
+  case OP_RELEASE:
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
+  case OP_TOKENS:
+  case OP_MEMBERS:
+  case OP_LEVEL:
+  case OP_TIME:
+  case OP_COMPACT:
+    estimate->growth.is_upkeep = true;
+    break;
+  case OP_TYPES:
+    break;
+  }
+}
+
+/* Returns the size of the record that a command with a client adds. In a full table, it replaces the oldest record. */
+static struct data_size record_size(const struct kvsm *sm, const struct command *command) {
+  uint8_t encoded[CLIENT_KEY_BYTES_MAX];
+  struct bytes key = client_key_encode(command->client_id, command->token, encoded), stored;
+  if (kvmap_count(sm->state->clients) >= sm->clients_max || kvmap_get(sm->state->clients, key, &stored))
+    return (struct data_size){0};
+  return plus(of_client, (struct data_size){2 * key.len, json_text_bytes(command->client_id)});
+}
+
+struct growth kvsm_command_growth(struct kvsm *sm, struct bytes encoded) {
+  struct command command;
+  struct apply_result stored;
+  if (command_decode(encoded, &command) != STATUS_OK) return (struct growth){0};
+  bool has_client = command.client_id.len > 0 && command.seq > 0;
+  if (has_client && kvsm_replay(sm, &command, &stored)) return (struct growth){0};
+  mutex_lock(&sm->mutex);
+  struct estimate estimate = {
+      .state = sm->state, .lookups_left = (uint64_t)LOOKUP_PARTS_MAX * PART_ITEMS, .is_chosen = true};
+  count_command(&estimate, &command);
+  if (has_client) estimate.growth.record = record_size(sm, &command);
+  mutex_unlock(&sm->mutex);
+  estimate.growth.next = smaller(estimate.growth.next, minus(estimate.written, estimate.freed));
+  return estimate.growth;
+}

@@ -1,0 +1,30 @@
+/* The size of the data by the sizing rules (manual/sizing.md), and how much a command would add to it. A leader uses
+ * these estimates to refuse writes before they enter the log (raft/capacity.h). They never affect the state. */
+#ifndef KV_KVSM_GROWTH_H
+#define KV_KVSM_GROWTH_H
+
+#include "kvsm/kvsm.h"
+
+struct data_size {
+  uint64_t memory_bytes;   /* M */
+  uint64_t snapshot_bytes; /* S */
+};
+
+/* No log entry adds more than this multiple of its own size to M or to S. */
+enum { GROWTH_FACTOR_MAX = 32 };
+
+struct growth {
+  /* The growth if the command is applied next. Its conditions choose the branch, and its deletions are subtracted. */
+  struct data_size next;
+  /* The growth if other commands come first, which can change the conditions, and delete the same keys. */
+  struct data_size most;
+  struct data_size record; /* the record of a client that the state does not know yet; not part of the above */
+  bool writes_keys;
+  bool is_upkeep; /* the command deletes existing data, renews a lease or a session, or changes the cluster */
+};
+
+struct data_size kvsm_data_size(struct kvsm *sm);
+/* Estimates the growth by an encoded command. A retry of an applied command has none. The state must have its keys. */
+struct growth kvsm_command_growth(struct kvsm *sm, struct bytes encoded);
+
+#endif

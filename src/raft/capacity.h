@@ -1,0 +1,52 @@
+/* Keeps the data within what every voter can hold. All members store the same data, so without this limit they would
+ * all run out of memory or disk together, and then nobody could delete anything.
+ *
+ * Each member sends its limits with its replies to AppendEntries. The leader judges a write before it enters the log:
+ * - Far from the limits, it only counts the bytes of the write.
+ * - Otherwise it estimates the growth (kvsm/growth.h). If the answer depends on writes that are not applied yet, the
+ *   write waits for them. So writes in flight neither overrun a limit, nor cause a wrong refusal.
+ *
+ * After a refusal near a limit, the store is FULL: it refuses all growth, however small, until it has gained some room.
+ *
+ * A disk is OVERFULL if other files have taken its space, or if the data is older than the limit. A minority of such
+ * disks does not stop the cluster. With more, only deletions and other upkeep may use the rest of their logs. */
+#ifndef KV_RAFT_CAPACITY_H
+#define KV_RAFT_CAPACITY_H
+
+#include "raft/context.h"
+#include "types/store_limits.h"
+
+struct capacity {
+  const struct raft_context *context;
+  struct store_limits own;
+  struct capacity_report {
+    uint64_t member;
+    struct store_limits limits;
+  } reports[MEMBERS_MAX]; /* the last report of each other member; it stays valid while this member is down */
+  struct fullness {
+    bool is_full;
+    uint64_t used_bytes, limit_bytes; /* when the store became full */
+  } full[STORE_RESOURCES];
+  /* Entries of this size fit whatever they contain. This holds while the term and the members stay the same. */
+  uint64_t safe_bytes, safe_term, safe_members_index;
+};
+
+/* The writes of clients that are queued or in the log, but not applied. */
+struct writes_ahead {
+  bool exist;
+  uint64_t queued_bytes;
+};
+
+void capacity_set_own(struct capacity *capacity, struct store_limits limits);
+/* Adds this node's limits to an outgoing message. */
+void capacity_fill(const struct capacity *capacity, struct raft_message *message);
+void capacity_receive(struct capacity *capacity, const struct raft_message *message);
+/* Notices that a full store has room again. Call this in each turn, after applying. */
+void capacity_update(struct capacity *capacity);
+/* Decides whether a leader may queue a command now. Returns STATUS_OK, STATUS_STORE_FULL or STATUS_DISK_FULL; or
+ * STATUS_OVERLOADED if the command must be judged again when no writes are ahead. */
+enum status capacity_admit(struct capacity *capacity, struct bytes command, struct writes_ahead ahead);
+/* A leader goes by the limits of all voters, any other node by its own. */
+struct store_usage capacity_usage(const struct capacity *capacity);
+
+#endif
