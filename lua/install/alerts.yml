@@ -53,6 +53,39 @@ groups:
         annotations:
           summary: "On {{ $labels.instance }}, 1 % of the syncs take longer than 50 ms, the default heartbeat."
           description: "Writes wait for the disk. Use a faster disk, or one that no other program uses."
+      - alert: KvserverStoreFillsUp
+        expr: kvserver_store_used_ratio >= 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "The store of {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
+          description: "At 100 %, writes that add data are refused. Find the cause with kvctl du and kvctl clients."
+      - alert: KvserverStoreFull
+        expr: kvserver_store_used_ratio >= 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The store of {{ $labels.instance }} is full, so writes that add data are refused."
+          description: "Find the cause with kvctl du and kvctl clients. Stop the client, and delete its keys."
+      # The next two rules select the writes of keys in all three APIs.
+      - alert: KvserverWritesFail
+        expr: >-
+          sum by (job, instance) (rate(kvserver_http_requests_total{status=~"50[0347]",
+            method!="GET",route=~"(/v[13])?/(kv|txn).*",route!~".*/(mget|range).*"}[2m]))
+          / sum by (job, instance) (rate(kvserver_http_requests_total{
+            method!="GET",route=~"(/v[13])?/(kv|txn).*",route!~".*/(mget|range).*"}[2m])) > 0.05
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "At {{ $labels.instance }}, {{ $value | humanizePercentage }} of the writes fail."
+          description: "kvctl health says what the members lack, and kvctl clients shows whose requests are refused."
+      - alert: KvserverSlowWrites
+        expr: >-
+          histogram_quantile(0.99, sum by (job, instance, le) (rate(kvserver_http_request_duration_seconds_bucket{
+            method!="GET",route=~"(/v[13])?/(kv|txn).*",route!~".*/(mget|range).*"}[2m]))) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "At {{ $labels.instance }}, 1 % of the writes take longer than half a second."
+          description: "The event slow_request in the log names keys and clients. Also check the disks and the network."
       - alert: KvserverDiskFull
         expr: increase(kvserver_raft_refused_total{reason="disk_full"}[5m]) > 0
         labels: {severity: critical}
@@ -73,6 +106,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses more than 90 % of its connections."
           description: "Look for a client that does not close its connections, or raise --max-connections."
+      - alert: KvserverDescriptorsNearLimit
+        expr: process_open_fds{job=~"kvserver.*"} / process_max_fds > 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 80 % of its file descriptors."
+          description: "kvctl clients shows who has the connections. Stop that client, or raise the limit (ulimit -n)."
       - alert: KvserverLeasesLate
         expr: kvserver_leases_late_seconds > 10
         for: 5m

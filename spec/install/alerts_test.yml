@@ -70,3 +70,95 @@ tests:
           - {labels: '{alertname="KvserverLeasesLate"}', value: 1}
           - {labels: '{alertname="KvserverCertificateExpires"}', value: 1}
           - {labels: '{alertname="KvserverHookFails"}', value: 1}
+
+  - name: the store warns at once at 80 %, before it is full
+    interval: 1m
+    input_series:
+      - series: 'kvserver_store_used_ratio{instance="a"}'
+        values: 0.79 0.8 1
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 0m
+        exp_samples: []
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="KvserverStoreFillsUp",instance="a"}', value: 1}
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="KvserverStoreFillsUp",instance="a"}', value: 1}
+          - {labels: '{alertname="KvserverStoreFull",instance="a"}', value: 1}
+
+  - name: writes fail in each API, but not because of reads, false conditions or one election
+    interval: 1m
+    input_series:
+      - series: 'kvserver_http_requests_total{instance="native",method="PUT",route="/kv/{key}",status="504"}'
+        values: 0+60x10
+      - series: 'kvserver_http_requests_total{instance="consul",method="PUT",route="/v1/txn",status="500"}'
+        values: 0+60x10
+      - series: 'kvserver_http_requests_total{instance="etcd",method="POST",route="/v3/kv/deleterange",status="503"}'
+        values: 0+60x10
+      - series: 'kvserver_http_requests_total{instance="reads",method="POST",route="/v3/kv/range",status="503"}'
+        values: 0+60x10
+      - series: 'kvserver_http_requests_total{instance="reads",method="GET",route="/kv/{key}",status="503"}'
+        values: 0+60x10
+      - series: 'kvserver_http_requests_total{instance="conditions",method="PUT",route="/kv/{key}",status="412"}'
+        values: 0+60x10
+      - series: 'kvserver_http_requests_total{instance="election",method="PUT",route="/kv/{key}",status="503"}'
+        values: 0+0x7 900+0x2
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="KvserverWritesFail",instance="native"}', value: 1}
+          - {labels: '{alertname="KvserverWritesFail",instance="consul"}', value: 1}
+          - {labels: '{alertname="KvserverWritesFail",instance="etcd"}', value: 1}
+
+  - name: slow writes count, but not a rare one, and no wait for a change
+    interval: 1m
+    input_series:
+      - series: 'kvserver_http_request_duration_seconds_bucket{instance="a",method="POST",route="/v3/kv/put",le="0.1"}'
+        values: 0+900x10
+      - series: 'kvserver_http_request_duration_seconds_bucket{instance="a",method="POST",route="/v3/kv/put",le="1"}'
+        values: 0+1000x10
+      - series: 'kvserver_http_request_duration_seconds_bucket{instance="a",method="POST",route="/v3/kv/put",le="+Inf"}'
+        values: 0+1000x10
+      - series: 'kvserver_http_request_duration_seconds_bucket{instance="b",method="PUT",route="/kv/{key}",le="0.1"}'
+        values: 0+995x10
+      - series: 'kvserver_http_request_duration_seconds_bucket{instance="b",method="PUT",route="/kv/{key}",le="1"}'
+        values: 0+1000x10
+      - series: 'kvserver_http_request_duration_seconds_bucket{instance="b",method="PUT",route="/kv/{key}",le="+Inf"}'
+        values: 0+1000x10
+      - series: 'kvserver_http_request_duration_seconds_bucket{instance="b",method="GET",route="/v1/kv",le="0.1"}'
+        values: 0+0x10
+      - series: 'kvserver_http_request_duration_seconds_bucket{instance="b",method="GET",route="/v1/kv",le="1"}'
+        values: 0+1000x10
+      - series: 'kvserver_http_request_duration_seconds_bucket{instance="b",method="GET",route="/v1/kv",le="+Inf"}'
+        values: 0+1000x10
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="KvserverSlowWrites",instance="a"}', value: 1}
+
+  - name: only the descriptors of kvserver count
+    interval: 1m
+    input_series:
+      - series: 'process_open_fds{job="kvserver",instance="a"}'
+        values: 810+0x10
+      - series: 'process_max_fds{job="kvserver",instance="a"}'
+        values: 1000+0x10
+      - series: 'process_open_fds{job="kvserver",instance="b"}'
+        values: 790+0x10
+      - series: 'process_max_fds{job="kvserver",instance="b"}'
+        values: 1000+0x10
+      - series: 'process_open_fds{job="other",instance="x"}'
+        values: 990+0x10
+      - series: 'process_max_fds{job="other",instance="x"}'
+        values: 1000+0x10
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="KvserverDescriptorsNearLimit",instance="a"}', value: 1}

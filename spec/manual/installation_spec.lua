@@ -105,9 +105,10 @@ describe("the alert rules", function()
     local dir <close> = directory.new()
     local c <close> = nodes.cluster()
     local alone <close> = http.node { data = dir.path }
+    alone:put("a", "1")
     local served <const> = c:client((c:wait_leader())):http("GET", "/metrics").body .. alone:ask("GET /metrics").body
     local count = 0
-    for expression in rules:gmatch "expr: ([^\n]+)" do
+    for expression in rules:gmatch "expr: (.-)labels:" do
       for name, label in expression:gmatch '(kvserver_[%w_]+){?([%w_="]*)' do
         assert.matches("\n" .. name .. (label == "" and "[ {]" or "{[^\n]*" .. label), served, 1, false, name)
         count = count + 1

@@ -15,6 +15,29 @@ describe("the page of a cluster", function()
   lazy_teardown(function() b:__close() end)
   before_each(function() b:show {} end)
 
+  it("shows how full the store is", function()
+    local node <close> = http.node { max_data_bytes = 16 << 20 }
+    b:go(node:url "/ui/")
+    b:wait "% full"
+    for i = 1, 40 do node:ask("PUT /v1/kv/junk/" .. i, ("x"):rep(500000)) end
+    b:wait "The store is full"
+    b:wait "is limited by its quota, --max-data-bytes. Writes that add data are refused."
+    node:ask "DELETE /kv?prefix=junk/"
+    b:wait_gone "Find the cause"
+  end)
+
+  it("counts the requests of etcd's API in its charts", function()
+    local node <close> = http.node()
+    b:go(node:url "/ui/")
+    for path, shown in pairs { range = "[1-9][%d.,]*/s reads", put = "Response time%s+%d" } do
+      b:wait "no requests"
+      wait_until(function()
+        node:ask("POST /v3/kv/" .. path, '{"key":"YQ=="}')
+        return b:text():find(shown)
+      end)
+    end
+  end)
+
   describe("with three members", function()
     local c
     before_each(function() c = nodes.cluster() end)

@@ -26,8 +26,9 @@ function parse(text) {
   return metrics;
 }
 
-const isRead = labels => /^method="GET",route="(\/v1)?\/kv|route="\/kv\/mget"/.test(labels);
-const isWrite = labels => /route="(\/v1)?\/(kv|txn)/.test(labels) && !isRead(labels);
+// A call of gRPC has the route of the same call in JSON.
+const isRead = labels => /^method="GET",route="(\/v1)?\/kv|route="(\/kv\/mget|\/v3\/kv\/range)"/.test(labels);
+const isWrite = labels => /route="(\/v[13])?\/(kv|txn)/.test(labels) && !isRead(labels);
 const canBlock = labels => labels.startsWith('method="GET",route="/v1/'); // such a read can wait for minutes
 
 function increase(now, before, name, filter = () => true) {

@@ -9,6 +9,8 @@ import { showSessions } from "./sessions.js";
 
 const INTERVAL_MS = 500;
 const TIMEOUT_MS = 1500;
+const STORE_WARNING_PERCENT = 80;
+const STORE_LIMITS = { quota: "its quota, --max-data-bytes", memory: "memory", disk: "disk space" };
 const find = id => document.getElementById(id);
 
 // The latest responses of the node. `cluster` keeps its value when the leader does not answer.
@@ -24,6 +26,22 @@ async function getNode() {
     const health = await get("/healthz", TIMEOUT_MS);
     return { ...health, leader_hint: { leader_id: health.leader_id } };
   }
+}
+
+// Shows how near the node is to refusing writes.
+function showStore({ id, role, store_used_ratio: ratio, store_limited_by: limit }) {
+  find("store").hidden = ratio === undefined;
+  if (ratio === undefined) return;
+  const percent = Math.floor(100 * ratio), isFull = ratio >= 1;
+  const kind = isFull ? "bad" : percent >= STORE_WARNING_PERCENT ? "warn" : "good";
+  find("store").className = `notice ${kind}`;
+  find("store-state").className = `state ${kind}`;
+  setText(find("store-state"), isFull ? "The store is full" : `The store is ${percent} % full`);
+  find("store-meter").value = percent / 100;
+  const subject = role === "leader" ? "The fullest voter" : id;
+  setText(find("store-limit"), `${subject} is limited by ${STORE_LIMITS[limit] ?? limit}.`
+    + (isFull ? " Writes that add data are refused. Reads and deletions work." : ""));
+  find("store-advice").hidden = kind === "good";
 }
 
 async function poll() {
@@ -43,6 +61,7 @@ async function poll() {
   if (state.node) {
     document.title = `${state.node.id} · kvserver`;
     showMembers(state);
+    showStore(state.node);
   }
   if (node) await takeSample().catch(() => {});
   showCharts();
