@@ -19,6 +19,7 @@ local FLOOD_MAX <const> = 600
 local PIPELINED <const> = 30
 local AFTER_FLOOD_MS <const> = 1500 -- time limit for a write, once the client of a flood is gone
 local FREE_MS <const> = 2000        -- time limit for freeing the memory of deleted keys
+local MEASURE_MS <const> = 1500     -- after this time, the leader knows the new size of each disk
 local FAULTS_MS <const> = 3000
 local SESSION_MS <const> = 20000    -- how long a session with the shortest TTL lives
 local SESSION_BODY <const> = '{"TTL":"%s","LockDelay":"0s","Behavior":"delete"}'
@@ -40,6 +41,7 @@ local SEGMENTS <const> = 5          -- the spares, and the unused parts of the f
 --   * trees: the prefixes that have keys. Each is {prefix, count, step, value, kind}, and has every `step`th key
 --   * before: what each node used when the life began
 --   * largest: the highest need of memory and disk so far, by the sizing rules
+--   * disk_bytes: the size that the disks got last
 --   * has_faults: true while faults can explain a refusal or an election
 local Life = {}
 Life.__index = Life
@@ -109,6 +111,8 @@ function Life:provide()
   local bytes <const> = self.before.disk + DISK_FACTOR * self.largest.disk + 2 * config.snapshot_threshold_bytes
     + SEGMENTS * config.segment_bytes
   for node = 1, config.nodes do world:set_free_space(node, math.max(0, bytes - world:status(node).disk_bytes)) end
+  if bytes > (self.disk_bytes or bytes) then self.run:sleep(MEASURE_MS) end
+  self.disk_bytes = bytes
 end
 
 function Life:check_resources()

@@ -33,6 +33,11 @@ describe("the events of a node", function()
     assert.equal("", look("leader", 2, "n1", { { id = "n2", last_contact_ms = 0 } })) -- n3 was removed
   end)
 
+  it("report a disk that the keys have filled, although the node stays ready", function()
+    assert.same({}, seen:look({ role = "candidate", leader_id = "", store_full = "quota" }, {}, 0))
+    assert.equal("disk_full", seen:look({ role = "candidate", leader_id = "", store_full = "disk" }, {}, 0)[1].name)
+  end)
+
   it("report a full disk again only after it has had space for some time", function()
     local function disk(state, now_ms) return look("candidate", 1, "", nil, state, now_ms) end
     assert.equal("disk_full n1", disk("disk_full", 0))

@@ -50,7 +50,7 @@ function Events:look(status, peers, now_ms)
   end
   self.down = down
 
-  if status.not_ready_code == "disk_full" then
+  if status.not_ready_code == "disk_full" or status.store_full == "disk" then
     if now_ms - self.full_ms >= DISK_CALM_MS then report "disk_full" end
     self.full_ms = now_ms
   end
