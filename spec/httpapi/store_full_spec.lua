@@ -149,6 +149,45 @@ describe("a full store", function()
     assert.same({ 200, 507, 507, 507, 507 }, moves)
   end)
 
+  it("does not let an overwrite bring back a key that a write in flight moves", function()
+    local c <close> = with_quota(3)
+    fill(c)
+    for node = 1, 3 do
+      if node ~= c.leader then c.world:pause(node) end
+    end
+    local move <const> = c:send("POST /txn", '{"then":[{"delete":"junk/000"},{"put":"to","value":"' .. VALUE .. '"}]}')
+    c:run(20)
+    local overwrite <const> = c:send("PUT /kv/junk/000?raw", VALUE)
+    c:run(20)
+    c.world:resume(c.follower)
+    assert.same({ 200, 507 }, { c:await(move).status, c:await(overwrite).status })
+    accepts(c, "PUT /kv/junk/001?raw", VALUE)
+  end)
+
+  it("does not let a value grow into the space of a lock or lease that its key keeps", function()
+    local c <close> = with_quota()
+    accepts(c, "PUT /v1/kv/locked?acquire=" .. c:session(), "1")
+    for _, key in ipairs { "a", "b" } do accepts(c, "PUT /kv/" .. key, '{"value":"1","ttl_ms":60000}') end
+    local lease <const> = accepts(c, "GET /kv/a").lease
+    fill(c)
+    local function write(value)
+      return {
+        c:ask("PUT /v1/kv/locked", value).status,
+        c:ask("PUT /kv/a", ('{"value":"%s","lease":%d}'):format(value, lease)).status,
+        c:try("kv/put", { key = "b", value = value, ignore_lease = true }) == NO_SPACE,
+      }
+    end
+    assert.same({ 200, 200, false }, write "2")
+    assert.same({ 507, 507, true }, write "longer")
+  end)
+
+  it("adds to a counter that exists, whatever TTL a new one would get", function()
+    local c <close> = with_quota()
+    c:put("counter", "1")
+    fill(c)
+    accepts(c, "POST /kv/add", '{"key":"counter","ttl_ms":60000}')
+  end)
+
   it("takes only a few records of new clients, unless they delete data", function()
     local c <close>, accepted = with_quota(), 0
     fill(c)

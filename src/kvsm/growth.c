@@ -69,6 +69,7 @@ struct key_shape {
   uint64_t lease; /* as in command_append_leased_item; with LEASE_NEW, the lease exists only for this key */
   bool has_marks;
   bool keeps_value; /* a write leaves the size of an existing value about as it is */
+  bool keeps_lease; /* `lease` holds only for a new key */
 };
 
 /* Looks for characters that need escapes only in values of up to `scanned_max` bytes. */
@@ -140,6 +141,8 @@ static void count_put(struct estimate *estimate, struct key_shape shape) {
   struct data_size before = {0};
   if (look_up(estimate, shape.key, &old, &versions)) {
     if (shape.keeps_value) shape.value = old.value;
+    if (shape.keeps_lease || shape.lease == versions.lease) shape.lease = old.lease;
+    if (session_id_is_set(sessions_marks(&estimate->state->sessions, shape.key).holder)) shape.has_marks = true;
     before = size_of(&old, scanned_max);
   }
   struct data_size after = size_of(&shape, scanned_max);
@@ -195,7 +198,9 @@ static void count_txn(struct estimate *estimate, struct bytes items) {
     } else if (item.op == TXN_DELETE) {
       count_delete(estimate, item.key);
     } else if (item.op != TXN_GET) {
-      count_put(estimate, (struct key_shape){item.key, item.value, item.lease, .keeps_value = item.op == TXN_ADD});
+      bool adds = item.op == TXN_ADD;
+      count_put(estimate,
+                (struct key_shape){item.key, item.value, item.lease, .keeps_value = adds, .keeps_lease = adds});
     }
   }
 }
@@ -212,8 +217,9 @@ static void count_etcd_txn(struct estimate *estimate, struct bytes items) {
     } else if (item.kind == ETCD_DELETE) {
       count_delete_all(estimate, etcd_item_range(&item), false);
     } else if (item.kind == ETCD_PUT) {
-      bool keeps_value = (item.flags & ETCD_KEEPS_VALUE) != 0;
-      count_put(estimate, (struct key_shape){item.key, item.operand, item.number, .keeps_value = keeps_value});
+      count_put(estimate, (struct key_shape){item.key, item.operand, item.number,
+                                             .keeps_value = (item.flags & ETCD_KEEPS_VALUE) != 0,
+                                             .keeps_lease = (item.flags & ETCD_KEEPS_LEASE) != 0});
     }
   }
 }
@@ -241,11 +247,13 @@ static void count_session(struct estimate *estimate, struct bytes encoded) {
 
 static void count_command(struct estimate *estimate, const struct command *command) {
   const uint64_t lease = command->ttl_ms != 0 ? LEASE_NEW : command->lease;
+  const bool adds = command->op == OP_ADD;
   switch (command->op) {
   case OP_PUT:
   case OP_CAS:
   case OP_ADD:
-    count_put(estimate, (struct key_shape){command->key, command->value, lease, .keeps_value = command->op == OP_ADD});
+    count_put(estimate,
+              (struct key_shape){command->key, command->value, lease, .keeps_value = adds, .keeps_lease = adds});
     break;
   case OP_DELETE:
     count_delete(estimate, command->key);

@@ -172,7 +172,9 @@ static enum status judge(struct capacity *capacity, int resource, struct data_si
     fits = record == 0 || growth->is_upkeep || excess(used, base) <= base / RECORDS_SHARE;
     if (is_overfull(resource, limit) && growth->writes_keys && !growth->is_upkeep) fits = false;
   }
-  if (fits && (ahead_bytes == 0 || most == 0 || worst_need(resource, ahead_bytes) + most + record <= room))
+  const bool cannot_grow = most == 0 && !(capacity->has_move_ahead && growth->writes_keys);
+  if (fits && most > room && growth->writes_keys && ahead_bytes == 0) capacity->has_move_ahead = true;
+  if (fits && (ahead_bytes == 0 || cannot_grow || worst_need(resource, ahead_bytes) + most + record <= room))
     return STATUS_OK;
   if (ahead_bytes > 0 && (fits || !full->is_full)) return STATUS_OVERLOADED;
   become_full(capacity, resource, used, limit);
@@ -208,6 +210,7 @@ enum status capacity_admit(struct capacity *capacity, struct bytes command, stru
   /* The state of a new leader can lack acknowledged writes and deletions. */
   if (context->last_applied < core->term_first_index) return STATUS_OVERLOADED;
   const struct growth growth = kvsm_command_growth(context->sm, command);
+  if (ahead_bytes == 0) capacity->has_move_ahead = false;
   enum status result = STATUS_OK;
   for (int resource = 0; resource < STORE_RESOURCES; resource++) {
     enum status status = judge(capacity, resource, size, &growth, ahead_bytes);

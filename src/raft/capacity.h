@@ -29,6 +29,8 @@ struct capacity {
   } full[STORE_RESOURCES];
   /* Entries of this size fit whatever they contain. This holds while the term and the members stay the same. */
   uint64_t safe_bytes, safe_term, safe_members_index;
+  /* A write in flight may fit only because it also deletes keys. An overwrite behind it could create them again. */
+  bool has_move_ahead;
 };
 
 /* The writes of clients that are queued or in the log, but not applied. */
