@@ -16,6 +16,10 @@ end
 
 local BOTH <const> = lane_to { [2] = true, [3] = true }
 
+local function cut_from_3(message)
+  return message.from == 1 and message.to == 3 or message.from == 3 and message.to == 1
+end
+
 local function start(count)
   local n <const> = nodes.new(count)
   n:elect(1)
@@ -48,11 +52,32 @@ describe("a leader that commits nothing", function()
     assert.equal("candidate", n[1]:status().role)
   end)
 
-  it("leads again if no other voter can win", function()
+  it("keeps serving reads if no other voter can win, and makes way when one can", function()
     local n <close> = start(3)
     n.down[3] = true
+    time_out(n, 4, BOTH)
+    assert.equal(1, n:leader())
+    local read <const> = n[1]:read()
+    n:run(100, BOTH)
+    assert.equal("ok", (n[1]:outcome(read)))
+    n.down[3] = nil
+    time_out(n, 10, function(message) return BOTH(message) or cut_from_3(message) end)
+    assert.equal("follower", n[1]:status().role)
+    assert.is_true(n:leader() > 1)
+  end)
+
+  it("makes way at once if the voter that it cannot reach is running", function()
+    local n <close> = start(3)
+    time_out(n, 3, function(message) return BOTH(message) or cut_from_3(message) end)
+    assert.equal("follower", n[1]:status().role)
+    assert.is_true(n:leader() > 1)
+  end)
+
+  it("leads again if no other voter wins", function()
+    local n <close> = start(3)
     time_out(n, 2, BOTH)
     assert.is_nil(n:leader())
+    n.down[3] = true
     n:run(5000)
     assert.equal(1, n:leader())
   end)

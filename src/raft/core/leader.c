@@ -16,6 +16,8 @@
  *
  * A link can pass heartbeats and lose all entries, for example with a wrong MTU. Such a peer is starved. If the other
  * peers are too few to commit, the leader steps down, because its heartbeats would prevent an election for ever.
+ * But if a successor needs voters that may be dead, the leader only keeps quiet from time to time: after another
+ * election, it could not commit the first entry of its term, and so could not even serve reads.
  *
  * The first leader of a cluster founds it. The first entry contains the founders. When all founders have this entry
  * on their disks, the leader appends the second entry. From then on, a majority of the voters can commit entries. */
@@ -28,6 +30,7 @@
 /* A peer is starved if its connections keep failing for this many election timeouts. The timeout of a request is
  * longer, so the second silent connection in a row is enough. */
 enum { STARVED_TIMEOUTS = 4 };
+enum { QUIET_TIMEOUTS = 4, BETWEEN_QUIET_TIMEOUTS = 36 }; /* in election timeouts */
 
 static uint64_t bit(uint8_t position) {
   return UINT64_C(1) << position;
@@ -169,6 +172,7 @@ void raft_become_leader(struct raft *raft, struct raft_output *out) {
   raft->leader = raft->config.self;
   raft->round = 0;
   raft->voters_index = 0;
+  raft->quiet_until_ms = 0;
   raft->confirmed_round = 0;
   raft->transfer_to = RAFT_NONE;
   raft->heartbeat_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;
@@ -342,9 +346,10 @@ static void give_up_leadership(struct raft *raft, struct raft_output *out) {
 }
 
 /* Adds the delay of a late heartbeat to the contact times of the peers. During this delay, the leader was paused or
- * busy and sent nothing, so the peers had no reason to reply. */
+ * busy and sent nothing, so the peers had no reason to reply. The same holds while it keeps quiet. */
 static void subtract_own_pause(struct raft *raft) {
   uint64_t late_ms = raft->now_ms - raft->heartbeat_deadline_ms;
+  if (raft->heartbeat_deadline_ms <= raft->quiet_until_ms) late_ms += raft->config.heartbeat_ms;
   for (uint8_t i = 0; i < raft->members.count; i++) {
     struct raft_peer *peer = &raft->peers[i];
     peer->contact_ms = raft_min(peer->contact_ms + late_ms, raft->now_ms);
@@ -367,6 +372,24 @@ static bool is_stuck(const struct raft *raft) {
   return !raft_can_decide(raft, supplied) && raft_has_contact(raft);
 }
 
+/* Returns whether one of the peers in contact could be elected. A starved peer does not get this node's vote. */
+static bool sees_successor(const struct raft *raft) {
+  uint64_t votes = 0;
+  for (uint8_t i = 0; i < raft->members.count; i++) {
+    const struct raft_peer *peer = &raft->peers[i];
+    if (is_self(raft, i) || raft->members.list[i].role != MEMBER_VOTER) continue;
+    if (raft->now_ms - peer->contact_ms >= raft->config.election_min_ms) continue;
+    votes |= bit(i) | (peer->is_starved ? 0 : raft_own_bit(raft));
+  }
+  return raft_can_decide(raft, votes);
+}
+
+static void keep_quiet_if_due(struct raft *raft) {
+  const uint64_t timeout_ms = raft->config.election_max_ms;
+  if (raft->quiet_until_ms == 0 || raft->now_ms >= raft->quiet_until_ms + BETWEEN_QUIET_TIMEOUTS * timeout_ms)
+    raft->quiet_until_ms = raft->now_ms + QUIET_TIMEOUTS * timeout_ms;
+}
+
 static void try_timeout_now(struct raft *raft, struct raft_output *out) {
   if (raft->transfer_to == RAFT_NONE || raft->transfer_sent) return;
   int position = raft_position_of(&raft->members, raft->transfer_to);
@@ -386,8 +409,11 @@ void raft_leader_timeout(struct raft *raft, struct raft_output *out) {
   }
   if (!is_irreplaceable(raft) && is_stuck(raft)) {
     raft->has_made_way = true;
-    raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
-    return;
+    if (sees_successor(raft)) {
+      raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
+      return;
+    }
+    keep_quiet_if_due(raft);
   }
   raft->heartbeat_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;
   heartbeat_now(raft);
@@ -507,7 +533,7 @@ static void check_arrival(struct raft *raft, uint8_t position, struct raft_outpu
 }
 
 void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output *out) {
-  if (raft->role != RAFT_LEADER) return;
+  if (raft->role != RAFT_LEADER || raft->now_ms < raft->quiet_until_ms) return;
   for (uint8_t i = 0; i < raft->members.count; i++) {
     struct raft_peer *peer = &raft->peers[i];
     if (is_self(raft, i)) continue;

@@ -275,10 +275,11 @@ struct raft {
   uint64_t confirmed_round;
   uint64_t transfer_to; /* the target of the leadership transfer; RAFT_NONE: no transfer */
   bool transfer_sent;
-  bool disk_full;    /* this node has no space for entries */
-  bool disk_hangs;   /* this node's disk makes no progress, so another voter should lead */
-  bool is_unfit;     /* this node could not serve clients as the leader now (raft/fitness.h) */
-  bool has_made_way; /* this node has stepped down for starved peers, and no entry was committed since then */
+  bool disk_full;          /* this node has no space for entries */
+  bool disk_hangs;         /* this node's disk makes no progress, so another voter should lead */
+  bool is_unfit;           /* this node could not serve clients as the leader now (raft/fitness.h) */
+  bool has_made_way;       /* this node has made way for starved peers, and no entry was committed since then */
+  uint64_t quiet_until_ms; /* a stuck leader sends nothing until this time; 0 if it was never quiet in its term */
   uint64_t transfer_deadline_ms;
   uint64_t now_ms;
   uint64_t random;
