@@ -632,10 +632,17 @@ uint64_t wal_plan_space(struct wal *wal, struct disk_usage usage, uint64_t snaps
   return segments->budget.snapshot_bytes_max;
 }
 
+/* Returns true if the log has no space although the data is within its limit. Then any snapshot that frees a segment is
+ * worth its cost. */
+static bool is_blocked(const struct wal_segments *segments) {
+  return segments->disk_full && segments->budget.snapshot_bytes_max > STORE_DISK_EXHAUSTED;
+}
+
 /* Returns the space for more spares, less what the next snapshot can grow until the log looks at the disk again. */
 static uint64_t surely_left(const struct wal_segments *segments) {
   uint64_t limit = segments->budget.snapshot_bytes_max,
            growth = WAL_GROWTH_SEGMENTS * segments->budget.segment_bytes_max;
+  if (is_blocked(segments)) return 0;
   if (limit <= segments->reserve_bytes) return segments->left_bytes;
   if (growth > limit - segments->reserve_bytes) growth = limit - segments->reserve_bytes;
   return segments->left_bytes > growth ? segments->left_bytes - growth : 0;
@@ -646,7 +653,8 @@ static bool storage_is_short(struct raft_storage *base, uint64_t index) {
   /* A snapshot that began before the covered segments are removed could fail for lack of their space. */
   if (index > wal->now.snapshot_index && wal_segments_gives_back(&wal->segments, covered(wal, &wal->now))) return false;
   uint64_t bytes = wal_segments_bytes_until(&wal->segments, covered(wal, &wal->now), index);
-  return bytes / 2 > surely_left(&wal->segments) && bytes >= wal->segments.reserve_bytes / WAL_WORTH_SHARE;
+  return bytes / 2 > surely_left(&wal->segments) &&
+         (bytes >= wal->segments.reserve_bytes / WAL_WORTH_SHARE || is_blocked(&wal->segments));
 }
 
 static uint64_t storage_progress(struct raft_storage *base) {
