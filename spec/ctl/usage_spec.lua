@@ -7,6 +7,7 @@ local kvctl = require "spec.support.kvctl"
 local nodes = require "spec.support.nodes"
 local remote = require "kvserver.tools.console.remote"
 local task = require "kvserver.task"
+local wait_until = require "spec.support.wait_until"
 
 -- Runs an admin command as kvctl does, but in this process, which has the virtual time of the cluster.
 local function run(address, token, name, ...)
@@ -27,6 +28,17 @@ describe("kvctl du", function()
     assert.same({ { folder = "a/\27[2J/", keys = 1, bytes = 13 } }, json.decode(result.stdout))
     assert.matches("further folders: 1, with 1 keys and 6 bytes", result.stderr)
     assert.matches("^[^\27]*%[2J/[^\27]*a/b/[^\27]*$", kvctl.run({ endpoints = node:url() }, "du", "a/").stdout)
+  end)
+end)
+
+describe("kvctl status", function()
+  it("warns if the store is nearly full", function()
+    local node <close> = http.node { max_data_bytes = 100000 }
+    local function warnings() return kvctl.run({ endpoints = node:url() }, "status").stderr end
+    assert.equal("", warnings())
+    node:put("a", ("x"):rep(80000))
+    -- A member has only a second to answer, which a stalled machine can miss.
+    wait_until(function() return warnings():find "the store uses %d+ %% of its limit %(quota%); see kvctl du" end)
   end)
 end)
 

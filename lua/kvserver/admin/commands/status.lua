@@ -1,4 +1,5 @@
 --- The admin commands that show the state of a node and of its cluster (see kvserver.admin.commands).
+local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
@@ -15,6 +16,7 @@ local checked <const>, expect <const> = common.checked, common.expect
 local optional <const> = signature.optional
 
 local STATUS_TIMEOUT_MS <const> = 1000 -- timeout of a status request to a member
+local NEARLY_FULL <const> = 0.8
 local STATUS_COLUMNS <const> = {
   "id", "role", "term", "leader_id", "ready", "applied", "commit", "last", "lag", "snapshot_index", "keys", "clients",
   "leases", "leases_late_ms", "watchers", "watch_events", "watch_first_index", "disk_bytes", "fsync_p99_us",
@@ -43,7 +45,27 @@ local function ask_member(node, member)
     id = member.id, role = now.role, term = now.term, leader_id = now.leader_hint and now.leader_hint.leader_id,
     applied = now.last_applied, commit = now.commit_index, last = now.last_index, snapshot_index = now.snapshot_index,
     keys = now.keys, uptime_ms = now.uptime_ms, version = now.version, response = "ok",
-  }
+  }, now
+end
+
+-- Returns a row for each member, and a warning if the store is nearly full.
+local function ask_members(node)
+  local rows <const>, leader, warning = {}, nil, nil
+  for i, member in ipairs(expect(node:call "raft.peers")) do rows[i] = task.spawn(ask_member, node, member) end
+  for i, asked in ipairs(rows) do
+    local row <const>, now <const> = asked:join()
+    rows[i] = released.with_answer(row)
+    if row.role == "leader" and (not leader or row.term > leader.term) then
+      local used <const> = now and now.store_used_ratio or 0
+      leader, warning = row, used >= NEARLY_FULL
+        and ("the store uses %d %% of its limit (%s); see kvctl du and kvctl clients")
+          :format(used * 100 // 1, now.store_limited_by)
+    end
+  end
+  for _, row in ipairs(rows) do
+    row.trails_leader_by = leader and leader.last and row.last and math.max(0, leader.last - row.last) or nil
+  end
+  return setmetatable(rows, { columns = ALL_COLUMNS }), warning
 end
 
 return {
@@ -87,16 +109,9 @@ return {
     end,
     in_console = function(node, which)
       if not which then return expect(node:call "status") end
-      local rows <const>, leader = {}, nil
-      for i, member in ipairs(expect(node:call "raft.peers")) do rows[i] = task.spawn(ask_member, node, member) end
-      for i, asked in ipairs(rows) do
-        rows[i] = released.with_answer(asked:join())
-        if rows[i].role == "leader" and (not leader or rows[i].term > leader.term) then leader = rows[i] end
-      end
-      for _, row in ipairs(rows) do
-        row.trails_leader_by = leader and leader.last and row.last and math.max(0, leader.last - row.last) or nil
-      end
-      return setmetatable(rows, { columns = ALL_COLUMNS })
+      local rows <const>, warning <const> = ask_members(node)
+      if warning then arguments.warn(warning) end
+      return rows
     end,
     kvctl = {
       parameters = {}, summary = "Shows the state of all members",
