@@ -57,6 +57,7 @@ static void push_append_reply(lua_State *L, const struct raft_append_reply *repl
   lua_set_integer(L, "conflict_term", reply->conflict_term);
   lua_set_integer(L, "round", reply->round);
   lua_set_boolean(L, "disk_full", reply->disk_full);
+  if (reply->awaits_commit) lua_set_boolean(L, "awaits_commit", true);
   if (reply->is_unfit) lua_set_boolean(L, "unfit", true);
   lua_set_integer(L, "digest_index", reply->digest_index);
   lua_set_integer(L, "digest", reply->digest);
@@ -172,6 +173,7 @@ static void check_append_reply(lua_State *L, int table, struct raft_append_reply
                                  .conflict_term = lua_raft_integer(L, table, "conflict_term"),
                                  .round = lua_raft_integer(L, table, "round"),
                                  .disk_full = lua_raft_boolean(L, table, "disk_full"),
+                                 .awaits_commit = lua_raft_boolean(L, table, "awaits_commit"),
                                  .is_unfit = lua_raft_boolean(L, table, "unfit"),
                                  .digest_index = lua_raft_integer(L, table, "digest_index"),
                                  .digest = lua_raft_integer(L, table, "digest"),

@@ -87,6 +87,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   list_init(&api->inflight);
   list_init(&api->idle);
   list_init(&api->held_views);
+  list_init(&api->pauses);
   api->watchers = watchers_create(options->clock_us());
   api->access = access_create(api);
   access_refresh(api);
@@ -145,8 +146,13 @@ bool httpapi_wake_watchers(struct httpapi *api) {
   if (contact != STATUS_OK) trust_give_up(api);
   for (const struct dialect *const *dialect = api->dialects; *dialect != NULL; dialect++)
     if ((*dialect)->after_apply != NULL) (*dialect)->after_apply(api);
+  api_wake_paused(api);
   bool has_garbage = read_memory_reclaim(&api->read_memory);
   return watchers_wake_changed(api) || has_garbage;
+}
+
+bool httpapi_has_watchers(const struct httpapi *api) {
+  return watchers_exist(api);
 }
 
 void httpapi_end_turn(struct httpapi *api) {

@@ -6,7 +6,11 @@
  * When the leader changes, unconfirmed reads are restarted.
  *
  * Heartbeats arrive on the leader's connections, so they do not show that a follower can connect to the leader. A
- * follower without reads therefore asks for a read index from time to time, as a probe. */
+ * follower without reads therefore asks for a read index from time to time, as a probe.
+ *
+ * A follower learns of a commit from the leader's next message. If a client waits for new entries, the follower says so
+ * in its replies, and the leader sends that message at once. If the client comes after the reply, the follower asks for
+ * a read index: the read round gives it another message to reply to. */
 #ifndef KV_RAFT_READS_H
 #define KV_RAFT_READS_H
 
@@ -31,6 +35,11 @@ struct reads {
   uint64_t probe_ms;      /* follower: when to send the next probe */
   uint64_t probes;        /* follower: number of probes since the last reply of `probed_leader` */
 
+  bool is_watched;           /* clients wait for changes */
+  uint64_t wanted_index;     /* at least the highest index for which a read waits */
+  uint64_t awaited_until_ms; /* until then, replies say that clients wait */
+  uint64_t announced_index;  /* the leader was told that clients wait for the entries up to this index */
+
   uint32_t remote_count;
   struct list remote_unsent; /* leader: struct remote_read, the read requests of followers */
   struct list remote_sent;
@@ -46,6 +55,8 @@ void reads_receive_request(struct reads *reads, const struct raft_message *messa
 void reads_receive_reply(struct reads *reads, const struct raft_message *message);
 /* Begins one round, or sends one request to the leader, for all new reads together. */
 void reads_start(struct reads *reads);
+/* Notes in an outgoing message whether clients wait for new entries. */
+void reads_fill(struct reads *reads, struct raft_message *message);
 /* Returns whether the leader has not replied to the requests of this follower for several election timeouts. */
 bool reads_leader_is_unreachable(const struct reads *reads);
 /* Handles the reads whose round is confirmed:

@@ -226,6 +226,7 @@ static void on_turn_end(struct io_hook *hook) {
   forwarder_turn(server->forwarder, leader != NULL ? leader->at.id : NULL);
   dkv_expire(server->dkv);
   httpapi_end_turn(server->api);
+  raft_node_set_watched(server->raft, httpapi_has_watchers(server->api));
   bool more = kvsm_reclaim(server->sm, RECLAIM_STEPS_PER_TURN);
   /* The HTTP server may have queued requests after the Raft node's part of the turn. These requests need another
    * turn. */

@@ -24,7 +24,7 @@ describe("a node", function()
     n:settle()
     assert.is_nil(n[2]:outcome(wait))
     n[1]:propose(PUT)
-    n:settle()
+    n:settle(function(message) return message.type == "append" and message.entries_count == 0 end)
     assert.is_nil(n[2]:outcome(wait)) -- node 2 has the entry, but does not know that it is committed
     n:heartbeat(1)
     assert.equal("ok", (n[2]:outcome(wait)))

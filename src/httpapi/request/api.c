@@ -59,17 +59,21 @@ void api_drop(struct http_exchange *exchange, int status) {
 }
 
 struct pause {
+  struct list link; /* in httpapi.pauses; must be the first member */
   struct httpapi *api;
   struct http_exchange *exchange;
   struct io_timer *timer; /* owned */
 };
 
 static void on_pause_over(void *context) {
-  http_exchange_continue(((struct pause *)context)->exchange);
+  struct pause *pause = context;
+  list_remove(&pause->link);
+  http_exchange_continue(pause->exchange);
 }
 
 static void try_again(void *context, const struct http_message *message) {
   struct pause *pause = context;
+  list_remove(&pause->link);
   io_timer_destroy(pause->timer);
   if (message != NULL)
     pause->api->admit_again(pause->api, message, pause->exchange);
@@ -78,12 +82,25 @@ static void try_again(void *context, const struct http_message *message) {
   free(pause);
 }
 
+void api_wake_paused(struct httpapi *api) {
+  struct leader_hint leader;
+  if (list_empty(&api->pauses)) return;
+  dkv_leader_hint(api->dkv, &leader);
+  if (leader.leader_id[0] == '\0' || strcmp(leader.leader_id, api->paused_for.leader_id) == 0) return;
+  while (!list_empty(&api->pauses))
+    io_timer_arm(((struct pause *)list_pop_front(&api->pauses))->timer, 0);
+}
+
 bool api_retry_later(struct httpapi *api, struct http_exchange *exchange) {
   uint64_t left_ms = api_time_left_ms(api, exchange), waited_ms = api->config->request_timeout_ms - left_ms;
   /* A node that stops waits for its successor, but not for a cluster that has lost its majority. */
   if (left_ms == 0 || (api->stopping && waited_ms >= api->config->election_max_ms)) return false;
   struct pause *pause = xmalloc(sizeof *pause);
-  *pause = (struct pause){api, exchange, io_timer_create(api->options.loop, on_pause_over, pause)};
+  *pause = (struct pause){
+      .api = api, .exchange = exchange, .timer = io_timer_create(api->options.loop, on_pause_over, pause)};
+  api_wake_paused(api);
+  dkv_leader_hint(api->dkv, &api->paused_for);
+  list_push_back(&api->pauses, &pause->link);
   io_timer_arm(pause->timer, RETRY_MS);
   http_exchange_hold(exchange, try_again, pause);
   return true;

@@ -134,6 +134,8 @@ struct httpapi {
   struct trust *trust;              /* owned */
   struct activity *activity;        /* owned */
   struct slow_window *slow_windows; /* owned; one for each value of http_plan.route */
+  struct list pauses;               /* of api_retry_later */
+  struct leader_hint paused_for;    /* the leader when the last pause began */
   struct watchers *watchers;        /* owned */
 
   struct route *routes; /* owned; the rows of all tables */
@@ -180,6 +182,8 @@ uint64_t api_time_left_ms(const struct httpapi *api, const struct http_exchange 
 /* Holds a request for a short time, and then admits it again. Call this only in `handle` or in a step
  * (http/connection.h). Returns false if the request cannot wait any longer. */
 bool api_retry_later(struct httpapi *api, struct http_exchange *exchange);
+/* Ends the pauses of api_retry_later if a new leader is known. Call this in each turn. */
+void api_wake_paused(struct httpapi *api);
 /* Responds to a request whose client has disconnected. Only the audit log sees the status. */
 void api_drop(struct http_exchange *exchange, int status);
 void api_shrink_scratch(struct httpapi *api);

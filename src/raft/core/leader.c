@@ -487,6 +487,8 @@ static struct raft_append *send_append(struct raft *raft, uint8_t position, uint
                                             .commit_index = raft->commit_index,
                                             .round = raft->round,
                                             .entries_count = (uint32_t)(last - prev)};
+  struct raft_peer *peer = &raft->peers[position];
+  peer->told_index = raft_max(peer->told_index, raft_min(raft->commit_index, raft_max(last, peer->received_index)));
   return &message->as.append;
 }
 
@@ -532,6 +534,16 @@ static void check_arrival(struct raft *raft, uint8_t position, struct raft_outpu
   peer->check_ms = raft->now_ms + raft_min(raft->now_ms - peer->entries_ms, raft->config.election_max_ms);
 }
 
+/* Sends the commit index to a peer whose clients wait for it. While writes follow each other, their entries carry the
+ * index, so only the last commit needs a message. */
+static void tell_commit(struct raft *raft, uint8_t position, struct raft_output *out) {
+  struct raft_peer *peer = &raft->peers[position];
+  if (raft->commit_index < raft->last_index) return;
+  if (raft_min(peer->awaited_index, peer->received_index) <= peer->told_index) return;
+  peer->heartbeat_due = true;
+  send_control(raft, position, out);
+}
+
 void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output *out) {
   if (raft->role != RAFT_LEADER || raft->now_ms < raft->quiet_until_ms) return;
   for (uint8_t i = 0; i < raft->members.count; i++) {
@@ -549,6 +561,7 @@ void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output
     if (is_self(raft, i) || raft->peers[i].state != RAFT_PEER_REPLICATE) continue;
     send_entries(raft, i, allowance != NULL ? allowance[i] : UINT64_MAX, out);
     check_arrival(raft, i, out);
+    tell_commit(raft, i, out);
   }
 }
 
@@ -637,6 +650,7 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   bool possible = reply->match_index <= raft->last_index && reply->received_index <= raft->last_index;
   bool was_behind = peer->match_index < raft->last_index;
   if (possible) advance(raft, peer, reply->match_index, reply->received_index);
+  if (possible && reply->awaits_commit) peer->awaited_index = raft_max(peer->awaited_index, reply->received_index);
   /* The target of a transfer needs one sync for the entries and another one for its vote. Each gets a whole timeout. */
   if (raft->transfer_to == message->from && was_behind && peer->match_index == raft->last_index)
     raft->transfer_deadline_ms = raft->now_ms + raft->config.election_min_ms;

@@ -51,6 +51,7 @@ struct raft_append_reply {
   uint64_t round;          /* round of the request; 0 if the request has an earlier term */
   bool disk_full;          /* the sender's disk has no space for entries */
   bool is_unfit;           /* the sender could not serve clients as the leader (raft/fitness.h) */
+  bool awaits_commit;      /* a client of the sender waits, so it wants to know when received_index is committed */
   uint64_t digest_index;   /* the newest index with a digest (raft/digests.h); 0: none */
   uint64_t digest;         /* digest of the sender's state after this index */
 

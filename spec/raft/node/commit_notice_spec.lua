@@ -1,0 +1,69 @@
+-- No time passes in these tests, so no heartbeat tells a follower of a commit.
+local nodes = require "spec.raft.node.nodes"
+
+local PUT <const> = { op = "put", key = "k", value = "v" }
+
+describe("a commit", function()
+  local n, notices
+
+  local function count(message)
+    if message.type == "append" and message.entries_count == 0 then notices[#notices + 1] = message.to end
+  end
+
+  local function write()
+    n[1]:propose(PUT)
+    n:settle(count)
+  end
+
+  before_each(function()
+    n, notices = nodes.new(3), {}
+    n:elect(1)
+  end)
+  after_each(function() n:__close() end)
+
+  it("is sent at once, and only to the follower at which a client waits", function()
+    local wait <const> = n[2]:wait_applied(3)
+    write()
+    assert.equal("ok", (n[2]:outcome(wait)))
+    assert.same({ 2 }, notices)
+    n:run(100)
+    write()
+    assert.same({ 2 }, notices)
+  end)
+
+  for name, hung in pairs { ["the commit"] = {}, ["the acknowledgement"] = { true, false, true } } do
+    it("reaches a client that comes after " .. name, function()
+      n.hung = hung
+      write()
+      local wait <const> = n[2]:wait_applied(3)
+      n:settle()
+      n.hung = {}
+      n:settle()
+      assert.equal("ok", (n[2]:outcome(wait)))
+    end)
+  end
+
+  it("reaches a follower that acknowledges it last", function()
+    local wait <const> = n[2]:wait_applied(3)
+    n.hung[2] = true
+    write()
+    n.hung[2] = nil
+    n:settle()
+    assert.equal("ok", (n[2]:outcome(wait)))
+  end)
+
+  it("needs no message while writes follow each other", function()
+    local wait <const> = n[2]:wait_applied(12)
+    for _ = 1, 10 do
+      n[1]:propose(PUT)
+      for number = 1, 3 do
+        local messages <const> = n:turn(number)
+        for _, message in ipairs(messages) do count(message) end
+        n:deliver(messages)
+      end
+    end
+    n:settle(count)
+    assert.equal("ok", (n[2]:outcome(wait)))
+    assert.same({ 2 }, notices)
+  end)
+end)
