@@ -55,7 +55,7 @@ describe("completion", function()
 
   it("offers every option", function()
     assert.same(flags(), complete { "--" })
-    assert.same({ "--max-body-bytes", "--max-connections", "--max-key-bytes", "--max-value-bytes" },
+    assert.same({ "--max-body-bytes", "--max-connections", "--max-data-bytes", "--max-key-bytes", "--max-value-bytes" },
       complete { "--memory", "--id", "--data", "--max-" })
   end)
 
@@ -63,7 +63,7 @@ describe("completion", function()
     assert.same({ "debug", "error", "info", "warn" }, complete { "--log-level", "" })
     assert.same({ "readindex" }, complete { "--memory", "--read-policy", "r" })
     local with_choices <const> = flags(function(row) return row.choices end)
-    assert.equal(5, #with_choices)
+    assert.equal(6, #with_choices)
     for _, flag in ipairs(with_choices) do assert.is_true(#complete { flag, "" } > 0, flag) end
   end)
 

@@ -349,8 +349,8 @@ static int new_transport(lua_State *L) {
   list_init(&transport->events);
   options.id = transport->cluster.self.at.id;
   transport->http = transporthttp_create(&options);
-  struct transporthttp_events events = {transport, on_receive, on_peer_down, transport->cluster.self.number,
-                                        &transport->cluster.members};
+  struct transporthttp_events events = {
+      transport, on_receive, on_peer_down, transport->cluster.self.number, &transport->cluster.members, NULL};
   transporthttp_start(transport->http, &events);
   struct error err;
   enum status status = http_server_open(options.loop, "127.0.0.1", port, CONNECTIONS_MAX, &transport->handler,

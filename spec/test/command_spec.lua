@@ -35,6 +35,13 @@ describe("kvserver --test", function()
   before_each(function() dir = directory.new() end)
   after_each(function() dir:remove() end)
 
+  it("ends only the process of a leader with --fast-failover, and repeats this option", function()
+    local options <const> = { "--fast-failover", "--fault", "kill_after_commit:1", "--timeout", "5m", "--report", "r" }
+    assert.matches("--fast-failover", test(dir, options, ADD_ONCE).stdout, 1, true)
+    local trace <close> = assert(io.open(dir.path .. "/r/your-program-with-kill-after-commit-1-sim-1/trace.jsonl"))
+    assert.matches('"fault":"kill"', trace:read "a", 1, true)
+  end)
+
   it("prints the first fault that breaks the program, and a command that repeats it", function()
     -- The first four faults all break this program. With more jobs, a run that passes could end first.
     local done <const> = test(dir, with("--jobs", "4", "--report", "r", "--junit", "j.xml"), ADD_ONCE)

@@ -105,6 +105,8 @@ struct raft_freshness {
   /* The time since the state last had all entries that a leader had committed. 0 at a leader that has contact with a
    * majority. RAFT_AGE_UNKNOWN until the node has caught up since its start. */
   uint64_t age_ms;
+  /* If age_ms is 0: the time since the majority last replied. It may have taken the leader for dead since then. */
+  uint64_t doubt_ms;
   uint64_t idle_ms; /* for how long the node has not followed the log; `contact` changes when this reaches a limit */
   /* Leader: an index to wait for, if entries of earlier leaders or writes before the last fence are not applied yet.
    * Otherwise, and at other nodes: 0. */

@@ -13,7 +13,9 @@ static bool has_key(struct kvsm *sm, struct bytes key) {
 }
 
 static bool is_too_old(struct distributedkv *dkv, struct gate_need need) {
-  return need.age_ms_max > 0 && dkv_freshness(dkv).age_ms > need.age_ms_max && !has_key(dkv->state.sm, need.key);
+  if (need.age_ms_max == 0) return false;
+  struct raft_freshness freshness = dkv_freshness(dkv);
+  return freshness.doubt_ms + freshness.age_ms > need.age_ms_max && !has_key(dkv->state.sm, need.key);
 }
 
 enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, struct gate_state **state) {

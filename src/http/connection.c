@@ -141,6 +141,8 @@ void http_connection_destroy(struct http_connection *connection) {
   connection->entered = true; /* the owner must not be called any more */
   connection->framing->close(connection);
   if (connection->handler->notes != NULL) connection->handler->notes->close(connection->note);
+  const struct disconnect_hook *hook = &connection->disconnect;
+  if (hook->run != NULL) hook->run(hook->context, hook->tag);
   http_usage_remove_connection(&connection->usage);
   connection_leave_memory(connection);
   buffer_deinit(&connection->output);

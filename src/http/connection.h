@@ -266,6 +266,9 @@ void http_exchange_set_sender(struct http_exchange *exchange, enum http_sender s
 void *http_exchange_note(struct http_exchange *exchange);
 /* Returns the place of the connection's note, which the handler can replace. Call this only while it is connected. */
 void **http_exchange_connection_note(struct http_exchange *exchange);
+/* Sets the function that runs when the connection of this exchange is destroyed. */
+void http_exchange_on_disconnect(struct http_exchange *exchange, void (*run)(void *context, uint64_t tag),
+                                 void *context, uint64_t tag);
 /* Returns a buffer for complete header lines that the response gets, whichever code sends it. Empty at first. */
 struct buffer *http_exchange_headers(struct http_exchange *exchange);
 /* Returns http_plan.route, unless http_exchange_set_route has changed it. */

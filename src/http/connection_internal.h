@@ -88,8 +88,15 @@ struct http_framing {
 };
 extern const struct http_framing http_framing_1, http_framing_2;
 
+struct disconnect_hook {
+  void (*run)(void *context, uint64_t tag); /* NULL: none */
+  void *context;
+  uint64_t tag;
+};
+
 struct http_connection {
   const struct http_framing *framing;
+  struct disconnect_hook disconnect;
   union { /* the state of the framing, owned */
     struct h1 *h1;
     struct h2 *h2;

@@ -232,6 +232,11 @@ void *http_exchange_note(struct http_exchange *exchange) {
   return exchange->notes != NULL ? exchange->note : NULL;
 }
 
+void http_exchange_on_disconnect(struct http_exchange *exchange, void (*run)(void *context, uint64_t tag),
+                                 void *context, uint64_t tag) {
+  exchange->connection->disconnect = (struct disconnect_hook){run, context, tag};
+}
+
 void **http_exchange_connection_note(struct http_exchange *exchange) {
   return &exchange->connection->note;
 }

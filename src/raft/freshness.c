@@ -148,7 +148,7 @@ static uint64_t age_ms(const struct freshness *freshness) {
   const struct raft_context *context = freshness->context;
   if (!freshness->has_caught_up) return RAFT_AGE_UNKNOWN;
   uint64_t passed_ms = context->now_ms - freshness->current_ms;
-  /* No member votes for another leader so soon after it has heard from this one. */
+  /* No member votes for another leader so soon after it has heard from this one, unless its port refuses. */
   bool is_sole_leader = raft_leads(&context->core) && freshness->applied_term == context->core.hard_state.term &&
                         passed_ms < context->options.election_min_ms;
   return is_sole_leader ? 0 : passed_ms;
@@ -158,6 +158,8 @@ struct raft_freshness freshness_get(const struct freshness *freshness) {
   return (struct raft_freshness){.contact = check_contact(freshness),
                                  .is_whole = freshness->has_caught_up && freshness_lag(freshness) == 0,
                                  .age_ms = age_ms(freshness),
+                                 .doubt_ms =
+                                     age_ms(freshness) == 0 ? freshness->context->now_ms - freshness->current_ms : 0,
                                  .idle_ms = idle_ms(freshness),
                                  .pending_index = pending_index(freshness)};
 }

@@ -83,11 +83,30 @@ static void on_timer(void *context) {
 
 static void on_message(void *context, const struct raft_message *message, struct bytes entries, void *token,
                        uint64_t now_ms) {
-  raft_node_receive(((struct raft_host *)context)->node, message, entries, token, now_ms);
+  struct raft_host *host = context;
+  if (message->type == RAFT_APPEND && message->from == host->suspect) host->suspect = RAFT_NONE;
+  raft_node_receive(host->node, message, entries, token, now_ms);
 }
 
 static void on_peer_down(void *context, uint64_t peer, uint64_t now_ms) {
   raft_node_peer_down(((struct raft_host *)context)->node, peer, now_ms);
+}
+
+static void on_leader_left(void *context, uint64_t peer) {
+  struct raft_host *host = context;
+  const struct raft *core = raft_node_core(host->node);
+  const struct member *leader = members_find_number(raft_node_members(host->node), peer);
+  if (host->knock == NULL || peer != core->leader || leader == NULL) return;
+  const struct node_address *at = raft_node_address(host->node, leader->at.id);
+  if (at == NULL) return;
+  host->suspect = peer;
+  io_knock_begin(host->knock, at->host, at->port);
+}
+
+/* A message during the check clears the leader. If that was its last one, the end of its connection follows. */
+static void on_leader_refuses(void *context) {
+  struct raft_host *host = context;
+  if (host->suspect != RAFT_NONE) raft_node_peer_gone(host->node, host->suspect, io_loop_now_ms(host->loop));
 }
 
 static void run_work(void *subject) {
@@ -166,7 +185,10 @@ void raft_host_open(struct raft_host *host, const struct raft_host_options *give
       raft_node_create(&options, storage_base(host->storage), transport, given->sm, io_loop_now_ms(host->loop));
   host->limits = (struct server_limits){config, host->storage, given->sm, .memory_bytes = UINT64_MAX};
   update_limits(host, io_loop_now_ms(host->loop));
-  struct transporthttp_events events = {host, on_message, on_peer_down, identity.number, raft_node_members(host->node)};
+  struct transporthttp_events events = {
+      host, on_message, on_peer_down, identity.number, raft_node_members(host->node), on_leader_left};
+  if (host->probe == NULL && config->failover != FAILOVER_TIMEOUT)
+    host->knock = io_knock_create(host->loop, on_leader_refuses, host);
   if (host->probe == NULL) transporthttp_start(host->transport, &events);
 
   host->timer_ms = UINT64_MAX;
@@ -175,6 +197,7 @@ void raft_host_open(struct raft_host *host, const struct raft_host_options *give
 
 void raft_host_close(struct raft_host *host) {
   io_timer_destroy(host->timer);
+  if (host->knock != NULL) io_knock_destroy(host->knock);
   raft_node_stop_work(host->node);
   storage_hurry(host->storage);
   io_pool_destroy(host->pool);

@@ -5,6 +5,7 @@
 #define KV_SERVER_RAFT_HOST_H
 
 #include "faults/transport.h"
+#include "io/knock.h"
 #include "io/workers.h"
 #include "raft/node.h"
 #include "raft/transporthttp/transporthttp.h"
@@ -35,6 +36,8 @@ struct raft_host {
   struct io_pool *pool;                      /* thread pool for the background work of the node */
   struct io_timer *timer;                    /* only wakes the loop */
   uint64_t timer_ms;                         /* the deadline of `timer`; UINT64_MAX: none */
+  struct io_knock *knock;                    /* checks the port of the leader; NULL: --failover timeout */
+  uint64_t suspect;                          /* the disk number of that leader; RAFT_NONE: it has sent since */
   char logged_leader[NODE_ID_BYTES_MAX + 1]; /* the leader that was logged last; "": none */
 };
 

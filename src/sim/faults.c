@@ -55,6 +55,8 @@ bool sim_world_crash(struct sim_world *world, uint8_t number, enum sim_last_work
       sim_push(world, at_us, SIM_PEER_DOWN, i, number, NULL);
     }
   }
+  for (uint8_t i = 0; i < world->config.nodes_count && !power; i++)
+    sim_connections_refuse(world, number, i);
   sim_fault_count(world, power ? SIM_FAULT_CRASH : SIM_FAULT_KILL, number, SIM_NO_NODE, last);
   return true;
 }

@@ -241,6 +241,18 @@ void sim_connections_reset(struct sim_world *world, uint8_t from, uint8_t to) {
     reset_connection(world, &world->connections[from][to][lane]);
 }
 
+void sim_connections_refuse(struct sim_world *world, uint8_t number, uint8_t observer) {
+  const struct sim_direction *out = &world->directions[number][observer], *back = &world->directions[observer][number];
+  if (world->config.options.failover != FAILOVER_FAST || number == observer || out->is_cut || back->is_cut) return;
+  uint64_t at_us = world->now_us + draw_delay(world, out);
+  for (int lane = 0; lane < RAFT_LANES; lane++) { /* the end of a connection arrives after its requests */
+    uint64_t last_us = world->connections[number][observer][lane].newest_us[0];
+    if (last_us > at_us) at_us = last_us;
+  }
+  at_us += draw_delay(world, back);
+  sim_push(world, at_us + draw_delay(world, out), SIM_PEER_GONE, observer, number, NULL);
+}
+
 /* ---- messages leave ---- */
 
 static void send_request(struct sim_world *world, struct sim_packet *packet) {
@@ -591,6 +603,7 @@ bool sim_world_link_down(struct sim_world *world, uint8_t number, uint8_t peer) 
   } else {
     sim_push(world, world->now_us, SIM_PEER_DOWN, number, peer, NULL);
   }
+  sim_connections_refuse(world, number, peer); /* the worst cause of a reset: a firewall that rejects */
   sim_fault_count(world, SIM_FAULT_LINK_DOWN, number, peer, 0);
   return true;
 }

@@ -331,6 +331,8 @@ static void take(struct sim_node *node, const struct sim_event *event) {
     receive(node, event->data);
   } else if (event->kind == SIM_JOB) {
     end_job(node, event->data);
+  } else if (event->kind == SIM_PEER_GONE) {
+    raft_node_peer_gone(node->raft, node->world->nodes[event->number].disk, io_loop_now_ms(node->loop));
   } else {
     sim_trace(node->world, (struct sim_trace_record){
                                .kind = SIM_TRACE_PEER_DOWN, .node = node->number, .peer = (uint8_t)event->number});

@@ -17,6 +17,7 @@ enum sim_event_kind {
   SIM_JOB,        /* a job of `node` (`data`: struct io_virtual_job) is complete; `number` is the start of `node` */
   SIM_WAKE,       /* the loop of `node` may have work */
   SIM_PEER_DOWN,  /* `node` notices that its link to node `number` broke */
+  SIM_PEER_GONE,  /* `node` has lost a connection from node `number`, whose port refuses new ones */
   SIM_CONNECTION, /* `node` checks for a late response on a connection (`data`) to node `number` */
   SIM_CLIENTS,    /* the loop of a machine of clients (`data`: struct sim_clients) may have work */
   SIM_CLIENT      /* a pause of client `number` of the load ends */
@@ -126,6 +127,8 @@ void sim_packet_drop(struct sim_world *world, struct sim_packet *packet);
 /* Handles a SIM_CONNECTION event. Returns true if the sender now notices that the connection broke. */
 bool sim_connection_look(struct sim_world *world, const struct sim_event *event);
 void sim_connections_end(struct sim_world *world, uint8_t number);
+/* With --failover fast, lets `observer` find that the port of node `number` refuses connections. */
+void sim_connections_refuse(struct sim_world *world, uint8_t number, uint8_t observer);
 /* Resets the connections from node `from` to node `to`. If `from` waits for a response, it soon notices the reset. */
 void sim_connections_reset(struct sim_world *world, uint8_t from, uint8_t to);
 

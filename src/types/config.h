@@ -43,6 +43,8 @@ struct config {
   uint32_t heartbeat_ms;       /* --heartbeat-ms */
   uint32_t election_min_ms;    /* --election-ms: timeouts are drawn from this range */
   uint32_t election_max_ms;
+  /* --failover. Without this option, real nodes are fast, and simulated nodes wait for the timeout. */
+  enum { FAILOVER_UNSET, FAILOVER_FAST, FAILOVER_TIMEOUT } failover;
   uint64_t seed;      /* --seed: the seed of random timeouts and of injected faults */
   bool enable_faults; /* --enable-faults: failures of the network and the disk can be injected */
   /* --command-level: the node behaves like a version that only understands commands up to this level */

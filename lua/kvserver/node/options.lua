@@ -249,6 +249,9 @@ M.rows = {
   { name = "election-ms", argument = "MIN-MAX", parse = election_range, default = "300-600",
     help = "Range of the election timeout, which is chosen at random. A follower that gets no message from the leader "
       .. "for this time starts an election" },
+  { name = "failover", argument = "MODE", choices = { "fast", "timeout" },
+    help = "fast: an election begins at once if the leader's connections end and its port refuses new ones. timeout: "
+      .. "only after --election-ms (default: fast; in scenarios and tests: timeout)" },
   { name = "fixed-leader", argument = "ID", parse = node_id,
     help = "Turn elections off. The member with this id is always the leader, and begins a new term at each start" },
   { name = "data", argument = "DIR", parse = path, completes = "directory", default = "./kvdata",

@@ -52,6 +52,8 @@ M.options = {
     help = "Start no further run after this time, even if faults are left" },
   { flag = "--fault", argument = "SPEC", parse = specs.parse, repeatable = true,
     help = "Run the command only once, with this fault: KIND:COUNT[:METHOD[:PATH]], or none. PATH can be key=KEY" },
+  { flag = "--fast-failover",
+    help = "A leader fails by the end of its process, and is replaced at once (default: it loses power)" },
   { flag = "--timeout", argument = "DURATION", parse = values.duration,
     help = "Fail a command that takes longer (default: 60s; with a fault from the search, 15s plus five times the "
       .. "first run; more while it can be waiting for a lease)" },

@@ -28,6 +28,8 @@ local function flags_of(self, id)
     local value = own[row.key]
     if value == nil then value = self.config[row.key] or row.key == "enable_faults" end
     if row.key == "command_level" and self.starts[id] > 1 then value = nil end
+    -- An older program may not know this option.
+    if row.key == "failover" then value = not (self.first_program and self.starts[id] <= 1) and (value or "timeout") end
     if value == true then
       list[#list + 1] = "--" .. row.name
     elseif value then
@@ -43,6 +45,7 @@ end
 function M.open(spec)
   local self = real.open(World, spec, { name = "child", poll_ms = POLL_MS })
   self.sockets = files.make_temporary("admin", #self.ids[#self.ids]) -- the directory for the admin sockets
+  self.first_program = spec.first_program
   self.admins = {}    -- id -> kvserver.admin_client
   self.serves = {}    -- id -> true while the node is expected to serve
   self.paused = {}    -- id -> true

@@ -43,7 +43,7 @@ end
 
 local function options_of(self, id)
   local given = {
-    id = id, listen = self.addresses[id], enable_faults = true,
+    id = id, listen = self.addresses[id], enable_faults = true, failover = "timeout",
     data = not self.config.memory and self:data_of(id) or nil,
   }
   if self.founders[id] then given.peers = self.founders else given.join = self.founders[self.ids[1]] end

@@ -101,6 +101,14 @@ describe("a node whose state is old", function()
     assert.matches("^No cluster leader", c:await(blocking).body)
   end)
 
+  it("applies max_stale at a leader that was just cut off, because it may have a successor", function()
+    local options <const> = { node = c.leader }
+    assert.equal("200 1", c:said("GET /v1/kv/a?raw&max_stale=1ms", nil, options))
+    sim_worlds.isolate(c.world, c.leader)
+    c:run(150)
+    assert.matches("^500", c:said("GET /v1/kv/a?raw&max_stale=100ms", nil, options))
+  end)
+
   it("refuses a malformed or contradictory max_stale", function()
     assert.matches("^400 Invalid max_stale", c:said "GET /v1/kv/a?max_stale=soon")
     assert.matches("^400 Cannot specify", c:said "GET /v1/kv/a?max_stale=1s&consistent")

@@ -83,10 +83,11 @@ describe("with --tokens, etcd's API", function()
 
   it("ends a watch when its token is removed or expires", function()
     local removed <const> = c:watch(prefix "app/", app)
+    local valid_until_ms <const> = c.world:now() + 1999
     local expired <const> = c:watch(prefix "app/", token("brief", '"grants":{"":"r"},"expires_in_ms":2000'))
     c:ask "DELETE /tokens/app"
     assert.same({ 16, "ended" }, { removed:read()[1].error.grpc_code, removed.state })
-    assert.same({}, expired:read(1500))
+    assert.same({}, expired:read(math.floor(valid_until_ms - c.world:now())))
     assert.same({ 16, "ended" }, { expired:read(500)[1].error.grpc_code, expired.state })
   end)
 

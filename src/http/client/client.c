@@ -32,6 +32,8 @@ struct http_client {
   http_client_sink *sink;                                  /* NULL: responses contain their bodies */
   bool (*sink_wants)(void *context, size_t arrived_bytes); /* NULL: the bodies with the status 200 */
   void *sink_context;
+  void (*broke)(void *context); /* NULL: none */
+  void *broke_context;
   bool is_paused;
   bool times_silence;
   struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
@@ -167,6 +169,7 @@ static void connect_now(struct http_client *client, bool encrypted);
  *   - No byte of the pending requests was sent yet.
  * If both hold, the requests are sent on a new connection. */
 static void connection_lost(struct http_client *client, enum status status, const char *why) {
+  if (status == STATUS_CLOSED && client->answered && client->broke != NULL) client->broke(client->broke_context);
   bool untouched = client->answered && client->requests_count > 0 && client->out_sent == 0 &&
                    client->out.len == client->requests_bytes;
   disconnect(client);
@@ -413,6 +416,11 @@ bool http_client_is_connected(const struct http_client *client) {
 
 void http_client_abort(struct http_client *client, const char *why) {
   fail_all(client, client->connected ? STATUS_CLOSED : STATUS_IO, why);
+}
+
+void http_client_on_break(struct http_client *client, void (*broke)(void *context), void *context) {
+  client->broke = broke;
+  client->broke_context = context;
 }
 
 void http_client_time_silence(struct http_client *client) {

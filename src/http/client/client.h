@@ -51,6 +51,10 @@ void http_client_abort(struct http_client *client, const char *why);
  * restarts the timeouts of all requests, and so does each byte of the oldest request that the server acknowledges. */
 void http_client_time_silence(struct http_client *client);
 
+/* Sets a function that runs when a connection that has worked ends without notice, even an idle one. It runs before the
+ * requests fail, and must not use the client. */
+void http_client_on_break(struct http_client *client, void (*broke)(void *context), void *context);
+
 /* Sets the maximum number of requests in flight. The default is HTTP_PIPELINE_MAX. */
 void http_client_set_requests_max(struct http_client *client, size_t requests_max);
 /* Returns the number of requests in flight. */

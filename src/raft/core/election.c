@@ -10,6 +10,9 @@
  * - While a node stores its vote, it starts no election and grants no pre-vote. The time does not count for its timer.
  * - A candidate that has timed out still counts the votes of its term, until it begins a new term.
  *
+ * If the leader's process has ended, step 1 begins early. The voters take turns, in the order of the configuration, so
+ * that they do not split the votes. Followers that still hear the leader refuse, so a mistaken minority deposes nobody.
+ *
  * A cluster is founded by an election that needs the votes of all founders. The winner is the first leader (leader.c).
  * Founders whose log already belongs to a cluster refuse their vote.
  *
@@ -20,6 +23,11 @@
 #include "base/check.h"
 
 enum { MAKE_WAY_TIMEOUTS = 5 }; /* leaves the other voters time for several attempts to elect one of them */
+
+enum {
+  TURNS_PER_HEARTBEAT = 5,
+  EARLY_ATTEMPTS = 4 /* the other voters may notice the end of the leader later */
+};
 
 static bool is_learner_or_reader(const struct raft *raft) {
   int position = raft_position_of(&raft->members, raft->config.self);
@@ -36,6 +44,7 @@ bool raft_may_campaign(const struct raft *raft) {
 }
 
 void raft_reset_election_timer(struct raft *raft) {
+  raft->early_attempts = 0;
   uint64_t range = raft->config.election_max_ms - raft->config.election_min_ms;
   raft->election_deadline_ms = raft->now_ms + raft->config.election_min_ms + raft->random % range;
   /* Learners, readers, unfit nodes and nodes with a full disk wait longer, so that a voter that can serve wins. */
@@ -48,6 +57,29 @@ void raft_reset_election_timer(struct raft *raft) {
   if (leads_without_votes || raft_can_decide(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
 }
 
+/* The first turn is left to the leader, which connects again at once if it is alive. */
+void raft_peer_gone(struct raft *raft, uint64_t peer) {
+  int leader = raft_position_of(&raft->members, peer), self = raft_position_of(&raft->members, raft->config.self);
+  if (raft->role != RAFT_FOLLOWER || peer != raft->leader || leader < 0 || raft->leader_is_gone) return;
+  if (raft->config.has_fixed_leader || !raft_can_decide(raft, ~(UINT64_C(1) << leader))) return;
+  raft->leader_is_gone = true;
+  if (is_learner_or_reader(raft) || raft->is_unfit || raft->disk_full || raft->has_made_way) return;
+  uint64_t turn = 1;
+  for (int i = 0; i < self; i++)
+    turn += i != leader && raft->members.list[i].role == MEMBER_VOTER;
+  uint64_t turn_ms = raft_max(raft->config.heartbeat_ms / TURNS_PER_HEARTBEAT, 1);
+  raft->election_deadline_ms = raft_min(raft->election_deadline_ms, raft->now_ms + turn * turn_ms);
+  raft->early_attempts = EARLY_ATTEMPTS;
+}
+
+static void plan_next_attempt(struct raft *raft) {
+  if (raft->early_attempts > 0) raft->early_attempts--;
+  if (raft->early_attempts > 0)
+    raft->election_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;
+  else
+    raft_reset_election_timer(raft);
+}
+
 /* Starts the timer again if the disk has used up a noticeable part of it. */
 void raft_vote_stored(struct raft *raft) {
   raft->is_storing_vote = false;
@@ -57,6 +89,7 @@ void raft_vote_stored(struct raft *raft) {
 
 bool raft_leader_is_alive(const struct raft *raft) {
   if (raft->role == RAFT_LEADER) return raft_has_contact(raft);
+  if (raft->leader_is_gone) return false;
   return raft->role == RAFT_FOLLOWER && raft->leader != RAFT_NONE &&
          raft->now_ms - raft->leader_contact_ms < raft->config.election_min_ms;
 }
@@ -65,6 +98,7 @@ bool raft_leader_is_alive(const struct raft *raft) {
  * candidate that cannot win would keep other nodes from starting elections. */
 void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t term, uint64_t leader) {
   if (raft->role == RAFT_LEADER || leader != RAFT_NONE) raft_reset_election_timer(raft);
+  if (raft->early_attempts > 0) raft_reset_election_timer(raft); /* they would disturb the election that has begun */
   if (term > raft->hard_state.term) {
     raft_set_hard_state(raft, out, term, RAFT_NONE);
     raft->verified_index = raft->commit_index;
@@ -75,6 +109,7 @@ void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t t
   raft->role = RAFT_FOLLOWER;
   raft->earlier_votes = 0;
   raft->leader = leader;
+  raft->leader_is_gone = false;
   raft->transfer_to = RAFT_NONE;
 }
 
@@ -134,7 +169,7 @@ void raft_election_timeout(struct raft *raft, struct raft_output *out) {
     raft_become_leader(raft, out);
     return;
   }
-  raft_reset_election_timer(raft);
+  plan_next_attempt(raft);
   if (raft->role == RAFT_CANDIDATE) raft->earlier_votes = raft->votes;
   if (raft->role != RAFT_PRE_CANDIDATE || raft->leader != RAFT_NONE) out->leader_changed = true;
   raft->role = RAFT_PRE_CANDIDATE;
@@ -166,11 +201,30 @@ static struct raft_message *vote_reply(struct raft *raft, const struct raft_mess
   return reply;
 }
 
+/* Decides between this node and another one that could win an early election. Turns alone do not keep them apart if the
+ * network or the disks are slow. Returns whether this node gives up its early attempts. */
+static bool give_way(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+  const struct raft_vote *vote = &message->as.vote;
+  if (raft->role == RAFT_PRE_CANDIDATE) {
+    bool is_first =
+        raft_position_of(&raft->members, raft->config.self) < raft_position_of(&raft->members, message->from);
+    if (is_first && vote->last_index == raft->last_index && vote->last_term == raft->last_term) return false;
+    raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
+  }
+  raft_reset_election_timer(raft);
+  raft->favorite = message->from;
+  raft->favorite_until_ms = raft->now_ms + raft->config.heartbeat_ms;
+  return true;
+}
+
 void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   struct raft_message *reply = vote_reply(raft, message, out);
   reply->as.vote_reply.granted =
       message->term > raft->hard_state.term && !raft_leader_is_alive(raft) && log_is_acceptable(raft, message);
   if (raft->is_storing_vote) reply->as.vote_reply.granted = false;
+  if (raft->now_ms < raft->favorite_until_ms && message->from != raft->favorite) reply->as.vote_reply.granted = false;
+  if (reply->as.vote_reply.granted && raft->early_attempts > 0)
+    reply->as.vote_reply.granted = give_way(raft, message, out);
 }
 
 void raft_handle_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {

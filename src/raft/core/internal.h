@@ -44,6 +44,7 @@ void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t t
 void raft_reset_election_timer(struct raft *raft);
 void raft_vote_stored(struct raft *raft);
 void raft_election_timeout(struct raft *raft, struct raft_output *out);
+void raft_peer_gone(struct raft *raft, uint64_t peer);
 bool raft_may_campaign(const struct raft *raft);
 /* Returns true if this node knows of a leader that is alive. The node then refuses to vote (thesis 4.2.3, 9.6), unless
  * that leader is transferring its leadership. */

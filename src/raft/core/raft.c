@@ -274,6 +274,9 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
   case RAFT_EVENT_PEER_DOWN:
     raft_peer_down(raft, event->peer);
     break;
+  case RAFT_EVENT_PEER_GONE:
+    raft_peer_gone(raft, event->peer);
+    break;
   case RAFT_EVENT_TRANSFER:
     raft_transfer(raft, event->peer, out);
     break;

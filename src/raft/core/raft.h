@@ -136,7 +136,8 @@ enum raft_event_type {
   RAFT_EVENT_LEARN,     /* a read reply has shown that the leader of `term` has committed `index` */
   RAFT_EVENT_SNAPSHOT,  /* a snapshot up to the entry (`index`, `term`) is durable on this node */
   RAFT_EVENT_FITNESS,   /* `disk_hangs` or `is_unfit` has changed */
-  RAFT_EVENT_DISK       /* the disk has become full, or has space for entries again; see `disk_full` */
+  RAFT_EVENT_DISK,      /* the disk has become full, or has space for entries again; see `disk_full` */
+  RAFT_EVENT_PEER_GONE  /* the process of `peer` seems to have ended; a wrong report is safe */
 };
 
 struct raft_event {
@@ -271,7 +272,12 @@ struct raft {
   uint64_t heartbeat_deadline_ms;
   uint64_t votes; /* candidate, pre-candidate: the members that granted their vote, one bit per index in members.list */
   uint64_t earlier_votes; /* pre-candidate: its votes in the current term, if it was a candidate in it; otherwise 0 */
+  bool leader_is_gone;    /* follower: RAFT_EVENT_PEER_GONE has come since the last message of the leader */
+  uint8_t early_attempts; /* how many more pre-votes begin without the election timeout */
   bool is_storing_vote;   /* the vote in hard_state is not durable yet */
+
+  uint64_t favorite;          /* the node for which this one has given up its early attempts */
+  uint64_t favorite_until_ms; /* until then, no other node gets a pre-vote */
 
   uint64_t term_first_index; /* leader: index of the no-op entry of its term */
   uint64_t voters_index;     /* leader: index of its last entry that has changed the voters; 0: none */

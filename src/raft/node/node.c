@@ -134,6 +134,11 @@ void raft_node_peer_down(struct raft_node *node, uint64_t peer, uint64_t now_ms)
   snapshot_sender_link_down(&node->sender, peer);
 }
 
+void raft_node_peer_gone(struct raft_node *node, uint64_t peer, uint64_t now_ms) {
+  begin_event(node, now_ms);
+  raft_context_step(&node->context, (struct raft_event){.type = RAFT_EVENT_PEER_GONE, .peer = peer});
+}
+
 void raft_node_synced(struct raft_node *node, uint64_t number, uint64_t last_index, uint64_t now_ms) {
   if (node->context.failed) return;
   begin_event(node, now_ms);

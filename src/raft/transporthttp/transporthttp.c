@@ -52,6 +52,10 @@ struct link {
   size_t sent_bytes;
   uint32_t failures; /* number of failures since the last success */
   uint64_t retry_ms; /* time of the next attempt; nothing is sent earlier */
+
+  bool has_heartbeats; /* the last request was an AppendEntries */
+  bool skips_backoff;  /* the next request ignores retry_ms */
+  uint64_t skip_ms;    /* earliest time at which skips_backoff is set again */
 };
 
 struct peer {
@@ -101,6 +105,18 @@ static void link_fail(struct link *link, const char *why) {
   link->retry_ms = now_ms(transport) + delay_ms / 2 + 1 + prng_below(&transport->prng, delay_ms / 2);
   if (link->peer->number != RAFT_NONE)
     transport->events.peer_down(transport->events.context, link->peer->number, now_ms(transport));
+}
+
+/* The follower may take a broken connection for the end of this process. So a leader shows at once that it is alive:
+ * the report makes it send a heartbeat. */
+static void on_break(void *context) {
+  struct link *link = context;
+  struct transporthttp *transport = link->transport;
+  struct link *control = &transport->peers[link->peer - transport->peers].links[RAFT_LANE_CONTROL];
+  if (transport->events.leader_left == NULL || !link->has_heartbeats || now_ms(transport) < link->skip_ms) return;
+  link->skip_ms = now_ms(transport) + BACKOFF_MIN_MS;
+  control->skips_backoff = true;
+  transport->events.peer_down(transport->events.context, link->peer->number, now_ms(transport));
 }
 
 static void link_succeed(struct link *link) {
@@ -169,6 +185,9 @@ static void link_send(struct link *link, const struct raft_message *message, str
   struct transporthttp *transport = link->transport;
   const struct transporthttp_options *options = &transport->options;
   struct dto dto;
+  if (link->skips_backoff) link->retry_ms = 0;
+  link->skips_backoff = false;
+  link->has_heartbeats = message->type == RAFT_APPEND;
   if (now_ms(transport) < link->retry_ms || !has_space(link, entries)) return;
   fill(transport, &dto, message, entries);
   if (!options->json)
@@ -206,6 +225,7 @@ static void open_peer(struct transporthttp *transport, struct peer *peer, const 
     link->peer = peer;
     link->lane = lanes[lane];
     link->client = http_client_create(transport->options.loop, at->host, at->port, RESPONSE_BYTES_MAX);
+    http_client_on_break(link->client, on_break, link);
     if (lane != RAFT_LANE_CONTROL) http_client_time_silence(link->client); /* a slow link is not a broken one */
     if (transport->options.tls != NULL)
       http_client_use_tls(link->client, transport->options.tls, at->id, transport->options.tls_required);
@@ -313,6 +333,8 @@ static void take_request(struct transporthttp *transport, enum status status, st
     refuse(transport, exchange, 403, "forbidden", "", err.text);
     return;
   }
+  if (dto->message.type == RAFT_APPEND)
+    http_exchange_on_disconnect(exchange, events->leader_left, events->context, dto->message.from);
   struct inbound *inbound = xmalloc(sizeof *inbound);
   *inbound = (struct inbound){exchange, dto->message.type, json};
   transport->inbound_count++;

@@ -48,6 +48,8 @@ struct transporthttp_events {
   uint64_t self; /* the number of this node's disk */
   /* the configuration in force, used to complete hand-written JSON messages (dto_identify); kept */
   const struct members *members;
+  /* Called when a connection has ended on which `peer` has sent an AppendEntries; NULL: nobody wants to know. */
+  void (*leader_left)(void *context, uint64_t peer);
 };
 
 struct transporthttp *transporthttp_create(const struct transporthttp_options *options);

@@ -184,9 +184,10 @@ end }
 -- ---- the leader ----
 
 -- Cuts the power of a leader. It starts again when another node leads. Only then does `reconnect` run, because messages
--- that are under way would still arrive.
+-- that are under way would still arrive. With the node option `failover = "fast"`, only its process ends.
 local function fail_over(cluster, leader, reconnect)
-  leader:kill { lose_unsynced = (cluster:can "lose_unsynced") }
+  local options <const> = cluster.world.config.options or cluster.world.config
+  leader:kill { lose_unsynced = options.failover ~= "fast" and (cluster:can "lose_unsynced") }
   cluster.world:spawn(function()
     cluster.world:wait_until(function() return cluster:leader() end, #cluster.list > 2 and ELECTION_MS or APPEND_MS)
     if reconnect then reconnect() end

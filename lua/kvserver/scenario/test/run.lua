@@ -22,10 +22,15 @@ M.PORTS_COUNT = 8
 
 local FAULT_MS_MAX <const> = 320000 -- the longest lease that the plan waits for, with a margin
 local BYTE_NS <const> = 4 -- as at a real node; with the simulator's default, a megabyte would take over a second
-local SCENARIO <const> = {
-  timeout = "24h", -- the program has a limit of its own
-  sim = function(seed) return { nodes = 3, seed = seed, connections = true, options = {}, byte_ns = BYTE_NS } end,
-}
+
+local function scenario_options(failover)
+  return {
+    timeout = "24h", -- the program has a limit of its own
+    sim = function(seed)
+      return { nodes = 3, seed = seed, connections = true, options = { failover = failover }, byte_ns = BYTE_NS }
+    end,
+  }
+end
 
 --- Returns an upper bound for the real time of M.once with a fault of the plan.
 -- @tparam table options the options of `kvserver --test`, with `limit`
@@ -51,6 +56,7 @@ function M.arguments(options, list, timeout)
   add("--check", options.check)
   for _, code in ipairs(options["allow-exit"] or {}) do add("--allow-exit", code) end
   if options.retry then arguments[#arguments + 1] = "--retry" end
+  if options.fast_failover then arguments[#arguments + 1] = "--fast-failover" end
   return arguments
 end
 
@@ -142,7 +148,8 @@ local function play(options, listener, is_real_time)
   local env <const> = { TMPDIR = tmpdir.path }
   for i, port in ipairs(own_ports or options.ports) do env["KVSERVER_PORT_" .. i] = ("%d"):format(port) end
   local run <const> = commands.new(options, env, function(timeout) return replay_of(options, timeout) end)
-  local result <const> = execution.run(scenario.name, SCENARIO, function(c)
+  local settings <const> = scenario_options(options.fast_failover and "fast" or nil)
+  local result <const> = execution.run(scenario.name, settings, function(c)
     c:wait_converged()
     run:play(c, function()
       faults.of(c).log, faults.of(c).pauses_in_real_time = log, is_real_time

@@ -66,6 +66,8 @@ static void read_cluster(lua_State *L, struct config *config) {
   read_text(L, "host_names", config->host_names, sizeof config->host_names);
   read_text(L, "datacenter", config->datacenter, sizeof config->datacenter);
   read_text(L, "fixed_leader", config->fixed_leader, sizeof config->fixed_leader);
+  read_text(L, "failover", text, sizeof text);
+  config->failover = text[0] == '\0' ? FAILOVER_UNSET : strcmp(text, "fast") == 0 ? FAILOVER_FAST : FAILOVER_TIMEOUT;
   config->heartbeat_ms = (uint32_t)number_field(L, "heartbeat_ms");
   read_text(L, "election_ms", text, sizeof text); /* MIN-MAX */
   char *separator;
