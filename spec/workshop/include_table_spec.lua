@@ -1,5 +1,7 @@
 -- Tests the lint that checks #include lines against the table of allowed includes. It runs on small source trees.
 
+local CORE_RULE <const> = "raft/core may include only itself, base/check.h, types/members.h, types/store_limits.h\n"
+
 local directory = require "spec.support.directory"
 local run_lint <const> = require("spec.support.lint").run
 
@@ -20,10 +22,10 @@ describe("the include table", function()
     { "reports an #include of another folder in a file of base", "base/a.h", '#include "types/limits.h"\n',
       'base/a.h:1: "types/limits.h": base may include only itself\n' },
     { "has separate rules for a folder and its subfolders", "raft/core/a.c", '#include "raft/node.h"\n',
-      'raft/core/a.c:1: "raft/node.h": raft/core may include only itself, base/check.h, types/members.h\n' },
+      'raft/core/a.c:1: "raft/node.h": ' .. CORE_RULE },
     { "reports an #include of random numbers in raft/core", "raft/core/a.c",
       '#include "base/check.h"\n#include "base/prng.h"\n',
-      'raft/core/a.c:2: "base/prng.h": raft/core may include only itself, base/check.h, types/members.h\n' },
+      'raft/core/a.c:2: "base/prng.h": ' .. CORE_RULE },
     { "lets the Raft node include the Raft core and the storage", "raft/node.c",
       '#include "raft/core/raft.h"\n#include "raft/storage/storage.h"\n', "" },
     { "reports an #include of sockets in the Raft node", "raft/node.c", '#include "io/tcp.h"\n',

@@ -78,7 +78,7 @@ local CAUSES <const> = {
     repeat watch = grpc.connect(c, c.follower):open(WATCH):send { { KEY } } until watch:status() ~= "open"
     return watch
   end },
-  ["the disks are full"] = { function(c)
+  ["the store or the disks are full"] = { function(c)
     for node = 1, 3 do c.world:set_free_space(node, 0) end
     repeat until c:try("kv/put", { key = "other", value = ("x"):rep(30000) }) ~= "ok"
     c:run(3000)
