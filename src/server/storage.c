@@ -151,7 +151,7 @@ static void run_check(void *subject) {
   struct storage_snapshot_file *file = &storage->snapshot_file;
   struct snapshot_reader *reader;
   wal_check_run(storage->check);
-  if (storage->sm != NULL) disk_usage_measure(storage->disk, &storage->usage);
+  if (storage->sm != NULL) disk_usage_measure(storage->disk, storage->snapshots, &storage->usage);
   if (file->mark.index == 0) return;
   enum status status = store->ops->open(store, file->mark, &reader, &file->bytes, NULL);
   if (status == STATUS_OK) store->ops->close(store, reader);
@@ -244,7 +244,7 @@ enum status storage_open(struct storage *storage, const struct config *config, s
   uint64_t threshold = storage->probe != NULL ? storage->probe->sizes.snapshots.threshold : config->snapshot_threshold;
   if (status == STATUS_OK && threshold > 0) {
     storage->sm = sm;
-    disk_usage_measure(storage->disk, &storage->usage);
+    disk_usage_measure(storage->disk, storage->snapshots, &storage->usage);
     plan_space(storage);
   }
   /* A system error only says what happened, so advice is added here. Other errors already contain advice. */

@@ -187,6 +187,7 @@ static void done(struct raft_work *work) {
     fail_transfer(receiver);
   }
   buffer_clear(&receiver->processing);
+  if (!ok || receiver->processing_last) receiver->taker->receives_ms = 0;
   if (ok && receiver->processing_last && !context->failed) {
     end_transfer(receiver);
     return;
@@ -200,8 +201,15 @@ static void done(struct raft_work *work) {
   }
 }
 
+/* Returns true if a transfer must not begin yet, because this node's own snapshot needs the free space. */
+static bool awaits_space(const struct snapshot_receiver *receiver) {
+  struct raft_storage *storage = receiver->context->storage;
+  return receiver->taker->view != NULL && storage->ops->is_short(storage, receiver->context->last_applied);
+}
+
 static bool fits(const struct snapshot_receiver *receiver, const struct raft_install *install, struct bytes piece) {
   uint64_t end = receiver->processed_bytes + receiver->processing.len + receiver->queue.len;
+  if (end == 0 && awaits_space(receiver)) return false;
   bool space = receiver->queue.len == 0 || receiver->queue.len + piece.len <= QUEUE_BYTES_MAX;
   bool complete = receiver->busy && (receiver->processing_last || receiver->queue_last);
   return install->offset == end && space && !complete && receiver->pieces_count < QUEUE_PIECES_MAX &&
@@ -229,6 +237,7 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
     return;
   }
   buffer_append_bytes(&receiver->queue, piece);
+  receiver->taker->receives_ms = context->now_ms + context->options.election_max_ms;
   receiver->queue_last = install->done;
   receiver->pieces[receiver->pieces_count++] = (struct queued_piece){message->from, token, install->offset + piece.len};
   if (!receiver->busy) submit_queue(receiver);

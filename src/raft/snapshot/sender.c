@@ -149,10 +149,18 @@ static bool is_wanted(const struct raft_context *context, uint64_t to) {
          is_in_contact(context, &core->peers[position]) && !atomic_load(&context->stopping);
 }
 
-/* Returns true if the log no longer has all entries after this snapshot. A newer snapshot must then be sent. */
+/* Returns true if the log no longer has all entries after this snapshot, or needs the space of its file. A newer
+ * snapshot must then be sent. */
 static bool is_outdated(const struct raft_context *context, const struct transfer *transfer) {
   struct log_store *log = context->storage->log;
-  return transfer->mark.index + 1 < log->ops->first_index(log) && transfer->mark.index < context->snapshot.index;
+  if (transfer->mark.index >= context->snapshot.index) return false;
+  return transfer->mark.index + 1 < log->ops->first_index(log) || context->storage->ops->full(context->storage);
+}
+
+bool snapshot_sender_frees_space(const struct snapshot_sender *sender) {
+  for (struct list *link = sender->transfers.next; link != &sender->transfers; link = link->next)
+    if (is_outdated(sender->context, transfer_of(link))) return true;
+  return false;
 }
 
 /* Returns the size of the log entries after `index`. */

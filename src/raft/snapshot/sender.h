@@ -39,5 +39,7 @@ uint64_t snapshot_sender_deadline_ms(const struct snapshot_sender *sender);
 /* Returns the index after which all entries must stay in the log for members that are catching up; UINT64_MAX: none.
  * A member that needs too many entries is ignored, because it is better to send it a newer snapshot. */
 uint64_t snapshot_sender_needed_after(const struct snapshot_sender *sender);
+/* Returns true if a transfer that is ending still holds the disk space of a replaced snapshot. */
+bool snapshot_sender_frees_space(const struct snapshot_sender *sender);
 
 #endif

@@ -250,6 +250,7 @@ enum status snapshot_taker_begin(struct snapshot_taker *taker) {
 
 bool snapshot_taker_can_free_space(const struct snapshot_taker *taker) {
   const struct raft_context *context = taker->context;
+  if (snapshot_sender_frees_space(taker->sender) || context->now_ms < taker->freed_ms) return true;
   bool takes = taker->view != NULL || context->now_ms >= taker->retry_ms;
   return takes && context->options.snapshots.threshold > 0 &&
          context->storage->ops->is_short(context->storage, context->last_applied);
@@ -284,7 +285,10 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   bool caught_up = taker->kept_until > 0 && snapshot_sender_needed_after(taker->sender) >= taker->kept_until;
   if (caught_up || needs_covered_space(context)) cut_log(taker);
   repair(taker);
+  bool awaits_space = snapshot_sender_frees_space(taker->sender);
+  if (awaits_space) taker->freed_ms = context->now_ms + NODE_RETRY_MS_MIN;
   if (!is_automatic) return;
+  if ((awaits_space || context->now_ms < taker->receives_ms) && storage->ops->is_short(storage, applied)) return;
   if (taker->view != NULL || context->now_ms < taker->retry_ms) return;
   uint64_t bytes = storage->log->ops->bytes(storage->log, covered + 1, applied);
   bool enough = applied - covered >= options->threshold || bytes >= options->threshold_bytes;

@@ -8,6 +8,9 @@
  * A snapshot also repairs damage (raft/damage.h), whatever the thresholds are. It replaces a damaged file of the same
  * index, and lets the node remove the damaged part of the log, with no tail.
  *
+ * A small disk holds only two snapshots. So a snapshot that is due for lack of space waits while the second one is
+ * being received, or is a replaced one that a transfer is giving up. Writes wait with it.
+ *
  * If the node crashes before the snapshot is recorded, raft_restart records it. If the disk has no space for a
  * snapshot, the node retries later. Any other disk error stops the node. */
 #ifndef KV_RAFT_SNAPSHOT_TAKER_H
@@ -27,6 +30,8 @@ struct snapshot_taker {
   uint64_t start_last_index; /* the last index of the log when the node started */
   uint64_t retry_ms;         /* the earliest time for the next snapshot */
   uint64_t repair_ms;        /* the earliest time for the next snapshot that is taken because of damage */
+  uint64_t freed_ms;         /* by this time, the log has found the space that a transfer has freed */
+  uint64_t receives_ms;      /* until this time, a snapshot from the leader counts as arriving; the receiver sets it */
   uint32_t failures;         /* number of failed snapshots since the last success */
   bool failure_logged;       /* a failure was logged since the last success */
 
@@ -64,7 +69,7 @@ enum status snapshot_taker_begin(struct snapshot_taker *taker);
 void snapshot_taker_record(struct snapshot_taker *taker, struct snapshot_mark mark, uint64_t bytes);
 /* Removes all log entries. The log then continues after `mark`, which is a durable snapshot from a leader. */
 void snapshot_taker_reset(struct snapshot_taker *taker, struct snapshot_mark mark, uint64_t bytes);
-/* Returns true if a snapshot can soon free space on a full disk. */
+/* Returns true if a snapshot, or the end of a transfer, can soon free space on a full disk. */
 bool snapshot_taker_can_free_space(const struct snapshot_taker *taker);
 /* Returns the retry delay after a failed snapshot.
  * - If `written_bytes` is 0, the delay is the minimum.

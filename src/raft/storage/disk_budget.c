@@ -47,9 +47,11 @@ static bool add_files(struct disk *disk, struct listing *listing) {
   return is_complete;
 }
 
-void disk_usage_measure(struct disk *disk, struct disk_usage *usage) {
+void disk_usage_measure(struct disk *disk, struct snapshot_files *files, struct disk_usage *usage) {
   struct listing log = {.directory = WAL_DIRECTORY}, snapshots = {.directory = SNAPSHOT_DIRECTORY};
-  uint64_t before, after;
+  uint64_t before, after, removed_before, removed;
+  usage->is_outdated = true;
+  if (!snapshot_files_removed_bytes(files, &removed_before)) return;
   if (disk->ops->free_bytes(disk, &before, NULL) != STATUS_OK) return;
   if (before >> STORE_LIMIT_BITS > 0) {
     *usage = (struct disk_usage){0};
@@ -57,8 +59,11 @@ void disk_usage_measure(struct disk *disk, struct disk_usage *usage) {
   }
   if (!add_files(disk, &log) || !add_files(disk, &snapshots)) return;
   if (disk->ops->free_bytes(disk, &after, NULL) != STATUS_OK) return;
-  uint64_t total = after + log.bytes + snapshots.bytes, change = after > before ? after - before : before - after;
-  if (change <= total / STEADY_SHARE) *usage = (struct disk_usage){total, after + snapshots.unfinished_bytes};
+  if (!snapshot_files_removed_bytes(files, &removed) || removed != removed_before) return;
+  uint64_t total = after + removed + log.bytes + snapshots.bytes;
+  uint64_t change = after > before ? after - before : before - after;
+  if (change <= total / STEADY_SHARE)
+    *usage = (struct disk_usage){total, after + removed + snapshots.unfinished_bytes, false};
 }
 
 static struct disk_budget budget_of(struct disk_usage usage, const struct disk_demand *demand) {
@@ -79,6 +84,7 @@ static struct disk_budget budget_of(struct disk_usage usage, const struct disk_d
 /* At the end of each snapshot, a small disk lacks space for a moment. So a lack counts only if the next measurement
  * finds it again, without a snapshot in between. */
 void disk_budget_update(struct disk_budget *budget, struct disk_usage usage, const struct disk_demand *demand) {
+  if (usage.is_outdated) return;
   const struct disk_budget next = budget_of(usage, demand);
   bool is_confirmed = budget->lacked_space && budget->snapshot_index == demand->snapshot_index;
   if (!next.lacked_space || is_confirmed || budget->snapshot_bytes_max == STORE_UNLIMITED) *budget = next;

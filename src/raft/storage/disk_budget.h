@@ -9,9 +9,12 @@
 
 #include "raft/storage/disk.h"
 
+struct snapshot_files;
+
 struct disk_usage {
   uint64_t total_bytes; /* the free space, the log and the snapshots; 0: unknown, or more than any data needs */
-  uint64_t free_bytes;  /* includes the space of unfinished snapshots */
+  uint64_t free_bytes;  /* includes the space of unfinished snapshots, and of removed ones that are still open */
+  bool is_outdated;     /* the last measurement gave no reliable answer */
 };
 
 struct disk_demand {
@@ -29,8 +32,8 @@ struct disk_budget {
   uint64_t snapshot_index; /* at the last update */
 };
 
-/* Measures the disk, and blocks meanwhile. Leaves *usage unchanged if the disk gives no reliable answer now. */
-void disk_usage_measure(struct disk *disk, struct disk_usage *usage);
+/* Measures the disk, and blocks meanwhile. Keeps the sizes in *usage if the disk gives no reliable answer now. */
+void disk_usage_measure(struct disk *disk, struct snapshot_files *files, struct disk_usage *usage);
 void disk_budget_update(struct disk_budget *budget, struct disk_usage usage, const struct disk_demand *demand);
 
 #endif

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/list.h"
 #include "base/mutex.h"
 #include "base/pace.h"
 
@@ -38,6 +39,8 @@ struct snapshot_writer {
 };
 
 struct snapshot_reader {
+  struct list link; /* in snapshot_files.readers */
+  uint64_t index, bytes;
   struct disk_file *file;
 };
 
@@ -52,6 +55,8 @@ struct snapshot_files {
   struct snapshot_mark *marks; /* the snapshots, in ascending order; owned */
   size_t marks_count;
   uint64_t next_writing;
+  struct list readers; /* protected by `mutex` */
+  atomic_uint freeing; /* the number of running calls that may free the space of a file without a name */
 };
 
 static struct snapshot_files *files_of(struct snapshot_store *store) {
@@ -215,8 +220,10 @@ static void abandon(struct snapshot_store *store, struct snapshot_writer *writer
 /* Removes an unfinished snapshot. If this fails, the next start removes the file. */
 static void discard(struct snapshot_store *store, struct snapshot_writer *writer) {
   struct disk *disk = files_of(store)->disk;
+  atomic_fetch_add(&files_of(store)->freeing, 1);
   (void)disk->ops->remove(disk, writer->name.text, NULL);
   abandon(store, writer);
+  atomic_fetch_sub(&files_of(store)->freeing, 1);
 }
 
 static enum status put_in_place(struct snapshot_files *files, const struct snapshot_name *from,
@@ -290,7 +297,11 @@ static enum status open(struct snapshot_store *store, struct snapshot_mark mark,
     return status;
   }
   struct snapshot_reader *reader = xmalloc(sizeof *reader);
-  reader->file = file;
+  *reader = (struct snapshot_reader){.index = mark.index, .bytes = size, .file = file};
+  list_init(&reader->link);
+  mutex_lock(&files->mutex);
+  list_push_back(&files->readers, &reader->link);
+  mutex_unlock(&files->mutex);
   *out = reader;
   *bytes = size;
   return STATUS_OK;
@@ -303,8 +314,13 @@ static enum status read(struct snapshot_store *store, struct snapshot_reader *re
 }
 
 static void close(struct snapshot_store *store, struct snapshot_reader *reader) {
-  struct disk *disk = files_of(store)->disk;
-  disk->ops->close(disk, reader->file);
+  struct snapshot_files *files = files_of(store);
+  atomic_fetch_add(&files->freeing, 1);
+  mutex_lock(&files->mutex);
+  list_remove(&reader->link);
+  mutex_unlock(&files->mutex);
+  files->disk->ops->close(files->disk, reader->file);
+  atomic_fetch_sub(&files->freeing, 1);
   free(reader);
 }
 
@@ -316,8 +332,10 @@ static enum status remove_before(struct snapshot_store *store, uint64_t index, s
   while (status == STATUS_OK && files->marks_count > 1 && files->marks[0].index < index) {
     struct snapshot_name name = snapshot_name_of(files->marks[0]);
     mutex_unlock(&files->mutex);
+    atomic_fetch_add(&files->freeing, 1);
     status = files->disk->ops->remove(files->disk, name.text, err);
     mutex_lock(&files->mutex);
+    atomic_fetch_sub(&files->freeing, 1);
     if (status == STATUS_NOT_FOUND) status = STATUS_OK;
     if (status != STATUS_OK) break;
     files->marks_count--;
@@ -393,6 +411,7 @@ enum status snapshot_files_open(struct disk *disk, struct snapshot_files **out, 
   files->base.ops = &ops;
   files->disk = disk;
   files->next_writing = 1;
+  list_init(&files->readers);
   files->sync_bytes = SNAPSHOT_SYNC_BYTES;
   CHECK(pthread_mutex_init(&files->directory_mutex, NULL) == 0);
   CHECK(pthread_mutex_init(&files->mutex, NULL) == 0);
@@ -402,6 +421,21 @@ enum status snapshot_files_open(struct disk *disk, struct snapshot_files **out, 
   else
     snapshot_files_close(files);
   return status;
+}
+
+bool snapshot_files_removed_bytes(struct snapshot_files *files, uint64_t *out) {
+  *out = 0;
+  mutex_lock(&files->mutex);
+  for (struct list *link = files->readers.next; link != &files->readers; link = link->next) {
+    const struct snapshot_reader *reader = CONTAINER_OF(link, struct snapshot_reader, link);
+    struct list *first = files->readers.next; /* several readers can share a file */
+    while (CONTAINER_OF(first, struct snapshot_reader, link)->index != reader->index)
+      first = first->next;
+    if (first == link && find(files, reader->index) == NULL) *out += reader->bytes;
+  }
+  bool is_known = atomic_load(&files->freeing) == 0;
+  mutex_unlock(&files->mutex);
+  return is_known;
 }
 
 void snapshot_files_time_syncs(struct snapshot_files *files, uint64_t (*clock_us)(void)) {

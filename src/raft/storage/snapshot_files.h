@@ -51,5 +51,8 @@ enum snapshot_file_kind { SNAPSHOT_FILE_WHOLE, SNAPSHOT_FILE_WRITING, SNAPSHOT_F
 
 /* Parses the name of a file in snap/, without the directory. Sets *mark if the file is a complete snapshot. */
 enum snapshot_file_kind snapshot_name_parse(const char *name, struct snapshot_mark *mark);
+/* Sets *out to the size of the removed snapshots that readers keep on the disk. Returns false while a file is being
+ * freed, because the size of its rest is unknown. */
+bool snapshot_files_removed_bytes(struct snapshot_files *files, uint64_t *out);
 
 #endif
