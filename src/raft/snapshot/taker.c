@@ -148,12 +148,19 @@ static uint64_t state_bytes(struct snapshot_taker *taker) {
   return taker->measured_bytes;
 }
 
+static bool is_published(const struct snapshot_taker *taker) {
+  struct snapshot_store *store = taker->context->storage->snapshots;
+  struct snapshot_mark newest;
+  return store->ops->newest(store, &newest, NULL) == STATUS_OK && newest.index >= taker->mark.index;
+}
+
 /* Returns how much of the disk the log must leave free for snapshots. A running snapshot needs only the space that it
- * has not used yet, and its end frees the space of the previous snapshot for the next one. */
+ * has not used yet, and its end frees the space of the previous snapshot for the next one. Once it is published,
+ * that space appears as free, step by step, and the log must not take it. */
 static uint64_t reserve_bytes(struct snapshot_taker *taker) {
   uint64_t next = state_bytes(taker), freed = taker->context->snapshot_bytes;
   next += next / RESERVE_MARGIN_SHARE;
-  if (taker->view == NULL) return next;
+  if (taker->view == NULL || is_published(taker)) return next;
   return taker->unwritten_bytes + (next > freed ? next - freed : 0);
 }
 
