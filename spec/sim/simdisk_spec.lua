@@ -507,6 +507,8 @@ describe("a full simulated disk", function()
     local other <close> = d:open("b", "create")
     assert.equal("disk_full", select(2, other:write(0, "1")))
     assert(d:remove("a"))
+    assert.equal(0, d:free_bytes()) -- a removed file keeps its space while it is open
+    file:close()
     assert.is_true(other:write(0, "1"))
     assert.equal(999, d:free_bytes())
   end)

@@ -1,4 +1,5 @@
 -- Tests nodes whose disks are too small for the whole log. Such nodes must take snapshots early and remove old entries.
+local json = require "kvserver.json"
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
 
@@ -46,7 +47,7 @@ describe("a node whose disk is too small for the whole log", function()
 
   it("estimates its next snapshot correctly after it has installed one and loaded the keys", function()
     local world <close> = sim.world { nodes = 3, seed = 1, snapshot_threshold = 40, snapshot_tail = 0,
-      segment_bytes = 65536, catch_up_bytes = 0, install_window = 4096 }
+      segment_bytes = 65536, catch_up_bytes = 0, install_window = 2048 }
     assert(world:run(5000, function() return world:leader() ~= nil end))
     local follower <const> = world:leader() % 3 + 1
     world:set_free_space(follower, 2000000)
@@ -59,6 +60,71 @@ describe("a node whose disk is too small for the whole log", function()
     assert.equal(1, world:stats().snapshots.installed)
     write(world, 1, 300, 1000, 30)
     assert.is_false(world:status(follower).disk_full)
+  end)
+
+  describe("and holds only two snapshots", function()
+    local KEYS <const>, BYTES <const> = 40, 4000
+
+    local function http(world, node, method, target)
+      world:send({ method = method, target = target }, node)
+      assert(world:run(5000, "response"))
+      return json.decode(world:responses()[1][2].body)
+    end
+
+    -- Returns a world whose leader has begun to send its snapshot over a slow link.
+    local function sending_world(seed, space)
+      local world <const> = sim.world { nodes = 3, seed = seed, segment_bytes = 16384, install_bytes = 1024,
+        install_window = 2048, snapshot_tail = 0, options = { election_ms = "2000-3000" } }
+      local leader <const> = sim_worlds.await_start(world)
+      local follower <const> = sim_worlds.other_than(world, leader)
+      for node = 1, 3 do world:set_free_space(node, space - world:status(node).disk_bytes) end
+      assert(world:run(2500))
+      world:kill(follower)
+      write(world, 1, 2 * KEYS, BYTES, KEYS)
+      assert(world:run(4000)) -- the leader stops keeping entries for the follower
+      write(world, 1, 1, BYTES, KEYS)
+      http(world, leader, "POST", "/snapshot")
+      assert(world:run(500))
+      world:net({ delay_us = 200000 }, leader, follower)
+      assert.is_true(world:restart(follower))
+      assert(world:run(3000))
+      return world, leader, follower
+    end
+
+    local function await_install(world, leader, follower)
+      local last_index <const> = world:status(leader).last_index
+      assert.equal(0, world:stats().snapshots.installed)
+      assert.is_true(world:run(60000, function() return world:status(follower).last_index >= last_index end))
+      assert.is_true(world:stats().snapshots.installed > 0)
+    end
+
+    local function replace_snapshot(world, leader)
+      local taken <const> = world:stats().snapshots.taken
+      write(world, 1, 1, BYTES, KEYS)
+      http(world, leader, "POST", "/snapshot")
+      assert(world:run(3000))
+      assert.is_true(world:stats().snapshots.taken > taken)
+    end
+
+    it("counts a replaced snapshot that it still sends as its own space", function()
+      local world <close>, leader <const>, follower <const> = sending_world(1, 1200000)
+      local ratio <const> = http(world, leader, "GET", "/status").store_used_ratio
+      replace_snapshot(world, leader)
+      assert.near(ratio, http(world, leader, "GET", "/status").store_used_ratio, 0.01)
+      await_install(world, leader, follower)
+    end)
+
+    for seed = 1, 4 do
+      it("accepts overwrites while it gives up a snapshot that it was sending, seed " .. seed, function()
+        local world <close>, leader <const>, follower <const> = sending_world(seed, 435000)
+        replace_snapshot(world, leader)
+        for number = 1, 20 do
+          write(world, number, number, BYTES, 1)
+          assert.is_nil(world:log(leader):match "snapshot_failed")
+        end
+        await_install(world, leader, follower)
+      end)
+    end
   end)
 
   it("accepts writes again after a restart that follows a full disk", function()

@@ -422,12 +422,25 @@ static enum status read_file(struct disk *disk, struct disk_file *file, uint64_t
   return call_end(&call, STATUS_OK, NULL);
 }
 
+/* Returns true for one of the handles of each removed file. Such a file keeps its space until it is closed. */
+static bool keeps_removed_file(const struct simdisk *disk, const struct disk_file *file) {
+  for (size_t i = 0; i < disk->names.seen.count; i++)
+    if (disk->names.seen.entries[i].file == file->content) return false;
+  for (const struct disk_file *other = file->next; other != NULL; other = other->next)
+    if (other->content == file->content) return false;
+  return file->content != NULL;
+}
+
+static uint64_t space_of(const struct simdisk *disk, const struct simfile *file) {
+  return disk->base.copies_on_write ? simfile_stored_bytes(file) : simfile_size(file);
+}
+
 static uint64_t used_bytes(const struct simdisk *disk) {
   uint64_t bytes = 0;
-  for (size_t i = 0; i < disk->names.seen.count; i++) {
-    const struct simfile *file = disk->names.seen.entries[i].file;
-    bytes += disk->base.copies_on_write ? simfile_stored_bytes(file) : simfile_size(file);
-  }
+  for (size_t i = 0; i < disk->names.seen.count; i++)
+    bytes += space_of(disk, disk->names.seen.entries[i].file);
+  for (const struct disk_file *file = disk->open; file != NULL; file = file->next)
+    if (keeps_removed_file(disk, file)) bytes += space_of(disk, file->content);
   return bytes;
 }
 
