@@ -276,7 +276,7 @@ static enum status write_snapshot(struct disk *disk, struct kvsm *sm, uint64_t b
   struct snapshot_files *files;
   enum status status = snapshot_files_open(disk, &files, err);
   if (status != STATUS_OK) return status;
-  snapshot_files_sync_behind(files);
+  if (machine_current() == NULL) snapshot_files_sync_behind(files); /* a simulated machine has no threads */
   struct snapshot_store *store = snapshot_files_base(files);
   struct output output = {.store = store, .err = err};
   struct kvsm_snapshot *snapshot = kvsm_snapshot_take(sm);

@@ -10,6 +10,7 @@
 
 #include "base/check.h"
 #include "base/list.h"
+#include "base/machine.h"
 #include "base/mutex.h"
 #include "base/pace.h"
 
@@ -175,6 +176,7 @@ static enum status create(struct snapshot_store *store, uint64_t bytes, struct s
   writer->file = file;
   writer->stride.clock_us = files->clock_us;
   if (files->syncs_behind) {
+    CHECK(machine_current() == NULL);
     writer->disk = files->disk;
     CHECK(pthread_create(&writer->thread, NULL, sync_behind, writer) == 0);
   }
