@@ -85,13 +85,23 @@ local function write(node, prefix)
   return succeeds(node, "PUT", ("/kv/%s?raw"):format(node.id), (prefix or "") .. kv.now())
 end
 
+-- A small snapshot can bring a node up to date although its connection for entries is silent. Only the next entry can
+-- show that to the node. Then it must soon serve again, or say that it does not.
+local function notices_in_time(node)
+  local status <const> = node:status()
+  if status.last_index ~= status.snapshot_index then return false end
+  kv.sleep "2s"
+  return not succeeds(node, "GET", "/readyz") or succeeds(node, "GET", "/kv/" .. node.id)
+end
+
 local function check_service(c, must_be_ready)
   local serving = 0
   for _, node in ipairs(c:nodes()) do
     if succeeds(node, "GET", "/readyz") then
       expect(write(node), "readiness", "%s is ready, but cannot write", node.id)
-      expect(succeeds(node, "GET", "/kv/" .. node.id), "readiness", "%s is ready, but cannot read", node.id)
-      serving = serving + 1
+      local reads <const> = succeeds(node, "GET", "/kv/" .. node.id)
+      expect(reads or notices_in_time(node), "readiness", "%s is ready, but cannot read", node.id)
+      if reads then serving = serving + 1 end
     end
   end
   expect(serving >= must_be_ready, "liveness", "%d nodes serve instead of %d", serving, must_be_ready)
