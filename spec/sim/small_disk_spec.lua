@@ -127,6 +127,20 @@ describe("a node whose disk is too small for the whole log", function()
     end
   end)
 
+  it("repeats a snapshot that did not fit as soon as a deletion has made it smaller", function()
+    local world <close> = sim.world { nodes = 1, seed = 1, segment_bytes = 1 << 18, snapshot_threshold = 1000000,
+      snapshot_threshold_bytes = 50000 }
+    sim_worlds.await_start(world)
+    world:set_free_space(1, 1000000)
+    write(world, 1, 1, 40000, 1)
+    world:set_free_space(1, 30000)
+    write(world, 1, 1, 40000, 1)
+    assert.is_true(world:run(500, function() return world:log(1):find "snapshot_failed" ~= nil end))
+    assert.is_true(result(world, { op = "delete", key = "k0" }).ok)
+    assert(world:run(200))
+    assert.equal(1, world:stats().snapshots.taken)
+  end)
+
   it("accepts writes again after a restart that follows a full disk", function()
     local world <close> = world_of(1, 2, 300000)
     write(world, 1, 150, 1000, 10)

@@ -296,7 +296,12 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   if (awaits_space) taker->freed_ms = context->now_ms + NODE_RETRY_MS_MIN;
   if (!is_automatic) return;
   if ((awaits_space || context->now_ms < taker->receives_ms) && storage->ops->is_short(storage, applied)) return;
-  if (taker->view != NULL || context->now_ms < taker->retry_ms) return;
+  if (taker->view != NULL) return;
+  /* A snapshot that did not fit may fit after a deletion, but only until new writes have taken the space. */
+  if (taker->status == STATUS_DISK_FULL && taker->bytes == 0 &&
+      state_bytes(taker) < taker->expected_bytes - taker->expected_bytes / RESERVE_MARGIN_SHARE)
+    taker->retry_ms = 0;
+  if (context->now_ms < taker->retry_ms) return;
   uint64_t bytes = storage->log->ops->bytes(storage->log, covered + 1, applied);
   bool enough = applied - covered >= options->threshold || bytes >= options->threshold_bytes;
   /* A snapshot in the middle of the replay after a start would be outdated at once, and keep old values in memory. */
