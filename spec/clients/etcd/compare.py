@@ -185,12 +185,18 @@ class Comparison:
         self.call("Txn", put_all)
         for theirs, ours, mark in self.streams:
             watches = [request["create_request"] for request in theirs.requests if "create_request" in request]
+            silent_ids = []
             for watch, created in zip(watches, theirs.created):
                 start, filters = watch.get("start_revision", 0), watch.get("filters", [])
                 has_events = start != FUTURE and len(filters) < 2 and any(contains(watch, key) for key in KEYS)
                 if "canceled" not in created and (has_events or 0 != start < mark):
                     for stream in (theirs, ours):
                         stream.read_until(created.get("watch_id", "0"), self.calls.revision - ("NOPUT" in filters))
+                elif "canceled" not in created and 0 != start < self.calls.mark:
+                    silent_ids.append(created.get("watch_id", "0"))
+            # Nothing shows when etcd has caught up a watch without events, so a later compaction can still cancel it.
+            for watch_id in silent_ids:
+                theirs.watches[watch_id] = [one for one in theirs.watches[watch_id] if "compact_revision" not in one]
             theirs.watches.pop(PROGRESS_ID, None)
             logs = theirs.take(), ours.take()
             for watch_id in sorted({*logs[0], *logs[1]}):
