@@ -68,9 +68,12 @@ end
 -- @tparam table op client, kind, key, value, expected
 -- @treturn table op
 function History:begin(op)
-  self.count = self.count + 1
-  op.id, op.outcome, op.called = self.count, "unknown", self.cluster.world:now()
-  self[self.count], self.latest[coroutine.running()] = op, op
+  op.outcome, op.called = "unknown", self.cluster.world:now()
+  -- Another task can run between any two instructions, but not inside table.insert.
+  table.insert(self, op)
+  local id = #self
+  while self[id] ~= op do id = id - 1 end
+  op.id, self.count, self.latest[coroutine.running()] = id, #self, op
   self:note(op)
   return op
 end
