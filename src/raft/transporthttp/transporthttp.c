@@ -53,7 +53,7 @@ struct link {
   uint32_t failures; /* number of failures since the last success */
   uint64_t retry_ms; /* time of the next attempt; nothing is sent earlier */
 
-  bool has_heartbeats; /* the last request was an AppendEntries */
+  bool has_heartbeats; /* the last request other than a hello was an AppendEntries */
   bool skips_backoff;  /* the next request ignores retry_ms */
   uint64_t skip_ms;    /* earliest time at which skips_backoff is set again */
 };
@@ -187,7 +187,7 @@ static void link_send(struct link *link, const struct raft_message *message, str
   struct dto dto;
   if (link->skips_backoff) link->retry_ms = 0;
   link->skips_backoff = false;
-  link->has_heartbeats = message->type == RAFT_APPEND;
+  if (message->type != RAFT_HELLO) link->has_heartbeats = message->type == RAFT_APPEND;
   if (now_ms(transport) < link->retry_ms || !has_space(link, entries)) return;
   fill(transport, &dto, message, entries);
   if (!options->json)
