@@ -149,7 +149,7 @@ local USED_BY <const> = {
 -- @tparam string spec.first_program the program that each node runs until its first restart (only in child; default:
 -- this program)
 -- @tparam string spec.directory the directory for the files of the nodes (not in sim; default: a temporary one)
--- @tparam boolean spec.record whether the world keeps a recording of the run (src/manual/recording.md)
+-- @tparam boolean spec.record whether the world keeps a recording of the run (src/manual/reference/recording.md)
 -- @tparam table spec.sim only in sim: the configuration of the simulated world, which replaces `nodes` and `config`
 -- @return the world, a `<close>` value
 function M.open(name, spec)

@@ -1,4 +1,4 @@
--- Tests `kvctl watch` (lua/kvserver/tools/ctl/watch.lua), and runs the examples of src/manual/watch.md. No test depends
+-- Tests `kvctl watch` (lua/kvserver/tools/ctl/watch.lua), and runs the loop of src/manual/kvctl.md. No test depends
 -- on the length of a pause: a burst either is in the history already, or ends with --count.
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
@@ -15,7 +15,7 @@ local KVCTL <const> = process.self():match "^.*/" .. "kvctl"
 local TIMEOUT_MS <const> = 120000
 local SHOW <const> = 'echo "$KVSERVER_OP $KVSERVER_KEY $(cat)"'
 
-local page <const> = examples.open "src/manual/watch.md"
+local page <const> = examples.open "src/manual/kvctl.md"
 
 -- Starts a shell in a directory. Its kvctl has this --timeout.
 local function start_shell(script, dir, address, timeout)
@@ -27,7 +27,7 @@ local function start_shell(script, dir, address, timeout)
   }
 end
 
-describe("the loop of src/manual/watch.md", function()
+describe("the loop of src/manual/kvctl.md", function()
   it("keeps its file while the cluster has no leader, and then follows the key", function()
     local dir <close> = directory.new()
     local nodes <close> = cluster.start { size = 2, data = dir.path .. "/data" }
@@ -87,10 +87,17 @@ describe("kvctl watch", function()
     return (result.stdout:gsub("%f[^\n\0]%d+ ", ""))
   end
 
-  it("prints what src/manual/watch.md shows", function()
-    for _, step in ipairs(page:commands()) do
-      local shell <close> = start_shell(step.command, dir, "127.0.0.1:" .. node:port(), "1m")
-      assert.equal(step.output, (assert(shell:wait()).stdout:gsub("\n$", "")), step.command)
+  it("prints each change, and with --settle only the last change of each key", function()
+    assert.is_true(c:put("db/host", "db1").ok)
+    assert.is_true(c:put("db/port", "5432").ok)
+    assert.is_true(c:put("db/host", "db2").ok)
+    for option, expected in pairs {
+      [""] = "put db/host = db1\nput db/port = 5432\nput db/host = db2\n",
+      ["--settle 1s"] = "put db/port = 5432\nput db/host = db2\n",
+    } do
+      local command <const> = ("kvctl watch --prefix db/ --after 0 --count 3 %s | cut -d ' ' -f 2-"):format(option)
+      local shell <close> = start_shell(command, dir, "127.0.0.1:" .. node:port(), "1m")
+      assert.equal(expected, assert(shell:wait()).stdout)
     end
   end)
 

@@ -8,7 +8,7 @@ end
 describe("the classes of errors", function()
   it("include every error of the HTTP API, and agree with its description", function()
     local count = 0
-    local section <const> = examples.open("src/manual/http-api.md"):section "Errors"
+    local section <const> = examples.open("src/manual/reference/http.md"):section "Errors"
     for codes, meaning in section:gmatch "\n| [%d, ]+ | ([^|]+) | ([^\n]+)" do
       for code in codes:gmatch "`([%w_]+)`" do
         count = count + 1

@@ -1,5 +1,4 @@
--- Runs the examples of src/manual/console.md and src/manual/admin-scripts.md: the session at a terminal, the commands
--- and the script.
+-- Runs the examples of src/manual/console.md: the session at a terminal, the commands and the script.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
@@ -57,12 +56,10 @@ describe("src/manual/console.md", function()
     end
     assert.equal(5, count)
   end)
-end)
 
-describe("src/manual/admin-scripts.md", function()
   it("has an admin script that runs", function()
     local w <close> = world()
-    w.dir:write("script.lua", examples.open("src/manual/admin-scripts.md").text:match "\n```lua\n(.-)```")
+    w.dir:write("script.lua", examples.open("src/manual/console.md").text:match "\n```lua\n(.-)```")
     local result <const> = child.run { "--console", w.path .. "/kvdata", "-f", w.path .. "/script.lua", "key" }
     assert.same({ 0, "", "n1\tleads in term\t1\nnil\n" }, { result.code, result.stderr, result.stdout })
   end)

@@ -1,17 +1,17 @@
--- Compares the tables of src/manual/monitoring.md and src/manual/log.md with the program.
+-- Compares the tables of src/manual/monitoring.md and of its references with the program.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 
-local function page()
-  return examples.open "src/manual/monitoring.md"
+local function page(name)
+  return examples.open("src/manual/" .. name)
 end
 
-describe("src/manual/monitoring.md", function()
+describe("the manual on monitoring", function()
   it("lists all metrics, and no others", function()
     local listed, served = {}, {}
-    for row in page().text:gmatch "\n(| `[^\n]*)" do
+    for row in page("reference/metrics.md").text:gmatch "\n(| `[^\n]*)" do
       local kind = row:match "| (%a+) |"
       if kind == "gauge" or kind == "counter" or kind == "histogram" then
         for name in row:match("^| (.-) |"):gmatch "`([%w_]+)`" do listed[name] = kind end
@@ -29,19 +29,17 @@ describe("src/manual/monitoring.md", function()
 
   it("lists all reasons why a node is not ready, and no others", function()
     local listed, given = {}, {}
-    for reason in page().text:match("\n| reason |.-\n\n"):gmatch "\n| `([%w_]+)` |" do listed[reason] = true end
+    for reason in page("monitoring.md").text:match("\n| reason |.-\n\n"):gmatch "\n| `([%w_]+)` |" do listed[reason] = true end
     for _, path in ipairs { "src/raft/status.c", "src/httpapi/routes/node.c" } do
       local file <close> = assert(io.open(path))
       for reason in file:read("a"):gmatch 'struct raft_unready [%w_]+ = {%s*"([%w_]+)"' do given[reason] = true end
     end
     assert.same(given, listed)
   end)
-end)
 
-describe("src/manual/log.md", function()
   it("lists all log events, and no others", function()
     local listed, written = {}, {}
-    for module, events in examples.open("src/manual/log.md").text:gmatch "\n| (%a+) | (`[^|]*) |" do
+    for module, events in page("reference/log-events.md").text:gmatch "\n| (%a+) | (`[^|]*) |" do
       for event in events:gmatch "`([%w_]+)`" do listed[module .. " " .. event] = true end
     end
     local sources <close> = assert(io.popen(

@@ -15,7 +15,7 @@ end
 -- Reads the table of worlds. Returns the cells of each row, indexed by feature. Skips rows that describe only a part of
 -- a feature.
 local function features()
-  local section <const>, list = read "worlds.md", {}
+  local section <const>, list = examples.open("src/manual/scenarios.md"):section "Worlds", {}
   for row in section:gmatch "\n(| `[^\n]+)" do
     local cells = {}
     for cell in row:gmatch "| ([^|]+) " do cells[#cells + 1] = cell end
@@ -80,7 +80,7 @@ describe("the manual on scenarios", function()
     check("verdict.json", section:match "\n| `verdict.json` |([^\n]*)")
     check("history.jsonl", section:match "\nAn operation in `history.jsonl`(.-)\nIf a value")
     -- The fields of a `send` record depend on the type of the Raft message, so recording.md omits these fields.
-    local recording <const> = read("recording.md"):gsub("\n{[^\n]+", "")
+    local recording <const> = read("reference/recording.md"):gsub("\n{[^\n]+", "")
     for line in dir:read("latest/trace.jsonl"):gmatch "[^\n]+" do
       local record <const> = json.decode(line)
       assert.truthy(recording:find("| `" .. record.kind .. "` |", 1, true), record.kind)

@@ -25,7 +25,7 @@ describe("the shipped scenarios", function()
   end)
 
   it("are listed in the manual, and begin with a comment on when they fail", function()
-    local guide <const> = directory.read_file "src/manual/example-scenarios.md"
+    local guide <const> = directory.read_file "src/manual/scenarios.md"
     local names <const> = shipped()
     assert.is_true(#names >= 13)
     for _, name in ipairs(names) do

@@ -75,7 +75,7 @@ describe("src/manual/recovery.md", function()
   end)
 
   it("has commands that work if only a backup is left", function()
-    local backup <const> = table.concat(commands("src/manual/backups.md", "Making backups"))
+    local backup <const> = table.concat(commands("src/manual/recovery.md", "Making backups"))
     recover("Only a backup is left", backup .. "crash kvdata-n?/LOCK; rm -r kvdata-n?", { "n1" })
   end)
 end)

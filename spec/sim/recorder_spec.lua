@@ -1,4 +1,4 @@
--- Tests the recording of a simulated world. Web pages display such recordings (src/manual/recording.md).
+-- Tests the recording of a simulated world. Web pages display such recordings (src/manual/reference/recording.md).
 local consul = require "spec.support.consul"
 local http = require "spec.support.http"
 local json = require "kvserver.json"

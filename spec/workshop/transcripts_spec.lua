@@ -13,7 +13,6 @@ local ELSEWHERE <const> = {
   ["README.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver ", "^busted " }, -- spec/manual/readme_spec.lua
   ["src/manual/tour.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- spec/manual/tour_spec.lua
   ["src/manual/kvctl.md"] = { "" }, -- spec/ctl/kvctl_spec.lua
-  ["src/manual/watch.md"] = { "" }, -- spec/ctl/watch_spec.lua
   ["src/manual/http-api.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- spec/manual/http_api_spec.lua
 }
 
@@ -38,7 +37,7 @@ end
 -- Functions that prepare the directory as a document assumes. Each can return a `<close>` value, and variables for the
 -- environment of the commands.
 local PREPARE <const> = {
-  ["src/manual/admin-socket.md"] = function(dir)
+  ["src/manual/console.md"] = function(dir)
     assert(uv.fs_mkdir(dir.path .. "/build", 448))
     dir:write("build/nc", "#!/usr/bin/env kvserver\n" .. NC)
     assert(uv.fs_chmod(dir.path .. "/build/nc", 448))

@@ -1,4 +1,4 @@
-/* The recording of a simulated run: JSON Lines that a web page can show. src/manual/recording.md describes the records.
+/* The recording of a simulated run: JSON Lines that a web page can show (src/manual/reference/recording.md).
  *
  * The functions only read the state of the world, and do nothing unless the recorder is on. So a recorded run has the
  * same history and digest as one that is not recorded. The recorder limits its memory: it removes the oldest records.

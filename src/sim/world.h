@@ -168,7 +168,7 @@ void sim_world_files(const struct sim_world *world, uint8_t number, simdisk_visi
 uint64_t sim_world_entry_bytes(const struct sim_world *world, uint8_t from, uint8_t to);
 void sim_world_stats(const struct sim_world *world, struct sim_stats *out);
 struct sim_trace *sim_world_trace(struct sim_world *world); /* borrowed */
-/* Starts to record the run as JSON Lines. src/manual/recording.md describes the records. */
+/* Starts to record the run as JSON Lines. src/manual/reference/recording.md describes the records. */
 void sim_world_record(struct sim_world *world);
 /* Adds a record. `fields` is a JSON object with the fields of the record. */
 void sim_world_note(struct sim_world *world, const char *kind, struct bytes fields);

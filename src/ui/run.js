@@ -1,4 +1,4 @@
-// The recording of a run in memory (src/manual/recording.md describes its records). It can grow, and it can go back to
+// The recording of a run in memory (src/manual/reference/recording.md). It can grow, and it can go back to
 // an earlier event.
 
 const CHECKPOINT_RECORDS = 128; // a state is computed from the last checkpoint and at most this many changes

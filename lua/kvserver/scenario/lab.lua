@@ -2,7 +2,7 @@
 --
 -- The page sends each command as `POST /do`, such as {"do":"step"}. The first line of the response is a JSON object
 -- with the new state of the session (kvserver.scenario.lab.session). The other lines are the new records of the
--- recording (src/manual/recording.md). The simulation runs only during a request, so an idle laboratory uses no
+-- recording (manual/reference/recording.md). The simulation runs only during a request, so an idle laboratory uses no
 -- processor time.
 --
 -- Each command increments the revision number of the session, and the response contains the new number. If a request

@@ -25,7 +25,7 @@
 --   takes       its signature (kvserver.base.signature)
 --   run         (self, ...) implements it. `self` is the node, disk, clock or network (kvserver.scenario.verbs)
 --
--- The recording (src/manual/recording.md):
+-- The recording (src/manual/reference/recording.md):
 --
 --   record      the `fault` of the record that real worlds write; or a function with the arguments of `real`, which
 --               returns it (or a list of them) and a PEER, or false if the call changes nothing. The simulator writes

@@ -1,4 +1,4 @@
---- Adds the faults and the states of real nodes to the recording of their world (src/manual/recording.md), as the
+--- Adds the faults and states of real nodes to the recording of their world (src/manual/reference/recording.md), as the
 -- simulator does for its nodes.
 --
 -- The recorder sends no requests. It reads each status that the scenario gets from a node, so a new role or term is in

@@ -331,7 +331,7 @@ end
 
 --- Returns the recording of the run. If the run is very long, the oldest records are missing.
 -- @tparam[opt] integer after the number of bytes to skip at the start of the recording
--- @treturn string one record per line, in the format that src/manual/recording.md describes
+-- @treturn string one record per line, in the format that src/manual/reference/recording.md describes
 -- @treturn integer the size of the whole recording, in bytes
 function World:recording(after)
   return self.inner:recording(after)

@@ -13,8 +13,8 @@ local INTRODUCTION <const> = [[
 
 <!-- `make reference` generates this page from lua/kvserver/node/options.lua. -->
 
-These are the options of `kvserver`. [The program kvserver](../kvserver.md#options) says how to write them on the
-command line, and [The configuration file](../configuration.md) how to write them in a file.
+These are the options of `kvserver`. [Configuring a node](../configuration.md#options) says how to write them on the
+command line and in a file.
 
 | option | default | meaning |
 |---|---|---|

@@ -194,7 +194,7 @@ local function recorded(self)
   return size
 end
 
---- Returns the records that were added to the recording (src/manual/recording.md) since the last call, one per line.
+--- Returns the records added to the recording (src/manual/reference/recording.md) since the last call, one per line.
 -- @tparam boolean all true: returns all records
 -- @treturn string
 -- @treturn ?integer an event number, or nil if the page keeps all its records. Before the page adds the new records, it

@@ -4,7 +4,7 @@
 --   verdict.json     the result of the run
 --   account.txt      the printed lines of the run
 --   history.jsonl    the operations of the clients (kvserver.scenario.history)
---   trace.jsonl      the recording of the run (src/manual/recording.md)
+--   trace.jsonl      the recording of the run (src/manual/reference/recording.md)
 --   report.html      a page that shows the recording
 --   n1.log, ...      the logs of the nodes (only in child)
 --   n1/, ...         the data directories of the nodes (not in sim)

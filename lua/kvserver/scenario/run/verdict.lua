@@ -1,5 +1,5 @@
 --- Turns the end of a run into its verdict. For a failure, also finds the line of the scenario that failed, and adds
--- the record `violation` to the recording (src/manual/recording.md).
+-- the record `violation` to the recording (src/manual/reference/recording.md).
 --
 -- A scenario fails with an error. This is a string, or a table with the message in `failed` and any of these fields:
 --

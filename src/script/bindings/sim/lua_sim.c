@@ -35,7 +35,7 @@
  *                                the records after this number (0: all records), at most `max`. `event` is the number
  *                                of the latest event when the record was written. `lost` is true if some records were
  *                                overwritten
- *   world:record()               begins to record what happens, for a web page (src/manual/recording.md)
+ *   world:record()               begins to record what happens, for a web page (src/manual/reference/recording.md)
  *   world:note(kind, fields)     adds a record; `fields` is a JSON object
  *   world:recording([after]) -> text, size. `text` has the records after the first `after` bytes of the recording,
  *                                one per line. `size` is the size of the whole recording
