@@ -17,7 +17,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Prometheus cannot read the metrics of {{ $labels.instance }}."
-          description: "Check that the node runs, what its /readyz says, and that the token of Prometheus is valid."
+          description: "Check that the node runs, what its /readyz says, and that the Prometheus token is valid."
       - alert: KvserverNotReady
         expr: kvserver_ready == 0
         for: 5m

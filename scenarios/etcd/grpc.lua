@@ -62,7 +62,7 @@ function Call:read()
   self.input = input:sub(at)
   if stream.ending == "complete" then
     self.code = tonumber(stream.headers["grpc-status"] or "")
-    expect(self, self.code and stream.headers[":status"] == "200", "ends without a status of gRPC")
+    expect(self, self.code and stream.headers[":status"] == "200", "ends without a gRPC status")
     expect(self, self.code ~= 0 or self.input == "", "ends inside a message")
   end
   return responses, not stream.ending

@@ -106,7 +106,7 @@ groups["node routes"] = {
 }
 
 groups["paths and methods"] = {
-  { "the root", "GET /", false, 307, "^The web page of kvserver is at ", { location = "/ui/" } },
+  { "the root", "GET /", false, 307, "^The kvserver web page is at ", { location = "/ui/" } },
   { "an unknown path", "GET /nope", false, 404, NO_ROUTE },
   { "POST to an unknown path", "POST /nope", "{}", 404, NO_ROUTE },
   { "a path that only begins like a route", "GET /healthzz", false, 404, NO_ROUTE },
@@ -511,7 +511,7 @@ groups["PUT"] = {
   { "base64 whose unused bits are not zero", "PUT /kv/a", '{"value_base64":"/x=="}', 400,
     bad "value_base64: expected base64 (RFC 4648, padded)" },
   { "a number for base64", "PUT /kv/a", '{"value_base64":1}', 400,
-    bad "value_base64: expected a string of base64, got a number" },
+    bad "value_base64: expected a base64 string, got a number" },
   { "a duplicate field", "PUT /kv/a", '{"value":"1","value":"1"}', 400,
     '^{"ok":false,"err_code":"bad_request",.*value' },
   { "a duplicate unknown field", "PUT /kv/a", '{"x":1,"x":2,"value":"1"}', 400,

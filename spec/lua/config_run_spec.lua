@@ -2,7 +2,7 @@
 
 local config_file = require "kvserver.node.config_file"
 
-local UNKNOWN <const> = ": unknown name; expected a local name, or a basic function of Lua"
+local UNKNOWN <const> = ": unknown name; expected a local name, or a basic Lua function"
 local ENDLESS <const> = "expected the file to finish within 10000000 Lua instructions"
 local LARGE <const> = "expected a file that needs at most 64 MiB of memory"
 

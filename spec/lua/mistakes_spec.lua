@@ -77,7 +77,7 @@ describe("the command line", function()
   it("says where a misplaced option belongs", function()
     for text, list in pairs {
       ["--world: this is an option of a scenario; write it after"] = { "--world", "sim", "s.lua" },
-      ["--rw: this is an option of the console"] = { "--rw", "--console" },
+      ["--rw: this is a console option"] = { "--rw", "--console" },
       ["--data: has no effect on a script (start)"] = { "--data", "d", "start" },
       ["--data: expected DIR, got the option --tokens"] = { "--data", "--tokens" },
       ["--json: expected together with --inspect"] = { "--json" },

@@ -74,7 +74,7 @@ static const char *begin_field(struct json_object *object, enum json_kind kind) 
   bool is_base64 = object->name == field->base64_name;
   if (kind != field->kind && !(field->nullable && kind == JSON_NULL)) {
     const char *expected = field->expected != NULL ? field->expected : json_kind_name(field->kind);
-    return refuse_kind(object, object->name, is_base64 ? "a string of base64" : expected, kind);
+    return refuse_kind(object, object->name, is_base64 ? "a base64 string" : expected, kind);
   }
   if ((level->present & bit) != 0 && field->name != NULL) {
     const char *other_name = is_base64 ? field->name : field->base64_name;

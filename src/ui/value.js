@@ -199,7 +199,7 @@ function edit(text) {
   draft = h("textarea", { value: text, rows: 14, spellcheck: false, "aria-label": "New value" });
   const warnings = [
     lineEnds.length > 1 && "This value has mixed line endings. Saving converts them to LF.",
-    flags !== "0" && "Saving resets the flags, by which a client of Consul's API may recognize its key.",
+    flags !== "0" && "Saving resets the flags, by which a Consul client may recognize its key.",
   ].filter(Boolean);
   showMessage(warnings.length > 0 ? "warn" : "", warnings.join(" "));
   body.replaceChildren(draft, h("div", { className: "row" },

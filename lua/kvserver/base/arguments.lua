@@ -204,7 +204,7 @@ function M.read_script(rows, list, usage)
     print(M.help(rows, usage))
     os.exit(0, true)
   elseif flag and M.find(M.process_rows, flag) then
-    M.fail(flag .. ": this is an option of kvserver, not of the script", M.help(rows, usage))
+    M.fail(flag .. ": this is a kvserver option, not a script option", M.help(rows, usage))
   elseif not given or given.words[1] then
     M.fail(given and given.words[1] .. ": expected an option" .. lookalikes.hint(given.words[1]) or why,
       M.help(rows, usage))

@@ -38,7 +38,7 @@ local LEFT_OUT <const> = {
 local function strict(names, prefix)
   return setmetatable(names, {
     __index = function(_, name)
-      error(("%s%s: unknown name; expected a local name, or a basic function of Lua"):format(prefix, tostring(name)), 2)
+      error(("%s%s: unknown name; expected a local name, or a basic Lua function"):format(prefix, tostring(name)), 2)
     end,
   })
 end

@@ -237,7 +237,7 @@ M.rows = {
     help = "Refuse connections without TLS. Each member must have a certificate that contains the id of the member" },
   { name = "prefer-http1", parse = flag, default = false,
     help = "Over TLS, use HTTP/1.1 with a client that offers both protocols, such as curl. Clients that offer only "
-      .. "HTTP/2, such as those of gRPC, still get it. Requires TLS" },
+      .. "HTTP/2, such as gRPC clients, still get it. Requires TLS" },
   { name = "tokens", parse = flag, default = false,
     help = "Refuse requests without an access token. Create the first token in the console: token.create('ops', "
       .. "{ admin = true })" },

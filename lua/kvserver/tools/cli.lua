@@ -50,7 +50,7 @@ end
 -- Returns the message for an option that belongs to the console or to a scenario; nil for other options.
 local function misplaced(flag)
   if arguments.find(require("kvserver.tools.console.options").rows, flag) then
-    return flag .. ": this is an option of the console; write --console as the first argument"
+    return flag .. ": this is a console option; write --console as the first argument"
   elseif arguments.find(require("kvserver.scenario.run.runner").options, flag) then
     return flag .. ": this is an option of a scenario; write it after the name of the file"
   elseif arguments.find(require("kvserver.tools.ctl.verbs").COMMON, flag)

@@ -49,7 +49,7 @@ describe("gRPC at a follower", function()
       { "KV/Range", message { "a", [4] = 9999 }, "^11 etcdserver: mvcc: required revision is a future revision$" },
       { "KV/Put", "\0\255\255\255\255", "^3 etcdserver: request is too large$" },
       { "KV/Put", message "\10\9a", "^3 .*not valid protobuf" }, { "KV/Range", message { 1 }, "^3 .*wire type" },
-      { "KV/Put", "", "^3 .*whole message" }, { "KV/Put", message { "a" }:rep(2), "^3 .*length" },
+      { "KV/Put", "", "^3 .*incomplete gRPC message" }, { "KV/Put", message { "a" }:rep(2), "^3 .*length" },
       { "KV/Put", "\1\0\0\0\0", "^12 .*compress" }, { "KV/Other", "", "^12 " }, { "Auth/UserAdd", "", "^12 .*kvctl" },
       { WATCH, message "\10\9a", "^3 .*not valid protobuf" }, { WATCH, "\0\0\3\0\0", "^8 .*192 KiB" },
       { KEEP_ALIVE, "\0\0", "^3 .*inside a message" }, { KEEP_ALIVE, "", "^0$" },

@@ -59,9 +59,9 @@ describe("etcd's API", function()
   it("refuses malformed JSON, wrong types, misspelled fields and binary keys", function()
     assert_refused(400, 3, {
       { "kv/put", '{"key":"YQ=="', "the text ends" }, { "kv/put", "[]", "expected a JSON object" },
-      { "kv/put", '{"key":"YQ==","value":"a b!"}', "value: expected a string in Base64" },
-      { "kv/put", '{"key":"YQ==","lease":1.5}', "lease: expected an integer" },
-      { "kv/put", '{"key":"YQ==","lease":"9223372036854775808"}', "lease: expected an integer" },
+      { "kv/put", '{"key":"YQ==","value":"a b!"}', "value: expected a Base64 string" },
+      { "kv/put", '{"key":"YQ==","lease":1.5}', "lease: expected a 64-bit integer" },
+      { "kv/put", '{"key":"YQ==","lease":"9223372036854775808"}', "lease: expected a 64-bit integer" },
       { "kv/put", { key = "a", prev_kv = "true" }, "prev_kv: expected true or false" },
       { "kv/put", { key = "a", prev_kv = true, prevKv = false }, "two spellings" },
       { "kv/put", { key = "a", valu = "" }, "did you mean value?" }, { "kv/put", { key = "a", ttl = 5 }, "ttl: " },
@@ -111,7 +111,7 @@ describe("etcd's API", function()
       assert.equal(bytes, c:get("a").value)
     end
     for _, text in ipairs { "Y", "YWJjZ", "YQ=", "YQ===", "Y=Q", "=" } do
-      assert.equal("3 key: expected a string in Base64", c:try("kv/put", ('{"key":"%s"}'):format(text)), text)
+      assert.equal("3 key: expected a Base64 string", c:try("kv/put", ('{"key":"%s"}'):format(text)), text)
     end
   end)
 

@@ -324,9 +324,9 @@ describe("the JSON format of Raft messages", function()
 
   local pieces_refused <const> = {
     { "data: missing, expected a string", "data", nil },
-    { "data: expected a string of base64, got null", "data", "null" },
-    { "data: expected a string of base64, got a number", "data", "5" },
-    { "data: expected a string of base64, got an array", "data", "[1]" },
+    { "data: expected a base64 string, got null", "data", "null" },
+    { "data: expected a base64 string, got a number", "data", "5" },
+    { "data: expected a base64 string, got an array", "data", "[1]" },
     { "data: expected base64 (RFC 4648, padded)", "data", '"aGk"' },
     { "data: expected base64 (RFC 4648, padded)", "data", '"aGk=="' },
     { "data: expected base64 (RFC 4648, padded)", "data", '"aGl="' },

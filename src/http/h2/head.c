@@ -58,7 +58,7 @@ static void read_header(struct h2_head *head, struct http_header *header) {
     fail(head, 400, "header: expected a name in lower case, and pseudo-headers only at the beginning");
   if (is(name, "connection") || is(name, "keep-alive") || is(name, "proxy-connection") ||
       is(name, "transfer-encoding") || is(name, "upgrade") || (is(name, "te") && !http_text_equal(value, "trailers")))
-    fail(head, 400, "header: the headers of a connection are not allowed in HTTP/2");
+    fail(head, 400, "header: connection-specific headers are not allowed in HTTP/2");
   if (is(name, "content-length")) read_length(head, value);
   if (is(name, "host") && head->message.host.len == 0) head->message.host = value;
   if (is(name, "grpc-timeout") && !grpc_parse_timeout(value, &head->timeout_ms))

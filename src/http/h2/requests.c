@@ -197,7 +197,7 @@ static void take_messages(struct h2_stream *stream) {
   else if (stream->body_since_ms == UINT64_MAX)
     stream->body_since_ms = stream->connection->entered_ms;
   if (bytes > H2_MESSAGE_BYTES_MAX) {
-    h2_end_call(stream, GRPC_RESOURCE_EXHAUSTED, "a message in a stream of requests exceeds 192 KiB");
+    h2_end_call(stream, GRPC_RESOURCE_EXHAUSTED, "a message in a request stream exceeds 192 KiB");
   } else if (stream->has_ended && !is_complete && stream->body.len > 0) {
     h2_end_call(stream, GRPC_INVALID_ARGUMENT, "the stream ends inside a message");
   } else if (!is_complete && bytes > stream->wanted_bytes) {

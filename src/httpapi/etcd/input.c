@@ -130,7 +130,7 @@ static void decode_json(struct request *request, const struct etcd_call *call) {
 struct api_error etcd_take_message(struct bytes *body, enum message_type type, struct bytes *message) {
   struct bytes prefix;
   if (!grpc_take_message(body, message) || !bytes_take(message, GRPC_PREFIX_BYTES, &prefix))
-    return (struct api_error){.code = ERR_BAD_REQUEST, .text = "the body: expected a whole message of gRPC"};
+    return (struct api_error){.code = ERR_BAD_REQUEST, .text = "the body: incomplete gRPC message"};
   if (prefix.data[0] != 0)
     return (struct api_error){.code = ERR_UNSUPPORTED,
                               .text = "kvserver does not support compressed messages; turn compression off"};
@@ -146,7 +146,7 @@ static void decode_grpc(struct request *request, const struct etcd_call *call) {
   if (error.code != ERR_NONE)
     request_refuse(request, error.code, "%s", error.text);
   else if (body.len > 0)
-    request_refuse(request, ERR_BAD_REQUEST, "the body: expected one message; a stream of gRPC needs HTTP/2");
+    request_refuse(request, ERR_BAD_REQUEST, "the body: expected one message; a gRPC stream needs HTTP/2");
   else
     request->route->handle(request);
 }

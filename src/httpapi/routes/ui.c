@@ -18,7 +18,7 @@ void route_ui(struct request *request) {
   size_t folder_bytes = sizeof folder - 1;
   if (request->http->path.len < folder_bytes) {
     http_exchange_reply(request->exchange, 307, "text/html; charset=utf-8", bytes_of("Location: /ui/\r\n"),
-                        bytes_of("The web page of kvserver is at <a href=\"/ui/\">/ui/</a>.\n"));
+                        bytes_of("The kvserver web page is at <a href=\"/ui/\">/ui/</a>.\n"));
     return;
   }
   struct bytes name = bytes_make(request->http->path.data + folder_bytes, request->http->path.len - folder_bytes);

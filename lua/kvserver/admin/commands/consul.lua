@@ -44,7 +44,7 @@ return {
   {
     name = "consul.sessions",
     takes = {},
-    summary = "Lists the sessions of Consul's API",
+    summary = "Lists the Consul sessions",
     help = "A session ends after twice its ttl without a renewal. behavior: whether its keys are then released or "
       .. "deleted. A token without admin rights sees only the sessions that it may use.",
     returns = "a list of records, oldest first",
@@ -66,7 +66,7 @@ return {
   {
     name = "consul.locks",
     takes = { optional("prefix", "string") },
-    summary = "Lists the keys that a session of Consul's API holds",
+    summary = "Lists the keys that a Consul session holds",
     help = "The command reads all keys and values with the prefix, so give a prefix if the store is large.",
     returns = "a list of records, as consul.key returns them",
     example = "consul.locks('service/')",

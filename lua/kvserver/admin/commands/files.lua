@@ -56,7 +56,7 @@ return {
     name = "import", writes = true,
     takes = { PATH, with { prefix = "string", format = IMPORTED, dry_run = "boolean", prune = "boolean" } },
     summary = "Sets the keys that a file lists",
-    help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and the exports of Consul and etcd. It checks "
+    help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and Consul and etcd exports. It checks "
       .. "the whole file before it writes. prefix is put before each key. With dry_run, nothing is written. With "
       .. "prune, the keys below prefix that the file lacks are removed, and unchanged keys are not written.",
     returns = "a record with the number of keys and the format; with dry_run or prune, also the keys that differ",

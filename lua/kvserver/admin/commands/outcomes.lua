@@ -33,7 +33,7 @@ return {
     takes = { optional("prefix", "word") },
     summary = "Lists the last write of each client, which the cluster stores so that a retry is not applied twice",
     help = "The list is sorted by client_id. reply: the result of the write with the sequence number last_seq. A retry "
-      .. "of this write gets the same result. For the sessions of Consul's API, see consul.sessions.",
+      .. "of this write gets the same result. For Consul sessions, see consul.sessions.",
     returns = "a list of at most 1000 records",
     example = "sessions()",
     columns = { "client_id", "last_seq", "last_index", "reply", "deleted" },

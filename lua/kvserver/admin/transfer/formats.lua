@@ -50,7 +50,7 @@ function M.recognize(input, given)
       elseif csv.header(text) then
         return "csv"
       elseif not has_assignment and text:find "^```" then
-        input:fail(line, "the text is in a code block of Markdown; remove the lines with ```")
+        input:fail(line, "the text is in a Markdown code block; remove the lines with ```")
       elseif not has_assignment and (text:find '^%s*[%[{]%s*["{]' or text:find "^%s*[%[{]%s*$") then
         input:fail(first, "expected JSON, as in line %d; remove the text above it, or begin it with #", line)
       end

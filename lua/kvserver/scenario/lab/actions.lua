@@ -38,7 +38,7 @@ end
 
 local function message_type(action)
   if not action.type or action.type == "" then return "" end
-  if type(action.type) ~= "string" or not action.type:find "^[%l_]+$" then refuse "type: expected a type of message" end
+  if type(action.type) ~= "string" or not action.type:find "^[%l_]+$" then refuse "type: expected a message type" end
   return (', type = "%s"'):format(action.type)
 end
 

@@ -54,7 +54,7 @@ M.options = {
   { flag = "--junit", argument = "FILE", completes = "file", help = "Write the results to FILE, as JUnit XML" },
   { flag = "--quiet", help = "Print results only" },
   { flag = "--no-report", hidden = true, help = "With --seeds: do not repeat a failed seed to write its report" },
-  { flag = "--worker", hidden = true, help = "Print a line of JSON for each seed" },
+  { flag = "--worker", hidden = true, help = "Print a JSON line for each seed" },
   { flag = "--candidate", hidden = true, help = "Run the candidate of --shrink that stdin describes" },
   { flag = "--results", argument = "FILE", hidden = true,
     help = "Run as a file of a folder: add the results to FILE, and print no summary" },

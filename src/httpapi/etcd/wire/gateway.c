@@ -8,9 +8,9 @@
 
 static const char *refuse_value(struct gateway_reader *reader) {
   static const char *const expected[] = {
-      [TYPE_INT] = "an integer of 64 bits", [TYPE_UINT] = "an unsigned integer of 64 bits",
-      [TYPE_BOOL] = "true or false",        [TYPE_ENUM] = "a number, or a name in capitals such as ",
-      [TYPE_BYTES] = "a string in Base64",  [TYPE_TEXT] = "a string",
+      [TYPE_INT] = "a 64-bit integer",  [TYPE_UINT] = "an unsigned 64-bit integer",
+      [TYPE_BOOL] = "true or false",    [TYPE_ENUM] = "a number, or a name in capitals such as ",
+      [TYPE_BYTES] = "a Base64 string", [TYPE_TEXT] = "a string",
       [TYPE_MESSAGE] = "an object"};
   if (reader->depth == 0) return "the body: expected a JSON object";
   const struct gateway_object *object = &reader->objects[reader->depth - 1];
