@@ -1,0 +1,32 @@
+# The part of the Makefile that runs the scenarios and the benchmarks.
+
+.PHONY: torture soak scenarios deps-bench bench
+
+torture: deps
+	+@$(AGAIN) all
+	@$(BUILD)/kvserver --script scenarios/torture.lua $(ARGS)
+
+soak: deps
+	+@$(AGAIN) all
+	@KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" $(BUILD)/kvserver --script scenarios/soak.lua $(ARGS)
+
+# Without ARGS, the specs that use random numbers run first, with a new seed.
+scenarios: deps
+	+@$(AGAIN) $(if $(ARGS),program,all)
+ifeq ($(ARGS),)
+	@export KVSERVER_SPEC_SEED=$$SRANDOM; echo "random specs with KVSERVER_SPEC_SEED=$$KVSERVER_SPEC_SEED"; \
+	$(MAKE) --no-print-directory specs ARGS="$$(grep -rl --include='*_spec.lua' support.seeded spec | xargs)"
+endif
+	@$(BUILD)/kvserver --script scenarios/all.lua $(ARGS)
+
+# ---- benchmarks ----
+
+BENCHES ?=
+BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client $(UI_PACKAGES)
+
+deps-bench: deps
+	@$(call install,$(BENCH_PACKAGES))
+
+bench: deps deps-bench
+	+@$(AGAIN) program
+	@$(BUILD)/kvserver --script scenarios/bench/run.lua --output $(BUILD)/bench $(addprefix --only ,$(BENCHES)) $(ARGS)

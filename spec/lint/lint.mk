@@ -1,0 +1,73 @@
+# The part of the Makefile that runs the linters.
+
+.PHONY: deps-lint lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-scripts
+.PHONY: lint-tidy
+
+LINT_PACKAGES := clang clang-format clang-tidy lua-check shellcheck python3-pyflakes golang-go \
+                 $(if $(shell command -v npm),,npm)
+NPM_LINT_PACKAGES := eslint@9.30.1 @eslint/js@9.30.1 globals@16.3.0 typescript@5.8.3 typescript-eslint@8.35.1
+
+deps-lint: deps
+	@$(call install,$(LINT_PACKAGES))
+	@[ -x $(NPM_LINT)/node_modules/.bin/tsc ] || \
+	  npm install --silent --no-audit --no-fund --prefix $(NPM_LINT) $(NPM_LINT_PACKAGES)
+
+TIDY := $(patsubst %.c,$(BUILD)/lint/%.tidy,$(SOURCES) $(NATIVE_SOURCES))
+C_FILES := $(sort $(shell find src spec -name '*.[ch]'))
+SHELL_FILES := $(wildcard lua/install/debian/*.sh lua/install/debian/p* spec/clients/*.sh spec/install/*.sh \
+                          spec/httpapi/*/*.sh scenarios/programs/*.sh lua/install/kubernetes/*.sh)
+# These files have no type annotations, so only their syntax is checked.
+UNTYPED_JS := $(patsubst %,src/ui/%.js,api charts describe diagram dom explain index keys lab members moment \
+                                       pointer report run value)
+TYPED_JS := $(filter-out $(UNTYPED_JS),$(wildcard src/ui/*.js))
+NPM_LINT := build/npm-lint
+LUA_DIRS := $(wildcard lua spec scenarios)
+
+lint: deps deps-lint
+	+@$(AGAIN) --keep-going lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy \
+	  lint-scripts
+
+lint-clang: | requirements # clang has other warnings than gcc
+	$(call show,clang)
+	$(Q)clang -fsyntax-only $(COMMON) $(WARNINGS) $(CLANG_WARNINGS) -Werror $(filter %.c,$(C_FILES))
+lint-format:
+	$(call show,clang-format)
+	$(Q)clang-format --dry-run -Werror $(C_FILES)
+lint-includes: program
+	$(call show,include table)
+	$(Q)$(BUILD)/kvserver spec/lint/include_table.lua src
+	$(Q)$(BUILD)/kvserver spec/lint/gate.lua src
+	$(Q)$(BUILD)/kvserver spec/lint/protocols.lua src
+	$(Q)$(BUILD)/kvserver spec/lint/layers.lua lua
+lint-purity: program
+	$(call show,purity of raft/core)
+	$(Q)$(BUILD)/kvserver spec/lint/purity.lua $(BUILD)/src/raft/core
+lint-words: program
+	$(call show,words)
+	$(Q)$(BUILD)/kvserver spec/lint/words.lua .
+lint-lua:
+	$(call show,luacheck)
+	$(Q)luacheck --quiet $(LUA_DIRS)
+lint-js: # tsc checks the types in the files that have the comment @ts-check
+	$(call show,eslint and tsc)
+	$(Q)for file in $(UNTYPED_JS); do node --input-type=module --check <$$file; done
+	$(Q)$(NPM_LINT)/node_modules/.bin/eslint --config spec/lint/eslint.config.mjs --max-warnings 0 $(TYPED_JS) \
+	  $(wildcard spec/*/*.mjs spec/*/*/*.ts)
+	$(Q)! grep -L '^// @ts-check' $(TYPED_JS) | sed 's/$$/: expected the line "\/\/ @ts-check"/' | grep .
+	$(Q)$(NPM_LINT)/node_modules/.bin/tsc --allowJs --noEmit --strict --target es2022 --module es2022 $(TYPED_JS)
+lint-scripts:
+	$(call show,shellcheck$(comma) pyflakes and gofmt)
+	$(Q)shellcheck --severity=warning $(SHELL_FILES)
+	$(Q)/usr/bin/python3 -I -m pyflakes spec scenarios
+	$(Q)gofmt -d spec scenarios | { ! grep .; }
+lint-tidy: $(TIDY)
+
+# make rebuilds the object file when an included header has changed, and then clang-tidy checks the file again. The
+# static analyzer explores at most TIDY_STEPS states per function; its default of 225000 makes lint much slower.
+TIDY_STEPS ?= 50000
+$(BUILD)/lint/%.tidy: %.c $(BUILD)/%.o .clang-tidy spec/lint/lua_error.h
+	@mkdir -p $(@D)
+	$(call show,clang-tidy $<)
+	@clang-tidy --quiet $< -- $(COMMON) -include spec/lint/lua_error.h \
+	  -Xclang -analyzer-config -Xclang max-nodes=$(TIDY_STEPS) 2>$@.err || { cat $@.err; exit 1; }
+	@touch $@

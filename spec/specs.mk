@@ -1,0 +1,187 @@
+# The part of the Makefile that runs the specs, the known bugs and the fuzzers.
+
+.PHONY: deps-fuzz deps-proxies deps-python-client deps-etcdctl deps-go-client deps-clients deps-ui all native test specs
+.PHONY: test-long test-ui test-proxies test-clients test-python-client test-etcdctl test-go-client test-releases
+.PHONY: test-openapi ui-pictures check mutants mutants-now reference fuzz fuzz-now
+
+TEST_TIMEOUT ?= $(if $(SAN),1500,600)
+CLIENTS_TIMEOUT ?= 2400
+FUZZ_SECONDS ?= 60
+REPORT ?= $(BUILD)/specs.xml
+
+# C functions for specs. kvserver loads them as a shared object, and provides the libraries that they need.
+NATIVE_SOURCES := $(sort $(wildcard spec/native/*.c))
+NATIVE_OBJECTS := $(NATIVE_SOURCES:%.c=$(BUILD)/%.o)
+# A library that specs load into kvserver with LD_PRELOAD. It is always built without sanitizers, so that it also works
+# with a kvserver that has them.
+PRELOADED := $(BUILD)/spec/surroundings.so
+FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/fuzz_*.c)))
+
+# ---- packages ----
+
+FUZZ_PACKAGES := clang libclang-rt-dev
+UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
+PROXY_PACKAGES := nginx-light varnish
+GO_CLIENT_PACKAGES := golang-go golang-etcd-server-dev
+CLIENT_PACKAGES := python3-consul python3-etcd3 python3-etcd3gw etcd-client etcd-server patroni postgresql haproxy \
+                   python3-etcd $(GO_CLIENT_PACKAGES) rabbitmq-server $(if $(shell command -v npm),,npm)
+NPM_CLIENT_PACKAGES := etcd3@1.1.2
+
+deps-fuzz: deps
+	@$(call install,$(FUZZ_PACKAGES))
+deps-proxies: deps-ui
+	@$(call install,$(PROXY_PACKAGES))
+deps-python-client: deps
+	@$(call install,python3-consul)
+deps-etcdctl: deps
+	@$(call install,etcd-client)
+deps-go-client: deps
+	@$(call install,$(GO_CLIENT_PACKAGES))
+deps-clients: deps
+	@$(call install,$(CLIENT_PACKAGES),spec/clients/without_services.sh)
+	@[ -d build/npm-clients/node_modules/etcd3 ] || \
+	  npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/npm-clients $(NPM_CLIENT_PACKAGES)
+deps-ui: deps
+	@$(call install,$(UI_PACKAGES))
+	@[ -f build/npm/node_modules/axe-core/axe.min.js ] || \
+	  timeout --foreground 60 npm install --silent --no-audit --no-fund --prefix build/npm axe-core@4 || \
+	  echo "npm could not install axe-core. So the specs that look for accessibility faults are pending."
+
+# ---- specs ----
+
+all: native
+native: $(BUILD)/spec/native.so $(PRELOADED)
+	@:
+$(NATIVE_OBJECTS): PIC := -fPIC
+$(BUILD)/spec/native.so: $(NATIVE_OBJECTS) $(BUILD)/link.stamp
+	$(call show,ld $@)
+	$(Q)$(CC) -shared -Wl,-z,nodelete $(LDFLAGS) $(SANITIZE) -o $@ $(filter %.o,$^)
+$(BUILD)/spec/surroundings.so: spec/support/surroundings.c
+$(PRELOADED): spec/specs.mk $(BUILD)/compile.stamp
+	@mkdir -p $(@D)
+	$(call show,cc $(filter %.c,$^))
+	$(Q)$(CC) -std=c11 -D_GNU_SOURCE $(WARNINGS) $(STRICT) -O2 -g -fPIC -shared -o $@ $(filter %.c,$^) -lpthread \
+	  $(SAVE_WARNINGS)
+-include $(NATIVE_OBJECTS:.o=.d)
+
+test: deps
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs
+
+# If busted is killed, for example after the timeout, it prints no summary. Then this target prints one.
+specs:
+	@command -v busted >/dev/null || { echo "The specs need busted. On Debian, make deps installs it." >&2; exit 1; }
+	@rm -f $(REPORT); code=0; \
+	KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" \
+	  timeout --foreground --kill-after=10 $(TEST_TIMEOUT) $(BUILD)/kvserver spec/support/run.lua \
+	  "$$(command -v busted)" $(REPORT) $(ARGS) || code=$$?; \
+	if [ ! -s $(REPORT) ]; then \
+	  echo "The specs ended without a report. Exit code: $$code (124: timeout of $(TEST_TIMEOUT) s)."; \
+	  echo "0 passed, 1 failed"; exit 1; \
+	fi; \
+	exit $$code
+
+# The specs with many seeds are called *_long.lua, so that `make test` skips them.
+test-long: deps
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-long.xml ARGS="$(or $(ARGS),$(wildcard spec/*/*_long.lua))"
+
+# The specs that click on the web pages need a browser. They are called *_browser.lua, so that `make test` skips them.
+test-ui: deps-ui
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-ui.xml ARGS="$(or $(ARGS),$(wildcard spec/ui/*_browser.lua))"
+
+test-proxies: deps-proxies
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-proxies.xml ARGS="spec/proxies/through_proxies.lua $(ARGS)"
+
+# Debian does not have these programs. The specs of each run only if it is on PATH.
+OTHER_CLIENTS := consul coredns kube-apiserver tofu traefik vault
+SKIPPED_CLIENTS = $(foreach name,$(OTHER_CLIENTS),$(if $(shell command -v $(name)),,spec/clients/$(name)_client.lua))
+test-clients: deps-clients
+	+@$(AGAIN) all
+	@for file in $(SKIPPED_CLIENTS); do \
+	  printf '%-56s skipped: %s is not on PATH\n' $$file $$(basename $$file _client.lua); \
+	done
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-clients.xml TEST_TIMEOUT=$(CLIENTS_TIMEOUT) \
+	  ARGS="$(or $(ARGS),$(filter-out $(SKIPPED_CLIENTS),$(wildcard spec/clients/*_client.lua)))"
+
+test-python-client: deps-python-client
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-clients.xml ARGS=spec/clients/python_client.lua
+
+test-etcdctl: deps-etcdctl
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-etcdctl.xml ARGS=spec/clients/etcdctl_client.lua
+
+test-go-client: deps-go-client
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-go.xml TEST_TIMEOUT=$(CLIENTS_TIMEOUT) \
+	  ARGS=spec/clients/short_ride_client.lua
+
+# Each released commit is built once, with its own Makefile, and without the settings of this make. The first one needs
+# the library yajl.
+RELEASES := $(shell sed -n 's/^  { commit = "\([0-9a-f]*\)".*/\1/p' spec/releases/releases.lua 2>/dev/null)
+test-releases: deps
+	@$(call install,git libyajl-dev)
+	+@$(AGAIN) all $(RELEASES:%=build/releases/%/build/kvserver)
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-releases.xml TEST_TIMEOUT=$(CLIENTS_TIMEOUT) \
+	  ARGS="$(or $(ARGS),$(wildcard spec/releases/*_release.lua))"
+build/releases/%/build/kvserver:
+	$(call show,release $*)
+	@git cat-file -e '$*^{commit}' || { echo "The commit $* is missing. Use a full clone of the repository." >&2; exit 1; }
+	$(Q)mkdir -p build/releases/$*/build && git archive $* | tar -x -C build/releases/$*
+	$(Q)ln -sf kvserver $(@D)/kvctl
+	$(Q)env -u MAKEFLAGS make -C build/releases/$* SAN= CFLAGS='-O0 -w' build/kvserver >/dev/null
+
+test-openapi:
+	+@$(AGAIN) all
+	@spec/httpapi/typescript/run.sh $(BUILD)/kvserver $(BUILD)/typescript
+
+ui-pictures: deps-ui
+	+@$(AGAIN) all
+	@LUA_CPATH="$(BUILD)/spec/?.so" $(BUILD)/kvserver spec/ui/pictures.lua $(ARGS)
+
+check lint: export WERROR := 1
+check:
+	@$(MAKE) --no-print-directory lint
+	@$(MAKE) --no-print-directory test
+	@$(MAKE) --no-print-directory test-long
+	@$(MAKE) --no-print-directory test SAN=address
+	@$(MAKE) --no-print-directory test SAN=thread
+
+mutants: deps
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory mutants-now
+
+# A program with a bug runs one test, so a short build is worth more than fast code and debugging information.
+mutants-now: export MUTANTS_COMPILE = $(CC) $(COMMON) -Og $(SANITIZE) -Werror=implicit-function-declaration \
+                                      -Werror=incompatible-pointer-types -Werror=int-conversion
+mutants-now: export MUTANTS_LINK = $(LINK) $(if $(shell command -v ld.gold),-fuse-ld=gold) -Wl,--strip-debug \
+                                   $(OBJECTS) $(LLHTTP_OBJECTS) $(EMBEDDED) $(LIBS)
+mutants-now:
+	@KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" $(BUILD)/kvserver --script spec/mutants/run.lua $(ARGS)
+
+reference: program
+	@$(BUILD)/kvserver --script spec/manual/reference/write.lua
+
+# ---- fuzzing ----
+
+fuzz: deps deps-fuzz
+	+@$(AGAIN) SAN=fuzz fuzz-now
+
+fuzz-now: $(FUZZ_TARGETS)
+	@for target in $^; do \
+	  corpus=$$target.corpus; mkdir -p $$corpus; \
+	  echo "$$target for $(FUZZ_SECONDS) s"; \
+	  FUZZ_CORPUS=$$corpus $$target -max_total_time=$(FUZZ_SECONDS) -len_control=0 -rss_limit_mb=1024 \
+	    -print_final_stats=1 -artifact_prefix=$$target. \
+	    $$corpus $$(ls -d spec/fuzz/$$(basename $$target).corpus 2>/dev/null || true); \
+	done
+
+$(BUILD)/fuzz_%: $(BUILD)/spec/fuzz/fuzz_%.o $(filter-out $(BUILD)/src/main.o,$(OBJECTS)) $(LLHTTP_OBJECTS) \
+    $(EMBEDDED) $(BUILD)/link.stamp
+	$(call show,ld $@)
+	$(Q)$(LINK) -fsanitize=fuzzer -o $@ $(filter %.o,$^) $(LIBS)
+
+-include $(FUZZ_TARGETS:$(BUILD)/%=$(BUILD)/spec/fuzz/%.d)
