@@ -29,7 +29,7 @@ describe("the documents", function()
     for _, path in ipairs(documents) do
       local header
       for line in examples.open(path).text:gsub("\n```.-\n```", ""):gmatch "([^\n]*)\n" do
-        local cells <const> = line:find "^|" and select(2, line:gsub("\\|", ""):gsub("|", ""))
+        local cells <const> = line:find "^ *|" and select(2, line:gsub("\\|", ""):gsub("|", ""))
         header = cells and (header or cells)
         assert.equal(header, cells, ("%s: %s"):format(path, line))
       end

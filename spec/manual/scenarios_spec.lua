@@ -8,10 +8,6 @@ local worlds = require "kvserver.world"
 
 local TIMEOUT_MS <const> = 20000
 
-local function read(name)
-  return examples.open("src/manual/" .. name).text
-end
-
 -- Reads the table of worlds. Returns the cells of each row, indexed by feature. Skips rows that describe only a part of
 -- a feature.
 local function features()
@@ -66,7 +62,7 @@ describe("the manual on scenarios", function()
   end)
 
   it("lists the fields of a verdict and of an operation", function()
-    local section <const> = read "reports.md"
+    local page <const> = examples.open "src/manual/reference/recording.md"
     local dir <close> = directory.new()
     process.run {
       args = { process.self(), "--script", "scenarios/redirect.lua", "--seed", "1", "--report", dir.path },
@@ -77,10 +73,10 @@ describe("the manual on scenarios", function()
         for field in pairs(json.decode(line)) do assert.truthy(text:find("`" .. field .. "`", 1, true), field) end
       end
     end
-    check("verdict.json", section:match "\n| `verdict.json` |([^\n]*)")
-    check("history.jsonl", section:match "\nAn operation in `history.jsonl`(.-)\nIf a value")
+    check("verdict.json", page:section "verdict.json")
+    check("history.jsonl", page:section "history.jsonl")
     -- The fields of a `send` record depend on the type of the Raft message, so recording.md omits these fields.
-    local recording <const> = read("reference/recording.md"):gsub("\n{[^\n]+", "")
+    local recording <const> = page:section("trace.jsonl"):gsub("\n{[^\n]+", "")
     for line in dir:read("latest/trace.jsonl"):gmatch "[^\n]+" do
       local record <const> = json.decode(line)
       assert.truthy(recording:find("| `" .. record.kind .. "` |", 1, true), record.kind)

@@ -25,11 +25,11 @@ describe("the shipped scenarios", function()
   end)
 
   it("are listed in the manual, and begin with a comment on when they fail", function()
-    local guide <const> = directory.read_file "src/manual/scenarios.md"
+    local guide <const> = directory.read_file("src/manual/scenarios.md"):match "\n## Example scenarios\n.*"
     local names <const> = shipped()
     assert.is_true(#names >= 13)
     for _, name in ipairs(names) do
-      assert.truthy(guide:find(("| `%s.lua` |"):format(name), 1, true), name)
+      assert.truthy(guide:find(("`%s.lua`"):format(name), 1, true), name)
       assert.matches("^%-%- .*fail", directory.read_file(("scenarios/%s.lua"):format(name)))
     end
   end)

@@ -68,7 +68,9 @@ wc -l <secrets]]
 describe("src/manual/security.md", function()
   local blocks, shell, first_output
   lazy_setup(function()
-    blocks = examples.open("src/manual/security.md"):blocks "A cluster on a network"
+    local page <const> = examples.open "src/manual/security.md"
+    blocks = page:blocks "A cluster on a network"
+    for _, block in ipairs(page:blocks "Replacing certificates") do blocks[#blocks + 1] = block end
     shell = examples.shell()
     -- With a fixed leader and these timeouts, a stall of the machine costs neither an election nor the majority.
     shell:run((blocks[1]:gsub("%-%-tokens", "%0 --fixed-leader n1 --election-ms 5000-6000 --log-level debug")))
