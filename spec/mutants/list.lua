@@ -624,7 +624,7 @@ local mutants = {
   {
     name = "last-batch-not-rewritten", seen = "turso#3077",
     bug = "after a failed sync, recovery relies on a batch that might be only in the page cache",
-    expect = { "disk" },
+    spec = "spec/raft/storage/wal_crash_spec.lua", expect = { "opens with a state that survives a power cut" },
     edits = {
       { STORE .. "wal_scan.c",
         "  if (reader->sealed || scan->settled.offset == scan->end.offset) return STATUS_OK;",

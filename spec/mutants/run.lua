@@ -5,12 +5,7 @@
 -- The bugs are in list.lua, syncs.lua and scenarios.lua. Each bug names the test that must find it (trials.lua). The
 -- unchanged source must pass all these tests. The source tree is not changed: only the files with the bug are
 -- compiled, and linked with the other objects of the build. make passes its commands in MUTANTS_COMPILE and
--- MUTANTS_LINK.
---
--- A test in the simulator first runs with the seed in seeds.lua, and then with a few others. The bugs that are still
--- missing get more seeds in each further round, so that a rare bug does not delay the others. --tenth has only the
--- first round. Any change to the simulator gives a seed another run, so the missing bugs are then "undecided", which is
--- no failure.
+-- MUTANTS_LINK. search.lua chooses the seeds.
 --
 -- Prints a line for each bug as soon as its result is known. The exit code is 1 if a bug was not found as expected, or
 -- if the unchanged source failed a test.
@@ -18,9 +13,11 @@ local arguments = require "kvserver.base.arguments"
 local choice = require "spec.mutants.choice"
 local directory = require "spec.support.directory"
 local edits = require "spec.mutants.edits"
+local files = require "kvserver.base.files"
 local options_table = require "kvserver.node.options"
 local process = require "kvserver.process"
 local recorded = require "spec.mutants.seeds"
+local search = require "spec.mutants.search"
 local task = require "kvserver.task"
 local trials = require "spec.mutants.trials"
 local uv = require "luv"
@@ -28,10 +25,7 @@ local uv = require "luv"
 local BUILD <const> = process.self():match "^(.*)/"
 local BUILD_TIMEOUT_MS <const> = 600000
 local TIMEOUT_MS <const> = 900000
-local TENTH_TIMEOUT_MS <const> = 120000
-local FEW_SEEDS <const> = 4
-local SEEDS_GROWTH <const> = 5
-local SEEDS_PER_RUN <const> = 40 -- a longer run could exceed the timeout
+local SEEDS <const> = 1000 -- if one seed in 100 finds a bug, then one search in 23,000 misses it
 local SEEDS_FILE <const> = "spec/mutants/seeds.lua"
 local FORMAT <const> = "%-40s %-24s %-21s %5s %6s  %s"
 
@@ -44,11 +38,11 @@ local OPTIONS <const> = {
   { flag = "--only", argument = "NAME,...",
     help = "Test only bugs whose name contains one of these texts. A text with a slash selects by the test's file" },
   { flag = "--tenth", argument = "COMMIT", parse = commit,
-    help = "Test a tenth of the bugs, which the commit chooses, with few seeds" },
+    help = "Test a tenth of the bugs, which the commit chooses" },
   { flag = "--seeds", argument = "N", parse = options_table.integer(1, 1000000),
-    help = "The number of seeds after which the search for a bug gives up (default: 2000)" },
+    help = "The number of seeds after which the search for a bug gives up (default: " .. SEEDS .. ")" },
   { flag = "--jobs", argument = "N", parse = options_table.integer(1, 1000),
-    help = "The number of bugs that are tested at the same time (default: the number of processors)" },
+    help = "The number of bugs that are tested at the same time (default: one more than the processors)" },
   { flag = "--record", help = "Write the seeds that find the bugs to " .. SEEDS_FILE },
   { flag = "--no-clean-run", help = "Skip the run on the unchanged source, which must pass all tests" },
 }
@@ -96,41 +90,14 @@ local function build(folder, mutant)
   return folder .. "/kvserver"
 end
 
--- ---- one bug ----
-
--- Runs the test of a bug with ranges of seeds, up to the first finding. A test without seeds runs once.
-local function search(trial, mutant, ranges)
-  local way <const> = trials.way_of(mutant)
-  if not way.has_seeds then return way.try(trial, mutant) end
-  for _, range in ipairs(ranges) do
-    for first = range[1], range[2], SEEDS_PER_RUN do
-      local finding <const> = way.try(trial, mutant, first, math.min(range[2], first + SEEDS_PER_RUN - 1))
-      if finding then return finding end
-    end
-  end
-  return nil
-end
-
-local function timeout_ms(options)
-  return options.tenth and TENTH_TIMEOUT_MS or TIMEOUT_MS
-end
-
-local function try(options, mutant, ranges)
+-- Returns a trial with the bug, as a `<close>` value.
+local function open(mutant)
   local folder <const> = assert(uv.fs_mkdtemp(BUILD .. "/mutant.XXXXXX"))
-  local _ <close> = setmetatable({}, { __close = function() process.run { args = { "rm", "-rf", folder } } end })
-  return search({ program = build(folder, mutant), timeout_ms = timeout_ms(options) }, mutant, ranges)
-end
-
--- Returns "found", "undecided" or "failed", and a remark. `ok` and `finding` are the results of `try` under pcall.
-local function judge(options, mutant, ok, finding)
-  if not ok then
-    return options.tenth and finding == trials.TIMEOUT and "undecided" or "failed", "ERROR: " .. tostring(finding)
-  end
-  if finding and finding.is_expected then return "found" end
-  local way <const> = trials.way_of(mutant)
-  local remark <const> = finding and ("NOT EXPECTED (%s): %s"):format(table.concat(mutant.expect, ", "), finding.why)
-    or "NOT FOUND by " .. way.test(mutant)
-  return options.tenth and way.has_seeds and "undecided" or "failed", remark
+  local function remove() files.remove_tree(folder) end
+  local ok <const>, result <const> = pcall(build, folder, mutant)
+  if ok then return setmetatable({ program = result, timeout_ms = TIMEOUT_MS }, { __close = remove }) end
+  remove()
+  error(result, 0)
 end
 
 -- ---- all bugs ----
@@ -149,87 +116,60 @@ local function write_seeds()
   write_file(SEEDS_FILE, ("%sreturn {\n%s}\n"):format(heading, table.concat(lines)))
 end
 
-local function in_parallel(options, list, work)
-  local taken, workers = 0, {}
-  for i = 1, options.jobs or uv.available_parallelism() do
-    workers[i] = task.spawn(function()
-      while taken < #list do
-        taken = taken + 1
-        work(list[taken])
-      end
-    end)
-  end
-  for _, worker in ipairs(workers) do worker:join() end
-end
-
--- Tests the bugs, and adds their verdicts to `totals`. Returns the list of the findings, each with its `mutant`.
-local function with_bugs(options, bugs, totals)
-  local findings, missing = {}, {}
-  local function test(mutant, ranges, is_last)
-    local started <const> = task.now_ms()
-    local ok <const>, result <const> = pcall(try, options, mutant, ranges)
-    local has_seeds <const> = trials.way_of(mutant).has_seeds
-    if ok and not result and has_seeds and not is_last then return table.insert(missing, mutant) end
-    local verdict <const>, remark <const> = judge(options, mutant, ok, result)
-    local finding <const> = ok and result or {}
-    totals[verdict] = totals[verdict] + 1
-    print_row(mutant.name, mutant.seen, finding.by or "-", finding.seed or "-",
-      ("%.1f"):format((task.now_ms() - started) / 1000), remark and ("<- %s: %s"):format(verdict, remark) or "")
-    if verdict ~= "found" then return end
+-- Returns the expected findings, each with its `mutant`, and the number of the other bugs.
+local function with_bugs(options, bugs)
+  local findings <const> = {}
+  local function report(result)
+    local mutant <const>, finding <const> = result.mutant, result.finding or {}
+    print_row(mutant.name, mutant.seen, finding.by or "-", finding.seed or "-", ("%.1f"):format(result.ms / 1000),
+      result.failure and "<- failed: " .. result.failure or "")
+    if result.failure then return end
     finding.mutant = mutant
     findings[#findings + 1] = finding
-    if options.record and has_seeds then
+    if options.record and trials.way_of(mutant).has_seeds then
       recorded[mutant.name] = finding.seed
       write_seeds()
     end
   end
   print_row("bug", "seen in", "found by", "seed", "s", "")
-  local first, last = 1, math.min(FEW_SEEDS, options.seeds)
-  while bugs[1] do
-    in_parallel(options, bugs, function(mutant)
-      local seed <const>, ranges <const> = recorded[mutant.name], { { first, last } }
-      if seed and first == 1 then table.insert(ranges, 1, { seed, seed }) end
-      test(mutant, ranges, options.tenth or last == options.seeds)
-    end)
-    bugs, missing = missing, {}
-    first, last = last + 1, math.min(last * SEEDS_GROWTH, options.seeds)
-    if bugs[1] then print(("%d bugs are left for the seeds %d to %d"):format(#bugs, first, last)) end
-  end
-  return findings
+  return findings, search.run(bugs, {
+    seeds = options.seeds, jobs = options.jobs, recorded = recorded, open = open, report = report,
+  })
 end
 
 -- Repeats each run that has found a bug with the unchanged program. A test that always fails would find every bug.
-local function without_bugs(options, findings, totals)
+-- Returns the number of runs that fail.
+local function without_bugs(options, findings)
+  local failures = 0
   local trial <const>, repeated <const> = { program = process.self(), timeout_ms = TIMEOUT_MS, is_clean = true }, {}
-  in_parallel(options, findings, function(finding)
+  search.in_parallel(options.jobs, findings, function(finding)
     local way <const> = trials.way_of(finding.mutant)
     local test <const> = way.test(finding.mutant) .. (way.has_seeds and ", seed " .. finding.seed or "")
     if repeated[test] then return end
     repeated[test] = true
     local ok <const>, failure <const> = pcall(way.try, trial, finding.mutant, finding.seed, finding.seed)
     if not failure then return end
-    totals.failed = totals.failed + 1
+    failures = failures + 1
     print(("the unchanged source FAILED %s: %s"):format(test, ok and failure.why or failure))
   end)
+  return failures
 end
 
 local function main(...)
   io.stdout:setvbuf("line")
   local options <const> = arguments.read_script(OPTIONS, { ... }, USAGE)
-  options.seeds = options.seeds or 2000
+  options.seeds = options.seeds or SEEDS
+  options.jobs = options.jobs or uv.available_parallelism() + 1 -- many specs wait for a timeout if they fail
   local bugs = choice.all()
   if options.tenth then bugs = choice.tenth(bugs, options.tenth) end
   if options.only then bugs = choice.matching(bugs, options.only) end
   if #bugs == 0 then arguments.fail("--only: expected a part of the name of a bug", arguments.help(OPTIONS, USAGE)) end
-  local started <const>, totals <const> = task.now_ms(), { found = 0, undecided = 0, failed = 0 }
-  local findings <const> = with_bugs(options, bugs, totals)
-  if not options.no_clean_run then without_bugs(options, findings, totals) end
-  print(("%d of %d bugs found as expected, in %.0f s"):format(totals.found, #bugs, (task.now_ms() - started) / 1000))
-  if totals.undecided > 0 then
-    print(('%d undecided: search their seeds with make mutants ARGS="--record --only NAME"'):format(totals.undecided))
-  end
-  print(("%d passed, %d failed"):format(totals.found, totals.failed))
-  if totals.failed > 0 then os.exit(1, true) end
+  local started <const> = task.now_ms()
+  local findings <const>, failures = with_bugs(options, bugs)
+  if not options.no_clean_run then failures = failures + without_bugs(options, findings) end
+  print(("%d of %d bugs found as expected, in %.0f s"):format(#findings, #bugs, (task.now_ms() - started) / 1000))
+  print(("%d passed, %d failed"):format(#findings, failures))
+  if failures > 0 then os.exit(1, true) end
 end
 
 main(...)

@@ -87,7 +87,6 @@ return {
   ["install-forgets-applied"] = 1,
   ["job-without-sync"] = 1,
   ["keeps-wrong-entries"] = 1,
-  ["last-batch-not-rewritten"] = 278,
   ["leader-counts-unsynced"] = 1,
   ["leader-never-steps-down"] = 1,
   ["lease-404-from-old-state"] = 4,

@@ -18,9 +18,6 @@ local process = require "kvserver.process"
 
 local M = {}
 
---- The error that `try` raises if the test does not end in time.
-M.TIMEOUT = "the test did not end in time"
-
 local CAMPAIGN <const> = "scenarios/campaign.lua"
 local SCENARIO_RUNS <const> = 10
 
@@ -28,7 +25,7 @@ local SCENARIO_RUNS <const> = 10
 -- it ends or times out (see kvserver.scenario.program.processes).
 local function run(trial, ...)
   local running <close> = process.spawn { args = { process.self(), "--run-program", trial.program, ... } }
-  local done <const> = running:wait(trial.timeout_ms) or error(M.TIMEOUT, 0)
+  local done <const> = running:wait(trial.timeout_ms) or error("the test did not end in time", 0)
   done.has_passed = done.code == 0 and done.signal == 0
   return done
 end
@@ -44,7 +41,7 @@ end
 
 -- Runs only the test with the expected title, so that a crash of the process is a failure of this test, too.
 function by_spec.try(trial, mutant)
-  local done <const> = run(trial, path_of_busted(), "--ignore-lua", "--output=plainTerminal",
+  local done <const> = run(trial, path_of_busted(), "--ignore-lua", "--output=plainTerminal", "--no-keep-going",
     "--filter=" .. mutant.expect[1]:gsub("%p", "%%%0"), mutant.spec)
   if done.has_passed then return nil end
   local why <const> = done.stderr:match "[^\n]*check failed[^\n]*" or done.stdout:match "\n%a+ %-> (.*)"

@@ -41,7 +41,6 @@ return {
   {
     name = "handshakes-starve", seen = "this project", bug = "all handshakes have a low priority",
     spec = "spec/tls/tls_spec.lua", expect = { "have the normal priority for a few clients" },
-    luck = "the bug changes nothing in a process that has the low priority already",
     edits = { { "src/io/handshakes.c", "if (step->is_low) io_lower", "io_lower" } },
   },
   by_spec("stop-needs-the-loop", "the time limit of a stop begins only when the loop handles the signal",
