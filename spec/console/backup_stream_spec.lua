@@ -7,6 +7,7 @@ local process = require "kvserver.process"
 local remote = require "kvserver.tools.console.remote"
 local task = require "kvserver.task"
 local uv = require "luv"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local TIMEOUT_MS <const> = 60000
@@ -133,6 +134,7 @@ describe("a backup", function()
   end)
 
   it("lets a stream, which cannot begin again, wait longer than one attempt for a silent node", function()
+    local _ <close> = virtual_time.start()
     local server <close> = serve(function(socket)
       socket:write(HEAD:format(#whole) .. whole:sub(1, 1000))
       task.spawn(function()

@@ -1,4 +1,5 @@
 -- Tests tab completion in the console, and the hint that shows the arguments of a command.
+local closed_port = require "spec.support.closed_port"
 local complete = require "kvserver.tools.console.complete"
 local console = require "spec.support.console"
 local directory = require "spec.support.directory"
@@ -9,7 +10,7 @@ local COLUMNS <const> = 80
 describe("completion", function()
   local w, c
   setup(function()
-    w = console.world { peers = { n1 = "127.0.0.1:0", n2 = "127.0.0.1:2" } }
+    w = console.world { peers = { n1 = "127.0.0.1:0", n2 = closed_port.ADDRESS } }
     c = w:console()
     c.environment.list = { first = 1, fn = print, ["no name"] = 2, nested = { deep = {} } }
     local function ran() error "ran" end

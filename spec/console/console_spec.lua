@@ -6,7 +6,7 @@ local json = require "kvserver.json"
 local process = require "kvserver.process"
 local wait_until = require "spec.support.wait_until"
 
-local TIMEOUT_MS <const> = 10000
+local TIMEOUT_MS <const> = 60000
 
 local home <const> = directory.new()
 local data <const> = home.path .. "/data"

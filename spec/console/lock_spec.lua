@@ -1,6 +1,7 @@
 -- Tests lua/admin/lock.lua with real processes.
 local certificates = require "spec.support.certificates"
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
@@ -168,10 +169,7 @@ describe("lock.lua", function()
     local holder <const> = spawn(address, "--ttl", TTL, "s", "--", "sh", "-c", "echo begun; exec sleep 60")
     holder:wait_line "begun"
     holder:kill "sigstop"
-    wait_until(function()
-      task.sleep(100)
-      return c:get("s").err_code == "not_found"
-    end)
+    wait_until(function() return c:get("s").err_code == "not_found" end, 100)
     holder:kill "sigcont"
     local done <const> = assert(holder:wait(SOON_MS))
     assert.equal(128 + 15, done.code)
@@ -224,12 +222,17 @@ describe("lock.lua", function()
     local three <close> = cluster.start { data = home.path }
     local leader <const> = three:wait_leader()
     local holder <close> = spawn(three.addresses[leader], "--ttl", TTL, "--kill-after", "100ms", "a", "--", "sh", "-c",
-      "echo begun; sleep 9") -- longer than the TTL, so lock.lua must renew the lease
+      'echo begun; until [ -e "$0" ]; do sleep 0.1; done', home.path .. "/end")
     holder:wait_line "begun"
     three:kill(leader)
+    -- The lock outlives a newer key with the same TTL only if lock.lua renews its lease at the new leader.
+    local reader <close> = three:client(three:wait_leader(), { client_id = true, retry_ms = SOON_MS })
+    assert.is_true(reader:put("witness", "", { ttl = TTL }).ok)
+    wait_until(function() return reader:get("witness").err_code == "not_found" end, 100)
+    assert.is_true(reader:get("a").ok)
+    home:write("end", "")
     local done <const> = assert(holder:wait(SOON_MS))
     assert.same({ 0, "" }, { done.code, done.stderr })
-    local reader <close> = three:client(three:wait_leader(), { retry_ms = SOON_MS })
     assert.equal("not_found", reader:get("a").err_code)
   end)
 
@@ -245,7 +248,7 @@ describe("lock.lua", function()
     end
     assert.matches("KVSERVER_LOCK_TOKEN", run(address, "--help").stdout, 1, true)
     assert.matches("If no node responds at the start, give up", (run(address, "--help").stdout:gsub("%s+", " ")))
-    local nobody <const> = run("127.0.0.1:1", "a", "true")
+    local nobody <const> = run(closed_port.ADDRESS, "a", "true")
     assert.equal(3, nobody.code)
     assert.matches("^kvserver: a: connect", nobody.stderr)
   end)

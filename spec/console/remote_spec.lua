@@ -2,6 +2,7 @@
 local certificates = require "spec.support.certificates"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
@@ -58,10 +59,11 @@ describe("the console with a URL", function()
     local node <close> = http.node { tokens = true }
     local refused <const> = console(node:url(), "1", { token = "wrong" })
     assert.same({ 3, true }, { refused.code, refused.stderr:find("unauthorized: token: unknown", 1, true) ~= nil })
-    local without_ca <const> = console("https://127.0.0.1:1", "1", {})
+    local without_ca <const> = console("https://" .. closed_port.ADDRESS, "1", {})
     assert.same({ 3, true }, { without_ca.code, without_ca.stderr:find("expected --ca", 1, true) ~= nil })
-    local nowhere <const> = console("http://127.0.0.1:1", "1", {})
-    assert.same({ 3, true }, { nowhere.code, nowhere.stderr:find("http://127.0.0.1:1: connect: ", 1, true) ~= nil })
+    local url <const> = "http://" .. closed_port.ADDRESS
+    local nowhere <const> = console(url, "1", {})
+    assert.same({ 3, true }, { nowhere.code, nowhere.stderr:find(url .. ": connect: ", 1, true) ~= nil })
   end)
 end)
 

@@ -1,5 +1,6 @@
 -- Tests `at` and `previous` in kvctl and in the Lua client. spec/workshop/transcripts_spec.lua runs the undo recipe.
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
@@ -76,7 +77,7 @@ end)
 describe("the client of an older node", function()
   local function answered(status, headers, body)
     local connection <const> = { request = function() return { status = status, headers = headers, body = body } end }
-    return client.connect("127.0.0.1:1", { open = function() return connection end })
+    return client.connect(closed_port.ADDRESS, { open = function() return connection end })
   end
 
   it("does not take the current state for the past", function()

@@ -1,4 +1,6 @@
 -- Tests faults that are injected into the messages between the nodes of a cluster.
+local closed_port = require "spec.support.closed_port"
+local cluster = require "kvserver.cluster"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
@@ -264,8 +266,9 @@ describe("fault injection", function()
   local node
 
   setup(function()
-    node = assert(server.start { listen = "127.0.0.1:0", enable_faults = true,
-      peers = { n1 = "127.0.0.1:1", n2 = "127.0.0.1:2" } })
+    local address <const> = cluster.own_host() .. ":7001"
+    node = assert(server.start { listen = address, enable_faults = true,
+      peers = { n1 = address, n2 = closed_port.ADDRESS } })
   end)
   teardown(function() node:close() end)
 

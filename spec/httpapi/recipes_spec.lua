@@ -163,7 +163,10 @@ describe("the lock of src/manual/recipes.md, after the cluster was replaced,", f
     local function start_node()
       local node <const> = process.spawn { args = { process.self(), "--memory", "--listen", address } }
       node:wait_line("ready on", SOON_MS)
-      task.sleep(2) -- once any time has passed, the first lease follows an entry with the time, and has a fixed number
+      -- Once any time has passed, the first lease follows an entry with the time, and has a fixed number.
+      local c <close> = client.connect(address, { retry_ms = SOON_MS })
+      local ready_ms <const> = c:status().uptime_ms
+      wait_until(function() return c:status().uptime_ms >= ready_ms + 2 end)
       return node
     end
     local old <close> = start_node()
@@ -230,11 +233,15 @@ describe("a recipe of src/manual/recipes.md, while the Raft leader is killed,", 
 
   recipe("elects another program as the leader when the first one is killed", function()
     local blocks <const> = blocks_of(page:section "Leader election")
-    local first <const> = w:start(blocks[1], "host1")
+    local candidate <const> = 'sleep() { echo pause >&2; command sleep "$@"; }\n' .. blocks[1]
+    local function pauses(job) return select(2, job.stderr:gsub("pause\n", "")) end
+    local first <const> = w:start(candidate, "host1")
     first:wait_line("host1 leads", SOON_MS)
     local second
-    w:kill_leader_after(function() second = w:start(blocks[1], "host2") end)
-    task.sleep(3000)
+    w:kill_leader_after(function() second = w:start(candidate, "host2") end)
+    -- Between two further pauses, the first has renewed its lease, and the second has tried to take over.
+    local renewals <const>, attempts <const> = pauses(first), pauses(second)
+    wait_until(function() return pauses(first) >= renewals + 2 and pauses(second) >= attempts + 2 end)
     assert.same({ "host1", "host1 leads\n", "" }, { (w:run(blocks[2])), first.stdout, second.stdout })
     kill(first)
     second:wait_line("host2 leads", 2 * SOON_MS)
@@ -246,14 +253,13 @@ describe("a recipe of src/manual/recipes.md, while the Raft leader is killed,", 
     local stopped <const> = w:start(blocks[1], "web1")
     w:start(blocks[1], "web2")
     local function list()
-      task.sleep(200) -- each list starts several processes
       local names = {}
       for name in w:run(blocks[2]):gmatch '"value":"http://(%w+):8080"' do names[#names + 1] = name end
       return table.concat(names, " ")
     end
-    wait_until(function() return list() == "web1 web2" end)
+    wait_until(function() return list() == "web1 web2" end, 500) -- each list starts several processes
     w:kill_leader_after(function() kill(stopped) end)
-    assert(task.wait_until(function() return list() == "web2" end, SOON_MS))
+    wait_until(function() return list() == "web2" end, 500)
   end)
 
   recipe("increments a counter exactly once per call", function()

@@ -16,7 +16,7 @@ local rows = {
   { "a page of this node", 200, origin "http://127.0.0.1:{port}", "127.0.0.1:{port}" },
   { "a page of this node, opened as localhost", 200, origin "http://LocalHost:{port}", "localhost:{port}" },
   { "another site", 403, origin "https://other.example", "127.0.0.1:{port}" },
-  { "a page at another port of this machine", 403, origin "http://127.0.0.1:1", "127.0.0.1:{port}" },
+  { "a page at another port of this machine", 403, origin "http://127.0.0.1:8080", "127.0.0.1:{port}" },
   { "a page without a port in its origin", 403, origin "http://127.0.0.1", "127.0.0.1:{port}" },
   { "a page with the origin null", 403, origin "null", "127.0.0.1:{port}" },
   { "a browser extension", 403, origin "moz-extension://127.0.0.1:{port}x", "127.0.0.1:{port}" },

@@ -1,6 +1,7 @@
 -- Tests access tokens (--tokens): which requests each token allows.
 local certificates = require "spec.support.certificates"
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
@@ -9,6 +10,7 @@ local task = require "kvserver.task"
 local virtual_time = require "spec.support.virtual_time"
 
 local NO_TOKEN <const>, FORBIDDEN <const> = 401, 403
+local MEMBER <const> = ('{"id":"n1","address":"%s"}'):format(closed_port.ADDRESS)
 local SESSION <const> = "11111111-2222-3333-4444-555555555555"
 
 -- Requests for each route of the API. The first element of each request is the permission that it needs:
@@ -57,11 +59,11 @@ local REQUESTS <const> = {
   ["GET /status"] = { { "token", "GET /status" } },
   ["GET /metrics"] = { { "token", "GET /metrics" } },
   ["GET /cluster"] = { { "token", "GET /cluster" } },
-  ["POST /cluster/members"] = { { "admin", "POST /cluster/members", '{"id":"n1","address":"127.0.0.1:1"}' } },
+  ["POST /cluster/members"] = { { "admin", "POST /cluster/members", MEMBER } },
   ["PUT /cluster/members/{id}"] = { { "admin", "PUT /cluster/members/n9", '{"role":"voter"}' } },
   ["DELETE /cluster/members/{id}"] = { { "admin", "DELETE /cluster/members/n9" } },
   ["POST /cluster/dry-run/members"] = {
-    { "admin", "POST /cluster/dry-run/members", '{"id":"n1","address":"127.0.0.1:1"}' },
+    { "admin", "POST /cluster/dry-run/members", MEMBER },
   },
   ["PUT /cluster/dry-run/members/{id}"] = { { "admin", "PUT /cluster/dry-run/members/n9", '{"role":"voter"}' } },
   ["DELETE /cluster/dry-run/members/{id}"] = { { "admin", "DELETE /cluster/dry-run/members/n9" } },
@@ -701,8 +703,8 @@ describe("members with certificates and tokens", function()
 
   it("let a node join with its certificate, but only with its own id", function()
     local c <close> = connect_as "n4"
-    assert.equal("forbidden", c:add_member({ id = "n5", address = "127.0.0.1:1" }).err_code)
-    assert.equal("unreachable", c:add_member({ id = "n4", address = "127.0.0.1:1" }).err_code)
+    assert.equal("forbidden", c:add_member({ id = "n5", address = closed_port.ADDRESS }).err_code)
+    assert.equal("unreachable", c:add_member({ id = "n4", address = closed_port.ADDRESS }).err_code)
     assert.equal("unauthorized", c:put("k", "1").err_code)
   end)
 end)

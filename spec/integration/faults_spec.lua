@@ -8,7 +8,6 @@ local server = require "kvserver.server"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
-local TIMEOUT_MS <const> = 10000
 local LONG_MS <const> = 60000
 
 -- Starts a single node with its own data directory. To restart the node, call `close` and then `start`.
@@ -73,11 +72,11 @@ describe("a node whose disk is slow", function()
     w.node:fault_disk {}
     assert.is_true(put:join().ok)
     w.node:fault_disk { slow_ms = LONG_MS }
+    local start_ms <const> = task.now_ms() -- a stop that waited for the sync would take all of LONG_MS
     w.client:put("k", "w", { timeout_ms = 50 })
-    local start_ms <const> = task.now_ms()
     w.close()
     w.start()
-    assert.is_true(task.now_ms() - start_ms < TIMEOUT_MS)
+    assert.is_true(task.now_ms() - start_ms < LONG_MS)
   end)
 end)
 

@@ -1,8 +1,9 @@
+local clock = require "native.clock"
+local closed_port = require "spec.support.closed_port"
 local fake_server = require "spec.io.fake_server"
 local httpclient = require "kvserver.httpclient"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
-local uv = require "luv"
 local virtual_time = require "spec.support.virtual_time"
 
 local RESPONSE <const> = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -205,6 +206,7 @@ describe("HTTP client", function()
   end)
 
   it("accepts a response that arrived in time but is read after the deadline", function()
+    local _ <close> = virtual_time.start()
     local peer
     local fake <close> = fake_server.start(function(connection)
       if not peer then connection:write(RESPONSE) end
@@ -214,17 +216,16 @@ describe("HTTP client", function()
     assert(c:request { target = "/" })
     local request <const> = c:start { target = "/", timeout_ms = 40 }
     peer:write(RESPONSE) -- the loop does not run between the start of the request and its deadline
-    uv.sleep(80)
+    clock.advance(80)
     assert.equal("ok", assert(request:wait()).body)
   end)
 
   it("fails with the error `connect` when the port is closed or the name does not exist", function()
-    local fake = fake_server.start(function() end)
-    fake:__close()
-    local c <close> = httpclient.open { port = fake.port }
+    local c <close> = httpclient.open { port = closed_port.PORT }
     local kind, text = fails(c:request { target = "/" })
     assert.same({ "connect", "connection refused" }, { kind, text })
-    local nowhere <close> = httpclient.open { host = "no-such-host.invalid", port = 1 }
+    -- A name with an empty label fails without a question to a name server.
+    local nowhere <close> = httpclient.open { host = "no-such-host..invalid", port = closed_port.PORT }
     assert.equal("connect", fails(nowhere:request { target = "/" }))
   end)
 
@@ -255,7 +256,7 @@ describe("HTTP client", function()
   end)
 
   it("refuses header lines that would split the request", function()
-    local c <close> = httpclient.open { port = 1 }
+    local c <close> = httpclient.open { port = closed_port.PORT }
     assert.error_matches(function() c:request { target = "/", headers = { a = "b\r\nEvil: 1" } } end, "CR, LF")
     assert.error_matches(function() c:request { target = "/", headers = { ["a\nb"] = "c" } } end, "CR, LF")
   end)

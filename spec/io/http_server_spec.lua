@@ -518,9 +518,9 @@ describe("HTTP server, in real time,", function()
     local foreign, what = server.start { listen = "192.0.2.1:7000" }
     assert.is_nil(foreign)
     assert.equal("listen 192.0.2.1:7000: address not available", what)
-    local nameless, which = server.start { listen = "no-such-host.invalid:7000" }
+    local nameless, which = server.start { listen = "no-such-host..invalid:7000" } -- asks no name server
     assert.is_nil(nameless)
-    assert.matches("^listen no%-such%-host%.invalid:7000: ", which)
+    assert.matches("^listen no%-such%-host%.%.invalid:7000: ", which)
   end)
 
   it("listens on a host name, and on an IPv6 address", function()

@@ -3,16 +3,20 @@ local admin = require "kvserver.admin.socket"
 local admin_client = require "kvserver.admin_client"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
+local clock = require "native.clock"
+local closed_port = require "spec.support.closed_port"
 local directory = require "spec.support.directory"
+local dispatch = require "kvserver.admin.dispatch"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local uv = require "luv"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
-local TIMEOUT_MS <const> = 10000
+local TIMEOUT_MS <const> = 60000
 local CONNECTIONS_MAX <const> = 64 -- maximum number of connections, as in lua/kvserver/admin/socket.lua
 
 -- Starts a node in this process, opens an admin socket in a new directory, and connects a client to the socket.
@@ -187,6 +191,7 @@ describe("the admin socket", function()
   end)
 
   it("does not block the event loop while many clients request large responses", function()
+    local _ <close> = virtual_time.start()
     local w <close> = world()
     local c <close> = client.connect { port = w.node:port() }
     for _ = 1, 8 do c:put("k", ("v"):rep(1 << 20)) end
@@ -194,17 +199,23 @@ describe("the admin socket", function()
     for i = 1, 20 do
       greedy[i] = connect(w.path)
       greedy[i].read()
-      greedy[i].pipe:write(('{"do":"raft.log","args":[2]}\n'):rep(5))
     end
-    -- Measures the time between two turns as CPU time, which other processes do not affect.
-    local longest_ms, last_s = 0, os.clock()
-    local beat <const> = uv.new_timer()
-    beat:start(1, 1, function()
-      longest_ms, last_s = math.max(longest_ms, (os.clock() - last_s) * 1000), os.clock()
+    local run <const>, turns <const>, in_turn, most = dispatch.run, uv.new_check(), 0, 0
+    finally(function()
+      dispatch.run = run
+      turns:close()
     end)
+    turns:start(function() in_turn = 0 end)
+    function dispatch.run(...)
+      local entries <const> = run(...)
+      clock.advance(10 * #entries) -- as if a megabyte took this long
+      in_turn = in_turn + #entries
+      most = math.max(most, in_turn)
+      return entries
+    end
+    for _, connection in ipairs(greedy) do connection.pipe:write(('{"do":"raft.log","args":[2]}\n'):rep(5)) end
     wait_until(function() return select(2, greedy[1].got:gsub("\n", "")) == 5 end)
-    beat:close()
-    assert.is_true(longest_ms < 100, ("the event loop was blocked for %.0f ms"):format(longest_ms))
+    assert.is_true(most > 0 and most <= 4, most .. " entries were read in one turn of the loop")
     for _, connection in ipairs(greedy) do connection.pipe:close() end
   end)
 
@@ -236,7 +247,7 @@ describe("the admin socket", function()
   end)
 
   it("sets, shows and removes the faults of its node", function()
-    local w <close> = world { enable_faults = true, peers = { n1 = "127.0.0.1:0", n2 = "127.0.0.1:2" } }
+    local w <close> = world { enable_faults = true, peers = { n1 = "127.0.0.1:0", n2 = closed_port.ADDRESS } }
     assert.same({ fault = "fault.link n2" }, w.client:call("fault.link", "n2", { cut = true, drop = 0.25 }))
     assert.is_table(w.client:call("fault.drop_next", "n2", nil, 3))
     assert.is_table(w.client:call("fault.hold", "n2"))

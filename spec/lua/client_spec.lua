@@ -1,4 +1,5 @@
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local fake_server = require "spec.io.fake_server"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
@@ -260,7 +261,7 @@ describe("the Lua client", function()
 
   it("returns a redirect as the response if the client has the option follow = false", function()
     local fake <close> = fake_server.start(function(connection)
-      connection:write(reply("307 Temporary Redirect", "Location: http://127.0.0.1:1/elsewhere\r\n",
+      connection:write(reply("307 Temporary Redirect", "Location: http://" .. closed_port.ADDRESS .. "/elsewhere\r\n",
         '{"ok":false,"err_code":"not_leader","leader_hint":{"leader_id":"n2","leader_addr":"n2:1"}}'))
     end)
     local c <close> = client.connect({ port = fake.port }, { follow = false })
@@ -356,7 +357,7 @@ describe("the Lua client", function()
   end)
 
   it("doubles the timeout after each attempt that times out, up to timeout_ms_max", function()
-    local c <close> = client.connect("127.0.0.1:1", { client_id = true, retry_ms = math.huge })
+    local c <close> = client.connect(closed_port.ADDRESS, { client_id = true, retry_ms = math.huge })
     local timeouts <const> = {}
     function c.http(_, _, _, options)
       timeouts[#timeouts + 1] = options.timeout_ms

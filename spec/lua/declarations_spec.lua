@@ -6,6 +6,7 @@ local arguments = require "kvserver.base.arguments"
 local cli = require "kvserver.tools.cli"
 local client = require "kvserver.client"
 local client_signatures = require "kvserver.client.signatures"
+local closed_port = require "spec.support.closed_port"
 local commands = require "kvserver.tools.console.commands"
 local console = require "spec.support.console"
 local files = require "kvserver.base.files"
@@ -151,7 +152,7 @@ describe("each declared function", function()
   end)
 
   it("includes every method of kvserver.client", function()
-    for name in pairs(getmetatable(client.connect "127.0.0.1:1")) do
+    for name in pairs(getmetatable(client.connect(closed_port.ADDRESS))) do
       assert.truthy(name:find "^__" or name == "close" or client_signatures.methods[name], name)
     end
   end)
@@ -200,7 +201,8 @@ describe("each option of a request", function()
       return nil, #sent % 2 == 0 and "timeout" or "connect", "no node"
     end
     local clock <const> = { now = function() return now_ms end, sleep = function() now_ms = now_ms + 1 end }
-    local c <const> = client.connect("127.0.0.1:1", { clock = clock, token = false, retry_ms = 0, open = function(to)
+    local address <const> = closed_port.ADDRESS
+    local c <const> = client.connect(address, { clock = clock, token = false, retry_ms = 0, open = function(to)
       return { request = request, to = to }
     end })
     pcall(act, c)
@@ -265,11 +267,12 @@ describe("each command line", function()
 
   it("has only options that the code reads", function()
     local source <const> = source_of("lua/kvserver", "%.lua$") .. source_of("src/script/bindings", "%.c$")
+    local is_read <const> = {}
+    for key in source:gmatch "%f[^%w_]%.([%w_]+)" do is_read[key] = true end
+    for key in source:gmatch '[%[ ]"([%w_]+)"[%],)]' do is_read[key] = true end
     for _, rows in ipairs(TABLES) do
       for _, row in ipairs(rows) do
-        local key <const> = row.key or row.flag:sub(3):gsub("-", "_")
-        assert(source:find("[%w_]%." .. key .. "%f[^%w_]") or source:find('[%[ ]"' .. key .. '"[%],)]')
-          or row.help:find "^Has no effect", row.flag)
+        assert(is_read[row.key or row.flag:sub(3):gsub("-", "_")] or row.help:find "^Has no effect", row.flag)
       end
     end
   end)

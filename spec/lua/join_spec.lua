@@ -1,4 +1,5 @@
 -- Tests when a node with --join asks to be added. The node and the member are fakes.
+local closed_port = require "spec.support.closed_port"
 local httpserver = require "kvserver.httpserver"
 local join = require "kvserver.node.join"
 local task = require "kvserver.task"
@@ -23,10 +24,10 @@ local function run(members, responses, before)
   local node <const> = {
     members = function() return members and { members = members } end,
     standing = function() return { number = "02" } end,
-    port = function() return 1 end,
+    port = function() return closed_port.PORT end,
   }
   local joined <const>, why = join.run(node, {
-    id = "n2", listen = "127.0.0.1:1", election_ms = "30000-60000",
+    id = "n2", listen = closed_port.ADDRESS, election_ms = "30000-60000",
     join = (before and before .. "," or "") .. "127.0.0.1:" .. member:port(),
   })
   serving:cancel()

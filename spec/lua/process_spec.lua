@@ -73,7 +73,7 @@ end)
 
 describe("the handle of a child process", function()
   it("waits until the child prints a matching line, and returns the captures of the pattern", function()
-    local child <close> = process.spawn(sh("sleep 0.05; echo ready on 4711; exec sleep 60"))
+    local child <close> = process.spawn(sh("echo ready on 4711; exec sleep 60"))
     assert.are.equal("4711", child:wait_line("ready on (%d+)", 10000))
   end)
 

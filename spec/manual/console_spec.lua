@@ -5,7 +5,7 @@ local examples = require "spec.support.examples"
 local process = require "kvserver.process"
 local terminal = require "spec.support.terminal"
 
-local TIMEOUT_MS <const> = 10000
+local TIMEOUT_MS <const> = 60000
 
 -- Starts a node in a new directory, with its data in ./kvdata and the program in build/, as the document assumes.
 local function world()

@@ -1,7 +1,10 @@
 /* native.heap: how much memory this process has allocated and not freed. Unlike the resident size, this number does not
  * depend on when the allocator returns memory to the system. It does not include the allocations of a sanitizer's heap.
  *
- *   used_bytes() -> integer */
+ *   used_bytes() -> integer
+ *   prefer_speed()   lets Lua take more memory and less time, as it does in a simulation */
+#include "script/vm/heap.h"
+
 #include <lauxlib.h>
 #include <malloc.h>
 
@@ -17,8 +20,13 @@ static int used_bytes(lua_State *L) {
 #endif
 }
 
+static int prefer_speed(lua_State *L) {
+  heap_prefer_speed(L);
+  return 0;
+}
+
 int luaopen_native_heap(lua_State *L) {
-  static const luaL_Reg functions[] = {{"used_bytes", used_bytes}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"used_bytes", used_bytes}, {"prefer_speed", prefer_speed}, {NULL, NULL}};
   luaL_newlib(L, functions);
   return 1;
 }

@@ -42,6 +42,7 @@
  *     These functions start a request. They return the number of the request, or nil and the name of an error.
  *   node:outcome(number) -> status, index, result      returns nothing while the request is in progress
  *   node:cancel(number)
+ *   node:garble(first, last)   inverts the bytes of these requests; a second call restores them
  *   node:leave()                                       see raft_node_leave
  *   node:transfer(n)  node:create_snapshot()           return true, or nil and the name of a status
  *
@@ -541,6 +542,18 @@ static int node_cancel(lua_State *L) {
   return 0;
 }
 
+static int node_garble(lua_State *L) {
+  struct node_handle *handle = check_node(L);
+  lua_Integer first = luaL_checkinteger(L, 2), last = luaL_checkinteger(L, 3);
+  luaL_argcheck(L, first >= 1 && (size_t)last <= handle->waits_count, 2, "no request has this number");
+  for (lua_Integer number = first; number <= last; number++) {
+    uint8_t *bytes = (uint8_t *)&handle->waits[number - 1]->wait;
+    for (size_t i = 0; i < sizeof(struct raft_wait); i++)
+      bytes[i] ^= UINT8_MAX;
+  }
+  return 0;
+}
+
 static int node_outcome(lua_State *L) {
   const struct node_wait *wait = check_wait(L, check_node(L));
   if (wait->waiting) return 0;
@@ -727,6 +740,7 @@ static const luaL_Reg node_methods[] = {{"jobs_count", node_jobs_count},
                                         {"read", node_read},
                                         {"wait_applied", node_wait_applied},
                                         {"cancel", node_cancel},
+                                        {"garble", node_garble},
                                         {"outcome", node_outcome},
                                         {"status", node_status},
                                         {"get", node_get},

@@ -1,6 +1,7 @@
 -- Tests that tasks in endless loops are preempted, so that a node in the same process keeps serving.
 
 local child = require "spec.support.child"
+local uv = require "luv"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 
@@ -9,23 +10,25 @@ describe("a task in an endless loop", function()
     local node <close> = assert(server.start { listen = "127.0.0.1:0" })
     local spinners = {}
     local _ <close> = setmetatable({}, { __close = function() for _, s in ipairs(spinners) do s:cancel() end end })
-    for i = 1, 40 do spinners[i] = task.spawn(function() while true do end end) end
+    local turn, slices <const>, counter <const> = 1, {}, uv.new_check() -- `slices`: how many tasks ran in each turn
+    finally(function() counter:close() end)
+    counter:start(function() turn = turn + 1 end)
+    for i = 1, 40 do
+      spinners[i] = task.spawn(function()
+        local seen
+        while true do
+          if seen ~= turn then seen, slices[turn] = turn, (slices[turn] or 0) + 1 end
+        end
+      end)
+    end
     -- The client is a separate process. As a task in this process, it would have to wait for all other tasks.
     local result = child.run_script(([[
       local client = require "kvserver.client".connect("127.0.0.1:%d")
-      local task = require "kvserver.task"
-      local times_ms = {}
-      for i = 1, 9 do
-        local start_ms = task.now_ms()
-        assert(client:put("k", "v").ok)
-        times_ms[i] = task.now_ms() - start_ms
-      end
-      table.sort(times_ms)
-      print(times_ms[5])
+      for _ = 1, 9 do assert(client:put("k", "v", { timeout_ms = 60000 }).ok) end
     ]]):format(node:port()))
     assert.are.equal("", result.stderr)
-    local median_ms = tonumber(result.stdout)
-    assert.is_true(median_ms < 100, ("the median response time is %d ms, expected less than 100 ms"):format(median_ms))
+    assert.is_not_nil((next(slices)))
+    for _, count in pairs(slices) do assert.is_true(count <= 4, count .. " tasks ran in one turn of the loop") end
   end)
 
   it("is preempted inside pcall, metamethods and generators, too", function()

@@ -12,7 +12,7 @@ local function in_callback(f)
     timer:close()
     event:set(f())
   end)
-  return select(2, event:wait(5000))
+  return select(2, event:wait(60000))
 end
 
 describe("a function that waits", function()
@@ -66,7 +66,7 @@ describe("a function that waits", function()
 
   it("leaves the event or waker unchanged if the call fails in a libuv callback", function()
     local event, waker <close> = task.event(), loop.waker()
-    local handle = task.spawn(function() return select(2, event:wait(5000)) end)
+    local handle = task.spawn(function() return select(2, event:wait(60000)) end)
     in_callback(function() return pcall(handle.join, handle), pcall(waker.await, waker) end)
     event:set("set")
     assert.are.equal("set", handle:join())

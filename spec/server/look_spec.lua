@@ -1,6 +1,7 @@
 -- Tests the state that scripts can read from a server: Raft peers, votes and timers, and the last request of each
 -- client.
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
 
@@ -20,7 +21,7 @@ describe("the Raft state of a server", function()
 
   it("has no election timer in a cluster with a fixed leader", function()
     local node <close> = assert(server.start { listen = "127.0.0.1:0", fixed_leader = "n2",
-      peers = { n1 = "127.0.0.1:0", n2 = "127.0.0.1:1" } })
+      peers = { n1 = "127.0.0.1:0", n2 = closed_port.ADDRESS } })
     assert.equal(0, node:raft().campaign_in_ms)
   end)
 end)

@@ -1,6 +1,7 @@
 -- Tests a complete node, controlled from Lua: start and stop, reads that wait for an index, the Raft log, and
 -- leadership transfers.
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
@@ -34,7 +35,7 @@ describe("a server", function()
   end)
 
   it("does not start if its id is not among the peers", function()
-    local node, why = server.start { listen = "127.0.0.1:0", peers = { n2 = "127.0.0.1:1" } }
+    local node, why = server.start { listen = "127.0.0.1:0", peers = { n2 = closed_port.ADDRESS } }
     assert.is_nil(node)
     assert.equal("peers: this node (n1) is not in the list; add it, or use --join", why)
   end)
@@ -55,7 +56,7 @@ describe("a server", function()
       { { listen = "7000" }, 'listen: expected HOST:PORT, got "7000"' },
       { { listen = ":1" }, "listen: expected HOST:PORT" },
       { { peers = { n1 = 1 } }, "peers.n1: expected HOST:PORT, got 1" },
-      { { peers = { ["n 1"] = "127.0.0.1:1" } }, "peers: expected node ids" },
+      { { peers = { ["n 1"] = closed_port.ADDRESS } }, "peers: expected node ids" },
       { { heartbeat_ms = 0 }, "heartbeat_ms: expected an integer from 1 to 60000, got 0" },
       { { election_ms = "300-300" }, 'election_ms: expected MIN%-MAX .*, got "300%-300"' },
       { { election_ms = "50-300" }, "%-%-election%-ms: expected more than %-%-heartbeat%-ms" },

@@ -3,6 +3,7 @@
 --     local node <close> = fake_node.listen(function(session, request) session:answer(7) end)
 --     console_node.attach(node.path)
 local admin_commands = require "kvserver.admin.commands"
+local closed_port = require "spec.support.closed_port"
 local directory = require "spec.support.directory"
 local json = require "kvserver.json"
 local unixsocket = require "kvserver.unixsocket"
@@ -89,7 +90,7 @@ function M.listen(handle, about)
     rows[i] = { name = row.name, arguments = row.arguments, summary = row.summary, help = row.help }
   end
   local whole = { id = "n2", version = version, role = "follower", term = 7, leader_id = "n1", members = 3, pid = 99,
-    cluster = "n1,n2,n3", address = "127.0.0.1:1", commands = rows }
+    cluster = "n1,n2,n3", address = closed_port.ADDRESS, commands = rows }
   if type(about) == "string" then whole = about end
   for name, value in pairs(type(about) == "table" and about or {}) do whole[name] = value end
   local self <const> = setmetatable({

@@ -10,6 +10,7 @@
  *   SURROUNDINGS_SLOW=FILE    while this file exists, each fsync or fdatasync takes as many more milliseconds as the
  *                             file has bytes
  *   SURROUNDINGS_SYNCS=FILE   each fsync or fdatasync appends a line to this file: the function name and the path
+ *   SURROUNDINGS_NICE=FILE    setpriority creates this file
  *   SURROUNDINGS_STILL=1      the monotonic clock stands still, so nothing seems to take time
  *   SURROUNDINGS_FULL=FILE    all file systems pretend to be btrfs. While this file exists, they are full: a pwrite,
  *                             even over existing bytes, can use only the space that this process has freed with
@@ -103,6 +104,17 @@ int clock_gettime(clockid_t clock, struct timespec *out) {
     return (int)syscall(SYS_clock_gettime, clock, out);
   *out = (struct timespec){.tv_sec = 1};
   return 0;
+}
+
+/* ---- priorities ---- */
+
+/* <sys/resource.h> is not included, because the type of `which` differs between C libraries. */
+int setpriority(int which, id_t who, int value);
+
+int setpriority(int which, id_t who, int value) {
+  const char *file = getenv("SURROUNDINGS_NICE");
+  if (file != NULL && close(creat(file, S_IRUSR | S_IWUSR)) != 0) abort();
+  return (int)syscall(SYS_setpriority, which, who, value);
 }
 
 /* ---- syncs ---- */

@@ -5,6 +5,7 @@
 --     local node <close> = process.spawn { args = { process.self(), "--memory" }, env = around.env }
 --     around:set_names { kv1 = "" }                  -- from now on, lookups of kv1 never return
 local directory = require "spec.support.directory"
+local uv = require "luv"
 
 local M = {}
 
@@ -44,6 +45,12 @@ function Surroundings:syncs()
   return calls
 end
 
+--- Returns whether a thread has asked for another priority. Under `nice`, the priority itself might not show this.
+-- @treturn boolean
+function Surroundings:has_set_priority()
+  return uv.fs_stat(self.env.SURROUNDINGS_NICE) ~= nil
+end
+
 function Surroundings:__close()
   self.dir:remove()
 end
@@ -62,7 +69,7 @@ function M.new(options)
     SURROUNDINGS_NAMES = dir.path .. "/names", SURROUNDINGS_HIDE = options.hide,
     SURROUNDINGS_HANG = dir.path .. "/hang", SURROUNDINGS_SYNCS = dir.path .. "/syncs",
     SURROUNDINGS_SLOW = dir.path .. "/slow", SURROUNDINGS_STILL = options.still_clock and "1" or nil,
-    SURROUNDINGS_FULL = options.copy_on_write and dir.path .. "/full" or nil,
+    SURROUNDINGS_FULL = options.copy_on_write and dir.path .. "/full" or nil, SURROUNDINGS_NICE = dir.path .. "/nice",
   }
   return self
 end

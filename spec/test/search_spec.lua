@@ -4,6 +4,7 @@ local searches = require "kvserver.scenario.test.search"
 local specs = require "kvserver.scenario.test.spec"
 local summary = require "kvserver.scenario.test.summary"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 
 local REQUESTS <const> = {
   { number = 1, method = "PUT", target = "/kv/a", node = "n1", status = 200, keys = { "a" }, writes = true },
@@ -109,6 +110,7 @@ describe("the search of kvserver --test", function()
 
   for is_idle, expected in pairs { [true] = 3, [false] = 1 } do
     it(is_idle and "starts extra runs while a processor is idle" or "starts no extra run on a busy machine", function()
+      local _ <close> = virtual_time.start()
       local active, most, is_full = 0, 0, task.event()
       search_with({ extra_jobs = 2, is_idle = is_idle }, function(fault, runs_count)
         active = active + 1

@@ -2,6 +2,7 @@
 local certificates = require "spec.support.certificates"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local tls = require "kvserver.tls"
@@ -41,7 +42,7 @@ describe("a company's certificates", function()
   local function say_hello(node, ca, id)
     local c <close> = connect(node, ca, id)
     return assert(c:http("POST", "/raft/hello", {
-      body = ('{"id":"%s","host":"127.0.0.1","port":1,"from":12345}'):format(id),
+      body = ('{"id":"%s","host":"127.0.0.1","port":%d,"from":12345}'):format(id, closed_port.PORT),
       headers = { ["Content-Type"] = "application/json" },
     })).status
   end

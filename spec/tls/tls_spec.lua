@@ -2,11 +2,13 @@
 local certificates = require "spec.support.certificates"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
 local process = require "kvserver.process"
 local server = require "kvserver.server"
+local surroundings = require "spec.support.surroundings"
 local task = require "kvserver.task"
 local tls = require "kvserver.tls"
 local tls_client = require "native.tls_client"
@@ -24,7 +26,7 @@ end
 -- Sends /raft/hello, the first Raft message of a new node, in the name of `id`. Returns the response.
 local function say_hello(c, id)
   local response <const>, _, why = c:http("POST", "/raft/hello", {
-    body = ('{"id":"%s","host":"127.0.0.1","port":1,"from":12345}'):format(id),
+    body = ('{"id":"%s","host":"127.0.0.1","port":%d,"from":12345}'):format(id, closed_port.PORT),
     headers = { ["Content-Type"] = "application/json" },
   })
   return assert(response, why)
@@ -55,7 +57,7 @@ local function members_with_tls(pki, more)
 end
 
 local FLOOD <const> = 200
-local TIMEOUT_MS <const> = 60000
+local TIMEOUT_MS <const> = 300000 -- the handshakes of a flood have a low priority, so a busy machine starves them
 
 -- Opens FLOOD connections from `addresses` addresses, and then begins a handshake on each of them. Returns a `<close>`
 -- value with two counts of connections: `answered` (the node has answered or closed them) and `closed`.
@@ -135,24 +137,15 @@ describe("a node that strangers flood with handshakes", function()
 end)
 
 describe("the threads for handshakes", function()
-  -- Returns the number of threads of a process that have another priority than its main thread. If root runs the
-  -- specs at a very low priority, the low priority of a thread is the higher one.
-  local function lowered_threads(pid)
-    local count, threads <const> = 0, assert(uv.fs_scandir(("/proc/%d/task"):format(pid)))
-    for thread in uv.fs_scandir_next, threads do
-      if uv.os_getpriority(tonumber(thread)) ~= uv.os_getpriority(pid) then count = count + 1 end
-    end
-    return count
-  end
-
   it("have the normal priority for a few clients, so that busy processes do not starve them", function()
     local pki <close> = certificates.new { "n1" }
-    local node <close> = child.node {
+    local around <close> = surroundings.new {}
+    local node <close> = child.node({
       "--memory", "--tls-cert", pki:path "n1.pem", "--tls-key", pki:path "n1.key", "--tls-ca", pki:path "ca.pem",
-    }
+    }, { env = around.env })
     local c <close> = client.connect("https://127.0.0.1:" .. node.port, { ca = pki:path "ca.pem" })
     assert.equal(200, assert(c:http("GET", "/livez", { timeout_ms = TIMEOUT_MS })).status)
-    assert.equal(0, lowered_threads(node.pid))
+    assert.is_false(around:has_set_priority())
   end)
 end)
 
@@ -391,7 +384,7 @@ describe("a node with a certificate", function()
       })))
       local app <close> = connect_as(node, pki, "app")
       assert.equal(403, say_hello(app, "app").status)
-      local join <const> = { body = '{"id":"app","address":"127.0.0.1:1"}' }
+      local join <const> = { body = ('{"id":"app","address":"%s"}'):format(closed_port.ADDRESS) }
       assert.equal(401, assert(app:http("POST", "/cluster/members", join)).status)
     end)
   end

@@ -1,6 +1,7 @@
 --- Uses the page of a live cluster as an operator would, and compares the page with the responses of the nodes.
 local browser = require "spec.support.browser"
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
@@ -77,7 +78,7 @@ describe("the page of a cluster", function()
       local leader <const>, others <const> = c:wait_leader()
       local address <const> = c.host .. ":7004"
       c.peers.n4 = address
-      c.servers.n4 = assert(server.start { id = "n4", listen = address, join = "127.0.0.1:1" })
+      c.servers.n4 = assert(server.start { id = "n4", listen = address, join = closed_port.ADDRESS })
       b:go(("http://%s/ui/"):format(c.peers[others[1]]))
       b:click "Add a member"
       b:wait(("kvserver --id n4 \\ --listen %s \\ --data kvdata-n4 \\ --join"):format(address))
@@ -104,7 +105,7 @@ describe("the page of a cluster", function()
 
     it("replaces a member only after the new member has become a voter", function()
       local leader <const>, others <const> = c:wait_leader()
-      c.servers.n4 = assert(server.start { id = "n4", listen = c.host .. ":7004", join = "127.0.0.1:1" })
+      c.servers.n4 = assert(server.start { id = "n4", listen = c.host .. ":7004", join = closed_port.ADDRESS })
       b:go(("http://%s/ui/"):format(c.peers[leader]))
       b:click("Replace " .. others[1])
       b:click("Replace " .. others[1])
@@ -121,7 +122,7 @@ describe("the page of a cluster", function()
       b:click("Replace " .. others[1])
       b:wait "Waits until n4 runs"
       b:click "Cancel"
-      c.servers.n4 = assert(server.start { id = "n4", listen = c.host .. ":7004", join = "127.0.0.1:1" })
+      c.servers.n4 = assert(server.start { id = "n4", listen = c.host .. ":7004", join = closed_port.ADDRESS })
       b:click "Add a member"
       b:click "Add this node"
       b:wait(c.host .. ":7004 Follower")

@@ -1,5 +1,6 @@
 -- Tests worlds of real nodes: start and stop, operations, and status.
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local directory = require "spec.support.directory"
 local uv = require "luv"
 local worlds = require "spec.support.worlds"
@@ -57,7 +58,7 @@ describe("the world " .. name, function()
     worlds.start(world)
     assert.equal("too_large", worlds.put(world, "n1", "k", ("v"):rep(11)).err_code)
     assert.equal("stale", world:status("n1").read_policy)
-    assert.error_matches(function() open { config = { listen = "127.0.0.1:1" } } end,
+    assert.error_matches(function() open { config = { listen = closed_port.ADDRESS } } end,
       "^config%.listen: a scenario cannot set this option")
     assert.error_matches(function() open { config = { max_key_bytes = "x" } } end, "^config%.max_key_bytes: expected")
   end)

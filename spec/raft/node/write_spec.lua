@@ -169,12 +169,20 @@ describe("a proposal", function()
     assert.equal("closed", (n[1]:outcome(appended)))
   end)
 
-  it("is cancelled quickly, even if the same turn has 60,000 proposals", function()
+  it("is cancelled without a search through the 60,000 proposals of the same turn", function()
     local waits, command <const> = {}, put("k", "v")
     for i = 1, 60000 do waits[i] = assert(n[1]:propose(command)) end
-    local start = os.clock()
-    for i = #waits, 1, -1 do n[1]:cancel(waits[i]) end
-    assert.is_true(os.clock() - start < 0.5)
+    local middle <const> = waits[#waits // 2]
+    local function garble_all_but_neighbours() -- a search from either end would crash
+      n[1]:garble(waits[1], middle - 2)
+      n[1]:garble(middle + 2, waits[#waits])
+    end
+    garble_all_but_neighbours()
+    n[1]:cancel(middle)
+    garble_all_but_neighbours()
+    for i = #waits, 1, -1 do
+      if waits[i] ~= middle then n[1]:cancel(waits[i]) end
+    end
     local last = n[1]:propose(put("k", "last"))
     n:settle()
     local status, index = n[1]:outcome(last)
