@@ -5,7 +5,7 @@ local wrk = require "scenarios.bench.wrk"
 local function compare(b)
   local nodes <close> = peers.kvserver {}
   nodes:fill(wrk.KEYS)
-  local function etcd() return b:keep("etcd", peers.etcd, true) end
+  local function etcd() return b:keep("etcd", peers.etcd, { durable = false }) end
   local function nginx() return b:keep("nginx", peers.nginx) end
   local got <const> = b:rounds {
     warm_up = true,

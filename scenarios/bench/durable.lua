@@ -1,4 +1,8 @@
 --- Compares the writes of three durable nodes with etcd, Consul, Redis, nginx, and programs that only append to a file.
+--
+--   put      the native PUT over 64 connections
+--   grpc     Put and Range of etcd's API with h2load, which repeats one key and costs less CPU than a real client
+--   latency  the native PUT over one connection, beside three programs that each append a value and call fdatasync
 local fill = require "scenarios.bench.fill"
 local h2load = require "scenarios.bench.h2load"
 local peers = require "scenarios.bench.peers"
@@ -27,18 +31,20 @@ local function put(b)
     warm_up = true,
     { "json", needs = { "etcd" }, run = wrk.runner(kept "etcd", { method = "ETCD_PUT" }) },
     { "own", per_build = true, run = wrk.runner(nodes_of(b), { method = "PUT" }) },
-    { "nginx", needs = { "nginx" }, run = wrk.runner(kept "nginx", { method = "PUT" }) },
-    { "consul", needs = { "consul" }, run = wrk.runner(kept "consul", { method = "CONSUL_PUT" }) },
+    { "nginx", needs = { "nginx" }, detail = true, run = wrk.runner(kept "nginx", { method = "PUT" }) },
+    { "consul", needs = { "consul" }, detail = true, run = wrk.runner(kept "consul", { method = "CONSUL_PUT" }) },
     { "redis", needs = { "redis-server", "redis-benchmark" }, run = function(s)
       return redis_sets(kept "redis"(), s)
     end },
   }
   local figure <const> = "PUT, three durable nodes, 64 connections"
-  b:row { figure, "/s", got.own.rate, "etcd, JSON gateway", got.json.rate, at_least = 8 }
-  b:row { figure, "/s", got.own.rate, "Consul", got.consul.rate }
+  b:row { figure, "/s", got.own.rate, "etcd, JSON gateway", got.json.rate, at_least = 8,
+    cpu_us = got.own.cpu_us, peer_cpu_us = got.json.cpu_us }
+  b:row { figure, "/s", got.own.rate, "Consul", got.consul.rate, detail = true }
   b:row { figure, "/s", got.own.rate, "one Redis", got.redis.rate }
   b:row { "p99 of these PUTs", "ms", got.own.p99_ms, "etcd, JSON gateway", got.json.p99_ms }
-  b:row { "CPU of the three nodes per PUT", "us", got.own.cpu_us, "nginx", got.nginx.cpu_us, at_most = 3 }
+  b:row { "CPU of the three nodes per PUT", "us", got.own.cpu_us, "nginx", got.nginx.cpu_us, at_most = 3,
+    detail = true }
 end
 
 local function grpc(b)

@@ -1,69 +1,92 @@
---- Measures the time from kill -9 of the leader to the next acknowledged write: first in an empty cluster, then with
--- many keys that each have a lease.
+--- Measures the time from the loss of the leader to the next acknowledged write, with each server's default timing.
+--
+--   crash     kill -9 of the leader of a new durable cluster
+--   silence   the same with SIGSTOP, which is like a lost machine: no connection closes
+--   takeover  kill -9 of a leader in memory, whose successor takes over 1,000,000 leases
+--
+-- The Go client is connected before the signal (see go_client.go). kvctl is that of the measured build, with all
+-- endpoints, the leader first, and default options. It starts right after the signal, so its start counts.
 local fill = require "scenarios.bench.fill"
-local loop = require "kvserver.loop"
+local go_client = require "scenarios.bench.go_client"
 local peers = require "scenarios.bench.peers"
 local results = require "scenarios.bench.results"
 local task = require "kvserver.task"
 local uv = require "luv"
 
 local LEASE_MS <const> = 3600000
-local GOAL_MS <const> = 1000
-local ATTEMPT_MS <const> = 1000
-local PAUSE_MS <const> = 2 -- pause before a write is retried
+local CRASH_GOAL_MS <const>, TAKEOVER_GOAL_MS <const> = 50, 1000
+local SETTLE_MS <const> = 500
+local HEARTBEAT_MS_MAX <const> = 100
 local READY_MS <const> = 60000
 
-local function acknowledged(client, key)
-  local result = client:put(key, "v")
-  return result and result.ok
-end
-
--- Kills the leader, and sends a write to the other nodes in turn. Returns the time until a node acknowledges the write.
-local function ms_to_next_write(nodes, leader)
-  local clients = {}
-  for _, id in ipairs(nodes.ids) do
-    if id ~= leader then clients[#clients + 1] = nodes:client(id, { timeout_ms = ATTEMPT_MS }) end
+local function with_kvctl(nodes, signal, build)
+  local kvctl <const>, endpoints <const> = nodes.directory .. "/kvctl", {}
+  assert(uv.fs_stat(kvctl) or uv.fs_symlink(build.program, kvctl))
+  for _, id in ipairs(nodes.cluster.ids) do
+    table.insert(endpoints, id == nodes.leader and 1 or #endpoints + 1, nodes.addresses[id])
   end
-  nodes.processes[leader]:kill()
-  local start_ns, attempt = uv.hrtime(), 0
-  repeat
-    attempt = attempt + 1
-    local done = acknowledged(clients[attempt % #clients + 1], "after")
-    assert(uv.hrtime() - start_ns < READY_MS * 1e6, "no write was acknowledged after the failover")
-    if not done then loop.sleep(PAUSE_MS) end
-  until done
-  local ms = (uv.hrtime() - start_ns) / 1e6
-  for _, client in ipairs(clients) do client:close() end
-  nodes:kill(leader)
-  return ms
+  local command <const> = { kvctl, "--endpoints", table.concat(endpoints, ","), "put", "failover", "v" }
+  peers.execute(table.unpack(command))
+  local start_ns <const> = uv.hrtime()
+  nodes.processes[nodes.leader]:kill(signal)
+  peers.execute(table.unpack(command))
+  return (uv.hrtime() - start_ns) / 1e6
 end
 
--- Starts the old leader again. This must not cause an election.
-local function rejoin(nodes, old_leader)
-  local leader, term = nodes:wait_leader()
-  nodes:restart(old_leader)
-  local client <close> = nodes:client(old_leader)
-  assert(task.wait_until(function() return client:readyz().ok end, READY_MS),
-    "the old leader did not become ready after its restart")
-  local leader_now, term_now = nodes:wait_leader()
-  assert(leader_now == leader and term_now == term, "the restart of the old leader caused an election")
+local function with_go(server, signal)
+  return go_client.run(server, 0, { signal })[signal]
 end
 
-local function failover(b)
-  for _, leases in ipairs { 0, b:keys(1000000) } do
-    local nodes <close>, killed = peers.kvserver {}, nil
-    fill.run(nodes.address, leases, { ttl_ms = function() return LEASE_MS end })
-    nodes:check()
-    local got <const> = b:rounds { { "own", run = function()
-      if killed then rejoin(nodes.cluster, killed) end
-      killed = nodes.cluster:wait_leader()
-      local client <close> = nodes.cluster:client(killed)
-      assert(acknowledged(client, "before"), "the leader has refused a write")
-      return { ms = ms_to_next_write(nodes.cluster, killed) }
-    end } }.own
-    local with <const> = leases > 0 and (", with %s leases"):format(results.number(leases)) or ""
-    b:row { "from kill -9 of the leader to the next write" .. with, "ms", got.ms, at_most = GOAL_MS }
+local function compare(b, signal, event, size, goal_ms)
+  local function runner(start, measure)
+    return function(_, build)
+      local server <close> = start { build = build, size = size, durable = true }
+      task.sleep(SETTLE_MS + math.random(HEARTBEAT_MS_MAX)) -- the signal comes anywhere between two heartbeats
+      server:check()
+      return { ms = measure(server, signal, build) }
+    end
   end
+  go_client.build()
+  local got <const> = b:rounds {
+    { "etcd", needs = { "etcd" }, run = runner(peers.etcd, with_go) },
+    { "go", per_build = true, run = runner(peers.kvserver, with_go) },
+    { "kvctl", per_build = true, detail = true, run = runner(peers.kvserver, with_kvctl) },
+  }
+  local figure <const> = ("from %s of the leader to the next write, %d nodes, "):format(event, size)
+  b:row { figure .. "Go client", "ms", got.go.ms, "etcd", got.etcd.ms }
+  b:row { figure .. "kvctl", "ms", got.kvctl.ms, at_most = goal_ms, detail = true }
 end
 
-return { { "failover", failover } }
+local function crash(b)
+  for _, size in ipairs { 3, 5 } do compare(b, "sigkill", "kill -9", size, CRASH_GOAL_MS) end
+end
+
+local function silence(b)
+  for _, size in ipairs(b.is_summary and { 3 } or { 3, 5 }) do compare(b, "sigstop", "SIGSTOP", size) end
+end
+
+-- Starts the killed leader again. This must not cause an election.
+local function rejoin(nodes)
+  local killed <const> = nodes.leader
+  nodes.cluster:kill(killed)
+  nodes.leader, nodes.term = nodes.cluster:wait_leader()
+  nodes.cluster:restart(killed)
+  local client <close> = nodes.cluster:client(killed)
+  nodes:await("become ready after a restart", function() return client:readyz().ok end, READY_MS)
+  nodes:check()
+end
+
+local function takeover(b)
+  local nodes <close>, leases <const> = peers.kvserver {}, b:keys(1000000)
+  fill.run(nodes.address, leases, { ttl_ms = function() return LEASE_MS end })
+  nodes:check()
+  local got <const> = b:rounds { { "own", run = function(_, build)
+    local ms <const> = with_kvctl(nodes, "sigkill", build)
+    rejoin(nodes)
+    return { ms = ms }
+  end } }.own
+  b:row { ("from kill -9 of the leader to the next write, with %s leases"):format(results.number(leases)), "ms", got.ms,
+    at_most = TAKEOVER_GOAL_MS }
+end
+
+return { { "crash", crash }, { "silence", silence }, { "takeover", takeover } }

@@ -8,15 +8,15 @@ local function throughput(b)
   local function node(build) return b:keep(build, peers.kvserver, { size = 1, build = build }) end
   for _, build in ipairs(b.builds) do node(build):fill(keys) end
   local function nginx() return b:keep("nginx", peers.nginx) end
-  for _, method in ipairs { "GET", "PUT" } do
+  for _, method in ipairs(b.is_summary and { "GET" } or { "GET", "PUT" }) do
     local options <const> = { method = method, keys = keys }
     local got <const> = b:rounds {
       warm_up = true,
       { "own", per_build = true, run = wrk.runner(node, options) },
       { "nginx", needs = { "nginx" }, run = wrk.runner(nginx, options) },
     }
-    b:row { method .. ", one node in memory", "/s", got.own.rate, "nginx", got.nginx.rate, at_least = 0.7 }
-    b:row { "CPU per such " .. method, "us", got.own.cpu_us, "nginx", got.nginx.cpu_us }
+    b:row { method .. ", one node in memory", "/s", got.own.rate, "nginx", got.nginx.rate, at_least = 0.7,
+      cpu_us = got.own.cpu_us, peer_cpu_us = got.nginx.cpu_us }
   end
 end
 

@@ -3,7 +3,8 @@
 --     local nodes <close> = peers.kvserver { size = 3, durable = true }
 --
 -- A server is a `<close>` value with the fields `name`, `directory` and `url` (of the leader), and two methods: `pids`
--- returns its processes, and `check` raises an error if a process has ended or an election has taken place.
+-- returns its processes, and `check` raises an error if a process has ended or an election has taken place. Clusters
+-- of kvserver and etcd also have `leader` (an id), and `addresses` and `processes` by id.
 local cluster = require "kvserver.cluster"
 local files = require "kvserver.base.files"
 local fill = require "scenarios.bench.fill"
@@ -15,16 +16,22 @@ local uv = require "luv"
 
 local M = {}
 
+--- The program of etcd (see with_etcd.sh).
+M.ETCD = os.getenv "KVSERVER_SPEC_ETCD" or "etcd"
+
+--- The name of each peer that has run -> its version.
+M.versions = {}
+
 local START_MS <const> = 60000
 local LONG_MS <const> = 900000
 local POLL_MS <const> = 10
 
 local root -- all servers keep their data below this directory, so they use the same disk
 
---- Creates the directory for the data of all servers, in TMPDIR or /tmp. The caller removes it.
+--- Returns the directory for the data of all servers. The first call creates it in TMPDIR or /tmp; run.lua removes it.
 -- @treturn string the path
-function M.make_root()
-  root = files.make_temporary "bench"
+function M.root()
+  root = root or files.make_temporary "bench"
   return root
 end
 
@@ -49,6 +56,12 @@ end
 --- Writes everything to the disk, so that earlier writes do not slow down the next measurement.
 function M.sync()
   M.execute("sync", "-f", root)
+end
+
+local function note_version(name, ...)
+  if M.versions[name] then return end
+  local ended <const> = process.run { args = { ... } }
+  M.versions[name] = (ended.stdout .. ended.stderr):match "%d+%.%d+%.%d+"
 end
 
 local Server = {}
@@ -201,7 +214,7 @@ end
 -- @tparam table spec.build an item of the builds of a Bench (default: this program)
 -- @tparam boolean spec.durable true: the nodes use the disk
 -- @tparam table|function spec.options further arguments of the nodes; or a function (id, directory) -> arguments
--- @return a server with the further fields `cluster`, `leader` (its id) and `address` (its HOST:PORT)
+-- @return a server with the further fields `cluster` and `address` (the HOST:PORT of the leader)
 function M.kvserver(spec)
   local self <const> = new_server("kvserver", Nodes, spec.durable)
   return started(self, function()
@@ -215,7 +228,7 @@ function M.kvserver(spec)
         return table.move(more, 1, #more, #all + 1, all)
       end,
     }
-    self.processes, self.leader = self.cluster.processes, "n1"
+    self.processes, self.addresses, self.leader = self.cluster.processes, self.cluster.addresses, "n1"
     if not spec.idle then self.leader, self.term = self.cluster:wait_leader() end
     self.address = self.cluster.addresses[self.leader]
     self.url = "http://" .. self.address
@@ -238,6 +251,7 @@ end
 -- @tparam[opt] string certificates a directory with cert.pem and key.pem; with it, nginx uses TLS
 -- @return a server
 function M.nginx(certificates)
+  note_version("nginx", "nginx", "-v")
   local self <const> = new_server("nginx", {})
   return started(self, function()
     self.url = ("%s://%s:8080"):format(certificates and "https" or "http", self.host)
@@ -264,25 +278,33 @@ function Etcd:current_term()
   return body:match '"leader":"(%d+)"' == body:match '"member_id":"(%d+)"' and body:match '"raftTerm":"(%d+)"'
 end
 
---- Starts three nodes of etcd, and waits for a leader.
--- @tparam[opt] boolean in_memory true: the data is on a tmpfs
+--- Starts nodes of etcd, and waits for a leader.
+-- @tparam[opt] table spec
+-- @tparam integer spec.size (default: 3)
+-- @tparam boolean spec.durable false: the data is on a tmpfs
 -- @return a server
-function M.etcd(in_memory)
-  local self <const> = new_server("etcd", Etcd, not in_memory, in_memory and "/dev/shm")
+function M.etcd(spec)
+  note_version("etcd", M.ETCD, "--version")
+  local size <const>, in_memory <const> = spec and spec.size or 3, spec and spec.durable == false
+  local self <const>, members <const> = new_server("etcd", Etcd, not in_memory, in_memory and "/dev/shm"), {}
   local function url(port) return ("http://%s:%d"):format(self.host, port) end
+  self.addresses = {}
+  for number = 1, size do
+    self.addresses[number] = ("%s:%d"):format(self.host, 2300 + number)
+    members[number] = ("e%d=%s"):format(number, url(2400 + number))
+  end
   return started(self, function()
-    for number = 1, 3 do
+    for number = 1, size do
       self.processes[number] = M.spawn {
-        "etcd", "--name", "e" .. number, "--data-dir", self.directory .. "/e" .. number, "--logger", "zap",
+        M.ETCD, "--name", "e" .. number, "--data-dir", self.directory .. "/e" .. number, "--logger", "zap",
         "--log-level", "error", "--listen-client-urls", url(2300 + number), "--advertise-client-urls",
         url(2300 + number), "--listen-peer-urls", url(2400 + number), "--initial-advertise-peer-urls",
-        url(2400 + number), "--initial-cluster", ("e1=%s,e2=%s,e3=%s"):format(url(2401), url(2402), url(2403)),
+        url(2400 + number), "--initial-cluster", table.concat(members, ","),
       }
     end
-    local attempt = 0
     self.term = self:await("elect a leader", function()
-      attempt = attempt + 1
-      self.url = url(2301 + attempt % 3)
+      self.leader = (self.leader or 0) % size + 1
+      self.url = url(2300 + self.leader)
       return self:current_term()
     end, START_MS)
   end)
@@ -313,6 +335,7 @@ end
 --- Starts three Consul servers, and waits for a leader.
 -- @return a server
 function M.consul()
+  note_version("Consul", "consul", "version")
   local self <const> = new_server("Consul", Consul, true)
   return started(self, function()
     for number = 1, 3 do
@@ -395,6 +418,7 @@ end
 --- Starts a Redis server that syncs each write to its append-only file before it replies.
 -- @return a server; it has no `url`, and listens on port 6379 of its field `host`
 function M.redis()
+  note_version("Redis", "redis-server", "--version")
   local self <const> = new_server("Redis", Redis, true)
   return started(self, function()
     self:start()

@@ -44,20 +44,21 @@ local function recovery(b)
   local got <const> = b:rounds {
     { "redis_few", needs = { "redis-server" }, run = restarts(b, few, peers.redis) },
     { "few", per_build = true, run = restarts(b, few, node) },
-    { "many", per_build = true, run = restarts(b, many, node) },
-    { "redis", needs = { "redis-server" }, run = restarts(b, many, peers.redis) },
+    { "many", per_build = true, detail = true, run = restarts(b, many, node) },
+    { "redis", needs = { "redis-server" }, detail = true, run = restarts(b, many, peers.redis) },
   }
   local figure <const> = "restart after kill -9, %s keys of 16 + 100 bytes"
   local large <const> = figure:format(results.number(many))
   b:row { figure:format(results.number(few)), "s", got.few.seconds, "Redis", got.redis_few.seconds }
-  b:row { large, "s", got.many.seconds, "Redis", got.redis.seconds, at_most = 1 }
-  b:row { large, "s", got.many.seconds, "a tenth of the keys", got.few.seconds, at_most = 11 }
-  b:row { "peak memory with these keys, before the restart", "MB", got.many.filled_mb, "Redis", got.redis.filled_mb,
+  b:row { large, "s", got.many.seconds, "Redis", got.redis.seconds, at_most = 1, detail = true }
+  b:row { large, "s", got.many.seconds, "a tenth of the keys", got.few.seconds, at_most = 11, detail = true }
+  local own <const>, redis <const> = b.is_summary and got.few or got.many, b.is_summary and got.redis_few or got.redis
+  b:row { "peak memory with these keys, before the restart", "MB", own.filled_mb, "Redis", redis.filled_mb,
     at_most = 0.85 }
-  b:row { "peak memory with these keys, after the restart", "MB", got.many.restarted_mb, "Redis",
-    got.redis.restarted_mb, at_most = 0.85 }
-  b:row { "memory per key, once the restart is over", "bytes", got.many.memory_bytes, "Redis", got.redis.memory_bytes }
-  b:row { "disk per key", "bytes", got.many.disk_bytes, "Redis", got.redis.disk_bytes }
+  b:row { "peak memory with these keys, after the restart", "MB", own.restarted_mb, "Redis", redis.restarted_mb,
+    at_most = 0.85, detail = true }
+  b:row { "memory per key, once the restart is over", "bytes", own.memory_bytes, "Redis", redis.memory_bytes }
+  b:row { "disk per key", "bytes", own.disk_bytes, "Redis", redis.disk_bytes }
 end
 
 local function replay(b)

@@ -12,6 +12,7 @@
 --   own                the series of kvserver
 --   peer, peer_name    the series that `own` is compared with, and its name; both are optional
 --   at_least, at_most  the goal: for the ratio if the row has a peer, otherwise for `own`; both are optional
+--   cpu_us             the series of the servers' CPU time per call, and `peer_cpu_us` that of the peer; both optional
 --   broken             the reason why the run gave no result; such a row has no series
 local M = {}
 
@@ -39,6 +40,25 @@ function M.ratios(own, other)
     ratios[round] = value / other[round]
   end
   return ratios
+end
+
+-- Returns how many times better kvserver is than the peer in each round: by a higher rate, or less of anything else.
+local function leads(row)
+  if row.unit and row.unit:find "/s$" then return M.ratios(row.own, row.peer) end
+  return M.ratios(row.peer, row.own)
+end
+
+--- Returns the geometric mean of the median leads of rows.
+-- @tparam {table,...} rows
+-- @treturn ?number nil if a peer was not measured
+function M.mean_lead(rows)
+  local product = 1
+  for _, row in ipairs(rows) do
+    local series <const> = leads(row)
+    if not series then return nil end
+    product = product * M.median(series)
+  end
+  return product ^ (1 / #rows)
 end
 
 --- Writes a number with at most two decimals, fewer if it is large, and with commas between the thousands.
@@ -87,35 +107,56 @@ function M.exit_code(rows)
   return 0
 end
 
-local function cells_of(row)
+local function cpu_cell(row)
+  local function median(series) return series and series[1] and M.number((M.median(series))) .. " us" end
+  if not median(row.cpu_us) then return "" end
+  local peer <const>, before <const> = median(row.peer_cpu_us), median(row.cpu_us.before)
+  return median(row.cpu_us) .. (peer and ("; %s: %s"):format(row.peer_name, peer) or "")
+    .. (before and "; before: " .. before or "")
+end
+
+-- Returns the cells of a row by their headings. A column appears if any row has a cell for it.
+local function cells_of(row, is_summary)
   local goal <const>, before <const> = row.at_least or row.at_most, row.own and row.own.before
-  return {
-    row.figure, summary(row.own, row.unit), row.peer and row.peer_name .. ": " .. summary(row.peer, row.unit) or "",
-    summary(M.ratios(row.own, row.peer), "x"),
-    goal and with_unit(("%s %g"):format(row.at_least and "≥" or "≤", goal), row.peer and "x" or row.unit) or "",
-    M.verdict(row), summary(before, row.unit),
-    summary(M.ratios(before, row.peer and (row.peer.before or row.peer)), "x"), summary(M.ratios(row.own, before), "x"),
+  local cells <const> = {
+    figure = row.figure, kvserver = summary(row.own, row.unit), ["CPU per call"] = row.cpu_us and cpu_cell(row),
+    peer = row.peer and row.peer_name .. ": " .. summary(row.peer, row.unit) or "",
   }
+  if is_summary then
+    cells.lead, cells.result = summary(leads(row), "x"), row.broken and M.verdict(row)
+  else
+    cells.ratio, cells.result = summary(M.ratios(row.own, row.peer), "x"), M.verdict(row)
+    cells.goal = not goal and ""
+      or with_unit(("%s %g"):format(row.at_least and "≥" or "≤", ("%.2f"):format(goal)), row.peer and "x" or row.unit)
+  end
+  if before then
+    cells.before, cells["kvserver to before"] = summary(before, row.unit), summary(M.ratios(row.own, before), "x")
+    cells["ratio before"] = summary(M.ratios(before, row.peer and (row.peer.before or row.peer)), "x")
+  end
+  return cells
 end
 
 local HEADINGS <const> = {
-  "figure", "kvserver", "peer", "ratio", "goal", "result", "before", "ratio before", "kvserver to before",
+  "figure", "kvserver", "peer", "ratio", "lead", "CPU per call", "goal", "result", "before", "ratio before",
+  "kvserver to before",
 }
-local COLUMNS_WITHOUT_BEFORE <const> = 6
 
---- Writes the table as Markdown. The columns about another build appear only if a row has such a series.
+--- Writes the table as Markdown. The columns about CPU time and another build appear only if a row has such a series.
 -- @tparam {table,...} rows
+-- @tparam[opt] boolean is_summary true: the form for the manual, with leads instead of ratios and goals
 -- @treturn string
-function M.markdown(rows)
-  local columns = COLUMNS_WITHOUT_BEFORE
-  for _, row in ipairs(rows) do
-    if row.own and row.own.before then columns = #HEADINGS end
+function M.markdown(rows, is_summary)
+  local all <const>, is_used <const>, headings <const> = {}, { figure = true }, {}
+  for i, row in ipairs(rows) do
+    all[i] = cells_of(row, is_summary)
+    for heading in pairs(all[i]) do is_used[heading] = true end
   end
-  local lines <const> = { "| " .. table.concat(HEADINGS, " | ", 1, columns) .. " |", ("|---"):rep(columns) .. "|" }
-  for _, row in ipairs(rows) do
-    local cells <const> = cells_of(row)
-    for i, cell in ipairs(cells) do cells[i] = cell:gsub("%c+", " "):gsub("[\\|<`]", "\\%0") end
-    lines[#lines + 1] = "| " .. table.concat(cells, " | ", 1, columns) .. " |"
+  for _, heading in ipairs(HEADINGS) do headings[#headings + 1] = is_used[heading] and heading or nil end
+  local lines <const> = { "| " .. table.concat(headings, " | ") .. " |", ("|---"):rep(#headings) .. "|" }
+  for _, cells in ipairs(all) do
+    local texts <const> = {}
+    for i, heading in ipairs(headings) do texts[i] = (cells[heading] or ""):gsub("%c+", " "):gsub("[\\|<`]", "\\%0") end
+    lines[#lines + 1] = "| " .. table.concat(texts, " | ") .. " |"
   end
   return table.concat(lines, "\n") .. "\n"
 end

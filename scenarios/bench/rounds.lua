@@ -20,6 +20,7 @@ Bench.__index = Bench
 -- @tparam integer settings.seconds the duration of a round that measures a rate
 -- @tparam number settings.scale the factor for all numbers of keys
 -- @tparam {table,...} settings.builds this build of kvserver, and optionally another one; each is {name =, program =}
+-- @tparam boolean settings.is_summary true: contestants and rows with `detail = true` are left out
 -- @tparam function settings.why_absent the name of a program -> nil if it can be used, otherwise the reason
 -- @tparam function settings.on_row is called after each new row, with the list of all rows
 -- @tparam function settings.log gets lines about the progress
@@ -57,7 +58,7 @@ end
 local function plan(self, contestants)
   local runs <const>, got <const> = {}, {}
   for _, contestant in ipairs(contestants) do
-    local absent
+    local absent = self.is_summary and contestant.detail and "left out of the summary" or nil
     for _, program in ipairs(contestant.needs or {}) do absent = absent or self.why_absent(program) end
     got[contestant[1]] = setmetatable({}, { __index = absent and function() return { absent = absent } end })
     for i = 1, absent and 0 or contestant.per_build and #self.builds or 1 do
@@ -69,7 +70,7 @@ end
 
 --- Runs each contestant once per round. Every second round has the reverse order, so that no contestant always follows
 -- the same one.
--- @tparam table contestants a list of {NAME, run =, per_build =, needs =}:
+-- @tparam table contestants a list of {NAME, run =, per_build =, needs =, detail =}:
 --   * `run(seconds, build)` measures one round, and returns a table of numbers
 --   * `per_build`: true runs the contestant with each build, not only with this one
 --   * `needs`: the programs without which the contestant is absent
@@ -100,15 +101,19 @@ local function add(self, row)
   row.part = self.part
   self.rows[#self.rows + 1] = row
   self.on_row(self.rows)
+  return row
 end
 
 --- Adds a row to the table.
--- @tparam table row {FIGURE, UNIT, SERIES, [PEER_NAME, PEER_SERIES,] at_least =, at_most =}
+-- @tparam table row {FIGURE, UNIT, SERIES, [PEER_NAME, PEER_SERIES,] at_least =, at_most =, cpu_us =, peer_cpu_us =,
+-- detail =}
+-- @treturn ?table the row in the form of results.lua, unless it is left out
 function Bench:row(row)
+  if self.is_summary and row.detail then return nil end
   assert(row[3] and (row[5] or not row[4]), "a series is missing for: " .. row[1])
-  add(self, {
+  return add(self, {
     figure = row[1], unit = row[2], own = row[3], peer_name = row[4], peer = row[5], at_least = row.at_least,
-    at_most = row.at_most,
+    at_most = row.at_most, cpu_us = row.cpu_us, peer_cpu_us = row.peer_cpu_us,
   })
 end
 

@@ -14,10 +14,13 @@ local uv = require "luv"
 
 -- Each benchmark is a file that returns a list of parts (see rounds.lua).
 local BENCHMARKS <const> = {
-  "durable", "restart", "members", "sizing", "http", "cluster", "failover", "leases", "watch", "catchup", "report",
-  "tls", "streams", "consul", "transfer", "simulator", "search",
+  "workloads", "failover", "followers", "durable", "http", "restart", "members", "sizing", "cluster", "leases", "watch",
+  "catchup", "report", "tls", "streams", "consul", "transfer", "simulator", "search",
 }
-local MAIN <const> = { durable = true, restart = true, members = true, sizing = true }
+local SETS <const> = {
+  main = { "durable", "restart", "members", "sizing" },
+  summary = { "workloads", "crash", "silence", "put", "latency", "throughput", "recovery" },
+}
 local USAGE <const> = "kvserver --script scenarios/bench/run.lua [OPTIONS]"
 
 local function parse_scale(text)
@@ -32,11 +35,23 @@ local function parse_program(text)
   return nil, "the path of a program"
 end
 
+local function list_benchmarks()
+  local lines <const> = {}
+  for i, benchmark in ipairs(BENCHMARKS) do
+    local parts <const> = {}
+    for j, part in ipairs(require("scenarios.bench." .. benchmark)) do parts[j] = part[1] end
+    lines[i] = benchmark .. (parts[2] and ": " .. table.concat(parts, ", ") or "")
+  end
+  return table.concat(lines, "\n")
+end
+
 local OPTIONS <const> = {
   { flag = "--only", argument = "NAME,...", is_list = true,
-    help = "Benchmarks, or parts of them. main stands for durable, restart, members and sizing (default: all)" },
+    help = "Benchmarks, or parts of them (default: all). summary, which must stand alone, is the table of the manual. "
+      .. "main stands for durable, restart, members and sizing. scenarios/bench/NAME.lua describes each of these:\n"
+      .. list_benchmarks() },
   { flag = "--before", argument = "PROGRAM", parse = parse_program,
-    help = "Another build of kvserver, which takes part in each round of main, throughput, search and simulator" },
+    help = "Another build of kvserver, which takes part in summary, main, followers, search and simulator" },
   { flag = "--rounds", argument = "N", parse = options.integer(1, 100), help = "Number of rounds (default: 5)" },
   { flag = "--seconds", argument = "N", parse = options.integer(1, 60),
     help = "Duration of a round that measures a rate (default: 2)" },
@@ -54,10 +69,13 @@ end
 
 -- Returns a list of the selected parts for each benchmark.
 local function select_parts()
-  local wanted <const>, known <const>, names <const>, selected <const> = {}, { main = true }, { "main" }, {}
-  for name in (given.only or ""):gmatch "[^,]+" do wanted[name] = true end
+  local wanted <const>, known <const>, names <const>, selected <const> = {}, {}, { "main", "summary" }, {}
+  for name in (given.only or ""):gmatch "[^,]+" do
+    if name == "summary" and given.only ~= name then fail "--only: summary has its own table, and must stand alone" end
+    for _, member in ipairs(SETS[name] or { name }) do wanted[member] = true end
+  end
   for i, benchmark in ipairs(BENCHMARKS) do
-    local is_whole <const> = not next(wanted) or wanted[benchmark] or wanted.main and MAIN[benchmark]
+    local is_whole <const> = not next(wanted) or wanted[benchmark]
     selected[i], known[benchmark], names[#names + 1] = {}, true, benchmark
     for _, part in ipairs(require("scenarios.bench." .. benchmark)) do
       if not known[part[1]] then known[part[1]], names[#names + 1] = true, part[1] end
@@ -81,9 +99,11 @@ end
 local selected <const>, start_ns <const> = select_parts(), uv.hrtime()
 local b <const> = rounds.new {
   count = given.rounds or 5, seconds = given.seconds or 2, scale = given.scale or 1,
+  is_summary = given.only == "summary",
   builds = { { name = "own", program = process.self() }, given.before and { name = "before", program = given.before } },
   why_absent = function(program)
     if given.no_peers then return "left out by --no-peers" end
+    if program == "etcd" then program = peers.ETCD end
     local is_installed <const> = process.run { args = { "sh", "-c", 'command -v "$0"', program } }.code == 0
     return not is_installed and program .. " is not installed" or nil
   end,
@@ -91,8 +111,12 @@ local b <const> = rounds.new {
 }
 
 local function text_of(rows)
-  return ("%s\nRounds: %d, of %d s for a rate. Scale of the data: %g. Processors: %d.\n"):format(results.markdown(rows),
-    b.count, b.seconds, b.scale, #uv.cpu_info())
+  local versions <const> = {}
+  for name, version in pairs(peers.versions) do versions[#versions + 1] = name .. " " .. version end
+  table.sort(versions)
+  return ("%s\nRounds: %d, of %d s for a rate. Scale of the data: %g. Processors: %d.\n%s"):format(
+    results.markdown(rows, b.is_summary), b.count, b.seconds, b.scale, #uv.cpu_info(),
+    versions[1] and ("Versions: %s.\n"):format(table.concat(versions, ", ")) or "")
 end
 
 function b.on_row(rows)
@@ -102,7 +126,8 @@ function b.on_row(rows)
     raw[i] = {
       part = row.part, figure = row.figure, unit = row.unit, result = results.verdict(row), peer_name = row.peer_name,
       own = list(row.own), own_before = list(row.own and row.own.before), peer = list(row.peer),
-      peer_before = list(row.peer and row.peer.before),
+      peer_before = list(row.peer and row.peer.before), cpu_us = list(row.cpu_us),
+      cpu_us_before = list(row.cpu_us and row.cpu_us.before), peer_cpu_us = list(row.peer_cpu_us),
     }
   end
   replace(output .. ".md", text_of(rows))
@@ -112,7 +137,7 @@ end
 local is_writable <const>, why <const> = pcall(b.on_row, b.rows)
 if not is_writable then fail("--output: " .. why:gsub("^.-:%d+: ", "")) end
 do
-  local root <const> = peers.make_root()
+  local root <const> = peers.root()
   local _ <close> = setmetatable({}, { __close = function() files.remove_tree(root) end })
   for _, parts in ipairs(selected) do
     for _, part in ipairs(parts) do b:run(part) end

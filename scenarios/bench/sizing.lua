@@ -1,5 +1,9 @@
 --- Measures what a cluster on several machines depends on: the cost of readers for the leader, and the distance between
 -- the members. The nodes keep their data in memory, because --enable-faults adds a journal to each write to a disk.
+--
+--   readers   get a fixed total rate of reads. At the highest rate, they would take the processors from the leader
+--   distance  delays every message in both directions. Delayed messages overlap, as on a real link. The timer counts
+--             whole milliseconds, so a busy node can delay a message by up to 1 ms less
 local admin_client = require "kvserver.admin_client"
 local peers = require "scenarios.bench.peers"
 local task = require "kvserver.task"

@@ -1,4 +1,6 @@
 --- Measures the cost of TLS and access tokens, and how well a cluster that uses both withstands hostile clients.
+-- wrk limits the rate over TLS, so the peer is nginx with the same client and certificate. The hostile clients run with
+-- the lowest priority.
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"

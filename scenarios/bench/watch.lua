@@ -13,8 +13,6 @@ local CLIENTS_PER_KEY <const> = 10 -- number of watchers of each key; the last w
 local KEYS <const> = 100 * WATCHED
 local AT_ONCE <const> = 200        -- number of connections that are opened at the same time
 local SAMPLES <const> = 20         -- number of keys whose change count is checked against the leader's watch history
-local FOLLOWER_WRITES <const> = 50
-local HEARTBEAT_MS <const> = 50
 local MEMORY_MB <const> = 256
 local TIMEOUT_MS <const> = 30000
 local OPTIONS <const> = { "--max-connections", "12000", "--watch-history-bytes", tostring(256 << 20) }
@@ -27,7 +25,7 @@ local function name_of(number) return fill.key(number - 1) end
 --   * `count`: the number of changes received
 --   * `last`: the index of the last change
 --   * `is_ordered`: becomes false if a change arrives twice or out of order
-local function watch(address, key, is_silent, on_change)
+local function watch(address, key, is_silent)
   local host <const>, port <const> = address:match "^(.*):(%d+)$"
   local watcher <const> = { count = 0, last = 0, is_ordered = true, socket = uv.new_tcp() }
   local text = ""
@@ -48,7 +46,6 @@ local function watch(address, key, is_silent, on_change)
           index = math.tointeger(tonumber(index))
           watcher.is_ordered = watcher.is_ordered and index > watcher.last
           watcher.count, watcher.last = watcher.count + 1, index
-          if on_change then on_change() end
         end
       end
       text = text:sub(math.max(seen, #text - 64))
@@ -103,25 +100,6 @@ local function count_wrong(client, watchers)
   return wrong
 end
 
--- Writes a key several times. Each time, measures the delay between the acknowledgement and the arrival of the change
--- at a watcher on a follower. Returns the delays.
-local function delays_at_follower(nodes, leader)
-  local follower <const> = leader == "n1" and "n2" or "n1"
-  local client <close>, times <const> = nodes:client(leader), {}
-  local changed_ns
-  local watcher <const> = watch(nodes.addresses[follower], "near", false, function() changed_ns = uv.hrtime() end)
-  task.sleep(500)
-  for i = 1, FOLLOWER_WRITES do
-    changed_ns = nil
-    client:put("near", tostring(i))
-    local done_ns <const> = uv.hrtime()
-    assert(task.wait_until(function() return changed_ns end, TIMEOUT_MS), "the watcher at the follower got no change")
-    times[i] = math.max(0, changed_ns - done_ns) / 1e6
-  end
-  watcher.socket:close()
-  return times
-end
-
 local function start()
   local nodes <const> = peers.kvserver { options = OPTIONS }
   nodes:fill(KEYS)
@@ -132,7 +110,7 @@ local function watchers(b)
   local nodes <const> = b:keep("nodes", start)
   local client <close> = nodes.cluster:client(nodes.leader)
   local load <const> = wrk.runner(nodes, { method = "PUT", keys = KEYS })
-  local delays <const>, pid <const> = delays_at_follower(nodes.cluster, nodes.leader), nodes.processes[nodes.leader].pid
+  local pid <const> = nodes.processes[nodes.leader].pid
   load(b.seconds) -- the first run is slower
   local before_mb <const> = usage.memory_mb(pid) -- taken once, because later rounds reuse the memory of earlier ones
   local got <const> = b:rounds { { "without", run = load }, { "with", run = function(seconds)
@@ -150,7 +128,6 @@ local function watchers(b)
   b:row { "PUT while 10,000 clients watch keys", "/s", got.with.rate, "no watchers", got.without.rate, at_least = 0.8 }
   b:row { "growth of the leader's memory, including the history of changes", "MB", got.with.added_mb,
     at_most = MEMORY_MB }
-  b:row { "delay of a change at a watcher on a follower", "ms", delays, at_most = HEARTBEAT_MS }
 end
 
 local function behind(b)

@@ -4,7 +4,7 @@ local rounds = require "scenarios.bench.rounds"
 
 local function new_bench(settings)
   return rounds.new {
-    count = settings.count or 1, seconds = 2, scale = settings.scale or 1,
+    count = settings.count or 1, seconds = 2, scale = settings.scale or 1, is_summary = settings.is_summary,
     builds = { { name = "own" }, settings.before and { name = "before" } },
     why_absent = function(program) return program == "consul" and "consul is not installed" or nil end,
     on_row = settings.on_row or function() end, log = function() end,
@@ -43,6 +43,24 @@ describe("the table of the benchmarks", function()
     assert.equal("missed by 1 %", results.verdict { own = { 2.001 }, at_most = 2 })
     assert.equal("met", results.verdict { own = { 2 }, at_most = 2 })
     assert.equal(0, results.exit_code { slow })
+  end)
+
+  it("has leads and CPU times in the summary, where a higher rate and a shorter time are both a lead", function()
+    local rows <const> = {
+      { figure = "Put", unit = "/s", own = { 800 }, peer_name = "etcd", peer = { 100 }, at_least = 9,
+        cpu_us = { 20 }, peer_cpu_us = { 150 } },
+      { figure = "event", unit = "ms", own = { 1 }, peer_name = "etcd", peer = { 2 } },
+    }
+    assert.equal("| figure | kvserver | peer | lead | CPU per call |\n|---|---|---|---|---|\n"
+      .. "| Put | 800/s | etcd: 100/s | 8.00x | 20.0 us; etcd: 150 us |\n"
+      .. "| event | 1.00 ms | etcd: 2.00 ms | 2.00x |  |\n", results.markdown(rows, true))
+    assert.equal(4, results.mean_lead(rows))
+    rows[2].peer = { absent = "etcd is not installed" }
+    assert.is_nil(results.mean_lead(rows))
+  end)
+
+  it("shows a broken run in the summary, too", function()
+    assert.matches("BROKEN: no leader", results.markdown({ { figure = "put", broken = "no leader" } }, true))
   end)
 
   it("keeps the reason of a broken run in its cell", function()
@@ -103,6 +121,20 @@ describe("the rounds of a benchmark", function()
     assert.same({ "met", "BROKEN: 3 requests have failed", "met" }, saved)
     assert.same({ "open", "close", "open", "close" }, events)
     assert.equal(1, results.exit_code(b.rows))
+  end)
+
+  it("neither run nor show details in the summary", function()
+    for is_summary, expected in pairs { [true] = 1, [false] = 2 } do
+      local b <const>, runs = new_bench { is_summary = is_summary }, 0
+      local function run()
+        runs = runs + 1
+        return { seconds = 1 }
+      end
+      local got <const> = b:rounds { { "few", run = run }, { "many", detail = true, run = run } }
+      b:row { "few", "s", got.few.seconds }
+      b:row { "many", "s", got.many.seconds, detail = true }
+      assert.same({ expected, expected }, { runs, #b.rows })
+    end
   end)
 
   it("scale the data to whole batches", function()

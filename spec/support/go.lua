@@ -17,7 +17,7 @@ local GOPATH <const> = os.getenv "KVSERVER_SPEC_GOPATH" or "/usr/share/gocode"
 function M.build(path, dir)
   local name <const>, source = path:match "([^/]+)%.go$", directory.read_file(path)
   if not uv.fs_stat(GOPATH .. "/src/go.etcd.io/etcd/client/v3") then -- etcd 3.4 of Debian 12
-    source = source:gsub("etcd/client/v3", "etcd/clientv3"):gsub("etcd/server/", "etcd/")
+    source = source:gsub("etcd/client/v3", "etcd/clientv3"):gsub("etcd/server/", "etcd/"):gsub("etcd/api/", "etcd/")
   end
   dir:write(name .. ".go", source)
   for _, command in ipairs { "vet", "build" } do
