@@ -22,11 +22,15 @@ endif
 # ---- benchmarks ----
 
 BENCHES ?=
-BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client $(UI_PACKAGES)
+# A Debian 13 with etcd 3.5 and its Go client. It is created and used only if the installed versions are older.
+BENCH_ROOT ?= build/bench-debian
+BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client iproute2 debootstrap \
+                 $(GO_CLIENT_PACKAGES) $(UI_PACKAGES)
 
 deps-bench: deps
-	@$(call install,$(BENCH_PACKAGES))
+	@$(call install,$(BENCH_PACKAGES),spec/clients/without_services.sh)
 
 bench: deps deps-bench
 	+@$(AGAIN) program
-	@$(BUILD)/kvserver --script scenarios/bench/run.lua --output $(BUILD)/bench $(addprefix --only ,$(BENCHES)) $(ARGS)
+	@scenarios/bench/with_etcd.sh $(BENCH_ROOT) $(BUILD)/kvserver --script scenarios/bench/run.lua \
+	  --output $(BUILD)/bench $(addprefix --only ,$(BENCHES)) $(ARGS)
