@@ -21,78 +21,7 @@ ifeq ($(SAN),fuzz)
 CC := clang
 endif
 
-# ---- packages ----
-
-DEBIAN := $(shell . /etc/os-release 2>/dev/null && echo $${VERSION_ID:-})
-# Debian 12 has only the C sources of llhttp, in node-llhttp. Newer releases have llhttp as a library.
-LLHTTP_PACKAGE := $(if $(filter 12,$(DEBIAN)),node-llhttp,libllhttp-dev)
-# Each library is PACKAGE:NAME,NAME,...: its Debian package, and its names for pkg-config on various systems.
-LIBRARIES := liblua5.4-dev:lua5.4,lua-5.4,lua54 lua-luv-dev:lua5.4-luv,libluv lua-cjson-dev:lua5.4-cjson,lua-cjson \
-             libuv1-dev:libuv libssl-dev:openssl zlib1g-dev:zlib libxxhash-dev:libxxhash libedit-dev:libedit \
-             libnghttp2-dev:libnghttp2 $(LLHTTP_PACKAGE):libllhttp
-comma := ,
-package_of = $(firstword $(subst :, ,$(1)))
-names_of = $(subst $(comma), ,$(lastword $(subst :, ,$(1))))
-PACKAGES := gcc libc6-dev pkgconf $(foreach library,$(LIBRARIES),$(call package_of,$(library))) lua-argparse \
-            lua-luassert lua5.4
-TEST_PACKAGES := curl lua-busted jq openssl python3-requests
-
-# $(call install,PACKAGES) installs the missing packages. Without root, it prints the command that installs them.
-# On a system without dpkg, it does nothing. A second argument is a program that runs `apt-get install`.
-define install
-command -v dpkg-query >/dev/null || exit 0; \
-installed=" $$(dpkg-query -W -f='$${db:Status-Status}=$${Package} ' $(1) 2>/dev/null || true)"; missing=; \
-for package in $(1); do \
-  case "$$installed" in *" installed=$$package "*) ;; *) missing="$$missing $$package" ;; esac; \
-done; \
-if [ -z "$$missing" ]; then exit 0; fi; \
-if [ "$$(id -u)" != 0 ]; then \
-  echo "Packages are missing. Install them with this command, then run make again:"; \
-  echo "  sudo apt-get update && sudo apt-get install -y --no-install-recommends$$missing"; \
-  exit 1; \
-fi; \
-export DEBIAN_FRONTEND=noninteractive; \
-apt-get -o DPkg::Lock::Timeout=300 update -q; \
-$(2) apt-get -o DPkg::Lock::Timeout=300 install -qy --no-install-recommends $$missing
-endef
-
-deps:
-	@$(call install,$(PACKAGES) $(TEST_PACKAGES))
-deps-build:
-	@$(call install,$(PACKAGES))
-
-# ---- finding the libraries ----
-
-PKG_CONFIG ?= pkg-config
-KNOWN := $(shell for name in $(foreach library,$(LIBRARIES),$(call names_of,$(library))); do \
-                   if $(PKG_CONFIG) --exists $$name 2>/dev/null; then echo $$name; fi; done)
-found = $(firstword $(filter $(KNOWN),$(call names_of,$(1))))
-FOUND := $(strip $(foreach library,$(LIBRARIES),$(call found,$(library))))
-pkg_config = $(if $(FOUND),$(shell $(PKG_CONFIG) $(1) $(FOUND)))
-LLHTTP_SOURCES := $(if $(filter libllhttp,$(FOUND)),,$(wildcard $(patsubst %,/usr/share/llhttp/%.c,api http llhttp)))
-# The compiler of Lua 5.4. Other versions write code that the program cannot load.
-LUAC ?= $(firstword $(foreach name,luac5.4 luac54 luac,$(if $(filter 5.4.%,$(shell $(name) -v 2>/dev/null)),$(name))))
-LUAC := $(LUAC)
-ARGPARSE ?= $(firstword $(wildcard /usr/local/share/lua/5.4/argparse.lua /usr/share/lua/5.4/argparse.lua))
-# The folder of Lua modules that has luassert, and the module say, which luassert needs.
-LUASSERT_DIR ?= $(patsubst %/luassert,%,$(firstword $(wildcard /usr/local/share/lua/5.4/luassert \
-                  /usr/share/lua/5.4/luassert)))
-LUASSERT := $(sort $(wildcard $(addprefix $(LUASSERT_DIR)/,luassert/*.lua luassert/*/*.lua say.lua say/init.lua)))
-
-# What the build needs and has not found, in the notation of LIBRARIES.
-MISSING := $(if $(shell command -v $(firstword $(CC))),,$(if $(filter clang%,$(CC)),clang,gcc):$(firstword $(CC))) \
-           $(if $(shell command -v $(firstword $(PKG_CONFIG))),,pkgconf:pkg-config) \
-           $(foreach library,$(filter-out $(if $(LLHTTP_SOURCES),%:libllhttp),$(LIBRARIES)), \
-             $(if $(call found,$(library)),,$(library))) \
-           $(if $(LUAC),,lua5.4:luac5.4) \
-           $(if $(wildcard $(ARGPARSE)),,lua-argparse:argparse.lua) $(if $(LUASSERT),,lua-luassert:luassert)
-MISSING_PACKAGES := $(foreach one,$(MISSING),$(call package_of,$(one)))
-define MISSING_TEXT
-The build needs packages that are missing. On Debian, install them with this command, then run make again:
-  sudo apt-get update && sudo apt-get install -y --no-install-recommends $(MISSING_PACKAGES)
-On another system, install what provides: $(foreach one,$(MISSING),$(firstword $(call names_of,$(one))))
-For files in unusual places, set PKG_CONFIG_PATH (libraries), ARGPARSE (the path of argparse.lua), LUASSERT_DIR or LUAC.
-endef
+include lua/install/requirements.mk
 
 # ---- flags ----
 
@@ -115,8 +44,7 @@ else ifneq ($(SAN),)
 $(error SAN=$(SAN): expected nothing, address or thread)
 endif
 # -isystem turns off the warnings about the headers of libraries.
-INCLUDES := -Isrc $(patsubst -I%,-isystem %,$(call pkg_config,--cflags)) \
-            $(if $(LLHTTP_SOURCES),-isystem /usr/share/include/llhttp)
+INCLUDES := -Isrc $(patsubst -I%,-isystem %,$(LIBRARY_CFLAGS))
 COMMON := -std=c11 -D_GNU_SOURCE $(INCLUDES) $(CPPFLAGS) -fno-omit-frame-pointer -fPIE
 COMPILE := $(CC) $(COMMON) $(WARNINGS) $(CFLAGS) $(SANITIZE)
 # llhttp is not our code, so its warnings are off.
@@ -124,13 +52,13 @@ COMPILE_LLHTTP := $(CC) $(COMMON) $(CFLAGS) -O3 $(SANITIZE) -w
 # musl takes the stack size of threads from the program file; its default is only 128 KiB.
 LINK := $(CC) -pie -rdynamic -Wl,-z,relro,-z,now,-z,stack-size=8388608 $(LDFLAGS) $(SANITIZE)
 # Debian's cjson is linked statically, so that the installed program needs one package less.
-LIBS := $(patsubst -llua5.4-cjson,-l:liblua5.4-cjson.a,$(call pkg_config,--libs)) -lpthread -lm $(LDLIBS)
+LIBS := $(patsubst -llua5.4-cjson,-l:liblua5.4-cjson.a,$(call library_flags)) -lpthread -lm $(LDLIBS)
 
 # ---- files ----
 
 SOURCES := $(sort $(shell find src -name '*.c')) $(if $(filter thread,$(SAN)),spec/support/tsan_syscall.c)
 OBJECTS := $(SOURCES:%.c=$(BUILD)/%.o)
-LLHTTP_OBJECTS := $(LLHTTP_SOURCES:/usr/share/llhttp/%.c=$(BUILD)/llhttp/%.o)
+LLHTTP_OBJECTS := $(LLHTTP_SOURCES:$(LLHTTP_DIR)/%.c=$(BUILD)/llhttp/%.o)
 # Lua modules that are embedded in the program. Those of kvserver and argparse are compiled, so that a start does not
 # have to parse them. The admin scripts, the lessons and luassert stay text.
 LUA_FILES := $(patsubst %,$(BUILD)/%c,$(sort $(shell find lua/kvserver -name '*.lua')) lua/argparse.lua) \
@@ -142,7 +70,7 @@ EMBEDDED := $(BUILD)/lua_modules.o $(BUILD)/ui_files.o
 
 # ---- the program ----
 
-.PHONY: all program requirements deps deps-build run clean help FORCE
+.PHONY: all program run clean help FORCE
 all: program
 program: $(BUILD)/kvserver $(BUILD)/kvctl
 
@@ -155,17 +83,13 @@ V ?=
 Q := $(if $(V),,@)
 show = $(if $(V),,@echo '$(1)')
 
-requirements: export TEXT := $(MISSING_TEXT)
-requirements:
-	$(if $(strip $(MISSING)),@echo "$$TEXT" >&2; exit 1)
-
 # $(call stamp,TEXT) writes TEXT to the target file, unless the file already contains it. So make rebuilds the files
 # that depend on the target only if TEXT has changed.
 define stamp
 @mkdir -p $(@D); printf '%s\n' '$(1)' | cmp -s - $@ || printf '%s\n' '$(1)' >$@
 endef
 $(BUILD)/compile.stamp: FORCE | requirements
-	$(call stamp,$(COMPILE) $(COMPILE_LLHTTP))
+	$(call stamp,$(COMPILE) $(COMPILE_LLHTTP) $(LLHTTP_SOURCES))
 $(BUILD)/link.stamp: FORCE | requirements
 	$(call stamp,$(LINK) $(LIBS) $(OBJECTS) $(LLHTTP_OBJECTS) $(NATIVE_OBJECTS))
 $(BUILD)/embedded.stamp: FORCE | requirements
@@ -186,12 +110,12 @@ ifneq ($(STRICT),)
 $(basename $(shell find $(BUILD)/src $(BUILD)/spec -name '*.warnings' -size +0 2>/dev/null)): FORCE
 endif
 
-$(BUILD)/%.o: %.c Makefile $(BUILD)/compile.stamp
+$(BUILD)/%.o: %.c $(BUILD)/compile.stamp
 	@mkdir -p $(@D)
 	$(call show,cc $<)
 	$(Q)$(COMPILE) $(STRICT) $(PIC) -MMD -MP -c -o $@ $< $(SAVE_WARNINGS)
 
-$(BUILD)/llhttp/%.o: /usr/share/llhttp/%.c Makefile $(BUILD)/compile.stamp
+$(BUILD)/llhttp/%.o: $(LLHTTP_DIR)/%.c $(BUILD)/compile.stamp
 	@mkdir -p $(@D)
 	$(call show,cc $<)
 	$(Q)$(COMPILE_LLHTTP) -c -o $@ $<
@@ -232,14 +156,25 @@ $(EMBEDDED): %.o: %.S
 
 -include $(OBJECTS:.o=.d)
 
+# Tells editors and clangd how each C file is compiled. The shell splits the command into its arguments.
+compile_commands.json: FORCE | requirements
+	$(call show,write $@)
+	$(Q)quote() { printf '%s\n' "$$@" | sed 's/["\\]/\\&/g; s/.*/"&"/' | paste -sd ,; }; \
+	directory=$$(quote "$$PWD"); arguments=$$(quote $(COMPILE) -c); \
+	for file in $(sort $(shell find $(wildcard src spec) -name '*.c')); do \
+	  printf '{"directory":%s,"file":"%s","arguments":[%s,"%s"]},\n' "$$directory" $$file "$$arguments" $$file; \
+	done | sed '1s/^/[/; $$s/,$$/]/' >$@
+
 # ---- a cluster on this machine ----
 
 # A second make builds the program, because the first make looked for the libraries before `deps` installed them. On a
 # terminal, `set -m` lets Ctrl-C stop only the nodes, so that make sees a clean exit.
-run: deps
+# If the build lacks nothing, nothing is installed. Otherwise, one installation also serves `make test`.
+run: $(if $(MISSING),deps)
 	+@$(AGAIN) program
 	@if [ -t 0 ]; then set -m; fi; \
-	setpriv --pdeathsig TERM $(BUILD)/kvserver --script scenarios/cluster.lua $(ARGS) || exit $$?
+	$(if $(shell command -v setpriv),setpriv --pdeathsig TERM) \
+	  $(BUILD)/kvserver --script scenarios/cluster.lua $(ARGS) || exit $$?
 
 # ---- the other commands ----
 
@@ -262,6 +197,7 @@ make test-clients run Patroni, Vault, OpenTofu, Traefik and other clients of Con
 make test-releases   build the released commits; use their tools, scenarios, manuals and data with this version
 make test-openapi generate a TypeScript client from /openapi.json and run it; needs npm
 make test-package check the package with lintian; use it, and make install, on a bare Debian; needs root   MIRROR=URL
+make test-dist    use the archive on a bare Debian; needs root   DEBIAN_SUITE=trixie
 make test-kubernetes   apply the manifests to a real API server, and run the pods' configuration; needs micromamba
 make test-alerts  check the alert rules with promtool
 make ui-pictures  take the pictures of the web pages for the documents
@@ -273,10 +209,12 @@ make soak         run real nodes with 1 GB through 30 minutes of changing worklo
 make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"
 make reference    write the generated pages in src/manual/reference
 make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each parser)
-make bench        compare kvserver with nginx, etcd, Consul and Redis in one table   BENCHES="main http" ARGS=--help
+make bench        compare kvserver with nginx, etcd, Consul and Redis in one table   BENCHES=summary ARGS=--help
 make deps         install the packages for run and test; also: deps-build, deps-lint, deps-fuzz, deps-bench, deps-ui
 make install      install the commands, manuals, bash completion, systemd unit and examples   PREFIX=/usr/local DESTDIR=
 make deb          write the Debian package build/kvserver_VERSION_ARCH.deb
+make dist         write the archive build/kvserver-VERSION-linux-ARCH.tar.gz, whose program needs only glibc
+make compile_commands.json   write the compiler's flags for editors and clangd
 make clean        remove build/
 
 V=1 prints the whole commands. SAN=address or SAN=thread builds with sanitizers, for make, make run and make test.

@@ -1,11 +1,9 @@
 # The part of the Makefile that installs and packages the program, and tests the results.
 
-.PHONY: all install deb deb-now test-package test-kubernetes test-alerts
+.PHONY: all install deb deb-now dist dist-now test-package test-dist test-kubernetes test-alerts
 
 PREFIX ?= /usr/local
 DEB_PACKAGES := dpkg-dev binutils
-# Debian 12 has promtool only in the package of the Prometheus server.
-PROMTOOL_PACKAGE := $(if $(filter 12,$(DEBIAN)),prometheus,promtool)
 # Files that `make install` installs with the program.
 DOCUMENTS := $(BUILD)/kvserver.1 $(BUILD)/kvserver.bash $(BUILD)/kvserver.service $(BUILD)/kvctl.1 $(BUILD)/kvctl.bash
 
@@ -55,7 +53,7 @@ install: program $(DOCUMENTS)
 # ---- the Debian package ----
 
 deb:
-	@$(call install,$(PACKAGES) $(DEB_PACKAGES))
+	@$(call install,$(call packages_of,$(MISSING)) $(DEB_PACKAGES))
 	@rm -rf $(BUILD)/deb $(BUILD)/kvserver_*.deb
 	+@$(AGAIN) --silent install PREFIX=/usr DESTDIR=$(BUILD)/deb/debian/kvserver
 	+@$(AGAIN) deb-now
@@ -64,18 +62,42 @@ deb-now:
 	@lua/install/debian/build.sh $(BUILD)/deb $(BUILD) $(ARGPARSE) $(LUASSERT) $(LLHTTP_SOURCES) \
 	  $$($(CC) -print-file-name=liblua5.4-cjson.a)
 
+# ---- the archive ----
+
+STATIC_LIBS = $(call library_flags,--static) -lpthread -lm $(LDLIBS)
+# The packages of libraries that only the static form of some builds of OpenSSL needs.
+missing_static = $(if $(findstring $(1),$(STATIC_LIBS)),$(call unless,test -f $$($(CC) -print-file-name=lib$(1).a),$(2)))
+
+dist: deps-build
+	@rm -rf $(BUILD)/dist $(BUILD)/kvserver-*.tar.gz
+	+@$(AGAIN) --silent install PREFIX=/usr/local DESTDIR=$(BUILD)/dist
+	+@$(AGAIN) dist-now
+dist-now:
+	@$(call install,$(call missing_static,zstd,libzstd-dev) $(call missing_static,jitterentropy,libjitterentropy3-dev))
+	$(Q)CC='$(CC)' lua/install/archive/link.sh $(LINK) -s -o $(BUILD)/dist/usr/local/bin/kvserver \
+	  $(OBJECTS) $(LLHTTP_OBJECTS) $(EMBEDDED) $(STATIC_LIBS) >$(BUILD)/dist/libraries
+	$(Q)lua/install/archive/build.sh $(BUILD)/dist/usr/local $(BUILD) $(ARGPARSE) $(LUASSERT) $(LLHTTP_SOURCES) \
+	  $$(cat $(BUILD)/dist/libraries)
+
 # ---- checks of the installation, which need more programs than `make test` ----
 
-DEBIAN_ROOT ?= build/debian
+# A package fits only the release on which it was built, so that release is the default for the bare Debian.
+DEBIAN_SUITE ?= $(shell sed -n 's/^VERSION_CODENAME=//p' /etc/os-release 2>/dev/null || true)
+DEBIAN_ROOT ?= build/debian-$(DEBIAN_SUITE)
 KUBERNETES ?= build/kubernetes
+# Some systems offer promtool only in the package of the Prometheus server.
+PROMTOOL_PACKAGE := promtool/prometheus
 PROMTOOL ?= $(or $(shell command -v promtool),build/promtool/usr/bin/promtool)
 
 test-package: deb $(DEBIAN_ROOT)/etc/debian_version
 	@$(call install,lintian iproute2 git)
 	@spec/install/bare_debian.sh $(BUILD)/kvserver_*.deb $(DEBIAN_ROOT)
+test-dist: dist $(DEBIAN_ROOT)/etc/debian_version
+	@$(call install,iproute2)
+	@spec/install/bare_debian.sh $(BUILD)/kvserver-*.tar.gz $(DEBIAN_ROOT)
 $(DEBIAN_ROOT)/etc/debian_version:
 	@$(call install,debootstrap)
-	debootstrap --variant=minbase $$(. /etc/os-release && echo $$VERSION_CODENAME) $(DEBIAN_ROOT) $(MIRROR)
+	debootstrap --variant=minbase $(DEBIAN_SUITE) $(DEBIAN_ROOT) $(MIRROR)
 
 test-kubernetes: deps $(KUBERNETES)/bin/kube-apiserver
 	@$(call install,iproute2)
@@ -91,4 +113,5 @@ test-alerts: $(PROMTOOL)
 # The package is only unpacked, because its installation would start a server.
 build/promtool/usr/bin/promtool:
 	rm -rf build/promtool; mkdir -p build/promtool
-	cd build/promtool; apt-get download $(PROMTOOL_PACKAGE); dpkg-deb --fsys-tarfile *.deb | tar -x ./usr/bin/promtool
+	cd build/promtool; ../../lua/install/packages.sh download $(PROMTOOL_PACKAGE)
+	cd build/promtool; dpkg-deb --fsys-tarfile *.deb | tar -x ./usr/bin/promtool

@@ -1,14 +1,18 @@
 -- Tests the Makefile in a directory whose only source file has a warning.
 local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
+local json = require "kvserver.json"
 local process = require "kvserver.process"
+local uv = require "luv"
 
 local function project()
   local dir <const> = directory.new()
-  for _, name in ipairs { "src", "lua", "lua/kvserver", "lua/admin", "lua/lessons" } do
+  for _, name in ipairs { "src", "lua", "lua/kvserver", "lua/admin", "lua/lessons", "lua/install", "bin", "pc" } do
     assert(files.make_directory(dir.path .. "/" .. name))
   end
-  dir:write("Makefile", directory.read_file "Makefile")
+  for _, name in ipairs { "Makefile", "lua/install/requirements.mk", "lua/install/packages.sh" } do
+    assert(uv.fs_copyfile(name, dir.path .. "/" .. name))
+  end
   dir:write("src/main.c", "int main(void) {\n  int unused;\n  return 0;\n}\n")
   return dir
 end
@@ -16,11 +20,100 @@ end
 local function make(dir, ...)
   return process.run {
     args = { "make", "SAN=", ... }, cwd = dir.path, timeout_ms = 60000,
-    env = { MAKEFLAGS = false, MFLAGS = false, MAKELEVEL = false, WERROR = false, LC_ALL = "C" },
+    env = {
+      MAKEFLAGS = false, MFLAGS = false, MAKELEVEL = false, WERROR = false, LC_ALL = "C",
+      PATH = dir.path .. "/bin:" .. os.getenv "PATH",
+      PKG_CONFIG_PATH = dir.path .. "/pc:" .. (os.getenv "PKG_CONFIG_PATH" or ""),
+    },
   }
 end
 
+-- Imitates a system on which dpkg has installed nothing, and apt offers the packages in `offered` after an update. The
+-- file `apt` gets the commands of apt-get.
+local function imitate_apt(dir, uid, offered)
+  dir:write("apt", "")
+  for name, text in pairs {
+    id = "echo " .. uid,
+    ["dpkg-query"] = "exit 1",
+    ["apt-get"] = 'echo "$*" >>apt',
+    ["apt-cache"] = ('grep -q update apt && echo "%s" | grep -q "$2" && echo "  Candidate: 1.0"'):format(offered),
+  } do
+    dir:write("bin/" .. name, "#!/bin/sh\n" .. text .. "\n")
+    assert(uv.fs_chmod(dir.path .. "/bin/" .. name, tonumber("755", 8)))
+  end
+end
+
+local function make_without_llhttp(dir) return make(dir, "deps-build", "LLHTTP_DIR=/nowhere", "LLHTTP_LIBS=") end
+
+describe("make deps", function()
+  it("does not call apt if everything is there, even if it is not from dpkg", function()
+    local dir <close> = project()
+    imitate_apt(dir, 0, "")
+    local result <const> = make(dir, "deps")
+    assert.same({ 0, "", "" }, { result.code, result.stdout, dir:read "apt" })
+  end)
+
+  it("installs only what is missing, from the first package that apt offers after its update", function()
+    local dir <close> = project()
+    for _, offered in ipairs { "libllhttp-dev node-llhttp", "node-llhttp" } do
+      imitate_apt(dir, 0, offered)
+      assert.equal(0, make_without_llhttp(dir).code)
+      assert.equal(offered:match "%S+", dir:read("apt"):match " update\n.* install .*recommends (.*)\n$")
+    end
+  end)
+
+  it("says so if apt offers none of the packages", function()
+    local dir <close> = project()
+    imitate_apt(dir, 0, "")
+    assert.matches("apt offers neither libllhttp-dev nor node-llhttp", make_without_llhttp(dir).stderr, 1, true)
+    assert.not_matches("install", dir:read "apt")
+  end)
+
+  it("prints a command without root, which leaves the choice to apt if it has no package lists yet", function()
+    local dir <close> = project()
+    imitate_apt(dir, 1000, "node-llhttp")
+    local result <const> = make_without_llhttp(dir)
+    assert.same({ 2, "" }, { result.code, dir:read "apt" })
+    assert.matches("satisfy -y --no-install-recommends 'libllhttp-dev | node-llhttp'\n", result.stdout, 1, true)
+    dir:write("apt", "update")
+    assert.matches("install -y --no-install-recommends node-llhttp\n", make_without_llhttp(dir).stdout, 1, true)
+  end)
+end)
+
 describe("make", function()
+  it("refuses a library that is too old, and accepts the oldest version that works", function()
+    local dir <close> = project()
+    dir:write("pc/libuv.pc", "Name: libuv\nDescription: old\nVersion: 1.43.9\n")
+    local result <const> = make(dir, "build/src/main.o")
+    assert.same({ 2, "" }, { result.code, result.stdout })
+    assert.matches("needs libuv 1%.44 or newer, .* It found 1%.43%.9", result.stderr)
+    dir:write("pc/libuv.pc", "Name: libuv\nDescription: old\nVersion: 1.44.0\n")
+    assert.equal(0, make(dir, "requirements").code)
+  end)
+
+  it("takes llhttp and cjson from variables, and checks the version in llhttp.h", function()
+    local dir <close> = project()
+    local function link_command(version)
+      dir:write("llhttp.h", ("#define LLHTTP_VERSION_MAJOR %d\n"):format(version))
+      return make(dir, "build/link.stamp", "LLHTTP_CFLAGS=-I.", "LLHTTP_LIBS=own/http.a", "CJSON_LIBS=own/json.a")
+    end
+    assert.matches("needs llhttp.h of version 8 or newer", link_command(6).stderr, 1, true)
+    assert.equal(0, link_command(10).code)
+    local command <const> = dir:read "build/link.stamp"
+    assert.matches(" own/json.a own/http.a ", command, 1, true)
+    assert.is_nil(command:match "llhttp" or command:match "cjson")
+  end)
+
+  it("writes compile_commands.json with commands that compile", function()
+    local dir <close> = project()
+    dir:write("src/name.c", '#include <lua.h>\n_Static_assert(sizeof NAME == 5, "four characters");\n')
+    assert.equal(0, make(dir, "compile_commands.json", [[CPPFLAGS=-DNAME='"a b\n"']]).code)
+    local entries <const> = json.decode(dir:read "compile_commands.json")
+    assert.same({ "src/main.c", "src/name.c" }, { entries[1].file, entries[2].file, entries[3] })
+    local result <const> = process.run { args = entries[2].arguments, cwd = entries[2].directory, timeout_ms = 60000 }
+    assert.equal(0, result.code, result.stderr)
+  end)
+
   it("names the missing packages, and compiles nothing", function()
     local dir <close> = project()
     local result = make(dir, "PKG_CONFIG=false")
