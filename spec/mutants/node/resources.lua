@@ -44,7 +44,7 @@ return {
     STORE .. "wal_segments.c", "    status = ballast_release(disk, segments->usual_bytes, bytes, err);\n", ""),
   bug("starved-log-refuses-no-op", "full followers drop the first entry of a new leader, so no read completes",
     "spec/sim/copy_on_write_spec.lua", "starts again and answers reads",
-    STORE .. "wal.c", "STARVED_SPACE_BYTES = 256", "STARVED_SPACE_BYTES = 0"),
+    STORE .. "wal_store.c", "STARVED_SPACE_BYTES = 256", "STARVED_SPACE_BYTES = 0"),
   bug("start-without-ballast", "a node cannot count its start on a full copy-on-write disk",
     PROCESS_SPEC, "refuses writes while the disk is full, starts again",
     "src/server/storage.c", "while (status == STATUS_DISK_FULL && ", "while (status == STATUS_TOO_LARGE && "),

@@ -4,6 +4,7 @@
  * It consists of these files; read them in this order:
  *   wal_format.h    the files on the disk, their format, and what a crash at each step leaves
  *   wal.c           opens the log, collects records in batches, and writes the batches to the disk
+ *   wal_store.c     turns the calls of the Raft node into records, and tells the node how much space is left
  *   wal_segments.h  manages the files of the log, and the free space on the disk
  *   ballast.h       keeps some space of a copy-on-write disk for the time when the disk is full
  *   wal_entries.h   finds log entries, in memory or on the disk
