@@ -344,22 +344,14 @@ static int percent_encode(lua_State *L) {
   return 1;
 }
 
-static void new_type(lua_State *L, const char *name, const luaL_Reg *methods) {
-  luaL_newmetatable(L, name);
-  luaL_setfuncs(L, methods, 0);
-  lua_pushvalue(L, -1);
-  lua_setfield(L, -2, "__index");
-  lua_pop(L, 1);
-}
-
 int luaopen_kvserver_httpclient(lua_State *L) {
   static const luaL_Reg client_methods[] = {{"request", client_request}, {"start", client_start},
                                             {"close", client_close},     {"__gc", client_close},
                                             {"__close", client_close},   {NULL, NULL}};
   static const luaL_Reg call_methods[] = {{"wait", call_wait}, {NULL, NULL}};
   static const luaL_Reg functions[] = {{"open", httpclient_open}, {"percent_encode", percent_encode}, {NULL, NULL}};
-  new_type(L, client_type, client_methods);
-  new_type(L, call_type, call_methods);
+  lua_register_type(L, client_type, client_methods);
+  lua_register_type(L, call_type, call_methods);
   luaL_newlib(L, functions);
   return 1;
 }

@@ -191,21 +191,13 @@ static int open_server(lua_State *L) {
   return 1;
 }
 
-static void new_type(lua_State *L, const char *name, const luaL_Reg *methods) {
-  luaL_newmetatable(L, name);
-  luaL_setfuncs(L, methods, 0);
-  lua_pushvalue(L, -1);
-  lua_setfield(L, -2, "__index");
-  lua_pop(L, 1);
-}
-
 int luaopen_kvserver_httpserver(lua_State *L) {
   static const luaL_Reg server_methods[] = {{"port", server_port},  {"accept", server_accept}, {"close", server_close},
                                             {"__gc", server_close}, {"__close", server_close}, {NULL, NULL}};
   static const luaL_Reg exchange_methods[] = {{"reply", exchange_reply}, {"__gc", exchange_free}, {NULL, NULL}};
   static const luaL_Reg functions[] = {{"open", open_server}, {NULL, NULL}};
-  new_type(L, server_type, server_methods);
-  new_type(L, exchange_type, exchange_methods);
+  lua_register_type(L, server_type, server_methods);
+  lua_register_type(L, exchange_type, exchange_methods);
   luaL_newlib(L, functions);
   return 1;
 }

@@ -429,10 +429,7 @@ int luaopen_kvserver_datadir(lua_State *L) {
                                        {NULL, NULL}};
   luaL_newmetatable(L, disk_type);
   luaL_setfuncs(L, meta, 0);
-  luaL_newmetatable(L, check_type);
-  luaL_setfuncs(L, check_methods, 0);
-  lua_pushvalue(L, -1);
-  lua_setfield(L, -2, "__index");
+  lua_register_type(L, check_type, check_methods);
   luaL_newlib(L, functions);
   return 1;
 }

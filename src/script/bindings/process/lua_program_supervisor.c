@@ -82,12 +82,8 @@ static int supervise(lua_State *L) {
   luaL_checkstack(L, LUA_MINSTACK, "too many arguments");
   struct supervisor **handle = lua_newuserdatauv(L, sizeof *handle, 0);
   *handle = NULL;
-  if (luaL_newmetatable(L, supervisor_type)) {
-    luaL_setfuncs(L, methods, 0);
-    lua_pushvalue(L, -1);
-    lua_setfield(L, -2, "__index");
-  }
-  lua_setmetatable(L, -2);
+  lua_register_type(L, supervisor_type, methods);
+  luaL_setmetatable(L, supervisor_type);
   struct error err;
   if (supervisor_open(arguments, input, &limits, handle, &err) == STATUS_OK) return 1;
   luaL_pushfail(L);
