@@ -75,15 +75,41 @@ static bool can_yield(const struct script_vm *vm, lua_State *L) {
   return vm->current != NULL && vm->current->co == L && lua_isyieldable(L);
 }
 
-/* The count hook of every coroutine. Makes a task yield at the end of its time slice, or after a signal. If the running
- * code cannot yield after a signal, the hook raises an error instead, except inside a libuv callback. */
+/* Returns whether the function at this level of the stack is a C function, or belongs to a built-in module. */
+static bool is_built_in(lua_State *L, int level) {
+  static const char prefix[] = "@lua/kvserver/";
+  lua_Debug function;
+  if (!lua_getstack(L, level, &function) || !lua_getinfo(L, "S", &function)) return false;
+  return function.what[0] == 'C' || strncmp(function.source, prefix, sizeof prefix - 1) == 0;
+}
+
+static void on_count(lua_State *L, lua_Debug *activation);
+
+/* Begins a full count of instructions, unless the script has removed or replaced the hook. */
+static void restart_count(lua_State *L) {
+  if (lua_gethook(L) == on_count) lua_sethook(L, on_count, LUA_MASKCOUNT, HOOK_INSTRUCTIONS);
+}
+
+/* The hook of every coroutine. Makes a task yield at the end of its time slice, or after a signal. If the running
+ * code cannot yield after a signal, the hook raises an error instead, except inside a libuv callback.
+ *
+ * If the slice ends in a built-in module, the task gets overtime, in which the hook also sees each return. */
 static void on_count(lua_State *L, lua_Debug *activation) {
-  (void)activation;
+  const int overtime_mask = LUA_MASKCOUNT | LUA_MASKRET;
+  if (activation->event == LUA_HOOKRET) { /* Lua cannot yield at this event, so the next instruction does */
+    if (!is_built_in(L, 1)) lua_sethook(L, on_count, overtime_mask, 1);
+    return;
+  }
+  bool had_overtime = lua_gethookmask(L) == overtime_mask;
+  if (had_overtime) restart_count(L);
   struct script_vm *vm = script_vm_of(L);
   bool interrupted = interrupt_poll(vm);
   if (!interrupted && cpu_now_ns() - vm->slice_start_ns < (uint64_t)SLICE_MS * 1000000) return;
   if (can_yield(vm, L)) {
-    lua_yield(L, 0);
+    if (interrupted || had_overtime || !is_built_in(L, 0))
+      lua_yield(L, 0);
+    else
+      lua_sethook(L, on_count, overtime_mask, HOOK_INSTRUCTIONS);
   } else if (interrupted && !vm->closing && !io_loop_in_turn(vm->loop)) {
     lua_pushliteral(L, "interrupted");
     lua_error(L);
@@ -269,6 +295,7 @@ int script_await(lua_State *L, struct script_pending *pending) {
   if (can_yield(vm, L)) {
     vm->current->waiting = pending;
     pending->waiter = vm->current;
+    restart_count(L);
     return lua_yieldk(L, 0, (lua_KContext)pending, on_resumed);
   }
   script_run_until(L, &pending->completed);
@@ -414,7 +441,10 @@ int task_yield(lua_State *L) {
   struct script_vm *vm = script_vm_of(L);
   if (io_loop_in_turn(vm->loop))
     return luaL_error(L, "cannot yield inside a libuv callback: start a task there (task.spawn) and yield in it");
-  if (can_yield(vm, L)) return lua_yield(L, 0);
+  if (can_yield(vm, L)) {
+    restart_count(L);
+    return lua_yield(L, 0);
+  }
   if (vm->nesting > WAIT_NESTING_MAX) {
     io_loop_turn(vm->loop, IO_TURN_NOWAIT);
   } else {

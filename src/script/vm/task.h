@@ -3,7 +3,11 @@
  *   spawn -> ready -> running -> waiting -> ready ... -> done, failed or cancelled
  *
  * Tasks run between the turns of the loop. A task that computes for longer than SLICE_MS is interrupted, so that the
- * loop and the other tasks can run.
+ * loop and the other tasks can run. Two kinds of code are never preempted, however slow the machine is, and so can
+ * change shared state without a lock:
+ *   - the first 10,000 instructions after the task has started, or has yielded for a wait;
+ *   - a call from a script into a built-in module, if it returns or waits within 10,000 instructions, and does not
+ *     call the script back.
  *
  * A C function that waits uses a pending operation, which a callback completes:
  *
