@@ -67,7 +67,9 @@ end
 
 local function has_word(text, word)
   if word:find "^/" then return text:find(word, 1, true) ~= nil end
-  return text:find("%f[%w_]" .. word .. "%f[^%w_]") ~= nil
+  local at = 0
+  repeat at = text:find(word, at + 1, true) until not at or text:find("^%f[%w_]" .. word .. "%f[^%w_]", at)
+  return at ~= nil
 end
 
 -- Checks the files, options and names of a table row. Returns those that do not exist, separated by commas.
@@ -125,7 +127,8 @@ describe("src/README.md", function()
   local function missing_in(block)
     local text, missing = "", {}
     for term in block:gmatch "`([^`\n]+)`" do
-      if is_path(term) and not term:find "*" then
+      local is_in_map <const> = term:find "^%w+/$" and block:find "^| `[^`]+/` |" -- has a spec of its own
+      if is_path(term) and not term:find "*" and not is_in_map then
         if exists(term) then text = text .. text_of(term) else missing[#missing + 1] = term end
       end
     end
@@ -138,8 +141,14 @@ describe("src/README.md", function()
     return table.concat(missing, ", ")
   end
 
+  -- Returns the longest key of `folders` that contains the path.
+  local function nearest(folders, path)
+    repeat path = path:match "^(.*/)." until not path or folders[path]
+    return path
+  end
+
   setup(function()
-    local list <close> = assert(io.popen "cat src/*/*.[ch] src/*/*/*.[ch]")
+    local list <close> = assert(io.popen "find src -name '*.[ch]' -exec cat {} +")
     sources = list:read "a"
   end)
 
@@ -152,16 +161,35 @@ describe("src/README.md", function()
     assert.is_true(count > 80)
   end)
 
-  it("has one row in its map for each folder of the sources", function()
+  it("names each folder of the sources in its map: as a row, or in the row of the nearest folder above", function()
     local map <const> = directory.read_file("src/README.md"):match "\n## The map\n(.-)\n## "
-    local listed, count = {}, 0
-    for folder in map:gmatch "\n| `([^`]+)/` |" do listed[folder] = (listed[folder] or 0) + 1 end
+    local folders, named, existing = {}, {}, {}
+    for folder, content in map:gmatch "\n| `([^`]+/)` |([^\n]*)" do
+      folders[folder] = true
+      for name in content:gmatch "`(%w+/)`" do named[folder .. " " .. name] = true end
+    end
     local found <close> = assert(io.popen "find src/*/ lua/kvserver -name '*.[ch]' -o -name '*.lua'")
     for path in found:lines() do
-      assert.equal(1, listed[path:match "^(.*)/"], "the folder of " .. path)
+      local row <const> = assert(nearest(folders, path), path)
+      for name in path:sub(#row + 1):gmatch "[^/]+/" do existing[row .. " " .. name] = true end
+    end
+    assert.is_true(existing["src/raft/ core/"])
+    assert.same(existing, named)
+  end)
+
+  it("draws each folder above all folders whose headers it includes", function()
+    local picture <const> = directory.read_file("src/README.md"):match "\n## The layers\n.-```text(.-)```"
+    local depths, count = {}, 0
+    for depth, row in picture:gmatch "\n()|([^\n]*)|" do
+      for name in row:gmatch "[%l/]+" do depths[name .. "/"] = depth end
+    end
+    local found <close> = assert(io.popen [[cd src && grep -r --include='*.[ch]' '^#include "' */]])
+    for line in found:lines() do
+      local from <const>, to <const> = nearest(depths, line:match "^[^:]+"), nearest(depths, line:match '"(.-)"')
+      assert.is_true(from and to and (from == to or depths[from] < depths[to]), line)
       count = count + 1
     end
-    assert.is_true(count > 300)
+    assert.is_true(count > 1000)
   end)
 
   it("links a list of bounds that names only files and constants that exist", function()
