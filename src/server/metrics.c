@@ -195,7 +195,7 @@ static void write_requests(const struct httpapi_metrics *http, struct buffer *ou
 static void write_watchers(const struct metrics_sources *sources, struct buffer *out) {
   const struct history *history = gate_history(sources->dkv);
   const struct httpapi_metrics *http = httpapi_metrics(sources->api);
-  metrics_gauge(out, "kvserver_watch_watchers", "Requests to /watch that are open.", http->watchers);
+  metrics_gauge(out, "kvserver_watch_watchers", "Open watches of all APIs.", http->watchers);
   metrics_counter(out, "kvserver_watch_events_total", "Events sent to watchers.", http->watch_events);
   metrics_gauge(out, "kvserver_watch_history_first_index", "The first log index whose changes watchers can still get.",
                 history_start(history) + 1);

@@ -1,4 +1,4 @@
-/* The result of applying a command, and the error codes that clients see (src/manual/http-api.md, Errors). Messages
+/* The result of applying a command, and the error codes that clients see (src/manual/reference/http.md). Messages
  * are static strings. */
 #ifndef KV_TYPES_RESULT_H
 #define KV_TYPES_RESULT_H

@@ -1,4 +1,4 @@
-/* The audit log of HTTP requests (--tokens). src/manual/security.md documents the format of its lines.
+/* The audit log of HTTP requests (--tokens). src/manual/reference/log-events.md has the format of its lines.
  *
  * Each exchange has a record of its request, which the functions below fill in. The line is written when the status of
  * the response is known, even if the client has disconnected. Every response with the status 401, 403 or 429 gets a
