@@ -81,7 +81,8 @@ end
 --- Returns whether the task has neither ended nor been cancelled.
 -- @treturn boolean
 function Handle:is_running()
-  return not self.is_cancelled and self.task:status() == "running"
+  local status <const> = self.task:status()
+  return not self.is_cancelled and (status == "ready" or status == "running" or status == "waiting")
 end
 
 --- Ends the task at its current wait.
