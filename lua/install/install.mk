@@ -82,7 +82,7 @@ dist-now:
 # ---- checks of the installation, which need more programs than `make test` ----
 
 # A package fits only the release on which it was built, so that release is the default for the bare Debian.
-DEBIAN_SUITE ?= $(shell sed -n 's/^VERSION_CODENAME=//p' /etc/os-release 2>/dev/null || true)
+DEBIAN_SUITE ?= $(shell sed -n 's/^VERSION_CODENAME=\([a-z]*\).*/\1/p' /etc/os-release 2>/dev/null || true)
 DEBIAN_ROOT ?= build/debian-$(DEBIAN_SUITE)
 KUBERNETES ?= build/kubernetes
 # Some systems offer promtool only in the package of the Prometheus server.

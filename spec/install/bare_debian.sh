@@ -1,7 +1,8 @@
 #!/bin/bash
-# bare_debian.sh PACKAGE ROOT: follows src/manual/installation.md on a bare Debian, for `make test-package`. Needs root.
-# ROOT is the result of debootstrap. One copy of it gets the package and no source tree. Another copy gets a clone of
-# the last commit, and `make install`. Both must have the same files, and run the same commands.
+# bare_debian.sh FILE ROOT: follows src/manual/installation.md in copies of ROOT, a bare Debian from debootstrap. Needs
+# root. For `make test-dist`, FILE is the archive, which must work without any further package. For `make test-package`,
+# FILE is the package. One copy gets the package and no source tree. Another copy gets a clone of the last commit, and
+# `make install`. Both must have the same files, and run the same commands.
 #
 # systemd does not run in these copies, so systemctl.sh starts the command of the unit.
 set -euo pipefail
@@ -9,11 +10,11 @@ package=$(realpath "$1") bare=$(realpath "$2")
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 
-# block SECTION NUMBER: prints a ```sh block of the page.
+# block SECTION NUMBER [PAGE]: prints a ```sh block of the manual.
 block() {
   awk -v title="## $1" -v wanted="$2" '/^## / { inside = $0 == title }
     /^```/ { number += inside && /sh$/; open = /sh$/; next } inside && open && number == wanted' \
-    src/manual/installation.md
+    "src/manual/${3:-installation}.md" | grep . || echo "echo 'The section $1 has no block $2.' >&2; exit 1"
 }
 
 # inside ROOT COMMANDS [OPTION]: runs commands in /tmp of a copy. Their mounts and processes end with them.
@@ -39,11 +40,12 @@ use() {
   cp spec/install/systemctl.sh "$work/$1/tmp"
   inside "$1" "
     UNIT=$2/lib/systemd/system/kvserver.service; source systemctl.sh
-    $(block "A Debian package" 2 | sed "s#/usr/share/#$2/share/#")
+    $(block "The systemd unit" 1)
+    kvserver --script $2/share/doc/kvserver/examples/scenarios/failover.lua
     export KVSERVER_BACKUP_EVERY=1s
-    $(block "The systemd unit" 1 | sed "s#/usr/share/#$2/share/#")
+    $(block "Backups under systemd" 1 recovery | sed "s#/usr/share/#$2/share/#")
     wait_for compgen -G '/var/lib/kvserver/backups/*.backup'
-    $(block "The systemd unit" 2)
+    $(block "Backups under systemd" 2 recovery)
     wait_for compgen -G '/mnt/backups/kvserver/*.backup'
     echo 'print \"loaded again\"' >/etc/kvserver-hooks.lua
     systemctl reload kvserver
@@ -51,6 +53,17 @@ use() {
   grep -q '^hello' "$work/output"
   grep -q '^1 passed, 0 failed' "$work/output"
 }
+
+if [[ $package = *.tar.gz ]]; then
+  copy archive
+  install -D -t "$work/archive/tmp/build" "$package"
+  cp spec/install/{systemctl,archive}.sh "$work/archive/tmp"
+  inside archive "$(block "An archive" 1 | grep -v '^make '); bash archive.sh" --net
+  cp lua/install/debian/kvserver.lua "$work/archive/etc"
+  use archive /usr/local
+  echo "The archive works on Debian $(cat "$bare/etc/debian_version")."
+  exit
+fi
 
 lintian --fail-on error "$package"
 
