@@ -100,6 +100,31 @@ describe("an import", function()
   end)
 end)
 
+describe("an import that prunes", function()
+  it("writes each changed key with flags, even if reading takes longer than a time slice", function()
+    local function csv(changed)
+      local list <const> = { "key,value,flags\n" }
+      for i = 1, 200 do list[i + 1] = ("%03d,%s,7\n"):format(i, i % 7 == 0 and changed or "same") end
+      return table.concat(list)
+    end
+    local w <close> = world()
+    w:import(csv "old", { prefix = "p/" })
+    local sample <close> = spool.open()
+    local Spool <const>, rewind <const> = getmetatable(sample), sample.rewind
+    local _ <close> = setmetatable({}, { __close = function() Spool.rewind = rewind end })
+    function Spool:rewind()
+      local stream <const> = rewind(self)
+      return { seek = function(_, ...) return stream:seek(...) end, read = function(_, format)
+        local text <const> = stream:read(format)
+        for _ = 1, 30000 do end
+        return text
+      end }
+    end
+    assert.equal(28, #w:import(csv "new", { prefix = "p/", prune = true }).changed)
+    assert.same({}, w:import(csv "new", { prefix = "p/", dry_run = true }).changed)
+  end)
+end)
+
 describe("a dry run", function()
   it("lists the keys that would be added, changed and removed, and writes nothing", function()
     local w <close> = world()

@@ -222,7 +222,8 @@ local function send_flagged(to, next_item, on_sent)
   end
   local function work()
     while not failure do
-      local items <const> = next_batch(next_item, TXN_ITEMS_MAX)
+      -- The workers share the iterator, which can skip many items. In a coroutine, it is not preempted.
+      local items <const> = coroutine.wrap(next_batch)(next_item, TXN_ITEMS_MAX)
       if not items then return end
       local ok <const>, why = pcall(send_batch, items, 1, #items, send)
       if ok then on_sent(#items) else failure = failure or why end
