@@ -6,7 +6,7 @@
  * When the leader changes, unconfirmed reads are restarted.
  *
  * Heartbeats arrive on the leader's connections, so they do not show that a follower can connect to the leader. A
- * follower without reads therefore asks for a read index from time to time, as a probe.
+ * follower without reads therefore sends a probe from time to time, which takes the place of a heartbeat.
  *
  * A follower learns of a commit from the leader's next message. If a client waits for new entries, the follower says so
  * in its replies, and the leader sends that message at once. If the client comes after the reply, the follower asks for
@@ -34,6 +34,7 @@ struct reads {
   uint64_t probed_leader; /* the last known leader */
   uint64_t probe_ms;      /* follower: when to send the next probe */
   uint64_t probes;        /* follower: number of probes since the last reply of `probed_leader` */
+  uint64_t owed_ms;       /* leader: its heartbeats may still be late by this time in all, to make up for probes */
 
   bool is_watched;           /* clients wait for changes */
   uint64_t wanted_index;     /* at least the highest index for which a read waits */
@@ -59,6 +60,9 @@ void reads_start(struct reads *reads);
 void reads_fill(struct reads *reads, struct raft_message *message);
 /* Returns whether the leader has not replied to the requests of this follower for several election timeouts. */
 bool reads_leader_is_unreachable(const struct reads *reads);
+/* Returns how long a leader without other work may sleep beyond its next heartbeat. */
+uint64_t reads_heartbeat_slack_ms(const struct reads *reads);
+void reads_note_late_heartbeat(struct reads *reads, uint64_t late_ms);
 /* Handles the reads whose round is confirmed:
  * - Reads of this node begin to wait until their read index is applied.
  * - Requests of followers get a reply. */

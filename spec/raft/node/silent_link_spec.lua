@@ -62,8 +62,8 @@ describe("a leader that commits nothing", function()
     assert.equal("ok", (n[1]:outcome(read)))
     n.down[3] = nil
     time_out(n, 10, function(message) return BOTH(message) or cut_from_3(message) end)
-    assert.equal("follower", n[1]:status().role)
     assert.is_true(n:leader() > 1)
+    assert.equal(n:leader() == 2 and "follower" or "candidate", n[1]:status().role) -- it cannot hear node 3
   end)
 
   it("makes way at once if the voter that it cannot reach is running", function()

@@ -222,8 +222,10 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   stalls_update(&node->readiness.stalls, context, node->proposals.queued_count > 0);
   fitness_update(&node->fitness, context, &node->freshness, &node->readiness.stalls);
   rivals_run(&node->rivals);
-  if (now_ms >= node->core_deadline_ms && rivals_allow_election(&node->rivals))
+  if (now_ms >= node->core_deadline_ms && rivals_allow_election(&node->rivals)) {
+    reads_note_late_heartbeat(&node->reads, now_ms - node->core_deadline_ms);
     raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TIMEOUT});
+  }
   if (rivals_allow_messages(&node->rivals) && !context->failed && !atomic_load(&context->stopping)) {
     discovery_run(&node->discovery);
     changes_run(&node->changes);
@@ -267,7 +269,8 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node) {
   if (context->has_work || proposals_can_release(&node->proposals)) return context->now_ms;
   if (!context->failed) {
     if (context->last_applied < context->core.commit_index && !context->lacks_keys) return context->now_ms;
-    if (rivals_allow_election(&node->rivals)) deadline_ms = node->core_deadline_ms;
+    if (rivals_allow_election(&node->rivals))
+      deadline_ms = node->core_deadline_ms + reads_heartbeat_slack_ms(&node->reads);
     uint64_t lost_ms = freshness_leader_lost_ms(&node->freshness);
     uint64_t parts_ms[] = {lost_ms > context->now_ms ? lost_ms : UINT64_MAX,
                            rivals_deadline_ms(&node->rivals),

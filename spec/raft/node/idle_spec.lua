@@ -1,0 +1,33 @@
+local nodes = require "spec.raft.node.nodes"
+
+local HEARTBEAT_MS <const>, SPAN_MS <const> = 50, 10000
+
+describe("an idle cluster", function()
+  for _, case in ipairs { { 2 }, { 3 }, { 5 }, { 3, "and waiting clients " } } do
+    local count <const>, has_waiters <const> = table.unpack(case)
+    it(("with %d nodes %ssends one request per heartbeat and follower"):format(count, has_waiters or ""), function()
+      local n <close> = nodes.new(count)
+      n:elect(1)
+      n:run(1000)
+      local messages, probes, heard_ms, gap_ms = 0, 0, nil, 0
+      local function observe(message)
+        local ms <const> = n.clock[1]
+        messages = messages + 1
+        if message.type == "read" then probes = probes + 1 end
+        if message.type == "append" then heard_ms, gap_ms = ms, math.max(gap_ms, ms - (heard_ms or ms)) end
+      end
+      for ms = 1, SPAN_MS do
+        if has_waiters and ms % 1000 == 1 then n[2]:wait_applied(100) end
+        local is_due = false -- as in the loop, a turn needs a cause
+        for number = 1, count do
+          n:advance(number, 1)
+          is_due = is_due or n[number]:deadline() <= n.clock[number]
+        end
+        if is_due then n:settle(observe) end
+      end
+      assert.is_true(probes >= 7 * (count - 1), probes .. " probes")
+      assert.is_true(messages <= 2 * (count - 1) * SPAN_MS / HEARTBEAT_MS, messages .. " messages")
+      assert.is_true(gap_ms <= 1.1 * HEARTBEAT_MS, gap_ms .. " ms between heartbeats")
+    end)
+  end
+end)
