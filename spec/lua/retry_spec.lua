@@ -65,6 +65,22 @@ describe("the retry loop", function()
     assert.same({ 0, 100, 200 + retry.PAUSE_MS }, times)
   end)
 
+  it("with is_eager, hurries only at the beginning of an outage, and never at an overloaded node", function()
+    local function attempts(err_code, retry_ms)
+      local now, count = 0, 0
+      local function send()
+        count = count + 1
+        return failure(err_code)
+      end
+      retry.run({ now = function() return now end, sleep = function(_, ms) now = now + ms end },
+        { send = send, move_on = function() return "other" end },
+        { effect = "read", retry_ms = retry_ms, is_eager = true })
+      return count
+    end
+    assert.same({ 11, 2 }, { attempts("no_leader", 20), attempts("overloaded", 20) })
+    assert.is_true(attempts("no_leader", 10000) <= attempts("overloaded", 10000) + 25)
+  end)
+
   it("counts retry_ms from the start, or with is_bounded from the end of a flow of data", function()
     local function attempts(is_bounded, timeout_ms)
       return #select(2, run({ "closed" }, {

@@ -145,7 +145,7 @@ function M.send(client, method, path, body, options, about)
   local given <const> = options or NONE
   local result <const> = retry.run(client.clock, transport_of(client, method, path, body, options), {
     effect = effect_of(method, body, about), retry_ms = given.retry_ms or client.retry_ms,
-    is_bounded = client.is_bounded,
+    is_bounded = client.is_bounded, is_eager = true,
     timeout_ms = given.timeout_ms or client.timeout_ms, timeout_ms_max = given.timeout_ms_max,
   })
   local is_useless <const> = result.is_of_other_write and about.has_new_seq

@@ -14,6 +14,11 @@ local M = {}
 --- The pause before a retry, in milliseconds.
 M.PAUSE_MS = 20
 
+-- A dead leader is replaced within a few milliseconds. So with the rule `is_eager`, the pause after these errors is a
+-- fraction of the time since the first error, until it reaches PAUSE_MS.
+local OF_FAILOVER <const> = { closed = true, connect = true, no_leader = true, not_leader = true }
+local EAGER_PAUSE_MS_MIN <const>, EAGER_DIVISOR <const> = 2, 8
+
 -- With the rule `is_bounded`, an attempt can pass the deadline by this time. A shorter attempt would often turn a clear
 -- refusal into an unknown outcome.
 local LAST_ATTEMPT_MS <const> = 1000
@@ -33,6 +38,12 @@ end
 -- Returns the longest timeout of an attempt that begins now, with the rule `is_bounded`.
 local function bound_of(clock, deadline_ms)
   return math.max(deadline_ms - clock:now(), LAST_ATTEMPT_MS)
+end
+
+local function pause_after(rules, attempt, failing_ms)
+  local kind <const> = attempt.response and attempt.response.err_code or attempt.kind
+  if not (rules.is_eager and OF_FAILOVER[kind]) then return M.PAUSE_MS end
+  return math.min(math.max(math.floor(failing_ms / EAGER_DIVISOR), EAGER_PAUSE_MS_MIN), M.PAUSE_MS)
 end
 
 -- Adds the conclusions from all attempts to the last attempt.
@@ -67,6 +78,7 @@ end
 -- @tparam number rules.retry_ms the loop gives up if an attempt fails after this time
 -- @tparam ?boolean rules.is_bounded true: the timeouts double, but no attempt waits long beyond `retry_ms`. Needs
 -- `timeout_ms`. If the first attempt outlasts its timeout because data flows, `retry_ms` begins when this flow ends
+-- @tparam ?boolean rules.is_eager true: the first pauses are shorter if a node or the leader is missing
 -- @tparam ?number rules.timeout_ms the timeout of the first attempt (default: the transport chooses it)
 -- @tparam ?number rules.timeout_ms_max after each attempt that times out, the timeout doubles up to this limit, because
 -- the cluster may be slow
@@ -79,6 +91,7 @@ end
 --   is_of_other_write     true if the cluster has sent the stored response of another write
 function M.run(clock, transport, rules)
   local start_ms, timeout_ms, doubt, refusal = clock:now(), rules.timeout_ms, nil, nil
+  local failed_ms
   for number = 1, math.maxinteger do
     if rules.is_bounded and number > 1 then
       timeout_ms = math.min(timeout_ms, bound_of(clock, start_ms + rules.retry_ms))
@@ -106,7 +119,8 @@ function M.run(clock, transport, rules)
       attempt.refusal = refusal
       return conclude(rules, attempt, class, doubt)
     end
-    if next_node ~= "leader" then clock:sleep(M.PAUSE_MS) end
+    failed_ms = failed_ms or clock:now()
+    if next_node ~= "leader" then clock:sleep(pause_after(rules, attempt, clock:now() - failed_ms)) end
   end
 end
 

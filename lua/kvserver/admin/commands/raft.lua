@@ -32,11 +32,12 @@ end
 -- Waits until the status of the node meets a condition. The --timeout of kvctl replaces `timeout_ms`.
 local function wait_status(node, what, timeout_ms, condition)
   timeout_ms = node.timeout_ms or timeout_ms
-  local deadline_ms <const> = task.now_ms() + timeout_ms
+  local deadline_ms <const>, pause_ms = task.now_ms() + timeout_ms, 0
   repeat
     local status <const> = expect(node:call "status")
     if condition(status) then return status end
-    task.sleep(POLL_MS)
+    pause_ms = math.min(pause_ms + 1, POLL_MS)
+    task.sleep(pause_ms)
   until task.now_ms() >= deadline_ms
   error(errors.failure("timeout", ("%s after %g s"):format(what, timeout_ms / 1000)))
 end
