@@ -1,4 +1,5 @@
 -- Tests with real sockets that clients do not wait for the timers of Raft. The times are virtual.
+local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local nodes = require "spec.support.nodes"
 local relay = require "spec.support.relay"
@@ -43,27 +44,78 @@ describe("a leader", function()
     assert.is_true(failover_ms "timeout" > 150)
   end)
 
-  it("stays if its proxy refuses connections, while its own ones break and can be opened again", function()
-    local host <const>, proxies <const>, peers <const>, own <const>, cuts <const> = cluster.own_host(), {}, {}, {}, {}
-    local _ <close> = setmetatable({}, { __close = function()
-      for _, proxy in pairs(proxies) do local _ <close> = proxy end
-    end })
-    for i, id in ipairs { "n1", "n2", "n3" } do
-      proxies[id] = relay.open(("%s:700%d"):format(host, i), function()
-        local verdict <const> = cuts[id]
-        cuts[id] = nil
-        return verdict
-      end)
-      peers[id], own[id] = proxies[id].address, { advertise = proxies[id].address }
-    end
-    local c <close> = nodes.cluster({ peers = peers }, own, host)
+  it("is replaced without a further pause for the Lua client", function()
+    local c <close> = nodes.cluster()
     local leader <const>, others <const> = c:wait_leader()
-    local term <const> = c.servers[leader]:status().term
-    task.sleep(100)
-    do local _ <close> = proxies[leader] end
-    proxies[leader], cuts[others[1]], cuts[others[2]] = nil, "cut", "cut"
+    local addresses <const> = { c.peers[leader], c.peers[others[1]], c.peers[others[2]] }
+    local all <close> = client.connect(table.concat(addresses, ","), { retry_ms = 1000 })
+    local elapsed_ms <const> = virtual_time.stopwatch()
+    c:crash(leader)
+    assert.is_true(all:put("k", "v").ok)
+    assert.is_true(elapsed_ms() < 15)
+  end)
+end)
+
+describe("a leader in a cluster behind proxies", function()
+  local IDS <const> = { "n1", "n2", "n3" }
+  local c, host, proxies, cuts, leader, others, term
+
+  local function open_proxy(id)
+    proxies[id] = relay.open(("%s:700%s"):format(host, id:sub(2)), function()
+      local verdict <const> = cuts[id]
+      cuts[id] = nil
+      return verdict
+    end, ("%s:710%s"):format(host, id:sub(2)))
+    return proxies[id].address
+  end
+
+  local function close_proxy(id)
+    local _ <close> = proxies[id]
+    proxies[id] = nil
+  end
+
+  local function assert_stays()
     task.sleep(nodes.ELECTION_OVER_MS)
-    assert.same({}, cuts)
     assert.equal(term, c.servers[leader]:status().term)
+  end
+
+  before_each(function()
+    host, proxies, cuts = cluster.own_host(), {}, {}
+    local peers <const>, own <const> = {}, {}
+    for _, id in ipairs(IDS) do
+      peers[id] = open_proxy(id)
+      own[id] = { advertise = peers[id] }
+    end
+    c = nodes.cluster({ peers = peers, election_ms = "400-500" }, own, host)
+    leader, others = c:wait_leader()
+    term = c.servers[leader]:status().term
+    task.sleep(100)
+  end)
+
+  after_each(function()
+    c:__close()
+    for id in pairs(proxies) do close_proxy(id) end
+  end)
+
+  it("stays if its proxy refuses connections, while its own ones break and can be opened again", function()
+    close_proxy(leader)
+    cuts[others[1]], cuts[others[2]] = "cut", "cut"
+    assert_stays()
+    assert.same({}, cuts)
+  end)
+
+  it("stays if all proxies restart together", function()
+    for _, down_ms in ipairs { 2, 5, 10, 30, 60 } do
+      for _, id in ipairs(IDS) do close_proxy(id) end
+      task.sleep(down_ms)
+      for _, id in ipairs(IDS) do open_proxy(id) end
+      assert_stays()
+    end
+  end)
+
+  it("stays if it and one follower refuse connections", function()
+    close_proxy(leader)
+    close_proxy(others[1])
+    assert_stays()
   end)
 end)

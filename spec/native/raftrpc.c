@@ -6,7 +6,8 @@
  *   local body = raftrpc.encode("json", cluster, message [, entries])      or "binary"
  *   local message, entries = raftrpc.decode("json", cluster, "append", body)   or nil and an error message
  *
- *   local transport <close> = raftrpc.transport(cluster, {json = false, timeout_ms = 1000, port = 0, seed = 1})
+ *   local transport <close> = raftrpc.transport(cluster, {json = false, timeout_ms = 1000, port = 0, seed = 1,
+ *                                                         fast_failover = false})
  *   transport:port()
  *   transport:send(message [, entries])         sends to the member with the number message.to
  *   transport:take()                            -> the oldest event, or nil. An event is {message =, entries =,
@@ -330,6 +331,10 @@ static int transport_close(lua_State *L) {
   return 0;
 }
 
+static void on_leader_left(void *context, uint64_t peer) {
+  (void)context, (void)peer;
+}
+
 static int new_transport(lua_State *L) {
   const struct lua_cluster *cluster = luaL_checkudata(L, 1, cluster_type);
   luaL_checktype(L, 2, LUA_TTABLE);
@@ -351,6 +356,7 @@ static int new_transport(lua_State *L) {
   transport->http = transporthttp_create(&options);
   struct transporthttp_events events = {
       transport, on_receive, on_peer_down, transport->cluster.self.number, &transport->cluster.members, NULL};
+  if (lua_raft_boolean(L, 2, "fast_failover")) events.leader_left = on_leader_left;
   transporthttp_start(transport->http, &events);
   struct error err;
   enum status status = http_server_open(options.loop, "127.0.0.1", port, CONNECTIONS_MAX, &transport->handler,

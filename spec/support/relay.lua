@@ -50,10 +50,12 @@ end
 -- @tparam string target HOST:PORT of the node
 -- @tparam function on_data (data, is_request), called in a task for each piece before it is passed on. It can wait, and
 -- can return "drop" to discard the piece, "trickle" to pass it byte by byte, or "cut" to close the connection instead
+-- @tparam[opt] string address HOST:PORT instead of the free port
 -- @return a `<close>` value with the field `address`
-function M.open(target, on_data)
+function M.open(target, on_data, address)
   local listener <const>, to <const>, tasks <const>, sockets <const> = uv.new_tcp(), endpoint.parse(target), {}, {}
-  assert(listener:bind("127.0.0.1", 0))
+  local at <const> = address and endpoint.parse(address) or { host = "127.0.0.1", port = 0 }
+  assert(listener:bind(at.host, at.port))
   listener:recv_buffer_size(BUFFER_BYTES)
   assert(listener:listen(BACKLOG, function()
     local near <const>, far <const> = uv.new_tcp(), uv.new_tcp()
@@ -67,7 +69,7 @@ function M.open(target, on_data)
       table.insert(tasks, task.spawn(pump, far, near, on_data, false))
     end)
   end))
-  return setmetatable({ address = "127.0.0.1:" .. listener:getsockname().port }, { __close = function()
+  return setmetatable({ address = at.host .. ":" .. listener:getsockname().port }, { __close = function()
     listener:close()
     for _, each in ipairs(tasks) do each:cancel() end
     for _, socket in ipairs(sockets) do close(socket) end

@@ -50,7 +50,8 @@ struct consensus *raft_node_consensus(struct raft_node *node);
 void raft_node_receive(struct raft_node *node, const struct raft_message *message, struct bytes entries, void *token,
                        uint64_t now_ms);
 void raft_node_peer_down(struct raft_node *node, uint64_t peer, uint64_t now_ms);
-/* Reports that a connection from `peer` has ended, and that its port refuses new ones. */
+/* Reports that a connection from `peer` has ended, and that its port refuses new ones. A report about this node
+ * itself takes that back. */
 void raft_node_peer_gone(struct raft_node *node, uint64_t peer, uint64_t now_ms);
 /* Reports that the sync `number` is complete. The log ended at `last_index` when the sync was requested. */
 void raft_node_synced(struct raft_node *node, uint64_t number, uint64_t last_index, uint64_t now_ms);

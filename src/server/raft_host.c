@@ -101,6 +101,15 @@ static void on_leader_left(void *context, uint64_t peer) {
   if (at == NULL) return;
   host->suspect = peer;
   io_knock_begin(host->knock, at->host, at->port);
+  const struct member *self = members_find_number(raft_node_members(host->node), core->config.self);
+  if (self != NULL) io_knock_begin(host->own_knock, self->at.host, self->at.port);
+}
+
+/* This process runs, so a refusal does not show the end of a process at the moment. */
+static void on_own_address_refuses(void *context) {
+  struct raft_host *host = context;
+  host->suspect = RAFT_NONE;
+  raft_node_peer_gone(host->node, raft_node_core(host->node)->config.self, io_loop_now_ms(host->loop));
 }
 
 /* A message during the check clears the leader. If that was its last one, the end of its connection follows. */
@@ -187,8 +196,10 @@ void raft_host_open(struct raft_host *host, const struct raft_host_options *give
   update_limits(host, io_loop_now_ms(host->loop));
   struct transporthttp_events events = {
       host, on_message, on_peer_down, identity.number, raft_node_members(host->node), on_leader_left};
-  if (host->probe == NULL && config->failover != FAILOVER_TIMEOUT)
+  if (host->probe == NULL && config->failover != FAILOVER_TIMEOUT) {
     host->knock = io_knock_create(host->loop, on_leader_refuses, host);
+    host->own_knock = io_knock_create(host->loop, on_own_address_refuses, host);
+  }
   if (host->probe == NULL) transporthttp_start(host->transport, &events);
 
   host->timer_ms = UINT64_MAX;
@@ -198,6 +209,7 @@ void raft_host_open(struct raft_host *host, const struct raft_host_options *give
 void raft_host_close(struct raft_host *host) {
   io_timer_destroy(host->timer);
   if (host->knock != NULL) io_knock_destroy(host->knock);
+  if (host->own_knock != NULL) io_knock_destroy(host->own_knock);
   raft_node_stop_work(host->node);
   storage_hurry(host->storage);
   io_pool_destroy(host->pool);

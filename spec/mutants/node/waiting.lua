@@ -25,8 +25,20 @@ return {
   {
     name = "live-leader-connects-late", seen = "this project",
     bug = "a leader whose connections break waits for its next heartbeat, and is taken for dead",
-    spec = "spec/integration/waiting_spec.lua", expect = { "stays if its proxy refuses" },
+    spec = "spec/raft/transporthttp/link_spec.lua", expect = { "reconnect without a backoff" },
     edits = { { "src/raft/transporthttp/transporthttp.c", "->skips_backoff = true;", "->skips_backoff = false;" } },
+  },
+  {
+    name = "live-leader-late-after-hello", seen = "this project",
+    bug = "a connection that breaks after a hello waits for its backoff",
+    spec = "spec/raft/transporthttp/link_spec.lua", expect = { "reconnect without a backoff" },
+    edits = { { "src/raft/transporthttp/transporthttp.c", "if (message->type != RAFT_HELLO) link", "link" } },
+  },
+  {
+    name = "live-leader-falls-with-proxy", seen = "this project",
+    bug = "the restart of a proxy in front of all members is taken for the end of the leader",
+    spec = "spec/integration/waiting_spec.lua", expect = { "stays if all proxies restart" },
+    edits = { { "src/server/raft_host.c", "if (self != NULL) io_knock_begin", "if (false) io_knock_begin" } },
   },
   {
     name = "leader-ignores-max-stale", seen = "this project",

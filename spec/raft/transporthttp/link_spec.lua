@@ -1,5 +1,6 @@
 local fake_server = require "spec.io.fake_server"
 local raft = require "native.raft"
+local relay = require "spec.support.relay"
 local rpc = require "spec.raft.transporthttp.rpc"
 local task = require "kvserver.task"
 local virtual_time = require "spec.support.virtual_time"
@@ -140,6 +141,26 @@ describe("a link between two Raft nodes", function()
     end, rpc.TIMEOUT_MS)
     assert.equal("vote", came.message.type)
   end)
+
+  for _, last in ipairs { "append", "hello" } do
+    it("lets a leader reconnect without a backoff if a connection breaks after its " .. last, function()
+      local heartbeat <const>, verdict = { type = "append", to = 2, term = 1 }, nil
+      local b <close> = rpc.serve "n2"
+      local proxy <close> = relay.open("127.0.0.1:" .. b:port(), function() return verdict end)
+      local a <close> = rpc.serve("n1", { n2 = tonumber(proxy.address:match "%d+$") }, { fast_failover = true })
+      a:send(heartbeat)
+      b:reply(rpc.take(b).token, { type = "append_reply", from = 2, to = 1, term = 1 })
+      rpc.take(a)
+      verdict = "cut"
+      a:send(last == "hello" and { type = "hello", to = 2, id = "n1", host = "127.0.0.1", port = a:port() }
+        or heartbeat)
+      task.sleep(1)
+      assert.equal(2, a:take().down)
+      verdict = nil
+      a:send(heartbeat)
+      assert.equal("append", rpc.take(b).message.type)
+    end)
+  end
 
   it("closes a connection if a reply does not arrive before the timeout", function()
     local b <close> = rpc.serve "n2"

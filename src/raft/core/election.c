@@ -57,8 +57,13 @@ void raft_reset_election_timer(struct raft *raft) {
   if (leads_without_votes || raft_can_decide(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
 }
 
-/* The first turn is left to the leader, which connects again at once if it is alive. */
+/* The first turn is left to the leader, which connects again at once if it is alive. It cannot do so while this node's
+ * own address refuses connections, for example because a proxy in front of all members restarts. */
 void raft_peer_gone(struct raft *raft, uint64_t peer) {
+  if (peer == raft->config.self && raft->leader_is_gone) {
+    raft->leader_is_gone = false;
+    if (raft->early_attempts > 0) raft_reset_election_timer(raft);
+  }
   int leader = raft_position_of(&raft->members, peer), self = raft_position_of(&raft->members, raft->config.self);
   if (raft->role != RAFT_FOLLOWER || peer != raft->leader || leader < 0 || raft->leader_is_gone) return;
   if (raft->config.has_fixed_leader || !raft_can_decide(raft, ~(UINT64_C(1) << leader))) return;
