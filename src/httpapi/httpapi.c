@@ -146,9 +146,12 @@ bool httpapi_wake_watchers(struct httpapi *api) {
   if (contact != STATUS_OK) trust_give_up(api);
   for (const struct dialect *const *dialect = api->dialects; *dialect != NULL; dialect++)
     if ((*dialect)->after_apply != NULL) (*dialect)->after_apply(api);
-  api_wake_paused(api);
   bool has_garbage = read_memory_reclaim(&api->read_memory);
   return watchers_wake_changed(api) || has_garbage;
+}
+
+void httpapi_set_leader(struct httpapi *api, uint64_t leader) {
+  api_set_leader(api, leader);
 }
 
 bool httpapi_has_watchers(const struct httpapi *api) {

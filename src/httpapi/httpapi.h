@@ -40,6 +40,8 @@ void httpapi_end_turn(struct httpapi *api);
 /* Reloads the tokens if they have changed, and wakes the clients that watch changed keys. Call this after entries were
  * applied. Also frees memory of reads that have ended. Returns true if work is left for the next turn. */
 bool httpapi_wake_watchers(struct httpapi *api);
+/* Call this in each turn with the disk number of the leader, or 0. Requests that wait for a new leader then go on. */
+void httpapi_set_leader(struct httpapi *api, uint64_t leader);
 /* Returns whether a client waits for a change: with a watch, with a blocking read, or for a lock. */
 bool httpapi_has_watchers(const struct httpapi *api);
 /* Returns the secret that gives the console of this node all rights; "" without --tokens. Borrowed from `api`. */

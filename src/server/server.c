@@ -194,6 +194,7 @@ static void on_raft_turn(struct io_hook *hook) {
   uint64_t now_ms = io_loop_now_ms(server->loop);
   raft_host_turn(&server->host, now_ms);
   if (server->starting_until_ms != 0) end_starting(server, now_ms);
+  httpapi_set_leader(server->api, raft_node_core(server->raft)->leader);
   if (httpapi_wake_watchers(server->api)) io_loop_wake(server->loop);
   if (server->is_transferring) continue_transfer(server, now_ms);
   raft_host_plan_turn(&server->host, now_ms, server->is_transferring ? server->transfer_deadline_ms : UINT64_MAX);

@@ -53,9 +53,16 @@ void h2_note_reading(struct h2_stream *stream, size_t bytes) {
   if (h2_unsent(stream) > 0 || bytes >= HTTP_SMALL_BYTES) h2->paced_ms = earlier(h2->paced_ms + earned_ms, now_ms);
 }
 
+/* The time of the loop is rounded down, and stands still during a turn. A call that counted from it would end early. */
+static void start_call_timeout(struct h2_stream *stream) {
+  enum { US_PER_MS = 1000 };
+  const struct http_handler *handler = stream->connection->handler;
+  uint64_t now_ms = handler->clock_us != NULL ? (handler->clock_us(handler->context) + US_PER_MS - 1) / US_PER_MS : 0;
+  stream->call_until_ms = (now_ms > stream->begun_ms ? now_ms : stream->begun_ms) + stream->head.timeout_ms;
+}
+
 static uint64_t call_deadline_ms(const struct h2_stream *stream) {
-  bool has_one = stream->head.is_grpc && stream->head.timeout_ms != UINT64_MAX && stream->response < RESPONSE_COMPLETE;
-  return has_one ? stream->begun_ms + stream->head.timeout_ms : UINT64_MAX;
+  return stream->call_until_ms != 0 && stream->response < RESPONSE_COMPLETE ? stream->call_until_ms : UINT64_MAX;
 }
 
 void h2_note_deadlines(struct h2_stream *stream) {
@@ -63,6 +70,8 @@ void h2_note_deadlines(struct h2_stream *stream) {
   struct h2 *h2 = connection->h2;
   const struct piecewise *paused = h2_paused(stream);
   start_reading_clocks(stream);
+  if (stream->call_until_ms == 0 && stream->head.is_grpc && stream->head.timeout_ms != UINT64_MAX)
+    start_call_timeout(stream);
   uint64_t urgent_ms = earlier(reading_deadline_ms(stream, true), first_message_deadline_ms(stream, true));
   if (urgent_ms <= connection->entered_ms) urgent_ms = connection->entered_ms + RECHECK_MS; /* it can become urgent */
   h2->due_ms = earlier(earlier(h2->due_ms, urgent_ms), earlier(request_deadline_ms(stream), call_deadline_ms(stream)));

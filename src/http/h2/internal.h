@@ -39,6 +39,7 @@ struct h2_stream {
   size_t exchanges_count;
   size_t counted_bytes; /* its part of h2.bytes */
   uint64_t begun_ms;
+  uint64_t call_until_ms; /* the end of its grpc-timeout; 0: none */
 
   /* The request. */
   enum {

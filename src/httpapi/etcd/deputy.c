@@ -4,14 +4,17 @@
 #include "io/loop.h"
 
 enum { DEPUTIES_MAX = HTTP_REQUESTS_MAX / 2 }; /* waiters must leave room for the request that releases their lock */
-enum { RETRY_MS = 25, MS_PER_SECOND = 1000 };
+enum { MS_PER_SECOND = 1000 };
 
 /* ---- the end of a step ---- */
 
 static void end_step(struct deputy *deputy, enum err_code code, const char *why) {
   deputy->outcome.code = code;
   error_set(&deputy->outcome.why, STATUS_INVALID, "%s", why);
-  io_timer_arm(deputy->timer, api_is_leaderless(code) ? RETRY_MS : 0);
+  if (api_is_leaderless(code))
+    api_pause_begin(deputy->api, &deputy->pause);
+  else
+    io_timer_arm(deputy->pause.timer, 0);
 }
 
 static void end_attempt(struct deputy *deputy, enum err_code code, const char *why) {
@@ -135,6 +138,7 @@ static void attempt_write(struct deputy *deputy) {
 
 static void on_timer(void *context) {
   struct deputy *deputy = context;
+  list_remove(&deputy->pause.link);
   bool is_awaited = deputy->exchange != NULL && http_exchange_alive(deputy->exchange) && !deputy->api->stopping;
   if (deputy->must_retry && is_awaited && dkv_now_ms(deputy->api->dkv) < deputy->retry_until_ms) {
     attempt_write(deputy);
@@ -188,7 +192,7 @@ void deputy_confirm(struct deputy *deputy, deputy_step *then) {
 
 void deputy_pause(struct deputy *deputy, uint64_t pause_ms, deputy_step *then) {
   begin_step(deputy, then);
-  io_timer_arm(deputy->timer, pause_ms);
+  io_timer_arm(deputy->pause.timer, pause_ms);
 }
 
 /* ---- the life of a deputy ---- */
@@ -206,8 +210,9 @@ void deputy_init(struct deputy *deputy, const struct request *request, deputy_st
   *deputy = (struct deputy){.api = request->api,
                             .exchange = request->exchange,
                             .discard = discard,
-                            .timer = io_timer_create(request->api->options.loop, on_timer, deputy),
+                            .pause.timer = io_timer_create(request->api->options.loop, on_timer, deputy),
                             .command = {.token = request->token->number, .is_admin = request->token->admin}};
+  list_init(&deputy->pause.link);
   access_keep(request, &deputy->pass);
   forward_client_init(&deputy->client, request);
   list_push_back(&etcd->deputies, &deputy->link);
@@ -221,7 +226,8 @@ void deputy_deinit(struct deputy *deputy) {
   etcd->deputies_count--;
   etcd->client_deputies[deputy->client.origin.client]--;
   list_remove(&deputy->link);
-  io_timer_destroy(deputy->timer);
+  list_remove(&deputy->pause.link);
+  io_timer_destroy(deputy->pause.timer);
   buffer_deinit(&deputy->items);
   forward_client_deinit(&deputy->client);
 }

@@ -29,7 +29,7 @@ struct deputy {
   struct list link; /* in etcd.deputies */
   deputy_step *discard;
   deputy_step *then;      /* NULL: no step is running */
-  struct io_timer *timer; /* owned; runs `then`, or the next attempt */
+  struct api_pause pause; /* its timer is owned, and runs `then`, or the next attempt */
   bool must_retry;
   uint64_t retry_until_ms;
   struct command command;

@@ -58,50 +58,53 @@ void api_drop(struct http_exchange *exchange, int status) {
   http_exchange_reply(exchange, status, NULL, bytes_make(NULL, 0), bytes_make(NULL, 0));
 }
 
-struct pause {
-  struct list link; /* in httpapi.pauses; must be the first member */
+/* The refusal of the old leader can arrive after the news of its successor, so the first pauses after that are short. */
+void api_pause_begin(struct httpapi *api, struct api_pause *pause) {
+  uint64_t known_ms = io_loop_now_ms(api->options.loop) - api->leader_since_ms;
+  list_push_back(&api->pauses, &pause->link);
+  io_timer_arm(pause->timer, known_ms < RETRY_MS ? known_ms + 1 : RETRY_MS);
+}
+
+void api_set_leader(struct httpapi *api, uint64_t leader) {
+  bool is_new = leader != 0 && leader != api->leader;
+  api->leader = leader;
+  if (!is_new) return;
+  api->leader_since_ms = io_loop_now_ms(api->options.loop);
+  while (!list_empty(&api->pauses))
+    io_timer_arm(((struct api_pause *)list_pop_front(&api->pauses))->timer, 0);
+}
+
+struct retry {
+  struct api_pause pause;
   struct httpapi *api;
   struct http_exchange *exchange;
-  struct io_timer *timer; /* owned */
 };
 
 static void on_pause_over(void *context) {
-  struct pause *pause = context;
-  list_remove(&pause->link);
-  http_exchange_continue(pause->exchange);
+  struct retry *retry = context;
+  list_remove(&retry->pause.link);
+  http_exchange_continue(retry->exchange);
 }
 
 static void try_again(void *context, const struct http_message *message) {
-  struct pause *pause = context;
-  list_remove(&pause->link);
-  io_timer_destroy(pause->timer);
+  struct retry *retry = context;
+  list_remove(&retry->pause.link);
+  io_timer_destroy(retry->pause.timer);
   if (message != NULL)
-    pause->api->admit_again(pause->api, message, pause->exchange);
+    retry->api->admit_again(retry->api, message, retry->exchange);
   else
-    api_drop(pause->exchange, 500);
-  free(pause);
-}
-
-void api_wake_paused(struct httpapi *api) {
-  struct leader_hint leader;
-  if (list_empty(&api->pauses)) return;
-  dkv_leader_hint(api->dkv, &leader);
-  if (leader.leader_id[0] == '\0' || strcmp(leader.leader_id, api->paused_for.leader_id) == 0) return;
-  while (!list_empty(&api->pauses))
-    io_timer_arm(((struct pause *)list_pop_front(&api->pauses))->timer, 0);
+    api_drop(retry->exchange, 500);
+  free(retry);
 }
 
 bool api_retry_later(struct httpapi *api, struct http_exchange *exchange) {
   uint64_t left_ms = api_time_left_ms(api, exchange), waited_ms = api->config->request_timeout_ms - left_ms;
   /* A node that stops waits for its successor, but not for a cluster that has lost its majority. */
   if (left_ms == 0 || (api->stopping && waited_ms >= api->config->election_max_ms)) return false;
-  struct pause *pause = xmalloc(sizeof *pause);
-  *pause = (struct pause){
-      .api = api, .exchange = exchange, .timer = io_timer_create(api->options.loop, on_pause_over, pause)};
-  api_wake_paused(api);
-  dkv_leader_hint(api->dkv, &api->paused_for);
-  list_push_back(&api->pauses, &pause->link);
-  io_timer_arm(pause->timer, RETRY_MS);
-  http_exchange_hold(exchange, try_again, pause);
+  struct retry *retry = xmalloc(sizeof *retry);
+  *retry = (struct retry){
+      .pause.timer = io_timer_create(api->options.loop, on_pause_over, retry), .api = api, .exchange = exchange};
+  api_pause_begin(api, &retry->pause);
+  http_exchange_hold(exchange, try_again, retry);
   return true;
 }

@@ -134,8 +134,9 @@ struct httpapi {
   struct trust *trust;              /* owned */
   struct activity *activity;        /* owned */
   struct slow_window *slow_windows; /* owned; one for each value of http_plan.route */
-  struct list pauses;               /* of api_retry_later */
-  struct leader_hint paused_for;    /* the leader when the last pause began */
+  struct list pauses;               /* struct api_pause */
+  uint64_t leader;                  /* the disk number of the leader; 0: none is known */
+  uint64_t leader_since_ms;         /* when this node last found a leader */
   struct watchers *watchers;        /* owned */
 
   struct route *routes; /* owned; the rows of all tables */
@@ -182,8 +183,14 @@ uint64_t api_time_left_ms(const struct httpapi *api, const struct http_exchange 
 /* Holds a request for a short time, and then admits it again. Call this only in `handle` or in a step
  * (http/connection.h). Returns false if the request cannot wait any longer. */
 bool api_retry_later(struct httpapi *api, struct http_exchange *exchange);
-/* Ends the pauses of api_retry_later if a new leader is known. Call this in each turn. */
-void api_wake_paused(struct httpapi *api);
+/* The pause before another attempt to reach a leader. Its owner removes `link` when the timer fires or is destroyed. */
+struct api_pause {
+  struct list link; /* in httpapi.pauses; must be the first member */
+  struct io_timer *timer;
+};
+/* Makes the timer fire as soon as a new leader is known, or else after a short time. */
+void api_pause_begin(struct httpapi *api, struct api_pause *pause);
+void api_set_leader(struct httpapi *api, uint64_t leader); /* see httpapi_set_leader */
 /* Responds to a request whose client has disconnected. Only the audit log sees the status. */
 void api_drop(struct http_exchange *exchange, int status);
 void api_shrink_scratch(struct httpapi *api);

@@ -72,8 +72,10 @@ static bool has_caught_up(struct changes *changes, uint8_t position) {
   bool known = learner->number == number;
   if (known && (peer->match_index < learner->target || peer->contact_ms < learner->since_ms)) return false;
   bool soon = known && context->now_ms - learner->since_ms < context->options.election_min_ms;
-  if (!soon) *learner = (struct catch_up){number, context->core.commit_index, context->now_ms};
-  return soon;
+  if (soon) return true;
+  *learner = (struct catch_up){number, context->core.commit_index, context->now_ms};
+  raft_context_step(changes->context, (struct raft_event){.type = RAFT_EVENT_READ}); /* asks for the reply now */
+  return false;
 }
 
 /* Updates *member if a change is due that needs no client request. Returns false if no such change is due. A change is
