@@ -139,6 +139,36 @@ describe("a connection in HTTP/2", function()
     assert.is_true(c.connection:finished())
   end)
 
+  describe("with a bandwidth probe of Go's client", function()
+    local PROBE <const> = "\2\4\16\16\9\14\7\7"
+    local function ping(payload) return frames.frame(frames.PING, 0, 0, payload) end
+
+    it("answers after 100 ms while the responses are small", function()
+      local c <close> = open():send(ping(PROBE) .. get(1))
+      c.exchanges["/1"]:reply(200, nil, "", "small")
+      assert.equal("small", c:read().ended[1])
+      assert.is_nil(c:at(99).pong)
+      assert.equal(PROBE, c:at(100).pong)
+    end)
+
+    it("answers at once if a large response comes before or after it, so that the window grows", function()
+      for _, is_early in ipairs { true, false } do
+        local c <close> = open():send(get(1))
+        if is_early then c:send(ping(PROBE)) end
+        c.exchanges["/1"]:reply(200, nil, "", ("x"):rep(32 * KIB))
+        c:read()
+        if not is_early then c:send(ping(PROBE)) end
+        assert.equal(PROBE, c.pong)
+      end
+    end)
+
+    it("answers a keepalive at once, and behind the probe", function()
+      local c <close> = open():send(ping(PROBE))
+      assert.equal("12345678", c:send(ping "12345678").pong)
+      assert.equal("12345678", c:at(100).pong)
+    end)
+  end)
+
   it("does not say CANCEL, after which clients repeat a call, when the input ends", function()
     local c <close> = open():send(put(1))
     c.connection:finish()

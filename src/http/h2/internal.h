@@ -19,6 +19,7 @@
 #include "http/grpc.h"
 #include "http/h2/flood.h"
 #include "http/h2/head.h"
+#include "http/h2/pings.h"
 
 enum {
   H2_STREAMS_MAX = 2048, /* per connection; clients wait for a free one */
@@ -88,6 +89,7 @@ struct h2 {
   uint64_t moved_ms, paced_ms; /* as in a stream, for all streams together */
   bool needs_writing;          /* nghttp2 may have frames */
   struct flood flood;
+  struct pings pings;
 
   enum { GOAWAY_NONE, GOAWAY_FIRST_QUEUED, GOAWAY_FIRST_SENT, GOAWAY_PINGED, GOAWAY_CONFIRMED, GOAWAY_LAST } goaway;
   bool is_draining;        /* the connection closes, but still takes the requests that are on their way */

@@ -119,10 +119,12 @@ static uint64_t idle_deadline_ms(const struct http_connection *connection) {
 
 static uint64_t deadline_ms(const struct http_connection *connection) {
   const struct h2 *h2 = connection->h2;
-  return earlier(h2->last_goaway_ms, list_empty(&h2->streams) ? idle_deadline_ms(connection) : h2->due_ms);
+  uint64_t frame_due_ms = earlier(h2->last_goaway_ms, h2->pings.probe_due_ms);
+  return earlier(frame_due_ms, list_empty(&h2->streams) ? idle_deadline_ms(connection) : h2->due_ms);
 }
 
 static void tick(struct http_connection *connection) {
+  if (pings_tick(&connection->h2->pings, connection->entered_ms)) connection->h2->needs_writing = true;
   if (connection->h2->last_goaway_ms <= connection->entered_ms) say_last_goaway(connection);
   if (idle_deadline_ms(connection) <= connection->entered_ms) http_connection_drain(connection);
   h2_tick_streams(connection);
@@ -216,11 +218,13 @@ static void count_reset(struct h2 *h2, const nghttp2_rst_stream *reset) {
 }
 
 static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *context) {
-  struct h2 *h2 = ((struct http_connection *)context)->h2;
+  const struct http_connection *connection = context;
+  struct h2 *h2 = connection->h2;
+  if (frame->hd.type == NGHTTP2_PING && (frame->hd.flags & NGHTTP2_FLAG_ACK) == 0)
+    return pings_receive(&h2->pings, &frame->ping, connection->entered_ms) ? 0 : NGHTTP2_ERR_CALLBACK_FAILURE;
   if (frame->hd.type == NGHTTP2_SETTINGS && (frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) renew_windows(h2);
   if (frame->hd.type == NGHTTP2_RST_STREAM) count_reset(h2, &frame->rst_stream);
-  if (frame->hd.type == NGHTTP2_PING && (frame->hd.flags & NGHTTP2_FLAG_ACK) != 0 && h2->goaway == GOAWAY_PINGED)
-    h2->goaway = GOAWAY_CONFIRMED;
+  if (frame->hd.type == NGHTTP2_PING && h2->goaway == GOAWAY_PINGED) h2->goaway = GOAWAY_CONFIRMED;
   if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
   struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
   if (stream == NULL) return 0;
@@ -255,6 +259,7 @@ static int on_frame_sent(nghttp2_session *session, const nghttp2_frame *frame, v
   if (frame->hd.type == NGHTTP2_GOAWAY && h2->goaway == GOAWAY_FIRST_QUEUED) h2->goaway = GOAWAY_FIRST_SENT;
   if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
   flood_count(&h2->flood, FLOOD_SENT_FRAME, 1);
+  if (frame->hd.type == NGHTTP2_DATA) pings_count_data(&h2->pings, frame->hd.length);
   if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) == 0) return 0;
   struct h2_stream *stream = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
   flood_count(&h2->flood, FLOOD_RESPONSE, 1);
@@ -313,12 +318,14 @@ static void open_framing(struct http_connection *connection) {
   nghttp2_session_callbacks_set_on_frame_not_send_callback(callbacks, on_frame_not_sent);
   nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, on_stream_close);
   nghttp2_option_set_no_http_messaging(options, 1); /* see head.h */
+  nghttp2_option_set_no_auto_ping_ack(options, 1);
   nghttp2_option_set_no_closed_streams(options, 1);
   nghttp2_option_set_no_auto_window_update(options, 1);
   nghttp2_option_set_stream_reset_rate_limit(options, UINT64_MAX, 0); /* it uses the real clock; see flood.h */
   CHECK(nghttp2_session_server_new3(&h2->session, callbacks, connection, options, &allocator) == 0);
   nghttp2_session_callbacks_del(callbacks);
   nghttp2_option_del(options);
+  pings_init(&h2->pings, h2->session);
   CHECK(nghttp2_submit_settings(h2->session, NGHTTP2_FLAG_NONE, settings, sizeof settings / sizeof *settings) == 0);
   CHECK(nghttp2_session_set_local_window_size(h2->session, NGHTTP2_FLAG_NONE, 0, CONNECTION_WINDOW_BYTES) == 0);
 }
