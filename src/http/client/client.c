@@ -50,7 +50,8 @@ struct http_client {
   size_t requests_max;
   size_t requests_bytes;  /* encoded size of all `requests`; equal to out.len when nothing was sent */
   struct io_hook flush;   /* hook that sends new requests; deferred while `out` contains new requests */
-  struct io_timer *timer; /* owned; timer for the nearest request deadline */
+  struct io_timer *timer; /* owned; fires at the nearest request deadline, or before it */
+  uint64_t timer_ms;      /* when it fires, if there are requests */
   bool *destroyed;        /* points to a flag that http_client_destroy sets; NULL unless a `done` callback runs */
 
   /* The replacement of `tcp`. */
@@ -98,6 +99,7 @@ static void arm_timer(struct http_client *client) {
   uint64_t now = io_loop_now_ms(client->loop);
   bool uploads = client->times_silence && client->requests_count > 0 && first_request(client)->unacknowledged_bytes > 0;
   if (uploads && nearest > now + UPLOAD_CHECK_MS) nearest = now + UPLOAD_CHECK_MS;
+  client->timer_ms = nearest;
   io_timer_arm(client->timer, nearest > now ? nearest - now : 0);
 }
 
@@ -192,7 +194,8 @@ static bool take_response(struct http_client *client) {
   request_end(client, first_request(client), STATUS_OK, response, "");
   if (destroyed) return false;
   client->destroyed = NULL;
-  arm_timer(client);
+  /* A search of all deadlines after each response would take quadratic time, and an early timer does no harm. */
+  if (client->requests_count == 0 || client->times_silence) arm_timer(client);
   if (client->tcp == NULL) return false;
   if (client->successor_works && list_empty(&client->flush.link)) io_defer(client->loop, &client->flush);
   if (keep_alive) return true;
@@ -464,7 +467,7 @@ enum status http_client_send(struct http_client *client, const char *method, str
   client->requests_count++;
   client->requests_bytes += request->bytes;
   if (client->successor_works) client->held_bytes += request->bytes;
-  arm_timer(client);
+  if (client->requests_count == 1 || request->deadline_ms < client->timer_ms) arm_timer(client);
   if (list_empty(&client->flush.link)) io_defer(client->loop, &client->flush);
   return STATUS_OK;
 }
