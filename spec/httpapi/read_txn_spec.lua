@@ -19,7 +19,7 @@ end
 
 describe("a native transaction that only reads", function()
   it("gets the response that the log gives, without a log entry", function()
-    local c <close> = consul.cluster { nodes = 3 }
+    local c <close> = consul.cluster { nodes = 3, byte_ns = 10 } -- by default, a large value outlasts the leadership
     c:fill("big/", 3, ("v"):rep(400000))
     c:fill("a/", 2000)
     c:ask("PUT /kv/binary?raw", "\xff")
