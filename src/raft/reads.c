@@ -174,7 +174,15 @@ void reads_receive_request(struct reads *reads, const struct raft_message *messa
   list_push_back(&reads->remote_unsent, &read->link);
   bool leads = !context->failed && raft_leads(&context->core);
   if (leads && read->id == PROBE_ID) note_probe(reads);
-  if (!leads || read->id == PROBE_ID || reads->remote_count > NODE_REMOTE_READS_MAX) reply_remote(reads, read, false);
+  if (!leads || read->id == PROBE_ID || reads->remote_count > NODE_REMOTE_READS_MAX) {
+    reply_remote(reads, read, false);
+    return;
+  }
+  struct raft_event event = {.type = RAFT_EVENT_PEER_READ, .peer = message->from, .term = message->term};
+  const struct raft_output *out = raft_context_step(reads->context, event);
+  if (!out->accepted) return;
+  read->index = out->read_index;
+  reply_remote(reads, read, true);
 }
 
 static void begin_round(struct reads *reads) {

@@ -216,13 +216,46 @@ describe("a node", function()
     local function ask()
       local request = of_type(n:turn(2), "read")[1]
       n:deliver { request }
-      n:deliver(n:turn(1))
-      n:deliver(of_type(n:turn(3), "append_reply"))
       local reply = of_type(n:turn(1), "read_reply")[1]
       assert.is_true(reply.ok)
       assert.equal(request.id, reply.id)
       return reply
     end
+
+    it("gets the read index without a round, because it forms a majority with the leader", function()
+      n[2]:read()
+      n:deliver(n:turn(2))
+      local sent = n:turn(1)
+      assert.same({ 1, "read_reply", true }, { #sent, sent[1].type, sent[1].ok })
+    end)
+
+    it("needs a round if its request is from another term", function()
+      for _, difference in ipairs { -1, 1 } do
+        n[2]:read()
+        local request = of_type(n:turn(2), "read")[1]
+        request.term = request.term + difference
+        n:deliver { request }
+        local sent = n:turn(1)
+        assert.same({ 0, 2 }, { #of_type(sent, "read_reply"), #of_type(sent, "append") })
+      end
+    end)
+
+    it("gets no read index from a leader that has not committed an entry of its term", function()
+      n[1]:propose(PUT)
+      n:settle()
+      n.down[1] = true
+      local function is_acknowledgement(message) return message.type == "append_reply" end
+      n:advance(2, 1000)
+      n:turn(2)
+      n:advance(3, 1000)
+      n:settle(is_acknowledgement)
+      assert.equal("leader", n[3]:status().role)
+      local wait = n[2]:read()
+      n:settle(is_acknowledgement)
+      assert.is_nil(n[2]:outcome(wait))
+      n:heartbeat(3)
+      assert.same({ "ok", "v" }, { n[2]:outcome(wait), (n[2]:get("k")) })
+    end)
 
     it("requests a read index again, with a new id, if the reply is lost", function()
       local wait = n[2]:read()

@@ -73,6 +73,7 @@ void raft_propose(struct raft *raft, uint32_t count, struct raft_output *out);
 void raft_change(struct raft *raft, const struct raft_members *members, struct raft_output *out);
 void raft_set_members(struct raft *raft, const struct raft_members *members, struct raft_output *out);
 void raft_read(struct raft *raft, struct raft_output *out);
+void raft_peer_read(struct raft *raft, uint64_t peer, uint64_t term, struct raft_output *out);
 void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output *out);
 void raft_handle_append_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 void raft_handle_install_reply(struct raft *raft, const struct raft_message *message);

@@ -439,6 +439,19 @@ void raft_read(struct raft *raft, struct raft_output *out) {
   out->read_index = raft->commit_index;
 }
 
+/* A follower's request shows that it was in this term after its reads had arrived, which is all that its reply to a round
+ * would show. So with up to three voters, a voter's read needs one round trip instead of two. */
+void raft_peer_read(struct raft *raft, uint64_t peer, uint64_t term, struct raft_output *out) {
+  int position = raft_position_of(&raft->members, peer);
+  bool knows_commits = raft_leads(raft) && raft->commit_index >= raft->term_first_index;
+  if (!knows_commits || position < 0 || term != raft->hard_state.term) return;
+  if (!raft_can_decide(raft, raft_own_bit(raft) | bit((uint8_t)position))) return;
+  /* The reply to a round would also say whether clients wait for the entries that are not committed yet. */
+  if (raft->commit_index < raft->last_index) raft->peers[position].awaited_index = raft->last_index;
+  out->read_index = raft->commit_index;
+  out->accepted = true;
+}
+
 void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out) {
   int position = raft_position_of(&raft->members, peer);
   if (!raft_leads(raft) || raft->transfer_to != RAFT_NONE || raft->config.has_fixed_leader) return;

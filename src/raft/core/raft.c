@@ -262,6 +262,9 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
   case RAFT_EVENT_MEMBERS:
     raft_set_members(raft, event->members, out);
     break;
+  case RAFT_EVENT_PEER_READ:
+    raft_peer_read(raft, event->peer, event->term, out);
+    break;
   case RAFT_EVENT_READ:
     raft_read(raft, out);
     break;

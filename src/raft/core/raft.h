@@ -137,6 +137,7 @@ enum raft_event_type {
   RAFT_EVENT_SNAPSHOT,  /* a snapshot up to the entry (`index`, `term`) is durable on this node */
   RAFT_EVENT_FITNESS,   /* `disk_hangs` or `is_unfit` has changed */
   RAFT_EVENT_DISK,      /* the disk has become full, or has space for entries again; see `disk_full` */
+  RAFT_EVENT_PEER_READ, /* `peer`, in `term`, asks for a read index; accepted if that needs no round */
   RAFT_EVENT_PEER_GONE  /* the process of `peer` seems to have ended; a wrong report is safe */
 };
 
@@ -200,7 +201,7 @@ struct raft_output {
    * - TRANSFER: the transfer has begun. */
   bool accepted;
   uint64_t read_round;      /* READ: the read is confirmed when confirmed_round reaches this round in the same term */
-  uint64_t read_index;      /* READ: index of the last entry that the read must see */
+  uint64_t read_index;      /* READ, PEER_READ: index of the last entry that the read must see */
   uint64_t confirmed_round; /* leader: the newest round to which a majority has replied */
   bool leader_changed;      /* the role, the term or the known leader changed: waiting reads start again */
   uint64_t deadline_ms;     /* the time at which to step RAFT_EVENT_TIMEOUT */
