@@ -70,10 +70,10 @@ static uint64_t next_time_ms(const struct lease_clock *clock, const struct kvsm_
   return max_u64(clock->log_time_ms, stats->time_ms) + clock->elapsed_ms;
 }
 
-bool lease_clock_has_overdue(const struct lease_clock *clock) {
+bool lease_clock_has_overdue(const struct lease_clock *clock, uint64_t in_ms) {
   struct kvsm_lease_stats stats;
   kvsm_lease_stats(clock->context->sm, &stats);
-  return stats.first_deadline_ms != 0 && stats.first_deadline_ms < next_time_ms(clock, &stats);
+  return stats.first_deadline_ms != 0 && stats.first_deadline_ms < next_time_ms(clock, &stats) + in_ms;
 }
 
 /* Writes the counted time, and ends overdue leases with about `work_max`. Leaves `bytes` of the space in the log.

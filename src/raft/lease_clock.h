@@ -53,8 +53,8 @@ void lease_clock_run(struct lease_clock *clock);
 /* Makes the cluster time exact. Call this before appending commands that grant, renew or use up to `leases_max` leases,
  * and need `bytes` of the space in the log. */
 void lease_clock_count(struct lease_clock *clock, uint64_t leases_max, uint64_t bytes);
-/* Returns whether the next OP_TIME would end a lease. */
-bool lease_clock_has_overdue(const struct lease_clock *clock);
+/* Returns whether the next OP_TIME would end a lease, if it were written `in_ms` from now. */
+bool lease_clock_has_overdue(const struct lease_clock *clock, uint64_t in_ms);
 uint64_t lease_clock_deadline_ms(const struct lease_clock *clock);
 
 #endif

@@ -13,7 +13,9 @@ enum {
   SMALL_BYTES = 1024,
   /* Thousands of writes can arrive at once, so estimating a held write must cost little. Its work is counted only up to
    * this fraction of the limit. It is estimated again when it enters the queue. */
-  ROUGH_DIVISOR = 16
+  ROUGH_DIVISOR = 16,
+  GATHER_MS = 2,       /* so a leader whose disk is slower than those of its followers delays them by little */
+  GATHER_BYTES = 65536 /* a larger batch saves next to nothing */
 };
 
 void proposals_init(struct proposals *proposals, struct raft_context *context, struct pending_work *pending,
@@ -130,7 +132,7 @@ static bool must_hold(const struct proposals *proposals, struct bytes command) {
   if (proposals->held.count > 0) return true;
   if (takes_work(proposals, PENDING_WORK_MAX)) return false;
   bool is_small = work_of(proposals, command, SMALL_WORK + 1) <= SMALL_WORK &&
-                  (command_leases_max(command) == 0 || !lease_clock_has_overdue(proposals->lease_clock));
+                  (command_leases_max(command) == 0 || !lease_clock_has_overdue(proposals->lease_clock, 0));
   return !is_small || !takes_work(proposals, SMALL_FACTOR * PENDING_WORK_MAX);
 }
 
@@ -296,6 +298,16 @@ void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64
   deadlines_add(&proposals->context->deadlines, wait);
 }
 
+uint64_t proposals_gather_until_ms(const struct proposals *proposals) {
+  const struct raft_context *context = proposals->context;
+  uint64_t previous = proposals->last_write_index, until_ms = proposals->last_write_ms + GATHER_MS;
+  if (proposals->queued_count == 0 || proposals->entries.len >= GATHER_BYTES) return UINT64_MAX;
+  if (context->core.durable_index >= previous || context->core.commit_index >= previous) return UINT64_MAX;
+  /* A renewal that has arrived in time must precede the entry that would end its lease. */
+  if (proposals->leases_max > 0 && lease_clock_has_overdue(proposals->lease_clock, GATHER_MS)) return UINT64_MAX;
+  return context->now_ms < until_ms && !context->failed && raft_leads(&context->core) ? until_ms : UINT64_MAX;
+}
+
 bool proposals_append(struct proposals *proposals) {
   struct raft_context *context = proposals->context;
   if (proposals->has_ended) drop_ended(proposals);
@@ -327,6 +339,7 @@ bool proposals_append(struct proposals *proposals) {
   if (count == proposals->queued_count) pending_work_add(proposals->pending, proposals->queued_work);
   drop_queued(proposals, count, bytes);
   proposals->last_write_index = first + count - 1;
+  proposals->last_write_ms = context->now_ms;
   time_batch(proposals, first + count - 1, count);
   return true;
 }

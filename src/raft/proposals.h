@@ -1,6 +1,9 @@
 /* Tracks client writes on the leader. Writes are queued during a turn, and appended to the log together at the end of
  * the turn. raft/node.h explains how a write ends.
  *
+ * While the previous batch is being synced, the disks of all members are busy, and more messages would only cost
+ * processor time. So the queue gathers the writes of further turns (group commit), but only for a moment.
+ *
  * If the disk has no space for a command, the command stays in the queue, where it can still be refused. A write
  * that ends while it is in the queue never enters the log.
  *
@@ -36,6 +39,7 @@ struct proposals {
   struct capacity capacity;
   bool awaits_results;       /* the held writes wait until all earlier writes are applied */
   uint64_t last_write_index; /* the last entry that was appended from the queue */
+  uint64_t last_write_ms;    /* when it was appended */
 
   struct list queued;    /* struct raft_wait: the queued writes, except cancelled ones; sorted by queue_number */
   struct buffer entries; /* the queued commands, including cancelled ones, encoded as log entries */
@@ -70,6 +74,8 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
  * Works for one time slice; proposals_can_release says whether there is more to do. */
 void proposals_release(struct proposals *proposals);
 bool proposals_can_release(const struct proposals *proposals);
+/* Returns until when the queued writes should wait for further ones; UINT64_MAX if none should. */
+uint64_t proposals_gather_until_ms(const struct proposals *proposals);
 /* Appends queued commands to the log, as many as the disk has space for. Returns false if none of them fits. */
 bool proposals_append(struct proposals *proposals);
 /* Refuses all queued writes. Writes that a `done` callback adds during this call stay in the queue. */

@@ -16,7 +16,26 @@ local function of_failover(name, text, detector, ...)
   }
 end
 
+local function of_read(name, text, title, old, new)
+  return {
+    name = name, seen = "this project", bug = text, spec = "spec/raft/node/read_spec.lua", expect = { title },
+    edits = { { "src/raft/core/leader.c", old, new } },
+  }
+end
+
 return {
+  {
+    name = "gathered-renewal-is-late", seen = "this project",
+    bug = "a renewal that has arrived in time waits for a batch, and its lease ends",
+    spec = "spec/raft/node/group_commit_spec.lua", expect = { "appends a renewal before" },
+    edits = { { "src/raft/proposals.c", "lease_clock, GATHER_MS)", "lease_clock, 0)" } },
+  },
+  of_read("peer-read-without-majority", "one follower of five confirms a read", "once it has been replaced",
+    "if (!raft_can_decide(raft, raft_own_bit(raft) | bit((uint8_t)position))) return;", ""),
+  of_read("peer-read-of-other-term", "a request from another term confirms a read", "from another term",
+    "position < 0 || term != raft->hard_state.term", "position < 0"),
+  of_read("peer-read-before-first-commit", "a new leader gives a follower its old commit index",
+    "has not committed an entry", "!knows_commits ||", "!raft_leads(raft) ||"),
   of_commit("commit-told-to-all", "each write costs a message to followers at which nobody waits", "is sent at once",
     { "src/raft/core/leader.c", "possible && reply->awaits_commit", "possible" }),
   of_commit("commit-misses-late-waiter", "a client that comes after the acknowledgement waits for a heartbeat",

@@ -233,7 +233,8 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   lease_clock_observe(&node->lease_clock);
 
   proposals_release(&node->proposals);
-  if (!proposals_append(&node->proposals) && disk_is_full(node))
+  bool gathers = proposals_gather_until_ms(&node->proposals) != UINT64_MAX && list_empty(&node->member_request.waits);
+  if (!gathers && !proposals_append(&node->proposals) && disk_is_full(node))
     proposals_refuse_queued(&node->proposals, STATUS_DISK_FULL);
   member_request_run(&node->member_request); /* after the queued writes, which a transfer would refuse */
   lease_clock_run(&node->lease_clock);
@@ -275,6 +276,7 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node) {
     uint64_t parts_ms[] = {lost_ms > context->now_ms ? lost_ms : UINT64_MAX,
                            rivals_deadline_ms(&node->rivals),
                            node->reads.retry_ms,
+                           proposals_gather_until_ms(&node->proposals),
                            snapshot_sender_deadline_ms(&node->sender),
                            snapshot_taker_deadline_ms(&node->taker),
                            backlogs_deadline_ms(&node->backlogs, context),
