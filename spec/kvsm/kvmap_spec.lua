@@ -1,3 +1,4 @@
+local effort = require "spec.support.effort"
 local kvsm = require "native.kvsm"
 local seeded = require "spec.support.seeded"
 
@@ -335,7 +336,7 @@ describe("kvmap", function()
     it("has the same content when keys are deleted by their prefix", seeded.run(function(random)
       local map <close> = kvsm.map()
       local model, held = {}, {}
-      for _ = 1, 12 do
+      for _ = 1, effort.choose(4, 12) do
         play(random, 20000, 2000, 0, map, model, held)
         local prefix <const>, keys = ("key-%05d"):format(random.int(20000)):sub(1, random.int(3, 8)), {}
         for key in pairs(model) do keys[#keys + 1] = key:sub(1, #prefix) == prefix and key or nil end

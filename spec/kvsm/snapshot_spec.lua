@@ -1,3 +1,4 @@
+local effort = require "spec.support.effort"
 local kvsm = require "native.kvsm"
 local members = require "native.members"
 local seeded = require "spec.support.seeded"
@@ -306,7 +307,7 @@ describe("restore", function()
     local sm <close> = sample()
     local text = sm:snapshot()
     for at = 1, #text do
-      for _, mask in ipairs { 1, 2, 4, 8, 16, 32, 64, 128 } do
+      for _, mask in ipairs(effort.choose({ 1 << at % 8 }, { 1, 2, 4, 8, 16, 32, 64, 128 })) do
         local byte = string.char(text:byte(at) ~ mask)
         assert_refused(text:sub(1, at - 1) .. byte .. text:sub(at + 1), nil, 100, ("byte %d ~ %d"):format(at, mask))
       end

@@ -1,4 +1,5 @@
 -- Tests sessions of the laboratory, without a browser: moving in time, manual actions, and saved scenarios.
+local effort = require "spec.support.effort"
 local saved_scenario = require "spec.support.saved_scenario"
 local session = require "kvserver.scenario.lab.session"
 local sim = require "kvserver.sim"
@@ -157,7 +158,7 @@ describe("a saved session", function()
       "kill", "power_cut", "start", "start", "restart", "pause", "resume", "resume", "wipe", "campaign", "isolate",
       "transfer", "cut", "cut_both", "heal", "drop", "delay", "get", "put", "put", "cas", "delete", "put_many",
     }
-    for seed = 1, 25 do
+    for seed = 1, effort.choose(4, 25) do
       local random <const>, s <close> = sim.prng(seed), open { seed = seed }
       for _ = 1, 30 do
         local from <const> = random(3)

@@ -1,5 +1,6 @@
 -- Tests nodes with the real log and the real snapshot files on simulated disks: crashes, power cuts, disk faults and
 -- recovery.
+local effort = require "spec.support.effort"
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
 
@@ -68,7 +69,7 @@ describe("a node on a simulated disk", function()
   end)
 
   it("loses no acknowledged write when it is killed or loses power during a disk write", function()
-    for seed = 1, 40 do
+    for seed = 1, effort.choose(8, 40) do
       local world <close> = small_world(seed)
       await_leader(world)
       local acked, asked = {}, {}
@@ -198,7 +199,7 @@ describe("a node on a simulated disk", function()
   end)
 
   it("rejects writes when the disk is full, even if a write already waits for a new log segment", function()
-    for seed = 1, 50 do
+    for seed = 1, effort.choose(10, 50) do
       local world <close> = sim.world { nodes = 1, seed = seed, segment_bytes = 4096 }
       await_leader(world)
       world:set_free_space(1, 0)
@@ -277,7 +278,7 @@ describe("a cluster on simulated disks", function()
   end)
 
   it("loses no write when the power is cut while snapshots are written, sent and installed", function()
-    for seed = 1, 15 do
+    for seed = 1, effort.choose(3, 15) do
       local world <close> = small_cluster(seed)
       await_start(world)
       for round = 1, 12 do

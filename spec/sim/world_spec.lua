@@ -1,3 +1,4 @@
+local effort = require "spec.support.effort"
 local linear = require "kvserver.linear"
 local process = require "kvserver.process"
 local sim = require "kvserver.sim"
@@ -138,7 +139,7 @@ describe("a simulated world", function()
   end)
 
   it("can create a cluster even if a node loses its disk during the first attempt", function()
-    for seed = 1, 20 do
+    for seed = 1, effort.choose(5, 20) do
       local world <close> = sim.world { nodes = 3, seed = seed, down = true }
       for node = 1, 3 do world:restart(node) end
       world:run(150 + 25 * seed)
@@ -278,7 +279,7 @@ describe("a simulated world", function()
   end)
 
   it("lets a fixed leader replace the lost disk of a follower", function()
-    for seed = 1, 10 do
+    for seed = 1, effort.choose(3, 10) do
       local world <close> = sim.world { nodes = 3, seed = seed, fixed_leader = 2, net = { loss = 0.05 } }
       await_start(world)
       world:crash(1)
@@ -289,7 +290,7 @@ describe("a simulated world", function()
   end)
 
   it("has a linearizable history with a fixed leader, whichever node crashes", function()
-    for seed = 1, 5 do
+    for seed = 1, effort.choose(1, 5) do
       local world <close> = sim.world { nodes = 3, seed = seed, fixed_leader = 2, net = { loss = 0.02, reorder = 0.5 } }
       assert.equal(2, await_start(world))
       world:load { clients = 8, think_ms = 20, timeout_ms = 500 }

@@ -3,6 +3,7 @@
 --     local directory = require "spec.support.directory"
 --     local dir <close> = directory.new()
 --     dir:write("FORMAT", "{}")
+local files = require "kvserver.base.files"
 local uv = require "luv"
 
 local M = {}
@@ -26,7 +27,7 @@ end
 
 --- Removes the directory with its content.
 function Directory:remove()
-  os.execute(("rm -rf '%s'"):format(self.path))
+  files.remove_tree(self.path)
 end
 
 Directory.__close = Directory.remove

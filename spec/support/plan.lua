@@ -7,16 +7,17 @@ local M = {}
 
 --- Files that wait for real time during most of their run, slowest first.
 M.WAITING = {
-  "world/end", "httpapi/recipes", "console/lock", "world/nodes", "torture/torture", "server/security",
-  "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "manual/tour", "server/member",
-  "console/restart", "manual/cluster", "hooks/hooks", "integration/join", "world/disk", "lua/serve", "io/names",
-  "integration/cluster_processes", "ctl/exit_codes",
+  "httpapi/recipes", "ctl/exit_codes", "console/lock", "world/nodes", "torture/torture", "server/security",
+  "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "world/end", "manual/tour",
+  "server/member", "console/restart", "manual/cluster", "hooks/hooks", "scenario/waiting", "scenario/idle",
+  "test/clock", "integration/join", "world/disk", "lua/serve", "world/faults", "tls/credentials", "io/names",
+  "ctl/health", "script/clean_up", "world/network", "integration/cluster_processes", "world/messages",
 }
 
 --- Files that need the most processor time, slowest first.
 M.BUSY = {
-  "scenario/shipped", "sim/campaign", "lab/session", "workshop/transcripts", "sim/storage", "tls/tls", "test/command",
-  "kvsm/kvmap", "lab/lessons", "server/damage",
+  "scenario/shipped", "sim/campaign", "workshop/transcripts", "test/fencing", "tls/tls", "test/command", "sim/storage",
+  "tls/clients", "server/damage", "test/commands", "lab/session", "kvsm/kvmap", "sim/world", "lab/lessons",
 }
 
 --- Files that AddressSanitizer skips. They check documents, tools or Lua code, and other files run the same C code.

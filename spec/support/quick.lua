@@ -4,6 +4,8 @@ local busted = require "busted"
 local compatibility = require "busted.compatibility"
 local luassert = require "luassert"
 
+require("native.heap").prefer_speed()
+
 -- ---- assertions: luassert is slow, so it is called only for assertions that may fail ----
 
 local DEPTH_MAX <const> = 20 -- maximum depth of a comparison; stops the recursion in a table with a cycle
@@ -20,13 +22,16 @@ local function are_same(a, b, depth)
   return true
 end
 
--- Each function returns true only if the assertion is certainly true.
+-- Each function returns a true value only if the assertion is certainly true.
 local shortcuts <const> = {
   is_true = function(value) return value == true end,
   is_false = function(value) return value == false end,
   is_nil = function(value) return value == nil end,
   is_not_nil = function(value) return value ~= nil end,
-  equal = function(expected, value) return value ~= nil and expected == value end,
+  truthy = function(value) return value end,
+  is_truthy = function(value) return value end,
+  is_string = function(value) return type(value) == "string" end,
+  equal = function(expected, ...) return select("#", ...) > 0 and expected == ... end,
   same = function(expected, value) return value ~= nil and are_same(expected, value, 1) end,
 }
 

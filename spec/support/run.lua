@@ -6,7 +6,9 @@
 -- BUSTED is the path of busted. REPORT is the path of the combined JUnit report. The output has a line for each file,
 -- the failures in full, and the totals as the last line. (spec/support/report.lua prints the same for one process.)
 -- Exits with 1 if a spec failed. A file whose process ends without totals counts as a failure.
--- Without a FILE or FOLDER, spec/support/plan.lua chooses the files for this build.
+-- Without a FILE or FOLDER, spec/support/plan.lua chooses the files for this build, and a build without a
+-- sanitizer does a quick run (spec/support/effort.lua).
+local effort = require "spec.support.effort"
 local plan = require "spec.support.plan"
 local process = require "kvserver.process"
 local sanitizer = require "spec.support.sanitizer"
@@ -15,6 +17,7 @@ local uv = require "luv"
 
 local ENDLESS_MS <const> = 1000000000 -- a timeout that never expires; the caller of this script has its own timeout
 local WAITING_AT_A_TIME <const> = 5 -- each needs about a sixth of a processor
+local HELPERS <const> = 2 -- so many of their workers go on with the other files, whose waits would leave gaps
 
 -- ---- the files to run ----
 
@@ -59,6 +62,7 @@ local function split(arguments)
       if plan.runs_in(sanitizer.name(), file) then files[#files + 1] = file end
     end
     if sanitizer.name() == "tsan" then options[#options + 1] = "--exclude-tags=one_thread" end
+    if not sanitizer.name() then uv.os_setenv(effort.VARIABLE, "1") end
   end
   local seen, distinct = {}, {}
   for _, file in ipairs(files) do
@@ -147,7 +151,13 @@ local function run_files(queue)
 end
 
 local workers = {}
-for i = 1, WAITING_AT_A_TIME do workers[i] = task.spawn(run_files, waiting) end
+for i = 1, WAITING_AT_A_TIME do
+  workers[i] = task.spawn(function()
+    local has_waiting <const> = waiting[1] ~= nil
+    run_files(waiting)
+    if has_waiting and i <= HELPERS then run_files(others) end
+  end)
+end
 for _ = 0, uv.available_parallelism() do -- one more than there are processors, because these files sometimes wait, too
   workers[#workers + 1] = task.spawn(function()
     run_files(others)

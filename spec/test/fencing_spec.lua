@@ -1,6 +1,7 @@
 -- Tests that `kvserver --test` finds a lock without fencing if one command starts both contenders. Their leases are
 -- long, so a busy machine ends none of them, and only a skipped pause ends in time.
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local process = require "kvserver.process"
 
 local TIMEOUT_MS <const> = 600000
@@ -32,12 +33,14 @@ end
 
 for _, api in ipairs { "native", "consul", "json", "grpc", "service" } do
   describe("a lock in the API " .. api, function()
-    it("loses an update of two processes in the first run of the search", function()
-      local output <const> = test(1, contenders(api, "unfenced", "processes"), "--jobs", "1", "--for", "10m")
-      assert.matches(LOST, output, 1, true)
-      assert.matches(("--fault pause:1:%s "):format(WRITES[api][1]), output, 1, true)
-      assert.matches("\ntried 1 of", output)
-    end)
+    if effort.choose(api == "grpc", true) then
+      it("loses an update of two processes in the first run of the search", function()
+        local output <const> = test(1, contenders(api, "unfenced", "processes"), "--jobs", "1", "--for", "10m")
+        assert.matches(LOST, output, 1, true)
+        assert.matches(("--fault pause:1:%s "):format(WRITES[api][1]), output, 1, true)
+        assert.matches("\ntried 1 of", output)
+      end)
+    end
 
     it("loses an update of two threads", function()
       assert.matches(LOST, test(1, contenders(api, "unfenced", "threads"), "--fault", "pause:1:" .. WRITES[api][1]), 1,

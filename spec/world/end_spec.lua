@@ -1,6 +1,7 @@
 -- Tests that worlds of real nodes remove their processes, files and file descriptors when they end.
 local child = require "spec.support.child"
 local client = require "kvserver.client"
+local effort = require "spec.support.effort"
 local files = require "kvserver.base.files"
 local is_alive = require "spec.support.is_alive"
 local task = require "kvserver.task"
@@ -74,7 +75,7 @@ local function descriptors()
   return count
 end
 
-for name, times in pairs { inproc = 30, child = 10 } do
+for name, times in pairs { inproc = effort.choose(5, 30), child = effort.choose(3, 10) } do
   it(("a closed world %s leaves no file descriptors open"):format(name), function()
     local open <const> = worlds.opener(name)
     local function once()

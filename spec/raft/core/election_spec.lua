@@ -1,6 +1,7 @@
 -- Tests elections (thesis 3.4, 3.6.1, 3.8, 3.9), pre-votes (9.6), leaders that lose contact with a majority (6.2), and
 -- vote requests while the leader is alive (4.2.3).
 
+local effort = require "spec.support.effort"
 local raft = require "native.raft"
 local cluster = require "spec.support.raft_cluster"
 local sim = require "kvserver.sim"
@@ -117,7 +118,7 @@ describe("an election", function()
   end)
 
   it("yields a leader within 3 s, whatever the random timeouts are", function()
-    for seed = 1, 30 do
+    for seed = 1, effort.choose(6, 30) do
       local c = randomised({ nodes = 5 }, seed)
       c:run(3000)
       if not leader_of(c) then error("no leader after 3 s with seed " .. seed) end

@@ -6,9 +6,10 @@
 -- Some clusters lose the disks of a majority. These clusters can become unavailable, but the invariants must hold.
 
 local cluster = require "spec.support.raft_cluster"
+local effort = require "spec.support.effort"
 local sim = require "kvserver.sim"
 
-local SEEDS <const> = 20
+local SEEDS <const> = effort.choose(5, 20)
 local STEPS <const> = 1500
 
 local function leader_of(c)

@@ -1,8 +1,10 @@
+local effort = require "spec.support.effort"
 local wal = require "native.wal"
 local wal_bytes = require "spec.raft.storage.wal_bytes"
 local wal_world = require "spec.raft.storage.wal_world"
 
 local LAST_RECORDS_BYTES <const> = 4096
+local STEP_BYTES <const> = effort.choose(8, 1)
 local TAIL_SEGMENT_BYTES <const> = 16384
 
 describe("the last 4 KiB of a write-ahead log's records", function()
@@ -42,7 +44,7 @@ describe("the last 4 KiB of a write-ahead log's records", function()
 
   it("can be truncated at any byte, and the log then opens without the truncated batches", function()
     local seen = {}
-    for size = ends - LAST_RECORDS_BYTES, ends do
+    for size = ends - LAST_RECORDS_BYTES, ends, STEP_BYTES do
       local copy <close> = world.disk:clone()
       assert.is_true(copy:cut(last_file, size))
       local count = intact_batches(size)
@@ -55,7 +57,7 @@ describe("the last 4 KiB of a write-ahead log's records", function()
   it("can be zeroed from any byte on, and the log then opens without the batches that were zeroed", function()
     local zeros <const> = ("\0"):rep(TAIL_SEGMENT_BYTES)
     local seen = {}
-    for from = ends - LAST_RECORDS_BYTES, ends do
+    for from = ends - LAST_RECORDS_BYTES, ends, STEP_BYTES do
       local copy <close> = world.disk:clone()
       wal_bytes.overwrite(copy, last_file, from, zeros:sub(from + 1))
       local count = intact_batches(from, text:sub(1, from) .. zeros:sub(from + 1))
