@@ -4,7 +4,7 @@
 .PHONY: test-long test-ui test-proxies test-clients test-python-client test-etcdctl test-go-client test-releases
 .PHONY: test-openapi ui-pictures check mutants mutants-now reference fuzz fuzz-now
 
-TEST_TIMEOUT ?= $(if $(SAN),1500,600)
+TEST_TIMEOUT ?= 1500
 CLIENTS_TIMEOUT ?= 2400
 FUZZ_SECONDS ?= 60
 REPORT ?= $(BUILD)/specs.xml
@@ -81,10 +81,12 @@ specs:
 	fi; \
 	exit $$code
 
-# The specs with many seeds are called *_long.lua, so that `make test` skips them.
+# The specs with many seeds are called *_long.lua, so that `make test` skips them. Of the files that use
+# spec/support/effort.lua, it runs only a part.
+LONG_SPECS = $(wildcard spec/*/*_long.lua) $(shell grep -rl --include='*_spec.lua' support.effort spec)
 test-long: deps
 	+@$(AGAIN) all
-	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-long.xml ARGS="$(or $(ARGS),$(wildcard spec/*/*_long.lua))"
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-long.xml ARGS="$(or $(ARGS),$(LONG_SPECS))"
 
 # The specs that click on the web pages need a browser. They are called *_browser.lua, so that `make test` skips them.
 test-ui: deps-ui

@@ -10,14 +10,16 @@ local refused <const> = {
   { pattern = "/wo" .. "rk/", why = "a path that exists on one machine only" },
   { pattern = "/ho" .. "me/", why = "a path that exists on one machine only" },
   { pattern = "/ro" .. "ot/", why = "a path that exists on one machine only" },
+  { pattern = "127%.0%.0%.1:[1-9]%d?%f[%D]", path = "/spec/.*%.lua$",
+    why = "a port that the spec does not own; use spec/support/closed_port.lua" },
   { pattern = "[ \t]$", why = "spaces at the end of the line" },
   { pattern = "^<<<<<<< ", why = "an unfinished merge" },
   { pattern = "^>>>>>>> ", why = "an unfinished merge" },
 }
 
-local function refuse_line(_, line)
+local function refuse_line(path, line)
   for _, rule in ipairs(refused) do
-    if line:find(rule.pattern) then return ("%s: %s"):format(rule.why, line) end
+    if line:find(rule.pattern) and path:find(rule.path or "") then return ("%s: %s"):format(rule.why, line) end
   end
   return nil
 end
