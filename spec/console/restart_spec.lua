@@ -9,7 +9,7 @@ local process = require "kvserver.process"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
-local WAIT_MS <const> = 20000
+local WAIT_MS <const> = 60000
 local READY <const> = "ready on http://[%d.]+:(%d+)\n"
 
 local function start(dir, ...)

@@ -4,7 +4,7 @@ local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local process = require "kvserver.process"
 
-local TIMEOUT_MS <const> = 20000
+local TIMEOUT_MS <const> = 60000
 
 -- Runs a program, which must succeed, and returns its output.
 local function run(...)

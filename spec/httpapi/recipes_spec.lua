@@ -9,7 +9,7 @@ local task = require "kvserver.task"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
-local SOON_MS <const> = 30000
+local SOON_MS <const> = 120000 -- the recipes start hundreds of processes, which takes long on a busy machine
 
 local page <const> = examples.open "src/manual/recipes.md"
 

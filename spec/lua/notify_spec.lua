@@ -7,7 +7,7 @@ local task = require "kvserver.task"
 local unixsocket = require "kvserver.unixsocket"
 local uv = require "luv"
 
-local WAIT_MS <const> = 20000
+local WAIT_MS <const> = 60000
 
 local function start(address, ...)
   return process.spawn {

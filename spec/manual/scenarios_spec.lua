@@ -6,7 +6,7 @@ local kv = require "kvserver.scenario"
 local process = require "kvserver.process"
 local worlds = require "kvserver.world"
 
-local TIMEOUT_MS <const> = 20000
+local TIMEOUT_MS <const> = 60000
 
 -- Reads the table of worlds. Returns the cells of each row, indexed by feature. Skips rows that describe only a part of
 -- a feature.

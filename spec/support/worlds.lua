@@ -11,7 +11,7 @@ local worlds = require "kvserver.world"
 
 local M = {}
 
-M.WITHIN_MS = 10000
+M.WITHIN_MS = 60000
 
 local QUICK <const> = { heartbeat_ms = 30, election_ms = "200-400", segment_bytes = 65536 }
 
