@@ -179,7 +179,8 @@ run: $(if $(MISSING),deps)
 # ---- the other commands ----
 
 # The program builds without these parts, for example in a container that has only src/ and lua/.
-include $(wildcard spec/specs.mk spec/lint/lint.mk scenarios/scenarios.mk lua/install/install.mk)
+include $(wildcard spec/specs.mk spec/coverage/coverage.mk spec/lint/lint.mk scenarios/scenarios.mk \
+                   lua/install/install.mk)
 
 clean:
 	rm -rf build
@@ -203,6 +204,7 @@ make test-alerts  check the alert rules with promtool
 make ui-pictures  take the pictures of the web pages for the documents
 make lint         check the warnings, the format and the include rules, run the linters and tsc
 make check        make lint, make test and make test-long, then make test with SAN=address and with SAN=thread
+make coverage     print the line coverage of the specs by folder; write build/coverage/report   ARGS="spec/kvsm ..."
 make mutants      add known bugs to the program, one at a time; the tests must find each   ARGS="--only NAME"
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
 make soak         run real nodes with 1 GB through 30 minutes of changing workloads and restarts   ARGS="--for 8h"
