@@ -1,5 +1,7 @@
 -- Tests leases in the state machine. The cluster time advances only through the command `time`.
 local kvsm = require "native.kvsm"
+local queries = require "native.kvsm_queries"
+local types = require "native.types"
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
 
@@ -450,6 +452,28 @@ describe("the lease of a key with a TTL", function()
       assert.same(LEASE_NOT_FOUND, sm:apply(5, { op = "renew", lease = 2 }))
       assert.same({}, (sm:scan { prefix = "k" }))
       assert_restores(sm)
+    end
+  end)
+
+  it("is listed until the command that ends it is complete", function()
+    local sm <close> = with_guests(1200)
+    local listed <const> = {}
+    repeat
+      local result <const> = sm:apply_part(4, { op = "delete", key = "lock" })
+      listed[#listed + 1] = queries.lease_after(sm, 0)
+    until result
+    assert.same({ 2, 2, 0 }, listed)
+  end)
+
+  it("adds its other keys to the estimated work of a command that deletes this key", function()
+    local few <close> = with_guests(1)
+    local many <close> = with_guests(101)
+    for _, command in ipairs {
+      { op = "delete", key = "lock" }, { op = "mdelete", keys = { "missing", "lock" } },
+      { op = "txn", ["then"] = { { delete = "lock" } } },
+    } do
+      local encoded <const> = types.encode_command(command)
+      assert.equal(100, queries.work(many, encoded) - queries.work(few, encoded), command.op)
     end
   end)
 

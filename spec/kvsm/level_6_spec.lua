@@ -38,6 +38,32 @@ describe("level 6", function()
     end
   end)
 
+  it("refuses a snapshot with a deletion after a key", function()
+    local sm <close> = kvsm.new()
+    local text <const> = SNAPSHOT:gsub('{"deletion"', '{"key":"k","value":"","created":1,"modified":1}\n%0')
+    assert.matches("^line 4: deletion: expected .* before the first key", select(2, sm:restore(text)))
+  end)
+
+  it("joins the range of a large deletion with the earlier ranges that overlap it", function()
+    local sm <close>, apply = state_machine.open()
+    local filler <const> = {} -- after 4,096 keys, a deletion records ranges
+    for n = 1, 4096 do filler[n] = { key = "a" .. n, value = "" } end
+    -- Deletes two keys as one range. Returns the last range in the snapshot, and its distance from the last index.
+    local function delete(first, last)
+      apply { op = "mput", entries = filler }
+      apply { op = "mput", entries = { { key = first, value = "" }, { key = last, value = "" } } }
+      assert.equal(4098, apply({ op = "delete_prefix", prefix = "", limit = 10000 }).deleted)
+      assert(sm:restore(sm:snapshot())) -- a snapshot with ranges that overlap is refused
+      local to, from, index = sm:snapshot():match '.*{"deletion":"(.-)","from":"(.-)","index":(%d+)'
+      return { from, to, sm:stats().last_applied - index }
+    end
+    apply { op = "level", level = 7 }
+    assert.same({ "bQ==", "cA==", 0 }, delete("m", "p"))
+    assert.same({ "bQ==", "cA==", 0 }, delete("n", "o")) -- m to p
+    assert.same({ "cg==", "dA==", 0 }, delete("r", "t"))
+    assert.same({ "bQ==", "dA==", 0 }, delete("p", "r")) -- m to t
+  end)
+
   it("joins the same ranges of deleted keys, whether it continues from a snapshot or from the log", function()
     local applied <close> = kvsm.new()
     local restored <close> = kvsm.new()

@@ -5,6 +5,7 @@ local directory = require "spec.support.directory"
 local disk = require "native.disk"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
+local terminal = require "spec.support.terminal"
 local types = require "native.types"
 local wait_until = require "spec.support.wait_until"
 local wal = require "native.wal"
@@ -325,5 +326,41 @@ describe("a restore from the data directory of a node", function()
     _, status, message = restore(dir.path .. "/empty", dir.path .. "/new")
     assert.same({ "invalid", dir.path .. "/empty: expected a data directory, or a backup file" }, { status, message })
     assert(restore(dir.path .. "/" .. snapshot, dir.path .. "/new"))
+  end)
+end)
+
+describe("a restore", function()
+  -- Restores a directory whose log has these entries.
+  local function restore_log(dir, entries)
+    do
+      local d <close> = assert(disk.open(dir.path .. "/old", "make"))
+      local w <close> = assert(wal.open(d, { segment_bytes = SEGMENT_BYTES }))
+      w:make_space()
+      assert(w:save { term = 1 } and w:append(entries) and w:sync(1))
+      while w:step() or w:step_spare() do end
+    end
+    return restore(dir.path .. "/old", dir.path .. "/new")
+  end
+
+  it("refuses the directory of a node that never belonged to a cluster", function()
+    local dir <close> = directory.new()
+    assert.matches("there is no data to restore", select(3, restore_log(dir, {})))
+  end)
+
+  it("refuses a log with a command of a newer version, instead of leaving the command out", function()
+    local dir <close> = directory.new()
+    local report, status, message = restore_log(dir, {
+      { index = 1, term = 1, command = ("<BBI2i8"):pack(1, 99, 0, 0) },
+      { index = 2, term = 1, command = types.encode_command { op = "put", key = "k", value = "v" } },
+    })
+    assert.same({ nil, "unsupported" }, { report, status })
+    assert.matches("unknown operation 99", message)
+  end)
+
+  it("does not wait for a backup from a terminal", function()
+    local dir <close> = directory.new()
+    local t <close> = terminal.start { uv.exepath(), "--restore", "-", "--data", dir.path .. "/new" }
+    t:expect "standard input is a terminal"
+    assert.is_true(t:wait() > 0)
   end)
 end)

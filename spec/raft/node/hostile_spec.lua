@@ -1,5 +1,6 @@
 --- Sends a node random messages that are well-formed, but often have wrong content. A faulty or malicious member could
 -- send such messages. The node must keep running.
+local kvsm = require "native.kvsm"
 local raft = require "native.raft"
 local sim = require "kvserver.sim"
 
@@ -16,7 +17,8 @@ local commands <const> = {
   { op = "cas", key = "a", expected = "", value = "z", client_id = "c", seq = 7 },
 }
 
--- Founds a cluster of three nodes. Returns the first log entries in encoded form, and the cluster number.
+-- Founds a cluster of three nodes. Returns the first log entries in encoded form, the cluster number, and the
+-- command of the first configuration.
 local function found_cluster()
   local n <close> = nodes.new(3)
   local entries, cluster = {}, nil
@@ -28,10 +30,10 @@ local function found_cluster()
       entries[message.prev_index + 1], cluster = message.entries, message.cluster
     end)
   end
-  return table.concat(entries), cluster
+  return table.concat(entries), cluster, n.storage[2]:read(1, 1)[1].command
 end
 
-local first_entries <const>, cluster <const> = found_cluster()
+local first_entries <const>, cluster <const>, configuration <const> = found_cluster()
 
 -- The node n1. It receives forged messages from n2 and n3.
 local Victim = {}
@@ -137,12 +139,16 @@ end
 
 make.identity = make.hello
 
-local EMPTY_SNAPSHOT <const> = '{"format":"kvserver-snapshot","version":1,"last_index":%d}\n'
-  .. '{"keys":0,"clients":0,"last_index":%d,"digest":"' .. ("0"):rep(32) .. '"}\n'
+local function snapshot_at(index)
+  local sm <close> = kvsm.new()
+  sm:apply(1, configuration)
+  if index > 1 then sm:apply_noop(index) end
+  return sm:snapshot()
+end
 
 function make.install(self)
   local term <const>, index <const> = math.max(1, self:term()), math.max(1, self:index())
-  local bytes <const> = EMPTY_SNAPSHOT:format(index, self.random(5) == 1 and index + 1 or index)
+  local bytes <const> = snapshot_at(self.random(5) == 1 and index + 1 or index)
   local cut <const> = self.random(#bytes)
   local whole <const> = self.random(2) == 1
   local offset <const> = self:one_of(0, 0, cut, FAR)
@@ -198,12 +204,14 @@ end
 
 describe("a node that receives well-formed messages with wrong content", function()
   it("keeps running", function()
+    local installed = 0
     for seed = 1, ROUNDS do
       local victim <const> = new(seed)
       for _ = 1, MESSAGES do
         local message <const>, token <const> = victim:message()
         victim.node:receive(message, token)
         victim:cause_events()
+        installed = installed + #victim.node:installed()
         if victim.node:failed() then
           error(("seed %d: the node failed after the message %s"):format(seed, require("cjson").encode(message)))
         end
@@ -211,5 +219,6 @@ describe("a node that receives well-formed messages with wrong content", functio
       victim.node:close()
       victim.storage:close()
     end
+    assert.is_true(installed > 0, "the node has refused all forged snapshots, so they have tested little")
   end)
 end)

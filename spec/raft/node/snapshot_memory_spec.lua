@@ -1,4 +1,5 @@
 -- Tests a member that has a large state and installs a snapshot. It must not have both states in memory.
+local kvsm = require "native.kvsm"
 local nodes = require "spec.raft.node.nodes"
 
 local KEYS <const> = 20
@@ -62,6 +63,15 @@ describe("a member with a large state that installs a snapshot", function()
     load_keys()
     assert.matches("^the received snapshot of index %d+ is damaged on the disk: line 1: .*; move the data directory",
       n[3]:refused())
+  end)
+
+  it("stops if the file is replaced with the snapshot of another index", function()
+    local index <const>, term <const> = n.storage[3]:newest_snapshot()
+    local other <close> = kvsm.new()
+    other:apply_noop(index - 1)
+    assert(n.storage[3]:save_snapshot(index, term, other:snapshot()))
+    load_keys()
+    assert.matches("the index in the file does not match the file name", n[3]:refused())
   end)
 
   it("completes no read until it has the keys", function()

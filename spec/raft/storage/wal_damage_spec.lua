@@ -1,4 +1,5 @@
 local disk = require "native.disk"
+local types = require "native.types"
 local wal = require "native.wal"
 local wal_world = require "spec.raft.storage.wal_world"
 
@@ -101,6 +102,18 @@ describe("a write-ahead log's directory", function()
     local w, status, message = wal_world.open(world.disk)
     assert.same({ nil, "corrupt" }, { w, status })
     return message
+  end
+
+  for what, change in pairs {
+    ["belongs to a data directory of format 1"] = { at = 8, byte = "\1" },
+    ["does not continue the previous one"] = { at = 65, byte = "\99" }, -- the term
+  } do
+    it("is refused if a segment with a valid head " .. what, function()
+      local head = read(world.disk, segment(2), 0, 504)
+      head = head:sub(1, change.at - 1) .. change.byte .. head:sub(change.at + 1)
+      overwrite(world.disk, segment(2), 0, head .. ("<i8"):pack(types.hash(head)))
+      assert.matches("^wal/0000000000000002%.wal at offset 0: the segment " .. what, refusal())
+    end)
   end
 
   it("is refused if a segment in the middle is missing", function()

@@ -65,6 +65,18 @@ describe("a log with LOG_END", function()
     d:close()
   end)
 
+  it("is refused if its last segment or all segments come from another log with the same entries", function()
+    w:close()
+    local other <close> = disk.simulate { seed = 1 }
+    local twin <close> = assert(wal.open(other, OLDER_VERSION))
+    twin:make_space()
+    write(twin, ENTRIES)
+    wal_bytes.overwrite(d, last, 0, wal_bytes.read(other, last))
+    assert.equal("damaged", wal.scan(d).verdict)
+    for _, name in ipairs(segments_of(other)) do wal_bytes.overwrite(d, name, 0, wal_bytes.read(other, name)) end
+    assert_refused(d, "the segment is not the one that LOG_END names")
+  end)
+
   for _, ending in ipairs { "close", "seal" } do
     it("is refused if its last segment is cut or zeroed at the beginning of any batch, after " .. ending, function()
       w[ending](w)

@@ -4,6 +4,7 @@ local raftrpc = require "native.raftrpc"
 local rpc = require "spec.raft.transporthttp.rpc"
 local seeded = require "spec.support.seeded"
 local strict_json = require "native.strict_json"
+local types = require "native.types"
 
 local cluster <const> = rpc.cluster "n1"
 local SESSION <const> = "01234567-89ab-cdef-0123-456789abcdef"
@@ -144,6 +145,22 @@ for _, format in ipairs { "json", "binary" } do
       end
     end))
 
+    it("preserves the commands for levels, tokens and compaction", function()
+      round_trip(format, rpc.messages.append, raft.encode_entries {
+        { term = 2, command = { op = "level", level = 3 } },
+        { term = 2, command = { op = "tokens", if_modified = 0, value = "" } },
+        { term = 2, command = { op = "tokens", if_modified = 9, value = "", client_id = "c", seq = 1 } },
+        { term = 2, command = { op = "compact", mark = 1 << 60 } },
+      })
+    end)
+
+    it("accepts an entry with the index 2^63-1, and refuses a later one", function()
+      local message <const> = { type = "append", from = 1, to = 2, term = 1, prev_index = math.maxinteger - 1 }
+      round_trip(format, message, raft.encode_entries { { term = 1 } })
+      local body <const> = raftrpc.encode(format, cluster, message, raft.encode_entries { { term = 1 }, { term = 1 } })
+      assert.matches("index: ", refuses(format, "append", body))
+    end)
+
     it("refuses entries whose terms decrease or exceed the sender's term", function()
       local message = rpc.messages.append
       local falling = raft.encode_entries { { term = 3 }, { term = 2 } }
@@ -202,6 +219,17 @@ describe("the binary format of Raft messages", function()
           refuses("binary", type, body:sub(1, at - 1) .. flipped .. body:sub(at + 1))
         end
       end
+    end
+  end)
+
+  it("refuses a message with a correct checksum that is too short, too long or of another version", function()
+    local function with_checksum(rest) return ("<i8"):pack(tonumber(types.hash_hex(rest):sub(17), 16)) .. rest end
+    for _, type in ipairs(rpc.types) do
+      local body <const> = raftrpc.encode("binary", cluster, rpc.messages[type], rpc.payloads[type])
+      assert.equal(body, with_checksum(body:sub(9)))
+      for last = 8, #body - 1 do refuses("binary", type, with_checksum(body:sub(9, last))) end
+      refuses("binary", type, with_checksum(body:sub(9) .. "\0"))
+      assert.matches("^body: the version must be", refuses("binary", type, with_checksum("\255" .. body:sub(10))))
     end
   end)
 
@@ -298,6 +326,22 @@ describe("the JSON format of Raft messages", function()
     local message = assert(raftrpc.decode("json", cluster, "vote",
       '{"x":{"term":[9,{"y":null}]},"term":1,"entries":[7],"candidate_id":"n2","last_log_index":0,"last_log_term":0}'))
     assert.equal(1, message.term)
+  end)
+
+  it("refuses a command with two lists, or with a value that its operation cannot decode", function()
+    local lists <const> = entry { op = "mdelete", keys = { "a" }, entries = { { key = "b", value = "" } } }
+    assert.matches("mutually exclusive", refuses("json", "append", append({}, { lists })))
+    for _, op in ipairs { "members", "tokens", "txn", "add", "consul_txn", "etcd_txn", "session_create" } do
+      local command <const> = entry { op = op, if_modified = op == "tokens" and 0 or nil }
+      assert.matches("^entries%[0%]%.cmd%.", refuses("json", "append", append({}, { command })))
+    end
+  end)
+
+  it("refuses a host that is too long or contains a zero byte", function()
+    for _, host in ipairs { ("h"):rep(256), "h\\u0000h" } do
+      local body <const> = raftrpc.encode("json", cluster, rpc.messages.hello):gsub("10%.0%.0%.1", host)
+      assert.matches("^host: expected a host name or address of at most", refuses("json", "hello", body))
+    end
   end)
 
   it("treats null as an empty list of entries", function()

@@ -1,0 +1,27 @@
+/* native.kvsm_queries: functions of a state machine (native.kvsm) that only the C code of a node calls.
+ *
+ *   lease_after(sm, lease) -> the next lease, or 0
+ *   work(sm, encoded command) -> the estimate of kvsm/work.h */
+#include "binding.h"
+#include "kvsm/work.h"
+#include "script/bindings/parts/lua_kvsm.h"
+
+int luaopen_native_kvsm_queries(lua_State *L);
+
+static int lease_after(lua_State *L) {
+  lua_pushinteger(L, (lua_Integer)kvsm_lease_after(lua_kvsm_check(L), (uint64_t)luaL_checkinteger(L, 2)));
+  return 1;
+}
+
+static int work(lua_State *L) {
+  size_t len = 0;
+  const char *command = luaL_checklstring(L, 2, &len);
+  lua_pushinteger(L, (lua_Integer)kvsm_command_work(lua_kvsm_check(L), bytes_make(command, len), 0, INT32_MAX));
+  return 1;
+}
+
+int luaopen_native_kvsm_queries(lua_State *L) {
+  static const luaL_Reg functions[] = {{"lease_after", lease_after}, {"work", work}, {NULL, NULL}};
+  luaL_newlib(L, functions);
+  return 1;
+}

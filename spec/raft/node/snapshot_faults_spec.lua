@@ -1,0 +1,84 @@
+-- Tests snapshots that are valid files, but do not fit their name or the log, and logs that cannot record a snapshot.
+local kvsm = require "native.kvsm"
+local nodes = require "spec.raft.node.nodes"
+
+describe("a follower", function()
+  local n, append
+
+  before_each(function()
+    n = nodes.new(3)
+    n:elect(1)
+    n[1]:propose { op = "put", key = "k", value = "old" }
+    n:run(100, function(message)
+      if message.type == "append" and message.to == 3 then append = message end
+    end)
+  end)
+  after_each(function() n:__close() end)
+
+  -- Returns a snapshot of the cluster at this index, in which the key has the value "new".
+  local function snapshot_at(index)
+    local sm <close> = kvsm.new()
+    for _, entry in ipairs(n.storage[1]:read(1, n.storage[1]:last_index())) do
+      if entry.command ~= "" then sm:apply(entry.index, entry.command) end
+    end
+    sm:apply(index, { op = "put", key = "k", value = "new" })
+    return sm:snapshot()
+  end
+
+  local function offer(index, term, text)
+    n[3]:receive({ type = "install", from = 1, to = 3, term = term, cluster = append.cluster, start = append.start,
+      index = index, snapshot_term = term, offset = 0, done = true, entries = text }, 1)
+    n:turn(3)
+  end
+
+  -- Runs the jobs of the follower. Returns whether it has told the leader that it has the snapshot.
+  local function confirms()
+    local confirmed = false
+    while n[3]:work() do
+      for _, message in ipairs(n:turn(3)) do
+        confirmed = confirmed or message.type == "install_reply" and message.done
+      end
+    end
+    return confirmed
+  end
+
+  for index, is_installed in pairs { [9] = false, [10] = true, [11] = false } do
+    it(("%s a snapshot of index %d that is sent as that of index 10"):format(is_installed and "installs" or "refuses",
+      index), function()
+      offer(10, append.term, snapshot_at(index))
+      assert.equal(is_installed, confirms())
+      assert.equal(is_installed and "new" or "old", n[3]:get "k")
+      assert.equal(is_installed and 10 or nil, (n.storage[3]:newest_snapshot()))
+    end)
+  end
+
+  it("replaces a received snapshot with its own if it has committed another entry at that index meanwhile", function()
+    local index <const>, term <const> = n[3]:status().last_index + 1, append.term + 1
+    local text <const> = snapshot_at(index)
+    n[1]:propose { op = "delete", key = "k" }
+    n[1]:propose { op = "put", key = "k", value = "committed" }
+    n:settle(function(message) return message.type == "append_reply" end)
+    offer(index, term, text)
+    n[3]:receive({ type = "append", from = 1, to = 3, term = term, cluster = append.cluster, start = append.start,
+      prev_index = index + 1, prev_term = append.term, commit_index = index + 1, round = 0, entries = "" }, 2)
+    n:turn(3)
+    assert.is_false(confirms())
+    assert.equal("committed", n[3]:get "k")
+    assert.same({ index + 1, append.term }, { n.storage[3]:newest_snapshot() })
+  end)
+
+  it("fails, and confirms nothing, if its log cannot record a received snapshot", function()
+    offer(10, append.term, snapshot_at(10))
+    n.storage[3]:fail()
+    assert.is_false(confirms())
+    assert.is_true(n[3]:failed())
+  end)
+
+  it("fails, and keeps its entries, if its log cannot record its own snapshot", function()
+    assert.is_true(n[3]:create_snapshot())
+    n.storage[3]:fail()
+    while n[3]:work() do n:turn(3) end
+    assert.is_true(n[3]:failed())
+    assert.same({ 0, 1 }, { n[3]:status().snapshot_index, n.storage[3]:first_index() })
+  end)
+end)
