@@ -58,7 +58,7 @@ end
 -- @param witness
 -- @tparam table options they are added to the options so far
 function M.roll_out(run, witness, options)
-  run.config.options = run.config.options or { request_timeout_ms = REQUEST_MS }
+  run.config.options.request_timeout_ms = run.config.options.request_timeout_ms or REQUEST_MS
   for name, value in pairs(options) do run.config.options[name] = value end
   run.world:configure(run.config)
   for _, node in ipairs(run.c:nodes()) do
