@@ -4,7 +4,8 @@ local busted = require "busted"
 local compatibility = require "busted.compatibility"
 local luassert = require "luassert"
 
-require("native.heap").prefer_speed()
+-- `make run` does not build spec/native, and the specs of a user do not need it.
+if package.searchpath("native", package.cpath) then require("native.heap").prefer_speed() end
 
 -- ---- assertions: luassert is slow, so it is called only for assertions that may fail ----
 
