@@ -1,4 +1,5 @@
 -- Tests what a node answers while its state may be old (httpapi/access/trust.h).
+local closed_port = require "spec.support.closed_port"
 local fake_node = require "native.fake_node"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
@@ -136,7 +137,7 @@ end)
 
 describe("a leader that has no room for further reads", function()
   it("still reports the end of a secret only when no other member can accept it", function()
-    local peers <const> = { n1 = "127.0.0.1:7001", n2 = "127.0.0.1:7002" }
+    local peers <const> = { n1 = "127.0.0.1:7001", n2 = closed_port.ADDRESS }
     local node <close> = http.node({ tokens = true, peers = peers }, fake_node.create())
     local connection <close> = node:connect()
     connection:send(http.request("POST /tokens", '{"id":"ops","admin":true,"remove_others":true}',

@@ -1,5 +1,6 @@
 -- Tests asynchronous writes: the immediate response, and the result that GET /ops/ID returns later. A fake_node
 -- replaces the Raft node: the spec decides when a write completes, and with which status.
+local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local task = require "kvserver.task"
@@ -241,7 +242,8 @@ describe("an asynchronous write", function()
 end)
 
 describe("a request for the result of an asynchronous write", function()
-  local PEERS <const> = { n1 = "127.0.0.1:7001", n2 = "127.0.0.1:7002", ["n-3"] = "[::1]:7003" }
+  local IPV6 <const> = "[::ffff:127.0.0.1]:" .. closed_port.PORT
+  local PEERS <const> = { n1 = "127.0.0.1:7001", n2 = closed_port.ADDRESS, ["n-3"] = IPV6 }
   local START <const> = "0123456789abcdef"
 
   local function member()
@@ -251,7 +253,7 @@ describe("a request for the result of an asynchronous write", function()
 
   it("is redirected once to the member that accepted the write", function()
     local node <close> = member()
-    for id, address in pairs { n2 = "127.0.0.1:7002", ["n-3"] = "[::1]:7003" } do
+    for id, address in pairs { n2 = closed_port.ADDRESS, ["n-3"] = IPV6 } do
       local op = ("%s-%s-%d"):format(id, START, 12)
       local response = node:ask("GET /ops/" .. op)
       assert.equal(307, response.status)

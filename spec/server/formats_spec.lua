@@ -1,5 +1,6 @@
 -- Opens data directories and a backup that released versions have written. formats/write.sh describes their content.
 local child = require "spec.support.child"
+local closed_port = require "spec.support.closed_port"
 local cluster = require "kvserver.cluster"
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
@@ -12,7 +13,8 @@ local process = require "kvserver.process"
 local wait_until = require "spec.support.wait_until"
 
 local TIMEOUT_MS <const> = 60000
-local PEERS <const> = "n1=127.0.0.1:7302,n2=127.0.0.1:7301,n3=127.0.0.1:7303"
+local HOST <const> = cluster.own_host()
+local PEERS <const> = ("n1=@:7302,n2=@:7301,n3=@:7303"):gsub("@", HOST)
 
 local function shell(dir, script)
   return process.run { args = { "sh", "-c", script }, cwd = dir.path, timeout_ms = TIMEOUT_MS }
@@ -58,7 +60,7 @@ local function assert_whole(node, listing, fields, headers)
 end
 
 local function restore(dir, source)
-  return datadir.restore({ data = dir.path .. "/new", listen = "127.0.0.1:7000" }, dir.path .. "/" .. source)
+  return datadir.restore({ data = dir.path .. "/new", listen = closed_port.ADDRESS }, dir.path .. "/" .. source)
 end
 
 describe("a data directory of format 1", function()
@@ -89,7 +91,7 @@ describe("a data directory of format 1", function()
     assert(os.rename(dir.path .. "/killed", dir.path .. "/it's old"))
     local printed <const> = convert(dir, { "--data", dir.path .. "/it's old", "--id", "n2", "--peers", PEERS,
       "--fixed-leader", "n1" })
-    assert.matches("kvserver %-%-id n3 %-%-listen 127.0.0.1:7303 %-%-data [^\n]* %-%-join 127.0.0.1:7301\n", printed)
+    assert.matches(("kvserver %-%-id n3 %-%-listen @:7303 %-%-data [^\n]* %-%-join @:7301\n"):gsub("@", HOST), printed)
     local node <close> = http.node { data = dir.path .. "/it's old-new", id = "n2" }
     assert_whole(node, dir:read "killed.json", FIELDS)
   end)
@@ -218,7 +220,7 @@ describe("the data of format 2", function()
       local expected <const> = ("a/x=v %d %d 3 0"):format(old.created, index)
       assert.equal(expected, back_up(node))
       assert.equal(index, past.info(sm).last_change)
-      assert(datadir.restore({ data = dir.path .. "/again", listen = "127.0.0.1:7000" }, dir.path .. "/upgraded"))
+      assert(datadir.restore({ data = dir.path .. "/again", listen = closed_port.ADDRESS }, dir.path .. "/upgraded"))
       assert.is_true(inspect.look(dir.path .. "/again").ok)
       local restored <close> = http.node { data = dir.path .. "/again" }
       assert.equal(expected, back_up(restored))

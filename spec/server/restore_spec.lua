@@ -1,5 +1,6 @@
 -- Tests `kvserver --restore`, which creates a new cluster from a backup, or from the data directory of one node.
 local child = require "spec.support.child"
+local closed_port = require "spec.support.closed_port"
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local disk = require "native.disk"
@@ -24,7 +25,7 @@ local function node_on(path, more)
 end
 
 local function restore(source, path, more)
-  local options = { data = path, listen = "127.0.0.1:7000" }
+  local options = { data = path, listen = closed_port.ADDRESS }
   for name, value in pairs(more or {}) do options[name] = value end
   return datadir.restore(options, source)
 end
