@@ -1,4 +1,4 @@
--- Tests snapshots that are valid files, but do not fit their name or the log, and logs that cannot record a snapshot.
+-- Tests snapshots that are valid files, but do not fit their name or the log, and a log that fails meanwhile.
 local kvsm = require "native.kvsm"
 local nodes = require "spec.raft.node.nodes"
 
@@ -67,14 +67,14 @@ describe("a follower", function()
     assert.same({ index + 1, append.term }, { n.storage[3]:newest_snapshot() })
   end)
 
-  it("fails, and confirms nothing, if its log cannot record a received snapshot", function()
+  it("fails, and confirms nothing, if its log fails while it stores a received snapshot", function()
     offer(10, append.term, snapshot_at(10))
     n.storage[3]:fail()
     assert.is_false(confirms())
     assert.is_true(n[3]:failed())
   end)
 
-  it("fails, and keeps its entries, if its log cannot record its own snapshot", function()
+  it("fails, and keeps its entries, if its log fails while it takes a snapshot", function()
     assert.is_true(n[3]:create_snapshot())
     n.storage[3]:fail()
     while n[3]:work() do n:turn(3) end
