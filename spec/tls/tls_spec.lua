@@ -92,7 +92,9 @@ end
 -- not depend on the speed of the machine.
 describe("a node that strangers flood with handshakes", function()
   local function start(pki, timeout_ms)
-    return assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", request_timeout_ms = timeout_ms })))
+    return assert(server.start(pki:options("n1", {
+      listen = "127.0.0.1:0", request_timeout_ms = timeout_ms, idle_timeout_ms = 2 * TIMEOUT_MS,
+    })))
   end
 
   it("completes the handshake of another address before most of the flood", function()
