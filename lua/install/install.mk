@@ -65,15 +65,15 @@ deb-now:
 # ---- the archive ----
 
 STATIC_LIBS = $(call library_flags,--static) -lpthread -lm $(LDLIBS)
-# The packages of libraries that only the static form of some builds of OpenSSL needs.
-missing_static = $(if $(findstring $(1),$(STATIC_LIBS)),$(call unless,test -f $$($(CC) -print-file-name=lib$(1).a),$(2)))
+# The static form of some builds of OpenSSL needs zstd.
+STATIC_PACKAGES = $(if $(filter -lzstd,$(STATIC_LIBS)),$(call unless,$(PKG_CONFIG) --exists libzstd,libzstd-dev))
 
 dist: deps-build
 	@rm -rf $(BUILD)/dist $(BUILD)/kvserver-*.tar.gz
 	+@$(AGAIN) --silent install PREFIX=/usr/local DESTDIR=$(BUILD)/dist
 	+@$(AGAIN) dist-now
 dist-now:
-	@$(call install,$(call missing_static,zstd,libzstd-dev) $(call missing_static,jitterentropy,libjitterentropy3-dev))
+	@$(call install,$(STATIC_PACKAGES))
 	$(Q)CC='$(CC)' lua/install/archive/link.sh $(LINK) -s -o $(BUILD)/dist/usr/local/bin/kvserver \
 	  $(OBJECTS) $(LLHTTP_OBJECTS) $(EMBEDDED) $(STATIC_LIBS) >$(BUILD)/dist/libraries
 	$(Q)lua/install/archive/build.sh $(BUILD)/dist/usr/local $(BUILD) $(ARGPARSE) $(LUASSERT) $(LLHTTP_SOURCES) \
