@@ -43,12 +43,16 @@ local function make_queues(files)
   return waiting, others
 end
 
--- Splits the arguments: existing paths are specs to run, and all other arguments are options for busted.
+-- Splits the arguments: existing paths are specs to run, and options with their values are for busted.
 local function split(arguments)
   local files, options = {}, {}
-  for _, argument in ipairs(arguments) do
+  for i, argument in ipairs(arguments) do
     local status = uv.fs_stat(argument)
-    if not status then
+    local is_option <const> = argument:find "^%-" or (arguments[i - 1] or ""):find "^%-[^=]*$"
+    if not status and not is_option then
+      print(argument .. ": no such file or folder")
+      os.exit(2, true)
+    elseif not status then
       options[#options + 1] = argument
     elseif status.type == "directory" then
       local found = find((argument:gsub("/$", "")))

@@ -42,6 +42,15 @@ describe("the runner of the specs", function()
     assert.matches("^<testsuites errors='0' skip='0' tests='3' failures='1' ", report)
   end)
 
+  it("refuses a path that does not exist, but not the value of an option", function()
+    local dir <close> = directory.new()
+    local result = process.run {
+      args = { process.self(), "spec/support/run.lua", arg[0], dir.path .. "/report.xml", dir.path, "missing.lua" },
+    }
+    assert.same({ "missing.lua: no such file or folder\n", 2 }, { result.stdout, result.code })
+    assert.matches("\n1 passed, 0 failed\n$", (run({ a = passing }, "--filter", "first")))
+  end)
+
   it("counts a file whose process ends early as a failure", function()
     local output, code = run { a = [[it("ends", function() os.exit(7) end)]], b = passing }
     assert.matches("\nFAILED a_spec.lua: its process ended with exit code 7, signal 0\n\n2 passed, 1 failed\n$", output)
