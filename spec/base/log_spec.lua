@@ -1,6 +1,7 @@
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local strict_json = require "native.strict_json"
+local uv = require "luv"
 
 local PREAMBLE <const> = 'local log = require "kvserver.log"\n'
 
@@ -35,7 +36,8 @@ describe("log", function()
     local line = run('log.write("info", "server", "ready", { port = 7000 })').stderr
     local date, rest = line:match("^ts=(%S+)%.%d%d%dZ (.*)$")
     assert.equal("level=info module=server event=ready port=7000\n", rest)
-    local at = os.time() -- timestamps sort chronologically when they are compared as text
+    local at = uv.gettimeofday() -- os.time uses a coarse clock, which lags
+    -- timestamps sort chronologically when they are compared as text
     assert.is_true(date >= os.date("!%Y-%m-%dT%H:%M:%S", before) and date <= os.date("!%Y-%m-%dT%H:%M:%S", at))
   end)
 
