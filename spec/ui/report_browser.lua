@@ -109,13 +109,13 @@ describe("report.html", function()
 
   it("explains a lost update", function()
     open(SCENARIO:format [[
-      local function count(client)
+      local function count(client, pause)
         local old = client:get "n".value or 0
-        kv.sleep "50ms"
+        kv.sleep(pause)
         client:put("n", tostring(old + 1))
       end
-      local other = kv.spawn(count, c:client())
-      count(c:client())
+      local other = kv.spawn(count, c:client(), "150ms")
+      count(c:client(), "50ms")
       other:join()
       assert.equal("2", c:client():get "n".value)]])
     assert_story { "get n: saw nothing", "get n: saw nothing", "put n = 1", "loses the update of c%d$", "saw 1" }
