@@ -8,6 +8,7 @@ local process = require "kvserver.process"
 local task = require "kvserver.task"
 local fake_node = require "native.fake_node"
 local wait_until = require "spec.support.wait_until"
+local uv = require "luv"
 
 local function durable_node(dir, more)
   local options = { data = dir.path, segment_bytes = 1 << 16 }
@@ -162,7 +163,7 @@ describe("GET /metrics", function()
     assert.is_true(page:value "process_open_fds" > 3)
     assert.is_true(page:value "process_max_fds" >= page:value "process_open_fds")
     local started = page:value "process_start_time_seconds"
-    assert.is_true(started < os.time() + 1 and started > os.time() - 3600) -- os.time() returns whole seconds
+    assert.is_true(started < uv.gettimeofday() + 1 and started > os.time() - 3600) -- both give whole seconds
   end)
 
   it("counts elections, and on the leader reports how far each follower has replicated the log", function()
