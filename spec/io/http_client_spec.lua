@@ -1,9 +1,9 @@
-local clock = require "native.clock"
 local closed_port = require "spec.support.closed_port"
 local fake_server = require "spec.io.fake_server"
 local httpclient = require "kvserver.httpclient"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
+local uv = require "luv"
 local virtual_time = require "spec.support.virtual_time"
 
 local RESPONSE <const> = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -206,7 +206,6 @@ describe("HTTP client", function()
   end)
 
   it("accepts a response that arrived in time but is read after the deadline", function()
-    local _ <close> = virtual_time.start()
     local peer
     local fake <close> = fake_server.start(function(connection)
       if not peer then connection:write(RESPONSE) end
@@ -216,7 +215,7 @@ describe("HTTP client", function()
     assert(c:request { target = "/" })
     local request <const> = c:start { target = "/", timeout_ms = 40 }
     peer:write(RESPONSE) -- the loop does not run between the start of the request and its deadline
-    clock.advance(80)
+    uv.sleep(80) -- a timer of libuv must be overdue; a longer pause does no harm
     assert.equal("ok", assert(request:wait()).body)
   end)
 
