@@ -178,7 +178,7 @@ describe("a node that loses power", function()
       assert.is_nil((c:put("k", "lost", { timeout_ms = 100 })))
       assert.equal(LONG_MS, asker:call("fault.get").disk.slow_ms)
       assert.same({ nil, "the connection is closed" }, { asker:call("fault.lose_power") })
-      assert.equal(9, assert(node:wait(TIMEOUT_MS)).signal)
+      assert.equal(9, assert(node:wait(LONG_MS)).signal)
     end
     local node <close> = child.node(options)
     local c <close> = client.connect { port = node.port }
