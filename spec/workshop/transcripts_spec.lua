@@ -28,8 +28,8 @@ pipe:connect(arg[2], function(why)
 end)
 done:wait()]]
 
-local function node_with_greeting(dir, data)
-  local node <const> = child.node({ "--data", data }, { cwd = dir.path })
+local function node_with_greeting(dir, data, prefix)
+  local node <const> = child.node({ "--data", data }, { cwd = dir.path, prefix = prefix })
   local c <close> = client.connect("127.0.0.1:" .. node.port)
   assert.is_true(c:put("greeting", "hello", { timeout_ms = TIMEOUT_MS, retry_ms = TIMEOUT_MS }).ok)
   return node
@@ -49,9 +49,10 @@ local PREPARE <const> = {
     assert(uv.fs_symlink("/usr/bin/python3", dir.path .. "/build/python3"))
   end,
   ["src/manual/data-directory.md"] = function(dir)
-    local node <const> = node_with_greeting(dir, "kvdata")
+    -- On a busy machine, the alarm that limits a stop could end the node before it has sealed its log.
+    local node <const> = node_with_greeting(dir, "kvdata", "exec env --block-signal=ALRM")
     node:kill "sigterm"
-    node:wait(TIMEOUT_MS)
+    assert.equal(0, node:wait(TIMEOUT_MS).code)
     return node
   end,
   ["src/manual/security.md"] = function(dir)
