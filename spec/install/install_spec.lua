@@ -10,7 +10,8 @@ local version = require "kvserver.version"
 local PREFIX <const> = "/opt/kv"
 
 local function install(destination)
-  local build <const> = process.self():match "^(.*)/kvserver$"
+  local build, root <const> = process.self():match "^(.*)/kvserver$", require("luv").cwd() .. "/"
+  if build:sub(1, #root) == root then build = build:sub(#root + 1) end -- under another name, make would build it again
   local result <const> = process.run {
     args = { "make", "install", "BUILD=" .. build, "PREFIX=" .. PREFIX, "DESTDIR=" .. destination, "-o", "program",
       "-o", build .. "/kvserver", "-o", build .. "/link.stamp", "-o", build .. "/compile.stamp" },
