@@ -3,6 +3,7 @@ local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
+local own_address = require "spec.support.own_address"
 local wait_until = require "spec.support.wait_until"
 
 local ONCE <const> = "Idempotency-Key: x"
@@ -93,7 +94,7 @@ describe("while --tokens is introduced,", function()
       local secret
       -- Starts the node, sends a write for each seq, and returns the outcomes.
       local function run(tokens, ...)
-        local node <close> = http.node { data = dir.path, tokens = tokens }
+        local node <close> = http.node { data = dir.path, tokens = tokens, listen = own_address.ANY_PORT }
         wait_until(function() return node.server:status().last_applied == node.server:status().last_index end)
         secret = secret or json.decode(node:ask("POST /tokens", '{"id":"app","grants":{"":"rw"}}').body).secret
         local outcomes <const> = {}

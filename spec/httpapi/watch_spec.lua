@@ -4,6 +4,7 @@ local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
+local own_address = require "spec.support.own_address"
 local sanitizer = require "spec.support.sanitizer"
 local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
@@ -224,11 +225,11 @@ describe("GET /watch", function()
     local dir <close> = directory.new()
     local after
     do
-      local node <close> = http.node { data = dir.path }
+      local node <close> = http.node { data = dir.path, listen = own_address.ANY_PORT }
       after = node:put("a", "1")
       node:put("b", "2")
     end
-    local node <close> = http.node { data = dir.path }
+    local node <close> = http.node { data = dir.path, listen = own_address.ANY_PORT }
     assert.equal("b", keys_of(watch(node, "prefix=&after=" .. after)))
   end)
 

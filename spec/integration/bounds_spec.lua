@@ -6,6 +6,7 @@ local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local metrics = require "spec.support.metrics"
 local httpclient = require "kvserver.httpclient"
+local own_address = require "spec.support.own_address"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local rawsocket = require "native.rawsocket"
@@ -18,8 +19,8 @@ local function stop(node)
   assert.equal(0, assert(node:wait(WAIT_MS)).code)
 end
 
-local function write(port, count, bytes)
-  local c <close> = httpclient.open { port = port }
+local function write(node, count, bytes)
+  local c <close> = httpclient.open { host = node.host, port = node.port }
   for i = 1, count do
     local body <const> = ("%08d"):format(i):rep(bytes // 8)
     assert.equal(200, assert(c:request { method = "PUT", target = "/kv/one", headers = RAW, body = body }).status, i)
@@ -49,7 +50,7 @@ describe("a node", function()
   it("compacts its log when one large value is overwritten many times", function()
     local dir <close> = directory.new()
     local node <close> = child.node { "--data", dir.path .. "/data", "--segment-bytes", "4194304" }
-    write(node.port, 80, 1000000)
+    write(node, 80, 1000000)
     local c <close> = client.connect("127.0.0.1:" .. node.port)
     assert(task.wait_until(function() return c:status().first_index > 1 end, WAIT_MS), "the log was not compacted")
     stop(node)
@@ -58,8 +59,8 @@ describe("a node", function()
   it("starts even if the number of its log segments exceeds the limit on open files", function()
     local dir <close> = directory.new()
     local options <const> = { "--data", dir.path .. "/data", "--segment-bytes", "16384", "--snapshot-threshold", "0" }
-    local node <close> = child.node(options)
-    write(node.port, 150, 8000)
+    local node <close> = child.node(options, { host = own_address.HOST })
+    write(node, 150, 8000)
     stop(node)
     local again <close> = child.node(options, { prefix = "ulimit -n 64; exec" })
     local c <close> = client.connect("127.0.0.1:" .. again.port)

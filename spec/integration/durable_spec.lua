@@ -4,6 +4,7 @@ local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local nodes = require "spec.support.nodes"
+local own_address = require "spec.support.own_address"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
 
@@ -14,10 +15,10 @@ describe("a node with a data directory", function()
     local home <close> = directory.new()
     local data <const> = home.path .. "/n1"
     local options <const> = { "--data", data, "--snapshot-threshold", "200", "--segment-bytes", "16384" }
-    local node <close> = child.node(options)
+    local node <close> = child.node(options, { host = own_address.HOST })
     local digest
     do
-      local c <close> = client.connect("127.0.0.1:" .. node.port)
+      local c <close> = client.connect(node.address)
       for i = 1, 1500 do c:put("k" .. i % 20, ("v"):rep(100) .. i) end
       local status = assert(task.wait_until(function()
         local status = c:status()
@@ -28,8 +29,8 @@ describe("a node with a data directory", function()
     end
     node:kill()
     assert(node:wait(START_MS))
-    local again <close> = child.node(options)
-    local c <close> = client.connect("127.0.0.1:" .. again.port)
+    local again <close> = child.node(options, { host = own_address.HOST })
+    local c <close> = client.connect(again.address)
     local status <const> = c:status()
     assert.equal(digest, status.keys_digest)
     assert.is_true(status.snapshot_index > 1000)

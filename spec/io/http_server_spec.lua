@@ -3,6 +3,7 @@ local heap = require "native.heap"
 local http = require "spec.support.http"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
+local own_address = require "spec.support.own_address"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -22,8 +23,8 @@ local function start(options)
   return assert(server.start(options))
 end
 
-local function connect(node)
-  return rawsocket.open { port = node:port() }
+local function connect(node, host)
+  return rawsocket.open { host = host, port = node:port() }
 end
 
 -- Receives one response with a Content-Length. Returns its head and its body, or nil and an error message.
@@ -477,9 +478,9 @@ describe("HTTP server", function()
   end)
 
   it("answers the requests in flight when it stops, closes idle connections, and refuses new connections", function()
-    local node <close> = start { request_timeout_ms = 150 }
-    local busy <close> = connect(node)
-    local idle <close> = connect(node)
+    local node <close> = start { request_timeout_ms = 150, listen = own_address.ANY_PORT }
+    local busy <close> = connect(node, own_address.HOST)
+    local idle <close> = connect(node, own_address.HOST)
     busy:send(GET .. WAITING)
     idle:send(GET)
     assert.equal("200", status(busy))
@@ -492,7 +493,7 @@ describe("HTTP server", function()
     assert.matches("\r\nConnection: close\r\n", head)
     assert.equal("end", select(2, busy:receive {}))
     assert.equal("end", select(2, idle:receive {}))
-    local late <close> = connect(node)
+    local late <close> = connect(node, own_address.HOST)
     assert.equal("closed", select(2, late:receive {}))
   end)
 

@@ -9,6 +9,7 @@ local directory = require "spec.support.directory"
 local dispatch = require "kvserver.admin.dispatch"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
+local own_address = require "spec.support.own_address"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
@@ -391,7 +392,7 @@ describe("kvserver's admin socket", function()
     local dir <close> = directory.new()
     local path <const> = dir.path .. "/d/admin.sock"
     do
-      local node <close> = child.node { "--data", dir.path .. "/d" }
+      local node <close> = child.node({ "--data", dir.path .. "/d" }, { host = own_address.HOST })
       local c <close> = assert(admin_client.connect(path))
       assert.equal(node.pid, c:call("ping").pid)
       node:kill("sigterm")
@@ -399,12 +400,12 @@ describe("kvserver's admin socket", function()
       assert.is_nil((uv.fs_lstat(path)))
     end
     do
-      local node <close> = child.node { "--data", dir.path .. "/d" }
+      local node <close> = child.node({ "--data", dir.path .. "/d" }, { host = own_address.HOST })
       node:kill()
       node:wait(TIMEOUT_MS)
       assert.truthy(uv.fs_lstat(path))
     end
-    local node <close> = child.node { "--data", dir.path .. "/d" }
+    local node <close> = child.node({ "--data", dir.path .. "/d" }, { host = own_address.HOST })
     local c <close> = assert(admin_client.connect(path))
     assert.equal(node.pid, c:call("ping").pid)
   end)

@@ -4,6 +4,7 @@ local child = require "spec.support.child"
 local client = require "kvserver.client"
 local console = require "spec.support.console"
 local directory = require "spec.support.directory"
+local own_address = require "spec.support.own_address"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
 local terminal = require "spec.support.terminal"
@@ -37,9 +38,9 @@ end
 describe("SIGHUP, SIGUSR1 and SIGUSR2", function()
   it("do not end a node while it starts, serves, restarts or stops", function()
     local dir <close> = directory.new()
-    local node <close> = process.spawn {
-      args = { process.self(), "--listen", "127.0.0.1:0", "--data", dir.path .. "/data", "--log-level", "error" },
-    }
+    local node <close> = process.spawn { args = {
+      process.self(), "--listen", own_address.ANY_PORT, "--data", dir.path .. "/data", "--log-level", "error",
+    } }
     wait_for_signal_handlers(node)
     local _ <close> = storm(node)
     local address = node:wait_line(READY, WAIT_MS)

@@ -4,6 +4,7 @@ local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local inspect = require "kvserver.tools.inspect"
 local json = require "kvserver.json"
+local own_address = require "spec.support.own_address"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local virtual_time = require "spec.support.virtual_time"
@@ -13,7 +14,7 @@ local KEYS <const> = 18
 local REPAIR_MS <const> = 3500 -- a check of the files, and up to two snapshots
 
 local function options_of(path)
-  return { data = path, segment_bytes = 4096, snapshot_threshold = 0, listen = "127.0.0.1:0" }
+  return { data = path, segment_bytes = 4096, snapshot_threshold = 0, listen = own_address.ANY_PORT }
 end
 
 local function shell(text, ...)

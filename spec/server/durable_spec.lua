@@ -4,6 +4,7 @@ local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local disk = require "native.disk"
 local http = require "spec.support.http"
+local own_address = require "spec.support.own_address"
 local process = require "kvserver.process"
 local surroundings = require "spec.support.surroundings"
 local task = require "kvserver.task"
@@ -14,7 +15,7 @@ local wal = require "native.wal"
 local DEADLINE_MS <const> = 10000
 
 local function node_on(dir, more)
-  local options = { data = dir.path, segment_bytes = 4096 }
+  local options = { data = dir.path, segment_bytes = 4096, listen = own_address.ANY_PORT }
   for name, value in pairs(more or {}) do options[name] = value end
   return http.node(options)
 end
@@ -185,8 +186,8 @@ describe("kvserver with a data directory", function()
   -- Starts a node and returns it. Its field `client` is a client for this node.
   local function start(dir, options, prefix)
     local arguments <const> = { "--data", dir.path, table.unpack(options or { "--segment-bytes", "8192" }) }
-    local node = child.node(arguments, { prefix = prefix })
-    node.client = client.connect("127.0.0.1:" .. node.port, { timeout_ms = DEADLINE_MS })
+    local node = child.node(arguments, { prefix = prefix, host = own_address.HOST })
+    node.client = client.connect(node.address, { timeout_ms = DEADLINE_MS })
     return node
   end
 

@@ -8,6 +8,7 @@ local http = require "spec.support.http"
 local inspect = require "kvserver.tools.inspect"
 local json = require "kvserver.json"
 local kvsm = require "native.kvsm"
+local own_address = require "spec.support.own_address"
 local past = require "native.past"
 local process = require "kvserver.process"
 local wait_until = require "spec.support.wait_until"
@@ -148,12 +149,12 @@ describe("the data of format 2", function()
 
   local function assert_opens(dir, data, name)
     do
-      local node <close> = http.node { data = dir.path .. "/" .. data }
+      local node <close> = http.node { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
       assert_whole(node, dir:read(name .. ".json"), FIELDS)
       local lease <const> = json.decode(node:ask("GET /kv/a/leased").body).lease
       assert.same({ "a/leased" }, json.decode(node:ask("GET /leases/" .. lease).body).keys)
     end
-    local node <close> = http.node { data = dir.path .. "/" .. data, tokens = true }
+    local node <close> = http.node { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data, tokens = true }
     for _, token in ipairs { "a", "b" } do
       local secret <const> = dir:read(("%s.%s.secret"):format(name, token)):match "%S+"
       assert_whole(node, dir:read(name .. ".json"), FIELDS, { "Authorization: Bearer " .. secret })
@@ -211,7 +212,7 @@ describe("the data of format 2", function()
         assert(sm:restore(dir:read "upgraded"))
         return past.read(sm, { first = "a/x" }).first
       end
-      local node <close> = http.node { data = dir.path .. "/" .. data }
+      local node <close> = http.node { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
       wait_until(function() return back_up(node) and sm:stats().level >= 7 end)
       local old <const> = json.decode(node:ask("GET /kv/a/x").body)
       assert.is_true(old.modified > old.created)
@@ -232,7 +233,7 @@ describe("the data of format 2", function()
       local data <const> = source == "backup" and assert(restore(dir, source)) and "new" or source
       local name <const> = source == "backup" and "stopped" or source
       assert_opens(dir, data, name)
-      local node <close> = http.node { data = dir.path .. "/" .. data }
+      local node <close> = http.node { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
       assert.same(json.decode(dir:read(name .. ".consul.json")), json.decode(node:ask("GET /v1/kv/?recurse").body))
       local sessions <const> = json.decode(dir:read(name .. ".sessions.json"))
       assert.same(sessions, json.decode(node:ask("GET /v1/session/list").body))

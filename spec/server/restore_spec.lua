@@ -146,7 +146,8 @@ describe("the index of a restored cluster", function()
   -- Returns the first and the last index of the cluster, and the numbers of a new lease and a new token.
   local function live(dir, source, name, now_us, indices)
     local data <const> = ("%s/%s.data"):format(dir.path, name)
-    local report <const> = assert(datadir.restore({ data = data }, dir.path .. "/" .. source, now_us, indices))
+    local options <const> = { data = data, listen = closed_port.ADDRESS }
+    local report <const> = assert(datadir.restore(options, dir.path .. "/" .. source, now_us, indices))
     local node <close> = node_on(data, { tokens = true })
     local function ask(line, body)
       local response <const> = node:ask(line, body, { "Authorization: Bearer " .. node.server:console_secret() })

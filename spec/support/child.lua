@@ -34,18 +34,21 @@ function M.spawn_script(source)
   return process.spawn { args = { process.self(), "-" }, stdin = source }
 end
 
---- Starts a node in a separate process on a free port of 127.0.0.1, and waits until it is ready.
+--- Starts a node in a separate process on a free port, and waits until it is ready.
 -- @tparam {string,...} arguments options of kvserver, except `--listen`
 -- @tparam[opt] table settings a table with these fields:
+--   - `host`: the IPv4 address of the node; default: 127.0.0.1
 --   - `prefix`: shell code before the command, such as "ulimit -n 64; exec"
 --   - `cwd` and `env`: as in kvserver.process
--- @treturn table a handle of kvserver.process, with the additional field `port`
+-- @treturn table a handle of kvserver.process, with the additional fields `host`, `port` and `address` (HOST:PORT)
 function M.node(arguments, settings)
   settings = settings or {}
-  local args = { process.self(), "--listen", "127.0.0.1:0", table.unpack(arguments) }
+  local host <const> = settings.host or "127.0.0.1"
+  local args = { process.self(), "--listen", host .. ":0", table.unpack(arguments) }
   if settings.prefix then args = { "/bin/sh", "-c", settings.prefix .. ' "$0" "$@"', table.unpack(args) } end
   local node <const> = process.spawn { args = args, cwd = settings.cwd, env = settings.env }
-  node.port = math.tointeger(tonumber((node:wait_line("ready on http://127%.0%.0%.1:(%d+)\n", TIMEOUT_MS))))
+  local port <const> = node:wait_line("ready on http://" .. host:gsub("%.", "%%.") .. ":(%d+)\n", TIMEOUT_MS)
+  node.host, node.port, node.address = host, math.tointeger(tonumber(port)), host .. ":" .. port
   return node
 end
 

@@ -144,11 +144,11 @@ end
 
 --- Returns the URL of a path at the node.
 function Node:url(path)
-  return ("http://127.0.0.1:%d%s"):format(self.server:port(), path or "")
+  return ("http://%s:%d%s"):format(self.host, self.server:port(), path or "")
 end
 
 function Node:connect()
-  return M.connect(self.server:port())
+  return M.connect(self.server:port(), self.host)
 end
 
 --- Opens a connection, sends one request and returns the response.
@@ -178,7 +178,8 @@ function M.node(config, fake)
     assert(task.wait_until(function() return not node:status().not_ready end, TIMEOUT_MS),
       "the node is not ready after 60 s")
   end
-  return setmetatable({ server = node, fake = fake }, Node)
+  local host <const> = options.listen:match "^127[%d.]+" or "127.0.0.1"
+  return setmetatable({ server = node, fake = fake, host = host }, Node)
 end
 
 return M

@@ -18,8 +18,8 @@ local M = {}
 
 local TIMEOUT_MS <const> = 60000
 
---- A time that is longer than the election timeouts of `cluster`. Specs wait this long before they conclude that no
--- election has started.
+--- A span of virtual time that is longer than the election timeouts of `cluster`. Specs let it pass before they
+-- conclude that no election has started.
 M.ELECTION_OVER_MS = 600
 
 local Cluster = {}

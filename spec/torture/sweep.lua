@@ -24,6 +24,7 @@
 --     too small.
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
+local own_address = require "spec.support.own_address"
 local power_cut = require "kvserver.world.power_cut"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
@@ -59,7 +60,7 @@ end
 -- With port 0, a new node does not listen for a cluster first, which would take most of the time of a case.
 local function command_of(self)
   return {
-    process.self(), "--id", "n1", "--listen", "127.0.0.1:0",
+    process.self(), "--id", "n1", "--listen", own_address.ANY_PORT,
     "--enable-faults", "--data", data_of(self), "--segment-bytes", tostring(self.segment_bytes),
     "--snapshot-threshold", tostring(SNAPSHOT_THRESHOLD), "--log-level", "warn",
   }

@@ -1,3 +1,4 @@
+local closed_port = require "spec.support.closed_port"
 local fake_server = require "spec.io.fake_server"
 local raft = require "native.raft"
 local relay = require "spec.support.relay"
@@ -91,10 +92,7 @@ describe("a link between two Raft nodes", function()
   end)
 
   it("reports an unreachable peer only once, and sends nothing until the backoff has expired", function()
-    local dead = rpc.serve "n2"
-    local port = dead:port()
-    dead:close()
-    local a <close> = rpc.serve("n1", { n2 = port })
+    local a <close> = rpc.serve("n1", { n2 = closed_port.PORT })
     for _ = 1, 5 do a:send(rpc.messages.vote) end
     assert.equal(2, rpc.take(a).down)
     assert.is_nil(a:take())
