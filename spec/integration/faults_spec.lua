@@ -4,8 +4,10 @@ local child = require "spec.support.child"
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local nodes = require "spec.support.nodes"
+local own_address = require "spec.support.own_address"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local LONG_MS <const> = 60000
@@ -15,13 +17,30 @@ local function world()
   local dir <const> = directory.new()
   local self <const> = {}
   function self.start()
-    self.node = assert(server.start { listen = "127.0.0.1:0", data = dir.path .. "/d", segment_bytes = 65536,
-      enable_faults = true })
+    self.node = assert(server.start { listen = own_address.ANY_PORT, data = dir.path .. "/d", segment_bytes = 65536,
+      enable_faults = true, request_timeout_ms = LONG_MS })
     wait_until(function()
       local status <const> = self.node:status()
       return status.role == "leader" and status.last_applied == status.last_index
     end)
-    self.client = client.connect { port = self.node:port() }
+    self.client = client.connect { host = own_address.HOST, port = self.node:port() }
+  end
+  -- Slows the disk, writes "k", and waits until the write is in the log and a sync is delayed. Returns its task.
+  function self.start_put(value, faults)
+    local index <const>, syncs <const> = self.node:status().last_index, self.node:faults().disk.slow_syncs
+    self.node:fault_disk(faults or { slow_ms = LONG_MS })
+    local put <const> = task.spawn(self.client.put, self.client, "k", value, { timeout_ms = LONG_MS })
+    wait_until(function()
+      return self.node:status().last_index > index and self.node:faults().disk.slow_syncs > syncs
+    end)
+    return put
+  end
+  -- Lets the node answer a later request, closes the node, and checks that the write has got no response.
+  function self.assert_unanswered(put)
+    local other <close> = client.connect { host = own_address.HOST, port = self.node:port() }
+    assert(other:http("GET", "/livez", { timeout_ms = LONG_MS }))
+    self.node:close()
+    assert.is_nil((put:join()))
   end
   function self.close()
     self.client:close()
@@ -66,15 +85,13 @@ describe("a node whose disk is slow", function()
 
   it("acknowledges a waiting write as soon as the fault ends, and can stop without waiting for the disk", function()
     local w <close> = world()
-    w.node:fault_disk { slow_ms = LONG_MS }
-    local put <const> = task.spawn(function() return w.client:put("k", "v") end)
-    wait_until(function() return w.node:faults().disk.slow_syncs > 0 end)
+    local put <const> = w.start_put "v"
     w.node:fault_disk {}
     assert.is_true(put:join().ok)
-    w.node:fault_disk { slow_ms = LONG_MS }
     local start_ms <const> = task.now_ms() -- a stop that waited for the sync would take all of LONG_MS
-    w.client:put("k", "w", { timeout_ms = 50 })
+    local unsynced <const> = w.start_put "w"
     w.close()
+    unsynced:join()
     w.start()
     assert.is_true(task.now_ms() - start_ms < LONG_MS)
   end)
@@ -82,6 +99,7 @@ end)
 
 describe("a node whose syncs fail", function()
   it("acknowledges no more writes, and reports the error", function()
+    local _ <close> = virtual_time.start()
     local w <close> = world()
     assert.is_true(w.client:put("k", "kept").ok)
     w.node:fault_disk { fail_sync = true }
@@ -100,11 +118,10 @@ describe("a node that loses power", function()
     local index
     for i = 1, 20 do index = w.client:put("k" .. i, ("v"):rep(5000) .. i).index end
     local digest <const> = w.node:stats().keys_digest
-    w.node:fault_disk { slow_ms = LONG_MS }
-    assert.is_nil((w.client:put("k", "never acknowledged", { timeout_ms = 100 })))
-    wait_until(function() return w.node:status().last_index > index end)
+    local put <const> = w.start_put "never acknowledged"
     assert.is_true(w.node:fault_lose())
     assert.is_true(w.node:faults().disk.lost)
+    w.assert_unanswered(put)
     w.close()
     w.start()
     assert.equal("not_found", w.client:get("k").err_code)
@@ -115,23 +132,21 @@ describe("a node that loses power", function()
 
   it("does not acknowledge a write whose sync was in progress", function()
     local w <close> = world()
-    w.node:fault_disk { slow_ms = LONG_MS }
-    local put <const> = task.spawn(function() return w.client:put("k", "v", { timeout_ms = 500 }) end)
-    wait_until(function() return w.node:faults().disk.slow_syncs > 0 end)
+    local put <const> = w.start_put "v"
     assert.is_true(w.node:fault_lose())
     local why
     task.spawn(function() why = w.node:wait_failed() end)
     wait_until(function() return why end)
     assert.equal("disk: the power is cut", why)
-    assert.is_nil((put:join()))
+    w.assert_unanswered(put)
   end)
 
   it("can start again after a torn write", function()
     local w <close> = world()
     assert.is_true(w.client:put("k", "acknowledged").ok)
-    w.node:fault_disk { slow_ms = LONG_MS, torn_next = true }
-    assert.is_nil((w.client:put("k", ("torn"):rep(5000), { timeout_ms = 100 })))
+    local put <const> = w.start_put(("torn"):rep(5000), { slow_ms = LONG_MS, torn_next = true })
     assert.is_true(w.node:fault_lose())
+    w.assert_unanswered(put)
     w.close()
     w.start()
     assert.equal("acknowledged", w.client:get("k").value)
@@ -168,20 +183,24 @@ describe("a node that loses power", function()
 
   it("keeps its acknowledged writes when the power cut also kills its process", function()
     local dir <close> = directory.new()
-    local options <const> = { "--data", dir.path .. "/d", "--enable-faults" }
+    local options <const> = {
+      "--data", dir.path .. "/d", "--enable-faults", "--request-timeout-ms", tostring(LONG_MS),
+    }
     do
-      local node <close> = child.node(options)
-      local c <close> = client.connect { port = node.port }
+      local node <close> = child.node(options, { host = own_address.HOST })
+      local c <close> = client.connect(node.address)
       local asker <close> = assert(admin_client.connect(dir.path .. "/d/admin.sock"))
       assert.is_true(c:put("k", "acknowledged").ok)
       assert.is_table(asker:call("fault.disk", { slow_ms = LONG_MS }))
-      assert.is_nil((c:put("k", "lost", { timeout_ms = 100 })))
+      local put <const> = task.spawn(c.put, c, "k", "lost", { timeout_ms = LONG_MS })
+      wait_until(function() return asker:call("fault.get").disk.slow_syncs > 0 end)
       assert.equal(LONG_MS, asker:call("fault.get").disk.slow_ms)
       assert.same({ nil, "the connection is closed" }, { asker:call("fault.lose_power") })
       assert.equal(9, assert(node:wait(LONG_MS)).signal)
+      assert.is_nil((put:join()))
     end
-    local node <close> = child.node(options)
-    local c <close> = client.connect { port = node.port }
+    local node <close> = child.node(options, { host = own_address.HOST })
+    local c <close> = client.connect(node.address)
     assert.equal("acknowledged", c:get("k").value)
     node:kill()
   end)
