@@ -447,13 +447,13 @@ describe("HTTP server", function()
   end)
 
   it("releases its port when it is closed", function()
-    local node = start()
+    local node = start { listen = own_address.ANY_PORT }
     local port = node:port()
-    local s <close> = connect(node)
+    local s <close> = connect(node, own_address.HOST)
     s:send(GET)
     assert.equal("200", status(s))
     node:close()
-    local again <close> = start { listen = "127.0.0.1:" .. port }
+    local again <close> = start { listen = own_address.HOST .. ":" .. port }
     assert.equal(port, again:port())
     assert_disconnected(s)
   end)

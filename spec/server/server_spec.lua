@@ -4,6 +4,7 @@ local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
+local own_address = require "spec.support.own_address"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -15,13 +16,13 @@ virtual_time.use()
 describe("a server", function()
   it("serves on a port that the system has chosen, and on a given port [TestServer_Run_StartStop]",
     function()
-    local node <close> = http.node()
+    local node <close> = http.node { listen = own_address.ANY_PORT }
     local port = node.server:port()
     assert.is_true(port > 0)
     assert.equal(200, node:ask("GET /healthz").status)
     assert.is_true(node.server:stop(30000))
     node.server:close()
-    local again <close> = http.node { listen = "127.0.0.1:" .. port }
+    local again <close> = http.node { listen = own_address.HOST .. ":" .. port }
     assert.equal(port, again.server:port())
     assert.equal(200, again:ask("GET /healthz").status)
   end)
