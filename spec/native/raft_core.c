@@ -185,7 +185,8 @@ static const char *const event_names[] = {
     [RAFT_EVENT_READ] = "read",           [RAFT_EVENT_FLUSH] = "flush",       [RAFT_EVENT_SYNCED] = "synced",
     [RAFT_EVENT_PEER_DOWN] = "peer_down", [RAFT_EVENT_TRANSFER] = "transfer", [RAFT_EVENT_LEARN] = "learn",
     [RAFT_EVENT_SNAPSHOT] = "snapshot",   [RAFT_EVENT_DISK] = "disk",         [RAFT_EVENT_CHANGE] = "change",
-    [RAFT_EVENT_MEMBERS] = "members",     [RAFT_EVENT_FITNESS] = "fitness",   [RAFT_EVENT_DISK + 1] = NULL};
+    [RAFT_EVENT_MEMBERS] = "members",     [RAFT_EVENT_FITNESS] = "fitness",   [RAFT_EVENT_PEER_READ] = "peer_read",
+    [RAFT_EVENT_PEER_GONE] = "peer_gone", [RAFT_EVENT_PEER_GONE + 1] = NULL};
 
 static enum raft_event_type check_event_type(lua_State *L) {
   lua_getfield(L, 2, "type");

@@ -295,6 +295,27 @@ describe("a pre-vote for a candidate with a higher term than the other nodes", f
   end)
 end)
 
+describe("two pre-candidates whose leader is gone", function()
+  for winner, title in pairs { [2] = "the first one if their logs are equal", [3] = "the one with the longer log" } do
+    it("do not split the vote, but elect " .. title, function()
+      local c = cluster.new()
+      local term <const>, loser <const> = c:elect(1), 5 - winner
+      if winner == 3 then
+        c:propose(1, 1)
+        c:replicate(1, 3)
+      end
+      c:crash(1)
+      c:take()
+      for number = 2, 3 do c:step(number, { type = "peer_gone", peer = 1 }) end
+      for number = 2, 3 do c:timeout(number) end
+      c:deliver { type = "vote", pre = true }
+      assert.equal("follower", c:state(loser).role)
+      c:deliver()
+      assert.same({ "leader", term + 1 }, { c:state(winner).role, c:state(winner).term })
+    end)
+  end
+end)
+
 describe("a term near 2^63", function()
   it("does not overflow: negative terms are ignored, and no node starts an election beyond the largest term", function()
     local near = math.maxinteger - 1
