@@ -10,6 +10,7 @@
  *   local writer <close> = store:create([expected size])
  *   writer:write(bytes) -> true   writer:publish(index, term) -> true   writer:discard()   writer:abandon()
  *   local reader <close>, size = store:open(index, term)    reader:read(offset, length) -> bytes    reader:close()
+ *   store:removed_bytes() -> number     see snapshot_files_removed_bytes; nil if it is unknown
  *   store:close()                       closes the store abruptly, as if the process were killed
  *   snapshots.check(disk, name)         the same as datadir.check_snapshot (script/bindings/node/lua_datadir.c) */
 
@@ -147,6 +148,15 @@ static int store_newest(lua_State *L) {
   return 2;
 }
 
+static int store_removed_bytes(lua_State *L) {
+  struct snapshot_files *files = check_store(L)->files;
+  luaL_argcheck(L, files != NULL, 1, "expected snapshot files");
+  uint64_t bytes;
+  if (!snapshot_files_removed_bytes(files, &bytes)) return 0;
+  lua_pushinteger(L, (lua_Integer)bytes);
+  return 1;
+}
+
 static int store_remove_before(lua_State *L) {
   struct snapshot_store *store = check_store(L)->base;
   struct error err = {""};
@@ -268,10 +278,17 @@ static int check(lua_State *L) {
   return lua_datadir_check_snapshot(L, lua_disk_check(L, 1)->base, lua_disk_check_name(L, 2));
 }
 
-static const luaL_Reg store_methods[] = {
-    {"save", store_save},     {"load", store_load}, {"newest", store_newest}, {"remove_before", store_remove_before},
-    {"create", store_create}, {"open", store_open}, {"close", store_close},   {"__gc", store_close},
-    {"__close", store_close}, {NULL, NULL}};
+static const luaL_Reg store_methods[] = {{"save", store_save},
+                                         {"load", store_load},
+                                         {"newest", store_newest},
+                                         {"remove_before", store_remove_before},
+                                         {"removed_bytes", store_removed_bytes},
+                                         {"create", store_create},
+                                         {"open", store_open},
+                                         {"close", store_close},
+                                         {"__gc", store_close},
+                                         {"__close", store_close},
+                                         {NULL, NULL}};
 
 static const luaL_Reg writer_methods[] = {{"write", writer_write},
                                           {"publish", writer_publish},

@@ -336,3 +336,32 @@ describe("the directory of snapshot files", function()
     assert.matches("snap", message)
   end)
 end)
+
+describe("a snapshot file", function()
+  it("is not opened if the disk cannot tell its size, and takes no space after its removal", function()
+    local d <close> = disk.simulate()
+    local store <close> = assert(snapshots.open(d))
+    assert.is_true(store:save(2, 1, content(2)))
+    local used <const> = d:used_bytes()
+    assert.is_true(store:save(1, 1, content(1)))
+    d:fail { call = "size", after = 0, status = "io", once = true }
+    local reader <const>, status <const> = store:open(1, 1)
+    assert.same({ nil, "io" }, { reader, status })
+    assert.is_true(store:remove_before(2))
+    assert.equal(used, d:used_bytes())
+  end)
+
+  it("counts once as used space after its removal, until its last reader is closed", function()
+    local d <close> = disk.simulate()
+    local store <close> = assert(snapshots.open(d))
+    for index = 1, 3 do assert.is_true(store:save(index, 1, content(index))) end
+    local readers <const> = {}
+    for position, index in ipairs { 3, 1, 2, 2 } do readers[position] = assert(store:open(index, 1)) end
+    assert.is_true(store:remove_before(3))
+    local both <const> = #content(1) + #content(2)
+    for _, bytes in ipairs { both, both, #content(1), 0 } do
+      assert.equal(bytes, store:removed_bytes())
+      table.remove(readers):close()
+    end
+  end)
+end)

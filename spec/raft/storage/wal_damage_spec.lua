@@ -248,8 +248,30 @@ describe("a valid batch in the wrong place", function()
 end)
 
 describe("a forged segment", function()
-  -- This spec cannot compute XXH3, so the batches with a wrong length also have a wrong checksum.
-  -- spec/fuzz/fuzz_wal.c tests malformed records in batches with correct checksums.
+  local HARD_STATE <const>, SEAL <const> = ("<BI8I8"):pack(1, 1, 0), "\5"
+
+  for _, case in ipairs {
+    { "a record of an unknown type", "\99", "a valid batch contains a malformed record" },
+    { "an incomplete record", HARD_STATE:sub(1, -2), "a valid batch contains a malformed record" },
+    { "a record after the seal", SEAL .. HARD_STATE, "a record follows the seal" },
+  } do
+    local title <const>, records <const>, why <const> = table.unpack(case)
+    it("is refused if a batch with a correct checksum has " .. title, function()
+      local world <close> = wal_world.new()
+      world:kill()
+      local head <const> = read(world.disk, segment(1), 0, 512)
+      local segment_id <const> = ("<i8"):unpack(head, 9)
+      local payload <const> = HARD_STATE:rep(15) .. records -- above 240 bytes, XXH3-64 is the low half of XXH3-128
+      local checked <const> = ("<I4I4c8"):pack(#payload, segment_id & 0xffffffff, head:sub(-8)) .. payload
+      local batch <const> = ("<i8"):pack(tonumber(types.hash_hex(checked, segment_id):sub(17), 16)) .. checked
+      overwrite(world.disk, segment(1), #head, batch)
+      local w, status, message = wal_world.open(world.disk)
+      assert.same({ nil, "corrupt" }, { w, status })
+      assert.matches(("at offset %d: %s"):format(#head + #batch - #records, why), message, 1, true)
+    end)
+  end
+
+  -- The batches with a wrong length also have a wrong checksum.
   it("is reported as torn if a batch has a wrong length", function()
     local world <close> = wal_world.new()
     world:kill()
