@@ -15,6 +15,7 @@ struct pending_sync {
 struct faulty_snapshots {
   struct mem_snapshots base; /* first member */
   uint64_t bytes_max;
+  bool is_unreadable;
 };
 
 struct faulty_storage {
@@ -24,6 +25,7 @@ struct faulty_storage {
   struct list syncs; /* oldest first */
   bool failed;
   bool fails_at_sync;
+  bool hides_failure;
   uint64_t space;
   uint64_t space_wanted;
   bool full;
@@ -105,6 +107,11 @@ void faulty_storage_fail(struct faulty_storage *storage) {
   storage->memory.log_store.ops = &failed_log_ops;
 }
 
+void faulty_storage_fail_unnoticed(struct faulty_storage *storage) {
+  faulty_storage_fail(storage);
+  storage->hides_failure = true;
+}
+
 void faulty_storage_fail_sync(struct faulty_storage *storage) {
   storage->fails_at_sync = true;
 }
@@ -160,7 +167,7 @@ static uint64_t faulty_progress(struct raft_storage *base) {
 }
 
 static bool faulty_failed(struct raft_storage *base) {
-  return of_faulty(base)->failed;
+  return of_faulty(base)->failed && !of_faulty(base)->hides_failure;
 }
 
 static const struct raft_storage_ops faulty_ops = {
@@ -188,12 +195,23 @@ static enum status limited_write(struct snapshot_store *store, struct snapshot_w
   return snapshot_write(store, writer, chunk, err);
 }
 
+static enum status faulty_read(struct snapshot_store *store, struct snapshot_reader *reader, uint64_t offset,
+                               void *data, size_t len, size_t *got, struct error *err) {
+  const struct faulty_snapshots *snapshots = (struct faulty_snapshots *)(void *)store;
+  if (snapshots->is_unreadable) return error_set(err, STATUS_IO, "the snapshot cannot be read");
+  return snapshot_read(store, reader, offset, data, len, got, err);
+}
+
 static const struct snapshot_store_ops limited_ops = {
     snapshot_create, limited_write, snapshot_publish, snapshot_discard, snapshot_discard,
-    snapshot_newest, snapshot_open, snapshot_read,    snapshot_close,   snapshot_remove_before};
+    snapshot_newest, snapshot_open, faulty_read,      snapshot_close,   snapshot_remove_before};
 
 void faulty_storage_set_snapshot_max(struct faulty_storage *storage, uint64_t bytes_max) {
   storage->snapshots->bytes_max = bytes_max;
+}
+
+void faulty_storage_fail_snapshot_reads(struct faulty_storage *storage) {
+  storage->snapshots->is_unreadable = true;
 }
 
 /* ---- public functions ---- */
@@ -229,7 +247,7 @@ struct raft_storage *faulty_storage_base(struct faulty_storage *storage) {
 void faulty_storage_crash(struct faulty_storage *storage) {
   forget_syncs(storage);
   replace_state(&storage->memory.state, copy_state(&storage->durable));
-  storage->failed = storage->fails_at_sync = false;
+  storage->failed = storage->fails_at_sync = storage->hides_failure = false;
   storage->memory.stable.ops = &stable_ops;
   storage->memory.log_store.ops = &log_ops;
 }

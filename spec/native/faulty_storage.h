@@ -21,6 +21,8 @@ void faulty_storage_wipe(struct faulty_storage *storage);
 /* Makes the storage fail. From now on, every sync and every change of the log or the hard state returns STATUS_IO, and
  * no earlier sync completes. */
 void faulty_storage_fail(struct faulty_storage *storage);
+/* Like faulty_storage_fail, but `failed` stays false. So a node learns of the failure only from its next write. */
+void faulty_storage_fail_unnoticed(struct faulty_storage *storage);
 /* Makes the next sync fail with STATUS_IO. The storage then behaves as after faulty_storage_fail. */
 void faulty_storage_fail_sync(struct faulty_storage *storage);
 /* Sets the results of `space`, `full` and `is_short` (raft/storage/storage.h). Regardless of this setting,
@@ -30,5 +32,7 @@ void faulty_storage_set_space(struct faulty_storage *storage, uint64_t bytes, bo
 uint64_t faulty_storage_space_wanted(const struct faulty_storage *storage);
 /* Sets the maximum size of snapshots. Writing a larger one fails with STATUS_DISK_FULL. */
 void faulty_storage_set_snapshot_max(struct faulty_storage *storage, uint64_t bytes_max);
+/* Makes all reads of snapshots fail with STATUS_IO. */
+void faulty_storage_fail_snapshot_reads(struct faulty_storage *storage);
 
 #endif

@@ -25,6 +25,8 @@
  *   storage:crash()                            simulates a power cut
  *   storage:wipe()                             deletes everything
  *   storage:fail()                             makes all writes and syncs fail from now on
+ *   storage:fail_unnoticed()                   the same, but a node learns of the failure only from its next write
+ *   storage:fail_snapshot_reads()              makes all reads of snapshots fail from now on
  *   storage:fail_sync()                        makes all writes and syncs fail from the next sync on */
 #include <lauxlib.h>
 #include <stdlib.h>
@@ -315,6 +317,16 @@ static int storage_fail(lua_State *L) {
   return 0;
 }
 
+static int storage_fail_unnoticed(lua_State *L) {
+  faulty_storage_fail_unnoticed(check_memory(L));
+  return 0;
+}
+
+static int storage_fail_snapshot_reads(lua_State *L) {
+  faulty_storage_fail_snapshot_reads(check_memory(L));
+  return 0;
+}
+
 static int storage_fail_sync(lua_State *L) {
   faulty_storage_fail_sync(check_memory(L));
   return 0;
@@ -369,6 +381,8 @@ static const luaL_Reg memory_methods[] = {{"set_space", storage_set_space},
                                           {"crash", storage_crash},
                                           {"wipe", storage_wipe},
                                           {"fail", storage_fail},
+                                          {"fail_unnoticed", storage_fail_unnoticed},
+                                          {"fail_snapshot_reads", storage_fail_snapshot_reads},
                                           {"fail_sync", storage_fail_sync},
                                           {"close", storage_close},
                                           {"__gc", storage_close},

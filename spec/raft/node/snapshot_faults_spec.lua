@@ -74,6 +74,26 @@ describe("a follower", function()
     assert.is_true(n[3]:failed())
   end)
 
+  it("fails, and keeps its state, if it cannot replace its log with a received snapshot", function()
+    offer(10, append.term, snapshot_at(10))
+    n.storage[3]:fail_unnoticed()
+    assert.is_false(confirms())
+    assert.is_true(n[3]:failed())
+    assert.equal("old", n[3]:get "k")
+  end)
+
+  it("fails, and keeps its state, if it cannot record a received snapshot of entries in its log", function()
+    local index <const> = n[3]:status().last_index + 1
+    local text <const> = snapshot_at(index)
+    n[1]:propose { op = "put", key = "k", value = "new" }
+    n:settle(function(message) return message.type == "append_reply" end)
+    offer(index, append.term, text)
+    n.storage[3]:fail_unnoticed()
+    assert.is_false(confirms())
+    assert.is_true(n[3]:failed())
+    assert.equal("old", n[3]:get "k")
+  end)
+
   it("fails, and keeps its entries, if its log fails while it takes a snapshot", function()
     assert.is_true(n[3]:create_snapshot())
     n.storage[3]:fail()

@@ -74,6 +74,13 @@ describe("a member with a large state that installs a snapshot", function()
     assert.matches("the index in the file does not match the file name", n[3]:refused())
   end)
 
+  it("fails, but does not declare its data damaged, if the disk cannot read the file", function()
+    n.storage[3]:fail_snapshot_reads()
+    load_keys()
+    assert.is_true(n[3]:failed())
+    assert.is_nil(n[3]:refused())
+  end)
+
   it("completes no read until it has the keys", function()
     local stale <const>, linearizable <const> = n[3]:wait_applied(0), n[3]:read()
     n:settle()
@@ -113,5 +120,38 @@ describe("a member with a large state that installs a snapshot", function()
   it("has the keys after a restart", function()
     n:restart(3)
     assert.equal("new", n[3]:get "k1")
+  end)
+end)
+
+describe("a member with many keys that installs a snapshot", function()
+  it("frees the old keys in several turns without a pause, and only then loads the new ones", function()
+    local n <close> = nodes.new(3, { install_window = 65536, install_bytes = 16384 }, { [3] = { look_us = 2000 } })
+    n:elect(1)
+    for batch = 1, 20 do
+      local entries <const> = {}
+      for number = 1, 100 do entries[number] = { key = batch .. "/" .. number, value = ("v"):rep(300) } end
+      n[1]:propose { op = "mput", entries = entries }
+    end
+    n:wait(function() return n[3]:get "20/100" end)
+    n.down[3] = true
+    n[1]:propose { op = "put", key = "k", value = "new" }
+    n:run(700) -- the leader stops keeping entries for the member
+    assert.is_true(n[1]:create_snapshot())
+    while n[1]:work() do n:settle() end
+    n.down[3] = nil
+    n[1]:peer_down(3)
+    n:wait(function()
+      n[1]:work()
+      n[3]:work()
+      n[3]:turn(n.clock[3])
+      return n[3]:counts().installed == 1
+    end)
+    assert.equal(0, n[3]:jobs_count())
+    for _ = 1, 100 do
+      if n[3]:deadline() <= n.clock[3] then n[3]:turn(n.clock[3]) end
+    end
+    assert.is_true(n[3]:work())
+    n:settle()
+    assert.equal("new", n[3]:get "k")
   end)
 end)
