@@ -207,6 +207,27 @@ describe("a simulated world", function()
     assert.same({ false, "not_found" }, { change("remove", 5) })
   end)
 
+  for _, case in ipairs {
+    { "removes another voter", "DELETE" },
+    { "makes another voter a reader", "PUT", '{"role":"reader"}' },
+  } do
+    local change <const>, method <const>, body <const> = table.unpack(case)
+    it("does not wipe one of three voters while a client " .. change, function()
+      local world <close> = sim.world { nodes = 3, seed = 1 }
+      local leader <const> = sim_worlds.await_start(world)
+      local victim <const> = sim_worlds.other_than(world, leader)
+      local target <const> = "/cluster/members/n" .. sim_worlds.other_than(world, victim)
+      world:run(200)
+      world:crash(victim)
+      world:send({ method = method, target = target, body = body }, leader)
+      assert.is_false(world:run(20, "response"))
+      assert.is_false(world:wipe(victim))
+      assert.is_true(world:run(5000, "response"))
+      assert.matches("would_lose_quorum", world:responses()[1][2].body)
+      assert.is_true(world:wipe(victim))
+    end)
+  end
+
   it("does not let an isolated leader commit entries with the help of a wiped node", function()
     local world <close> = sim.world { nodes = 3, seed = 13 }
     local founder = await_start(world)

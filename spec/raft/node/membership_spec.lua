@@ -381,6 +381,20 @@ describe("a leader that cannot commit a change because a voter is lost", functio
     assert.same({ "voter", "voter", "voter" }, roles(n[1]))
   end)
 
+  it("reverts a removal, and still confirms a write that waits before it in the log", function()
+    local n <close> = nodes.new(3)
+    n:elect(1)
+    n.hung[2], n.hung[3] = true, true
+    local write <const> = n[1]:propose(PUT)
+    local remove <const> = n[1]:change("remove", 3)
+    lose_during_change(n, 2, function() return roles(n[1])[3] == nil end)
+    n.hung = {}
+    n:wait(function() return n[1]:get("k") end)
+    n:run(100)
+    assert.equal("ok", (n[1]:outcome(write)))
+    assert.equal("timeout", (n[1]:outcome(remove)))
+  end)
+
   for _, seq in ipairs { 1, 7 } do
     it(("lets the client retry a reverted change with the same seq (%d)"):format(seq), function()
       local n <close> = nodes.new(3)

@@ -1,6 +1,8 @@
 -- Tests that a node never serves in the place of a cluster or of another node (src/raft/members/rivals.h).
 local nodes = require "spec.raft.node.nodes"
 local raft = require "native.raft"
+local sim = require "kvserver.sim"
+local sim_worlds = require "spec.support.sim_worlds"
 
 local PUT <const> = { op = "put", key = "k", value = "v" }
 local LISTEN_MS <const> = 600
@@ -283,6 +285,21 @@ describe("a member at another address than the listed one", function()
 end)
 
 describe("a wildcard address", function()
+  it("is refused in a request to add or to move a member", function()
+    local world <close> = sim.world { nodes = 3, seed = 1 }
+    local leader <const> = sim_worlds.await_start(world)
+    for _, request in ipairs {
+      { method = "POST", target = "/cluster/members", body = '{"id":"n4","address":"0.0.0.0:7004"}' },
+      { method = "PUT", target = "/cluster/members/n2", body = '{"address":"[::]:7002"}' },
+    } do
+      world:send(request, leader)
+      assert.is_true(world:run(5000, "response"))
+      local response <const> = world:responses()[1][2]
+      assert.equal(400, response.status)
+      assert.matches("other members cannot connect to a wildcard address", response.body)
+    end
+  end)
+
   it("of the only member prevents that a node is added", function()
     local n <close> = nodes.new(2, { nodes = 1 }, { { wildcard = true }, { joins = true } })
     n:run(100)
