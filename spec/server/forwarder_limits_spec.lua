@@ -32,4 +32,27 @@ describe("a follower whose leader stalls", function()
     assert.equal(404, send("GET", "last", 500).status)
     assert.equal(200, send("PUT", "last", 500).status)
   end)
+
+  it("refuses a write while that of a closed connection fills the memory, and takes it later", function()
+    local world <close> = sim.world {
+      nodes = 3, seed = 1, byte_ns = 0, options = { forward_writes = true, connections_bytes = 1 << 20 },
+    }
+    local leader <const> = sim_worlds.await_start(world)
+    local follower <const> = sim_worlds.other_than(world, leader)
+    local large <const> = { op = "put", key = "large", value = ("v"):rep(600000) }
+    world:run(200)
+    world:pause(leader)
+    local gone <close> = world:connect(follower)
+    local body <const> = ('{"value":"%s"}'):format(large.value)
+    gone:write(("PUT /kv/other HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body))
+    world:run(80)
+    gone:control "reset"
+    local refusal <const> = sim_worlds.ask(world, follower, large)
+    assert.equal("overloaded", refusal.err_code)
+    assert.matches("too many forwarded requests are in flight", refusal.err_msg)
+    world:resume(leader)
+    world:run(1000)
+    assert.equal("not_found", sim_worlds.ask(world, follower, { op = "get", key = "large" }).err_code)
+    assert.is_true(sim_worlds.ask(world, follower, large).ok)
+  end)
 end)

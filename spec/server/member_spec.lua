@@ -1,6 +1,8 @@
 -- Tests members that restart without their data, or with an older copy of their data.
 local directory = require "spec.support.directory"
 local nodes = require "spec.support.nodes"
+local sim = require "kvserver.sim"
+local sim_worlds = require "spec.support.sim_worlds"
 local steady_cluster = require "spec.support.steady_cluster"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
@@ -26,6 +28,23 @@ describe("a member that restarts with empty memory and the same seed", function(
 end)
 
 describe("a member that starts with an older copy of its data directory", function()
+  it("stops, and logs the error, if it cannot reset its start count", function()
+    local world <close> = sim.world { nodes = 3, seed = 1 }
+    local member <const> = sim_worlds.other_than(world, sim_worlds.await_start(world))
+    for restarts = 0, 10 do
+      world:crash(member)
+      if world:use_copy(member) then break end
+      assert(restarts < 10, "the simulator has made no copy")
+      world:restart(member)
+      world:run(500)
+    end
+    assert.is_true(world:restart(member))
+    world:fail_disk(member, { call = "rename" })
+    assert.is_true(world:run(2000, function() return world:state(member) ~= "up" end))
+    assert.matches("is an older copy", world:log(member))
+    assert.matches("event=format_not_written why=[^\n]*FORMAT", world:log(member))
+  end)
+
   it("exits with 4 and a message that says what to do, and works again with an empty directory", function()
     local dir <close> = directory.new()
     local c <close> = steady_cluster { size = 3, data = dir.path .. "/data" } -- a new leader would not notice the copy

@@ -6,6 +6,8 @@ local directory = require "spec.support.directory"
 local disk = require "native.disk"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
+local process = require "kvserver.process"
+local sanitizer = require "spec.support.sanitizer"
 local terminal = require "spec.support.terminal"
 local types = require "native.types"
 local wait_until = require "spec.support.wait_until"
@@ -92,6 +94,16 @@ describe("a restore from a backup", function()
       assert.matches(why, message, 1, true)
     end
     assert(restore(dir.path .. "/backup", dir.path .. "/new"))
+  end)
+
+  it("leaves no partial snapshot if the disk refuses a write", function()
+    if sanitizer.name() == "tsan" then return end -- ThreadSanitizer must write a larger file at its start
+    local dir <close> = with_backup()
+    local result <const> = process.run { args = { "prlimit", "--fsize=1024", process.self(),
+      "--restore", dir.path .. "/backup", "--data", dir.path .. "/new", "--listen", closed_port.ADDRESS } }
+    assert.is_true(result.code > 0)
+    assert.matches("write snap/%S+: File too large", result.stderr)
+    assert.same({}, dir:names "new/snap")
   end)
 
   it("refuses a target directory that has data, and leaves that directory unchanged", function()
@@ -342,6 +354,18 @@ describe("a restore", function()
       while w:step() or w:step_spare() do end
     end
     return restore(dir.path .. "/old", dir.path .. "/new")
+  end
+
+  for role, name in pairs { source = "old", target = "new" } do
+    it(("says why it cannot lock the %s directory"):format(role), function()
+      local dir <close> = directory.new()
+      local path <const> = dir.path .. "/" .. name
+      assert(uv.fs_mkdir(path, tonumber("700", 8)))
+      assert(uv.fs_symlink("LOCK", path .. "/LOCK"))
+      local report, status, message = restore(dir.path .. "/old", dir.path .. "/new")
+      assert.same({ nil, "io" }, { report, status })
+      assert.matches(path .. ": open LOCK: ", message, 1, true)
+    end)
   end
 
   it("refuses the directory of a node that never belonged to a cluster", function()
