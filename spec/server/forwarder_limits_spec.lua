@@ -56,3 +56,23 @@ describe("a follower whose leader stalls", function()
     assert.is_true(sim_worlds.ask(world, follower, large).ok)
   end)
 end)
+
+describe("a follower with little memory for connections", function()
+  it("forwards a write that alone exceeds this memory, even beside a small one", function()
+    local world <close> = sim.world {
+      nodes = 3, seed = 1, byte_ns = 0, options = { forward_writes = true, connections_bytes = 1 << 20 },
+    }
+    local leader <const> = sim_worlds.await_start(world)
+    local follower <const> = sim_worlds.other_than(world, leader)
+    world:run(200)
+    world:pause(leader)
+    for _, bytes in ipairs { 1, 1 << 20 } do
+      world:send({ method = "PUT", target = "/kv/k", body = ('{"value":"%s"}'):format(("v"):rep(bytes)) }, follower)
+      world:run(80)
+    end
+    world:resume(leader)
+    world:run(1000)
+    local responses <const> = world:responses()
+    assert.same({ 200, 200 }, { responses[1][2].status, responses[2][2].status })
+  end)
+end)

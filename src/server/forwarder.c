@@ -299,6 +299,12 @@ static struct link *find_link(struct forwarder *forwarder, struct target *target
   return link;
 }
 
+/* A body can be larger than the limit, and would then never fit. So it is enough if half of the memory is free. */
+static bool has_memory_for(const struct forwarder *forwarder, size_t bytes) {
+  size_t limit = forwarder->config->connections_bytes;
+  return forwarder->bytes <= limit / 2 || forwarder->bytes + bytes <= limit;
+}
+
 static void refuse(struct forward_receiver *receiver, enum err_code code, const char *why) {
   receiver->done(receiver, &(struct forward_outcome){.failure = code, .why = why});
 }
@@ -317,8 +323,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
            "your token or address has too many forwarded requests in flight; nothing was done, try again later");
     return;
   }
-  if (link == NULL || requests == LINK_REQUESTS_MAX ||
-      forwarder->bytes + request->body.len > config->connections_bytes) {
+  if (link == NULL || requests == LINK_REQUESTS_MAX || !has_memory_for(forwarder, request->body.len)) {
     refuse(receiver, ERR_OVERLOADED, "too many forwarded requests are in flight; nothing was done, try again");
     return;
   }
