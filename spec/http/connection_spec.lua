@@ -1462,6 +1462,29 @@ describe("the memory limit over all connections", function()
     assert.are.equal(21000, #world.requests["/a"].body)
   end)
 
+  it("does not let chunked bodies wait for the first chunks of each other", function()
+    local memory <const>, connections <const> = http.shared(1000000), {}
+    for i = 1, 10 do
+      connections[i] = open { shared = memory, max_body = 2000000, client = 1 }
+      connections[i]:feed("PUT /a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nffff\r\n" .. ("x"):rep(60000))
+    end
+    for i, connection in ipairs(connections) do
+      connection:resume()
+      assert.is_true(connection:wants_input())
+      assert.is_falsy(connections[i + 1] and connections[i + 1]:wants_input())
+      connection:close()
+    end
+  end)
+
+  it("takes a body beyond the quota while another connection of its client holds a little memory", function()
+    local memory <const>, connections <const> = http.shared(1000000), {}
+    for i, bytes in ipairs { 20000, 2000000 } do
+      connections[i] = open { shared = memory, max_body = bytes, client = 1 }
+      connections[i]:feed(("PUT /a HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\nx"):format(bytes))
+      assert.is_true(connections[i]:wants_input())
+    end
+  end)
+
   it("shortens the deadline of a stalled upload while other uploads wait for memory", function()
     local memory = http.shared(1000000)
     local connection = open_large(memory, "/1")

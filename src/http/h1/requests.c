@@ -59,9 +59,9 @@ static size_t memory(const struct http_connection *connection) {
 }
 
 static size_t counted_memory(const struct http_connection *connection) {
-  size_t bytes = memory(connection) + http_parser_body_memory(connection->h1->parser);
-  /* A claim must not wait for memory that its own connection holds. */
-  return list_empty(&connection->body_claim.link) ? bytes : bytes - connection->h1->backlog.capacity;
+  /* Claims must not wait for the first read of their own bodies, which is in the backlog or the parser. */
+  if (!list_empty(&connection->body_claim.link)) return memory(connection) - connection->h1->backlog.capacity;
+  return memory(connection) + http_memory_counted(connection->memory, http_parser_body_memory(connection->h1->parser));
 }
 
 static void on_body_granted(struct http_claim *claim) {

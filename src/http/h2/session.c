@@ -450,7 +450,7 @@ static size_t memory(const struct http_connection *connection) {
 
 static size_t counted_memory(const struct http_connection *connection) {
   const struct h2 *h2 = connection->h2;
-  size_t bytes = h2->bytes + h2->granted_bytes;
+  size_t bytes = h2->bytes + http_memory_counted(connection->memory, h2->granted_bytes);
   if (list_empty(&connection->body_claim.link)) return bytes;
   /* A claim must not wait for the memory of its own stream. */
   return bytes - CONTAINER_OF(h2->claimants.next, struct h2_stream, claim_link)->counted_bytes;

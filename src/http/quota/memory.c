@@ -4,6 +4,7 @@
 
 enum {
   RESERVE_DIVISOR = 8, /* 1/RESERVE_DIVISOR of the memory is reserved for small claims */
+  SPARED_DIVISOR = 4,  /* the largest claim leaves 1/SPARED_DIVISOR of the memory, including the reserve */
   QUOTA_DIVISOR = 2    /* one client can use 1/QUOTA_DIVISOR of the memory */
 };
 
@@ -37,10 +38,11 @@ static void grant_waiting(struct http_memory *memory, struct list *waiting) {
 }
 
 /* Returns whether the claim fits into the client's quota, the fraction of the memory that one client can use. Small
- * claims always fit, and so do claims of a client whose other connections use no memory. */
+ * claims always fit, and so do claims of a client whose other connections use little memory. */
 static bool is_within_quota(const struct http_memory *memory, const struct http_claim *claim) {
   size_t others = memory->clients[claim->share->client].memory_bytes - claim->share->bytes;
-  return is_small(claim->bytes) || others == 0 || others + claim->bytes <= memory->bytes_max / QUOTA_DIVISOR;
+  bool is_alone = others <= memory->bytes_max / RESERVE_DIVISOR;
+  return is_small(claim->bytes) || is_alone || others + claim->bytes <= memory->bytes_max / QUOTA_DIVISOR;
 }
 
 static void enqueue(struct http_memory *memory, struct http_claim *claim) {
@@ -101,10 +103,14 @@ bool http_memory_has(const struct http_memory *memory, size_t bytes) {
   return list_empty(is_small(bytes) ? &memory->small : &memory->large) && has_space(memory, bytes);
 }
 
+size_t http_memory_counted(const struct http_memory *memory, size_t bytes) {
+  size_t bytes_max = memory->bytes_max - memory->bytes_max / SPARED_DIVISOR;
+  return is_small(bytes) || bytes < bytes_max ? bytes : bytes_max;
+}
+
 bool http_memory_claim(struct http_memory *memory, struct http_claim *claim, size_t bytes) {
   CHECK(list_empty(&claim->link));
-  size_t bytes_max = bytes_max_of(memory, bytes);
-  if (bytes > bytes_max) bytes = bytes_max;
+  bytes = http_memory_counted(memory, bytes);
   claim->bytes = bytes;
   if (is_within_quota(memory, claim) && http_memory_has(memory, bytes)) {
     memory->clients[claim->share->client].memory_bytes += bytes;

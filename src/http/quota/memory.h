@@ -57,9 +57,11 @@ void http_memory_init(struct http_memory *memory, size_t bytes_max, struct http_
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes);
 /* Counts the bytes of a connection for another client. The connection must have no waiting claim. */
 void http_memory_move(struct http_memory *memory, struct http_share *share, uint32_t client);
-/* Claims `bytes`, or less if the limit for one claim is lower. Returns true if the claim was granted; then claim->share
- * has grown. Returns false if the claim must wait; then `granted` runs later, unless http_memory_withdraw is called
- * first. */
+/* Returns how much of a body counts: at most three quarters of the memory. If a larger body counted in full, it would
+ * wait until all connections are empty, and then leave no memory for its own response. */
+size_t http_memory_counted(const struct http_memory *memory, size_t bytes);
+/* Claims the part of `bytes` that counts. Returns true if the claim was granted; then claim->share has grown. Returns
+ * false if the claim must wait; then `granted` runs later, unless http_memory_withdraw is called first. */
 bool http_memory_claim(struct http_memory *memory, struct http_claim *claim, size_t bytes);
 /* Removes a waiting claim. Then the caller must call http_memory_hold, which grants the next claims if they fit. */
 void http_memory_withdraw(struct http_memory *memory, struct http_claim *claim);
