@@ -1466,7 +1466,7 @@ describe("the memory limit over all connections", function()
     local memory <const>, connections <const> = http.shared(1000000), {}
     for i = 1, 10 do
       connections[i] = open { shared = memory, max_body = 2000000, client = 1 }
-      connections[i]:feed("PUT /a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nffff\r\n" .. ("x"):rep(60000))
+      connections[i]:feed("PUT / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nffff\r\n" .. ("x"):rep(60000))
     end
     for i, connection in ipairs(connections) do
       connection:resume()
@@ -1474,6 +1474,16 @@ describe("the memory limit over all connections", function()
       assert.is_falsy(connections[i + 1] and connections[i + 1]:wants_input())
       connection:close()
     end
+  end)
+
+  it("frees the previous body of a connection while its next one waits", function()
+    local memory <const> = http.shared(1000000)
+    local _ <close> = open_large(memory, "/other")
+    local used <const> = memory:used()
+    local connection <close> = open { shared = memory, max_body = 600000 }
+    connection:feed(put("/1", ("x"):rep(300000)) .. "PUT /2 HTTP/1.1\r\nHost: a\r\nContent-Length: 600000\r\n\r\n")
+    assert.is_false(connection:wants_input())
+    assert.equal(used, memory:used())
   end)
 
   it("takes a body beyond the quota while another connection of its client holds a little memory", function()

@@ -566,6 +566,16 @@ void http_parser_reserve(struct http_parser *parser, size_t bytes) {
   parser->body.capacity = bytes;
 }
 
+void http_parser_fit_body(struct http_parser *parser) {
+  size_t bytes = parser->body.len > KEEP_BYTES ? parser->body.len : KEEP_BYTES;
+  if (bytes >= parser->body.capacity) return;
+  uint8_t *data = xmalloc(bytes); /* realloc would leave a small block between large holes */
+  memcpy(data, parser->body.data, parser->body.len);
+  free(parser->body.data);
+  parser->body.data = data;
+  parser->body.capacity = bytes;
+}
+
 size_t http_parser_body_bytes(const struct http_parser *parser) {
   return parser->body.len;
 }

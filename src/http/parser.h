@@ -81,6 +81,8 @@ void http_parser_expect_head(struct http_parser *parser);
  * is already reserved. */
 size_t http_parser_needs(const struct http_parser *parser);
 void http_parser_reserve(struct http_parser *parser, size_t bytes);
+/* Frees the memory that the current body does not use yet, such as that of the previous body. */
+void http_parser_fit_body(struct http_parser *parser);
 size_t http_parser_body_bytes(const struct http_parser *parser); /* number of bytes of the body that have arrived */
 size_t http_parser_body_memory(const struct http_parser *parser);
 size_t http_parser_head_memory(const struct http_parser *parser);

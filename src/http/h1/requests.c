@@ -59,9 +59,10 @@ static size_t memory(const struct http_connection *connection) {
 }
 
 static size_t counted_memory(const struct http_connection *connection) {
+  size_t bytes = memory(connection), body_bytes = http_parser_body_memory(connection->h1->parser);
+  if (list_empty(&connection->body_claim.link)) return bytes + http_memory_counted(connection->memory, body_bytes);
   /* Claims must not wait for the first read of their own bodies, which is in the backlog or the parser. */
-  if (!list_empty(&connection->body_claim.link)) return memory(connection) - connection->h1->backlog.capacity;
-  return memory(connection) + http_memory_counted(connection->memory, http_parser_body_memory(connection->h1->parser));
+  return bytes + body_bytes - connection->h1->backlog.capacity - http_parser_body_bytes(connection->h1->parser);
 }
 
 static void on_body_granted(struct http_claim *claim) {
@@ -75,6 +76,8 @@ static void claim_body(struct http_connection *connection) {
   if (bytes == 0 || connection->closing) return;
   if (connection->memory == NULL || http_memory_claim(connection->memory, &connection->body_claim, bytes))
     http_parser_reserve(connection->h1->parser, bytes);
+  else
+    http_parser_fit_body(connection->h1->parser);
 }
 
 /* Returns the size limit of the body. The parser calls this function when it knows the path of a request. */
