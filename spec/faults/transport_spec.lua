@@ -190,6 +190,9 @@ describe("messages", function()
 
   it("are sent twice if `dup` is 1", function()
     local node <const>, to <const> = c.servers[leader], followers[1]
+    -- A reply would be held, but not doubled. So no request of the follower may arrive, or be on its way.
+    link(c, to, { leader }, { cut = true })
+    wait_until(function() return c.servers[to]:faults().links[leader].withheld > 1 end)
     local before <const> = node:faults().counts.duplicated
     node:fault_hold(to)
     node:fault_link(to, { dup = 1 })
