@@ -50,6 +50,14 @@ describe("a connection in HTTP/2", function()
     assert.same({ NO_ERROR }, c:at(2000).resets)
   end)
 
+  it("drops the bodies that were on their way when it reset their streams, and stays open", function()
+    local c <close> = open { max_body = 3 }
+    c:send(frames.window(0, MIB) .. many(STREAMS_MAX, function(id) return put(id, 4) end))
+    assert.equal(NO_ERROR, c:at(2000).resets[2 * STREAMS_MAX - 1])
+    assert.is_nil(c:send(many(STREAMS_MAX, function(id) return data(id, "1234", true) end)).goaway)
+    assert.truthy(c:send(get(9999)).requests["/9999"])
+  end)
+
   it("takes 2,048 streams at once", function()
     local c <close> = open { hello = frames.PREFACE }
     assert.same({ [2 * STREAMS_MAX + 1] = REFUSED_STREAM }, c:send(many(STREAMS_MAX + 1, get)).resets)

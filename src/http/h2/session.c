@@ -322,6 +322,10 @@ static void open_framing(struct http_connection *connection) {
   nghttp2_option_set_no_closed_streams(options, 1);
   nghttp2_option_set_no_auto_window_update(options, 1);
   nghttp2_option_set_stream_reset_rate_limit(options, UINT64_MAX, 0); /* it uses the real clock; see flood.h */
+#if NGHTTP2_VERSION_NUM >= 0x014300
+  /* Since 1.67, nghttp2 counts data for a reset stream as abuse. An honest client has such data on its way. */
+  nghttp2_option_set_glitch_rate_limit(options, UINT64_MAX, 0);
+#endif
   CHECK(nghttp2_session_server_new3(&h2->session, callbacks, connection, options, &allocator) == 0);
   nghttp2_session_callbacks_del(callbacks);
   nghttp2_option_del(options);
