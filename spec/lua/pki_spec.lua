@@ -101,7 +101,7 @@ describe("kvserver --pki", function()
 
   it("signs with a CA whose key id is empty", function()
     local pki <close> = certificates.new {}
-    pki:make("ca", { extensions = certificates.AUTHORITY })
+    pki:make("ca", { extensions = certificates.AUTHORITY .. "\nsubjectKeyIdentifier=hash" })
     -- openssl writes no such certificate. So this sets the length of the subjectKeyIdentifier to 0.
     local der <const>, count = pki:openssl("x509 -in ca.pem -outform DER"):gsub("(\x55\x1d\x0e\4\x16\4)\x14", "%1\0")
     assert.equal(1, count)

@@ -41,8 +41,11 @@ static X509 *start_certificate(EVP_PKEY *key, const char *name, int days) {
   CHECK(X509_gmtime_adj(X509_getm_notBefore(cert), -BACKDATED_SECONDS) != NULL);
   CHECK(X509_time_adj_ex(X509_getm_notAfter(cert), days, 0, NULL) != NULL);
   CHECK(X509_set_pubkey(cert, key) == 1);
-  CHECK(X509_NAME_add_entry_by_txt(X509_get_subject_name(cert), "CN", MBSTRING_UTF8, (const uint8_t *)name, -1, -1,
-                                   0) == 1);
+  X509_NAME *subject = X509_NAME_new();
+  CHECK(subject != NULL);
+  CHECK(X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_UTF8, (const uint8_t *)name, -1, -1, 0) == 1);
+  CHECK(X509_set_subject_name(cert, subject) == 1);
+  X509_NAME_free(subject);
   return cert;
 }
 

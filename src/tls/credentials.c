@@ -69,12 +69,17 @@ static SSL_CTX *create_context(bool prefers_http1) {
 
 void credentials_member_id(X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]) {
   const X509_NAME *subject = X509_get_subject_name(certificate);
-  int len = X509_NAME_get_text_by_NID(subject, NID_commonName, NULL, 0);
+  int at = X509_NAME_get_index_by_NID(subject, NID_commonName, -1);
   bool is_for_server = X509_get_ext_by_NID(certificate, NID_subject_alt_name, -1) >= 0 &&
                        (X509_get_extended_key_usage(certificate) & XKU_SSL_SERVER) != 0;
-  X509_NAME_get_text_by_NID(subject, NID_commonName, out, NODE_ID_BYTES_MAX + 1);
+  out[0] = '\0';
+  if (!is_for_server || at < 0) return;
+  const ASN1_STRING *text = X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at));
+  struct bytes name = bytes_make(ASN1_STRING_get0_data(text), (size_t)ASN1_STRING_length(text));
   /* A common name that does not fit into `out`, or contains a NUL, is not an id. */
-  if (!is_for_server || len < 0 || strlen(out) != (size_t)len) out[0] = '\0';
+  if (name.len == 0 || name.len > NODE_ID_BYTES_MAX || memchr(name.data, '\0', name.len) != NULL) return;
+  memcpy(out, name.data, name.len);
+  out[name.len] = '\0';
 }
 
 void credentials_client_name(const X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]) {
@@ -197,13 +202,22 @@ static void unload(struct credentials *loaded) {
 
 /* ---- replacing the certificates ---- */
 
+/* Uses the clock by which OpenSSL verifies certificates. */
+static int64_t seconds_until(const ASN1_TIME *time) {
+  ASN1_TIME *now = X509_gmtime_adj(NULL, 0);
+  CHECK(now != NULL);
+  int64_t seconds = chain_seconds(time) - chain_seconds(now);
+  ASN1_TIME_free(now);
+  return seconds;
+}
+
 /* Checks that the certificate of a node is valid at this time. Every client checks this. */
 static enum status check_dates(const struct credentials *loaded, const struct tls_files *files, struct error *err) {
   const X509 *own = sk_X509_value(loaded->chain, 0);
-  if (X509_cmp_current_time(X509_get0_notBefore(own)) > 0)
+  if (seconds_until(X509_get0_notBefore(own)) > 0)
     return error_set(err, STATUS_INVALID, "--tls-cert: %s: the certificate is not yet valid by this machine's clock",
                      files->cert);
-  if (X509_cmp_current_time(X509_get0_notAfter(own)) < 0)
+  if (seconds_until(X509_get0_notAfter(own)) <= 0)
     return error_set(err, STATUS_INVALID, "--tls-cert: %s: the certificate has expired", files->cert);
   return STATUS_OK;
 }
