@@ -116,7 +116,9 @@ static enum status read_piece(gzFile file, uint8_t *memory, struct bytes *piece,
   gzerror(file, &problem);
   CHECK(problem != Z_MEM_ERROR);
   if (problem == Z_ERRNO) return error_set(err, STATUS_IO, "read: %s", errno_text(code).text);
-  if (problem == Z_BUF_ERROR)
+  /* zlib 1.3.2 needs four bytes to recognize gzip, and passes a shorter file through. */
+  bool is_cut_header = got >= 2 && gztell(file) < 4 && memcmp(memory, "\x1f\x8b", 2) == 0;
+  if (problem == Z_BUF_ERROR || is_cut_header)
     return error_set(err, STATUS_CORRUPT, "the gzip data is truncated: the file was cut; copy or download it again");
   if (problem != Z_OK || got < 0)
     return error_set(err, STATUS_CORRUPT, "the gzip data is damaged; copy or download the file again, as binary data");
