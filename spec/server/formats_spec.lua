@@ -80,7 +80,7 @@ describe("a data directory of format 1", function()
   it("of a stopped node is converted by the command that the node prints, and stays unchanged", function()
     local dir <close> = unpacked(1)
     local before <const> = checksums(dir, "stopped")
-    convert(dir, { "--data", dir.path .. "/stopped/", "--listen", "127.0.0.1:0", "--enable-faults" })
+    convert(dir, { "--data", dir.path .. "/stopped/", "--listen", closed_port.ADDRESS, "--enable-faults" })
     assert.equal(before, checksums(dir, "stopped"))
     local node <close> = http.node { data = dir.path .. "/stopped-new" }
     assert_whole(node, dir:read "stopped.json", FIELDS)
@@ -99,7 +99,7 @@ describe("a data directory of format 1", function()
 
   it("gets a command with an unused target if it was converted before", function()
     local dir <close> = unpacked(1)
-    local arguments <const> = { "--data", dir.path .. "/stopped" }
+    local arguments <const> = { "--data", dir.path .. "/stopped", "--listen", "127.0.0.1:0" }
     convert(dir, arguments)
     assert.matches("/stopped-new is its converted copy", child.run(arguments).stderr, 1, true)
     assert.matches("/stopped-new2\n", convert(dir, arguments), 1, true)
@@ -146,6 +146,9 @@ end)
 
 describe("the data of format 2", function()
   local FIELDS <const> = { "key", "value", "value_base64", "created", "modified", "lease" }
+
+  -- A node with a new address asks at its stored one whether the original still runs.
+  setup(function() closed_port.hold(7301) end)
 
   local function assert_opens(dir, data, name)
     do

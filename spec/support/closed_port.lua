@@ -5,8 +5,19 @@
 --     httpclient.open { port = closed_port.PORT }
 local uv = require "luv"
 
-local socket <const> = uv.new_tcp()
-assert(socket:bind("127.0.0.1", 0))
-local port <const> = assert(socket:getsockname()).port
+local M = {}
 
-return { PORT = port, ADDRESS = "127.0.0.1:" .. port }
+--- Keeps a port closed until this process ends. Raises an error if another program listens on it.
+-- @tparam integer port 0 chooses a free one
+-- @treturn integer the port
+function M.hold(port)
+  local socket <const> = uv.new_tcp()
+  assert(socket:bind("127.0.0.1", port))
+  local address <const>, why <const> = socket:getsockname() -- libuv reports a used port only here
+  return assert(address, ("the spec needs 127.0.0.1:%d: %s"):format(port, why)).port
+end
+
+M.PORT = M.hold(0)
+M.ADDRESS = "127.0.0.1:" .. M.PORT
+
+return M
