@@ -41,9 +41,10 @@ describe("loop", function()
     loop:wake()
     assert.is_true(loop:turn(true))
     assert.equal(0, fired) -- the turn did not wait for the timer
-    timer:arm(20)
+    assert.is_false(loop:blocked())
+    timer:arm(1)
     loop:turn(true)
-    assert.equal(1, fired)
+    assert.same({ true, 1 }, { loop:blocked(), fired })
   end)
 
   it("ignores a call of wake in a callback: the next turn still blocks", function()
@@ -55,9 +56,10 @@ describe("loop", function()
     end)
     local second <close> = loop:timer(function() fired[#fired + 1] = "second" end)
     first:arm(1)
-    second:arm(40)
     loop:turn(true)
-    loop:turn(true) -- blocks until the second timer fires
+    second:arm(1)
+    loop:turn(true)
+    assert.is_true(loop:blocked())
     assert.same({ "first", "second" }, fired)
   end)
 
@@ -97,7 +99,7 @@ describe("loop", function()
     timer:arm(1)
     local start_ms = loop:now_ms()
     timer:arm(30)
-    while loop:turn(true) do end -- with a newer libuv, a turn can end before the timer is due
+    while loop:turn(true) do end -- libuv ends a turn early if its wait is interrupted twice
     assert.is_true(fired_ms - start_ms >= 29, "after " .. fired_ms - start_ms)
     fired_ms = nil
     loop:turn()

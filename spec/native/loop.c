@@ -12,6 +12,7 @@
  *   workers:close()
  *   loop:wake()   loop:now_ms()   loop:in_turn()
  *   loop:turn(block)                                -> false if the loop has nothing to wait for
+ *   loop:blocked()                                  -> whether the last turn was allowed to wait for an event
  *   loop:close()                                    remove all hooks and timers first
  *
  * An error in a callback must not unwind the C frames of the loop. So the error is printed, and the process ends. */
@@ -24,6 +25,7 @@
 
 #include "base/check.h"
 #include "binding.h"
+#include "io/backend.h"
 #include "io/loop.h"
 #include "io/workers.h"
 
@@ -35,7 +37,10 @@ static const char timer_type[] = "native.loop.timer";
 static const char workers_type[] = "native.loop.workers";
 
 struct probe {
+  struct io_backend backend; /* first member; a copy of `real` whose `poll` sets `has_blocked` */
+  const struct io_backend *real;
   struct io_loop *loop; /* NULL when closed */
+  bool has_blocked;
 };
 
 /* A reference to a Lua function that C calls. */
@@ -254,6 +259,18 @@ static int loop_turn(lua_State *L) {
   return 1;
 }
 
+static uint64_t poll_events(struct io_loop *loop, bool wait) {
+  struct probe *probe = (struct probe *)loop->backend;
+  probe->has_blocked = wait;
+  return probe->real->poll(loop, wait);
+}
+
+static int loop_blocked(lua_State *L) {
+  const struct probe *probe = luaL_checkudata(L, 1, loop_type);
+  lua_pushboolean(L, probe->has_blocked);
+  return 1;
+}
+
 static int loop_wake(lua_State *L) {
   io_loop_wake(check_loop(L));
   return 0;
@@ -279,22 +296,18 @@ static int loop_close(lua_State *L) {
 static int create(lua_State *L) {
   struct probe *probe = lua_newuserdatauv(L, sizeof *probe, 0);
   luaL_setmetatable(L, loop_type);
-  probe->loop = io_loop_create();
+  struct io_loop *loop = io_loop_create();
+  *probe = (struct probe){.backend = *loop->backend, .real = loop->backend, .loop = loop};
+  probe->backend.poll = poll_events;
+  loop->backend = &probe->backend;
   return 1;
 }
 
 int luaopen_native_loop(lua_State *L) {
-  static const luaL_Reg loop_methods[] = {{"hook", loop_hook},
-                                          {"timer", loop_timer},
-                                          {"thread", loop_thread},
-                                          {"pool", loop_pool},
-                                          {"turn", loop_turn},
-                                          {"wake", loop_wake},
-                                          {"now_ms", loop_now_ms},
-                                          {"in_turn", loop_in_turn},
-                                          {"__close", loop_close},
-                                          {"close", loop_close},
-                                          {NULL, NULL}};
+  static const luaL_Reg loop_methods[] = {{"hook", loop_hook},     {"timer", loop_timer},   {"thread", loop_thread},
+                                          {"pool", loop_pool},     {"turn", loop_turn},     {"blocked", loop_blocked},
+                                          {"wake", loop_wake},     {"now_ms", loop_now_ms}, {"in_turn", loop_in_turn},
+                                          {"__close", loop_close}, {"close", loop_close},   {NULL, NULL}};
   static const luaL_Reg hook_methods[] = {
       {"make_due", hook_make_due}, {"remove", hook_remove}, {"__close", hook_remove}, {NULL, NULL}};
   static const luaL_Reg timer_methods[] = {
