@@ -74,7 +74,7 @@ specs:
 	@rm -f $(REPORT); code=0; \
 	KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" \
 	  timeout --foreground --kill-after=10 $(TEST_TIMEOUT) $(BUILD)/kvserver spec/support/run.lua \
-	  "$$(command -v busted)" $(REPORT) $(ARGS) || code=$$?; \
+	  $(REPORT) $(ARGS) || code=$$?; \
 	if [ ! -s $(REPORT) ]; then \
 	  echo "The specs ended without a report. Exit code: $$code (124: timeout of $(TEST_TIMEOUT) s)."; \
 	  echo "0 passed, 1 failed"; exit 1; \

@@ -15,9 +15,11 @@
 local child = require "spec.support.child"
 local detectors = require "spec.mutants.detectors"
 local process = require "kvserver.process"
+local uv = require "luv"
 
 local M = {}
 
+local BUSTED <const> = uv.fs_realpath "spec/support/run_busted.lua"
 local CAMPAIGN <const> = "scenarios/campaign.lua"
 local SCENARIO_RUNS <const> = 10
 
@@ -34,14 +36,9 @@ end
 
 local by_spec <const> = { test = function(mutant) return mutant.spec .. ": " .. mutant.expect[1] end }
 
-local function path_of_busted()
-  local found <const> = process.run { args = { "/bin/sh", "-c", "command -v busted" } }
-  return found.stdout:match "[^\n]+" or error("busted is not on PATH", 0)
-end
-
 -- Runs only the test with the expected title, so that a crash of the process is a failure of this test, too.
 function by_spec.try(trial, mutant)
-  local done <const> = run(trial, path_of_busted(), "--ignore-lua", "--output=plainTerminal", "--no-keep-going",
+  local done <const> = run(trial, BUSTED, "--ignore-lua", "--output=plainTerminal", "--no-keep-going",
     "--filter=" .. mutant.expect[1]:gsub("%p", "%%%0"), mutant.spec)
   if done.has_passed then return nil end
   local why <const> = done.stderr:match "[^\n]*check failed[^\n]*" or done.stdout:match "\n%a+ %-> (.*)"

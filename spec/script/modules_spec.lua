@@ -26,8 +26,8 @@ describe("require", function()
     assert.matches("no module 'kvserver.nothing' inside the program", why, 1, true)
   end)
 
-  it("searches Debian's paths for modules that the binary does not contain", function()
-    assert.matches("/usr/share/lua/5.4/?.lua", package.path, 1, true)
+  it("searches the system's paths for modules that the binary does not contain", function()
+    assert.matches("/lua/5.4/busted/runner.lua", assert(package.searchpath("busted.runner", package.path)), 1, true)
     assert.matches("/lua/5.4/?.so", package.cpath, 1, true)
   end)
 

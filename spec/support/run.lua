@@ -1,10 +1,10 @@
 --- Runs the spec files in parallel, each in its own process. Files that mostly wait run beside the others, so that they
 -- leave no processor idle. The slowest files start first, so that all processors are busy until the end:
 --
---     kvserver spec/support/run.lua BUSTED REPORT [FILE | FOLDER | OPTION of busted ...]
+--     kvserver spec/support/run.lua REPORT [FILE | FOLDER | OPTION of busted ...]
 --
--- BUSTED is the path of busted. REPORT is the path of the combined JUnit report. The output has a line for each file,
--- the failures in full, and the totals as the last line. (spec/support/report.lua prints the same for one process.)
+-- REPORT is the path of the combined JUnit report. The output has a line for each file, the failures in full,
+-- and the totals as the last line. (spec/support/report.lua prints the same for one process.)
 -- Exits with 1 if a spec failed. A file whose process ends without totals counts as a failure.
 -- Without a FILE or FOLDER, spec/support/plan.lua chooses the files for this build, and a build without a
 -- sanitizer does a quick run (spec/support/effort.lua).
@@ -15,6 +15,7 @@ local sanitizer = require "spec.support.sanitizer"
 local task = require "kvserver.task"
 local uv = require "luv"
 
+local BUSTED <const> = uv.fs_realpath "spec/support/run_busted.lua" -- specs run it in other directories, as arg[0]
 local ENDLESS_MS <const> = 1000000000 -- a timeout that never expires; the caller of this script has its own timeout
 local WAITING_AT_A_TIME <const> = 5 -- each needs about a sixth of a processor
 local HELPERS <const> = 2 -- so many of their workers go on with the other files, whose waits would leave gaps
@@ -87,8 +88,8 @@ local function read_and_remove(path)
   return text
 end
 
-local function run_file(busted, options, file, report)
-  local args = { process.self(), busted, "--ignore-lua", "--output=spec/support/report.lua", "-Xoutput", report }
+local function run_file(options, file, report)
+  local args = { process.self(), BUSTED, "--ignore-lua", "--output=spec/support/report.lua", "-Xoutput", report }
   table.move(options, 1, #options, #args + 1, args)
   args[#args + 1] = file
   local child <close> = process.spawn { args = args, stderr = "inherit" }
@@ -135,8 +136,8 @@ end
 
 -- ---- all files ----
 
-local busted <const>, report_path <const> = arg[1], arg[2]
-local files <const>, options <const> = split(table.move(arg, 3, #arg, 1, {}))
+local report_path <const> = arg[1]
+local files <const>, options <const> = split(table.move(arg, 2, #arg, 1, {}))
 local waiting <const>, others <const> = make_queues(files)
 local passed, failed = 0, 0
 local details, reports = {}, {}
@@ -144,7 +145,7 @@ local details, reports = {}, {}
 local function run_files(queue)
   while queue[1] do
     local number = table.remove(queue, 1)
-    local outcome = run_file(busted, options, files[number], ("%s.%d"):format(report_path, number))
+    local outcome = run_file(options, files[number], ("%s.%d"):format(report_path, number))
     local line, more = outcome.text:match("^(.-)\n(\n.*)$")
     print(((line or outcome.text):gsub("\n$", "")))
     io.stdout:flush()

@@ -10,7 +10,7 @@ local function run(files, ...)
   local dir <close> = directory.new()
   for name, text in pairs(files) do dir:write(name .. "_spec.lua", text) end
   local result = process.run {
-    args = { process.self(), "spec/support/run.lua", arg[0], dir.path .. "/report.xml", dir.path, ... },
+    args = { process.self(), "spec/support/run.lua", dir.path .. "/report.xml", dir.path, ... },
   }
   return result.stdout:gsub(dir.path:gsub("%p", "%%%0") .. "/", ""), result.code, dir:read "report.xml"
 end
@@ -45,7 +45,7 @@ describe("the runner of the specs", function()
   it("refuses a path that does not exist, but not the value of an option", function()
     local dir <close> = directory.new()
     local result = process.run {
-      args = { process.self(), "spec/support/run.lua", arg[0], dir.path .. "/report.xml", dir.path, "missing.lua" },
+      args = { process.self(), "spec/support/run.lua", dir.path .. "/report.xml", dir.path, "missing.lua" },
     }
     assert.same({ "missing.lua: no such file or folder\n", 2 }, { result.stdout, result.code })
     assert.matches("\n1 passed, 0 failed\n$", (run({ a = passing }, "--filter", "first")))
