@@ -59,7 +59,9 @@ describe("a data directory", function()
 
   it("can be opened again after a clean stop or a crash, even if the addresses have changed", function()
     local dir <close> = used { listen = cluster.own_host() .. ":7001", peers = PEERS }
-    local node = assert(start(dir, { listen = "127.77.0.1:7009", peers = { n1 = "a:7009", n2 = "b:1", n3 = "c:1" } }))
+    local host <const> = cluster.own_host()
+    local moved <const> = { n1 = host .. ":7009", n2 = host .. ":7010", n3 = host .. ":7011" }
+    local node = assert(start(dir, { listen = moved.n1, peers = moved }))
     node:close()
     stop(assert(start(dir, { listen = cluster.own_host() .. ":7001", peers = PEERS })))
   end)
