@@ -172,8 +172,8 @@ describe("a connection in HTTP/2", function()
 
     it("answers a keepalive at once, and behind the probe", function()
       local c <close> = open():send(ping(PROBE))
-      assert.equal("12345678", c:send(ping "12345678").pong)
-      assert.equal("12345678", c:at(100).pong)
+      assert.same({ PROBE, "12345678" }, c:send(ping "12345678").pongs)
+      assert.equal(2, #c:at(100).pongs)
     end)
   end)
 

@@ -215,9 +215,9 @@ describe("the admin socket", function()
       return entries
     end
     for _, connection in ipairs(greedy) do connection.pipe:write(('{"do":"raft.log","args":[2]}\n'):rep(5)) end
-    wait_until(function() return select(2, greedy[1].got:gsub("\n", "")) == 5 end)
-    assert.is_true(most > 0 and most <= 4, most .. " entries were read in one turn of the loop")
+    wait_until(function() return most > 4 or select(2, greedy[1].got:gsub("\n", "")) == 5 end)
     for _, connection in ipairs(greedy) do connection.pipe:close() end
+    assert.is_true(most > 0 and most <= 4, most .. " entries were read in one turn of the loop")
   end)
 
   it("is not blocked by clients that read no responses, and buffers only one response for each client", function()

@@ -73,8 +73,11 @@ end)
 
 describe("the handle of a child process", function()
   it("waits until the child prints a matching line, and returns the captures of the pattern", function()
-    local child <close> = process.spawn(sh("echo ready on 4711; exec sleep 60"))
-    assert.are.equal("4711", child:wait_line("ready on (%d+)", 10000))
+    local child <close> = process.spawn(sh("echo ready on 4711; exec sleep 120"))
+    -- The child and the timeout outlast wait_until, so only the line can end the wait.
+    local waiter <const> = task.spawn(child.wait_line, child, "ready on (%d+)", 120000)
+    wait_until(function() return waiter:status() == "done" end)
+    assert.are.equal("4711", waiter:join())
   end)
 
   it("raises an error that contains the output if the child ends without printing the line", function()

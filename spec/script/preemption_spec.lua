@@ -31,14 +31,23 @@ describe("a task", function()
     assert.equal(0, torn_count(built_in(UPDATE)))
   end)
 
-  it("is not preempted soon after a wait, even if a slow C function has used up its slice", function()
-    local update <const>, text <const> = assert(load(UPDATE)), ("a"):rep(1500)
-    assert.equal(0, torn_count(function(state)
-      text:find ".-b" -- takes quadratic time
-      update(state)
-      task.yield()
-    end))
-  end)
+  for name, pause in pairs { yield = task.yield, wait = function() task.spawn(function() end):join() end } do
+    it(("is not preempted soon after a %s, even if a slow C function has used up its slice"):format(name), function()
+      local update <const>, text <const>, state <const> = assert(load(UPDATE)), ("a"):rep(1500), {}
+      local worker <const> = task.spawn(function()
+        for _ = 1, 6 do -- together, the updates have more than 10,000 instructions
+          text:find ".-b" -- takes quadratic time
+          update(state)
+          pause()
+        end
+      end)
+      repeat
+        task.yield()
+        assert.is_falsy(state.is_torn)
+      until worker:status() == "done" or worker:status() == "failed"
+      worker:join()
+    end)
+  end
 
   it("is preempted in an endless loop of a built-in module", function()
     assert.is_true(torn_count(built_in "(...).is_torn = true while true do pcall(math.abs, 1) end") > 0)

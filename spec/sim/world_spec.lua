@@ -139,7 +139,7 @@ describe("a simulated world", function()
   end)
 
   it("can create a cluster even if a node loses its disk during the first attempt", function()
-    for seed = 1, effort.choose(5, 20) do
+    for seed = 1, 20, effort.choose(4, 1) do -- the seed also chooses the moment of the loss
       local world <close> = sim.world { nodes = 3, seed = seed, down = true }
       for node = 1, 3 do world:restart(node) end
       world:run(150 + 25 * seed)

@@ -23,6 +23,7 @@ function Client:read()
       if kind == frames.RESET then self.resets[id] = (">I4"):unpack(payload) end
       if kind == frames.WINDOW then self.credit[id] = (self.credit[id] or 0) + (">I4"):unpack(payload) end
       if kind == frames.PING then self[flags == 1 and "pong" or "ping"] = payload end
+      if kind == frames.PING and flags == 1 then table.insert(self.pongs, payload) end
       self.last_kind = kind
       if kind == frames.GOAWAY then self.goaway = ("last %d, error %d"):format((">I4I4"):unpack(payload)) end
     end)
@@ -45,7 +46,7 @@ end
 -- @tparam[opt] table options those of native.http.connection, and `hello`: the first bytes
 -- @return a `<close>` value
 function M.open(options)
-  local c <const> = { exchanges = {}, requests = {}, bodies = {}, ended = {}, resets = {}, credit = {} }
+  local c <const> = { exchanges = {}, requests = {}, bodies = {}, ended = {}, resets = {}, credit = {}, pongs = {} }
   options = options or {}
   options.handle = options.handle or function(request, exchange)
     c.requests[request.path], c.exchanges[request.path] = request, exchange

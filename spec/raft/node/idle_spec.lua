@@ -9,12 +9,12 @@ describe("an idle cluster", function()
       local n <close> = nodes.new(count)
       n:elect(1)
       n:run(1000)
-      local messages, probes, heard_ms, gap_ms = 0, 0, nil, 0
+      local messages, probes, heard_ms, gap_ms = 0, 0, {}, 0
+      for follower = 2, count do heard_ms[follower] = n.clock[1] end
       local function observe(message)
-        local ms <const> = n.clock[1]
         messages = messages + 1
         if message.type == "read" then probes = probes + 1 end
-        if message.type == "append" then heard_ms, gap_ms = ms, math.max(gap_ms, ms - (heard_ms or ms)) end
+        if message.type == "append" then heard_ms[message.to] = n.clock[1] end
       end
       for ms = 1, SPAN_MS do
         if has_waiters and ms % 1000 == 1 then n[2]:wait_applied(100) end
@@ -23,6 +23,7 @@ describe("an idle cluster", function()
           n:advance(number, 1)
           is_due = is_due or n[number]:deadline() <= n.clock[number]
         end
+        for follower = 2, count do gap_ms = math.max(gap_ms, n.clock[1] - heard_ms[follower]) end
         if is_due then n:settle(observe) end
       end
       assert.is_true(probes >= 7 * (count - 1), probes .. " probes")
