@@ -2,7 +2,9 @@
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
+local kvsm = require "kvserver.kvsm"
 local nodes = require "spec.support.nodes"
+local types = require "kvserver.types"
 local wait_until = require "spec.support.wait_until"
 
 local MIB <const> = 1 << 20
@@ -11,6 +13,14 @@ local function inspect(body)
   local dir <close> = directory.new()
   dir:write("backup", body)
   return assert(datadir.check_snapshot(dir.path, "backup"))
+end
+
+-- Returns the digest of the state in a backup, after a restored cluster has raised its level again.
+local function digest_of(body)
+  local sm <close> = kvsm.new()
+  assert(sm:restore(body))
+  sm:apply(sm:stats().last_applied + 1, { op = "level", level = types.command_level })
+  return sm:stats().digest
 end
 
 describe("GET /backup", function()
@@ -25,7 +35,8 @@ describe("GET /backup", function()
       { backup.status, backup.headers["content-type"], backup.headers["x-raft-index"], backup.headers["x-cluster"] })
     assert.equal(('attachment; filename="kvserver-%d.backup"'):format(found.index),
       backup.headers["content-disposition"])
-    assert.same({ nil, 3, stats.digest, "n1" }, { found.what, found.keys, found.digest, found.members[1].id })
+    assert.same({ nil, 3, stats.digest, "n1" },
+      { found.what, found.keys, digest_of(backup.body), found.members[1].id })
     assert.equal(backup.body, node:ask("GET /backup?read=stale").body)
     assert.equal(200, node:ask("HEAD /backup").status)
   end)
@@ -48,7 +59,7 @@ describe("GET /backup", function()
       if size == 0 then break end
       body[#body + 1], at = rest:sub(data, data + size - 1), data + size + 2
     end
-    assert.equal(digest, inspect(table.concat(body)).digest)
+    assert.equal(digest, digest_of(table.concat(body)))
   end)
 
   it("returns either all keys of a large batch, or none of them", function()

@@ -59,7 +59,7 @@ verdict: kvserver --restore cannot use it
     local level <const> = require("kvserver.types").command_level
     local path <const>, why <const> = dir.path .. "/kv.backup",
       ("line 1: level 99: this version supports at most level %d; install a newer version"):format(level)
-    dir:write("kv.backup", (dir:read("kv.backup"):gsub('"level":' .. level, '"level":99', 1)))
+    dir:write("kv.backup", (dir:read("kv.backup"):gsub('"level":%d+', '"level":99', 1)))
     local result = child.run { "--inspect", path, "--json" }
     assert.same({ 4, why }, { result.code, json.decode(result.stdout).reason })
     result = child.run { "--restore", path, "--data", dir.path .. "/new", "--listen", "127.0.0.1:7009" }

@@ -11,6 +11,7 @@ local RELEASES <const> = {
   { version = "0.2.0", level = 5 },
   { version = "0.2.0", level = 7 },
   { version = "0.3.0", level = 7 },
+  { version = "0.4.0", level = 8 },
 }
 local FIRST_WITH_OWN_VERSION <const> = 4
 

@@ -51,4 +51,5 @@ return {
       reason = "Single seeds pass. With 50 or more, it demands status 4 from the node at a deadline, a wrong result.",
     },
   },
+  ["27483207"] = {},
 }

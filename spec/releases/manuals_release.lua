@@ -37,6 +37,7 @@ local MANUALS <const> = {
     },
   },
 }
+MANUALS["27483207"] = MANUALS.e426a17d
 
 -- ---- comparing an output ----
 

@@ -18,6 +18,7 @@ M.list = {
   { commit = "c98920ce", format = 2 },
   { commit = "5b8ac32b", format = 2, has_kvctl = true },
   { commit = "e426a17d", format = 2, has_kvctl = true },
+  { commit = "27483207", format = 2, has_kvctl = true },
 }
 for _, release in ipairs(M.list) do
   release.root = ("%s/build/releases/%s"):format(uv.cwd(), release.commit)

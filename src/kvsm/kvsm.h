@@ -224,6 +224,9 @@ struct kvsm_snapshot; /* an immutable copy of the state */
  * owned. */
 struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm);
 void kvsm_snapshot_release(struct kvsm *sm, struct kvsm_snapshot *snapshot);
+/* Makes the snapshot state the lowest level that its content needs, so that older tools can verify it. This is only for
+ * backups: a restored cluster raises its level again, but a member must keep that of its cluster. */
+void kvsm_snapshot_lower_level(struct kvsm_snapshot *snapshot);
 uint64_t kvsm_snapshot_index(const struct kvsm_snapshot *snapshot);
 /* Returns the memory of the old keys and values that this snapshot needs. */
 uint64_t kvsm_snapshot_bytes(struct kvsm *sm, const struct kvsm_snapshot *snapshot);

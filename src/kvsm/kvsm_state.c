@@ -164,6 +164,15 @@ void kvsm_state_set_level(struct kvsm_state *state, uint32_t level) {
   hash128_add(&state->rest_digest, level_hash(level));
 }
 
+/* Level 8 has added commands, but nothing to the state. */
+void kvsm_snapshot_lower_level(struct kvsm_snapshot *snapshot) {
+  _Static_assert(COMMAND_LEVEL == 8, "decide which content needs the new level");
+  if (snapshot->level <= REVISIONS_LEVEL) return;
+  hash128_sub(&snapshot->digest, level_hash(snapshot->level));
+  snapshot->level = REVISIONS_LEVEL;
+  hash128_add(&snapshot->digest, level_hash(snapshot->level));
+}
+
 static struct hash128 tokens_hash(const struct kvsm_state *state) {
   struct buffer encoded = {0};
   buffer_append_le(&encoded, state->tokens_index, 8);

@@ -42,7 +42,7 @@ enum op_type {
  * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
  * with an error message. The encoding and the effect of a command never change after its level was released
  * (spec/kvsm/level_*_spec.lua). */
-enum { COMMAND_LEVEL = 7 };
+enum { COMMAND_LEVEL = 8 };
 enum {
   REVISIONS_LEVEL = 7,       /* the command level for etcd's API: key_versions.writes, and struct revisions */
   SHARED_USE_LEVEL = 6,      /* the command level from which its keys decide who may use a lease (kvsm/rights.h) */

@@ -89,6 +89,7 @@ static void finish_backup(struct call *call, struct gate_state *state) {
   backup->api = api;
   bulk_begin(&backup->bulk, call->exchange);
   backup->snapshot = gate_take_snapshot(state);
+  kvsm_snapshot_lower_level(backup->snapshot);
   list_push_back(&native->backups, &backup->link);
   native->backups_count++;
   kvsm_writer_begin(&backup->writer, backup->snapshot);
