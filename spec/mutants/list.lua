@@ -237,7 +237,7 @@ local mutants = {
     name = "match-goes-back", seen = "willemt/raft@f8236e0",
     bug = "a delayed acknowledgement decreases the match index",
     expect = { "progress" },
-    edits = { { CORE .. "leader.c", "  peer->match_index = raft_max(peer->match_index, match_index);",
+    edits = { { CORE .. "replication.c", "  peer->match_index = raft_max(peer->match_index, match_index);",
       "  peer->match_index = match_index;" } },
   },
   {
@@ -325,7 +325,7 @@ local mutants = {
     name = "inflight-not-reset", seen = "etcd-io/raft@e419ba5",
     bug = "messages that were lost with a broken link count as in flight forever",
     expect = { "liveness", "calm" },
-    edits = { { CORE .. "leader.c", "  peer->inflight_count = 0;\n", "" } },
+    edits = { { CORE .. "replication.c", "  peer->inflight_count = 0;\n", "" } },
   },
   {
     name = "entry-changes-in-flight", seen = "redisraft@baa72db",
@@ -364,7 +364,7 @@ local mutants = {
     bug = "a read waits for the followers' disks, because its read round is sent together with entries",
     spec = "spec/raft/core/read_spec.lua",
     expect = { "is confirmed without waiting for the followers to write entries that were proposed in the same turn" },
-    edits = { { CORE .. "leader.c", "  if (!peer->heartbeat_due && raft->round <= peer->sent_round) return;",
+    edits = { { CORE .. "replication.c", "  if (!peer->heartbeat_due && raft->round <= peer->sent_round) return;",
       "  bool entries = peer->next_index <= raft->last_index;\n"
         .. "  if (!peer->heartbeat_due && (raft->round <= peer->sent_round || entries)) return;" } },
   },
@@ -372,14 +372,14 @@ local mutants = {
     name = "lost-entries-not-resent", seen = "hashicorp/raft#612",
     bug = "a leader resends lost entries only when there are new entries",
     expect = { "liveness", "calm", "agreement" },
-    edits = { { CORE .. "leader.c", "raft->now_ms <= peer->check_ms) return;", "raft->now_ms > 0) return;" } },
+    edits = { { CORE .. "replication.c", "raft->now_ms <= peer->check_ms) return;", "raft->now_ms > 0) return;" } },
   },
   {
     name = "slow-disk-looks-like-loss", seen = "etcd#7617",
     bug = "entries that a follower still writes to disk are considered lost",
     spec = "spec/raft/core/repair_spec.lua",
     expect = { "does not resend entries while the disk of a follower is slow" },
-    edits = { { CORE .. "leader.c", "peer->received_index + 1 == peer->next_index || raft->now_ms <=",
+    edits = { { CORE .. "replication.c", "peer->received_index + 1 == peer->next_index || raft->now_ms <=",
       "peer->match_index + 1 == peer->next_index || raft->now_ms <=" } },
   },
   {
@@ -387,20 +387,21 @@ local mutants = {
     bug = "a delayed refusal makes the leader resend entries that it has already resent",
     spec = "spec/raft/core/repair_spec.lua",
     expect = { "resends a lost message only once, even if several messages after it are refused" },
-    edits = { { CORE .. "leader.c", "reply->round < peer->probe_round || ", "" } },
+    edits = { { CORE .. "replication.c", "reply->round < peer->probe_round || ", "" } },
   },
   {
     name = "whole-window-resent", seen = "this project",
     bug = "after a loss, all messages in flight are sent again at once, which overloads a slow link again",
     spec = "spec/raft/core/repair_spec.lua",
     expect = { "allows only one message in flight after a loss, and then more with each acknowledgement" },
-    edits = { { CORE .. "leader.c", "  peer->window = 1;\n", "" } },
+    edits = { { CORE .. "replication.c", "  peer->window = 1;\n", "" } },
   },
   {
     name = "full-peer-gets-entries", seen = "this project",
     bug = "a leader sends the same entries again and again to a follower whose disk is full",
     spec = "spec/raft/core/snapshot_spec.lua", expect = { "sends this follower heartbeats but no entries" },
-    edits = { { CORE .. "leader.c", "  if (!peer->disk_full && peer->received_index", "  if (peer->received_index" } },
+    edits = { { CORE .. "replication.c",
+      "  if (!peer->disk_full && peer->received_index", "  if (peer->received_index" } },
   },
   {
     name = "full-disk-reports-space", seen = "this project",
@@ -468,7 +469,7 @@ local mutants = {
     name = "round-used-twice", seen = "etcd#20418",
     bug = "a reply to an earlier read round confirms a later read",
     spec = "spec/raft/core/read_spec.lua", expect = { "is not confirmed by delayed or duplicated replies" },
-    edits = { { CORE .. "leader.c", "peer->acked_round = raft_max(peer->acked_round, reply->round);",
+    edits = { { CORE .. "replication.c", "peer->acked_round = raft_max(peer->acked_round, reply->round);",
       "peer->acked_round = raft->round;" } },
   },
   {
@@ -1039,7 +1040,7 @@ local mutants = {
     spec = "spec/raft/core/members_spec.lua",
     expect = { "can elect a leader after the old leader is lost and only a learner has that leader's no-op" },
     edits = { { CORE .. "election.c", "  if (raft_own_bit(raft) == 0) return false;",
-      "  if (raft_own_bit(raft) == 0 || is_learner_or_reader(raft)) return false;" } },
+      "  if (raft_own_bit(raft) == 0 || raft_is_learner_or_reader(raft)) return false;" } },
   },
   {
     name = "readers-never-lead", seen = "this project",
@@ -1056,7 +1057,8 @@ local mutants = {
     spec = "spec/raft/core/members_spec.lua",
     expect = { "can elect a leader after two leaders have tried to remove each other" },
     edits = {
-      { CORE .. "leader.c", "raft->transfer_to != RAFT_NONE || raft->commit_index < raft->term_first_index) return;",
+      { CORE .. "membership.c",
+        "raft->transfer_to != RAFT_NONE || raft->commit_index < raft->term_first_index) return;",
         "raft->transfer_to != RAFT_NONE) return;" },
     },
   },
@@ -1066,7 +1068,8 @@ local mutants = {
     spec = "spec/raft/core/members_spec.lua",
     expect = { "can elect a leader after a leader has tried to remove both other voters at the same time" },
     edits = {
-      { CORE .. "leader.c", "bool is_settled = raft->members.index <= raft->commit_index;", "bool is_settled = true;" },
+      { CORE .. "membership.c",
+        "bool is_settled = raft->members.index <= raft->commit_index;", "bool is_settled = true;" },
     },
   },
   {
@@ -1075,7 +1078,8 @@ local mutants = {
     spec = "spec/raft/core/members_spec.lua",
     expect = { "cannot be taken back by a leader that has not committed an entry of its own term" },
     edits = {
-      { CORE .. "leader.c", "raft->transfer_to != RAFT_NONE || raft->commit_index < raft->term_first_index) return;",
+      { CORE .. "membership.c",
+        "raft->transfer_to != RAFT_NONE || raft->commit_index < raft->term_first_index) return;",
         "raft->transfer_to != RAFT_NONE) return;\n  if (raft->commit_index < raft->term_first_index && "
           .. "raft->members.index <= raft->commit_index) return;" },
     },
@@ -1086,7 +1090,7 @@ local mutants = {
     spec = "spec/raft/core/members_spec.lua",
     expect = { "is taken back if the new voter loses its disk before the change is committed" },
     edits = {
-      { CORE .. "leader.c",
+      { CORE .. "membership.c",
         "if (!is_settled && !takes_back && !drops) return;",
         "(void)takes_back;\n  if (!is_settled && !drops) return;" },
     },
@@ -1097,7 +1101,7 @@ local mutants = {
     expect = { "members" },
     edits = {
       { NODE .. "members/changes.c", "  if (member->role == MEMBER_VOTER) member->role = MEMBER_LEARNER;\n", "" },
-      { CORE .. "leader.c", "if (is_settled && !change_is_allowed(raft, members)) return;",
+      { CORE .. "membership.c", "if (is_settled && !change_is_allowed(raft, members)) return;",
         "if (is_settled && members->count == 0 && !change_is_allowed(raft, members)) return;" },
     },
   },
@@ -1144,7 +1148,7 @@ local mutants = {
     bug = "a leader does not resend entries that a member has lost in a restart",
     spec = "spec/raft/core/repair_spec.lua",
     expect = { "resends entries that a peer had received, but lost in a restart" },
-    edits = { { CORE .. "leader.c", "  if (is_first || peer->received_index",
+    edits = { { CORE .. "replication.c", "  if (is_first || peer->received_index",
       "  if (!is_first || peer->received_index" } },
   },
   {
@@ -1152,7 +1156,7 @@ local mutants = {
     bug = "a restarted node is refused because of a delayed reply from before it installed a snapshot",
     spec = "spec/raft/node/membership_spec.lua",
     expect = { "is not refused because of a delayed reply that the node sent before it installed a snapshot" },
-    edits = { { CORE .. "leader.c", [[
+    edits = { { CORE .. "replication.c", [[
   if (peer->start != message->start) restarted(raft, peer, message->start);
   advance(raft, peer, reply->index]], "  advance(raft, peer, reply->index" } },
   },

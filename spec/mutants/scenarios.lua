@@ -45,7 +45,7 @@ local WRITES_WHAT_WAS_EXPECTED <const> = {
     "&cursor, old, command->key, equal ? command->value : command->expected, 0);\n  return equal;" },
 }
 local IGNORES_TIMEOUT_NOW <const> = {
-  { "src/raft/core/leader.c",
+  { "src/raft/core/succession.c",
     "  if (raft_send(raft, out, RAFT_TIMEOUT_NOW, raft->transfer_to) != NULL) raft->transfer_sent = true;",
     "  (void)out;\n  raft->transfer_sent = true;" },
 }

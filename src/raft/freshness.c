@@ -29,17 +29,6 @@ bool freshness_receive(struct freshness *freshness, const struct raft_message *m
   return true;
 }
 
-/* Returns whether this node and the members in `repliers` are a majority of the voters. */
-static bool is_majority(const struct raft *core, uint64_t repliers) {
-  uint32_t voters = 0, count = 0;
-  for (uint8_t i = 0; i < core->members.count; i++) {
-    if (core->members.list[i].role != MEMBER_VOTER) continue;
-    voters++;
-    count += core->members.list[i].number == core->config.self || (repliers >> i & 1) != 0;
-  }
-  return count > voters / 2;
-}
-
 /* raft_peer.contact_ms does not serve here: it leaves out the time for which this node was paused. */
 void freshness_receive_reply(struct freshness *freshness, const struct raft_message *message) {
   const struct raft_context *context = freshness->context;
@@ -49,7 +38,7 @@ void freshness_receive_reply(struct freshness *freshness, const struct raft_mess
   if (position < 0 || core->members.list[position].role != MEMBER_VOTER) return;
   if (freshness->repliers == 0) freshness->replied_ms = context->now_ms;
   freshness->repliers |= UINT64_C(1) << position;
-  if (!is_majority(core, freshness->repliers)) return;
+  if (!raft_can_decide(core, freshness->repliers | raft_own_bit(core))) return;
   if (freshness->applied_term != core->hard_state.term)
     freshness->heard_ms = freshness->replied_ms; /* the term has just begun, so these replies are new */
   else
@@ -85,7 +74,7 @@ static void update_age(struct freshness *freshness) {
   const struct raft_context *context = freshness->context;
   const struct raft *core = &context->core;
   if (!raft_leads(core)) freshness->repliers = 0;
-  if (raft_leads(core) && is_majority(core, 0)) freshness->heard_ms = context->now_ms;
+  if (raft_leads(core) && raft_can_decide(core, raft_own_bit(core))) freshness->heard_ms = context->now_ms;
   if (context->last_applied < freshness->goal_index) return;
   freshness->current_ms = freshness->goal_ms;
   if (freshness->applied_term != core->hard_state.term && !has_applied_this_term(context)) return;

@@ -28,7 +28,7 @@ return {
     name = "hung-leader-stays", seen = "this project",
     bug = "a leader whose disk hangs keeps its leadership",
     expect = { "liveness" },
-    edits = { { CORE .. "leader.c", "= raft->disk_full || raft->disk_hangs;", "= raft->disk_full;" } },
+    edits = { { CORE .. "succession.c", "= raft->disk_full || raft->disk_hangs;", "= raft->disk_full;" } },
   },
   {
     name = "pause-counts-as-hang", seen = "this project",
@@ -40,25 +40,25 @@ return {
     name = "start-blocks-replacement", seen = "this project",
     bug = "with two voters, an entry for a new start prevents the replacement of a lost disk for ever",
     spec = SPEC, expect = { "replace the follower's lost disk although" },
-    edits = { { CORE .. "leader.c", "bool drops = raft_may_drop", "bool drops = false && raft_may_drop" } },
+    edits = { { CORE .. "membership.c", "bool drops = raft_may_drop", "bool drops = false && raft_may_drop" } },
   },
   {
     name = "growth-not-taken-back-after-restart", seen = "this project",
     bug = "the only voter needs a lost second voter for ever if it restarts during the change",
     spec = SPEC, expect = { "goes on if the leader restarts, and the second voter has lost its disk" },
-    edits = { { CORE .. "election.c", "raft->role == RAFT_PRE_CANDIDATE && can_take", "false && can_take" } },
+    edits = { { CORE .. "election.c", "raft->role == RAFT_PRE_CANDIDATE && raft_can_take", "false && can_take" } },
   },
   {
     name = "growth-not-confirmed", seen = "this project",
     bug = "the first voter goes on alone after a restart, although the second voter was committed",
     spec = SPEC, expect = { "needs both voters once the change is confirmed" },
-    edits = { { CORE .. "leader.c", "  return raft->members.grown_from != RAFT_NONE &&", "  return false &&" } },
+    edits = { { CORE .. "membership.c", "  return raft->members.grown_from != RAFT_NONE &&", "  return false &&" } },
   },
   {
     name = "growth-taken-back-in-later-term", seen = "this project",
     bug = "the first voter goes on alone although a later leader may have changed the voters",
     spec = SPEC, expect = { "needs both voters once the log has an entry of a later term" },
-    edits = { { CORE .. "election.c", "raft_term_of(raft, members->index) == raft->last_term", "true" } },
+    edits = { { CORE .. "membership.c", "raft_term_of(raft, members->index) == raft->last_term", "true" } },
   },
   {
     name = "ready-without-quorum", seen = "this project",

@@ -1,6 +1,6 @@
 --- Bugs that show when a link fails in part, and reports nothing. ../list.lua describes the fields.
 
-local LEADER <const> = "src/raft/core/leader.c"
+local SUCCESSION <const> = "src/raft/core/succession.c"
 local SCENARIO <const> = "scenarios/silent_links.lua"
 local SPEC <const> = "spec/raft/node/silent_link_spec.lua"
 
@@ -9,19 +9,19 @@ return {
     name = "silent-link-leader-stays", seen = "this project",
     bug = "a leader that delivers heartbeats, but no entries, leads for ever",
     campaign = SCENARIO, expect = { "liveness" },
-    edits = { { LEADER, "&& is_stuck(raft)", "&& false && is_stuck(raft)" } },
+    edits = { { SUCCESSION, "(!is_stuck(raft))", "(true || !is_stuck(raft))" } },
   },
   {
     name = "silent-link-leader-wins-again", seen = "this project",
     bug = "a leader that has made way campaigns as early as the others",
     spec = SPEC, expect = { "steps down when the second connection" },
-    edits = { { LEADER, "raft->has_made_way = true;", "" } },
+    edits = { { SUCCESSION, "raft->has_made_way = true;", "" } },
   },
   {
     name = "silent-link-mistaken-for-slow-disk", seen = "this project",
     bug = "timeouts of slow disks depose the leader",
     spec = SPEC, expect = { "stays if slow disks cause the timeouts" },
-    edits = { { LEADER, "lacks_entries = peer->received_index", "lacks_entries = peer->match_index" } },
+    edits = { { SUCCESSION, "lacks_entries = peer->received_index", "lacks_entries = peer->match_index" } },
   },
   {
     name = "silent-link-ready-without-entries", seen = "this project",

@@ -1,6 +1,7 @@
 --- Bugs that make clients wait for a timer, or that depose a live leader. ../list.lua describes the fields.
 
 local ELECTION <const> = "src/raft/core/election.c"
+local SUCCESSION <const> = "src/raft/core/succession.c"
 
 local function of_commit(name, text, title, edit)
   return {
@@ -31,13 +32,13 @@ return {
     edits = { { "src/raft/proposals.c", "lease_clock, GATHER_MS)", "lease_clock, 0)" } },
   },
   of_read("peer-read-without-majority", "one follower of five confirms a read", "once it has been replaced",
-    "if (!raft_can_decide(raft, raft_own_bit(raft) | bit((uint8_t)position))) return;", ""),
+    "if (!raft_can_decide(raft, raft_own_bit(raft) | raft_bit((uint8_t)position))) return;", ""),
   of_read("peer-read-of-other-term", "a request from another term confirms a read", "from another term",
     "position < 0 || term != raft->hard_state.term", "position < 0"),
   of_read("peer-read-before-first-commit", "a new leader gives a follower its old commit index",
     "has not committed an entry", "!knows_commits ||", "!raft_leads(raft) ||"),
   of_commit("commit-told-to-all", "each write costs a message to followers at which nobody waits", "is sent at once",
-    { "src/raft/core/leader.c", "possible && reply->awaits_commit", "possible" }),
+    { "src/raft/core/replication.c", "possible && reply->awaits_commit", "possible" }),
   of_commit("commit-misses-late-waiter", "a client that comes after the acknowledgement waits for a heartbeat",
     "reaches a client that comes after",
     { "src/raft/reads.c", "core->verified_index;\n  ask_leader(reads);", "core->verified_index;" }),
@@ -66,9 +67,9 @@ return {
     edits = { { "src/distributedkv/gate.c", "freshness.doubt_ms + ", "" } },
   },
   of_failover("dead-leader-costs-timeout", "the followers of a dead leader wait for their timers", "failover",
-    { ELECTION, "raft_min(raft->election_deadline_ms,", "raft_max(raft->election_deadline_ms," }),
+    { SUCCESSION, "raft_min(raft->election_deadline_ms,", "raft_max(raft->election_deadline_ms," }),
   of_failover("dead-leader-needs-one-witness", "an early election skips the turns and the pre-vote", "leadership",
-    { ELECTION, "turn * turn_ms", "0 * turn * turn_ms" },
-    { ELECTION, "  plan_next_attempt(raft);\n",
-      "  if (raft->leader_is_gone) {\n campaign(raft, out, true);\n return;\n }\n  plan_next_attempt(raft);\n" }),
+    { SUCCESSION, "turn * turn_ms", "0 * turn * turn_ms" },
+    { ELECTION, "  raft_plan_next_attempt(raft);\n",
+      "  if (raft->leader_is_gone) {\n campaign(raft, out, true);\n return;\n }\n  raft_plan_next_attempt(raft);\n" }),
 }

@@ -10,8 +10,7 @@
  * - While a node stores its vote, it starts no election and grants no pre-vote. The time does not count for its timer.
  * - A candidate that has timed out still counts the votes of its term, until it begins a new term.
  *
- * If the leader's process has ended, step 1 begins early. The voters take turns, in the order of the configuration, so
- * that they do not split the votes. Followers that still hear the leader refuse, so a mistaken minority deposes nobody.
+ * If the leader's process has ended, step 1 begins early (succession.c).
  *
  * A cluster is founded by an election that needs the votes of all founders. The winner is the first leader (leader.c).
  * Founders whose log already belongs to a cluster refuse their vote.
@@ -24,20 +23,10 @@
 
 enum { MAKE_WAY_TIMEOUTS = 5 }; /* leaves the other voters time for several attempts to elect one of them */
 
-enum {
-  TURNS_PER_HEARTBEAT = 5,
-  EARLY_ATTEMPTS = 4 /* the other voters may notice the end of the leader later */
-};
-
-static bool is_learner_or_reader(const struct raft *raft) {
-  int position = raft_position_of(&raft->members, raft->config.self);
-  return position >= 0 && raft->members.list[position].role != MEMBER_VOTER;
-}
-
 /* Learners and readers can start elections, too, because the voters may be unable to elect a leader among themselves.
  * Example: a leader appends an entry that changes the role of a member, and crashes when only that member has received
  * the entry. The member now has the newest log, so it refuses to vote for the others, and only it can become the
- * leader. Such a leader does not count itself as a voter, and soon transfers the leadership (leader.c). */
+ * leader. Such a leader does not count itself as a voter, and soon transfers the leadership (succession.c). */
 bool raft_may_campaign(const struct raft *raft) {
   if (raft_own_bit(raft) == 0) return false;
   return !raft->config.has_fixed_leader || raft->members.fixed_leader == raft->config.self;
@@ -48,41 +37,13 @@ void raft_reset_election_timer(struct raft *raft) {
   uint64_t range = raft->config.election_max_ms - raft->config.election_min_ms;
   raft->election_deadline_ms = raft->now_ms + raft->config.election_min_ms + raft->random % range;
   /* Learners, readers, unfit nodes and nodes with a full disk wait longer, so that a voter that can serve wins. */
-  bool yields = raft->disk_full || raft->is_unfit || is_learner_or_reader(raft);
+  bool yields = raft->disk_full || raft->is_unfit || raft_is_learner_or_reader(raft);
   if (yields) raft->election_deadline_ms += raft->config.election_max_ms;
   /* A leader that could not deliver its entries has the longest log, so it would win any election that it starts. */
   if (raft->has_made_way) raft->election_deadline_ms += (uint64_t)MAKE_WAY_TIMEOUTS * raft->config.election_max_ms;
   /* If no other node can lead, the election begins at once. */
   bool leads_without_votes = raft->members.fixed_leader == raft->config.self && !raft_is_founding(raft);
   if (leads_without_votes || raft_can_decide(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
-}
-
-/* The first turn is left to the leader, which connects again at once if it is alive. It cannot do so while this node's
- * own address refuses connections, for example because a proxy in front of all members restarts. */
-void raft_peer_gone(struct raft *raft, uint64_t peer) {
-  if (peer == raft->config.self && raft->leader_is_gone) {
-    raft->leader_is_gone = false;
-    if (raft->early_attempts > 0) raft_reset_election_timer(raft);
-  }
-  int leader = raft_position_of(&raft->members, peer), self = raft_position_of(&raft->members, raft->config.self);
-  if (raft->role != RAFT_FOLLOWER || peer != raft->leader || leader < 0 || raft->leader_is_gone) return;
-  if (raft->config.has_fixed_leader || !raft_can_decide(raft, ~(UINT64_C(1) << leader))) return;
-  raft->leader_is_gone = true;
-  if (is_learner_or_reader(raft) || raft->is_unfit || raft->disk_full || raft->has_made_way) return;
-  uint64_t turn = 1;
-  for (int i = 0; i < self; i++)
-    turn += i != leader && raft->members.list[i].role == MEMBER_VOTER;
-  uint64_t turn_ms = raft_max(raft->config.heartbeat_ms / TURNS_PER_HEARTBEAT, 1);
-  raft->election_deadline_ms = raft_min(raft->election_deadline_ms, raft->now_ms + turn * turn_ms);
-  raft->early_attempts = EARLY_ATTEMPTS;
-}
-
-static void plan_next_attempt(struct raft *raft) {
-  if (raft->early_attempts > 0) raft->early_attempts--;
-  if (raft->early_attempts > 0)
-    raft->election_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;
-  else
-    raft_reset_election_timer(raft);
 }
 
 /* Starts the timer again if the disk has used up a noticeable part of it. */
@@ -149,21 +110,8 @@ static void campaign(struct raft *raft, struct raft_output *out, bool transfer) 
   ask_for_votes(raft, out, raft->hard_state.term, false, transfer);
 }
 
-/* Returns whether this node was the only voter, and may lead alone again although its log has added a second voter.
- * Without this rule, a cluster would stop for good if the second voter is lost before it stores this change, and the
- * leader restarts.
- *
- * The rule is safe as long as this node belongs to every majority. For that to end, a leader must change the voters
- * again. Before it does so, it commits an entry, which needs this node's disk: a later leader commits the first entry
- * of its term, and the same leader commits a confirmation (raft_must_confirm_growth). This log has neither entry. */
-static bool can_take_back_growth(const struct raft *raft) {
-  const struct raft_members *members = &raft->members;
-  return members->grown_from == raft->config.self && members->index > raft->commit_index &&
-         raft_term_of(raft, members->index) == raft->last_term;
-}
-
 void raft_election_timeout(struct raft *raft, struct raft_output *out) {
-  if (raft->role == RAFT_PRE_CANDIDATE && can_take_back_growth(raft)) { /* the second voter has not replied */
+  if (raft->role == RAFT_PRE_CANDIDATE && raft_can_take_back_growth(raft)) { /* the second voter has not replied */
     raft_set_hard_state(raft, out, raft->hard_state.term + 1, raft->config.self);
     raft_become_leader(raft, out);
     out->append = RAFT_APPEND_TAKE_BACK;
@@ -174,7 +122,7 @@ void raft_election_timeout(struct raft *raft, struct raft_output *out) {
     raft_become_leader(raft, out);
     return;
   }
-  plan_next_attempt(raft);
+  raft_plan_next_attempt(raft);
   if (raft->role == RAFT_CANDIDATE) raft->earlier_votes = raft->votes;
   if (raft->role != RAFT_PRE_CANDIDATE || raft->leader != RAFT_NONE) out->leader_changed = true;
   raft->role = RAFT_PRE_CANDIDATE;
@@ -206,22 +154,6 @@ static struct raft_message *vote_reply(struct raft *raft, const struct raft_mess
   return reply;
 }
 
-/* Decides between this node and another one that could win an early election. Turns alone do not keep them apart if the
- * network or the disks are slow. Returns whether this node gives up its early attempts. */
-static bool give_way(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
-  const struct raft_vote *vote = &message->as.vote;
-  if (raft->role == RAFT_PRE_CANDIDATE) {
-    bool is_first =
-        raft_position_of(&raft->members, raft->config.self) < raft_position_of(&raft->members, message->from);
-    if (is_first && vote->last_index == raft->last_index && vote->last_term == raft->last_term) return false;
-    raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
-  }
-  raft_reset_election_timer(raft);
-  raft->favorite = message->from;
-  raft->favorite_until_ms = raft->now_ms + raft->config.heartbeat_ms;
-  return true;
-}
-
 void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   struct raft_message *reply = vote_reply(raft, message, out);
   reply->as.vote_reply.granted =
@@ -229,7 +161,7 @@ void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message,
   if (raft->is_storing_vote) reply->as.vote_reply.granted = false;
   if (raft->now_ms < raft->favorite_until_ms && message->from != raft->favorite) reply->as.vote_reply.granted = false;
   if (reply->as.vote_reply.granted && raft->early_attempts > 0)
-    reply->as.vote_reply.granted = give_way(raft, message, out);
+    reply->as.vote_reply.granted = raft_give_way(raft, message, out);
 }
 
 void raft_handle_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {

@@ -22,15 +22,15 @@ void raft_set_hard_state(struct raft *raft, struct raft_output *out, uint64_t te
 void raft_advance_commit(struct raft *raft, uint64_t index);
 /* Removes the entries from `index` to the end of the log. None of them may be committed. */
 void raft_truncate(struct raft *raft, uint64_t index, struct raft_output *out);
-/* Returns whether these members can elect a leader, commit an entry or confirm a round. Such a decision needs a
- * majority of the voters, or all voters while a cluster is being founded. `members` has one bit per index in
- * members.list. */
-bool raft_can_decide(const struct raft *raft, uint64_t members);
 static inline bool raft_is_founding(const struct raft *raft) {
   return !raft->members.is_founded;
 }
-/* Returns the bit of this node in the argument `members` of raft_can_decide; 0 if the node is not a member. */
-uint64_t raft_own_bit(const struct raft *raft);
+static inline uint64_t raft_bit(uint8_t position) {
+  return UINT64_C(1) << position;
+}
+static inline bool raft_is_self(const struct raft *raft, uint8_t position) {
+  return raft->members.list[position].number == raft->config.self;
+}
 static inline uint64_t raft_min(uint64_t a, uint64_t b) {
   return a < b ? a : b;
 }
@@ -44,7 +44,6 @@ void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t t
 void raft_reset_election_timer(struct raft *raft);
 void raft_vote_stored(struct raft *raft);
 void raft_election_timeout(struct raft *raft, struct raft_output *out);
-void raft_peer_gone(struct raft *raft, uint64_t peer);
 bool raft_may_campaign(const struct raft *raft);
 /* Returns true if this node knows of a leader that is alive. The node then refuses to vote (thesis 4.2.3, 9.6), unless
  * that leader is transferring its leadership. */
@@ -69,15 +68,41 @@ void raft_become_leader(struct raft *raft, struct raft_output *out);
 void raft_leader_timeout(struct raft *raft, struct raft_output *out);
 /* Commits the entries that enough members have. While the cluster is being founded, continues the founding instead. */
 void raft_commit_or_complete_founding(struct raft *raft, struct raft_output *out);
+void raft_append_own(struct raft *raft, enum raft_append_source source, uint32_t count, struct raft_output *out);
 void raft_propose(struct raft *raft, uint32_t count, struct raft_output *out);
-void raft_change(struct raft *raft, const struct raft_members *members, struct raft_output *out);
-void raft_set_members(struct raft *raft, const struct raft_members *members, struct raft_output *out);
 void raft_read(struct raft *raft, struct raft_output *out);
+void raft_confirm_rounds(struct raft *raft);
 void raft_peer_read(struct raft *raft, uint64_t peer, uint64_t term, struct raft_output *out);
+
+/* ---- replication.c ---- */
+
+struct raft_peer raft_new_peer(const struct raft *raft);
+void raft_probe(struct raft *raft, struct raft_peer *peer, uint64_t next_index);
+void raft_peer_down(struct raft *raft, uint64_t peer);
 void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output *out);
 void raft_handle_append_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 void raft_handle_install_reply(struct raft *raft, const struct raft_message *message);
-void raft_peer_down(struct raft *raft, uint64_t peer);
+
+/* ---- membership.c ---- */
+
+/* A node that is not a member is neither of these. */
+bool raft_is_voter(const struct raft *raft);
+bool raft_is_learner_or_reader(const struct raft *raft);
+bool raft_can_take_back_growth(const struct raft *raft);
+void raft_change(struct raft *raft, const struct raft_members *members, struct raft_output *out);
+void raft_set_members(struct raft *raft, const struct raft_members *members, struct raft_output *out);
+
+/* ---- succession.c ---- */
+
 void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out);
+void raft_try_timeout_now(struct raft *raft, struct raft_output *out);
+void raft_give_up_leadership(struct raft *raft, struct raft_output *out);
+void raft_note_loss(struct raft *raft, uint8_t position);
+void raft_forget_losses(struct raft_peer *peer);
+/* Lets the others elect a leader if this one cannot deliver its entries. Returns whether it has stepped down. */
+bool raft_make_way(struct raft *raft, struct raft_output *out);
+void raft_peer_gone(struct raft *raft, uint64_t peer);
+void raft_plan_next_attempt(struct raft *raft);
+bool raft_give_way(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 
 #endif

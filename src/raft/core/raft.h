@@ -72,7 +72,7 @@ struct raft_members {
   uint64_t founders;     /* if is_founded is false: a hash of the ids of all founders; 0: there are none */
   uint64_t fixed_leader; /* disk number of the fixed leader; RAFT_NONE: unknown, or no fixed leader (raft_config) */
   /* If this configuration has two voters, and the previous one had one: that voter. Otherwise, and if the entry is
-   * known to be committed at the start: RAFT_NONE. See can_take_back_growth in election.c. */
+   * known to be committed at the start: RAFT_NONE. See raft_can_take_back_growth. */
   uint64_t grown_from;
   uint8_t count;
   struct raft_member list[MEMBERS_MAX];
@@ -126,7 +126,7 @@ enum raft_event_type {
   RAFT_EVENT_TIMEOUT, /* the deadline of the last output has passed; stepping this early or late is harmless */
   RAFT_EVENT_MESSAGE, /* `message` has arrived; it is well-formed, and this disk is its receiver */
   RAFT_EVENT_PROPOSE, /* append `count` entries; a leader accepts them unless it is transferring its leadership */
-  RAFT_EVENT_CHANGE,  /* append an entry that changes the configuration to `members` (raft_change in leader.c) */
+  RAFT_EVENT_CHANGE,  /* append an entry that changes the configuration to `members` (membership.c) */
   RAFT_EVENT_MEMBERS, /* `members` is the configuration in force from now on */
   RAFT_EVENT_READ,
   RAFT_EVENT_FLUSH,     /* the end of a turn: the leader sends the new entries */
@@ -305,8 +305,15 @@ void raft_step(struct raft *raft, const struct raft_event *event, struct raft_ou
 
 /* Returns whether this node leads a cluster. Returns false while the node is still founding the cluster. */
 bool raft_leads(const struct raft *raft);
-/* Returns whether this leader is in contact with a majority: enough members have replied within the shortest election
- * timeout. */
+/* Returns whether these members can elect a leader, commit an entry or confirm a round. Such a decision needs a
+ * majority of the voters, or all voters while a cluster is being founded. `members` has one bit per index in
+ * members.list. */
+bool raft_can_decide(const struct raft *raft, uint64_t members);
+/* Returns the bit of this node in the argument `members` of raft_can_decide; 0 if the node is not a member. */
+uint64_t raft_own_bit(const struct raft *raft);
+/* Returns whether the peer members.list[position] has replied to this leader within the shortest election timeout. */
+bool raft_is_in_contact(const struct raft *raft, uint8_t position);
+/* Returns whether this leader is in contact with a majority. */
 bool raft_has_contact(const struct raft *raft);
 /* Returns the best target for a leadership transfer; RAFT_NONE if there is none, or if this node does not lead. The
  * target must be a voter that has replied
@@ -318,10 +325,10 @@ uint64_t raft_successor(const struct raft *raft, uint64_t round);
 /* Returns whether `peer` has told this leader that it could not serve clients, or that its disk is full. */
 bool raft_reports_unfit(const struct raft *raft, uint64_t peer);
 /* Returns whether this leader should return to the configuration `settled`, because the last change cannot be
- * committed: too few voters reply. See raft_change in leader.c. */
+ * committed: too few voters reply. See membership.c. */
 bool raft_must_take_back(const struct raft *raft);
 /* Returns whether this leader, one of two voters, may take the vote from the other voter although the last
- * configuration is not committed. See raft_change in leader.c. */
+ * configuration is not committed. See membership.c. */
 bool raft_may_drop_other_voter(const struct raft *raft);
 /* Returns whether this leader has made two voters of one, and must confirm this before any other change. */
 bool raft_must_confirm_growth(const struct raft *raft);

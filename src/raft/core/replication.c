@@ -1,0 +1,245 @@
+/* The leader replicates its log (thesis 3.5).
+ *
+ * Heartbeats and read rounds are AppendEntries without entries. They use a separate connection (raft_lane in
+ * message.h), so they can arrive before entries that were sent earlier. For this reason, their prev_index is the index
+ * of the last entry that the peer has acknowledged.
+ *
+ * Each peer has one of three states:
+ * - REPLICATE: the peer receives new entries at once. After an election, all peers are in this state.
+ * - PROBE: the peer receives only heartbeats, for example because it refused a message, has restarted, or has a full
+ *   disk. Heartbeats find the index up to which the logs agree.
+ * - SNAPSHOT: the log no longer has the entries that the peer needs.
+ *
+ * The leader detects that entries were lost when the peer refuses later entries. If there are no later entries, the
+ * leader checks with a message without entries (check_arrival). A slow disk or link alone never causes the leader to
+ * resend entries. */
+#include "raft/core/internal.h"
+
+#include "base/check.h"
+
+/* Changes the state of a peer to PROBE. Begins a round, so that refusals of earlier messages can be ignored. */
+void raft_probe(struct raft *raft, struct raft_peer *peer, uint64_t next_index) {
+  peer->state = RAFT_PEER_PROBE;
+  peer->next_index = next_index;
+  peer->probe_round = ++raft->round;
+  peer->heartbeat_due = true;
+  peer->window = 1;
+  peer->inflight_count = 0;
+  peer->inflight_first = 0;
+}
+
+struct raft_peer raft_new_peer(const struct raft *raft) {
+  return (struct raft_peer){
+      .contact_ms = raft->now_ms, .next_index = raft->last_index + 1, .window = raft->config.inflight_max};
+}
+
+void raft_peer_down(struct raft *raft, uint64_t peer) {
+  int position = raft_position_of(&raft->members, peer);
+  if (raft->role != RAFT_LEADER || position < 0) return;
+  raft_note_loss(raft, (uint8_t)position);
+  raft_probe(raft, &raft->peers[position], raft->peers[position].received_index + 1);
+}
+
+/* ---- sending ---- */
+
+/* Sends AppendEntries with the entries prev + 1 .. last; none if prev == last. Returns NULL if the output is full. */
+static struct raft_append *send_append(struct raft *raft, uint8_t position, uint64_t prev, uint64_t last,
+                                       struct raft_output *out) {
+  struct raft_message *message = raft_send(raft, out, RAFT_APPEND, raft->members.list[position].number);
+  if (message == NULL) return NULL;
+  message->after_sync = raft_unsynced(raft, raft->term_sync);
+  message->as.append = (struct raft_append){.prev_index = prev,
+                                            .prev_term = raft_term_of(raft, prev),
+                                            .commit_index = raft->commit_index,
+                                            .round = raft->round,
+                                            .entries_count = (uint32_t)(last - prev)};
+  struct raft_peer *peer = &raft->peers[position];
+  peer->told_index = raft_max(peer->told_index, raft_min(raft->commit_index, raft_max(last, peer->received_index)));
+  return &message->as.append;
+}
+
+/* Sends a heartbeat, a read round or a probe, if one is due. This message never contains entries, so that the peer can
+ * reply without waiting for entries to be synced. */
+static void send_control(struct raft *raft, uint8_t position, struct raft_output *out) {
+  struct raft_peer *peer = &raft->peers[position];
+  if (!peer->heartbeat_due && raft->round <= peer->sent_round) return;
+  uint64_t prev = peer->next_index - 1;
+  if (peer->state == RAFT_PEER_REPLICATE) prev = peer->match_index >= raft_base_index(raft) ? peer->match_index : 0;
+  if (send_append(raft, position, prev, prev, out) == NULL) return;
+  peer->heartbeat_due = false;
+  peer->sent_round = raft->round;
+}
+
+static void send_entries(struct raft *raft, uint8_t position, uint64_t allowance, struct raft_output *out) {
+  struct raft_peer *peer = &raft->peers[position];
+  const struct raft_log_view *log = &raft->config.log;
+  uint64_t bytes_max = raft_min(allowance, raft->config.message_bytes_max);
+  int batches_max = allowance == UINT64_MAX ? RAFT_BATCHES_MAX : allowance > 0;
+  for (int sent = 0; sent < batches_max; sent++) {
+    if (peer->next_index > raft->last_index || peer->inflight_count >= peer->window) return;
+    uint64_t last = log->batch_end(log->context, peer->next_index, raft->last_index, bytes_max);
+    CHECK(last >= peer->next_index && last <= raft->last_index);
+    if (send_append(raft, position, peer->next_index - 1, last, out) == NULL) return;
+    uint32_t slot = (peer->inflight_first + peer->inflight_count++) % RAFT_INFLIGHT_MAX;
+    peer->inflight[slot] = last;
+    peer->next_index = last + 1;
+    peer->entries_ms = raft->now_ms;
+    peer->check_ms = raft->now_ms + raft->config.heartbeat_ms;
+  }
+}
+
+/* Checks for lost entries if the peer has not acknowledged the sent entries within a heartbeat interval. The check is a
+ * message without entries; its prev_index is the index of the last sent entry. The peer refuses this message if entries
+ * were lost. If the entries are only delayed, more checks do not help, so the interval between checks grows. */
+static void check_arrival(struct raft *raft, uint8_t position, struct raft_output *out) {
+  struct raft_peer *peer = &raft->peers[position];
+  if (peer->received_index + 1 == peer->next_index || raft->now_ms <= peer->check_ms) return;
+  struct raft_append *append = send_append(raft, position, peer->next_index - 1, peer->next_index - 1, out);
+  if (append == NULL) return;
+  append->after_entries = true;
+  peer->check_ms = raft->now_ms + raft_min(raft->now_ms - peer->entries_ms, raft->config.election_max_ms);
+}
+
+/* Sends the commit index to a peer whose clients wait for it. While writes follow each other, their entries carry the
+ * index, so only the last commit needs a message. */
+static void tell_commit(struct raft *raft, uint8_t position, struct raft_output *out) {
+  struct raft_peer *peer = &raft->peers[position];
+  if (raft->commit_index < raft->last_index) return;
+  if (raft_min(peer->awaited_index, peer->received_index) <= peer->told_index) return;
+  peer->heartbeat_due = true;
+  send_control(raft, position, out);
+}
+
+void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output *out) {
+  if (raft->role != RAFT_LEADER || raft->now_ms < raft->quiet_until_ms) return;
+  for (uint8_t i = 0; i < raft->members.count; i++) {
+    struct raft_peer *peer = &raft->peers[i];
+    if (raft_is_self(raft, i)) continue;
+    /* An AppendEntries contains prev_term, so the log must still have the term of the entry before next_index. */
+    uint64_t base = raft_base_index(raft);
+    if (peer->next_index <= base) {
+      raft_probe(raft, peer, base + 1);
+      peer->state = RAFT_PEER_SNAPSHOT;
+    }
+    send_control(raft, i, out);
+  }
+  for (uint8_t i = 0; i < raft->members.count; i++) {
+    if (raft_is_self(raft, i) || raft->peers[i].state != RAFT_PEER_REPLICATE) continue;
+    send_entries(raft, i, allowance != NULL ? allowance[i] : UINT64_MAX, out);
+    check_arrival(raft, i, out);
+    tell_commit(raft, i, out);
+  }
+}
+
+/* ---- replies ---- */
+
+/* Records the progress that a peer has reported. After messages were lost, peer->window grows gradually, to avoid an
+ * overload. */
+static void advance(const struct raft *raft, struct raft_peer *peer, uint64_t match_index, uint64_t received_index) {
+  uint64_t received = raft_max(match_index, received_index);
+  if (received > peer->received_index) raft_forget_losses(peer);
+  if (received > peer->received_index)
+    peer->window = (uint32_t)raft_min((uint64_t)2 * peer->window, raft->config.inflight_max);
+  peer->match_index = raft_max(peer->match_index, match_index);
+  peer->received_index = raft_max(peer->received_index, received);
+  peer->next_index = raft_max(peer->next_index, peer->received_index + 1);
+  while (peer->inflight_count > 0 && peer->inflight[peer->inflight_first] <= peer->match_index) {
+    peer->inflight_first = (peer->inflight_first + 1) % RAFT_INFLIGHT_MAX;
+    peer->inflight_count--;
+  }
+}
+
+static void replicate_if_ready(struct raft_peer *peer) {
+  if (!peer->disk_full && peer->received_index + 1 == peer->next_index) peer->state = RAFT_PEER_REPLICATE;
+}
+
+static uint64_t last_with_term_at_most(const struct raft *raft, uint64_t term, uint64_t low, uint64_t high) {
+  while (low < high) {
+    uint64_t middle = low + (high - low + 1) / 2;
+    if (raft_term_of(raft, middle) <= term) {
+      low = middle;
+    } else {
+      high = middle - 1;
+    }
+  }
+  return low;
+}
+
+/* Returns the highest index up to which the two logs can be equal. A single refusal lets the leader skip all entries of
+ * a conflicting term (thesis 3.5). */
+static uint64_t agreed_at_most(const struct raft *raft, const struct raft_peer *peer,
+                               const struct raft_append_reply *reply) {
+  uint64_t agreed = reply->conflict_index > 0 ? reply->conflict_index - 1 : 0;
+  if (reply->conflict_term != 0) {
+    uint64_t high = raft_min(reply->prev_index - 1, raft->last_index);
+    uint64_t low = raft_max(peer->match_index, raft_base_index(raft));
+    uint64_t index = last_with_term_at_most(raft, reply->conflict_term, low, high);
+    if (raft_term_of(raft, index) == reply->conflict_term) agreed = index;
+  }
+  return raft_max(peer->match_index, raft_min(agreed, reply->prev_index - 1));
+}
+
+static void handle_refusal(struct raft *raft, struct raft_peer *peer, const struct raft_append_reply *reply) {
+  bool late = reply->round < peer->probe_round || reply->prev_index <= peer->match_index;
+  if (late || reply->prev_index > raft->last_index || peer->state == RAFT_PEER_SNAPSHOT) return;
+  /* The peer lacks an entry that it had received. So it has restarted, and has lost the entries that were not
+   * durable. */
+  if (reply->prev_index <= peer->received_index) peer->received_index = peer->match_index;
+  raft_probe(raft, peer, agreed_at_most(raft, peer, reply) + 1);
+}
+
+/* Handles a reply whose start number differs from peer->start: the peer has restarted, and may have lost entries that
+ * were not durable. Ignores delayed replies from an earlier start. */
+static void restarted(struct raft *raft, struct raft_peer *peer, uint64_t start) {
+  bool is_first = peer->start == 0;
+  if (start_is_older(start, peer->start)) return;
+  peer->start = start;
+  if (is_first || peer->received_index == peer->match_index) return;
+  peer->received_index = peer->match_index;
+  raft_probe(raft, peer, peer->match_index + 1);
+}
+
+void raft_handle_append_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+  int position = raft_position_of(&raft->members, message->from);
+  if (raft->role != RAFT_LEADER || position < 0) return;
+  struct raft_peer *peer = &raft->peers[position];
+  const struct raft_append_reply *reply = &message->as.append_reply;
+  peer->contact_ms = raft->now_ms;
+  if (reply->round >= peer->acked_round) {
+    /* If the target of a transfer has just become unfit, writes need not wait for the end of the transfer. */
+    if (reply->is_unfit && !peer->is_unfit && raft->transfer_to == message->from) raft->transfer_to = RAFT_NONE;
+    peer->disk_full = reply->disk_full;
+    peer->is_unfit = reply->is_unfit;
+  }
+  if (reply->round <= raft->round) peer->acked_round = raft_max(peer->acked_round, reply->round);
+  raft_confirm_rounds(raft);
+  if (peer->start != message->start) restarted(raft, peer, message->start);
+  /* A follower cannot acknowledge entries that the leader lacks, so indices above last_index are ignored. */
+  bool possible = reply->match_index <= raft->last_index && reply->received_index <= raft->last_index;
+  bool was_behind = peer->match_index < raft->last_index;
+  if (possible) advance(raft, peer, reply->match_index, reply->received_index);
+  if (possible && reply->awaits_commit) peer->awaited_index = raft_max(peer->awaited_index, reply->received_index);
+  /* The target of a transfer needs one sync for the entries and another one for its vote. Each gets a whole timeout. */
+  if (raft->transfer_to == message->from && was_behind && peer->match_index == raft->last_index)
+    raft->transfer_deadline_ms = raft->now_ms + raft->config.election_min_ms;
+  if (!reply->success) handle_refusal(raft, peer, reply);
+  if (peer->disk_full && peer->state == RAFT_PEER_REPLICATE) raft_probe(raft, peer, peer->received_index + 1);
+  replicate_if_ready(peer);
+  raft_commit_or_complete_founding(raft, out);
+  raft_try_timeout_now(raft, out);
+}
+
+/* Handles the reply to a piece of a snapshot. Snapshots cover only committed entries, so an index above the commit
+ * index is ignored. */
+void raft_handle_install_reply(struct raft *raft, const struct raft_message *message) {
+  int position = raft_position_of(&raft->members, message->from);
+  if (raft->role != RAFT_LEADER || position < 0) return;
+  struct raft_peer *peer = &raft->peers[position];
+  const struct raft_install_reply *reply = &message->as.install_reply;
+  peer->contact_ms = raft->now_ms;
+  raft_forget_losses(peer);
+  if (!reply->done || reply->index > raft->commit_index || reply->index <= peer->match_index) return;
+  if (peer->start != message->start) restarted(raft, peer, message->start);
+  advance(raft, peer, reply->index, reply->index);
+  replicate_if_ready(peer);
+}

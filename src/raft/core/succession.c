@@ -1,0 +1,192 @@
+/* Replaces a leader sooner than an election timeout would, or although its heartbeats arrive.
+ *
+ * A leader transfers its leadership (thesis 3.10) on request, or if another voter would serve clients better.
+ *
+ * A link can pass heartbeats and lose all entries, for example with a wrong MTU. Such a peer is starved. If the other
+ * peers are too few to commit, the leader steps down, because its heartbeats would prevent an election for ever.
+ * But if a successor needs voters that may be dead, the leader only keeps quiet from time to time: after another
+ * election, it could not commit the first entry of its term, and so could not even serve reads.
+ *
+ * If the leader's process has ended, the election begins early. The voters take turns, in the order of the
+ * configuration, so that they do not split the votes. Followers that still hear the leader refuse, so a mistaken
+ * minority deposes nobody. */
+#include "raft/core/internal.h"
+
+/* A peer is starved if its connections keep failing for this many election timeouts. The timeout of a request is
+ * longer, so the second silent connection in a row is enough. */
+enum { STARVED_TIMEOUTS = 4 };
+enum { QUIET_TIMEOUTS = 4, BETWEEN_QUIET_TIMEOUTS = 36 }; /* in election timeouts */
+
+enum {
+  TURNS_PER_HEARTBEAT = 5,
+  EARLY_ATTEMPTS = 4 /* the other voters may notice the end of the leader later */
+};
+
+/* ---- transfers ---- */
+
+/* How well a peer would do as the leader, worst first. */
+enum rank { RANK_FULL, RANK_UNFIT, RANK_UNKNOWN, RANK_SERVES };
+
+static enum rank rank_of(const struct raft_peer *peer) {
+  if (peer->disk_full) return RANK_FULL;
+  if (peer->is_starved) return RANK_UNFIT;
+  if (peer->is_unfit || peer->state == RAFT_PEER_SNAPSHOT) return RANK_UNFIT;
+  return peer->state == RAFT_PEER_REPLICATE && peer->match_index > 0 ? RANK_SERVES : RANK_UNKNOWN;
+}
+
+static bool is_better_successor(const struct raft_peer *peer, const struct raft_peer *other) {
+  if (rank_of(peer) != rank_of(other)) return rank_of(peer) > rank_of(other);
+  if (peer->match_index != other->match_index) return peer->match_index > other->match_index;
+  return peer->contact_ms > other->contact_ms;
+}
+
+bool raft_reports_unfit(const struct raft *raft, uint64_t peer) {
+  int position = raft_position_of(&raft->members, peer);
+  return raft_leads(raft) && position >= 0 && (raft->peers[position].is_unfit || raft->peers[position].disk_full);
+}
+
+uint64_t raft_successor(const struct raft *raft, uint64_t round) {
+  const struct raft_peer *best = NULL;
+  for (uint8_t i = 0; i < raft->members.count && raft_leads(raft); i++) {
+    const struct raft_peer *peer = &raft->peers[i];
+    if (!raft_is_in_contact(raft, i) || raft->members.list[i].role != MEMBER_VOTER) continue;
+    if (peer->acked_round < round) continue;
+    if (best == NULL || is_better_successor(peer, best)) best = peer;
+  }
+  return best == NULL ? RAFT_NONE : raft->members.list[best - raft->peers].number;
+}
+
+void raft_try_timeout_now(struct raft *raft, struct raft_output *out) {
+  if (raft->transfer_to == RAFT_NONE || raft->transfer_sent) return;
+  int position = raft_position_of(&raft->members, raft->transfer_to);
+  if (raft->peers[position].match_index < raft->last_index) return;
+  if (raft_send(raft, out, RAFT_TIMEOUT_NOW, raft->transfer_to) != NULL) raft->transfer_sent = true;
+}
+
+void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out) {
+  int position = raft_position_of(&raft->members, peer);
+  if (!raft_leads(raft) || raft->transfer_to != RAFT_NONE || raft->config.has_fixed_leader) return;
+  if (position < 0 || peer == raft->config.self || raft->members.list[position].role != MEMBER_VOTER) return;
+  raft->transfer_to = peer;
+  raft->transfer_sent = false;
+  raft->transfer_deadline_ms = raft->now_ms + raft->config.election_min_ms;
+  out->accepted = true;
+  raft_try_timeout_now(raft, out);
+}
+
+/* Transfers the leadership if this node should not lead, for one of these reasons:
+ * - It is not a voter.
+ * - Its disk is full or hangs, and a majority of the voters has free space.
+ * - It is unfit, and another voter can serve. */
+void raft_give_up_leadership(struct raft *raft, struct raft_output *out) {
+  bool has_bad_disk = raft->disk_full || raft->disk_hangs;
+  if (raft_is_voter(raft) && !has_bad_disk && !raft->is_unfit) return;
+  uint64_t successor = raft_successor(raft, 0), with_space = 0;
+  if (successor == RAFT_NONE) return;
+  for (uint8_t i = 0; i < raft->members.count; i++)
+    if (raft_is_in_contact(raft, i) && !raft->peers[i].disk_full) with_space |= raft_bit(i);
+  enum rank rank = rank_of(&raft->peers[raft_position_of(&raft->members, successor)]);
+  bool helps = has_bad_disk ? raft_can_decide(raft, with_space) : rank == RANK_SERVES;
+  if (raft_is_voter(raft) ? helps : rank != RANK_FULL) raft_transfer(raft, successor, out);
+}
+
+/* ---- starved peers ---- */
+
+void raft_forget_losses(struct raft_peer *peer) {
+  peer->lost_ms = 0;
+  peer->is_starved = false;
+}
+
+/* Decides after a failed connection whether the peer is starved. Time alone is no evidence: a large entry can take long
+ * on a slow link. A slow disk can cause timeouts, but then the replies to heartbeats show that the entries arrive. */
+void raft_note_loss(struct raft *raft, uint8_t position) {
+  struct raft_peer *peer = &raft->peers[position];
+  bool lacks_entries = peer->received_index < raft->last_index && !peer->disk_full;
+  if (!lacks_entries || !raft_is_in_contact(raft, position))
+    raft_forget_losses(peer);
+  else if (peer->lost_ms == 0)
+    peer->lost_ms = raft->now_ms;
+  else
+    peer->is_starved = raft->now_ms - peer->lost_ms >= (uint64_t)STARVED_TIMEOUTS * raft->config.election_max_ms;
+}
+
+/* Returns whether this leader is in contact with a majority only if starved peers count. */
+static bool is_stuck(const struct raft *raft) {
+  uint64_t supplied = raft_own_bit(raft);
+  for (uint8_t i = 0; i < raft->members.count; i++)
+    if (raft_is_in_contact(raft, i) && !raft->peers[i].is_starved) supplied |= raft_bit(i);
+  return !raft_can_decide(raft, supplied) && raft_has_contact(raft);
+}
+
+/* Returns whether one of the peers in contact could be elected. A starved peer does not get this node's vote. */
+static bool sees_successor(const struct raft *raft) {
+  uint64_t votes = 0;
+  for (uint8_t i = 0; i < raft->members.count; i++) {
+    if (!raft_is_in_contact(raft, i) || raft->members.list[i].role != MEMBER_VOTER) continue;
+    votes |= raft_bit(i) | (raft->peers[i].is_starved ? 0 : raft_own_bit(raft));
+  }
+  return raft_can_decide(raft, votes);
+}
+
+static void keep_quiet_if_due(struct raft *raft) {
+  const uint64_t timeout_ms = raft->config.election_max_ms;
+  if (raft->quiet_until_ms == 0 || raft->now_ms >= raft->quiet_until_ms + BETWEEN_QUIET_TIMEOUTS * timeout_ms)
+    raft->quiet_until_ms = raft->now_ms + QUIET_TIMEOUTS * timeout_ms;
+}
+
+bool raft_make_way(struct raft *raft, struct raft_output *out) {
+  if (!is_stuck(raft)) return false;
+  raft->has_made_way = true;
+  if (sees_successor(raft)) {
+    raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
+    return true;
+  }
+  keep_quiet_if_due(raft);
+  return false;
+}
+
+/* ---- early elections ---- */
+
+/* The first turn is left to the leader, which connects again at once if it is alive. It cannot do so while this node's
+ * own address refuses connections, for example because a proxy in front of all members restarts. */
+void raft_peer_gone(struct raft *raft, uint64_t peer) {
+  if (peer == raft->config.self && raft->leader_is_gone) {
+    raft->leader_is_gone = false;
+    if (raft->early_attempts > 0) raft_reset_election_timer(raft);
+  }
+  int leader = raft_position_of(&raft->members, peer), self = raft_position_of(&raft->members, raft->config.self);
+  if (raft->role != RAFT_FOLLOWER || peer != raft->leader || leader < 0 || raft->leader_is_gone) return;
+  if (raft->config.has_fixed_leader || !raft_can_decide(raft, ~(UINT64_C(1) << leader))) return;
+  raft->leader_is_gone = true;
+  if (raft_is_learner_or_reader(raft) || raft->is_unfit || raft->disk_full || raft->has_made_way) return;
+  uint64_t turn = 1;
+  for (int i = 0; i < self; i++)
+    turn += i != leader && raft->members.list[i].role == MEMBER_VOTER;
+  uint64_t turn_ms = raft_max(raft->config.heartbeat_ms / TURNS_PER_HEARTBEAT, 1);
+  raft->election_deadline_ms = raft_min(raft->election_deadline_ms, raft->now_ms + turn * turn_ms);
+  raft->early_attempts = EARLY_ATTEMPTS;
+}
+
+void raft_plan_next_attempt(struct raft *raft) {
+  if (raft->early_attempts > 0) raft->early_attempts--;
+  if (raft->early_attempts > 0)
+    raft->election_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;
+  else
+    raft_reset_election_timer(raft);
+}
+
+/* Decides between this node and another one that could win an early election. Turns alone do not keep them apart if the
+ * network or the disks are slow. Returns whether this node gives up its early attempts. */
+bool raft_give_way(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+  const struct raft_vote *vote = &message->as.vote;
+  if (raft->role == RAFT_PRE_CANDIDATE) {
+    bool is_first =
+        raft_position_of(&raft->members, raft->config.self) < raft_position_of(&raft->members, message->from);
+    if (is_first && vote->last_index == raft->last_index && vote->last_term == raft->last_term) return false;
+    raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
+  }
+  raft_reset_election_timer(raft);
+  raft->favorite = message->from;
+  raft->favorite_until_ms = raft->now_ms + raft->config.heartbeat_ms;
+  return true;
+}
