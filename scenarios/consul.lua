@@ -95,7 +95,8 @@ function Client:send(key, method, path, body, timeout_ms, token)
   local response <const>, why = self.c.world:http(self.node.id, method, path,
     { body = body, headers = { ["X-Consul-Token"] = op.token }, timeout_ms = timeout_ms or REQUEST_MS })
   self.pending = nil
-  op.returned, op.outcome = kv.now(), outcome_of(response, why)
+  history:set_returned(op)
+  op.outcome = outcome_of(response, why)
   if response then
     op.status, op.body, op.index = response.status, response.body, math.tointeger(response.headers["x-consul-index"])
     op.response = ("%d %s"):format(op.status, op.index and "index " .. op.index or rules.shorten(op.body))

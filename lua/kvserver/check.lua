@@ -10,6 +10,7 @@ local histories = require "kvserver.scenario.history"
 local linear = require "kvserver.linear"
 local plain = require "kvserver.check.plain"
 local raft = require "kvserver.check.raft"
+local repeats = require "kvserver.check.repeats"
 local execution = require "kvserver.scenario.run.execution"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
@@ -52,8 +53,6 @@ end
 
 -- ---- histories ----
 
-local place <const> = plain.place
-
 local US_PER_MS <const> = 1000
 
 local function us(ms)
@@ -64,13 +63,17 @@ end
 -- operation, the field `original` is the operation of the history. If it is unknown whether a deleted key existed, the
 -- delete becomes a put of nil.
 local function registers(list)
-  local ops = {}
+  local ops <const>, leases <const> = {}, {}
+  for i, op in ipairs(list) do
+    if op.kind == "expire" then leases[op.follows] = i end
+  end
   for _, op in ipairs(list) do
     if not op.stale then
       ops[#ops + 1] = {
         kind = op.saw_any and "put" or op.kind, key = op.key, client = op.client, value = op.value,
         expected = op.expected, saw = op.saw, outcome = op.outcome, called = us(op.called), returned = us(op.returned),
-        original = op.original or op,
+        call_order = op.call_order, return_order = op.return_order, original = op.original or op,
+        lease = leases[op.follows or op.original or op],
       }
     end
   end
@@ -163,115 +166,32 @@ function M.linearizable(history)
     count < #history and (", and %d are left out"):format(#history - count) or "")
 end
 
-local function reads_by_key(history)
-  local keys, lists = {}, {}
-  for _, op in ipairs(history) do
-    if op.kind == "get" and op.outcome == "ok" and not op.stale then
-      if not lists[op.key] then
-        keys[#keys + 1] = op.key
-        lists[op.key] = {}
-      end
-      table.insert(lists[op.key], op)
-    end
-  end
-  for _, key in ipairs(keys) do table.sort(lists[key], function(a, b) return a.called < b.called end) end
-  return keys, lists
-end
-
--- Returns a table that maps each place (a key and a value) to the number of operations that may have written it.
-local function count_writers(history)
-  local counts <const> = {}
-  for _, op in ipairs(history) do
-    if op.value and op.outcome ~= "fail" and op.saw ~= false then
-      counts[place(op.key, op.value)] = (counts[place(op.key, op.value)] or 0) + 1
-    end
-  end
-  return counts
-end
-
--- Looks for three reads that do not overlap in time, and that returned the values A, B and A, in this order. Such reads
--- prove that A was written twice. Returns the three reads, or nil. Ignores values that have several writers.
-local function find_return(list, writers)
-  local last_seen, current = {}, nil
-  for _, op in ipairs(list) do
-    local value <const> = op.saw or ""
-    if current and (current.saw or "") ~= value then
-      local before <const> = last_seen[value]
-      local is_unique <const> = value ~= "" and (writers[place(op.key, value)] or 0) <= 1
-      if is_unique and before and before.returned < current.called and current.returned < op.called then
-        return before, current, op
-      end
-    end
-    if not current or op.called > current.returned then
-      current = op
-      last_seen[value] = op
-    end
-  end
-  return nil
-end
-
--- Looks for a cas and a read that prove that a write was applied twice. There are two cases:
--- * The cas was refused, but the read returned the new value of the cas.
--- * The cas replaced a value, but a later read returned this value.
--- Returns the cas, the read, and a description; or nil.
-local function find_odd_cas(history, writers)
-  local refused, replaced = {}, {}
-  for _, op in ipairs(history) do
-    local answered <const> = op.kind == "cas" and op.outcome == "ok"
-    if answered and op.saw and op.expected then replaced[place(op.key, op.expected)] = op end
-    if answered and not op.saw then refused[place(op.key, op.value)] = op end
-  end
-  for _, op in ipairs(history) do
-    local seen <const> = op.kind == "get" and op.outcome == "ok" and not op.stale and op.saw and place(op.key, op.saw)
-    local cas <const> = seen and (writers[seen] or 0) <= 1 and replaced[seen]
-    if refused[seen] and not writers[seen] then
-      return refused[seen], op, "was refused, but a read returned its new value"
-    end
-    if cas and cas.returned < op.called then return cas, op, "replaced a value that a later read returned again" end
-  end
-  return nil
-end
-
 --- Checks that no write took effect twice: no read returns a value that was already overwritten, and no read returns
 -- the new value of a refused cas. Ignores values that several operations wrote to a key; c:load has no such values.
 -- Needs a read of a key that has such a unique value.
 -- @verb check.exactly_once(history)
 -- @tparam table history
 function M.exactly_once(history)
-  local whole <const> = history
-  history = plain.of(history)
-  local keys, lists = reads_by_key(history)
-  local writers <const> = count_writers(history)
-  for _, key in ipairs(keys) do
-    local before, between, again = find_return(lists[key], writers)
-    if before then
-      local writer <const> = writer_of(history, key, again.saw)
-      refuse("exactly once", { again, between, before, writer },
-        "a write took effect twice: the value of %s was %s, then %s, and then %s again\n  %s\n%s", key, before.saw,
-        between.saw or "nothing", again.saw, writer and histories.sentence(writer) or "no operation wrote this value",
-        histories.draw(history, { again, between, before, writer }))
+  local list <const> = plain.of(history)
+  local found <const>, is_checked <const>, has_read <const> = repeats.find(list)
+  if found then
+    local lines <const> = {}
+    for i, op in ipairs(found.operations) do
+      lines[i] = ("  %s: %s\n"):format(op.kind == "get" and "read" or "write", histories.sentence(op))
     end
+    refuse("exactly once", found.operations, "a write took effect twice: %s\n%s%s", found.why, table.concat(lines),
+      histories.draw(list, found.operations))
   end
-  local cas, seen, why = find_odd_cas(history, writers)
-  if cas then
-    refuse("exactly once", { cas, seen }, "a write took effect twice: %s %s\n  %s\n  read: %s\n%s",
-      histories.what(cas), why, histories.sentence(cas),
-      histories.sentence(seen), histories.draw(history, { cas, seen }))
-  end
-  for _, op in ipairs(history) do
-    if op.value and lists[op.key] and writers[place(op.key, op.value)] == 1 then
-      return passed "no write took effect twice"
-    end
-  end
-  undecided("exactly_once", "%s", keys[1] and "no key that was read has a value that was written only once"
-    or why_blind(whole))
+  if is_checked then return passed "no write took effect twice" end
+  undecided("exactly_once", "%s", has_read and "no key that was read has a value that was written only once"
+    or why_blind(history))
 end
 
 -- Returns the sorted keys, and a table that maps each key to all writes that may have taken effect.
 local function writes_by_key(history)
   local by_key, keys = {}, {}
   for _, op in ipairs(history) do
-    local writes <const> = op.kind == "put" or op.kind == "delete" or op.kind == "cas" and op.saw ~= false
+    local writes <const> = op.kind ~= "get" and op.kind ~= "add" and (op.kind ~= "cas" or op.saw ~= false)
     if writes and op.outcome ~= "fail" then
       if not by_key[op.key] then
         keys[#keys + 1] = op.key
@@ -287,18 +207,19 @@ end
 local function newest_acknowledged(writes)
   local newest
   for _, op in ipairs(writes) do
-    if op.outcome == "ok" and (not newest or op.called > newest.called) then newest = op end
+    if op.outcome == "ok" and (not newest or histories.is_called_first(newest, op)) then newest = op end
   end
   return newest
 end
 
--- Returns a write that explains the current value of a key, and that need not precede the write `newest`; or nil. A key
--- can expire only while the put that made it expire is the last one, or while a session holds it.
-local function last_writer(writes, newest, value)
+-- Returns a write that explains the value that `read` has found, and that need not precede the write `newest`; or nil.
+-- A key can expire only while the put that made it expire is the last one, or while a session holds it.
+local function last_writer(writes, newest, value, read)
   local found
   for _, op in ipairs(writes) do
-    local cause <const> = op.kind == "cas" and op.follows or op
-    local could_be_last <const> = cause.outcome == "unknown" or cause.returned >= newest.called
+    local cause <const> = op.kind == "expire" and op.follows or op
+    local could_be_last <const> = (cause.outcome == "unknown" or not histories.precedes(cause, newest))
+      and not (read and histories.precedes(read, op))
     if (op.kind ~= "delete" and op.value or nil) == value and could_be_last and not (found and op.follows) then
       found = op
     end
@@ -321,18 +242,19 @@ end
 -- @tparam table history
 function M.no_acked_write_lost(history)
   local keys <const>, before <const> = writes_by_key(plain.of(history))
-  local newest <const>, final <const>, count = {}, {}, 0
+  local newest <const>, final <const>, reads <const>, count = {}, {}, {}, 0
   for _, key in ipairs(keys) do newest[key] = newest_acknowledged(before[key]) end
   local reader <const> = keys[1] and history.cluster:client { id = false, timeout = "10s", read = "readindex" }
   for _, key in ipairs(keys) do
     reader.is_of_check = true
     final[key] = final_value(reader, key)
+    reads[key] = history.latest and history.latest[coroutine.running()]
   end
   history = plain.of(history, true) -- clients can have written during the reads
   local _, writes <const> = writes_by_key(history)
   for _, key in ipairs(keys) do
     local lost <const> = writes[key] and newest[key]
-    local writer <const> = lost and last_writer(writes[key], lost, final[key])
+    local writer <const> = lost and last_writer(writes[key], lost, final[key], reads[key])
     if lost and not writer then
       local there <const> = writer_of(history, key, final[key])
       refuse("acknowledged writes", { lost, there },

@@ -9,13 +9,15 @@
 --
 -- Fields of an operation:
 --
---   kind              "get", "put", "cas" or "delete"
+--   kind              "get", "put", "cas", "delete" or "expire"
+--   lease             optional, from 1 on: an "expire" deletes the key if its last write had the same number
 --   client, key       the client that sent the operation, and the key that it uses; both can have any type
 --   value             the new value of a put or cas
 --   expected          the expected value of a cas; nil means no value
 --   saw               for a get, the value that it returned; for a cas or delete, whether it changed the key
 --   outcome           "ok", "fail" (never took effect) or "unknown" (may take effect at any later time, or never)
 --   called, returned  the start and end time. Operation A precedes operation B if A returned before B was called
+--   call_order, return_order  optional, from 1 on: at equal times, A precedes B if A.return_order < B.call_order
 local sim = require "kvserver.sim"
 
 local M = {}
@@ -44,6 +46,7 @@ local function as_numbers(history)
     ops[i] = {
       key = key_number(op.key), kind = op.kind, outcome = op.outcome, value = value_number(op.value),
       expected = value_number(op.expected), saw = saw, called = op.called, returned = op.returned,
+      call_order = op.call_order, return_order = op.return_order, lease = op.lease,
     }
   end
   return ops, values

@@ -6,6 +6,7 @@
 --     local session <const> = judge:created(op, { id = id, ttl_ms = 10000, delay_ms = 1000 })
 --     judge:held(other_op, session, "lock/1")
 local kv = require "kvserver.scenario"
+local precedes = require("kvserver.scenario.history").precedes
 
 local M = {}
 
@@ -134,7 +135,7 @@ function Judge:listed(op, items)
   for _, item in ipairs(items) do exists[item.ID] = true end
   for _, session in ipairs(self.sessions) do
     local is_new <const> = not session.has_ended and not exists[session.id]
-    if is_new and session.creation.returned < op.called then self:ended(op, session) end
+    if is_new and precedes(session.creation, op) then self:ended(op, session) end
   end
 end
 
@@ -146,7 +147,7 @@ end
 -- Returns how the lock can have passed from one holding to another; or nil, the broken rule, and the missing time.
 local function passage(self, from, to)
   local at <const> = to.op.returned
-  if at < from.op.called then return nil, "two holders" end
+  if precedes(to.op, from.op) then return nil, "two holders" end
   if from.released_at and from.released_at <= at then return "a release" end
   local ms <const>, cause <const> = over_for_ms(self, from.session, at)
   if ms >= from.session.delay_ms then return cause .. (from.session.delay_ms > 0 and " and its delay" or "") end
@@ -174,7 +175,7 @@ function Judge:held(op, session, key)
     if how and i == #earlier then self:saw("a lock passes on after " .. how) end
   end
   local gone <const> = session.has_ended
-  self:require(not gone or gone.returned >= op.called, "two holders", { op, gone }, "%s has %s after its end",
+  self:require(not (gone and precedes(gone, op)), "two holders", { op, gone }, "%s has %s after its end",
     session.name, key)
   self.holdings[key], earlier[#earlier + 1] = earlier, holding
   table.insert(session.holdings, holding)
@@ -251,10 +252,10 @@ function Judge:indexed(op, subject, entries)
   for _, old in ipairs(others) do
     self:require(old.index ~= op.index or old.body == op.body, "index", { op, old },
       "%s has changed, but has kept the index %d", subject.name, op.index)
-    local is_later <const> = not op.is_stale and old.returned < op.called
+    local is_later <const> = not op.is_stale and precedes(old, op)
     self:require(not is_later or old.index <= op.index, "index", { op, old },
       "the index of %s goes back from %d to %d", subject.name, old.index, op.index)
-    if subject.is_quiet and is_later and not old.is_stale and first_write and first_write.returned < old.called then
+    if subject.is_quiet and is_later and not old.is_stale and first_write and precedes(first_write, old) then
       self:require(old.index == op.index, "index", { op, old }, "the index of %s moves from %d to %d without a change",
         subject.name, old.index, op.index)
       self:saw("two nodes agree on the index of a quiet subject", old.node ~= op.node)

@@ -59,7 +59,8 @@ local function begin(self, text, txn, is_read)
 end
 
 local function finish(self, op, outcome, text)
-  op.returned, op.outcome, op.response = kv.now(), outcome, text
+  self.c.history:set_returned(op)
+  op.outcome, op.response = outcome, text
   self.c.history:note(op)
   if outcome ~= "ok" then self:move() end
 end

@@ -69,7 +69,8 @@ end
 -- @tparam string outcome
 -- @tparam string text
 function Client:finish(op, outcome, text)
-  op.returned, op.outcome, op.response = kv.now(), outcome, text
+  self.c.history:set_returned(op)
+  op.outcome, op.response = outcome, text
   self.c.history:note(op)
 end
 

@@ -273,6 +273,7 @@ local function check_registers(self, keys)
         local one <const> = effect_on(key, step, op.result and op.result.responses[i])
         if one then
           one.id, one.client, one.node, one.key, one.outcome = op.id, op.client, op.node, key, op.outcome
+          one.call_order, one.return_order = op.call_order, op.return_order
           one.called, one.returned, list[#list + 1] = op.called, op.outcome == "ok" and op.returned or nil, one
         end
       end

@@ -426,6 +426,17 @@ describe("the load of a simulated world", function()
     assert.equal("fail", verdict)
   end)
 
+  it("knows that a client's call follows its last response, even in the same microsecond", function()
+    local world <close> = sim.world { nodes = 3, seed = 1 }
+    world:load { clients = 1, nameless = 0, keys = 1, think_ms = 0, mix = { put = 1, get = 1 } }
+    world:run(2000)
+    local history <const>, at = world:history(), 3
+    while history[at].kind ~= "get" or history[at - 1].kind ~= "put" or history[at - 2].kind ~= "put" do at = at + 1 end
+    assert.same({ history[at - 1].returned, "pass" }, { history[at].called, (sim.linear(history)) })
+    history[at].saw = history[at - 2].value
+    assert.equal("fail", (sim.linear(history)))
+  end)
+
   it("retries writes with the same seq after a leader crash, and no write is applied twice", function()
     local world <close> = sim.world { nodes = 3, seed = 12 }
     world:load { clients = 16, nameless = 0, keys = 4, think_ms = 10, mix = { put = 1, cas = 1 } }

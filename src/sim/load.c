@@ -73,7 +73,7 @@ struct sim_client {
   uint64_t request;                              /* sim_request_hash of the last write */
   uint64_t sent_acked_index, sent_applied_index; /* these members of struct sim_check when the attempt was sent */
   char op_id[OP_ID_BYTES_MAX + 1];               /* while `asking`: id of the asynchronous write */
-  uint64_t called_us;
+  uint64_t called_us, call_order;
   uint64_t lease;                  /* 0: none */
   uint64_t seen[SIM_KEYS_MAX];     /* for each key, the newest value that the client has seen */
   uint64_t versions[SIM_KEYS_MAX]; /* for each key, the `modified` index of this value; 0: unknown */
@@ -91,6 +91,7 @@ struct sim_load {
   size_t history_count, history_capacity;
   uint64_t next_value;
   uint64_t next_record;
+  uint64_t calls_count; /* orders the calls and returns of the same microsecond */
   uint64_t acked_writes;
   uint64_t async_writes;
   uint64_t answered_reads;
@@ -159,7 +160,8 @@ static struct linear_op linear_op_of(const struct sim_client *client, uint32_t p
                             .outcome = LINEAR_UNKNOWN,
                             .value = operation->value,
                             .expected = operation->expected,
-                            .called = client->called_us};
+                            .called = client->called_us,
+                            .call_order = client->call_order};
 }
 
 /* Adds the current operation of a client to the recording. */
@@ -207,6 +209,7 @@ static void record(struct sim_world *world, uint32_t number, uint32_t position, 
   op->outcome = outcome;
   op->saw = saw;
   op->returned = world->now_us;
+  op->return_order = load->calls_count;
   note(client, op, true, node);
   if (outcome != LINEAR_OK) return;
   uint64_t gap_us = load->answered_us == 0 ? 0 : world->now_us - load->answered_us;
@@ -573,6 +576,7 @@ static void begin(struct sim_world *world, uint32_t number) {
   if (!operation->is_read && sim_chance(random, load->options.async_ppm)) operation->mode = WRITE_MODE_ASYNC;
   client->busy = true;
   client->called_us = world->now_us;
+  client->call_order = ++load->calls_count;
   operation->record_id = load->next_record;
   if (operation->lease_op == 0) load->next_record += operation->keys_count;
   note_pending(client);

@@ -9,6 +9,7 @@ local M = {}
 local next <const> = next -- for copies; the `next` of the sandbox sorts the keys
 
 local NAMES_BYTES_MAX <const> = 80 -- a longer list of keys is shortened in the output
+local CLOCK_RATE_MAX <const> = 2 -- a TTL is measured by the leader's clock, which a scenario can make this fast
 
 --- Returns a string that stands for a key together with a value or a version.
 -- @tparam string key
@@ -153,10 +154,20 @@ local function simplified(op, value_of, emptied)
   return op
 end
 
+-- Returns the operation that stands for the expiry of a put's value. It is called at the earliest time for that.
+local function expiry_of(history, op)
+  local ttl_ms <const> = math.type(op.ttl_ms) and op.ttl_ms or 0
+  local at <const> = math.min(op.called + ttl_ms / CLOCK_RATE_MAX, history.first_release_at or math.huge)
+  return {
+    kind = "expire", key = op.key, client = "expiry", called = math.max(op.called, at), outcome = "unknown",
+    follows = op,
+  }
+end
+
 --- Converts a history to one with only operations on single keys, without conditions and expiring keys. After a put
--- with a TTL or a lease, the key can expire at any time. So the function adds a cas for each such put. This cas deletes
--- the value, and has an unknown outcome. The end of a session is a delete instead, because later writes keep the
--- holder. These added operations have the put in their field `follows`.
+-- with a TTL or a lease, the key can expire. So the function adds an operation of the kind "expire" for each such put,
+-- with an unknown outcome. The end of a session is a delete instead, because later writes keep the holder.
+-- These added operations have the put in their field `follows`.
 -- @tparam table history
 -- @tparam[opt] boolean is_quiet true: the output does not name the keys that are left out
 -- @treturn table
@@ -172,10 +183,7 @@ function M.of(history, is_quiet)
       list[#list + 1] = simplified(op, value_of, emptied)
     end
     if op.expires and not is_refused then
-      list[#list + 1] = {
-        kind = "cas", key = op.key, client = "expiry", expected = op.value, called = op.called, outcome = "unknown",
-        follows = op,
-      }
+      list[#list + 1] = expiry_of(history, op)
     elseif op.ends_with and not is_refused and not held[place(op.key, op.ends_with)] then
       held[place(op.key, op.ends_with)] = true
       list[#list + 1] = {

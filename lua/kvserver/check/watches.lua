@@ -23,6 +23,18 @@ function M.last_index(history, prefix)
   return last
 end
 
+-- Returns whether a later operation of the same transaction has changed the key again.
+local function is_replaced(history, position)
+  local op <const> = history[position]
+  for i = position + 1, op.batch and #history or 0 do
+    local other <const> = history[i]
+    if other.batch ~= op.batch and other.client == op.client then break end
+    local writes <const> = other.kind ~= "get" and not other.skipped
+    if writes and other.batch == op.batch and other.key == op.key then return true end
+  end
+  return false
+end
+
 --- Checks that a watch has its events in the order of the log, and each acknowledged change up to its last event.
 -- @tparam table history
 -- @tparam table watch an item of `history.watches`
@@ -34,9 +46,9 @@ function M.compare(history, watch)
     last = event.index
     for _, change in ipairs(event.changes) do reported[place(change.key, last)] = change end
   end
-  for _, op in ipairs(history) do
+  for position, op in ipairs(history) do
     local index <const> = index_of(op, watch.prefix)
-    if index and index > watch.after and index <= last then
+    if index and index > watch.after and index <= last and not is_replaced(history, position) then
       local change <const> = reported[place(op.key, index)]
       if not change or change.value ~= op.value then
         return nil, ("a watcher missed the write at index %d: %s"):format(index, histories.sentence(op)), op

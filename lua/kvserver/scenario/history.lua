@@ -14,6 +14,7 @@
 --                     condition, whether it changed the key
 --   modified          the version of the key in the response
 --   expires           true for a put with a TTL or a lease
+--   ttl_ms            for a put with a TTL, this time
 --   ends_with         for a put that locks the key, the id of its session, if the end of the session may delete the key
 --   skipped           true if a batch did not execute this operation, or for a get whose response lacks the value
 --   saw_any           true for a delete if it is unknown whether the key existed
@@ -24,6 +25,7 @@
 --   stale             true for a stale read
 --   outcome           "ok" (a node answered), "fail" (the operation had no effect) or "unknown"
 --   called, returned  when the operation began and ended, in milliseconds of the scenario's clock
+--   call_order, return_order  how many operations had begun at these two moments. This orders equal times
 --   gave_up           with an unknown outcome, when the client stopped waiting
 --   waits             true for a request that the node holds on purpose, such as a blocking read
 --   is_of_check       true for a read that a check has sent
@@ -47,7 +49,8 @@
 -- The field `watches` of the history lists the watches that c:load has started. Each has `prefix`, `after` (the index
 -- after which the watch began) and `events`. The field `watchers` lists the tasks that follow these watches. Each has
 -- `prefix`, `position` (the index of its last event) and `goal` (the index at which it ends).
--- The field `client_ids` is the set of the ids of c:client.
+-- The field `client_ids` is the set of the ids of c:client. `first_release_at` is the time of the first request that
+-- may have ended a lease early.
 local json = require "kvserver.json"
 local texts = require "kvserver.base.texts"
 
@@ -64,7 +67,8 @@ function M.new(cluster)
   }, History)
 end
 
---- Adds an operation that begins now. When the operation ends, the caller sets the fields of its result.
+--- Adds an operation that begins now. When the operation ends, the caller sets the fields of its result, and calls
+-- `set_returned`.
 -- @tparam table op client, kind, key, value, expected
 -- @treturn table op
 function History:begin(op)
@@ -73,9 +77,57 @@ function History:begin(op)
   table.insert(self, op)
   local id = #self
   while self[id] ~= op do id = id - 1 end
-  op.id, self.count, self.latest[coroutine.running()] = id, #self, op
+  op.id, op.call_order, self.count, self.latest[coroutine.running()] = id, id, #self, op
   self:note(op)
   return op
+end
+
+--- Records that an operation returns now.
+-- @tparam table op
+function History:set_returned(op)
+  op.return_order = #self
+  op.returned = self.cluster.world:now()
+end
+
+--- Sets the outcome of an operation whose client stops waiting now. With an unknown outcome, it has not returned.
+-- @tparam table op
+-- @tparam string outcome
+function History:set_outcome(op, outcome)
+  op.returned, op.gave_up = nil, outcome == "unknown" and self.cluster.world:now() or nil
+  if outcome ~= "unknown" then self:set_returned(op) end
+  op.outcome = outcome
+end
+
+--- Records that a request may end a lease from now on, and so delete a key before its TTL is over.
+function History:note_release()
+  self.first_release_at = self.first_release_at or self.cluster.world:now()
+end
+
+--- Returns whether an operation had returned before another one was called. In a history that was built by hand,
+-- operations with equal times overlap.
+-- @tparam table earlier
+-- @tparam table later
+-- @treturn boolean
+function M.precedes(earlier, later)
+  if earlier.returned ~= later.called then return (earlier.returned or math.huge) < later.called end
+  return (earlier.return_order or math.huge) < (later.call_order or 0)
+end
+
+--- Returns whether `a` was called before `b`, as M.precedes sees it.
+-- @tparam table a
+-- @tparam table b
+-- @treturn boolean
+function M.is_called_first(a, b)
+  return a.called < b.called or a.called == b.called and (a.call_order or 0) < (b.call_order or 0)
+end
+
+--- Returns whether `a` returned before `b`, as M.precedes sees it. Both must have returned.
+-- @tparam table a
+-- @tparam table b
+-- @treturn boolean
+function M.has_returned_first(a, b)
+  if a.returned ~= b.returned then return a.returned < b.returned end
+  return (a.return_order or math.huge) < (b.return_order or math.huge)
 end
 
 local FIELDS <const> = {

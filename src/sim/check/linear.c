@@ -25,15 +25,21 @@ struct slots {
 
 /* The call or the return of an operation. */
 struct point {
-  uint64_t time;
+  uint64_t time, order;
   uint32_t op;
   uint32_t slot;
   bool is_return;
 };
 
+/* The state of a key. */
+struct cell {
+  uint64_t value;
+  uint32_t lease;
+};
+
 struct position {
   uint32_t point;
-  uint64_t value;
+  struct cell cell;
   struct slots done; /* pending operations that have taken effect */
 };
 
@@ -82,22 +88,29 @@ static uint32_t next_member(const struct slots *set, uint32_t slot) {
 
 /* ---- the effect of operations ---- */
 
-/* Computes the value after the operation. Returns false if the recorded result contradicts `value`. */
-static bool apply(const struct linear_op *op, uint64_t value, uint64_t *after) {
+static bool same_cell(struct cell a, struct cell b) {
+  return a.value == b.value && a.lease == b.lease;
+}
+
+/* Computes the state after the operation. Returns false if the recorded result contradicts `cell`. */
+static bool apply(const struct linear_op *op, struct cell cell, struct cell *after) {
   bool known = op->outcome == LINEAR_OK;
-  *after = value;
+  *after = cell;
   switch (op->kind) {
   case LINEAR_GET:
-    return !known || op->saw == value;
+    return !known || op->saw == cell.value;
   case LINEAR_PUT:
-    *after = op->value;
+    *after = (struct cell){op->value, op->lease};
     return true;
   case LINEAR_CAS:
-    if (value == op->expected) *after = op->value;
-    return !known || op->saw == (value == op->expected);
+    if (cell.value == op->expected) *after = (struct cell){op->value, op->lease};
+    return !known || op->saw == (cell.value == op->expected);
   case LINEAR_DELETE:
-    *after = 0;
-    return !known || op->saw == (value != 0);
+    *after = (struct cell){0};
+    return !known || op->saw == (cell.value != 0);
+  case LINEAR_EXPIRE:
+    if (cell.lease == op->lease) *after = (struct cell){0};
+    return true;
   }
   return false;
 }
@@ -105,14 +118,14 @@ static bool apply(const struct linear_op *op, uint64_t value, uint64_t *after) {
 /* Returns true if the recorded result shows that the operation changed nothing. */
 static bool reads_only(const struct linear_op *op) {
   if (op->outcome != LINEAR_OK) return false;
-  bool changes_nothing = op->kind == LINEAR_CAS && op->expected == op->value;
-  return op->kind == LINEAR_GET || changes_nothing || (op->kind != LINEAR_PUT && op->saw == 0);
+  return op->kind == LINEAR_GET || ((op->kind == LINEAR_CAS || op->kind == LINEAR_DELETE) && op->saw == 0);
 }
 
-/* Orders points by time. At equal times, calls come before returns, so that the operations overlap. */
+/* Orders points as they happened. If that is unknown, calls come before returns, so that the operations overlap. */
 static int by_time(const void *a, const void *b) {
   const struct point *x = a, *y = b;
   if (x->time != y->time) return x->time < y->time ? -1 : 1;
+  if (x->order != y->order) return x->order < y->order ? -1 : 1;
   if (x->is_return != y->is_return) return x->is_return ? 1 : -1;
   return (x->op > y->op) - (x->op < y->op);
 }
@@ -120,9 +133,10 @@ static int by_time(const void *a, const void *b) {
 static void add_points(struct search *search, uint32_t op) {
   const struct linear_op *item = &search->ops[op];
   if (item->outcome == LINEAR_FAIL || (item->outcome == LINEAR_UNKNOWN && item->kind == LINEAR_GET)) return;
-  search->points[search->points_count++] = (struct point){.time = item->called, .op = op};
+  search->points[search->points_count++] = (struct point){.time = item->called, .order = item->call_order, .op = op};
   if (item->outcome != LINEAR_OK) return;
-  search->points[search->points_count++] = (struct point){.time = item->returned, .op = op, .is_return = true};
+  search->points[search->points_count++] =
+      (struct point){.time = item->returned, .order = item->return_order, .op = op, .is_return = true};
 }
 
 /* Gives each operation a slot while it is pending. Returns false if too many operations are pending at once. */
@@ -146,11 +160,11 @@ static bool give_slots(struct search *search, uint32_t *slot_of) {
 }
 
 static bool same(const struct position *a, const struct position *b) {
-  return a->point == b->point && a->value == b->value && memcmp(&a->done, &b->done, sizeof a->done) == 0;
+  return a->point == b->point && same_cell(a->cell, b->cell) && memcmp(&a->done, &b->done, sizeof a->done) == 0;
 }
 
 static struct position *dead_slot(const struct position *dead, size_t capacity, const struct position *position) {
-  uint64_t hash = hash64_mix(hash64_mix(0, position->point), position->value);
+  uint64_t hash = hash64_mix(hash64_mix(position->cell.lease, position->point), position->cell.value);
   for (int i = 0; i < WORDS; i++)
     hash = hash64_mix(hash, position->done.words[i]);
   size_t slot = (size_t)hash & (capacity - 1);
@@ -210,8 +224,8 @@ static void absorb(const struct search *search, struct position *position) {
   for (uint32_t slot = next_member(&search->pending_set, 0); slot < LINEAR_PENDING_MAX;
        slot = next_member(&search->pending_set, slot + 1)) {
     const struct linear_op *op = &search->ops[search->pending[slot]];
-    uint64_t after;
-    if (reads_only(op) && apply(op, position->value, &after)) add(&position->done, slot);
+    struct cell after;
+    if (reads_only(op) && apply(op, position->cell, &after)) add(&position->done, slot);
   }
 }
 
@@ -240,9 +254,9 @@ static void note_state(struct search *search, const struct position *position) {
     report->states_count = 0;
   }
   for (size_t i = 0; i < report->states_count; i++) {
-    if (report->states[i] == position->value) return;
+    if (report->states[i] == position->cell.value) return;
   }
-  if (report->states_count < LINEAR_STATES_MAX) report->states[report->states_count++] = position->value;
+  if (report->states_count < LINEAR_STATES_MAX) report->states[report->states_count++] = position->cell.value;
 }
 
 static void push(struct search *search, const struct position *position) {
@@ -260,11 +274,11 @@ static void push(struct search *search, const struct position *position) {
  * - its outcome is unknown, and it would change nothing. */
 static bool take_effect(const struct search *search, const struct position *from, uint32_t slot, struct position *to) {
   const struct linear_op *op = &search->ops[search->pending[slot]];
-  uint64_t after;
-  if (has(&from->done, slot) || !apply(op, from->value, &after)) return false;
-  if (after == from->value && op->outcome == LINEAR_UNKNOWN) return false;
+  struct cell after;
+  if (has(&from->done, slot) || !apply(op, from->cell, &after)) return false;
+  if (same_cell(after, from->cell) && op->outcome == LINEAR_UNKNOWN) return false;
   *to = *from;
-  to->value = after;
+  to->cell = after;
   add(&to->done, slot);
   absorb(search, to);
   return true;

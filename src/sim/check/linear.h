@@ -9,10 +9,11 @@
 #include <stdint.h>
 
 enum linear_kind {
-  LINEAR_GET,   /* `saw`: the value that was read */
-  LINEAR_PUT,   /* wrote `value` */
-  LINEAR_CAS,   /* `saw`: 1 if the value was `expected` and `value` was written, else 0 */
-  LINEAR_DELETE /* `saw`: 1 if the key existed, else 0 */
+  LINEAR_GET,    /* `saw`: the value that was read */
+  LINEAR_PUT,    /* wrote `value` */
+  LINEAR_CAS,    /* `saw`: 1 if the value was `expected` and `value` was written, else 0 */
+  LINEAR_DELETE, /* `saw`: 1 if the key existed, else 0 */
+  LINEAR_EXPIRE  /* deletes the key if its last write had the same `lease` */
 };
 
 enum linear_outcome {
@@ -31,7 +32,10 @@ struct linear_op {
   uint64_t saw;
   uint64_t called;
   uint64_t returned; /* time of the response; only for LINEAR_OK */
-  uint64_t id;       /* identifies the operation for the caller; the check does not use it */
+  /* The order of calls and returns at equal times. If these numbers are equal too, the operations overlap. */
+  uint64_t call_order, return_order;
+  uint64_t id;    /* identifies the operation for the caller; the check does not use it */
+  uint32_t lease; /* 0: a write whose value does not expire */
 };
 
 enum linear_verdict { LINEAR_PASS, LINEAR_VIOLATED, LINEAR_UNDECIDED };

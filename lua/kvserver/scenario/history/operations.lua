@@ -28,7 +28,7 @@ end
 function convert.put(request)
   local op <const> = {
     kind = "put", key = request.key, value = request.value, condition = condition_of(request),
-    expires = expires(request),
+    expires = expires(request), ttl_ms = request.ttl_ms,
   }
   return { op }, function(response)
     op.modified = response.modified
@@ -66,7 +66,7 @@ end
 function convert.mput(request)
   local ops <const>, last <const> = {}, {}
   for i, entry in ipairs(request.entries) do
-    ops[i] = { kind = "put", key = entry.key, value = entry.value, expires = expires(entry) }
+    ops[i] = { kind = "put", key = entry.key, value = entry.value, expires = expires(entry), ttl_ms = entry.ttl_ms }
     if last[entry.key] then last[entry.key].skipped = true end
     last[entry.key] = ops[i]
   end
@@ -107,7 +107,7 @@ local function branch_of(items, conditions)
   local ops <const> = {}
   for i, item in ipairs(items or {}) do
     local kind <const> = M.kind_of(item)
-    ops[i] = { kind = kind, key = item[kind], value = item.value, expires = expires(item) }
+    ops[i] = { kind = kind, key = item[kind], value = item.value, expires = expires(item), ttl_ms = item.ttl_ms }
     for _, condition in ipairs(kind ~= "get" and conditions or {}) do
       if condition.key == item[kind] then ops[i].condition = condition end
     end

@@ -139,8 +139,8 @@ end
 
 local function set_outcome(self, call, outcome, node, summary)
   for _, op in ipairs(call.ops) do
-    op.outcome, op.node, op.returned = outcome, node, outcome ~= "unknown" and self.world:now() or nil
-    op.gave_up = outcome == "unknown" and summary and self.world:now() or nil
+    self.history:set_outcome(op, outcome)
+    op.node, op.gave_up = node, summary and op.gave_up
     op.response = outcome == "ok" and op.key and ("%s, %s"):format(summary, histories.result(op)) or summary
     self.history:note(op)
   end
@@ -161,6 +161,7 @@ function Recorder:begin(given)
   local api <const> = request.path:find "^/v1/" and consul or etcd_messages.call_of(request.path) and etcd or native
   local action <const> = api.describe(request, self.known)
   local concerns_keys <const> = action.ops and action.ops[1] or action.is_unreadable or action.polls or action.leases
+  if action.writes and not (action.ops or {})[1] then self.history:note_release() end
   if given.only_keys and not concerns_keys then return nil end
   local identity <const> = action.writes and identity_of(given, request, action) or nil
   local call <const> = call_of(self, given, request, action, identity)

@@ -123,9 +123,8 @@ end
 local function finish(self, ops, outcome, node, attempts)
   for i = 1, #ops do
     local op <const> = ops[i]
-    op.outcome, op.node, op.attempts = outcome, node, attempts
-    op.returned = outcome ~= "unknown" and self.world:now() or nil
-    op.gave_up = outcome == "unknown" and self.world:now() or nil
+    op.node, op.attempts = node, attempts
+    self.history:set_outcome(op, outcome)
     if self.is_recorded then self.history:note(op) end
   end
 end
@@ -333,6 +332,7 @@ end
 --- Ends a lease and deletes its keys.
 -- @verb client:release_lease(lease)
 function Client:release_lease(lease, options)
+  self.history:note_release()
   return ask_unrecorded(self, write_request(self, { op = "release", lease = lease }), options)
 end
 

@@ -35,9 +35,9 @@
 
 enum { US_PER_MS = 1000 };
 
-static const char *const kind_names[] = {"get", "put", "cas", "delete", NULL}; /* indexed by enum linear_kind */
-static const char *const outcome_names[] = {"ok", "fail", "unknown", NULL};    /* indexed by enum linear_outcome */
-static const char *const verdict_names[] = {"pass", "fail", "undecided"};      /* indexed by enum linear_verdict */
+static const char *const kind_names[] = {"get", "put", "cas", "delete", "expire", NULL}; /* by enum linear_kind */
+static const char *const outcome_names[] = {"ok", "fail", "unknown", NULL}; /* indexed by enum linear_outcome */
+static const char *const verdict_names[] = {"pass", "fail", "undecided"};   /* indexed by enum linear_verdict */
 
 /* ---- the load ---- */
 
@@ -93,7 +93,7 @@ static int world_stop_load(lua_State *L) {
 /* ---- histories ---- */
 
 static void push_op(lua_State *L, const struct linear_op *op) {
-  lua_createtable(L, 0, 10);
+  lua_createtable(L, 0, 12);
   lua_set_integer(L, "id", op->id);
   lua_set_integer(L, "client", op->client);
   lua_set_integer(L, "key", op->key);
@@ -104,6 +104,8 @@ static void push_op(lua_State *L, const struct linear_op *op) {
   lua_set_integer(L, "saw", op->saw);
   lua_set_integer(L, "called", op->called);
   lua_set_integer(L, "returned", op->returned);
+  lua_set_integer(L, "call_order", op->call_order);
+  lua_set_integer(L, "return_order", op->return_order);
 }
 
 static int world_history(lua_State *L) {
@@ -182,7 +184,11 @@ static void read_op(lua_State *L, struct linear_op *op) {
                            .expected = op_number(L, "expected"),
                            .saw = op_number(L, "saw"),
                            .called = op_number(L, "called"),
-                           .returned = op_number(L, "returned")};
+                           .returned = op_number(L, "returned"),
+                           .call_order = op_number(L, "call_order"),
+                           .return_order = op_number(L, "return_order"),
+                           .lease = (uint32_t)op_number(L, "lease")};
+  if (op->return_order == 0) op->return_order = UINT64_MAX; /* without an order, equal times overlap */
 }
 
 int lua_sim_linear(lua_State *L) {
