@@ -110,6 +110,7 @@ local REQUESTS <const> = {
   ["GET /ui/{file}"] = { { "nothing", "GET /ui/" }, { "nothing", "GET /ui/style.css" } },
   ["GET /version"] = { { "nothing", "GET /version" } },
   ["GET /health"] = { { "nothing", "GET /health" } },
+  ["GET /v3/watch"] = { { "nothing", "GET /v3/watch" } },
   ["POST /grpc.health.v1.Health/Check"] = { { "nothing", "POST /grpc.health.v1.Health/Check" } },
   ["POST /grpc.health.v1.Health/Watch"] = { { "nothing", "POST /grpc.health.v1.Health/Watch", "[]" } },
 }

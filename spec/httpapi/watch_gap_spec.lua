@@ -102,6 +102,23 @@ for _, row in ipairs { { "a restart", restart }, { "many writes", overflow } } d
       assert.equal("a=2 a=3", of_etcd(c, "a", after))
     end)
 
+    it("gets no incomplete events of a command that has changed a key twice", function()
+      local c <close>, consul <const> = cluster(), '[{"KV":{"Verb":"%s","Key":"a/1"}},{"KV":{"Verb":"%s","Key":"a/1"}}]'
+      for _, request in ipairs {
+        { "PUT /v1/txn", consul:format("delete-tree", "set") }, { "PUT /v1/txn", consul:format("set", "delete-tree") },
+        { "POST /kv/mput", '{"entries":[{"key":"a/1","value":"1"},{"key":"a/1","value":"2"}]}' },
+      } do
+        c:put("a/1", "old")
+        assert.equal(200, c:ask(table.unpack(request)).status)
+        local after <const> = c:call("kv/range", { key = "a" }).header.revision - 1
+        assert.matches(" ", of_etcd(c, "a/1", after))
+        forget(c)
+        for _, name in ipairs { "a/", "a/1" } do assert.equal("compacted", of_etcd(c, name, after)) end
+        assert.equal(request[1]:find "mput" and "" or "compacted", of_etcd(c, "a/1", after, { "NOPUT" }))
+        assert.equal("", of_etcd(c, "b/", after))
+      end
+    end)
+
     it("keeps waiting for the deletion of a key among many deleted ones", function()
       local c <close> = cluster()
       c:fill("lock/", 40)

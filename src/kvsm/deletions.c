@@ -147,6 +147,13 @@ void deletions_add(struct sessions *sessions, struct bytes key, uint64_t index) 
   if (kvmap_count(map) > DELETIONS_MAX) join_ranges(sessions);
 }
 
+uint64_t deletions_find(const struct kvmap *ranges, struct bytes key) {
+  struct kvmap_cursor cursor;
+  struct deletion range;
+  kvmap_seek(ranges, shorten(key), &cursor);
+  return deletions_next(&cursor, &range) && bytes_compare(range.first, shorten(key)) <= 0 ? range.index : 0;
+}
+
 static struct bytes copy_key(struct bytes key, uint8_t out[DELETION_KEY_BYTES]) {
   memcpy(out, key.data, key.len);
   return bytes_make(out, key.len);

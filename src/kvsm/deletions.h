@@ -7,6 +7,9 @@
  * covers the keys between its parts, so their index grows without a change, but a change is never missed. Ranges are
  * joined where they are crowded, so a queue that deletes millions of keys does not disturb the prefixes beside it.
  *
+ * From REPEATS_LEVEL on, the record also has the last command that has changed one key twice, as a deletion of the
+ * impossible key KEY_RANGE_TOP. The state shows only the second change, so kvsm/gap.h cannot rebuild such a command.
+ *
  * Only the first DELETION_KEY_BYTES of a key count. Only the files of kvsm use this header. */
 #ifndef KV_KVSM_DELETIONS_H
 #define KV_KVSM_DELETIONS_H
@@ -29,6 +32,8 @@ struct deletion {
 void deletions_add(struct sessions *sessions, struct bytes key, uint64_t index);
 /* The same for keys from `first` to `last`. One range takes the place of all ranges that overlap these keys. */
 void deletions_add_range(struct sessions *sessions, struct bytes first, struct bytes last, uint64_t index);
+/* Returns the index of the range that has this key; 0: there is none. */
+uint64_t deletions_find(const struct kvmap *ranges, struct bytes key);
 /* Stores a range, or replaces the range that has the same last key. The range must not overlap another one. */
 void deletions_put(struct sessions *sessions, const struct deletion *range);
 /* Begins the record anew, as if all keys had been deleted at `index`. Does nothing before the record has begun. */

@@ -159,7 +159,6 @@ static bool read_deletions(struct gap *gap, const struct kvsm_view *view, size_t
   struct bytes first = gap->query.range.first;
   struct kvmap_cursor cursor;
   struct deletion range;
-  if (is_one_key(gap) && gap->has_old_key) return true;
   if (first.len > DELETION_KEY_BYTES) first.len = DELETION_KEY_BYTES;
   if (at_start != NULL)
     kvmap_seek(at_start, first, &cursor);
@@ -172,7 +171,7 @@ static bool read_deletions(struct gap *gap, const struct kvsm_view *view, size_t
     if (is_exact && is_rebuilt(gap, range.index)) {
       if (!keep_change(gap, &(struct entry){.key = range.last})) return false;
     } else if (is_exact ? range.index > gap->start : is_one_key(gap)) {
-      gap->doubts++;
+      if (!is_one_key(gap) || !gap->has_old_key) gap->doubts++;
     } else {
       return false;
     }
@@ -210,12 +209,19 @@ static bool has_later_changes(const struct gap *gap, const struct kvsm_view *vie
   return kvsm_view_deletion_index(view, key_range_prefix(gap->query.range), !is_one_key(gap)) > gap->start;
 }
 
+/* Returns whether the traces show each change of the first index: no command since then has changed a key twice. */
+static bool can_rebuild(const struct gap *gap, const struct kvsm_state *state) {
+  const struct kvmap *ranges = history_deletions_at_start(state->history);
+  if (ranges == NULL) ranges = state->sessions.maps[SESSIONS_DELETIONS];
+  return state->level >= REVISIONS_LEVEL && deletions_find(ranges, bytes_of(KEY_RANGE_TOP)) <= gap->after;
+}
+
 enum gap_verdict gap_step(struct gap *gap, const struct kvsm_view *view, size_t *work_bytes) {
   const struct history *history = view->state->history;
   enum gap_verdict verdict;
   if (gap->begun == 0) {
     gap->begun = view->index;
-    gap->known = gap->after + (gap->query.takes_rebuilt && view->state->level >= REVISIONS_LEVEL);
+    gap->known = gap->after + (gap->query.takes_rebuilt && can_rebuild(gap, view->state));
   }
   /* Earlier deletions have left no trace, and a restore may have undone changes that the watcher has seen. */
   uint64_t since = kvsm_view_changes_since(view);

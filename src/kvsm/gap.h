@@ -9,7 +9,7 @@
  *
  * Many clients resume one index early, at the last change that they know. The traces of this first index are exact,
  * because no earlier change can hide behind them. So its record can be REBUILT: the deleted keys and then the written
- * ones, each in byte order, without previous entries.
+ * ones, each in byte order, without previous entries. The exception is a command that has changed a key twice.
  *
  * A check runs in bounded steps, and keeps no view between them. Only the thread that applies commands may use it. */
 #ifndef KV_KVSM_GAP_H

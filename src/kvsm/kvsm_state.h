@@ -75,6 +75,7 @@ struct kvsm_state {
   uint64_t counted_keys;          /* number of keys whose `writes` is stored */
   uint64_t last_applied;
   uint64_t applying;        /* log index of the command that is being applied */
+  uint64_t last_deletion;   /* equals `applying` once this command has deleted a key */
   bool lacks_keys;          /* see kvsm_restore_skip_keys */
   uint64_t skipped_keys;    /* the keys that it lacks, so that its figures are those of the whole state */
   uint64_t skipped_bytes;   /* their size in kvmap_bytes */

@@ -44,14 +44,15 @@ enum op_type {
  * (spec/kvsm/level_*_spec.lua). */
 enum { COMMAND_LEVEL = 8 };
 enum {
-  REVISIONS_LEVEL = 7,       /* the command level for etcd's API: key_versions.writes, and struct revisions */
-  SHARED_USE_LEVEL = 6,      /* the command level from which its keys decide who may use a lease (kvsm/rights.h) */
-  CHANGE_INDEX_LEVEL = 6,    /* the command level from which the state records deletions (kvsm/deletions.h) */
-  CONSUL_LIMITS_LEVEL = 6,   /* the command level for more than 64 operations, and for a session without a TTL */
-  MEMBERS_SEQ_LEVEL = 3,     /* the command level that an OP_MEMBERS with a client_id needs */
-  FINGERPRINT_LEVEL = 4,     /* the command level that a command with a fingerprint needs */
-  LEASE_GUESTS_LEVEL = 4,    /* the command level from which a lease can have guests (kvsm/leases.h) */
-  SESSIONS_LEVEL = 5,        /* the command level that the commands for Consul's API need */
+  REPEATS_LEVEL = 8,       /* the command level from which a key that changes twice leaves a trace (kvsm/deletions.h) */
+  REVISIONS_LEVEL = 7,     /* the command level for etcd's API: key_versions.writes, and struct revisions */
+  SHARED_USE_LEVEL = 6,    /* the command level from which its keys decide who may use a lease (kvsm/rights.h) */
+  CHANGE_INDEX_LEVEL = 6,  /* the command level from which the state records deletions (kvsm/deletions.h) */
+  CONSUL_LIMITS_LEVEL = 6, /* the command level for more than 64 operations, and for a session without a TTL */
+  MEMBERS_SEQ_LEVEL = 3,   /* the command level that an OP_MEMBERS with a client_id needs */
+  FINGERPRINT_LEVEL = 4,   /* the command level that a command with a fingerprint needs */
+  LEASE_GUESTS_LEVEL = 4,  /* the command level from which a lease can have guests (kvsm/leases.h) */
+  SESSIONS_LEVEL = 5,      /* the command level that the commands for Consul's API need */
   SESSION_ENDINGS_LEVEL = 6, /* the command level from which an OP_TIME ends at most one large session */
   ADD_LEVEL = 5              /* the command level that OP_ADD and TXN_ADD need */
 };

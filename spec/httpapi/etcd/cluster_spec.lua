@@ -10,10 +10,10 @@ describe("with etcd's API, a follower", function()
   end)
   after_each(function() c:__close() end)
 
-  it("reports the version 3.5.21, the members, the leader and no alarms", function()
+  it("reports the version 3.5.24, the members, the leader and no alarms", function()
     local status <const>, members <const> = c:call("maintenance/status", {}, at), {}
     for _, member in ipairs(c:call("cluster/member/list", {}, at).members) do members[member.ID] = member end
-    assert.same({ "3.5.21", "3.5.21" }, { status.version, c:ask("GET /version", nil, at).json.etcdserver })
+    assert.same({ "3.5.24", "3.5.24" }, { status.version, c:ask("GET /version", nil, at).json.etcdserver })
     assert.equal("n" .. c.follower, members[status.header.member_id].name)
     assert.same({ "http://" .. c.world:address(c.leader) }, members[status.leader].clientURLs)
     assert.equal("true", c:ask("GET /health", nil, at).json.health)

@@ -172,3 +172,27 @@ describe("a stream of watches", function()
     assert.equal("a=1 a=1", stream:events(5000))
   end)
 end)
+
+describe("a watch with `fragment`", function()
+  it("gets a large revision in several messages, with no other message between them", function()
+    local c <close>, value <const> = etcd.cluster { step_bytes = 1024 }, ("v"):rep(5000)
+    local stream <const>, shapes <const> = c:stream("watch", {
+      { create_request = etcd.prefix("k", { fragment = true, watch_id = 1 }) },
+      { create_request = etcd.prefix("k", { watch_id = 2 }) },
+    }), {}
+    assert.equal(2, #stream:read())
+    c:fill("k", 7, value)
+    c:put("k", value:rep(4))
+    for _, message in ipairs(stream:read()) do
+      table.insert(shapes, ("%d:%d%s"):format(message.watch_id, #message.events, message.fragment and "+" or ""))
+    end
+    assert.equal("1:3+ 1:3+ 1:1 2:7 1:1 2:1", table.concat(shapes, " "))
+  end)
+end)
+
+describe("a watch over WebSocket", function()
+  it("is refused with advice", function()
+    local c <close> = etcd.cluster()
+    assert.matches("^501 .*not over WebSocket", c:said("GET /v3/watch", nil, { headers = { Upgrade = "websocket" } }))
+  end)
+end)

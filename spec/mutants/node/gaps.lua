@@ -17,6 +17,8 @@ return {
     { GAP, "&previous, gap->start)", "&previous, 0)" }),
   bug("gap-hides-deletion", "a watch misses a deletion if the key is deleted again after the gap", MISSES,
     { GAP, "gap->doubts++;", "continue;" }),
+  bug("gap-rebuilds-half", "a rebuilt record has only the last change of each key", "has changed a key twice",
+    { GAP, "bytes_of(KEY_RANGE_TOP)) <= gap->after", "bytes_of(KEY_RANGE_TOP)) <= state->last_applied" }),
   bug("gap-before-upgrade", "a watch misses a deletion that the state has not recorded", "from before the upgrade",
     { GAP, "since > gap->known &&", "since > view->index &&" }),
   bug("gap-skipped-while-loading", "a watch skips its gap after it has waited for the keys of a snapshot",

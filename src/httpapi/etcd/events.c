@@ -1,6 +1,9 @@
 #include "httpapi/etcd/events.h"
 
-enum { EVENTS_BYTES_MAX = INT32_MAX - 1024 }; /* a message of protobuf has less than 2 GiB */
+#include "base/check.h"
+
+enum { EVENTS_BYTES_MAX = INT32_MAX - 1024 };    /* a message of protobuf has less than 2 GiB */
+#define FRAGMENT_BYTES_MAX (16 * API_STEP_BYTES) /* only a fragment of one event can be larger */
 
 struct event {
   uint64_t type;
@@ -53,11 +56,19 @@ enum batch_progress batch_measure(struct batch *batch, size_t piece_bytes, size_
   struct event event;
   if (is_lost(batch, batch->bytes > 0 ? &batch->written : cursor)) return BATCH_COMPACTED;
   do {
-    if (batch->bytes == 0) batch->written = *cursor;
+    const struct history_cursor before = *cursor;
+    if (batch->bytes == 0) batch->written = before;
     if (!history_next(batch->history, cursor, batch->until, &change)) return BATCH_DONE;
     if (matches(batch->filter, &change)) {
       if (!make_event(batch, cursor->index, &change, &event)) return BATCH_COMPACTED;
+      batch->is_fragment =
+          batch->filter->takes_fragments && batch->bytes > 0 && batch->bytes + event.bytes > FRAGMENT_BYTES_MAX;
+      if (batch->is_fragment) {
+        *cursor = before;
+        return BATCH_DONE;
+      }
       batch->bytes += pb_sized_bytes(event.bytes);
+      batch->unwritten_bytes = batch->bytes;
       batch->revision = cursor->index;
       if (batch->bytes > EVENTS_BYTES_MAX) return BATCH_COMPACTED;
     } else {
@@ -93,14 +104,21 @@ enum batch_progress batch_write(struct batch *batch, size_t piece_bytes, struct 
   if (is_lost(batch, &batch->written)) return BATCH_COMPACTED;
   for (size_t work_bytes = 0; message->len + work_bytes < piece_bytes; work_bytes += CHANGE_WORK_BYTES) {
     struct history_cursor next = batch->written;
-    if (!history_next(batch->history, &next, batch->revision, &change)) return BATCH_DONE;
+    CHECK(history_next(batch->history, &next, batch->revision, &change));
     if (matches(batch->filter, &change)) {
       if (!make_event(batch, next.index, &change, &event)) return BATCH_COMPACTED;
       if (!write_event(batch, &event, message, piece_bytes)) break;
+      batch->unwritten_bytes -= pb_sized_bytes(event.bytes);
+      if (batch->unwritten_bytes == 0) return BATCH_DONE;
     } else {
       skip_others(batch, &next, &work_bytes);
     }
     batch->written = next;
   }
   return BATCH_MORE;
+}
+
+void batch_next_fragment(struct batch *batch) {
+  batch->bytes = 0;
+  batch->is_fragment = false;
 }

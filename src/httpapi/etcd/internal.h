@@ -7,8 +7,8 @@
 #include "httpapi/etcd/etcd.h"
 #include "httpapi/etcd/wire/gateway.h"
 
-/* Kubernetes asks for progress, and so can list from its cache, only from 3.5.13 on. */
-#define ETCD_VERSION         "3.5.21"
+/* Kubernetes asks for progress, and so can list from its cache, only from 3.5.13 on. kubeadm wants 3.5.24. */
+#define ETCD_VERSION         "3.5.24"
 #define ETCD_CLUSTER_VERSION "3.5.0"
 
 /* Clients compare the texts of errors. A text with this beginning reaches the client unchanged. */

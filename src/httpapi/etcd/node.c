@@ -30,7 +30,7 @@ void route_etcd_status(struct request *request) {
   dkv_leader_hint(api->dkv, &hint);
   const struct member *leader = members_find(dkv_members(api->dkv), hint.leader_id);
   const struct member *self = members_find(dkv_members(api->dkv), api->config->id);
-  uint64_t size = request->token != NULL ? stats.snapshot_bytes_max : 0;
+  uint64_t size = request->token != NULL ? stats.snapshot_bytes_max : 1; /* etcdctl divides by it */
   struct buffer *message = etcd_begin_message(api);
   pb_append_bytes(message, F_STATUS_REPLY_VERSION, bytes_of(ETCD_VERSION));
   pb_append_number(message, F_STATUS_REPLY_DB_SIZE, size);

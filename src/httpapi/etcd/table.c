@@ -60,6 +60,7 @@ static const struct route rows[] = {
     {ROUTE(GET, "/health", "", OPEN, ANY, route_etcd_health, NULL)},
 
     {UNSUPPORTED("kv/rangestream", "/etcdserverpb.KV/RangeStream", "use Range, with a limit")},
+    {ROUTE(GET, "/v3/watch", "", OPEN, ANY, refuse_call, "watch with POST or over gRPC, not over WebSocket")},
     {UNSUPPORTED("auth/", "/etcdserverpb.Auth/",
                  "start the nodes with --tokens, and use `kvctl token` for users and roles")},
     {UNSUPPORTED("cluster/", "/etcdserverpb.Cluster/", "change the members with `kvctl member`")},

@@ -253,6 +253,7 @@ static void create_watch(struct stream *stream, struct bytes request, struct buf
   watch->is_compacted = start != 0 && start < (int64_t)revisions.mark;
   watch->wants_progress = pb_bool(&fields, F_CREATE_PROGRESS_NOTIFY);
   watch->filter.previous_after = pb_bool(&fields, F_CREATE_PREV_KV) ? revisions.mark : UINT64_MAX;
+  watch->filter.takes_fragments = pb_bool(&fields, F_CREATE_FRAGMENT);
   read_filters(&watch->filter, request);
   /* jetcd resumes at the revision of the announcement. So at another node, it would skip the changes in the gap. */
   watch->is_announced = watch->is_compacted || !watch_has_gap(watch->watcher);
@@ -347,6 +348,7 @@ static enum http_next continue_batch(struct stream *stream, struct buffer *out) 
   if (progress == BATCH_MORE) return HTTP_NEXT_MORE;
   if (progress == BATCH_DONE && batch->bytes > 0) {
     struct buffer *message = is_new ? begin_message(stream, batch->revision, watch->id) : etcd_scratch(stream->api);
+    pb_append_number(message, F_WATCH_REPLY_FRAGMENT, is_new && batch->is_fragment);
     uint64_t message_bytes = message->len + batch->bytes;
     progress = batch_write(batch, is_new && prefers_whole(stream) ? 2 * WHOLE_BYTES_MAX : piece_bytes, message);
     if (progress != BATCH_COMPACTED) {
@@ -358,7 +360,10 @@ static enum http_next continue_batch(struct stream *stream, struct buffer *out) 
   }
   if (stream->output.left > 0) return progress == BATCH_MORE ? HTTP_NEXT_MORE : HTTP_NEXT_FAILED;
   if (progress != BATCH_COMPACTED) {
-    end_batch(stream, out);
+    if (batch->is_fragment) /* clients expect no other message between the fragments */
+      batch_next_fragment(batch);
+    else
+      end_batch(stream, out);
     return HTTP_NEXT_MORE;
   }
   stream->current = NULL;

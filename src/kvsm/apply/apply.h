@@ -11,13 +11,6 @@
  * executor that fails must have changed nothing. */
 typedef bool kvsm_executor(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);
 
-/* Call this for every change of a key, before the map changes. `previous` is NULL if the key did not exist. */
-static inline void kvsm_record_change(struct kvsm_state *state, const struct change *change,
-                                      const struct entry *previous) {
-  state->revisions.last_change = state->applying;
-  if (state->history != NULL) history_add(state->history, change, previous);
-}
-
 /* Returns as how many further items of a part an old value counts, because it is hashed and copied into the history.
  * This rule affects the state: each part of a large deletion records its own range of deleted keys. */
 enum { PART_ITEM_BYTES = 2048 };
@@ -30,6 +23,8 @@ static inline uint64_t kvsm_value_items(const struct kvsm_state *state, struct b
 /* Checks the lease and the condition of the command, and calls the executor of its operation. */
 kvsm_executor kvsm_execute_part;
 
+/* Call this for every change of a key, before the map changes. `previous` is NULL if the key did not exist. */
+void kvsm_record_change(struct kvsm_state *state, const struct change *change, const struct entry *previous);
 /* These functions write a key, and update its versions, its lease (0: none), its marks and the history. `cursor` and
  * `old` are results of kvmap_find. */
 void kvsm_write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cursor *cursor, struct bytes old,

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/mutex.h"
 #include "kvsm/apply/apply.h"
+#include "kvsm/deletions.h"
 #include "kvsm/work.h"
 
 enum { LEASED_ITEM_WORK = 2 }; /* a key and its lease */
@@ -30,6 +31,18 @@ static bool becomes_guest(const struct kvsm_state *state, uint64_t id) {
   struct lease lease;
   return state->level >= LEASE_GUESTS_LEVEL && leases_find(&state->leases, id, &lease) && lease.ends_with_keys &&
          lease.keys > lease.guests;
+}
+
+void kvsm_record_change(struct kvsm_state *state, const struct change *change, const struct entry *previous) {
+  const uint64_t index = state->applying;
+  uint64_t changed = previous != NULL ? previous->versions.modified : 0;
+  if (previous == NULL && state->last_deletion == index)
+    changed = deletions_find(state->sessions.maps[SESSIONS_DELETIONS], change->key);
+  if (changed == index && state->level >= REPEATS_LEVEL)
+    deletions_add(&state->sessions, bytes_of(KEY_RANGE_TOP), index);
+  if (change->kind != CHANGE_PUT) state->last_deletion = index;
+  state->revisions.last_change = index;
+  if (state->history != NULL) history_add(state->history, change, previous);
 }
 
 void kvsm_write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cursor *cursor, struct bytes old,

@@ -147,6 +147,7 @@ enum message_type {
   ROW(WATCH_REPLY, CANCELED, 4, "canceled", TYPE_BOOL)                                                                 \
   ROW(WATCH_REPLY, COMPACT_REVISION, 5, "compact_revision", TYPE_INT)                                                  \
   ROW(WATCH_REPLY, CANCEL_REASON, 6, "cancel_reason", TYPE_TEXT)                                                       \
+  ROW(WATCH_REPLY, FRAGMENT, 7, "fragment", TYPE_BOOL)                                                                 \
   ROW(WATCH_REPLY, EVENTS, 11, "events", INSIDE(EVENT), REPEATED)                                                      \
   ROW(GRANT, TTL, 1, "TTL", TYPE_INT)                                                                                  \
   ROW(GRANT, ID, 2, "ID", TYPE_INT)                                                                                    \
