@@ -15,13 +15,12 @@ local function features()
   for row in section:gmatch "\n(| `[^\n]+)" do
     local cells = {}
     for cell in row:gmatch "| ([^|]+) " do cells[#cells + 1] = cell end
-    local exception <const> = cells[1]:match " except `([%l_.]+)`$"
-    cells[1] = cells[1]:gsub(" except `[%l_.]+`$", "")
+    cells[1] = cells[1]:gsub(" except those below$", "") -- their rows replace this one
     local names <const> = cells[1]:gsub("`[%l_.*]+`,? ?", "") == "" and cells[1] or ""
     for name in names:gmatch "`([%l_.]+)`" do list[name] = cells end
     for family in names:gmatch "`(%l+%.)%*`" do -- such as net.*
       for name in pairs(worlds.features) do
-        if name:find(family, 1, true) == 1 and name ~= exception then list[name] = cells end
+        if name:find(family, 1, true) == 1 then list[name] = cells end
       end
     end
   end

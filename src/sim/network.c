@@ -272,6 +272,9 @@ static void send_request(struct sim_world *world, struct sim_packet *packet) {
   if (connection->look == 0) look_at(world, connection, packet->exchange->deadline_us);
   if (connection->fatal_bytes != 0 && REQUEST_HEAD_BYTES + bytes >= connection->fatal_bytes)
     connection->is_silent = true;
+  enum io_virtual_entry entry = world->nodes[packet->to].incoming;
+  if (entry == IO_VIRTUAL_REFUSED) reset_connection(world, connection);
+  if (entry != IO_VIRTUAL_OPEN) connection->is_silent = true;
   if (connection->is_silent) {
     world->faults[SIM_FAULT_LOST]++;
     lose_exchange(world, packet->exchange);
@@ -343,7 +346,8 @@ static void send_message(struct sim_world *world, uint8_t from, uint8_t to, cons
   if (message->type == RAFT_APPEND) direction->entry_bytes += entries.len;
   uint64_t record_id = sim_record_sent(world, from, to, message);
   sim_record_violation(world);
-  if (direction->is_cut && !world->config.connections) {
+  bool is_blocked = world->nodes[to].incoming != IO_VIRTUAL_OPEN && !raft_is_reply(message);
+  if ((direction->is_cut || is_blocked) && !world->config.connections) {
     world->faults[SIM_FAULT_BLOCKED]++;
     sim_record_lost(world, record_id, "cut");
     lose(world, from, to, exchange);
@@ -580,8 +584,17 @@ void sim_world_silence_forwarding(struct sim_world *world, uint8_t from, uint8_t
   if (world->nodes[to].up) io_virtual_silence(world->nodes[to].loop, &world->nodes[from].host);
 }
 
+void sim_world_block_incoming(struct sim_world *world, uint8_t number, enum io_virtual_entry entry,
+                              bool blocks_clients) {
+  struct sim_node *node = &world->nodes[number];
+  node->incoming = entry;
+  node->blocks_clients = blocks_clients;
+  if (node->up) io_virtual_review_incoming(node->loop);
+}
+
 void sim_world_heal(struct sim_world *world) {
   for (uint8_t from = 0; from < world->config.nodes_count; from++) {
+    world->nodes[from].incoming = IO_VIRTUAL_OPEN;
     for (uint8_t to = 0; to < world->config.nodes_count; to++) {
       sim_world_reconnect(world, from, to);
       sim_world_release(world, from, to);

@@ -133,6 +133,11 @@ static bool hears(struct io_host *host, const struct io_host *from) {
   return from->hears != hears || !node->world->directions[node_of(from)->number][node->number].is_cut;
 }
 
+static enum io_virtual_entry admits(struct io_host *host, const struct io_host *from) {
+  const struct sim_node *node = node_of(host);
+  return from->hears == hears || node->blocks_clients ? node->incoming : IO_VIRTUAL_OPEN;
+}
+
 static void moved(struct io_host *host, size_t bytes) {
   spend(node_of(host), bytes > HEAD_BYTES ? bytes - HEAD_BYTES : 0);
 }
@@ -429,6 +434,7 @@ void sim_node_init(struct sim_world *world, uint8_t number) {
                                      .poll = take_waiting,
                                      .delay_us = delay_us,
                                      .hears = hears,
+                                     .admits = admits,
                                      .moved = moved,
                                      .submit = submit},
                             .transport.ops = &sim_transport_ops,

@@ -17,6 +17,7 @@
 #include "base/hash.h"
 #include "base/thresholds.h"
 #include "distributedkv/distributedkv.h"
+#include "io/virtual/virtual.h"
 #include "raft/node.h"
 #include "server/probe.h"
 #include "sim/check/check.h"
@@ -282,7 +283,11 @@ void sim_world_release(struct sim_world *world, uint8_t from, uint8_t to);
 void sim_world_silence(struct sim_world *world, uint8_t from, uint8_t to, enum raft_lane lane, size_t bytes);
 /* Makes the open connections for forwarded requests lose all further bytes from `from` to `to`. */
 void sim_world_silence_forwarding(struct sim_world *world, uint8_t from, uint8_t to);
-/* Ends all cuts, holds, pending drops and pending delays, in all directions. Keeps the settings of sim_world_net. */
+/* Makes the open and new connections of other nodes to this node fail, and with `blocks_clients` those of clients, too.
+ * The node's own connections still work. IO_VIRTUAL_OPEN ends this fault. */
+void sim_world_block_incoming(struct sim_world *world, uint8_t number, enum io_virtual_entry entry,
+                              bool blocks_clients);
+/* Ends all cuts, blocks, holds, pending drops and pending delays, in all directions. Keeps the settings of sim_world_net. */
 void sim_world_heal(struct sim_world *world);
 bool sim_world_link_down(struct sim_world *world, uint8_t number, uint8_t peer);
 

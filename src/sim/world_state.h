@@ -175,6 +175,8 @@ struct sim_node {
   bool up;
   /* True if the machine has power. Without power, the machine of a stopped node cannot refuse connections. */
   bool has_power;
+  enum io_virtual_entry incoming; /* see sim_world_block_incoming */
+  bool blocks_clients;
   bool paused;
   uint64_t start; /* number of the current start, from 1; keeps counting when the disk is replaced */
   struct sim_clock clock;

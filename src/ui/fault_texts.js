@@ -5,6 +5,7 @@
 export const FAULT_TEXTS = {
   bad_link: { text: "the link from PEER to NODE becomes slow or unreliable",
     endedBy: "normal_link", ending: "works again", isMinor: true },
+  block: { text: "NODE receives no connections", endedBy: "unblock", ending: "receives them again" },
   campaign: { text: "NODE is made to start an election" },
   clock_rate: { text: "NODE changes its clock rate", isMinor: true },
   crash: { text: "NODE loses power", endedBy: "restart", ending: "starts again" },
@@ -37,6 +38,7 @@ export const FAULT_TEXTS = {
   swap_disk: { text: "NODE gets the disk of another node" },
   torn_next: { text: "the next power cut will tear the last write of NODE", isMinor: true },
   transfer: { text: "NODE begins to transfer its leadership to PEER" },
+  unblock: { text: "NODE receives connections again" },
   untold: { text: "NODE finds more log entries on its disk than it knew to be durable", isMinor: true },
   wipe: { text: "NODE gets an empty disk" },
 };

@@ -503,6 +503,28 @@ fault { name = "reconnect", between = true,
   texts = { reconnect = { "NODE receives messages from PEER again" } },
 }
 
+--- Makes the connections of other nodes to a node fail, while its own connections work (only in sim).
+-- @verb c.net:block_incoming(node, {silent=false, clients=false})
+-- @tparam[opt] table options silent (true: connections time out instead of being refused), clients (true: those of
+-- clients fail, too)
+fault { verb = "c.net:block_incoming", name = "block_incoming", feature = "net.block_incoming", lacks = ONLY_IN_SIM,
+  takes = { required("node", "node"), options { silent = "boolean", clients = "boolean" } },
+  run = function(net, node, how)
+    local entry <const> = how and how.silent and "silent" or "refused"
+    net.endings["address of " .. node.id] = function() net.world:block_incoming(node.id, "open") end
+    net.world:block_incoming(node.id, entry, how and how.clients)
+    net.cluster.log("the connections to %s are %s", node.id, entry)
+  end,
+  sim = function(world, n, entry, clients)
+    world.inner:block_incoming(n, entry, clients)
+    world:note("fault", { fault = entry == "open" and "unblock" or "block", node = world.ids[n] })
+  end,
+  texts = {
+    block = { "NODE receives no connections", ended_by = "unblock", ending = "receives them again" },
+    unblock = { "NODE receives connections again" },
+  },
+}
+
 local REAL_DELAY_MAX <const>, SIMULATED_DELAY_MAX <const> = "60s", "71m" -- the simulator has 32 bits of microseconds
 local LINK <const> = { delay = "weight", jitter = "weight", drop = "fraction", dup = "fraction", reorder = "fraction" }
 

@@ -45,6 +45,7 @@ struct virtual_socket {
   uint64_t error_us;
   int error;
   bool has_sent_fin;
+  bool is_incoming;
   bool is_silenced; /* see io_virtual_silence */
 };
 
@@ -176,10 +177,16 @@ static struct virtual_socket *find_listener(const struct io_loop *loop, const st
   return NULL;
 }
 
+static enum io_virtual_entry entry_of(struct io_host *host, const struct io_host *from) {
+  return host->admits != NULL ? host->admits(host, from) : IO_VIRTUAL_OPEN;
+}
+
 static struct io_socket *connect_to(struct io_loop *loop, const struct sockaddr_storage *address) {
   struct virtual_socket *listener = find_listener(loop, address), *socket = create(virtual_loop_of(loop));
   struct io_host *host = socket->loop->host;
-  if (listener == NULL) {
+  enum io_virtual_entry entry = listener != NULL ? entry_of(listener->loop->host, host) : IO_VIRTUAL_REFUSED;
+  socket->is_silenced = entry == IO_VIRTUAL_SILENT;
+  if (entry != IO_VIRTUAL_OPEN) {
     send_error(host, socket, ECONNREFUSED);
     socket->open_us = socket->error_us;
     return &socket->base;
@@ -189,6 +196,7 @@ static struct io_socket *connect_to(struct io_loop *loop, const struct sockaddr_
   socket->peer_host = listener->loop->host;
   peer->peer = socket;
   peer->peer_host = host;
+  peer->is_incoming = true;
   peer->open_us = transmit(host, peer);
   list_push_back(&listener->backlog, &peer->queued);
   return &socket->base;
@@ -346,6 +354,21 @@ void io_virtual_silence(struct io_loop *loop, const struct io_host *peer) {
   for (struct list *link = sockets->next; link != sockets; link = link->next) {
     struct virtual_socket *socket = CONTAINER_OF(link, struct virtual_socket, link);
     if (socket->peer_host == peer) socket->is_silenced = true;
+  }
+}
+
+void io_virtual_review_incoming(struct io_loop *loop) {
+  struct io_host *host = virtual_loop_of(loop)->host;
+  struct list *sockets = &virtual_loop_of(loop)->sockets;
+  for (struct list *link = sockets->next; link != sockets; link = link->next) {
+    struct virtual_socket *socket = CONTAINER_OF(link, struct virtual_socket, link), *peer = socket->peer;
+    enum io_virtual_entry entry =
+        socket->is_incoming && peer != NULL ? entry_of(host, socket->peer_host) : IO_VIRTUAL_OPEN;
+    if (entry == IO_VIRTUAL_SILENT) socket->is_silenced = peer->is_silenced = true;
+    if (entry != IO_VIRTUAL_REFUSED) continue;
+    send_error(host, peer, ECONNRESET);
+    send_error(host, socket, ECONNRESET);
+    socket->peer = peer->peer = NULL;
   }
 }
 

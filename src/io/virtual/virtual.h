@@ -27,6 +27,9 @@ enum io_virtual_turn {
   IO_VIRTUAL_OLD_TIME     /* the turn sees the events, but it has read the clock before the pause */
 };
 
+/* What happens to a connection to a host. */
+enum io_virtual_entry { IO_VIRTUAL_OPEN, IO_VIRTUAL_REFUSED, IO_VIRTUAL_SILENT };
+
 /* The machine of a loop. A host must outlive all connections to its loop. */
 struct io_host {
   struct io_network *network;
@@ -39,6 +42,8 @@ struct io_host {
   uint64_t (*delay_us)(struct io_host *host);
   /* Returns whether bytes from `from` reach this host at the moment. If not, they wait. May be NULL: all arrive. */
   bool (*hears)(struct io_host *host, const struct io_host *from);
+  /* Decides on a connection that `from` opens to this host. May be NULL: all are open. */
+  enum io_virtual_entry (*admits)(struct io_host *host, const struct io_host *from);
   void (*moved)(struct io_host *host, size_t bytes); /* reports a read or a write of a socket; may be NULL */
   /* Takes a job. `is_urgent`: the job belongs to an io_thread, which is given only one job at a time. */
   void (*submit)(struct io_host *host, struct io_virtual_job *job, bool is_urgent);
@@ -56,6 +61,8 @@ uint64_t io_virtual_next_us(const struct io_loop *loop);
 void io_virtual_kill(struct io_loop *loop);
 /* Makes the open connections of the loop with `peer` receive nothing any more, not even a reset. */
 void io_virtual_silence(struct io_loop *loop, const struct io_host *peer);
+/* Resets or silences the loop's incoming connections that its host no longer admits. */
+void io_virtual_review_incoming(struct io_loop *loop);
 
 void io_virtual_job_run(struct io_virtual_job *job);
 void io_virtual_job_done(struct io_virtual_job *job); /* takes */

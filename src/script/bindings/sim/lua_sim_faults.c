@@ -50,6 +50,8 @@
  *   world:silence(from, to, kind [, bytes])   the open connection of this kind ("control", "entries", "snapshot" or
  *                                "forwarding") loses all further bytes. With `bytes`: each connection of a lane does,
  *                                from its first request of this size on, until world:heal()
+ *   world:block_incoming(n, how [, clients])   the connections to node n are "refused", "silent" or "open" again: those
+ *                                of the other nodes, and with `clients` also those of clients
  *   world:net{delay_us =, jitter_us =, tail =, tail_us =, loss =, duplicate =, reorder =}     between all nodes
  *   world:net({...}, from, to)                                                                in one direction
  *   world:drop_next(from, to [, type])   drops the next message
@@ -307,6 +309,15 @@ static int world_silence(lua_State *L) {
   return 0;
 }
 
+static int world_block_incoming(lua_State *L) {
+  static const char *const entries[] = {
+      [IO_VIRTUAL_OPEN] = "open", [IO_VIRTUAL_REFUSED] = "refused", [IO_VIRTUAL_SILENT] = "silent", NULL};
+  uint8_t node = lua_sim_check_node(L, 2);
+  int entry = luaL_checkoption(L, 3, NULL, entries);
+  sim_world_block_incoming(lua_sim_check(L), node, (enum io_virtual_entry)entry, lua_toboolean(L, 4));
+  return 0;
+}
+
 static void set_net_everywhere(struct sim_world *world, const struct sim_net *net) {
   uint8_t count = sim_world_nodes_count(world);
   for (uint8_t from = 0; from < count; from++) {
@@ -494,6 +505,7 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"release", world_release},
                                      {"link_down", world_link_down},
                                      {"silence", world_silence},
+                                     {"block_incoming", world_block_incoming},
                                      {"net", world_net},
                                      {NULL, NULL}};
   luaL_setfuncs(L, methods, 0);
