@@ -44,8 +44,8 @@
 --
 -- If a node cannot be reached or cannot serve at the moment, this client sends the request to the next node. After a
 -- timeout or a closed connection, the client retries a request only if this is safe: a read, or a write that has a
--- client_id, which the cluster applies only once. If the client gives up, and any attempt may have applied the
--- write, it returns the error of the last such attempt. kvserver.errors lists the errors after which it retries.
+-- client_id, for up to four minutes. If the client gives up, and any attempt may have applied the write, it returns the
+-- error of the last such attempt. kvserver.errors lists the errors after which it retries.
 local calls = require "kvserver.client.call"
 local dedicated = require "kvserver.client.dedicated"
 local endpoint = require "kvserver.base.endpoint"

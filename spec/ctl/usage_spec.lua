@@ -29,6 +29,18 @@ describe("kvctl du", function()
     assert.matches("further folders: 1, with 1 keys and 6 bytes", result.stderr)
     assert.matches("^[^\27]*%[2J/[^\27]*a/b/[^\27]*$", kvctl.run({ endpoints = node:url() }, "du", "a/").stdout)
   end)
+
+  it("says if client records take the room", function()
+    local node <close> = http.node()
+    local function du() return kvctl.run({ endpoints = node:url() }, "du", "-o", "json") end
+    for i = 1, 200 do
+      node:ask("DELETE /kv/none", nil, { "Idempotency-Key: " .. i })
+      if i == 20 then assert.equal("", du().stderr) end
+    end
+    local result <const> = du()
+    assert.same({ 0, {} }, { result.code, json.decode(result.stdout) })
+    assert.matches("client records (200) take 100 % of the data", result.stderr, 1, true)
+  end)
 end)
 
 describe("kvctl status", function()

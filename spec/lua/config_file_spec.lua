@@ -41,7 +41,7 @@ describe("a configuration file", function()
       id = "a", listen = "a:1", peers = "a=a:1,b=b:2", heartbeat_ms = 10, election_ms = "20-30", fixed_leader = "a",
       host_names = "kv.example.com,kv", advertise = "a:1", join = "a:1,b:2",
       tokens = true, hooks = "h.lua", datacenter = "east", tls_client_ca = "b", prefer_http1 = true,
-      slow_request_ms = 0, failover = "timeout", max_data_bytes = 1073741824,
+      slow_request_ms = 0, failover = "timeout", max_data_bytes = 1073741824, retry_window_ms = 9,
       data = "d", memory = true, segment_bytes = 4096, snapshot_threshold = 0, read_policy = "stale",
       write_mode = "sync", max_body_bytes = 1, max_key_bytes = 2, max_value_bytes = 3, max_connections = 4,
       request_timeout_ms = 5, idle_timeout_ms = 6, connections_bytes = 1048576, seed = 6, log_level = "warn",

@@ -46,6 +46,18 @@ describe("the retry loop", function()
     end
   end)
 
+  it("sends a write that may have been applied only within the default retry window", function()
+    local window_ms <const> = require("kvserver.node.config").complete({}).retry_window_ms
+    local function last_attempt_ms(effect, first)
+      local result <const>, times <const> = run({ first, "connect" }, { effect = effect, retry_ms = 2 * window_ms })
+      return times[#times], result.outcome
+    end
+    local last_ms <const>, outcome <const> = last_attempt_ms("numbered", "timeout")
+    assert.same({ true, "unknown" }, { last_ms > window_ms / 2 and last_ms < window_ms - 30000, outcome })
+    assert.is_true(last_attempt_ms("numbered", "connect") > window_ms)
+    assert.is_true(last_attempt_ms("read", "timeout") > window_ms)
+  end)
+
   it("keeps the last attempt that may have applied a write", function()
     local result <const> = run({ "timeout", "closed", "connect" }, { effect = "numbered" })
     assert.same({ "closed", "connect" }, { result.doubt.kind, result.kind })

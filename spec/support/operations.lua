@@ -105,6 +105,7 @@ M.SAMPLES = {
     no_kvctl = FOR_ETCD,
   },
   compact = { command = { mark = 3 }, request = { "POST /v3/kv/compaction", '{"revision":2}' }, no_kvctl = FOR_ETCD },
+  forget = { command = { mark = 3 }, no_request = ONLY_LEADERS, no_kvctl = ONLY_LEADERS },
 }
 
 --- Iterates over the rows of the table, and their samples. Raises an error if a row has no sample.

@@ -50,7 +50,7 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
     return failure(ERR_DISK_FULL, "the disks are full; nothing was done, reads still work");
   case STATUS_STORE_FULL:
     return failure(ERR_STORE_FULL, "the data would exceed --max-data-bytes or the memory of a voter; nothing was done, "
-                                   "delete keys (see kvctl du) or raise the limit");
+                                   "free some room (see kvctl du) or raise the limit");
   case STATUS_UNSUPPORTED:
     return failure(ERR_UNSUPPORTED,
                    "some members do not understand this command yet; nothing was done, upgrade them and try again");

@@ -1,6 +1,7 @@
 #include "distributedkv/gate.h"
 
 #include "distributedkv/internal.h"
+#include "kvsm/growth.h"
 
 static bool has_key(struct kvsm *sm, struct bytes key) {
   struct bytes value;
@@ -78,6 +79,10 @@ void gate_stats(struct distributedkv *dkv, struct kvsm_stats *out) {
 
 void gate_lease_stats(struct distributedkv *dkv, struct kvsm_lease_stats *out) {
   kvsm_lease_stats(dkv->state.sm, out);
+}
+
+bool gate_describe_room(struct distributedkv *dkv, bool is_tight, struct buffer *out) {
+  return kvsm_describe_room(dkv->state.sm, is_tight, out);
 }
 
 struct revisions gate_revisions(struct distributedkv *dkv) {

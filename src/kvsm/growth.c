@@ -6,6 +6,8 @@
 #include "types/etcd.h"
 #include "types/json.h"
 
+#include <inttypes.h>
+
 /* The table of the sizing rules, without the keys, values and texts. */
 static const struct data_size of_key = {50, 70}, of_leased_key = {80, 40}, of_lease = {130, 120}, of_marks = {110, 110},
                               of_session = {180, 230}, of_delay = {80, 50}, of_client = {130, 230};
@@ -15,6 +17,9 @@ enum {
   STORED_NUMBER_BYTES = 8,
   STORED_MARKS_BYTES = 32,
   STORED_SESSION_BYTES = 81,
+  /* The least that kvsm_describe_room names. */
+  NAMED_SHARE = 10,
+  NAMED_BYTES_MIN = 16384,
   /* An estimate runs in one turn. So it looks up only the keys of this many parts, and further keys count as new. */
   LOOKUP_PARTS_MAX = 20,
   FREED_KEYS_MAX = 128,        /* further deleted keys do not make up for the writes of the same command */
@@ -30,20 +35,90 @@ static uint64_t memory_of(const struct kvmap *map, uint64_t stored_bytes, uint64
   return copies * text_bytes(map, stored_bytes) + kvmap_count(map) * item.memory_bytes;
 }
 
-struct data_size kvsm_data_size(struct kvsm *sm) {
-  mutex_lock(&sm->mutex);
-  const struct kvsm_state *state = sm->state;
+static uint64_t memory_of_records(const struct kvsm_state *state) {
+  return memory_of(state->by_index, INDEX_KEY_BYTES, 2, of_client);
+}
+
+/* The parts of M that are not keys. */
+enum { OTHER_PARTS = 4 };
+struct other_part {
+  const char *name;
+  uint64_t count, bytes;
+};
+
+/* Returns M, and fills in `parts`. */
+static uint64_t measure(const struct kvsm_state *state, struct other_part parts[OTHER_PARTS]) {
+  const struct kvmap *leases = state->leases.maps[LEASES_BY_ID], *sessions = state->sessions.maps[SESSIONS_BY_ID],
+                     *delays = state->sessions.maps[SESSIONS_DELAYS];
+  parts[0] = (struct other_part){"client records", kvmap_count(state->by_index), memory_of_records(state)};
+  parts[1] = (struct other_part){"leases", kvmap_count(leases), kvmap_count(leases) * of_lease.memory_bytes};
+  parts[2] =
+      (struct other_part){"sessions", kvmap_count(sessions), memory_of(sessions, STORED_SESSION_BYTES, 1, of_session)};
+  parts[3] =
+      (struct other_part){"lock delays", kvmap_count(delays), memory_of(delays, STORED_NUMBER_BYTES, 2, of_delay)};
   uint64_t bytes = memory_of(state->entries, KEY_VERSIONS_BYTES, 1, of_key);
   bytes += state->skipped_bytes + state->skipped_keys * (of_key.memory_bytes - KEY_VERSIONS_BYTES);
-  bytes += kvmap_count(state->leases.maps[LEASES_BY_ID]) * of_lease.memory_bytes;
   bytes += memory_of(state->leases.maps[LEASES_KEYS], STORED_NUMBER_BYTES, 2, of_leased_key);
-  bytes += memory_of(state->sessions.maps[SESSIONS_BY_ID], STORED_SESSION_BYTES, 1, of_session);
   bytes += memory_of(state->sessions.maps[SESSIONS_MARKS], STORED_MARKS_BYTES, 2, of_marks);
-  bytes += memory_of(state->sessions.maps[SESSIONS_DELAYS], STORED_NUMBER_BYTES, 2, of_delay);
-  bytes += memory_of(state->by_index, INDEX_KEY_BYTES, 2, of_client);
-  struct data_size size = {bytes, snapshot_size_max(state)};
+  for (int i = 0; i < OTHER_PARTS; i++)
+    bytes += parts[i].bytes;
+  return bytes;
+}
+
+struct data_size kvsm_data_size(struct kvsm *sm) {
+  struct other_part parts[OTHER_PARTS];
+  mutex_lock(&sm->mutex);
+  struct data_size size = {measure(sm->state, parts), snapshot_size_max(sm->state)};
   mutex_unlock(&sm->mutex);
   return size;
+}
+
+bool kvsm_describe_room(struct kvsm *sm, bool is_tight, struct buffer *out) {
+  struct other_part parts[OTHER_PARTS];
+  mutex_lock(&sm->mutex);
+  const uint64_t bytes = measure(sm->state, parts);
+  mutex_unlock(&sm->mutex);
+  const size_t start = out->len;
+  for (int i = 0; i < OTHER_PARTS; i++) {
+    if (parts[i].bytes <= bytes / NAMED_SHARE || (parts[i].bytes < NAMED_BYTES_MIN && !is_tight)) continue;
+    buffer_append_format(out, "%s%s (%" PRIu64 ") take %" PRIu64 " %%%s", out->len > start ? ", " : "", parts[i].name,
+                         parts[i].count, parts[i].bytes * 100 / bytes, out->len > start ? "" : " of the data");
+  }
+  if (out->len > start && parts[0].bytes > bytes / 4)
+    buffer_append_text(out, "; near a limit, records are forgotten once they are older than --retry-window-ms");
+  return out->len > start;
+}
+
+/* ---- client records ---- */
+
+struct data_size kvsm_records_size(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  struct data_size size = {memory_of_records(sm->state), snapshot_size_of_clients(sm->state)};
+  mutex_unlock(&sm->mutex);
+  return size;
+}
+
+uint64_t kvsm_newest_record(struct kvsm *sm) {
+  struct bytes key, client;
+  mutex_lock(&sm->mutex);
+  uint64_t index = kvmap_last(sm->state->by_index, &key, &client) ? kvsm_index_of(key) : 0;
+  mutex_unlock(&sm->mutex);
+  return index;
+}
+
+struct kvsm_forgotten kvsm_plan_forgetting(struct kvsm *sm, uint64_t mark_max, uint64_t bytes, uint64_t count_max) {
+  struct kvsm_forgotten plan = {0};
+  struct kvmap_cursor cursor;
+  struct bytes key, client;
+  mutex_lock(&sm->mutex);
+  kvmap_seek(sm->state->by_index, (struct bytes){0}, &cursor);
+  for (uint64_t freed = 0; freed < bytes && plan.count < count_max; plan.count++) {
+    if (!kvmap_next(&cursor, &key, &client) || kvsm_index_of(key) > mark_max) break;
+    plan.mark = kvsm_index_of(key);
+    freed += 2 * client.len + of_client.memory_bytes;
+  }
+  mutex_unlock(&sm->mutex);
+  return plan;
 }
 
 /* ---- sizes of keys ---- */
@@ -290,6 +365,7 @@ static void count_command(struct estimate *estimate, const struct command *comma
   case OP_LEVEL:
   case OP_TIME:
   case OP_COMPACT:
+  case OP_FORGET:
     estimate->growth.is_upkeep = true;
     break;
   case OP_TYPES:

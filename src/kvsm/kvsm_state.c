@@ -106,13 +106,13 @@ static struct hash128 *table_digest(struct kvsm_state *state, enum state_table t
 static void count_added(struct kvsm_state *state, enum state_table table, size_t key_bytes, struct bytes stored) {
   hash128_add(table_digest(state, table), content_hash(table, key_bytes, stored));
   if (table == STATE_ENTRIES && has_writes(stored)) state->counted_keys++;
-  state->string_bytes += snapshot_size_of_strings(table, bytes_make(stored.data - key_bytes, key_bytes), stored);
+  state->string_bytes[table] += snapshot_size_of_strings(table, bytes_make(stored.data - key_bytes, key_bytes), stored);
 }
 
 void kvsm_state_count_removed(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes stored) {
   hash128_sub(table_digest(state, table), content_hash(table, key.len, stored));
   if (table == STATE_ENTRIES && has_writes(stored)) state->counted_keys--;
-  state->string_bytes -= snapshot_size_of_strings(table, key, stored);
+  state->string_bytes[table] -= snapshot_size_of_strings(table, key, stored);
 }
 
 void kvsm_state_put(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
@@ -207,6 +207,13 @@ struct bytes kvsm_index_key(uint64_t index, uint8_t out[INDEX_KEY_BYTES]) {
   for (int i = 0; i < INDEX_KEY_BYTES; i++)
     out[i] = (uint8_t)(index >> (8 * (INDEX_KEY_BYTES - 1 - i)));
   return bytes_make(out, INDEX_KEY_BYTES);
+}
+
+uint64_t kvsm_index_of(struct bytes key) {
+  uint64_t index = 0;
+  for (int i = 0; i < INDEX_KEY_BYTES; i++)
+    index = index << 8 | key.data[i];
+  return index;
 }
 
 void kvsm_state_stats(const struct kvsm_state *state, struct kvsm_stats *out) {

@@ -52,6 +52,7 @@ struct bytes key_versions_split(struct bytes stored, struct key_versions *versio
 
 /* The tables of the state. Each value is also the upper half of the seed for that table's digest. */
 enum state_table { STATE_ENTRIES = 1, STATE_CLIENTS = 2 };
+enum { STATE_TABLES = 3 };
 
 struct kvsm_state {
   struct list link;      /* node in the list kvsm.retired, once this state has been replaced */
@@ -60,11 +61,11 @@ struct kvsm_state {
   /* Maps last_index (big endian) to the key in `clients`, to find the oldest client. Snapshots do not contain this
    * map. */
   struct kvmap *by_index;
+  uint64_t string_bytes[STATE_TABLES]; /* size of the strings of each table in a snapshot (snapshot_size.h) */
   struct leases leases;
   struct sessions sessions;
   struct hash128 keys_digest;     /* digest of `entries` */
   struct hash128 rest_digest;     /* digest of `clients`, `members`, `level` and `tokens` */
-  uint64_t string_bytes;          /* size of the strings of `entries` and `clients` in a snapshot (snapshot_size.h) */
   struct members members;         /* the configuration of the cluster; cluster 0: none yet */
   uint64_t members_index;         /* log index of the command that last set `members`; 0: none */
   struct buffer tokens;           /* the encoded list of access tokens (types/tokens.h) */
@@ -115,6 +116,7 @@ struct bytes kvsm_state_append(struct kvsm_state *state, enum state_table table,
 
 enum { INDEX_KEY_BYTES = 8 };
 struct bytes kvsm_index_key(uint64_t index, uint8_t out[INDEX_KEY_BYTES]);
+uint64_t kvsm_index_of(struct bytes key); /* the inverse of kvsm_index_key */
 
 struct kvsm_snapshot {
   struct kvsm_state *state; /* the source state, for kvsm_snapshot_release; other threads must not use it */

@@ -32,19 +32,24 @@ static uint64_t digits(uint64_t number) {
   return count;
 }
 
+uint64_t snapshot_size_of_clients(const struct kvsm_state *state) {
+  uint64_t line_bytes = CLIENT_LINE_BYTES + 3 * digits(state->last_applied + 1);
+  return state->string_bytes[STATE_CLIENTS] + kvmap_count(state->clients) * line_bytes;
+}
+
 uint64_t snapshot_size_max(const struct kvsm_state *state) {
   const struct leases *leases = &state->leases;
   const struct sessions *sessions = &state->sessions;
   uint64_t index = digits(state->last_applied + 1); /* the number of a token is an index plus 1 */
   uint64_t time = digits(leases->time_ms + LEASE_TTL_MS_MAX);
-  uint64_t bytes = FRAME_BYTES + (state->tokens.len + 2) / 3 * 4 + state->string_bytes + sessions->string_bytes;
+  uint64_t bytes = FRAME_BYTES + (state->tokens.len + 2) / 3 * 4 + sessions->string_bytes;
+  bytes += state->string_bytes[STATE_ENTRIES] + snapshot_size_of_clients(state);
   for (uint8_t i = 0; i < state->members.count; i++) {
     const struct member *member = &state->members.list[i];
     bytes += MEMBER_BYTES + json_text_bytes(bytes_of(member->at.id)) + json_text_bytes(bytes_of(member->at.host));
   }
   bytes += kvmap_count(state->entries) * (KEY_LINE_BYTES + 2 * index);
   bytes += state->counted_keys * (WRITES_BYTES + index);
-  bytes += kvmap_count(state->clients) * (CLIENT_LINE_BYTES + 3 * index);
   bytes += kvmap_count(leases->maps[LEASES_BY_ID]) * (LEASE_LINE_BYTES + time + index);
   bytes += kvmap_count(leases->maps[LEASES_OF_KEYS]) * KEY_LEASE_BYTES + leases->guests * GUEST_BYTES;
   bytes += kvmap_count(sessions->maps[SESSIONS_BY_ID]) * (SESSION_LINE_BYTES + time + 2 * index);

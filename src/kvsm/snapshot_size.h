@@ -12,5 +12,6 @@
 uint64_t snapshot_size_of_strings(enum state_table table, struct bytes key, struct bytes stored);
 /* Returns the upper bound, in constant time. */
 uint64_t snapshot_size_max(const struct kvsm_state *state);
+uint64_t snapshot_size_of_clients(const struct kvsm_state *state); /* the part of the bound for the client records */
 
 #endif

@@ -27,6 +27,7 @@ static bool apply_entry(struct applier *applier, const struct log_entry *entry) 
   }
   context->last_applied = entry->index;
   context->metrics.applied++;
+  if (entry->command.len > 0) forgetting_applied(&applier->proposals->forgetting, applier->command.op);
   digests_applied(applier->digests, entry->index);
   const struct raft_observer *observer = &context->options.observer;
   if (observer->applied != NULL) observer->applied(observer->context, entry, &result);

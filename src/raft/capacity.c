@@ -1,7 +1,6 @@
 #include "raft/capacity.h"
 
 #include "base/log.h"
-#include "kvsm/growth.h"
 
 enum {
   NEAR_THOUSANDTHS = 800, /* below this usage, a refusal only means that the write is too large */
@@ -91,6 +90,10 @@ static struct limit lowest_limit(const struct capacity *capacity, int resource) 
     }
   }
   return with_room > voters / 2 ? lowest : overfull;
+}
+
+double capacity_share(const struct capacity *capacity, int resource, struct data_size size) {
+  return (double)need_of(resource, size) / (double)lowest_limit(capacity, resource).bytes;
 }
 
 /* ---- the full store ---- */

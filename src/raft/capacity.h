@@ -13,6 +13,7 @@
 #ifndef KV_RAFT_CAPACITY_H
 #define KV_RAFT_CAPACITY_H
 
+#include "kvsm/growth.h"
 #include "raft/context.h"
 #include "types/store_limits.h"
 
@@ -43,6 +44,8 @@ void capacity_set_own(struct capacity *capacity, struct store_limits limits);
 /* Adds this node's limits to an outgoing message. */
 void capacity_fill(const struct capacity *capacity, struct raft_message *message);
 void capacity_receive(struct capacity *capacity, const struct raft_message *message);
+/* Returns which share of the limit for a resource data of this size would take; 1: all of it. */
+double capacity_share(const struct capacity *capacity, int resource, struct data_size size);
 /* Notices that a full store has room again. Call this in each turn, after applying. */
 void capacity_update(struct capacity *capacity);
 /* Decides whether a leader may queue a command now. Returns STATUS_OK, STATUS_STORE_FULL or STATUS_DISK_FULL; or

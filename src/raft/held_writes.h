@@ -15,6 +15,7 @@ struct held_write {
   struct raft_wait *wait;
   uint64_t finish; /* the value of held_writes.progress at which the write would be complete */
   uint64_t work;
+  uint64_t since_ms; /* when the write has arrived; raft/proposals.c sets this */
   size_t command_bytes;
   uint8_t command[];
 };

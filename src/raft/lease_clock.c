@@ -112,8 +112,10 @@ static uint64_t batch_due_in_ms(const struct lease_clock *clock, struct kvsm_lea
   const struct raft_context *context = clock->context;
   if (clock->term == 0) return UINT64_MAX;
   kvsm_lease_stats(context->sm, stats);
-  if (stats->first_deadline_ms == 0 || !accepts_writes(context)) return UINT64_MAX;
+  if ((stats->first_deadline_ms == 0 && clock->period_ms == 0) || !accepts_writes(context)) return UINT64_MAX;
   uint64_t periodic_ms = excess(LEASE_CLOCK_MS, clock->elapsed_ms);
+  if (clock->period_ms != 0) periodic_ms = min_u64(periodic_ms, excess(clock->period_ms, clock->elapsed_ms));
+  if (stats->first_deadline_ms == 0) return periodic_ms;
   if (context->last_applied < clock->batch_index) return periodic_ms; /* the previous batch can still end leases */
   uint64_t overdue_ms = excess(stats->first_deadline_ms + 1, next_time_ms(clock, stats));
   return min_u64(periodic_ms, max_u64(overdue_ms, excess(clock->gap_end_ms, clock->read_ms)));
@@ -140,7 +142,7 @@ static uint64_t batch_entries(const struct lease_clock *clock, uint64_t late_ms)
 void lease_clock_run(struct lease_clock *clock) {
   struct kvsm_lease_stats stats;
   if (batch_due_in_ms(clock, &stats) > 0) return;
-  uint64_t late_ms = excess(next_time_ms(clock, &stats), stats.first_deadline_ms);
+  uint64_t late_ms = stats.first_deadline_ms == 0 ? 0 : excess(next_time_ms(clock, &stats), stats.first_deadline_ms);
   uint64_t entries = batch_entries(clock, late_ms);
   uint64_t work_max = (entries - 1) * threshold(THRESHOLD_PART_ITEMS) + 1, last_index = clock->context->core.last_index;
   write_time(clock, &stats, min_u64(work_max, PENDING_WORK_MAX), 0);

@@ -43,6 +43,7 @@ struct lease_clock {
   uint64_t batch_entries;  /* the number of its entries */
   uint64_t batch_apply_us; /* the time that the node had spent on applying by then */
   uint64_t gap_end_ms;     /* the earliest reading for the next batch that ends leases */
+  uint64_t period_ms;      /* not 0: time must advance this often, even without leases; raft/forgetting.c sets this */
   bool lacks_space;        /* the first queued write waits for space on the disk; raft/proposals.c sets this */
 };
 

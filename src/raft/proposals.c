@@ -23,6 +23,8 @@ void proposals_init(struct proposals *proposals, struct raft_context *context, s
   proposals->context = context;
   proposals->pending = pending;
   proposals->capacity.context = context;
+  proposals->forgetting =
+      (struct forgetting){.context = context, .capacity = &proposals->capacity, .clock = lease_clock};
   proposals->lease_clock = lease_clock;
   held_writes_init(&proposals->held);
   list_init(&proposals->holding);
@@ -139,6 +141,7 @@ static bool must_hold(const struct proposals *proposals, struct bytes command) {
 static bool has_writes_ahead(const struct proposals *proposals) {
   const struct raft_context *context = proposals->context;
   if (proposals->queued_count > 0 || context->last_applied < context->core.term_first_index) return true;
+  if (forgetting_is_ahead(&proposals->forgetting)) return true;
   return context->last_applied < proposals->last_write_index && context->last_applied < context->core.last_index;
 }
 
@@ -146,7 +149,8 @@ static bool has_writes_ahead(const struct proposals *proposals) {
 static enum status check_growth(struct proposals *proposals, struct bytes command) {
   const struct writes_ahead ahead = {has_writes_ahead(proposals), proposals->entries.len};
   enum status status = capacity_admit(&proposals->capacity, command, ahead);
-  proposals->awaits_results = status == STATUS_OVERLOADED;
+  proposals->awaits_results =
+      status == STATUS_OVERLOADED || (status != STATUS_OK && forgetting_makes_room(&proposals->forgetting, command));
   return proposals->awaits_results ? STATUS_OK : status;
 }
 
@@ -179,6 +183,7 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   if (changes_tokens) refuse_held(proposals, STATUS_OVERLOADED);
   if (is_held) {
     held_writes_add(&proposals->held, wait, command, work_of(proposals, command, PENDING_WORK_MAX / ROUGH_DIVISOR));
+    wait->held->since_ms = proposals->context->now_ms;
     list_push_back(&proposals->holding, &wait->link);
     proposals->context->metrics.proposals_held++;
   } else {
@@ -342,6 +347,13 @@ bool proposals_append(struct proposals *proposals) {
   proposals->last_write_ms = context->now_ms;
   time_batch(proposals, first + count - 1, count);
   return true;
+}
+
+void proposals_forget_records(struct proposals *proposals) {
+  if (proposals->queued_count > 0) return; /* an OP_FORGET must not overtake a retry */
+  uint64_t now_ms = proposals->context->now_ms, since_ms = now_ms;
+  if (!list_empty(&proposals->holding)) since_ms = raft_wait_of(proposals->holding.next)->held->since_ms;
+  forgetting_run(&proposals->forgetting, now_ms - since_ms);
 }
 
 /* Records the commit latency of each committed batch in the metrics. If this node is no longer the leader, the pending

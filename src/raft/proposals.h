@@ -16,6 +16,7 @@
 
 #include "raft/capacity.h"
 #include "raft/context.h"
+#include "raft/forgetting.h"
 #include "raft/held_writes.h"
 #include "raft/lease_clock.h"
 
@@ -37,6 +38,7 @@ struct proposals {
   enum status refusal; /* the status for `refused`: the newest reason to refuse held writes */
 
   struct capacity capacity;
+  struct forgetting forgetting;
   bool awaits_results;       /* the held writes wait until all earlier writes are applied */
   uint64_t last_write_index; /* the last entry that was appended from the queue */
   uint64_t last_write_ms;    /* when it was appended */
@@ -78,6 +80,8 @@ bool proposals_can_release(const struct proposals *proposals);
 uint64_t proposals_gather_until_ms(const struct proposals *proposals);
 /* Appends queued commands to the log, as many as the disk has space for. Returns false if none of them fits. */
 bool proposals_append(struct proposals *proposals);
+/* Lets the store forget old client records. Call this in each turn, after proposals_append. */
+void proposals_forget_records(struct proposals *proposals);
 /* Refuses all queued writes. Writes that a `done` callback adds during this call stay in the queue. */
 void proposals_refuse_queued(struct proposals *proposals, enum status status);
 /* Moves writes from `appended` to `orphans`. Call this after the entries from `index` on were removed from the log. */

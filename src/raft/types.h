@@ -61,6 +61,7 @@ struct raft_node_options {
   uint32_t election_max_ms;
   uint32_t inflight_max;      /* 1 .. RAFT_INFLIGHT_MAX */
   uint64_t message_bytes_max; /* maximum size of the entries in one AppendEntries */
+  uint64_t retry_window_ms;   /* a lack of room forgets no younger client record (raft/forgetting.h) */
   uint64_t seed;
   struct raft_node_snapshots snapshots;
   struct raft_worker worker;

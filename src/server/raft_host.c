@@ -185,6 +185,7 @@ void raft_host_open(struct raft_host *host, const struct raft_host_options *give
                                       .election_max_ms = config->election_max_ms,
                                       .inflight_max = given->sizes->inflight_max,
                                       .message_bytes_max = threshold(THRESHOLD_MESSAGE_BYTES_MAX),
+                                      .retry_window_ms = config->retry_window_ms,
                                       .seed = seeds.high,
                                       .snapshots = given->sizes->snapshots,
                                       .worker = {host, submit_work},

@@ -70,6 +70,7 @@ bool sim_world_stop(struct sim_world *world, uint8_t number) {
 
 void sim_world_configure(struct sim_world *world, const struct config *options) {
   world->config.options = *options;
+  if (options->retry_window_ms < world->check.retry_window_ms) world->check.retry_window_ms = options->retry_window_ms;
 }
 
 void sim_world_set_founders(struct sim_world *world, uint8_t number, uint8_t founders) {

@@ -68,6 +68,7 @@ struct sim_world *sim_world_create(const struct sim_config *config) {
   init_randoms(world);
   sim_trace_init(&world->trace);
   sim_check_init(&world->check, config->nodes_count);
+  world->check.retry_window_ms = config->options.retry_window_ms;
   sim_net_init(world);
   io_network_init(&world->network, &world->now_us);
   sim_clients_init(&world->scripts, world, SCRIPTS_ADDRESS);

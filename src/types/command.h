@@ -106,7 +106,7 @@ struct command {
   uint64_t ttl_ms;      /* lease: its TTL; put, mput_leased, add: the TTL of a new lease for the keys, 0: none */
   uint64_t elapsed_ms;  /* time: the advance of the cluster time, at most ELAPSED_MS_MAX */
   uint64_t limit;       /* delete_prefix: maximum number of keys to delete, 1 to SCAN_LIMIT_MAX */
-  uint64_t mark;        /* compact: the new compaction mark */
+  uint64_t mark;        /* compact: the new compaction mark; forget: the log index of the last record */
 };
 
 /* Returns the token that owns any lease that the command grants. kvsm/rights.h says which leases this token can use.

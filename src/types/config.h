@@ -56,6 +56,7 @@ struct config {
   uint32_t async_ops_max; /* maximum number of pending asynchronous writes plus stored results; at most ASYNC_OPS_MAX */
   uint64_t body_bytes_max;      /* --max-body-bytes */
   uint64_t data_bytes_max;      /* --max-data-bytes; 0: no quota */
+  uint64_t retry_window_ms;     /* --retry-window-ms */
   uint64_t key_bytes_max;       /* --max-key-bytes */
   uint64_t value_bytes_max;     /* --max-value-bytes */
   uint32_t connections_max;     /* --max-connections */

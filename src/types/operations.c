@@ -41,6 +41,8 @@ const struct op_row op_rows[] = {
     [OP_ETCD_TXN] = {"etcd_txn", REVISIONS_LEVEL, RIGHTS_OF_DIALECT, {OPERAND_ETCD_ITEMS},
                      OP_HAS_NO_CLIENT | OP_NEEDS_OUTCOME},
     [OP_COMPACT] = {"compact", REVISIONS_LEVEL, RIGHTS_OF_DIALECT, {OPERAND_MARK}, OP_HAS_NO_CLIENT | OP_NEEDS_OUTCOME},
+
+    [OP_FORGET] = {"forget", FORGET_LEVEL, RIGHTS_ADMIN, {OPERAND_MARK}, OP_HAS_NO_CLIENT},
 };
 /* clang-format on */
 _Static_assert(sizeof op_rows / sizeof *op_rows == OP_TYPES, "each operation needs a row");

@@ -34,6 +34,7 @@ enum op_type {
   OP_ADD, /* adds a number to the value of a key */
   OP_ETCD_TXN,
   OP_COMPACT, /* moves the compaction mark (struct revisions in kvsm/kvsm.h) */
+  OP_FORGET,  /* forgets the client records up to the log index `mark`; only leaders propose it */
   OP_TYPES    /* not an operation */
 };
 
@@ -45,6 +46,7 @@ enum op_type {
 enum { COMMAND_LEVEL = 8 };
 enum {
   REPEATS_LEVEL = 8,       /* the command level from which a key that changes twice leaves a trace (kvsm/deletions.h) */
+  FORGET_LEVEL = 8,        /* the command level that OP_FORGET needs */
   REVISIONS_LEVEL = 7,     /* the command level for etcd's API: key_versions.writes, and struct revisions */
   SHARED_USE_LEVEL = 6,    /* the command level from which its keys decide who may use a lease (kvsm/rights.h) */
   CHANGE_INDEX_LEVEL = 6,  /* the command level from which the state records deletions (kvsm/deletions.h) */

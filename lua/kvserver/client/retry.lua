@@ -23,6 +23,10 @@ local EAGER_PAUSE_MS_MIN <const>, EAGER_DIVISOR <const> = 2, 8
 -- refusal into an unknown outcome.
 local LAST_ATTEMPT_MS <const> = 1000
 
+--- A write with a seq is not sent again later than this after the attempt that may have applied it. The cluster may
+-- forget the write after its --retry-window-ms, which is a minute longer by default.
+M.DOUBT_MS_MAX = 240000
+
 -- Returns the class of an attempt (see kvserver.errors). A write gets "not_found" only if its path does not exist.
 local function class_of(rules, response, kind)
   if rules.effect ~= "read" and response and response.err_code == "not_found" then return "refused" end
@@ -72,7 +76,7 @@ end
 -- @tparam string rules.effect what happens if the request arrives twice:
 --
 --   "read"        nothing
---   "numbered"    the write has a client_id and a seq, so the cluster applies it only once
+--   "numbered"    the write has a client_id and a seq, so the cluster applies it only once; see DOUBT_MS_MAX
 --   "repeatable"  the write can be applied twice, and the caller accepts this
 --   "single"      the write can be applied twice, so it is not sent again after an unknown outcome
 -- @tparam number rules.retry_ms the loop gives up if an attempt fails after this time
@@ -91,7 +95,7 @@ end
 --   is_of_other_write     true if the cluster has sent the stored response of another write
 function M.run(clock, transport, rules)
   local start_ms, timeout_ms, doubt, refusal = clock:now(), rules.timeout_ms, nil, nil
-  local failed_ms
+  local failed_ms, doubted_ms
   for number = 1, math.maxinteger do
     if rules.is_bounded and number > 1 then
       timeout_ms = math.min(timeout_ms, bound_of(clock, start_ms + rules.retry_ms))
@@ -104,7 +108,7 @@ function M.run(clock, transport, rules)
     local attempt <const> = { response = response, kind = kind, text = text }
     local class <const> = class_of(rules, response, kind)
     if class == "done" or class == "refused" then return conclude(rules, attempt, class, doubt) end
-    if class == "unknown" and rules.effect ~= "read" then doubt = attempt end
+    if class == "unknown" and rules.effect ~= "read" then doubt, doubted_ms = attempt, doubted_ms or sent_ms end
     if response and response.err_code ~= "not_leader" then refusal = attempt end
     if (rules.timeout_ms_max or rules.is_bounded) and (response and response.err_code or kind) == "timeout" then
       timeout_ms = math.min(2 * timeout_ms, rules.timeout_ms_max or math.huge)
@@ -115,12 +119,14 @@ function M.run(clock, transport, rules)
       and not errors.is_outage(response.err_code)
       and 2 * (clock:now() - sent_ms) > bound_of(clock, start_ms + rules.retry_ms)
     local is_over <const> = is_last_answer or clock:now() >= start_ms + rules.retry_ms
-    if not next_node or is_over or doubt and rules.effect == "single" then
+    local gives_up <const> = not next_node or is_over or doubt and rules.effect == "single"
+    failed_ms = failed_ms or clock:now()
+    if not gives_up and next_node ~= "leader" then clock:sleep(pause_after(rules, attempt, clock:now() - failed_ms)) end
+    -- The age is checked after the pause, in which the process may have been stopped.
+    if gives_up or doubt and rules.effect == "numbered" and clock:now() >= doubted_ms + M.DOUBT_MS_MAX then
       attempt.refusal = refusal
       return conclude(rules, attempt, class, doubt)
     end
-    failed_ms = failed_ms or clock:now()
-    if next_node ~= "leader" then clock:sleep(pause_after(rules, attempt, clock:now() - failed_ms)) end
   end
 end
 

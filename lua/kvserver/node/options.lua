@@ -302,6 +302,9 @@ M.rows = {
   { name = "max-data-bytes", argument = "SIZE", parse = values.size(0, math.maxinteger), default = 0,
     help = "Quota for the data, counted as M in the sizing rules. Writes that would exceed the lowest quota of a voter "
       .. "get 507. With 0, only a lack of memory or disk refuses writes" },
+  { name = "retry-window-ms", argument = "MS", parse = time(1, 0, 365 * 86400000), default = 300000,
+    help = "Time for which a retry with a client_id or an Idempotency-Key is safe. A nearly full store forgets older "
+      .. "records of clients" },
   { name = "connections-bytes", argument = "SIZE", parse = values.size(MIB, math.maxinteger), default = 128 * MIB,
     help = "Memory limit for the requests and responses of all clients together. At this limit, new requests wait" },
   { name = "watch-history-bytes", argument = "SIZE", parse = values.size(4096, 1024 * GIB), default = 64 * MIB,

@@ -8,14 +8,15 @@ return {
     bug = "a client reports that a write had no effect because its last attempt had none",
     scenario = { file = "scenarios/power_cut_all.lua", world = "sim" },
     expect = { "not linearizable" },
-    edits = { { RETRY, [[if class == "unknown" and rules.effect ~= "read" then doubt = attempt end]],
-      [[doubt = class == "unknown" and rules.effect ~= "read" and attempt or nil]] } },
+    edits = { { RETRY,
+      [[if class == "unknown" and rules.effect ~= "read" then doubt, doubted_ms = attempt, doubted_ms or sent_ms end]],
+      [[doubt, doubted_ms = class == "unknown" and rules.effect ~= "read" and attempt or nil, sent_ms]] } },
   },
   {
     name = "retry-repeats-single-write", seen = "this project",
     bug = "a client sends a write without a client_id again after a timeout",
     spec = "spec/lua/client_spec.lua",
     expect = { "retries a request at the next node if the first attempt had no effect, or if a retry is safe" },
-    edits = { { RETRY, [[ or doubt and rules.effect == "single" then]], " then" } },
+    edits = { { RETRY, [[ or doubt and rules.effect == "single"]], "" } },
   },
 }

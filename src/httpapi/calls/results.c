@@ -50,6 +50,16 @@ static const char *name_old_members(struct httpapi *api) {
   return (const char *)api->value.data;
 }
 
+/* Returns the error message `text`, and what takes the room if that is not keys. The result is valid until api->value
+ * changes. */
+static const char *explain_lack_of_room(struct httpapi *api, enum status status, const char *text) {
+  buffer_clear(&api->value);
+  buffer_append_format(&api->value, "%s; ", text);
+  if (!gate_describe_room(api->dkv, status == STATUS_STORE_FULL, &api->value)) return text;
+  buffer_append_byte(&api->value, '\0');
+  return (const char *)api->value.data;
+}
+
 void api_write_status(struct call *call, enum status status, const char *why) {
   bool is_write = call->read.finish == NULL;
   if (status == STATUS_NOT_LEADER || status == STATUS_NO_LEADER) {
@@ -58,6 +68,8 @@ void api_write_status(struct call *call, enum status status, const char *why) {
   }
   if (status == STATUS_UNSUPPORTED) why = name_old_members(call->api);
   struct apply_result failure = is_write ? dkv_write_failure(status, call->write.deduped) : read_failure(call, status);
+  if (status == STATUS_STORE_FULL || status == STATUS_DISK_FULL)
+    why = explain_lack_of_room(call->api, status, failure.err_msg);
   api_write_error(call->api, call->exchange, failure.err_code, why != NULL ? why : failure.err_msg);
 }
 

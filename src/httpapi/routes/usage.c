@@ -132,6 +132,19 @@ static void count_step(struct usage *usage) {
   usage->phase = WRITING;
 }
 
+/* Says what takes the room if that is not keys. */
+static void append_note(struct httpapi *api, struct buffer *out) {
+  struct raft_status raft;
+  struct kvsm_stats stats;
+  struct buffer note = {0};
+  dkv_status(api->dkv, &raft, &stats);
+  if (gate_describe_room(api->dkv, raft.store.thousandths >= STORE_USED_WHOLE / 2, &note)) {
+    buffer_append_text(out, ",\"note\":");
+    json_write_string(out, buffer_view(&note));
+  }
+  buffer_deinit(&note);
+}
+
 static enum http_next write_folders(struct usage *usage, struct buffer *out) {
   if (usage->written == 0)
     buffer_append_format(
@@ -144,7 +157,9 @@ static enum http_next write_folders(struct usage *usage, struct buffer *out) {
     buffer_append_format(out, ",\"keys\":%" PRIu64 ",\"bytes\":%" PRIu64 "}", folder->keys, folder->bytes);
     if (out->len >= API_STEP_BYTES) return HTTP_NEXT_MORE;
   }
-  buffer_append_text(out, "]}");
+  buffer_append_byte(out, ']');
+  append_note(usage->response.api, out);
+  buffer_append_byte(out, '}');
   return HTTP_NEXT_LAST;
 }
 

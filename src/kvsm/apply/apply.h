@@ -58,6 +58,7 @@ void kvsm_remember(struct kvsm *sm, struct client_entry *client, uint64_t index,
 /* Adds to a successful result what the flags OP_REPORTS_* ask for, as far as that follows from the command and its log
  * index. */
 void kvsm_complete_result(struct apply_result *result, const struct command *command, uint64_t index);
+kvsm_executor kvsm_execute_forget;
 
 /* ---- kvsm_items.c ---- */
 

@@ -13,17 +13,29 @@ void kvsm_find_client(const struct kvsm_state *state, const struct command *comm
   if (kvmap_find(state->clients, out->key, &out->cursor, &out->old)) out->record = client_record_decode(out->old);
 }
 
-/* ---- storing a request ---- */
+/* ---- forgetting ---- */
 
-static void forget_oldest_client(struct kvsm_state *state) {
+/* Forgets the oldest client, unless its last request is after the log index `mark`. Returns false if it forgets none. */
+static bool forget_oldest_client(struct kvsm_state *state, uint64_t mark) {
   struct kvmap_cursor oldest, client;
   struct bytes index, client_id, record;
   kvmap_seek(state->by_index, no_bytes, &oldest);
-  CHECK(kvmap_next(&oldest, &index, &client_id));
+  if (!kvmap_next(&oldest, &index, &client_id) || kvsm_index_of(index) > mark) return false;
   CHECK(kvmap_find(state->clients, client_id, &client, &record));
   kvsm_state_delete(state, STATE_CLIENTS, &client, record, client_id);
   kvmap_delete(state->by_index, index);
+  return true;
 }
+
+bool kvsm_execute_forget(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
+  (void)index;
+  *result = reply_result(CLIENT_REPLY_OK, 0);
+  for (uint64_t count = 0; count < PART_ITEMS; count++)
+    if (!forget_oldest_client(sm->state, command->mark)) return true;
+  return false;
+}
+
+/* ---- storing a request ---- */
 
 /* Returns whether client records include leases. Program versions with command level 2 support leases, but do not store
  * them in client records. A cluster at level 2 can have members that run such a version, and all members must store
@@ -52,7 +64,7 @@ void kvsm_remember(struct kvsm *sm, struct client_entry *client, uint64_t index,
                  client_record_encode(&record, encoded));
   kvmap_append(state->by_index, kvsm_index_key(index, index_key), no_bytes, client->key);
   while (kvmap_count(state->clients) > sm->clients_max)
-    forget_oldest_client(state);
+    CHECK(forget_oldest_client(state, index));
 }
 
 /* ---- retries ---- */

@@ -168,6 +168,7 @@ static const struct {
     [OP_ADD] = EXECUTOR(kvsm_execute_add, NULL),
     [OP_ETCD_TXN] = EXECUTOR(kvsm_execute_etcd_txn, kvsm_etcd_txn_work),
     [OP_COMPACT] = EXECUTOR(kvsm_execute_compact, NULL),
+    [OP_FORGET] = EXECUTOR(kvsm_execute_forget, NULL), /* the leader plans its work with kvsm_plan_forgetting */
 };
 _Static_assert(sizeof executors / sizeof *executors == OP_TYPES, "each operation needs an executor");
 

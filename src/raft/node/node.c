@@ -237,6 +237,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   if (!gathers && !proposals_append(&node->proposals) && disk_is_full(node))
     proposals_refuse_queued(&node->proposals, STATUS_DISK_FULL);
   member_request_run(&node->member_request); /* after the queued writes, which a transfer would refuse */
+  proposals_forget_records(&node->proposals);
   lease_clock_run(&node->lease_clock);
   reads_start(&node->reads);
   const uint64_t *allowance = backlogs_allowance(&node->backlogs, context);

@@ -11,6 +11,19 @@ static uint64_t pack_result(const struct apply_result *result) {
   return hash64_mix(hash64_of(result->results, bits), (uint64_t)result->condition << 1 | (uint64_t)result->succeeded);
 }
 
+/* Checks that an OP_FORGET spares the requests within the retry window. */
+static void check_forgetting(struct sim_check *check, uint8_t node, uint64_t index, const struct command *command) {
+  if (command->op == OP_TIME) check->elapsed_ms += command->elapsed_ms;
+  check->committed[index].elapsed_ms = check->elapsed_ms;
+  if (command->op != OP_FORGET || command->mark <= check->forgotten_index) return;
+  check->forgotten_index = command->mark;
+  if (command->mark < index && check->elapsed_ms - check->committed[command->mark].elapsed_ms >= check->retry_window_ms)
+    return;
+  sim_check_fail(check, SIM_RULE_EXACTLY_ONCE, node,
+                 "exactly once: the request at index %llu is forgotten within the retry window",
+                 (unsigned long long)command->mark);
+}
+
 /* Checks that each request of a client is applied only once. Runs only for the first node that applies an entry,
  * because the results of all nodes must be equal. */
 static void check_once(struct sim_check *check, uint8_t node, const struct log_entry *entry,
@@ -18,13 +31,17 @@ static void check_once(struct sim_check *check, uint8_t node, const struct log_e
   struct command command;
   if (entry->command.len == 0) return;
   CHECK(command_decode(entry->command, &command) == STATUS_OK);
+  check_forgetting(check, node, entry->index, &command);
   bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND &&
                  result->err_code != ERR_IDEMPOTENCY_KEY_REUSED;
   if (command.client_id.len == 0 || command.seq == 0 || !is_kept) return;
-  uint64_t *newest = sim_table_at(&check->seqs, hash128_of(command.client_id, 0).low | 1);
+  const uint64_t client = hash128_of(command.client_id, 0).low | 1;
+  uint64_t *newest = sim_table_at(&check->seqs, client), *newest_index = sim_table_at(&check->seq_indices, client);
+  if (*newest_index <= check->forgotten_index) *newest = 0;
   bool applied = result->replay == REPLAY_NONE;
   if (applied == (command.seq > *newest)) {
     if (applied) *newest = command.seq;
+    if (applied) *newest_index = entry->index;
     return;
   }
   sim_check_fail(check, SIM_RULE_EXACTLY_ONCE, node,

@@ -38,6 +38,7 @@ void sim_check_deinit(struct sim_check *check) {
   sim_table_deinit(&check->votes);
   sim_table_deinit(&check->matching);
   sim_table_deinit(&check->seqs);
+  sim_table_deinit(&check->seq_indices);
   sim_table_deinit(&check->keys);
   buffer_deinit(&check->scratch);
   free(check->committed);

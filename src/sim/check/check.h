@@ -57,8 +57,9 @@ struct sim_committed {
   uint64_t in_term; /* term of the leader that committed the entry */
   uint64_t result;  /* the packed apply_result; `result` and `state` are valid up to applied_last */
   struct hash128 state;
-  uint64_t request; /* sim_request_hash of the command; valid up to applied_last */
-  uint64_t changes; /* hash of the changes of keys; valid up to changes_last */
+  uint64_t request;    /* sim_request_hash of the command; valid up to applied_last */
+  uint64_t elapsed_ms; /* sim_check.elapsed_ms after this entry, if it has a command */
+  uint64_t changes;    /* hash of the changes of keys; valid up to changes_last */
 };
 
 struct sim_checked_node {
@@ -99,6 +100,7 @@ struct sim_check {
   struct sim_table votes;            /* (index of the disk, term) -> number of the candidate's disk */
   struct sim_table matching;         /* (index, term) -> chain; chain - 1: another leader can still use this term */
   struct sim_table seqs;             /* client id -> newest applied seq */
+  struct sim_table seq_indices;      /* client id -> log index of that seq */
   struct sim_committed *committed;   /* owned; [1 .. committed_last] */
   uint64_t committed_last;
   uint64_t committed_capacity;
@@ -106,8 +108,11 @@ struct sim_check {
   uint64_t changes_last; /* highest index whose changes were applied to `keys` */
   /* hash of a key -> low 64 bits of the key's contribution to keys_digest (kvsm/kvsm_state.h); 0: deleted */
   struct sim_table keys;
-  uint64_t keys_digest; /* the sum of all values in `keys` */
-  uint64_t time_ms;     /* the cluster time after the entry at changes_last */
+  uint64_t keys_digest;     /* the sum of all values in `keys` */
+  uint64_t time_ms;         /* the cluster time after the entry at changes_last */
+  uint64_t elapsed_ms;      /* the sum of all OP_TIME up to applied_last */
+  uint64_t forgotten_index; /* the highest mark of an OP_FORGET */
+  uint64_t retry_window_ms; /* the shortest one that any node has had */
   struct buffer scratch;
   uint64_t acked_index;
   uint64_t elections;

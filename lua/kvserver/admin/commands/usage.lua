@@ -73,7 +73,8 @@ return {
     help = "A folder ends with the next / after the prefix. The row with the prefix itself has the keys that are in no "
       .. "such folder. bytes: the size of the keys and values. limit is 100 by default, and 10000 at most. The token "
       .. "needs the right to read the prefix.",
-    returns = "a list of records. If there are more folders, also a record with their number, keys and bytes",
+    returns = "a list of records. If there are more folders, also a record with their number, keys and bytes. If "
+      .. "client records, leases, sessions or lock delays take much room, this record has a note",
     example = "du()",
     columns = { "folder", "keys", "bytes" },
     in_console = function(node, prefix, options)
@@ -82,14 +83,16 @@ return {
         timeout_ms = node.timeout_ms or COUNT_MS,
       }))
       local rest <const> = { folders = reply.folders_count - #reply.folders, keys = reply.keys, bytes = reply.bytes }
-      if rest.folders == 0 then return reply.folders end
+      rest.note = reply.note
+      if rest.folders == 0 and not rest.note then return reply.folders end
       for _, row in ipairs(reply.folders) do rest.keys, rest.bytes = rest.keys - row.keys, rest.bytes - row.bytes end
       return reply.folders, rest
     end,
     cut = function(results, prefix)
       local rest <const> = results[2]
-      return prefix or "", rest and ("the list is cut; further folders: %d, with %d keys and %d bytes in all")
-        :format(rest.folders, rest.keys, rest.bytes)
+      if not rest or rest.folders == 0 then return prefix or "", rest and rest.note end
+      return prefix or "", ("the list is cut; further folders: %d, with %d keys and %d bytes in all%s")
+        :format(rest.folders, rest.keys, rest.bytes, rest.note and "; " .. rest.note or "")
     end,
     kvctl = { options = { limit = "Show at most this many folders (default: 100)" } },
   },

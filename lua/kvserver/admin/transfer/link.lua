@@ -107,7 +107,8 @@ function Link:send(method, path, request)
     return leader and is_first and "leader" or "other"
   end
   local result <const> = retry.run(client_of(self, self.address).clock, transport, {
-    effect = "repeatable", retry_ms = retry_ms, is_bounded = true,
+    effect = request and request.headers and request.headers["X-Seq"] and "numbered" or "repeatable",
+    retry_ms = retry_ms, is_bounded = true,
     timeout_ms = math.max(client_of(self, self.address).timeout_ms, is_stream and retry_ms or 0),
   })
   local summary <const> = result.response

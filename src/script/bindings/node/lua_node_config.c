@@ -122,6 +122,7 @@ void lua_node_config_read(lua_State *L, int table, struct config *config) {
   config->async_ops_max = (uint32_t)number_field(L, "async_ops_max");
   config->body_bytes_max = number_field(L, "max_body_bytes");
   config->data_bytes_max = number_field(L, "max_data_bytes");
+  config->retry_window_ms = number_field(L, "retry_window_ms");
   config->key_bytes_max = number_field(L, "max_key_bytes");
   config->value_bytes_max = number_field(L, "max_value_bytes");
   config->connections_max = (uint32_t)number_field(L, "max_connections");
