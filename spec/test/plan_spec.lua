@@ -171,9 +171,15 @@ describe("the blind spots of a plan", function()
     return table.concat(plan.blind_spots(requests), "\n")
   end
 
-  it("include a program whose requests are all refused, but not one that finds no key", function()
-    assert.matches("refused or redirected every request", spots_of({ status = 404 }, { status = 400, keys = { "a" } }))
-    assert.equal("", spots_of { status = 404, keys = { "a" } })
+  it("include a program whose writes are all refused, but not one whose condition fails", function()
+    assert.matches("refused or redirected every write", spots_of({}, { status = 400, keys = { "a" }, writes = true }))
+    assert.equal("", spots_of({}, { status = 412, keys = { "a" }, writes = true }))
+  end)
+
+  it("do not count a refusal as service, but a missing key", function()
+    assert.is_false(plan.is_any_served { { status = 404, keys = {} }, { status = 400, keys = { "a" } } })
+    assert.is_false(plan.is_any_served { { status = 404, keys = { "a" }, is_refused = true } })
+    assert.is_true(plan.is_any_served { { status = 404, keys = { "a" } } })
   end)
 
   it("include a lease that is too long for a pause", function()

@@ -199,6 +199,16 @@ describe("the report of a program", function()
     assert_texts("#findings", { "^your program added to n twice" })
   end)
 
+  it("shows the differences of --same-data as text, and does not recommend --until for --test", function()
+    open_run("--test", "--same-data", "--fault", "lose_response:1", "--", "sh", "-c",
+      [[until curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"<i>n</i>"}'; do :; done]])
+    assert.same({ "<i>n</i> is 2; without faults 1" }, texts "#why")
+    assert_texts("#findings", { "^your program added to <i>n</i> twice" })
+    b:click "This repeats request 1"
+    assert_texts("#event-title", { "^Event %d+$" })
+    assert.same({ "" }, texts "#until")
+  end)
+
   it("has a lane for the retry of --test, with its requests and its exit", function()
     open_run("--test", "--fault", "lose_response:1", "--retry", "--", "sh", "-c",
       [[curl -sf -X PUT -H 'If-None-Match: *' -d 1 "$KVSERVER_URL/kv/job?raw" || exit 7]])

@@ -104,7 +104,7 @@ function showEvent(item) {
   for (const record of records)
     if (record.kind !== "run") addItem(list, "li", recordText(record)).className = record === item ? "chosen" : "";
   if (!item) addItem(list, "li", "Choose a message, an operation or a fault in the diagram.");
-  byId("until").textContent = event && info.replay
+  byId("until").textContent = event && info.replay?.startsWith("kvserver --script ") // no other mode has --until
     ? "Add --until " + event + " to the command below to stop just before this event." : "";
 }
 

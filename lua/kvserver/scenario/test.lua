@@ -1,6 +1,7 @@
 --- `kvserver --test -- COMMAND`: runs the user's command under each fault between a client and a node, and prints the
 -- first fault that makes it fail. src/manual/testing-programs.md is the guide.
 local arguments = require "kvserver.base.arguments"
+local data = require "kvserver.scenario.test.data"
 local execution = require "kvserver.scenario.run.execution"
 local files = require "kvserver.base.files"
 local loop = require "kvserver.loop"
@@ -25,6 +26,7 @@ local DESCRIPTION <const> = "Runs COMMAND once without faults, and then with eac
 local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong command line, 3 the search has checked "
   .. "nothing or was aborted, 130 interrupted. CMD is a shell command."
 local FOR <const>, LIMIT <const> = "60s", "60s"
+local BASELINE_MS <const> = 6000 -- with --fault, the time for further runs that confirm other data
 local JOBS_MIN <const>, JOBS_MAX <const> = 4, 1024
 local JOBS_PER_PROCESSOR <const> = 2 -- a run mostly waits
 local EXTRA_JOBS <const> = 8 -- they start runs only while a processor is idle
@@ -47,6 +49,7 @@ M.options = {
     help = "Take this exit code for an honest error, not for a failure" },
   { flag = "--retry",
     help = "After an error under a fault, run COMMAND again on the same cluster without faults; it must pass then" },
+  { flag = "--same-data", help = "Fail a run in which COMMAND succeeds, but leaves other data than without faults" },
   { flag = "--keep-going", help = "Try all faults, and group the failures by how the program ended" },
   { flag = "--for", argument = "DURATION", parse = values.duration, default = FOR,
     help = "Start no further run after this time, even if faults are left" },
@@ -172,9 +175,37 @@ local function interrupt_run()
   if world then world:post(function() world:fail { skipped = "the run was interrupted" } end) end
 end
 
+local function run_aloud(options)
+  return run.once(options, function(line) print(report.line_text(line)) end)
+end
+
+-- Does the run for --fault with --same-data. The runs without faults take place in a worker, and print nothing.
+local function run_compared(options, signal)
+  local pool <close> = workers.new(options)
+  local baseline, why
+  baseline = data.baseline(function()
+    local result <const> = pool:run({}, options.limit, function() return signal.code ~= nil end)
+    if result and result.data then baseline:add(result.data, result.ending.code) end
+    why = result and result.why
+  end, BASELINE_MS)
+  for _ = 1, 2 do baseline.run() end
+  local result <const> = baseline.expected and baseline:judge(function(expected)
+    options.expected = expected
+    return run_aloud(options)
+  end, function(result)
+    if not options.report then files.remove_tree(result.kept) end
+    print "a part of the data differs even without faults; the run is repeated"
+  end)
+  pool:close()
+  return result or {
+    name = run.name(options.fault), world = "sim", verdict = "undecided",
+    why = "no run without faults has left data to compare" .. (why and ": " .. why or ""),
+  }
+end
+
 local function run_with_fault(options)
   local signal <close> = catch_signals(interrupt_run)
-  local result <const> = run.once(options, function(line) print(report.line_text(line)) end)
+  local result <const> = (options.same_data and options.fault[1].kind and run_compared or run_aloud)(options, signal)
   write_junit(options, { result })
   if result.verdict == "fail" then
     local is_early <const> = options.fault[1].kind and result.has_fault == false

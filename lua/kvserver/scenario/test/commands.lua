@@ -1,8 +1,10 @@
 --- Runs the commands of one run of `kvserver --test` in their order, and judges how they end:
 --
---     setup -> daemons and COMMAND, with faults -> the faults end -> retry -> check -> the daemons end
+--     setup -> daemons and COMMAND, with faults -> the faults end -> retry -> check -> the daemons end -> the data
 --
 -- An *honest error* is an exit code that the options accept. A crash is none, so only the check can excuse it.
+local data = require "kvserver.scenario.test.data"
+local execution = require "kvserver.scenario.run.execution"
 local failure = require "kvserver.world.failure"
 local faults = require "kvserver.scenario.verbs.fault"
 local leases = require "kvserver.scenario.test.leases"
@@ -22,6 +24,7 @@ local CRASH_SIGNALS <const> = { [4] = true, [5] = true, [6] = true, [7] = true, 
 local NAMES_NO_PROGRAM <const> = { done = true, esac = true, exit = true, fi = true, wait = true }
 local OUTPUT_BYTES <const> = 16 << 10
 local DAEMON_STOP_MS <const> = 3000
+local LATE_WRITES_MS <const> = 10000
 local REAL_WAIT_MS <const> = 35000 -- a longer wait for a lease is skipped
 local LEASE_MARGIN_MS <const> = 500
 local AFTER_LEASE_SHARE <const> = 0.5 -- of its limit, which a command still gets when a lease has ended
@@ -35,10 +38,10 @@ function M.longest_ms(options)
 end
 
 --- Prepares the commands of a run.
--- @tparam table options the options of `kvserver --test`, with `limit`
+-- @tparam table options as for `once` of kvserver.scenario.test.run
 -- @tparam table env the variables that all commands get
 -- @tparam function replay_of returns the command line that repeats the run with this value for --timeout
--- @return the commands. `play` sets the fields `ending` and `has_fault` (see kvserver.scenario.test.run)
+-- @return the commands. `play` sets the fields `ending`, `has_fault`, `data` and `differences` of that function
 function M.new(options, env, replay_of)
   return setmetatable({
     options = options, env = env, replay_of = replay_of, started = {}, daemons = {}, has_fault = false,
@@ -253,6 +256,30 @@ local function run_check(self, last)
   fail(self, "check", check)
 end
 
+-- After a success, keeps the data of a run without faults, or compares that of another run. A program can have its own
+-- code for a success, such as "something was changed".
+local function look_at_data(self, code)
+  local options <const>, expected <const> = self.options, self.options.expected
+  local is_usual <const> = options.worker and not options.fault[1].kind
+  if not (is_usual or expected and self.has_fault and (code == 0 or code == expected.code)) then return end
+  self.world:wait_until(function()
+    for _, program in ipairs(self.started) do
+      if faults.of(self.cluster):has_request_of(program) then return false end
+    end
+    return true
+  end, LATE_WRITES_MS)
+  local found <const>, why <const> = data.read(self.cluster)
+  if not found then return options.same_data and execution.undecided("the data cannot be read: " .. why) end
+  self.data, self.differences = is_usual and found or nil, not is_usual and data.compare(expected, found) or nil
+  if not (self.differences and options.same_data) then return end
+  local lines <const>, story <const> = data.lines(self.differences), story_of(self)
+  self.ending.kind, self.ending.output = "data", lines[1]
+  failure.raise {
+    failed = ("%s%s succeeded, but left other data:\n%s"):format(story and story .. "; then " or "",
+      self.is_retried and "the retry" or M.NAME, table.concat(lines, "\n")),
+  }
+end
+
 --- Runs the commands. Raises the failure of the run.
 -- @param cluster
 -- @tparam function begin_faults called after the setup
@@ -276,12 +303,13 @@ function Commands:play(cluster, begin_faults)
     if not self.is_allowed and not is_left_to_check then fail(self, kind_of(code), self.command) end
   end
 
-  local is_retried <const> = may_retry and self.is_allowed
-  if is_retried or options.check then recover(self) end
-  local last <const> = is_retried and run_retry(self) or self.command
+  self.is_retried = may_retry and self.is_allowed
+  if self.is_retried or options.check then recover(self) end
+  local last <const> = self.is_retried and run_retry(self) or self.command
   if options.check then run_check(self, last) end
   set_ending(self, kind_of(code), self.command)
   stop_daemons(self)
+  look_at_data(self, last.code)
 end
 
 return M

@@ -19,6 +19,7 @@ local SYMPTOMS <const> = {
 local ENDINGS <const> = {
   exit = "exit code %d", signal = "signal %d", hang = "no end", check = "--check exited with %d",
   retry = "the retry exited with %d", setup = "--setup exited with %d", daemon = "--daemon exited with %d",
+  data = "other data",
 }
 
 -- Returns a line without ids, numbers, ports and paths. If the line passes on the symptom of a fault, returns only the

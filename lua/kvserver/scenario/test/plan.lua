@@ -246,20 +246,30 @@ local function is_before(a, b)
   return (a.fault.node or "") < (b.fault.node or "")
 end
 
+--- Returns whether the cluster has executed any request of a program.
+-- @tparam table requests the requests of a run without faults
+-- @treturn boolean
+function M.is_any_served(requests)
+  for _, request in ipairs(requests) do
+    local status <const> = request.status or 0 -- a request that waits may never be answered
+    if not request.is_refused and (status < REDIRECT or request.keys[1] and IS_RESULT[status]) then return true end
+  end
+  return false
+end
+
 --- Returns what the trials for a program cannot show.
 -- @tparam table requests the requests of a run without faults
 -- @treturn {string,...} sentences
 function M.blind_spots(requests)
-  local spots <const>, updates_count, unfenced, is_served, has_long_lease = {}, 0, nil, false, false
+  local spots <const>, writes <const>, updates_count, unfenced, has_long_lease = {}, {}, 0, nil, false
   for _, request in ipairs(requests) do
-    local status <const> = request.status or 0 -- a request that waits may never be answered
-    is_served = is_served or status < REDIRECT or request.keys[1] and IS_RESULT[status]
+    writes[#writes + 1] = request.writes and request.keys[1] and request or nil
     has_long_lease = has_long_lease or request.writes and (request.lease_ms or 0) > LEASE_MS_MAX
     if request.updates and request.overwrites then unfenced = request.updates[1] end
     if request.updates then updates_count = updates_count + 1 end
   end
-  if requests[1] and not is_served then
-    spots[#spots + 1] = "even without faults, the cluster refused or redirected every request of your program"
+  if writes[1] and not M.is_any_served(writes) and M.is_any_served(requests) then
+    spots[#spots + 1] = "even without faults, the cluster refused or redirected every write of your program"
   end
   if has_long_lease then
     spots[#spots + 1] = "no pause was tried under a lease of over five minutes; to test a lock, use a shorter one"

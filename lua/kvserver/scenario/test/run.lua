@@ -56,6 +56,7 @@ function M.arguments(options, list, timeout)
   add("--check", options.check)
   for _, code in ipairs(options["allow-exit"] or {}) do add("--allow-exit", code) end
   if options.retry then arguments[#arguments + 1] = "--retry" end
+  if options.same_data then arguments[#arguments + 1] = "--same-data" end
   if options.fast_failover then arguments[#arguments + 1] = "--fast-failover" end
   return arguments
 end
@@ -110,6 +111,7 @@ local function summary_of(request)
     status = request.status, lease_ms = request.lease_ms, lease_ms_after = request.lease_ms_after,
     events = request.changes_count, keys = keys, writes = meaning.writes,
     stale = meaning.stale, waits = meaning.waits, overwrites = meaning.overwrites, has_seq = meaning.has_seq,
+    is_refused = (request.operations[1] or {}).outcome == "fail",
     is_etcd = meaning.etcd and true, updates = request.updates and printable(request.updates), ids = ids_of(request),
     takes_lock = meaning.has_turn or not meaning.contender and meaning.lease and keys[1] and not meaning.overwrites,
   }
@@ -160,6 +162,7 @@ local function play(options, listener, is_real_time)
     replay = replay_of(options),
   })
   result.ending, result.has_fault = run.ending, run.has_fault
+  result.data, result.differences = run.data, run.differences
   local happened <const> = result.cluster and result.cluster.faults or {}
   result.has_skipped_time, result.has_lost_update = happened.has_skipped_time, happened.has_lost_update
   result.wall_ms, result.requests = (uv.hrtime() - started) / 1e6, json.array {}
@@ -174,7 +177,8 @@ end
 -- program that relies on its clock would be blamed wrongly. So if such a run fails, a second one in real time decides.
 -- A lost update needs no second run: no clock can stop a write that is already on its way.
 -- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of
--- kvserver.scenario.test.spec, `limit` (the time for each command), and in a worker `ports` (reserved ones)
+-- kvserver.scenario.test.spec, `limit` (the time for each command), in a worker `ports` (reserved ones), and
+-- optionally `expected` (kvserver.scenario.test.data)
 -- @tparam[opt] function listener gets each line of the run
 -- @treturn table the result of kvserver.scenario.run.execution, and:
 --
@@ -182,8 +186,11 @@ end
 --   requests    for kvserver.scenario.test.plan
 --   has_fault   whether a fault had happened before the verdict
 --   has_lost_update   whether a write without fencing has overwritten the update of a lock's next holder
+--   data        in a worker, what a run without faults has left (kvserver.scenario.test.data)
+--   differences   from `expected`; nil if there are none, or if the program has not succeeded
 --   ending      nil if the cluster itself has failed. Otherwise, the end of the command that decided:
---     kind           "exit" or "signal" for COMMAND; "setup", "daemon", "retry" or "check"; "hang" for any of them
+--     kind           "exit" or "signal" for COMMAND; "setup", "daemon", "retry" or "check"; "hang" for any of them;
+--                    "data" for --same-data
 --     code, output   its exit code, and the end of its output
 --     crash, tests   see kvserver.scenario.program.excerpt
 --     command_code   the exit code of COMMAND

@@ -13,6 +13,7 @@
 --   alone             how this run has ended when it was repeated while no other run was active: "same" (which confirms
 --                     the finding), "passed" or "different"; nil if it was not repeated
 local children = require "kvserver.scenario.run.children"
+local data = require "kvserver.scenario.test.data"
 local groups = require "kvserver.scenario.test.groups"
 local plan = require "kvserver.scenario.test.plan"
 local task = require "kvserver.task"
@@ -28,35 +29,53 @@ local IDLE_POLL_MS <const> = 10
 local QUICK_MS <const> = 3000 -- a failure that takes no longer is repeated twice
 local REPEATS_MS <const>, REPEATS_SHARE <const> = 6000, 0.5 -- all repeats may take this time, or this share of --for
 
+local function repeats_ms(options)
+  return math.max(REPEATS_MS, REPEATS_SHARE * texts.ms(options["for"]))
+end
+
+-- Returns the result of a run, or nil if it is no longer needed. An error, such as the death of a worker, interrupts
+-- the search, so that the results so far are kept.
+local function run(self, fault, position)
+  local function once(expected)
+    local ok <const>, result <const> = pcall(self.pool.run, self.pool, fault, self.limit, function()
+      return self.is_interrupted or position and self.suspect and self.suspect.position < position
+    end, expected)
+    if ok then return result end
+    self.error = self.error or tostring(result)
+    self:interrupt()
+  end
+  if fault.kind and self.options.same_data then
+    return self.baseline:judge(once, function(result) self.pool:discard(result) end)
+  end
+  local result <const> = once(fault.kind and self.baseline.expected)
+  if result and result.data then self.baseline:add(result.data, result.ending.code) end
+  return result
+end
+
 --- Creates a search.
 -- @tparam table options the options of `kvserver --test`, with `limit` (the time for the first run), `for`, `jobs`
 -- and `extra_jobs`
 -- @tparam table pool of kvserver.scenario.test.workers
 -- @return the search. `results` lists the runs that have ended, and `trials` the planned ones. Of these, `tried` are
 -- done, `unreached` are done without their fault, and `survived` have passed. `covered` is the set of the requests
--- that have had a fault. `blind_spots` says what the plan cannot show. `error` says why the search could not go on
+-- that have had a fault. `blind_spots` says what the plan cannot show. `error` says why the search could not go on.
+-- `baseline` has the data of the runs without faults, and `other_data` lists the runs that passed with other data
 function M.new(options, pool)
-  return setmetatable({
+  local self <const> = setmetatable({
     options = options, pool = pool, limit = options.limit, deadline_ms = task.now_ms() + texts.ms(options["for"]),
     results = {}, trials = {}, queue = {}, groups = {}, tried = 0, unreached = 0, survived = 0, covered = {},
-    blind_spots = {},
+    blind_spots = {}, other_data = {},
   }, Search)
+  self.baseline = data.baseline(function()
+    local result <const> = run(self, {})
+    if result then pool:discard(result) end
+  end, repeats_ms(options))
+  return self
 end
 
 --- Ends the active runs, and starts no further ones.
 function Search:interrupt()
   self.is_interrupted = true
-end
-
--- Returns the result of a run, or nil if it is no longer needed. An error, such as the death of a worker, interrupts
--- the search, so that the results so far are kept.
-local function run(self, fault, position)
-  local ok <const>, result <const> = pcall(self.pool.run, self.pool, fault, self.limit, function()
-    return self.is_interrupted or position and self.suspect and self.suspect.position < position
-  end)
-  if ok then return result end
-  self.error = self.error or tostring(result)
-  self:interrupt()
 end
 
 -- Adds a failed run to its group, and returns the group.
@@ -175,7 +194,7 @@ end
 -- Repeats the runs of findings while no other run is active, as far as there is time. A program with a time limit of
 -- its own can fail only because the other runs have made it slow.
 local function repeat_alone(self, findings, times)
-  local left_ms = math.max(REPEATS_MS, REPEATS_SHARE * texts.ms(self.options["for"]))
+  local left_ms = repeats_ms(self.options)
   for _, finding in ipairs(findings) do
     for _ = 1, times do
       if finding.result.wall_ms > left_ms then break end
@@ -201,8 +220,24 @@ local function check_control(self)
   group.count = group.count + (same and same.count or 0)
 end
 
+-- Without --same-data, a difference decides nothing. So the runs that confirm it take no time from the trials.
+local function confirm_other_data(self)
+  local all <const> = {}
+  for _, result in ipairs(self.results) do
+    local list <const> = result.verdict == "pass" and result.differences or {}
+    table.move(list, 1, #list, #all + 1, all)
+  end
+  if not select(2, self.baseline:confirm(all)) then return end
+  for _, trial in ipairs(self.trials) do
+    local result <const> = trial.result or {}
+    local differences <const> = self.baseline:filter(result.verdict == "pass" and result.differences or {})
+    if differences[1] then table.insert(self.other_data, { fault = trial.fault, differences = differences }) end
+  end
+end
+
 --- Tries the faults until one makes the command fail again and again; with --keep-going, tries all of them.
 function Search:find()
+  if self.options.same_data and self.queue[1] then self.baseline.run() end -- or most trials would have to run twice
   while can_go_on(self) do
     work(self)
     local suspect <const> = self.suspect
@@ -215,6 +250,7 @@ function Search:find()
       if suspect.alone ~= "passed" then break end
     end
   end
+  if not next(self.groups) or self.options.keep_going then confirm_other_data(self) end
   if not next(self.groups) then return end
   if self.options.keep_going then repeat_alone(self, self:findings(), 1) end
   check_control(self)
@@ -228,9 +264,13 @@ function Search:doubt()
     return "nothing was tested; send the requests to KVSERVER_URL, KVSERVER_ENDPOINTS, CONSUL_HTTP_ADDR or "
       .. "ETCDCTL_ENDPOINTS"
   end
+  if not plan.is_any_served(self.results[1].requests) then
+    return "even without faults, the cluster refused or redirected every request of your program"
+  end
+  if self.options.same_data and not self.baseline.expected then return self.results[1].why end
   if ending.is_allowed and not self.options.check then
     return ("your program exits with %d even without faults, and --allow-exit hides this; mend it, or let --check "
-      .. "judge the result"):format(ending.code)
+      .. "judge the result (--check true accepts any)"):format(ending.code)
   end
   return self.survived == 0 and "no run with a fault has finished" or nil
 end

@@ -1,5 +1,8 @@
 --- The texts with which `kvserver --test` ends: the failures, and how far the search has come.
+local data = require "kvserver.scenario.test.data"
 local groups = require "kvserver.scenario.test.groups"
+local plan = require "kvserver.scenario.test.plan"
+local specs = require "kvserver.scenario.test.spec"
 
 local M = {}
 
@@ -56,7 +59,8 @@ end
 function M.caveat(result)
   local code <const> = (result.ending or {}).code or 0
   if code ~= 0 then return (", but it exited with %d, which only your options make a pass"):format(code) end
-  return result.requests[1] and "" or ", but it sent no request"
+  if not result.requests[1] then return ", but it sent no request" end
+  return plan.is_any_served(result.requests) and "" or ", but the cluster refused or redirected every request"
 end
 
 local function remarks_of(search, finding)
@@ -107,6 +111,27 @@ local function unnoticed_loss_of(search)
   end
 end
 
+-- Lists each difference once, with the first fault that has caused it.
+local function other_data_of(search)
+  local list <const>, is_listed <const> = {}, {}
+  for _, run in ipairs(search.other_data) do
+    for _, one in ipairs(run.differences) do
+      if not is_listed[one.text] then
+        list[#list + 1] = { text = ("%s (%s)"):format(one.text, specs.text(run.fault)) }
+      end
+      is_listed[one.text] = true
+    end
+  end
+  return list[1] and ("  %s passed, but left other data; with --same-data, such a run fails\n    %s"):format(
+    counted(#search.other_data, "run"), table.concat(data.lines(list), "\n    "))
+end
+
+local function left_out_of(search)
+  local is_wanted <const> = (search.options.same_data or search.other_data[1]) and search.baseline.expected
+  local list <const> = is_wanted and search.baseline:left_out() or {}
+  return list[1] and "  not compared, because they differ even without faults: " .. table.concat(data.lines(list), ", ")
+end
+
 local function verdict_of(search, has_failed, wall_ms)
   local stop <const> = search.error and "ABORTED" or search.is_interrupted and "INTERRUPTED"
   if not search.requests_count then return stop and stop .. " in the run without faults" or nil end
@@ -144,6 +169,8 @@ function M.search(search, findings, wall_ms)
   if has_groups then add(("\n%s failed, in %s"):format(counted(failures_count, "run"), counted(#findings, "group"))) end
   add(verdict_of(search, findings[1] ~= nil, wall_ms))
   add(accepted_crashes_of(search))
+  add(other_data_of(search))
+  add(left_out_of(search))
   if not findings[1] then
     add(not search:doubt() and unchecked_errors_of(search) or nil)
     add(unnoticed_loss_of(search))

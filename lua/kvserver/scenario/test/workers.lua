@@ -25,13 +25,14 @@ local MARGIN_MS <const> = 120000 -- beyond the time for a run and its repetition
 function M.serve(options)
   children.serve(function(job)
     options.fault, options.limit, options.ports = { assert(specs.parse(job.fault)) }, job.limit, job.ports
-    options.report = job.folder .. "/report"
+    options.report, options.expected = job.folder .. "/report", job.expected
     assert(uv.os_setenv("TMPDIR", job.folder .. "/tmp"))
     local result <const> = run.once(options)
     return {
       name = result.name, world = result.world, verdict = result.verdict, why = result.why, wall_ms = result.wall_ms,
       replay = result.replay, kept = result.kept, ending = result.ending, has_fault = result.has_fault,
       has_lost_update = result.has_lost_update, requests = not options.fault[1].kind and result.requests or nil,
+      data = result.data, differences = result.differences,
     }
   end)
 end
@@ -66,9 +67,10 @@ end
 -- @tparam table fault of kvserver.scenario.test.spec
 -- @tparam string limit the time for the command
 -- @tparam function is_cancelled
+-- @tparam[opt] table expected the data of the runs without faults (kvserver.scenario.test.data)
 -- @treturn ?table the result of kvserver.scenario.test.run; nil if `is_cancelled` has returned true before the end
 -- @raise if the worker dies or hangs
-function Pool:run(fault, limit, is_cancelled)
+function Pool:run(fault, limit, is_cancelled, expected)
   if is_cancelled() then return nil end
   self.runs_count = self.runs_count + 1
   local folder <const> = ("%s/%d"):format(self.folder, self.runs_count)
@@ -78,7 +80,7 @@ function Pool:run(fault, limit, is_cancelled)
   local worker <const> = table.remove(self.idle) or children.start(self.arguments)
   self.workers[worker] = true
   local result <const>, why <const> = children.ask(worker,
-    { fault = specs.text(fault), limit = limit, folder = folder, ports = { table.unpack(ports) } },
+    { fault = specs.text(fault), limit = limit, folder = folder, ports = { table.unpack(ports) }, expected = expected },
     2 * run.longest_ms(setmetatable({ limit = limit }, { __index = self.options })) + MARGIN_MS, is_cancelled)
   if not result then
     self.workers[worker] = nil

@@ -1,0 +1,103 @@
+-- Tests how `kvserver --test` compares the data of a run with that of the runs without faults.
+local data = require "kvserver.scenario.test.data"
+local directory = require "spec.support.directory"
+local process = require "kvserver.process"
+
+-- A value that begins with ~ expires.
+local function data_of(values)
+  local entries <const> = {}
+  for key, text in pairs(values) do entries[key] = { text = text, hash = text, expires = text:find "^~" and true } end
+  return entries
+end
+
+-- Returns the confirmed differences as text, and the number of runs without faults. `usual(n)` is what run n leaves.
+local function differences(usual, values, budget_ms)
+  local count, baseline = 0, nil
+  baseline = data.baseline(function()
+    count = count + 1
+    baseline:add(data_of(usual(count)), 0)
+  end, budget_ms or math.huge)
+  baseline.run()
+  local found <const> = baseline:confirm(data.compare(baseline.expected, data_of(values)) or {})
+  return table.concat(data.lines(found), "\n"), count
+end
+
+describe("the comparison of data", function()
+  it("names changed, missing and further keys", function()
+    assert.equal("a is 2; without faults 1\nb is missing; without faults 1\nd is 1; without faults it does not exist",
+      (differences(function() return { a = "1", b = "1", c = "1" } end, { a = "2", c = "1", d = "1" })))
+  end)
+
+  it("needs no further run for equal data, and one for other data even without time", function()
+    assert.same({ "", 1 }, { differences(function() return { a = "1" } end, { a = "1" }) })
+    assert.same({ "", 2 }, { differences(function(n) return { time = "t" .. n } end, { time = "t2" }, 0) })
+  end)
+
+  it("leaves out a value that differs only in a late run, but not the absence of its key", function()
+    local function usual(n) return { winner = n < 9 and "alice" or "bob" } end
+    assert.equal("", (differences(usual, { winner = "carol" })))
+    assert.equal("winner is missing; without faults it exists", (differences(usual, {})))
+  end)
+
+  it("leaves out keys with ids and times, but not their constant neighbours, or keys elsewhere", function()
+    local function usual(n)
+      return { ["jobs/" .. ("x"):rep(n) .. "/log"] = "-", ["at-12:00:0" .. n] = "-", ["jobs/count"] = "1" }
+    end
+    assert.equal("jobs/count is 2; without faults 1\nlock is me; without faults it does not exist",
+      (differences(usual, { ["jobs/y/log"] = "-", ["at-13:00:00"] = "-", ["jobs/count"] = "2", lock = "me" })))
+  end)
+
+  it("compares a key that expires only while both runs have it", function()
+    assert.equal("rate is ~2; without faults ~1",
+      (differences(function() return { gone = "~", rate = "~1" } end, { lock = "~", rate = "~2" })))
+  end)
+end)
+
+describe("kvserver --test", function()
+  local SEND <const> = 'send() { until curl -sfLo /dev/null "$KVSERVER_URL/kv/$@"; do :; done; }; '
+  local VISIT <const> = [[send add -d '{"key":"visits"}']]
+  local RANDOM <const> = 'send "job/$$?raw" -X PUT -d x; send "time?raw" -X PUT -d "$(date +%s%N)"; '
+  local dir
+  before_each(function() dir = directory.new() end)
+  after_each(function() dir:remove() end)
+
+  local function test(code, options, script)
+    local args <const> = { process.self(), "--test", "--timeout", "5m", "--report", "r", table.unpack(options) }
+    table.move({ "--", "sh", "-c", SEND .. script }, 1, 4, #args + 1, args)
+    local done <const> = process.run { args = args, cwd = dir.path, timeout_ms = 600000 }
+    assert.equal(code, done.code, done.stdout .. done.stderr)
+    return done.stdout
+  end
+
+  it("shows other data and names --same-data, but passes", function()
+    assert.matches("PASS: .*with %-%-same%-data, such a run fails\n    visits is 2; without faults 1 %(lose_response:1",
+      test(0, { "--for", "10m" }, VISIT))
+  end)
+
+  it("fails for other data with --same-data, and leaves out what differs without faults", function()
+    local output <const> = test(1, { "--same-data", "--for", "10m" }, VISIT .. "; " .. RANDOM)
+    assert.matches("left other data:\n  visits is 2; without faults 1\n  run again: [^\n]* %-%-same%-data ", output)
+    assert.matches("differ even without faults: time, job/*", output, 1, true)
+  end)
+
+  it("compares the data of a single fault, also after a retry, and across pages", function()
+    local options <const> = { "--same-data", "--fault", "lose_response:1:POST:/kv/add" }
+    test(0, options, RANDOM .. VISIT .. " -H 'Idempotency-Key: once'")
+    local many <const> = [[for i in 1 2 3; do
+      send mput -d "{\"entries\":[$(seq -s, -f "{\"key\":\"a $i+%g\",\"value\":\"\"}" 500)]}"; done; ]]
+    assert.matches("left other data:\n  visits is 2; without faults 1\n", test(1, options, many .. VISIT))
+    options[#options + 1] = "--retry"
+    assert.matches("then the retry succeeded, but left other data",
+      test(1, options, [[curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']]))
+  end)
+
+  it("does not compare the data that an honest error leaves", function()
+    test(0, { "--same-data", "--fault", "503:1", "--allow-exit", "22" },
+      [[curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']])
+  end)
+
+  it("is undecided if the cluster refuses every request", function()
+    assert.matches("UNDECIDED: even without faults, the cluster refused",
+      test(3, { "--for", "10m" }, 'curl -s -X PUT "$KVSERVER_URL/kv/a" -d hello; exit 0'))
+  end)
+end)
