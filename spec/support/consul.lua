@@ -21,7 +21,7 @@ Cluster.__index = Cluster
 -- request that names no other; at first, it is the secret of the leader's console
 function M.cluster(config)
   config = config or {}
-  config.nodes, config.seed, config.connections = config.nodes or 1, 1, true
+  config.nodes, config.seed, config.connections = config.nodes or 1, config.seed or 1, true
   local world <const> = sim.world(config)
   local leader <const> = sim_worlds.await_start(world)
   assert(world:run(200))

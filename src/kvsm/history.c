@@ -3,7 +3,8 @@
  *   a previous entry  versions, modified - created, value length, value
  *   versions          created, writes, lease
  * A lease is mostly granted shortly before or after its key is created, so only the bits in which it differs from a
- * lease of that command are stored: 1 + 2 * these bits, plus 1 for a further lease (types/command.h). 0: no lease. */
+ * lease of that command are stored: 1 + 2 * these bits, plus 1 for a further lease (types/command.h). 0: no lease.
+ * A change of this encoding needs a new HISTORY_FILE_VERSION. */
 #include "kvsm/history.h"
 
 #include <stdlib.h>
@@ -82,11 +83,19 @@ void history_commit(struct history *history, uint64_t index) {
 void history_restart(struct history *history, uint64_t last_change, uint64_t index, struct kvmap *deletions) {
   history->last = index;
   history->previous_bytes = 0;
-  if (history->deletions != NULL) kvmap_destroy(history->deletions);
-  history->deletions = deletions;
-  history->snapshot_start = last_change;
   ring_restart(&history->changes, last_change);
   ring_restart(&history->previous, last_change);
+  history_set_deletions(history, deletions);
+}
+
+void history_set_deletions(struct history *history, struct kvmap *deletions) {
+  if (history->deletions != NULL) kvmap_destroy(history->deletions);
+  history->deletions = deletions;
+  history->snapshot_start = history->changes.start;
+}
+
+struct ring *history_ring(struct history *history, bool of_previous) {
+  return of_previous ? &history->previous : &history->changes;
 }
 
 /* ---- reading ---- */

@@ -14,6 +14,7 @@
 
 struct history;
 struct kvmap;
+struct ring;
 
 enum { CHANGE_WORK_BYTES = 16 }; /* the cost of passing a change, as a number of bytes copied */
 
@@ -47,6 +48,12 @@ void history_commit(struct history *history, uint64_t index);
 /* Starts an empty history after `last_change`. Call this after a snapshot at `index` has replaced the state, because
  * a snapshot does not contain the changes that led to it. Takes `deletions`, the result of deletions_copy. */
 void history_restart(struct history *history, uint64_t last_change, uint64_t index, struct kvmap *deletions);
+
+/* ---- for kvsm/history_copy.c ---- */
+
+struct ring *history_ring(struct history *history, bool of_previous); /* borrowed */
+/* Notes that the history starts at a snapshot with these deletions. Takes `deletions`. */
+void history_set_deletions(struct history *history, struct kvmap *deletions);
 
 /* ---- for readers ---- */
 

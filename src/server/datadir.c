@@ -8,6 +8,7 @@
 #include "raft/storage/snapshot_files.h"
 #include "raft/storage/wal_end.h"
 #include "raft/storage/wal_format.h"
+#include "server/history_file.h"
 #include "types/json_object.h"
 
 #include <inttypes.h>
@@ -247,7 +248,7 @@ struct names {
 };
 
 static void on_name(void *context, const char *name) {
-  static const char *const ours[] = {"LOCK", "admin.sock", "lost+found", FAULT_DISK_DIRECTORY};
+  static const char *const ours[] = {"LOCK", "admin.sock", "lost+found", HISTORY_FILE_NAME, FAULT_DISK_DIRECTORY};
   struct names *names = context;
   for (size_t i = 0; i < sizeof ours / sizeof ours[0]; i++)
     if (strcmp(name, ours[i]) == 0) return;

@@ -45,6 +45,7 @@ struct server {
   struct server_sizes sizes;
   struct kvsm *sm;
   struct storage *storage;
+  bool is_open; /* server_open has succeeded */
   struct hook_metrics hooks;
 
   /* server_serve sets the following fields. Until then, `raft` is NULL. */
@@ -106,7 +107,9 @@ struct server *server_create(struct io_loop *loop, const struct config *config, 
 }
 
 enum status server_open(struct server *server, struct error *err) {
-  return storage_open(server->storage, &server->config, server->sm, err);
+  enum status status = storage_open(server->storage, &server->config, server->sm, err);
+  server->is_open = status == STATUS_OK;
+  return status;
 }
 
 void server_stop_opening(struct server *server) {
@@ -389,7 +392,9 @@ void server_destroy(struct server *server) {
     if (server->stopped != NULL) end_stop(server);
   }
   tls_destroy(server->tls);
-  storage_close(server->storage, server->clean);
+  /* A start that ends before the node serves, for example at a port that is in use, must not lose the history. */
+  bool keeps_history = server->clean || (server->is_open && server->http == NULL);
+  storage_close(server->storage, server->clean, keeps_history ? server->sm : NULL);
   kvsm_destroy(server->sm);
   free(server);
 }

@@ -13,6 +13,7 @@
 #include "raft/storage/ballast.h"
 #include "raft/storage/memory.h"
 #include "raft/storage/snapshot_files.h"
+#include "server/history_file.h"
 
 #include <stdlib.h>
 
@@ -232,7 +233,9 @@ static enum status open_directory(struct storage *storage, const struct config *
   if (status != STATUS_OK) return status;
   storage->base = wal_base(storage->wal);
   if (storage->probe != NULL) status = storage->probe->opened(storage->probe, storage->wal, &storage->base, err);
-  return status == STATUS_OK ? raft_restart(storage->base, sm, err) : status;
+  if (status == STATUS_OK) status = raft_restart(storage->base, sm, err);
+  if (status == STATUS_OK) history_file_load(storage->disk, sm, storage->base->ops->snapshot(storage->base));
+  return status;
 }
 
 enum status storage_open(struct storage *storage, const struct config *config, struct kvsm *sm, struct error *err) {
@@ -333,7 +336,14 @@ void storage_hurry(struct storage *storage) {
   if (storage->faults != NULL) fault_disk_end_delay(storage->faults);
 }
 
-void storage_close(struct storage *storage, bool clean) {
+/* The newest snapshot can be one that the log has not recorded yet. */
+static void save_history(struct storage *storage, struct kvsm *sm) {
+  struct snapshot_store *store = snapshot_files_base(storage->snapshots);
+  struct snapshot_mark newest;
+  if (store->ops->newest(store, &newest, NULL) == STATUS_OK) history_file_save(storage->disk, sm, newest);
+}
+
+void storage_close(struct storage *storage, bool clean, struct kvsm *saved) {
   if (storage->loop != NULL) {
     storage->closing = true;
     storage_hurry(storage);
@@ -346,6 +356,7 @@ void storage_close(struct storage *storage, bool clean) {
     io_timer_destroy(storage->check_timer);
   }
   if (storage->wal != NULL) close_log(storage, clean && storage->loop != NULL);
+  if (storage->wal != NULL && saved != NULL) save_history(storage, saved);
   if (storage->snapshots != NULL) snapshot_files_close(storage->snapshots);
   if (storage->faults != NULL) fault_disk_close(storage->faults);
   if (storage->system != NULL) io_disk_close(storage->system);

@@ -56,8 +56,8 @@ const char *storage_failure(const struct storage *storage);
  * use the storage. */
 void storage_hurry(struct storage *storage);
 /* Waits for the write in progress, and closes the storage. Takes `storage`. If `clean` is true, also completes all
- * waiting writes and seals the log before closing. */
-void storage_close(struct storage *storage, bool clean);
+ * waiting writes and seals the log before closing. Unless `saved` is NULL, keeps its history for the next start. */
+void storage_close(struct storage *storage, bool clean, struct kvsm *saved);
 
 /* What the regular check of the files has found in place of a recorded snapshot. */
 struct storage_snapshot_file {

@@ -19,6 +19,13 @@ return {
     { GAP, "gap->doubts++;", "continue;" }),
   bug("gap-rebuilds-half", "a rebuilt record has only the last change of each key", "has changed a key twice",
     { GAP, "bytes_of(KEY_RANGE_TOP)) <= gap->after", "bytes_of(KEY_RANGE_TOP)) <= state->last_applied" }),
+  {
+    name = "history-of-other-snapshot", seen = "this project", bug = "a start loads a history that ends too early",
+    spec = "spec/server/history_spec.lua", expect = { "ignores the file of an earlier snapshot" },
+    edits = {
+      { "src/server/history_file.c", "snapshot.index, snapshot.term}", "snapshot.index & 0, snapshot.term & 0}" },
+    },
+  },
   bug("gap-before-upgrade", "a watch misses a deletion that the state has not recorded", "from before the upgrade",
     { GAP, "since > gap->known &&", "since > view->index &&" }),
   bug("gap-skipped-while-loading", "a watch skips its gap after it has waited for the keys of a snapshot",
