@@ -2,7 +2,7 @@
 -- write only once, even if the leader has changed, or if all nodes have restarted. In the second scenario, the leader
 -- sends its log entries, but receives no replies. So the clients retry writes that the next leader already has in its
 -- log. The scenarios would fail if the dedupe table (the last request of each client) were not part of the replicated
--- state.
+-- state. In the third scenario, a small store must forget old requests, but none within the retry window.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
@@ -74,3 +74,50 @@ kv.scenario("a request that is retried at the next leader is applied only once",
     check.no_acked_write_lost(load.history)
     check.same_state(c)
   end)
+
+local WINDOW_MS <const> = 3000
+local SMALL <const> = { nodes = 3, timeout = "5m", config = { max_data_bytes = 20000, retry_window_ms = WINDOW_MS } }
+
+kv.scenario("a store that forgets old requests knows all those within the window", SMALL, function(c)
+  local written <const>, replays = {}, 0
+  local function send(write)
+    local leader <const> = c:leader()
+    local response <const> = leader
+      and leader:http("POST", "/kv/add", { body = '{"key":"n"}', headers = { ["Idempotency-Key"] = write.key } })
+    return response and response.status == 200 and response or nil
+  end
+  local function retry(write)
+    local response <const> = kv.now() < write.sent_ms + WINDOW_MS and send(write)
+    if not response or kv.now() >= write.sent_ms + WINDOW_MS then return end
+    assert.equal("same", response.headers["x-replay"], "a retry within the window was applied again")
+    replays = replays + 1
+  end
+  -- Writes until the store is full, and retries the oldest write within the window.
+  local function work()
+    local write <const> = { key = ("%099d"):format(math.random(1 << 60)), sent_ms = kv.now() }
+    if send(write) then
+      written[#written + 1] = write
+      return
+    end
+    for _, old in ipairs(written) do
+      if kv.now() < old.sent_ms + WINDOW_MS - 50 then
+        retry(old)
+        break
+      end
+    end
+    kv.sleep "20ms"
+  end
+
+  for round = 1, 4 do
+    local wanted <const> = #written + 70 -- more than the store holds
+    while #written < wanted do work() end
+    local victims <const> = round % 2 == 0 and c:nodes() or { (c:wait_leader()) }
+    for _, node in ipairs(victims) do node:kill() end
+    for _, node in ipairs(victims) do node:start() end
+    c:wait_ready()
+    retry(written[#written])
+  end
+  c:count("retries within the window", replays)
+  assert.is_true(replays > 0)
+  check.same_state(c)
+end)

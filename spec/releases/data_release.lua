@@ -3,6 +3,8 @@ local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local releases = require "spec.releases.releases"
+local uv = require "luv"
+local wait_until = require "spec.support.wait_until"
 local own_host = require("kvserver.cluster").own_host
 
 local KEYS <const> = 50 -- with a snapshot after 20 entries, some keys are only in the log
@@ -80,3 +82,47 @@ for _, release in ipairs(releases.list) do
     end
   end)
 end
+
+describe("a cluster of 27483207 that client records have filled", function()
+  it("takes writes again after a rolling upgrade", function()
+    local dir <close> = directory.new()
+    local nodes <close> = setmetatable({}, {
+      __close = function(all) for _, node in ipairs(all) do node:__close() end end,
+    })
+    local addresses <const>, peers <const> = {}, {}
+    for i = 1, 3 do
+      addresses[i] = own_host() .. ":7001"
+      peers[i] = ("n%d=%s"):format(i, addresses[i])
+    end
+    local function run(i, program, ...)
+      nodes[i] = process.spawn { timeout_ms = releases.TIMEOUT_MS, args = {
+        program, "--id", "n" .. i, "--peers", table.concat(peers, ","), "--data", dir.path .. "/n" .. i,
+        "--max-data-bytes", "100000", ...,
+      } }
+    end
+    local http <close> = client.connect(table.concat(addresses, ","), PATIENT)
+    local function count(number, retry_ms)
+      return http:add("n", 1, { client_id = ("%060d"):format(number), seq = 1, retry_ms = retry_ms })
+    end
+
+    for i = 1, 3 do run(i, uv.cwd() .. "/build/releases/27483207/build/kvserver") end
+    local counted = 0
+    wait_until(function()
+      local response <const> = count(counted + 1, 0) or {}
+      if response.ok then counted = counted + 1 end
+      return response.err_code == "store_full"
+    end)
+    assert.equal("store_full", http:put("new", "x", { retry_ms = 3000 }).err_code)
+
+    for i = 1, 3 do
+      assert.equal("1", tostring(count(1).value), "expected the stored response")
+      nodes[i]:kill "sigterm"
+      assert.equal(0, nodes[i]:wait().code)
+      run(i, process.self(), "--retry-window-ms", "2000")
+      local restarted <close> = client.connect(addresses[i], PATIENT)
+      wait_until(function() return (restarted:readyz() or {}).ok end, 50)
+    end
+    assert(http:put("new", "x").ok)
+    for number = counted + 1, 3 * counted do assert.equal(tostring(number), tostring(count(number).value)) end
+  end)
+end)
