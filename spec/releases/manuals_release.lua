@@ -36,8 +36,15 @@ local MANUALS <const> = {
       ["workshop/transcripts"] = "past.md",
     },
   },
+  ["27483207"] = {
+    http = "src/manual/http-api.md", kvctl = "src/manual/kvctl.md",
+    specs = {
+      ["manual/console"] = ".", ["manual/configuration"] = ".", ["manual/cluster"] = ".", ["ctl/watch"] = "kvctl.md",
+      ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
+      ["workshop/transcripts"] = "past.md",
+    },
+  },
 }
-MANUALS["27483207"] = MANUALS.e426a17d
 
 -- ---- comparing an output ----
 
