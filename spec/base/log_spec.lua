@@ -1,6 +1,7 @@
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local strict_json = require "native.strict_json"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
 local PREAMBLE <const> = 'local log = require "kvserver.log"\n'
@@ -50,6 +51,7 @@ describe("log", function()
     ["back\\slash"] = [["back\\slash"]],
     ["a\nb\tc\rd"] = [["a\nb\tc\rd"]],
     ["\1\27\127"] = [["\u0001\u001b\u007f"]],
+    ["\u{9b}2J\u{202e}\u{2028}\u{1F600}"] = '"\\u009b2J\\u202e\\u2028\u{1F600}"',
     ["über"] = '"über"',
     ["bad \xff\xfe bytes"] = '"bad \u{FFFD}\u{FFFD} bytes"',
   } do
@@ -58,6 +60,21 @@ describe("log", function()
         written(('log.write("warn", "m", "e", { v = %q })'):format(value)))
     end)
   end
+
+  it("writes no character that kvctl escapes for a terminal, in logfmt, JSON and messages", function()
+    local text <const> = run([[
+      for first = 0, 0xff00, 0x100 do
+        local piece = ""
+        for point = math.max(first, 11), first < 0xd800 and first + 0xff or first > 0xdfff and first + 0xff or 0 do
+          piece = piece .. utf8.char(point)
+        end
+        log.configure("info", first % 0x200 == 0 and "logfmt" or "json")
+        log.write("info", "m", "e" .. first, { v = piece })
+        log.say(piece)
+      end]], "$PROGRAM $SCRIPT 2>$DIR/log; cat $DIR/log").stdout
+    assert.equal(256, select(2, text:gsub('event"?[=:]', "")))
+    assert.is_true(text == texts.terminal(text, true))
+  end)
 
   it("omits events below its level, which is info by default", function()
     local text = run([[
@@ -189,7 +206,7 @@ describe("log", function()
       log.say("")
       log.say(("x"):rep(5000))
       assert(#log.recent() == 5)]]).stderr
-    assert.equal("one\n\ntwo \27\nthree\n" .. ("x"):rep(4095) .. "\n", text)
+    assert.equal("one\n\ntwo \\u001b\nthree\n" .. ("x"):rep(4095) .. "\n", text)
   end)
 end)
 

@@ -209,31 +209,54 @@ static void put_text(struct line *line, const char *text) {
   put(line, text, strlen(text));
 }
 
-static void put_escaped(struct line *line, char c) {
-  static const char escaped[] = "\"\\\n\r\t", letters[] = "\"\\nrt", digits[] = "0123456789abcdef";
-  const char *found = c == '\0' ? NULL : strchr(escaped, c);
-  if (found != NULL) {
-    put(line, (char[]){'\\', letters[found - escaped]}, 2);
-  } else if ((unsigned char)c >= 0x20 && c != 0x7F) {
-    put(line, &c, 1);
-  } else {
-    put(line, (char[]){'\\', 'u', '0', '0', digits[(unsigned char)c >> 4], digits[c & 15]}, 6);
-  }
+/* Returns whether a character can control a terminal, end a line, or change the direction of text. */
+static bool is_control(uint32_t point) {
+  static const struct {
+    uint32_t first, last;
+  } ranges[] = {{0, 0x1F}, {0x7F, 0x9F}, {0x200E, 0x200F}, {0x2028, 0x202E}, {0x2066, 0x2069}, {0xFEFF, 0xFEFF}};
+  for (size_t i = 0; i < sizeof ranges / sizeof ranges[0] && point >= ranges[i].first; i++)
+    if (point <= ranges[i].last) return true;
+  return false;
 }
 
-/* Writes a text in quotes, in the same form for logfmt and JSON. U+FFFD replaces bytes that are not UTF-8. */
-static void put_quoted(struct line *line, struct bytes text) {
-  put_text(line, "\"");
-  while (text.len > 0) {
+/* Writes the first character of valid UTF-8, and returns its length. */
+static size_t put_character(struct line *line, const uint8_t *text, bool is_quoted) {
+  static const char escaped[] = "\"\\\n\r\t", letters[] = "\"\\nrt";
+  const size_t len = text[0] < 0x80 ? 1 : text[0] < 0xE0 ? 2 : text[0] < 0xF0 ? 3 : 4;
+  uint32_t point = len == 1 ? text[0] : text[0] & (0x7FU >> len);
+  for (size_t i = 1; i < len; i++)
+    point = point << 6 | (text[i] & 0x3FU);
+  const char *found = is_quoted && point != 0 ? strchr(escaped, text[0]) : NULL;
+  if (found != NULL) {
+    put(line, (char[]){'\\', letters[found - escaped]}, 2);
+  } else if (is_control(point) && point != '\t') {
+    char code[sizeof "\\uffffffff"];
+    snprintf(code, sizeof code, "\\u%04x", (unsigned)point);
+    put_text(line, code);
+  } else {
+    put(line, (const char *)text, len);
+  }
+  return len;
+}
+
+/* Writes a text with its control characters escaped as in JSON. U+FFFD replaces bytes that are not UTF-8. */
+static void put_escaped(struct line *line, struct bytes text, bool is_quoted) {
+  while (text.len > 0 && !line->full) {
     size_t valid = utf8_valid_prefix(text);
-    for (size_t i = 0; i < valid; i++)
-      put_escaped(line, (char)text.data[i]);
+    for (size_t i = 0; i < valid && !line->full;)
+      i += put_character(line, text.data + i, is_quoted);
     if (valid < text.len) {
       put_text(line, "\xEF\xBF\xBD");
       valid++;
     }
     text = bytes_make(text.data + valid, text.len - valid);
   }
+}
+
+/* Writes a text in quotes, in the same form for logfmt and JSON. */
+static void put_quoted(struct line *line, struct bytes text) {
+  put_text(line, "\"");
+  put_escaped(line, text, true);
   put_text(line, "\"");
 }
 
@@ -404,11 +427,10 @@ void log_say(struct bytes text) {
   for (size_t start = 0, end; start < text.len; start = end + 1) {
     const uint8_t *newline = memchr(text.data + start, '\n', text.len - start);
     end = newline != NULL ? (size_t)(newline - text.data) : text.len;
-    char line[LINE_BYTES_MAX];
-    size_t len = end - start < sizeof line - 1 ? end - start : sizeof line - 1;
-    memcpy(line, text.data + start, len);
-    line[len] = '\n';
-    emit(bytes_make(line, len + 1));
+    struct line line = {.len_max = LINE_BYTES_MAX - 1};
+    put_escaped(&line, bytes_make(text.data + start, end - start), false);
+    line.data[line.len] = '\n';
+    emit(bytes_make(line.data, line.len + 1));
   }
   pthread_mutex_unlock(&lock);
 }
