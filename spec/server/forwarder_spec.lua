@@ -238,3 +238,27 @@ describe("a follower", function()
     assert.equal("1", response.headers["retry-after"])
   end)
 end)
+
+describe("a follower whose leader changes", function()
+  it("closes the connections that have carried its writes to the former leader", function()
+    local c <close> = nodes.cluster { forward_writes = true, request_timeout_ms = 60000, idle_timeout_ms = 3600000 }
+    local former <const>, others <const> = c:wait_leader()
+    local function connections()
+      return tonumber(c:ask(former, "GET /metrics").body:match "\nkvserver_http_connections (%d+)")
+    end
+    local writers <const> = {}
+    for i = 1, 200 do
+      writers[i] = task.spawn(function()
+        local connection <close> = c:connect(others[1])
+        connection:send("PUT /kv/k HTTP/1.1\r\nHost: kv\r\nContent-Length: 1\r\n" .. RAW .. "\r\n\r\nv")
+        return connection:receive().status
+      end)
+    end
+    for _, writer in ipairs(writers) do assert.equal(200, writer:join()) end
+    assert.is_true(connections() > 12)
+    assert.equal(200, c:ask(former, "POST /cluster/leader", ('{"id":"%s"}'):format(others[2])).status)
+    wait_until(function() return c:leader() == others[2] end)
+    assert.equal(200, c:ask(others[1], "PUT /kv/k", '{"value":"1"}').status)
+    assert.is_true(task.wait_until(function() return connections() <= 8 end, 10000))
+  end)
+end)

@@ -11,6 +11,7 @@
  *                             file has bytes
  *   SURROUNDINGS_SYNCS=FILE   each fsync or fdatasync appends a line to this file: the function name and the path
  *   SURROUNDINGS_NICE=FILE    setpriority creates this file
+ *   SURROUNDINGS_NO_IPV6=1    the kernel has no IPv6
  *   SURROUNDINGS_STILL=1      the monotonic clock stands still, so nothing seems to take time
  *   SURROUNDINGS_FULL=FILE    all file systems pretend to be btrfs. While this file exists, they are full: a pwrite,
  *                             even over existing bytes, can use only the space that this process has freed with
@@ -94,6 +95,16 @@ FILE *fopen(const char *path, const char *mode) {
   FILE *(*real)(const char *, const char *);
   *(void **)&real = next_of("fopen");
   return is_hidden(path) ? NULL : real(path, mode);
+}
+
+/* ---- sockets ---- */
+
+int socket(int family, int type, int protocol) {
+  int (*real)(int, int, int);
+  *(void **)&real = next_of("socket");
+  if (family != AF_INET6 || getenv("SURROUNDINGS_NO_IPV6") == NULL) return real(family, type, protocol);
+  errno = EAFNOSUPPORT;
+  return -1;
 }
 
 /* ---- time ---- */

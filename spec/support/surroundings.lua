@@ -57,7 +57,8 @@ end
 
 --- Creates an environment for child processes.
 -- @tparam table options `names`: see set_names; `hide`: a path that does not exist for these processes;
--- `copy_on_write`: all file systems pretend to be btrfs; `still_clock`: the monotonic clock stands still
+-- `copy_on_write`: all file systems pretend to be btrfs; `still_clock`: the monotonic clock stands still; `no_ipv6`:
+-- the kernel has no IPv6
 -- @return a `<close>` value; its field `env` has the environment variables to pass to kvserver.process
 function M.new(options)
   local dir <const> = directory.new()
@@ -70,6 +71,7 @@ function M.new(options)
     SURROUNDINGS_HANG = dir.path .. "/hang", SURROUNDINGS_SYNCS = dir.path .. "/syncs",
     SURROUNDINGS_SLOW = dir.path .. "/slow", SURROUNDINGS_STILL = options.still_clock and "1" or nil,
     SURROUNDINGS_FULL = options.copy_on_write and dir.path .. "/full" or nil, SURROUNDINGS_NICE = dir.path .. "/nice",
+    SURROUNDINGS_NO_IPV6 = options.no_ipv6 and "1" or nil,
   }
   return self
 end

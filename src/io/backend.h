@@ -127,6 +127,7 @@ void io_names_destroy(struct io_names *names);          /* takes `names`; all lo
 struct io_tcp *io_tcp_accepted(struct io_loop *loop, struct io_socket *socket, const struct sockaddr_storage *address);
 const char *io_error_text(int error); /* returns a static text for an errno; 0: an unknown error */
 void io_lingering_init(struct io_loop *loop);
+void io_lingering_limit(struct io_loop *loop, size_t count); /* closes the oldest connections beyond it */
 void io_lingering_deinit(struct io_loop *loop);
 
 #endif

@@ -7,12 +7,14 @@
 #include "io/names.h"
 
 #include <errno.h>
+#include <netinet/in.h>
 #include <stdlib.h>
 
 enum {
   ACCEPTS_PER_TURN_MAX = 128, /* leaves time for the existing connections */
-  OWN_DESCRIPTORS = 256,      /* for files and outgoing connections; at most two thirds of a low limit */
-  LINGERING_DIVISOR = 16      /* the share of a low limit that lingering connections get */
+  FILE_DESCRIPTORS = 48,      /* for files, pipes and the admin socket */
+  AMPLE_DESCRIPTORS = 256,    /* for files and outgoing connections, if the hard limit allows it */
+  LINGERING_DIVISOR = 128     /* the share of a low limit that lingering connections get */
 };
 
 struct io_listener {
@@ -72,6 +74,15 @@ static struct io_socket *listen_at_any(struct io_loop *loop, struct io_addresses
     errno = EADDRINUSE;
     return NULL;
   }
+  /* [::] means all addresses of both families, so it also works if the kernel has no IPv6. */
+  struct sockaddr_in6 first;
+  memcpy(&first, &addresses->list[0], sizeof first);
+  if (first.sin6_family == AF_INET6 && IN6_IS_ADDR_UNSPECIFIED(&first.sin6_addr)) {
+    struct sockaddr_storage any = {.ss_family = AF_INET};
+    io_address_set_port(&any, *port);
+    struct io_socket *socket = loop->backend->listen(loop, &addresses->list[0], port);
+    return socket == NULL && errno == EAFNOSUPPORT ? loop->backend->listen(loop, &any, port) : socket;
+  }
   errno = EADDRNOTAVAIL;
   for (size_t family = 0; family < 2; family++) {
     for (size_t i = 0; i < addresses->count; i++) {
@@ -92,12 +103,12 @@ static uint64_t smaller(uint64_t a, uint64_t b) {
   return a < b ? a : b;
 }
 
-uint64_t io_allow_connections(struct io_loop *loop, uint64_t count) {
+uint64_t io_allow_connections(struct io_loop *loop, uint64_t count, uint64_t outgoing) {
   if (loop->backend->allow_descriptors == NULL) return count;
-  uint64_t limit = loop->backend->allow_descriptors(count + LINGERING_MAX + OWN_DESCRIPTORS);
-  uint64_t sockets = limit - smaller(OWN_DESCRIPTORS, limit * 2 / 3);
+  uint64_t limit = loop->backend->allow_descriptors(count + LINGERING_MAX + AMPLE_DESCRIPTORS);
+  uint64_t sockets = limit - smaller(FILE_DESCRIPTORS + outgoing, limit * 2 / 3);
   uint64_t allowed = smaller(count, sockets - smaller(LINGERING_MAX, 1 + limit / LINGERING_DIVISOR));
-  loop->lingering_max = smaller(LINGERING_MAX, sockets - allowed);
+  io_lingering_limit(loop, smaller(LINGERING_MAX, sockets - allowed));
   return allowed;
 }
 

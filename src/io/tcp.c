@@ -519,6 +519,12 @@ void io_lingering_init(struct io_loop *loop) {
   loop->linger_timer = io_timer_create_weak(loop, on_linger_timeout, loop);
 }
 
+void io_lingering_limit(struct io_loop *loop, size_t count) {
+  loop->lingering_max = count;
+  while (loop->lingering_count > count)
+    end_lingering(oldest_lingering(loop));
+}
+
 void io_lingering_deinit(struct io_loop *loop) {
   while (!list_empty(&loop->lingering))
     end_lingering(oldest_lingering(loop));

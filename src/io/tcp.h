@@ -49,8 +49,8 @@ enum status io_listen(struct io_loop *loop, const char *host, uint16_t port,
                       void (*accept)(void *context, struct io_tcp *tcp), void *context, struct io_listener **out,
                       struct error *err);
 /* Raises the limit of the process, as far as possible, so that it can accept `count` connections beside its files
- * and its outgoing and lingering connections. Returns how many of them fit. */
-uint64_t io_allow_connections(struct io_loop *loop, uint64_t count);
+ * and its lingering and `outgoing` connections. Returns how many of them fit. */
+uint64_t io_allow_connections(struct io_loop *loop, uint64_t count, uint64_t outgoing);
 uint16_t io_listener_port(const struct io_listener *listener);
 void io_listener_close(struct io_listener *listener); /* takes */
 

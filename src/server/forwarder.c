@@ -41,6 +41,7 @@ struct link {
 struct target {
   struct node_address at;
   size_t inflight;
+  bool has_write_links;
   bool is_replaced;                   /* another member leads */
   uint64_t replaced_ms;               /* since when */
   struct link links[FORWARDER_LINKS]; /* links[0] is for reads */
@@ -54,6 +55,7 @@ struct forwarder {
   size_t bytes;           /* total size of the requests in flight */
   struct spools spools;
   size_t spooling_links;
+  bool has_former; /* a target that does not lead may have write links */
   struct target targets[MEMBERS_MAX];
   struct sender senders[SENDERS];
   struct sender unordered[SENDERS]; /* for HTTP/2: by connection and route; they leave a link that is busy */
@@ -92,6 +94,7 @@ static void disconnect(struct target *target) {
     if (link->client != NULL) http_client_destroy(link->client);
     link->client = NULL;
   }
+  target->has_write_links = false;
 }
 
 void forwarder_destroy(struct forwarder *forwarder) {
@@ -214,7 +217,18 @@ static void leave_replaced(struct forwarder *forwarder, const struct target *tar
     http_client_abort(link->client, why);
 }
 
+/* Closes the links to former leaders, because the node keeps descriptors for the links to only one. */
+static void leave_former(struct forwarder *forwarder, const char *leader) {
+  forwarder->has_former = false;
+  for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++) {
+    if (!target->has_write_links || strcmp(leader, target->at.id) == 0) continue;
+    if (target->inflight == 0) disconnect(target);
+    forwarder->has_former |= target->has_write_links;
+  }
+}
+
 void forwarder_turn(struct forwarder *forwarder, const char *leader) {
+  if (forwarder->has_former && leader != NULL) leave_former(forwarder, leader);
   if (forwarder->bytes == 0) return;
   uint64_t now_ms = io_loop_now_ms(forwarder->loop);
   for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++) {
@@ -289,6 +303,7 @@ static struct link *find_link(struct forwarder *forwarder, struct target *target
   if (sender != NULL && !keeps_link(sender, target, origin)) sender->place = choose_place(target, origin);
   struct link *link = &target->links[sender != NULL ? sender->place : 0];
   if (link->client != NULL) return link;
+  if (sender != NULL) target->has_write_links = forwarder->has_former = true;
   list_init(&link->requests);
   link->client = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);
   http_client_set_requests_max(link->client, LINK_REQUESTS_MAX);

@@ -30,7 +30,8 @@ enum {
   EXPIRY_WARNING_DAYS = 30,
   TLS_WARNING_PAUSE_MS = 3600000, /* failed reloads are retried often, and repeat a warning only after this time */
   DAY_SECONDS = 86400,
-  SLOW_TURN_MS = 50, /* threshold for logging a turn as slow; a slow turn delays all requests and heartbeats */
+  FITTED_MEMBERS_MIN = 3, /* so a single node can grow to a cluster without disconnecting clients */
+  SLOW_TURN_MS = 50,      /* threshold for logging a turn as slow; a slow turn delays all requests and heartbeats */
 
   INFLIGHT_MAX = HTTP_PIPELINE_MAX / 2,    /* maximum number of AppendEntries in flight per member */
   SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
@@ -66,6 +67,7 @@ struct server {
   struct http_memory member_memory;
   struct http_usage member_usage; /* counts only the memory */
   struct http_server *http;       /* the HTTP server; NULL: the address could not be bound */
+  uint32_t fitted_members;        /* see fit_connections */
   struct loopback_check loopback;
   struct io_hook end_hook;
 
@@ -224,10 +226,27 @@ static const struct member *find_leader(const struct server *server) {
   return members_find_number(raft_node_members(server->raft), raft_node_core(server->raft)->leader);
 }
 
+/* Keeps descriptors for the connections of the members. A cluster that grows takes them from the clients. */
+static void fit_connections(struct server *server) {
+  struct config *config = &server->config;
+  uint32_t members = raft_node_members(server->raft)->count;
+  if (members == 0) members = config->peers_count;
+  if (members < FITTED_MEMBERS_MIN) members = FITTED_MEMBERS_MIN;
+  if (server->http == NULL || members == server->fitted_members) return;
+  server->fitted_members = members;
+  http_server_fit(server->http, members, FORWARDER_LINKS + (members - 1) * (RAFT_LANES + 1));
+  uint32_t connections_max = http_server_connections_max(server->http);
+  if (connections_max < config->connections_max)
+    LOG_WARN("http", "few_descriptors", LOG_U64("max_connections", connections_max),
+             LOG_U64("wanted", config->connections_max), LOG_STR("action", "raise the hard limit of open files"));
+  config->connections_max = connections_max;
+}
+
 static void on_turn_end(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, end_hook);
   const struct member *leader = find_leader(server);
   forwarder_turn(server->forwarder, leader != NULL ? leader->at.id : NULL);
+  fit_connections(server);
   dkv_expire(server->dkv);
   httpapi_end_turn(server->api);
   raft_node_set_watched(server->raft, httpapi_has_watchers(server->api));
@@ -362,11 +381,7 @@ enum status server_serve(struct server *server, struct error *err) {
   io_hook_add(server->loop, &server->end_hook);
   if (status != STATUS_OK) return status;
   if (server->tls != NULL) http_server_use_tls(server->http, server->tls, config->tls_required);
-  uint32_t connections_max = http_server_connections_max(server->http);
-  if (connections_max < config->connections_max)
-    LOG_WARN("http", "few_descriptors", LOG_U64("max_connections", connections_max),
-             LOG_U64("wanted", config->connections_max), LOG_STR("action", "raise the hard limit of open files"));
-  server->usage.connections_max = config->connections_max = connections_max;
+  fit_connections(server);
   config->listen_port = http_server_port(server->http);
   raft_node_set_port(server->raft, config->listen_port);
   server->starting_until_ms = io_loop_now_ms(server->loop) + config->request_timeout_ms;

@@ -7,6 +7,7 @@
 -- to a function, which runs after the response is sent.
 local log = require "kvserver.log"
 local task = require "kvserver.task"
+local uv = require "luv"
 local values = require "kvserver.base.values"
 
 local M = {}
@@ -36,11 +37,21 @@ function Context:members()
   return members
 end
 
+-- A node at [::] also serves IPv4, which is the only way to it if IPv6 is turned off.
+local function loopback_of_any()
+  for _, interface in pairs(uv.interface_addresses() or {}) do
+    for _, address in ipairs(interface) do
+      if address.ip == "::1" then return "[::1]" end
+    end
+  end
+  return "127.0.0.1"
+end
+
 --- Returns the HTTP address by which other processes on this machine can reach the node.
 -- @treturn string
 function Context:address()
   local host <const> = (self.config.listen or "127.0.0.1:0"):match "^(.+):%d+$"
-  local everywhere <const> = { ["0.0.0.0"] = "127.0.0.1", ["[::]"] = "[::1]" }
+  local everywhere <const> = { ["0.0.0.0"] = "127.0.0.1", ["[::]"] = host == "[::]" and loopback_of_any() }
   return ("%s:%d"):format(everywhere[host] or host, self.node:port())
 end
 

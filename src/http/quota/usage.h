@@ -31,7 +31,7 @@ struct http_client_usage {
   size_t forwarded_bytes;
 };
 
-/* The totals of all connections of a server. Initialize with zeros, and set `connections_max`. */
+/* The totals of all connections of a server. Initialize with zeros; the server sets `connections_max`. */
 struct http_usage {
   size_t requests;    /* number of requests in flight */
   size_t connections; /* number of open connections, not counting those reserved for members */

@@ -92,13 +92,26 @@ static void close_idle_for(struct http_server *server, uint32_t client) {
     http_admission_cut(heaviest);
 }
 
+static size_t weigh_excess(const struct connection *connection) {
+  return connection->refusal == 0 ? 1 + weigh_client(connection) : 0;
+}
+
+void http_admission_cut_excess(struct http_server *server) {
+  for (size_t tries = server->connections_count; tries > 0; tries--) {
+    if (server->connections_count - server->reserved_count <= server->connections_max) return;
+    struct connection *heaviest = find_heaviest(server, weigh_excess);
+    if (heaviest != NULL) http_admission_cut(heaviest);
+  }
+}
+
 /* Returns 0 if `client` can have another connection, otherwise the HTTP status of the refusal. */
 static int find_refusal(struct http_server *server, uint32_t client) {
   size_t max = server->connections_max;
   if (server->connections_count - server->reserved_count >= max) close_idle_for(server, client);
   size_t used = server->connections_count - server->reserved_count;
-  if (used < max) return exceeds_share(server->usage->clients[client].address_connections, used, max) ? 429 : 0;
-  return 503;
+  if (used >= max) return 503;
+  return exceeds_share(server->usage->clients[client].address_connections, used, server->usage->connections_max) ? 429
+                                                                                                                 : 0;
 }
 
 /* Refuses a connection without waiting for its request, so the method is unknown and the response has a body. */

@@ -30,7 +30,8 @@ struct http_server {
   struct io_timer *throttle_timer; /* owned; armed while `throttled` is not empty */
   uint64_t reading_since_us;       /* when this turn began to read from clients; 0: not yet */
   size_t connections_count;
-  size_t connections_max;
+  size_t connections_wanted;
+  size_t connections_max;    /* connections_wanted, or less if descriptors are scarce */
   size_t member_connections; /* number of additional connections that only cluster members can use */
   struct list reserved;      /* struct connection by `reserved`: the reserved connections, oldest first */
   size_t reserved_count;     /* number of open connections that are reserved for members */
@@ -95,6 +96,8 @@ void http_admission_cut(struct connection *connection);
 /* Disconnects the clients that use the most memory, until the total is within the memory limit. Such clients usually
  * pipeline many requests, or do not read their responses. */
 void http_admission_free_memory(struct http_server *server);
+/* Disconnects the clients beyond `connections_max`, preferably idle ones. */
+void http_admission_cut_excess(struct http_server *server);
 
 /* ---- deadlines.c ---- */
 

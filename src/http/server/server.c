@@ -335,11 +335,7 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
     free(server);
     return status;
   }
-  size_t reserve = handler->limits_of != NULL ? HTTP_MEMBER_CONNECTIONS : 0;
-  size_t allowed = io_allow_connections(loop, connections_max + reserve);
-  size_t for_clients = allowed - (reserve < allowed / 3 ? reserve : allowed / 3);
-  server->connections_max = for_clients < connections_max ? for_clients : connections_max;
-  server->member_connections = allowed - server->connections_max;
+  server->connections_wanted = connections_max;
   server->loop = loop;
   server->port = io_listener_port(server->listener);
   server->seed = machine_clock_ns(); /* prevents clients from choosing addresses with equal hashes */
@@ -360,8 +356,22 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
   server->end_of_turn.run = end_of_turn;
   server->end_of_turn.name = "responses";
   io_hook_add(loop, &server->end_of_turn);
+  http_server_fit(server, 1, 0);
   *out = server;
   return STATUS_OK;
+}
+
+void http_server_fit(struct http_server *server, uint32_t members, uint32_t outgoing) {
+  const size_t per_member = server->handler->limits_of != NULL ? HTTP_CONNECTIONS_PER_MEMBER : 0;
+  const size_t wanted = server->connections_wanted, reserve = members * per_member;
+  size_t allowed = io_allow_connections(server->loop, wanted + MEMBERS_MAX * per_member, outgoing);
+  size_t for_clients = allowed - (reserve < allowed / 3 ? reserve : allowed / 3);
+  server->connections_max = for_clients < wanted ? for_clients : wanted;
+  server->member_connections = allowed - server->connections_max;
+  /* One address or token may take nearly all of a lowered limit, as it could of the limit that the operator chose. */
+  size_t shared = for_clients + for_clients / (CLIENT_SHARE + 1);
+  server->usage->connections_max = shared < wanted ? shared : wanted;
+  http_admission_cut_excess(server);
 }
 
 void http_server_use_tls(struct http_server *server, struct tls *tls, bool required) {

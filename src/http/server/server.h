@@ -21,9 +21,9 @@ struct http_server;
 struct tls;
 
 enum {
-  /* The number of connections that are reserved for members. Each of the other members can have three connections, one
-   * per lane (raft/core/message.h), and three broken connections that are not closed yet. */
-  HTTP_MEMBER_CONNECTIONS = 96,
+  /* Another member can have three connections, one per lane (raft/core/message.h), and three broken connections that
+   * are not closed yet. */
+  HTTP_CONNECTIONS_PER_MEMBER = 6,
   HTTP_TURN_US = 3000,
   HTTP_THROTTLED_US = 100
 };
@@ -35,15 +35,18 @@ enum {
  *   - If `connections_max` connections are open, a new connection replaces an idle connection of a client that has more
  *     connections than the new connection's client. If there is none, the new connection gets a 503 and is closed.
  *   - A new connection gets a 429 if its client already has too many connections (exceeds_share).
- *   - If `handler->limits_of` is set, HTTP_MEMBER_CONNECTIONS additional connections are reserved for cluster members,
- *     so clients cannot keep members out.
- * If possible, this call raises the process's limit on open files to allow all these connections. Otherwise it lowers
- * `connections_max`, and the reserve to at most a third of the connections that fit.
+ *   - If `handler->limits_of` is set, additional connections are reserved for MEMBERS_MAX cluster members, so clients
+ *     cannot keep members out.
+ * If possible, this call raises the process's limit on open files to allow all these connections: see http_server_fit.
  *
  * This call adds a hook that sends the responses. Hooks that complete requests must be added before this call. */
 enum status http_server_open(struct io_loop *loop, const char *host, uint16_t port, uint32_t connections_max,
                              const struct http_handler *handler, const struct http_limits *limits,
                              struct http_server **out, struct error *err);
+/* Divides the descriptors of the process, which needs `outgoing` of them for its own connections. If they are scarce,
+ * the reserve shrinks first, to what `members` need, but to at most a third of the connections that fit. Then the limit
+ * for clients falls, and the clients beyond it are disconnected. Do not call this from a handler. */
+void http_server_fit(struct http_server *server, uint32_t members, uint32_t outgoing);
 /* Accepts TLS connections on the port of the server. If `required` is true, connections without TLS get a 400. Keeps
  * `tls`. */
 void http_server_use_tls(struct http_server *server, struct tls *tls, bool required);

@@ -22,7 +22,7 @@ enum {
   KEEPALIVE_IDLE_SECONDS = 15,
   KEEPALIVE_INTERVAL_SECONDS = 5,
   KEEPALIVE_PROBES = 6,
-  RESERVED_FDS = 64,  /* number of descriptors that are reserved for files */
+  RESERVED_FDS = 18,  /* reserved for files; outgoing connections may use half of them */
   RESERVE_DIVISOR = 3 /* at most 1/RESERVE_DIVISOR of all descriptors are reserved */
 };
 
@@ -78,9 +78,25 @@ static void set_connection_options(int fd) {
   set_option(fd, SOL_SOCKET, SO_KEEPALIVE, 1);
 }
 
+/* Returns whether enough descriptors are left for another connection. The system always assigns the lowest free
+ * descriptor number, so a high number means that few descriptors are left. */
+static bool has_descriptors(int fd, bool is_outgoing) {
+  struct rlimit limit;
+  if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return true;
+  rlim_t kept = limit.rlim_cur / RESERVE_DIVISOR < RESERVED_FDS ? limit.rlim_cur / RESERVE_DIVISOR : RESERVED_FDS;
+  int next = fcntl(fd, F_DUPFD_CLOEXEC, 0);
+  if (next < 0) return false;
+  close(next);
+  return (rlim_t)next < limit.rlim_cur - (is_outgoing ? kept / 2 : kept);
+}
+
 static struct io_socket *connect_to(struct io_loop *loop, const struct sockaddr_storage *address) {
   int fd = open_fd(address);
   if (fd < 0) return NULL;
+  if (!has_descriptors(fd, true)) {
+    errno = EMFILE;
+    return give_up(fd);
+  }
   set_connection_options(fd);
   bool begun = connect(fd, (const struct sockaddr *)address, io_address_bytes(address)) == 0 || errno == EINPROGRESS;
   return begun ? wrap(io_loop_uv(loop), fd) : give_up(fd);
@@ -121,20 +137,8 @@ static struct io_socket *listen_at(struct io_loop *loop, const struct sockaddr_s
   return wrap(io_loop_uv(loop), fd);
 }
 
-/* Returns whether enough descriptors are left to accept a connection. The system always assigns the lowest free
- * descriptor number, so a high number means that few descriptors are left. */
-static bool has_descriptors(int fd) {
-  struct rlimit limit;
-  if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return true;
-  rlim_t kept = limit.rlim_cur / RESERVE_DIVISOR < RESERVED_FDS ? limit.rlim_cur / RESERVE_DIVISOR : RESERVED_FDS;
-  int next = fcntl(fd, F_DUPFD_CLOEXEC, 0);
-  if (next < 0) return false;
-  close(next);
-  return (rlim_t)next < limit.rlim_cur - kept;
-}
-
 static struct io_socket *accept_from(struct io_socket *listener, struct sockaddr_storage *peer) {
-  if (!has_descriptors(fd_of(listener))) {
+  if (!has_descriptors(fd_of(listener), false)) {
     errno = EMFILE;
     return NULL;
   }
