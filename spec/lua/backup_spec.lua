@@ -126,6 +126,18 @@ Then start the others, each with an empty data directory:
     end
   end)
 
+  it("gives a restore by root to the owner of the directory, or else of its parent", function()
+    if uv.getuid() ~= 0 then return pending "cannot be tested here: it needs root" end
+    local dir <close> = with_backup()
+    for _, new in ipairs { "/own", "/parent/kvdata" } do
+      local given <const> = dir.path .. new:match "^/%l+"
+      assert(uv.fs_mkdir(given, tonumber("700", 8)) and uv.fs_chown(given, 61184, 61185))
+      local result <const> = child.run { "--restore", dir.path .. "/kv.backup", "--data", dir.path .. new }
+      assert.equal("", process.run { args = { "find", given, "!", "(", "-uid", "61184", "-gid", "61185", ")" } }.stdout)
+      assert.matches("belongs to the user 61184", result.stdout)
+    end
+  end)
+
   it("warns if the backup is newer than the clock", function()
     local dir <close> = with_backup()
     assert(uv.fs_utime(dir.path .. "/kv.backup", os.time(), os.time() + 86400))

@@ -390,6 +390,29 @@ enum status io_disk_make_private(struct disk *disk, bool *changed, struct error 
   return STATUS_OK;
 }
 
+/* Follows no symbolic link, and skips files with further names, because the new owner may have made such links. */
+static void give_away(int directory, const char *name, const struct stat *owner) {
+  struct stat about;
+  int fd = open_at(directory, name, O_PATH | O_NOFOLLOW);
+  if (fd < 0) return;
+  if (fstat(fd, &about) == 0 && (S_ISDIR(about.st_mode) || about.st_nlink == 1)) {
+    int listed = open_at(fd, ".", O_RDONLY | O_DIRECTORY);
+    DIR *entries = listed < 0 ? NULL : fdopendir(listed);
+    for (const struct dirent *entry; entries != NULL && (entry = readdir(entries)) != NULL;)
+      if (entry->d_name[0] != '.') give_away(fd, entry->d_name, owner);
+    if (entries != NULL) closedir(entries);
+    if (fchownat(fd, "", owner->st_uid, owner->st_gid, AT_EMPTY_PATH) != 0) errno = 0; /* the file stays with root */
+  }
+  close(fd);
+}
+
+void io_disk_give_to_owner(struct disk *disk) {
+  struct stat owner;
+  if (geteuid() != 0 || fstat(root_of(disk), &owner) != 0) return;
+  if (owner.st_uid == 0 && fstatat(root_of(disk), "..", &owner, 0) != 0) return;
+  if (owner.st_uid != 0) give_away(root_of(disk), ".", &owner);
+}
+
 void io_disk_watch(struct disk *disk, struct io_disk_watch *watch) {
   io_disk_of(disk)->watch = watch;
 }

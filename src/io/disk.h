@@ -22,6 +22,10 @@ void io_disk_close(struct disk *disk);
  * such a directory belongs to another user. */
 enum status io_disk_make_private(struct disk *disk, bool *changed, struct error *err);
 
+/* If this process runs as root, gives all files to the user who owns the directory, or else its parent, as far as the
+ * system allows it. This user is the one who will run the node. */
+void io_disk_give_to_owner(struct disk *disk);
+
 /* Lets other threads monitor and stop long-running work on a disk. */
 struct io_disk_watch {
   atomic_bool has_log; /* a running log uses the disk; if false, removed files are freed at once, not in steps */

@@ -348,8 +348,7 @@ enum status restore_write(struct disk *disk, const struct config *config, uint64
   kvsm_stats(sm, &report->stats);
   kvsm_members(sm, &members);
   report->cluster = members.cluster;
-  status = write_snapshot(disk, sm, report->source_bytes, err);
-  return status == STATUS_OK ? datadir_end_restore(disk, err) : status;
+  return write_snapshot(disk, sm, report->source_bytes, err);
 }
 
 enum status restore_run(const struct config *config, const char *source, struct restore_clock clock,
@@ -369,6 +368,8 @@ enum status restore_run(const struct config *config, const char *source, struct 
   if (status == STATUS_OK) {
     status = read_source(source, sm, report, err);
     if (status == STATUS_OK) status = restore_write(disk, config, number, sm, clock, report, err);
+    io_disk_give_to_owner(disk); /* before the end, because only an unfinished restore can be repeated */
+    if (status == STATUS_OK) status = datadir_end_restore(disk, err);
     if (report->cluster == 0) failing = source; /* nothing was written yet */
   }
   kvsm_destroy(sm);

@@ -68,7 +68,7 @@ enum status restore_run(const struct config *config, const char *source, struct 
                         struct restore_report *report, struct error *err);
 
 /* The steps of restore_run before and after it reads the source, for a directory that is already open. `number` is the
- * random number of the new directory, and `sm` is the state of the source. */
+ * random number of the new directory, and `sm` is the state of the source. datadir_end_restore is the last step. */
 enum status restore_prepare(struct disk *disk, const struct config *config, uint64_t number, struct error *err);
 enum status restore_write(struct disk *disk, const struct config *config, uint64_t number, struct kvsm *sm,
                           struct restore_clock clock, struct restore_report *report, struct error *err);

@@ -1,5 +1,6 @@
 /* Faults of nodes, disks and clocks. The faults of the network are in network.c. */
 #include "base/check.h"
+#include "server/datadir.h"
 #include "server/restore.h"
 #include "sim/damage.h"
 #include "sim/recorder.h"
@@ -163,6 +164,7 @@ static enum status restore_once(struct sim_node *node, struct bytes backup, stru
   struct restore_clock clock = {.now_us = RESTORE_EPOCH_US + RESTORED_INDEX_MIN + node->world->now_us};
   if (status == STATUS_OK) status = restore_prepare(disk, &config, node->disk, err);
   if (status == STATUS_OK) status = restore_write(disk, &config, node->disk, sm, clock, &report, err);
+  if (status == STATUS_OK) status = datadir_end_restore(disk, err);
   machine_use(outer);
   kvsm_destroy(sm);
   return status;

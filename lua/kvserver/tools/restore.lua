@@ -122,6 +122,17 @@ local function warn_about_clock(source, report)
   end
 end
 
+-- The files of root's restore go to the owner of the directory or of its parent, if the system allows that.
+local function warn_about_owner(data)
+  local uid <const>, parent_uid <const> = uv.fs_stat(data).uid, (uv.fs_stat(data .. "/..") or {}).uid
+  if uv.getuid() ~= 0 then return end
+  if uid ~= 0 then
+    io.stdout:write(("The directory belongs to the user %d. Run the node as this owner.\n"):format(uid))
+  elseif parent_uid ~= 0 then
+    warn("%s belongs to root, unlike its parent; give it to the user of the node with chown -R", data)
+  end
+end
+
 local function warn_about_others(complete)
   local others <const> = complete.join or table.concat(other_peers(complete), ", ")
   if others == "" then return end
@@ -151,6 +162,7 @@ digest of the keys %s
 
 ]]):format(source, complete.data, report.source_index, report.keys, report.clients, report.index, report.keys_digest),
     next_steps(complete))
+  warn_about_owner(complete.data)
   io.stdout:flush()
   warn_about_clock(source, report)
   warn_about_others(complete)
