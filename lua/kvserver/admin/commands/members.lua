@@ -13,6 +13,7 @@ local MEMBER_CHANGE <const> = { role = { choices = { "voter", "reader" } }, dry_
 local MEMBER_COLUMNS <const> = {
   "id", "address", "role", "number", "version", "match_index", "last_contact_ms", "reachable", "note",
 }
+local HAND_OVER_MS <const> = 10000
 local DRY_RUN <const> = "With dry_run, the leader only checks the change, and the command shows the result."
 
 -- The help of kvctl.
@@ -44,14 +45,15 @@ local function preview(members, id, change)
   return after, voters
 end
 
--- Returns a client that also knows the other members, because the node may leave the cluster before it responds.
+-- Returns a client that also knows the other members, because the node may leave the cluster before it responds. It
+-- retries, because a leader that is to be removed only hands over.
 local function client_for_removal(node, id, members)
   local http <const> = node:http()
   local addresses <const> = { http.targets[http.at].address, node.about.address }
   for _, member in ipairs(members) do
     if member.id ~= id and endpoint.parse(member.address) then addresses[#addresses + 1] = member.address end
   end
-  return client.connect(table.concat(addresses, ","), node.access)
+  return client.connect(table.concat(addresses, ","), common.merged({ retry_ms = HAND_OVER_MS }, node.access))
 end
 
 -- Calls `request` to change the cluster membership, and returns the new list of members. `change` is nil if the member
