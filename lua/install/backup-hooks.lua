@@ -3,7 +3,7 @@
 --     kvserver --hooks backup-hooks.lua
 --
 -- `backup` verifies each file before it deletes an older one. A failure is written to the log of the node, and counted
--- in the metric kvserver_hook_errors_total.
+-- in the metric kvserver_hook_errors_total. On the node's own disk, fewer backups stay if the node needs the space.
 --
 -- Only the leader takes backups, so the newest ones can be on any member. A backup should not depend on the disk of its
 -- node: choose a directory on another file system, preferably one that all members share.

@@ -36,6 +36,19 @@ describe("kvctl health", function()
     assert.same({ 1, "n1 ready, n2 ready, n3 other_node" }, (health { endpoints = c.addresses.n1 }))
   end)
 
+  it("exits with 1 and names the endpoints if they belong to different clusters", function()
+    local a <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local other <close> = assert(server.start { id = "x", listen = "127.0.0.1:0" })
+    local b <const> = "127.0.0.1:" .. other:port()
+    for _, port in ipairs { a:port(), other:port() } do
+      assert.equal(0, kvctl.run({ endpoints = "127.0.0.1:" .. port }, "put", "a", "1").code)
+    end
+    local outcome <const>, message <const> = health { endpoints = ("127.0.0.1:%d,%s"):format(a:port(), b) }
+    assert.equal(1, outcome[1])
+    assert.matches(("different clusters: %s has 127.0.0.1:%d; %s has %s"):format(a:members().cluster, a:port(),
+      other:members().cluster, b), message, 1, true)
+  end)
+
   it("exits with 3 if no node responds in time, or none has a leader", function()
     local silent <const> = uv.new_tcp()
     finally(function() silent:close() end)

@@ -97,7 +97,7 @@ return {
     summary = "Writes a backup of the whole cluster to a file, and verifies it",
     help = "The file appears only when it is complete, verified and on disk. If path is a directory, the file gets a "
       .. "name with the time and the id of the cluster. keep: path is a directory, and all but this number of the "
-      .. "cluster's newest backups in it are deleted afterwards.",
+      .. "cluster's newest backups in it are deleted afterwards; more if a node on this disk needs the space.",
     returns = "a record with the path of the file, and the paths of the deleted backups",
     example = "backup('/var/backups/kv', { keep = 24 })",
     columns = { "path", "bytes", "index", "keys", "deleted" },

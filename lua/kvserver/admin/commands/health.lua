@@ -3,6 +3,7 @@ local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
 local common = require "kvserver.admin.commands.common"
 local endpoint = require "kvserver.base.endpoint"
+local compare_clusters = require("kvserver.admin.endpoints").compare
 local errors = require "kvserver.errors"
 local task = require "kvserver.task"
 
@@ -90,6 +91,7 @@ local function run(shell, call)
   local deadline_ms <const> = task.now_ms() + timeout_ms
   local endpoints <const> = endpoint.parse_list(call.given.node or shell.node.path)
   if (call.given.node or ""):lower():find "^https:" and not access.ca then error("--node: https needs --ca", 0) end
+  local comparing <const> = not call.given.node and task.spawn(compare_clusters, shell.node)
   local found, lacks_token
   if not call.given.node then found, lacks_token = find_members(access, endpoints, math.ceil(timeout_ms / 2)) end
   if lacks_token then arguments.warn "health: only the endpoints are asked; to ask all members, set KVSERVER_TOKEN" end
@@ -111,6 +113,8 @@ local function run(shell, call)
     end
   end
   shell:show(rows)
+  local mixed <const> = comparing and comparing:join()
+  if mixed then error(mixed, 0) end
   if problems[1] then
     error(errors.failure(not is_led and "no_leader" or nil, "not ready: " .. table.concat(problems, ", ") .. hint))
   end
@@ -146,7 +150,8 @@ return {
     kvctl = {
       summary = "Shows whether all members are ready to serve", connects_itself = true, run = run,
       help = "The command asks all members at the same time, and ends within --timeout. The exit code is 0 if all are "
-        .. "ready, 3 if none of them responds or has a leader, and otherwise 1.",
+        .. "ready, 3 if none of them responds or has a leader, and otherwise 1, as for endpoints of different "
+        .. "clusters.",
       more_flags = { {
         flag = "--node", argument = "HOST:PORT", help = "Ask only this node instead of the members; needs no token",
         parse = function(text) return endpoint.parse(text) and text, "HOST:PORT or a URL" end,

@@ -7,11 +7,14 @@
 -- download fails, they lack the last line of the backup, and every reader of backups refuses them.
 local arguments = require "kvserver.base.arguments"
 local datadir = require "kvserver.datadir"
+local endpoints = require "kvserver.admin.endpoints"
 local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
+local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
 local newer_backup = require "kvserver.admin.transfer.newer_backup"
 local rotation = require "kvserver.admin.transfer.rotation"
+local space = require "kvserver.admin.transfer.space"
 local spool = require "kvserver.admin.transfer.spool"
 local uv = require "luv"
 
@@ -76,18 +79,25 @@ local function directory_of(path, keep)
   return path:gsub("/+$", "") .. "/"
 end
 
---- Writes a backup. Raises an error if it fails; then no file has changed, but a stream can have a part of the backup.
--- @param node the connection of a console (see kvserver.tools.console.node)
+--- Writes a backup. Raises an error if it fails; then a stream can have a part of the backup, but no file has
+-- changed, except that old backups can have made way for a node on the same disk.
+-- @param connection the connection of a console (see kvserver.tools.console.node)
 -- @tparam string path a file, a directory, a pipe, or "-" for standard output
--- @tparam[opt] table options `keep`: the number of backups that stay in the directory
+-- @tparam[opt] table options `keep`: the highest number of backups that stay in the directory
 -- @treturn table `path`, `bytes`, `index`, `keys`; with `keep` also `deleted`, a list of paths; for a backup of a
 -- newer version also `unverified`, the text of the warning
-function M.run(node, path, options)
+function M.run(connection, path, options)
   if path == "" then error("path: expected a file or a directory, got an empty string", 0) end
   local keep <const> = options and options.keep
+  local node <close> = endpoints.of_one_cluster(connection)
   local directory <const> = directory_of(path, keep)
   local target <const> = directory and directory .. "kvserver.backup" or path
   local out <close> = spool.is_stream(target) and spool.stream(target) or spool.destination(target)
+  local room <const>, deleted <const> = space.new(node), keep and json.array {}
+  room:guard(out)
+  if keep and room.cluster and room.index then
+    rotation.make_room(directory .. rotation.new_name(directory, room.cluster), room.index, room, deleted)
+  end
   local ok <const>, found = pcall(download, node, out)
   if not ok and not out.has_data then error(found, 0) end
   if not ok then
@@ -101,9 +111,11 @@ function M.run(node, path, options)
   if found.unverified and not (spool.is_stdout(target) and spool.is_stderr_merged()) then
     arguments.warn(found.unverified) -- never into the backup itself
   end
+  room.data_bytes = found.bytes
+  if keep then rotation.delete_old(path, found.index, keep, room, deleted) end
   return {
     path = path, bytes = found.bytes, index = found.index, keys = found.keys, unverified = found.unverified,
-    deleted = keep and rotation.delete_old(path, found.index, keep) or nil,
+    deleted = deleted,
   }
 end
 

@@ -5,10 +5,12 @@
 --
 -- Nothing is written before all keys are converted.
 local arguments = require "kvserver.base.arguments"
+local endpoints = require "kvserver.admin.endpoints"
 local formats = require "kvserver.admin.transfer.formats"
 local link = require "kvserver.admin.transfer.link"
 local listing = require "kvserver.admin.transfer.listing"
 local progress = require "kvserver.base.progress"
+local space = require "kvserver.admin.transfer.space"
 local spool = require "kvserver.admin.transfer.spool"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
@@ -43,15 +45,19 @@ local function convert(file, format, skipped_bytes, out)
 end
 
 --- Writes an export. Raises an error if it fails; then the file is unchanged.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param connection the connection of a console (see kvserver.tools.console.node)
 -- @tparam string path a file, or "-" for standard output
 -- @tparam[opt] table options `prefix`, `strip_prefix`, `format`, `at`
 -- @treturn table `keys`, `format`, `index`
-function M.run(node, path, options)
+function M.run(connection, path, options)
   options = options or {}
   local prefix <const>, name <const> = options.prefix or "", options.format or "jsonl"
+  local node <close> = endpoints.of_one_cluster(connection)
+  local room <const> = space.new(node)
   local out <close> = spool.destination(path)
   local file <close> = spool.open()
+  room:guard(out)
+  room:guard(file)
   local had_leases <const> = options.at and listing.download_past(node, prefix, file, options.at)
   local index <const> = options.at or listing.download(node, prefix, file)
   local format <const>, skipped_bytes <const> = formats.by_name[name], options.strip_prefix and #prefix or 0
@@ -77,7 +83,7 @@ function M.run(node, path, options)
   if had_leases or not options.at and done.count > 0 and listing.expiring_keys(to, prefix)() then
     arguments.warn "some of the keys have a TTL or a lease; an import makes them permanent, but a backup keeps both"
   end
-  out:publish()
+  out:publish(room)
   return { keys = done.count, format = name, index = index }
 end
 

@@ -2,7 +2,7 @@
 --
 --     local path <const> = "backups/" .. rotation.new_name("backups/", cluster)
 --     ... write the backup ...
---     rotation.delete_old(path, index, 24) --> { "backups/kvserver-20260102T030405.678Z-26bb8e88a4b46731.backup" }
+--     rotation.delete_old(path, index, 24, room, deleted)
 --
 -- The names contain the id of the cluster. So a cluster that was wiped and created again cannot replace the good
 -- backups of its predecessor with empty ones, and several clusters can share a directory.
@@ -10,7 +10,6 @@
 -- The age of a backup is its log index, because the time in its name is only as good as the clock was.
 local arguments = require "kvserver.base.arguments"
 local files = require "kvserver.base.files"
-local json = require "kvserver.json"
 local uv = require "luv"
 
 local M = {}
@@ -40,7 +39,7 @@ end
 
 -- Returns the backups of the same cluster that precede the new one, newest first. Warns of the others. Since names
 -- begin with the time, the order of paths is the order of their times.
-local function find_older(new, new_index)
+local function find_older(new, new_index, is_quiet)
   local directory <const>, new_name = new:match "^(.*/)(.*)$"
   local older <const>, previous_index = {}, 0
   for _, name in ipairs(files.names(directory)) do
@@ -49,8 +48,9 @@ local function find_older(new, new_index)
     if about and about.type == "file" then
       local index <const> = index_of(path) or path < new and previous_index -- if unreadable, the name gives its place
       if index and index <= new_index then
-        older[#older + 1], previous_index = { path = path, index = index, is_future = path > new }, index
-      else
+        older[#older + 1] = { path = path, index = index, is_future = path > new, bytes = about.size }
+        previous_index = index
+      elseif not is_quiet then
         arguments.warn(("%s seems newer than the new backup, so it stays and is not counted"):format(path))
       end
     end
@@ -63,21 +63,32 @@ local function find_older(new, new_index)
   return older
 end
 
---- Deletes all but the newest backups of a cluster. Warns on standard error if their names suggest another order.
--- Raises an error if a file cannot be deleted.
--- @tparam string new the path of the new backup, which always stays; its name is from M.new_name
--- @tparam integer index the log index of the new backup
--- @tparam integer keep the number of backups that stay
--- @treturn {string,...} the deleted paths
-function M.delete_old(new, index, keep)
-  local deleted <const>, earliest_kept = json.array {}, new
-  for place, backup in ipairs(find_older(new, index)) do
+-- Returns how many of the older backups stay: at most `count`, and fewer if a node on this disk needs their space.
+local function count_staying(older, count, new, room, needs_next)
+  local total = 0
+  for _, backup in ipairs(older) do total = total + backup.bytes end
+  local lack, staying = room:lacks(new:match "^.*/", total, needs_next), #older
+  while staying > count or staying > (needs_next and 1 or 0) and lack > 0 do
+    lack, staying = lack - older[staying].bytes, staying - 1
+  end
+  if staying < math.min(count, #older) then
+    arguments.warn(("%s: only %d of the older backups stay, because a node needs the space of this disk; use another "
+      .. "disk to keep more"):format(new:match "^.*/", staying))
+  end
+  return staying
+end
+
+local function delete_after(older, staying, new, deleted)
+  local earliest_kept = new
+  for place, backup in ipairs(older) do
     local path <const> = backup.path
-    if place < keep then
+    if place <= staying then
       if path < earliest_kept then earliest_kept = path end
     else
       local ok <const>, why, code = uv.fs_unlink(path)
-      if not ok and code ~= "ENOENT" then error(("%s is written, but an old one stays: %s"):format(new, why), 0) end
+      if not ok and code ~= "ENOENT" then
+        error(("%s is %s, but an old one stays: %s"):format(new, uv.fs_lstat(new) and "written" or "due", why), 0)
+      end
       deleted[#deleted + 1] = path
       if path > earliest_kept then
         arguments.warn(("deleted %s, because its data is no newer than that of %s; the time in one of these names is "
@@ -85,7 +96,29 @@ function M.delete_old(new, index, keep)
       end
     end
   end
-  return deleted
+end
+
+--- Deletes the oldest backups of a cluster if the next one would not fit beside a node. The newest one always stays.
+-- The parameters are those of M.delete_old, but `new` is not written yet.
+-- @tparam string new
+-- @tparam integer index
+-- @param room
+-- @tparam {string,...} deleted
+function M.make_room(new, index, room, deleted)
+  local older <const> = find_older(new, index, true)
+  delete_after(older, count_staying(older, #older, new, room, true), new, deleted)
+end
+
+--- Deletes all but the newest backups of a cluster. Warns on standard error if their names suggest another order, or if
+-- fewer stay because of a node on the same disk. Raises an error if a file cannot be deleted.
+-- @tparam string new the path of the new backup, which always stays; its name is from M.new_name
+-- @tparam integer index the log index of the new backup
+-- @tparam integer keep the highest number of backups that stay
+-- @param room see kvserver.admin.transfer.space
+-- @tparam {string,...} deleted the function appends the deleted paths
+function M.delete_old(new, index, keep, room, deleted)
+  local older <const> = find_older(new, index)
+  delete_after(older, count_staying(older, keep - 1, new, room, false), new, deleted)
 end
 
 return M

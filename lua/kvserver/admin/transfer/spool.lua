@@ -67,12 +67,13 @@ Stream.__index = Stream
 function M.stream(target)
   if M.is_stdout(target) then
     local is_terminal <const> = uv.guess_handle(STDOUT) == "tty"
-    return setmetatable({ name = "standard output", file = io.stdout, is_terminal = is_terminal }, Stream)
+    return setmetatable({ name = "standard output", file = io.stdout, fd = STDOUT, is_terminal = is_terminal }, Stream)
   end
   return setmetatable({ name = target, file = check({ name = target }, io.open(target, "wb")) }, Stream)
 end
 
 function Stream:write(text)
+  if self.before_write then self.before_write(#text) end
   self.has_data = true
   check(self, self.file:write(text))
 end
@@ -160,9 +161,10 @@ function M.destination(target)
   return self
 end
 
---- Appends texts.
+--- Appends texts. If the file has the field `before_write`, this function first gets the size of each.
 -- @param ... strings
 function File:write(...)
+  for _, text in ipairs(self.before_write and { ... } or {}) do self.before_write(#text) end
   check(self, self.stream:write(...))
 end
 
@@ -190,8 +192,9 @@ function M.sync_directory(path)
   check(about, ok, why)
 end
 
-local function copy_to_stream(self)
+local function copy_to_stream(self, room)
   local out <close> = M.stream(self.target)
+  if room then room:guard(out) end
   for block in self:rewind():lines(M.BLOCK_BYTES) do out:write(block) end
   out:publish()
 end
@@ -205,8 +208,9 @@ local function sync(self)
 end
 
 --- Replaces the target, atomically and durably. A target that is no regular file gets a copy of the content.
-function File:publish()
-  if not self.directory then return copy_to_stream(self) end
+-- @param[opt] room guards this copy (see kvserver.admin.transfer.space)
+function File:publish(room)
+  if not self.directory then return copy_to_stream(self, room) end
   self:rewind()
   sync(self)
   check(self, uv.fs_rename(self.path, self.target))
