@@ -1,7 +1,7 @@
 --- Runs nodes with the configuration of the pods in Kubernetes (lua/install/kubernetes/pod.lua), and follows the steps
 -- of src/manual/installation.md while a client writes: the cluster grows from three pods to five, gets new volumes,
--- shrinks, restarts, and is backed up. The script fails if a pod does not become ready, or if an acknowledged write is
--- lost or applied twice.
+-- shrinks, restarts, and is backed up and restored. The script fails if a pod does not become ready, or if an
+-- acknowledged write is lost or applied twice.
 --
 --     kvserver --script scenarios/kubernetes.lua
 --
@@ -15,7 +15,7 @@ local process = require "kvserver.process"
 local task = require "kvserver.task"
 local uv = require "luv"
 
-local CONFIG <const> = uv.fs_realpath((arg[0]:match "^(.*)/" or ".") .. "/../lua/install/kubernetes/pod.lua")
+local MANIFESTS <const> = uv.fs_realpath((arg[0]:match "^(.*)/" or ".") .. "/../lua/install/kubernetes")
 local SERVICE <const> = "kvserver.shop.svc"
 local WAIT_MS <const> = 120000
 local PROBE_MS <const> = 100
@@ -24,6 +24,16 @@ ip link set lo up
 echo '127.0.0.1 localhost' >"$1/hosts"; mount --bind "$1/hosts" /etc/hosts
 echo 'hosts: files' >"$1/nsswitch.conf"; mount --bind "$1/nsswitch.conf" /etc/nsswitch.conf
 exec "$2" --script "$3" --isolated "$1" >&2]]
+-- Stands for kubectl. It runs the commands of containers itself, and passes the others to this script, in a file.
+local KUBECTL <const> = [[
+#!/bin/bash
+if [ "$1" = exec ]; then
+  while [ "$1" != -- ]; do pod=$1; shift; done
+  cd "data-$pod" && exec "${@:2}"
+  exit 1
+fi
+echo "$1" >request.new; mv request.new request
+while [ -e request ]; do sleep 0.1; done]]
 
 if arg[1] ~= "--isolated" then
   assert(not arg[1], "expected no arguments")
@@ -40,6 +50,7 @@ if arg[1] ~= "--isolated" then
 end
 
 local HOME <const> = arg[2]
+local CONFIG <const> = HOME .. "/pod.lua"
 local CA <const> = HOME .. "/tls/ca.pem"
 local pods <const> = {} -- the ordinal of a running pod -> { process =, ip =, is_ready = }
 local starts = 0
@@ -73,8 +84,7 @@ local function publish()
   assert(file:write(text, ("\n"):rep(1000 - #text)))
 end
 
--- Starts pods at the same time, and waits until their readiness probes succeed.
-local function start(...)
+local function launch(...)
   for _, ordinal in ipairs { ... } do
     starts = starts + 1
     local ip <const> = "127.1.0." .. starts
@@ -86,6 +96,10 @@ local function start(...)
     } }
     publish()
   end
+end
+
+-- Waits until the readiness probes of pods succeed.
+local function wait_ready(...)
   for _, ordinal in ipairs { ... } do
     local pod <const>, deadline_ms <const> = pods[ordinal], task.now_ms() + WAIT_MS
     local address <const> = pod.ip .. ":7000"
@@ -99,6 +113,12 @@ local function start(...)
     pod.is_ready = true
     publish()
   end
+end
+
+-- Starts pods at the same time, and waits until they are ready.
+local function start(...)
+  launch(...)
+  wait_ready(...)
 end
 
 local function stop(...)
@@ -119,6 +139,7 @@ end
 
 io.stdout:setvbuf "line"
 print "Three pods create a cluster."
+run { "cp", MANIFESTS .. "/pod.lua", MANIFESTS .. "/restore.sh", HOME }
 assert(files.make_directory(HOME .. "/tls"))
 for ordinal = 0, 4 do
   local id <const> = name_of(ordinal)
@@ -196,6 +217,45 @@ for ordinal = 0, 2 do
   local data <const> = run({ process.self(), "--console", "-e", "backup('-')" }, volume_of(ordinal))
   local inspected <const> = process.run { args = { process.self(), "--inspect", "-" }, stdin = data }
   assert.equal(0, inspected.code, inspected.stdout .. inspected.stderr)
+  assert(assert(io.open(HOME .. "/kv.backup", "wb")):write(data)):close()
+end
+
+print "The backup is restored, and then the first pod gets a new volume."
+console "kv.put('count', 'later')"
+assert(assert(io.open(HOME .. "/kubectl", "w")):write(KUBECTL)):close()
+run({ "sh", "-ec", 'chmod +x kubectl; : >rollout.sh; ln -s "$0" kvserver', process.self() }, HOME)
+local restore <const> = task.spawn(run, { "sh", "-c", "PATH=$PWD:$PATH bash restore.sh kv.backup" }, HOME)
+local actions <const> = {
+  scale = function() stop(0, 1, 2) end, get = function() end, apply = function() launch(0, 1, 2) end,
+  delete = function()
+    for ordinal = 0, 2 do -- the kubelet would restart a waiting pod that fails its probe
+      local address <const> = pods[ordinal].ip .. ":7000"
+      local probe <close> = client.connect(address, { ca = CA, members = { [address] = name_of(ordinal) } })
+      assert(task.wait_until(function() return (probe:http("GET", "/livez") or {}).status == 200 end, WAIT_MS))
+    end
+    stop(0)
+    launch(0)
+  end,
+}
+local has_deleted = false
+while not has_deleted and restore:status() ~= "failed" do
+  local request <close> = io.open(HOME .. "/request")
+  if request then
+    local verb <const> = request:read "l"
+    actions[verb]()
+    has_deleted = assert(os.remove(HOME .. "/request")) and verb == "delete"
+  end
+  task.sleep(PROBE_MS)
+end
+restore:join()
+wait_ready(0, 1, 2)
+assert(uv.fs_stat(volume_of(1) .. "/kvdata/FORMAT"), "the old data is gone")
+for _ = 1, 2 do
+  for ordinal = 0, 2 do
+    local c <close> = client.connect(host_of(ordinal) .. ":7000", { ca = CA, token = token, retry_ms = WAIT_MS })
+    assert.same({ tostring(count), 3 }, { c:get("count").value, #c:cluster().members })
+  end
+  replace_volume(0)
 end
 stop(0, 1, 2)
 print(("Each of the %d acknowledged writes was applied once."):format(count))

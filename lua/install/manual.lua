@@ -167,7 +167,7 @@ return {
   peers = { n1 = "a:7001", n2 = "b:7001", n3 = "c:7001" },
   log_level = "warn",
   nodes = {
-    n3 = { data = "/srv/kvdata", log_level = "info" },
+    n3 = { data = "kvdata-n3", log_level = "info" },
   },
 }
 ]]

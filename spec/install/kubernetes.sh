@@ -125,4 +125,27 @@ old_claim=$(field pvc/data-kvserver-1 .metadata.uid)
 run_block 7
 expect yes has_new_claim
 expect_pods 3
+
+# A restore gives all pods the new configuration, and keeps their volumes. scenarios/kubernetes.lua runs its commands in
+# the containers.
+kvserver --memory >node.log 2>&1 &
+kvctl backup kv.backup --timeout 1m
+claims=$(kubectl get pvc -o 'jsonpath={.items[*].metadata.uid}')
+(
+  kubectl() { [ "$1" = exec ] || command kubectl "$@"; }
+  export -f kubectl
+  run_block 8
+)
+expect_pods 3
+expect "$claims" kubectl get pvc -o 'jsonpath={.items[*].metadata.uid}'
+grep -q '^local DATA <const> = "kvdata-' pod.lua
+for pod in kvserver-0 kvserver-1 kvserver-2; do
+  config=$(field pod/$pod '.spec.volumes[?(@.name=="config")].configMap.name')
+  field "configmap/$config" '.data.pod\.lua' | cmp - pod.lua
+done
+
+limits() { kubectl get pods -o 'jsonpath={.items[*].spec.containers[0].resources.limits.memory}'; }
+[ -z "$(limits)" ]
+run_block 9
+expect "512Mi 512Mi 512Mi" limits
 echo "$(kube-apiserver --version) accepts the manifests."

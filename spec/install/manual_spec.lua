@@ -37,7 +37,7 @@ describe("the manual", function()
     assert.matches("\nmax_key_bytes\nExpects an integer from 1 to 65535 (default: 4096).\n", text, 1, true)
     local example <const> = section("CONFIGURATION FILE"):match "%.nf\n(.-)%.fi":gsub("\\%-", "-")
     local file <close> = child.file(example)
-    assert.same({ data = "/srv/kvdata", log_level = "info", peers = { n1 = "a:7001", n2 = "b:7001", n3 = "c:7001" } },
+    assert.same({ data = "kvdata-n3", log_level = "info", peers = { n1 = "a:7001", n2 = "b:7001", n3 = "c:7001" } },
       config_file.load(file.path, { id = "n3" }))
   end)
 

@@ -21,7 +21,7 @@ describe("src/manual/configuration.md", function()
     assert.same({
       peers = { n1 = "10.0.0.1:7001", n2 = "10.0.0.2:7001", n3 = "10.0.0.3:7001" }, max_value_bytes = 4194304,
       tls_cert = "cert.pem", tls_key = "key.pem", tls_ca = "ca.pem", tls_required = true, tokens = true,
-      data = "/srv/kvdata", log_level = "debug",
+      data = "kvdata-n2", log_level = "debug",
     }, config_file.load(file.path, { id = "n2" }))
     local mistaken <close> = child.file((example:gsub('log_level = "debug"', 'log_levl = "debug"')))
     local _, why = config_file.load(mistaken.path, { id = "n1" })

@@ -31,6 +31,10 @@ describe("the configuration of the pods", function()
       { later.id, later.advertise, later.tls_required, later.tokens })
   end)
 
+  it("listens on IPv6 and IPv4", function()
+    assert.equal("[::]:7000", config_file.run(print_config("kvserver-0").stdout).listen)
+  end)
+
   it("names a variable that is missing or wrong", function()
     assert.matches("expected the environment variable POD_NAME", print_config(false).stderr, 1, true)
     assert.matches("POD_NAME: expected the name of a pod of a StatefulSet", print_config("web").stderr, 1, true)
@@ -75,6 +79,15 @@ describe("the manifests", function()
     assert.matches("%- name: " .. volume .. "\n +emptyDir: {}\n", manifest)
   end)
 
+  it("set no memory limit until the commands of the page do", function()
+    local dir <close> = directory.new()
+    dir:write("kvserver.yaml", directory.read_file "lua/install/kubernetes/kvserver.yaml")
+    assert.not_matches("limits:", dir:read "kvserver.yaml")
+    local commands <const> = page.text:match "### Limiting the memory.-```sh\n(.-)kubectl"
+    process.run { args = { "sh", "-ec", commands }, cwd = dir.path }
+    assert.matches("memory: 512Mi}, limits: {memory: 512Mi}}\n", dir:read "kvserver.yaml")
+  end)
+
   it("leave the restarts of an update to rollout.sh, which obeys the disruption budget", function()
     assert.matches("\n  updateStrategy: {type: OnDelete,", directory.read_file "lua/install/kubernetes/kvserver.yaml")
     assert.matches("### Updating\n.-```sh\nkubectl apply %-k %.\nbash rollout%.sh\n", page.text)
@@ -91,7 +104,30 @@ describe("the manifests", function()
   end)
 end)
 
+describe("the systemd unit", function()
+  it("waits for the data disk at the place that the page names", function()
+    local unit <const> = directory.read_file "lua/install/kvserver.service.in"
+    assert.matches("\nRequiresMountsFor=%S/private/kvserver\n", unit, 1, true)
+    assert.matches("`/var/lib/private/kvserver`", page:section "The systemd unit", 1, true)
+  end)
+end)
+
 describe("the configuration of the package", function()
+  it("keeps its backups and its TLS through the commands that add the other", function()
+    local function command_of(name)
+      return examples.open("src/manual/" .. name).text:match "\n(sed %-i.- /etc/kvserver%.lua)\n":gsub("%S+$", "k.lua")
+    end
+    for _, order in ipairs { { "recovery.md", "security.md" }, { "security.md", "recovery.md" } } do
+      local dir <close> = directory.new()
+      dir:write("k.lua", directory.read_file "lua/install/debian/kvserver.lua")
+      for _, name in ipairs(order) do process.run { args = { "sh", "-c", (command_of(name)) }, cwd = dir.path } end
+      assert.same({
+        listen = "10.0.0.1:7000", tls_required = true, tokens = true, tls_cert = "tls/cert.pem",
+        tls_key = "tls/key.pem", tls_ca = "tls/ca.pem", hooks = "/etc/kvserver-hooks.lua",
+      }, config_file.run(dir:read "k.lua"))
+    end
+  end)
+
   it("serves only this machine", function()
     local result <const> = child.run { "--config", "lua/install/debian/kvserver.lua", "--print-config" }
     assert.equal("127.0.0.1:7000", config_file.run(result.stdout).listen)

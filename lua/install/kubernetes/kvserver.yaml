@@ -105,9 +105,9 @@ spec:
           # The Service learns of a stopping pod with a delay. The node serves the requests that still arrive.
           lifecycle:
             preStop: {exec: {command: [sleep, "5"]}}
-          # All data is in memory, so raise the request with the data. A CPU limit would delay heartbeats.
-          resources:
-            requests: {cpu: 250m, memory: 512Mi}
+          # All data is in memory, so only you can choose a memory limit: see installation.md in the manual. A CPU limit
+          # would delay heartbeats.
+          resources: {requests: {cpu: 250m, memory: 512Mi}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

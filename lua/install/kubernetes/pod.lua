@@ -1,6 +1,7 @@
 -- The configuration of all pods of the StatefulSet in kvserver.yaml. A pod gets its name, such as kvserver-0, and its
--- namespace from environment variables. The data directory is kvdata in the working directory, which is the volume.
+-- namespace from environment variables. The data directory is in the working directory, which is the volume.
 local FOUNDERS <const> = 3 -- the first pods create the cluster, and the others join it
+local DATA <const> = "kvdata" -- a restore changes this name; then no pod creates a cluster, and all join
 local PORT <const> = 7000
 
 local function variable(name)
@@ -16,20 +17,22 @@ local function address_of(id)
   return ("%s.%s-members.%s.svc:%d"):format(id, set, namespace, PORT)
 end
 
-local peers <const>, founders <const> = {}, {}
+local peers <const>, others <const> = {}, {}
 for i = 0, FOUNDERS - 1 do
   local id <const> = ("%s-%d"):format(set, i)
-  peers[id], founders[i + 1] = address_of(id), address_of(id)
+  peers[id] = address_of(id)
+  if id ~= pod then others[#others + 1] = address_of(id) end
 end
-local is_founder <const> = tonumber(ordinal) < FOUNDERS
+local is_founder <const> = tonumber(ordinal) < FOUNDERS and DATA == "kvdata"
 local service <const> = ("%s.%s"):format(set, namespace)
 
 return {
   id = pod,
-  listen = "0.0.0.0:" .. PORT,
+  data = DATA,
+  listen = "[::]:" .. PORT, -- IPv6 and IPv4; only IPv4 if IPv6 is turned off
   advertise = address_of(pod),
   peers = is_founder and peers or nil,
-  join = not is_founder and founders or nil,
+  join = not is_founder and others or nil,
   host_names = { service, service .. ".svc", service .. ".svc.cluster.local" },
   forward_writes = true, -- so that clients need only the Service
   tls_cert = ("%s/%s.pem"):format(tls, pod),
