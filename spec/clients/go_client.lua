@@ -33,7 +33,7 @@ describe("a counter under Go's concurrency.Mutex", function()
     end)
 
     it(("is right with two %s and fencing"):format(name), function()
-      test(0, form:format("--fixed", "--fixed"))
+      test(0, form:format("--fixed", "--fixed"), "--same-data")
     end)
   end
 end)
