@@ -43,7 +43,7 @@ local total = { passed = 0, failed = 0 }
 local function add(name, done)
   local passed, failed, undecided = done.stdout:match "(%d+) passed, (%d+) failed, (%d+) undecided, %d+ skipped\n$"
   passed, failed, undecided = tonumber(passed), tonumber(failed), tonumber(undecided)
-  local has_passed <const> = done.code == 0 and failed == 0 and undecided == 0
+  local has_passed <const> = done.code == 0 and failed == 0
   total.passed = total.passed + (passed or 0)
   total.failed = total.failed + (has_passed and 0 or math.max(1, (failed or 0) + (undecided or 0)))
   if not has_passed then return print(("%s\n%s%s"):format(name, done.stdout, done.stderr)) end
@@ -52,7 +52,7 @@ end
 
 local function run(scenario, world, ...)
   return process.run {
-    args = { process.self(), "--script", scenario.path, "--world", world, "--quiet", ... },
+    args = { process.self(), "--script", scenario.path, "--world", world, "--quiet", "--strict", ... },
     timeout_ms = TIMEOUT_MS,
   }
 end

@@ -44,7 +44,7 @@ local function refuse(rule, operations, text, ...)
 end
 
 local function passed(text, ...)
-  execution.log("check: " .. text, ...)
+  execution.passed(text, ...)
 end
 
 local function undecided(name, text, ...)
@@ -303,30 +303,36 @@ function M.watches(history)
   passed("the watchers got %d events, and missed no write", events)
 end
 
---- Checks that the clients never wait longer than max_gap for the next response, from their first request to their
--- last. The scenario is undecided if a gap is longer only because no client sent a request.
+--- Checks that the clients never wait longer than max_gap for the next response. Time without a request does not
+-- count. The scenario is undecided if such a time is longer than max_gap, and follows a failure or hides an election.
 -- @verb check.availability(history, {max_gap="2s"})
 -- @tparam table history
 -- @tparam table options max_gap, kind (such as "put": ignores all other operations)
--- @treturn number the longest gap in milliseconds
+-- @treturn number the longest wait in milliseconds
 function M.availability(history, options)
   local run <const> = execution.current()
   options = options or {}
   local max_gap <const> = options.max_gap or MAX_GAP
   local limit <const> = texts.ms(max_gap) + (run and run.cluster.slack_ms or 0)
-  local waited <const>, since <const> = gaps.longest_wait(history, options.kind)
-  if waited > limit then
+  local longest, since, blind = 0, nil, nil
+  local responses <const> = gaps.each(history, options.kind, function(from, began, pause, to)
+    local waited <const> = to - began - (pause > limit and pause or 0)
+    if waited > longest then longest, since = waited, began end
+    if pause > limit then blind = blind or ("for %.0f ms after a request had failed"):format(pause) end
+    for _, at in ipairs(began - from > limit and history.cluster and history.cluster.elections or {}) do
+      if at > from and at <= began then blind = blind or ("during the election before %.1f ms"):format(at) end
+    end
+  end)
+  if longest > limit then
     failure.raise {
       failed = ("no client received a response for %.0f ms, from %.1f ms on; expected at most %s between two responses")
-        :format(waited, since, max_gap),
-      rule = "availability", guarantee = GUARANTEES.availability, from = since, to = since + waited,
+        :format(longest, since, max_gap),
+      rule = "availability", guarantee = GUARANTEES.availability, from = since, to = since + longest,
     }
   end
-  local longest <const>, at <const>, responses <const> = gaps.longest(history, options.kind)
   if responses < 2 then fail "availability: expected a history with at least two responses" end
-  if longest > limit then
-    undecided("availability", "there was no response for %.0f ms, from %.1f ms on, but no client waited for that long",
-      longest, at)
+  if blind then
+    undecided("availability", "no client sent a request %s", blind)
   else
     passed("the longest time without a response was %.0f ms", longest)
   end

@@ -15,10 +15,17 @@ local next <const> = next -- the order of the nodes does not matter, and the `ne
 
 local READ_MS <const> = 30 -- the shortest time between two reads of the status
 
--- Detects that a node has installed a snapshot: there is a gap between the previous last index of its log and the
--- current first index.
-local function detect_snapshot(self, last, status)
-  if status.first_index > last.last_index + 1 then self.seen.snapshot_installed = true end
+-- Detects that a node has installed a snapshot. A node also shortens its log after a snapshot of its own, so only its
+-- counter tells. The simulator has one counter for all nodes.
+local function detect_snapshot(self, id, status)
+  local world <const>, last <const> = self.cluster.world, self.last[id]
+  local is_same_start <const> = last and last.starts == status.starts
+  if self.seen.snapshot_installed or is_same_start and last.first_index == status.first_index then return end
+  local counter <const> = world.virtual and "all" or id .. " " .. status.starts
+  local count <const> = world:snapshots_installed(id)
+  if not count then return end
+  self.installed[counter] = self.installed[counter] or self.has_read and 0 or count
+  self.seen.snapshot_installed = count > self.installed[counter]
 end
 
 -- Detects that a node has truncated its log: the former last entry was removed or replaced, without a restart.
@@ -44,7 +51,11 @@ local function detect_leaders(self, all)
       if not leader or status.term > leader.term then leader = status end
     end
   end
-  if count > 1 then self.seen.two_leaders = true end
+  for id, status in next, count > 1 and not self.seen.two_leaders and all or {} do
+    -- Real nodes are read one after the other, so the older leader may have stepped down meanwhile.
+    local again <const> = status.role == "leader" and status ~= leader and self.cluster:node(id):status()
+    if again and again.role == "leader" and again.term == status.term then self.seen.two_leaders = true end
+  end
   return leader
 end
 
@@ -64,12 +75,11 @@ local function read_status(self)
   local all <const> = world.positions and world:positions() or self.cluster:status()
   for id, status in next, all do
     local before <const> = last[id]
-    if before then
-      detect_snapshot(self, before, status)
-      detect_truncation(self, id, before, status)
-    end
+    detect_snapshot(self, id, status)
+    if before then detect_truncation(self, id, before, status) end
     last[id] = status
   end
+  self.has_read = true
   detect_lagging(self, all, detect_leaders(self, all))
 end
 
@@ -81,7 +91,7 @@ end
 -- two_leaders (two nodes led at the same time, in different terms), election_while_one_lags (a leader was elected while
 -- a node needed a snapshot)
 function M.watch(cluster)
-  local self = { cluster = cluster, last = {}, seen = {} }
+  local self = { cluster = cluster, last = {}, seen = {}, installed = {} }
   local world <const>, seen <const>, conditions <const>, read_at = cluster.world, self.seen, {}, -math.huge
   local function poll()
     local now <const> = world:now()
@@ -96,27 +106,30 @@ function M.watch(cluster)
       return seen[name] or poll() and seen[name] == true
     end
   end
+  poll()
   if cluster.run then cluster.run:watch("always", "observer.watch", poll) end -- the scenario may ask only at its end
   return conditions
 end
 
---- Returns whether a client has retried a request.
+--- Returns whether a client has retried a request. A redirect to the leader does not count.
 -- @verb observer.retried(history)
 -- @treturn boolean
 function M.retried(history)
   for _, op in ipairs(history) do
-    if op.attempts and #op.attempts > 1 then return true end
+    for i = 2, op.attempts and #op.attempts or 0 do
+      if op.attempts[i - 1].response ~= "not_leader" then return true end
+    end
   end
   return false
 end
 
 --- Returns which outcomes occurred among the asynchronous writes of a history.
 -- @verb observer.outcomes(history)
--- @treturn table ok, fail and unknown. Each field is true if a write has that outcome
+-- @treturn table ok, fail and unknown. Each field is true if client:outcome has returned that outcome
 function M.outcomes(history)
   local outcomes = { ok = false, fail = false, unknown = false }
   for _, op in ipairs(history) do
-    if op.op_id then outcomes[op.outcome] = true end
+    if op.op_id and not (op.is_pending and op.outcome == "unknown") then outcomes[op.outcome] = true end
   end
   return outcomes
 end

@@ -14,6 +14,7 @@
 local busted = require "kvserver.scenario.run.busted"
 local client = require "kvserver.scenario.verbs.client"
 local cluster = require "kvserver.scenario.verbs.cluster"
+local conditions = require "kvserver.scenario.run.conditions"
 local declarations = require "kvserver.scenario.run.declarations"
 local fault = require "kvserver.scenario.verbs.fault"
 local formatter = require "kvserver.scenario.run.formatter"
@@ -123,6 +124,7 @@ end
 -- `kv` refer to the newest cluster that still exists.
 -- @verb kv.cluster{nodes=3, world="sim", config=, seed=1, report=}
 -- @tparam[opt] table spec
+-- @tparam integer spec.seed default: the seed of the scenario, or that of --seed or --seeds
 -- @tparam string spec.report a directory that gets a report when the cluster ends, as with --report
 -- @return the cluster, a `<close>` value
 function M.cluster(spec)
@@ -204,19 +206,18 @@ end
 -- @verb kv.eventually(name, within, f)
 -- @tparam string name a description of the condition, for error messages
 -- @tparam string within the longest time to wait, such as "5s"
--- @tparam function f returns whether the condition holds; may call functions that wait
+-- @tparam function f returns whether the condition holds, or has only assertions; may wait. The result of a request
+-- counts as true if it is `ok`
 -- @return the result of f
 function M.eventually(name, within, f)
   local run <const> = expect_run(execution.nearest())
-  local result <const> = run.cluster:await(within, function() return name .. ": this did not happen" end, f)
-  if type(result) == "function" then mistake.raise(("%s: %s"):format(name, cluster.UNCALLED)) end
-  return result
+  return conditions.await(conditions.new("eventually", name, f), run.cluster, within)
 end
 
 --- Declares a condition that must hold until the end of the scenario. The runner checks it every 10 to 50 ms.
 -- @verb kv.always(name, f)
 -- @tparam string name
--- @tparam function f returns true if the condition holds; otherwise false and the reason
+-- @tparam function f returns true if the condition holds, otherwise false and the reason; or has only assertions
 function M.always(name, f)
   current():watch("always", name, f)
 end

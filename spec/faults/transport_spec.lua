@@ -298,8 +298,9 @@ describe("fault injection", function()
       local ok, why = pcall(node[method], node, table.unpack(arguments))
       assert.is_false(ok)
       assert.matches(message, why, 1, true)
+      local view <const> = node:faults().links.n2
       assert.same({ cut = false, delay_ms = 0, jitter_ms = 0, drop = 0, dup = 0, reorder = 0, held = false, waiting = 0,
-        withheld = 0, drop_next = {} }, node:faults().links.n2)
+        withheld = 0, drop_next = {}, sent = view.sent }, view)
     end)
   end
 end)

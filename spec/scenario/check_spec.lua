@@ -196,7 +196,7 @@ describe("check.availability", function()
 
   it("returns the longest time without a response", function()
     assert.equal(800, check.availability(answered, { max_gap = "1s" }))
-    assert.equal(900, check.availability(answered, { max_gap = "1s", kind = "put" }))
+    assert.equal(500, check.availability(answered, { max_gap = "1s", kind = "put" }))
   end)
 
   it("fails when the time without a response is too long, and reports when that time began", function()

@@ -68,7 +68,7 @@ describe("a client in a scenario", function()
         { 404, "not_found", "fail" }, { 422, "new_error", "fail" }, { 500, "internal", "unknown" },
       } do
         c.world.operate = function() return { ok = false, status = row[1], err_code = row[2] } end
-        c:client({ timeout = "100ms" }):put("k", "v")
+        assert.equal(row[3], c:client({ timeout = "100ms" }):put("k", "v").outcome, row[2])
         assert.equal(row[3], c.history[#c.history].outcome, row[2])
       end
     end)

@@ -115,7 +115,21 @@ local CASES <const> = {
       c:start()
       kv.sleep "1s"
     end },
-    { "undecided", "no client waited for that long", function(c) put(c, "a") kv.sleep "3s" put(c, "b") end },
+    { "pass", "the longest time without a response was", function(c) put(c, "a") kv.sleep "3s" put(c, "b") end },
+    { "undecided", "no client sent a request during the election", function(c)
+      put(c, "a")
+      c:leader():kill()
+      kv.sleep "3s"
+      put(c, "b")
+    end },
+    { "undecided", "after a request had failed", function(c)
+      put(c, "a")
+      lose_quorum(c)
+      assert.is_false(c:client { timeout = "100ms" }:put("k", "lost").ok)
+      c:start()
+      kv.sleep "3s"
+      put(c, "b")
+    end },
     { "pass", "the longest time without a response was", function(c) -- the reads of a check are no clients
       put(c, "a")
       put(c, "b")

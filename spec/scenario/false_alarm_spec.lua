@@ -129,6 +129,7 @@ describe("the output", function()
       local n1 <const>, n2 <const>, n3 <const> = table.unpack(c:nodes())
       c.net:partition { { n2 }, { n1, n3 } }
       c.net:partition { { n1 }, { n2, n3 } }
+      kv.sleep "100ms"
       c.net:heal()
       c.net:oneway(n3, n2)
       c.net:isolate(n1)

@@ -93,7 +93,9 @@ describe("a fault that lasts", function()
   local function fill(size)
     return function(c)
       c:node(1).disk:full()
-      for _ = 1, 10 do c:client { retry = "none", timeout = "1m" }:put("k", ("v"):rep(size)) end
+      for _ = 1, 10 do
+        kv.mark(c:client { retry = "none", timeout = "1m" }:put("k", ("v"):rep(size)).outcome)
+      end
       c:node(1).disk:restore()
     end
   end

@@ -15,13 +15,17 @@ end
 local function seen(polls, log)
   local now, current = 0, {}
   local cluster = { world = { now = function() return now end } }
+  function cluster.world.snapshots_installed(_, id) return current[id].installed or 0 end
   function cluster.status()
     local all = {}
     for id, fields in pairs(current) do all[id] = status_with(fields) end
     return all
   end
-  function cluster.node()
-    return { raft_log = function(_, from) return { log and { index = from, term = log[from] } } end }
+  function cluster.node(_, id)
+    return {
+      raft_log = function(_, from) return { log and { index = from, term = log[from] } } end,
+      status = function() return status_with(current[id].later or current[id]) end,
+    }
   end
   local conditions <const>, list = observer.watch(cluster), {}
   for _, one in ipairs(polls) do
@@ -62,8 +66,11 @@ describe("kvserver.observer", function()
   end)
 
   it("detects that a snapshot has replaced the log of a node", function()
-    assert.same({ "snapshot_installed" }, seen { { n2 = {} }, { n2 = { first_index = 12, last_index = 30 } } })
-    assert.same({}, seen { { n2 = {} }, { n2 = { first_index = 11, last_index = 30 } } })
+    assert.same({ "snapshot_installed" }, seen { { n2 = {} }, { n2 = { first_index = 9, installed = 1 } } })
+  end)
+
+  it("does not take a node's own snapshot for one of the leader", function()
+    assert.same({}, seen { { n2 = {} }, { n2 = { first_index = 12, last_index = 30 } } })
   end)
 
   it("detects that a node has truncated its log", function()
@@ -80,6 +87,7 @@ describe("kvserver.observer", function()
   it("detects two leaders at the same time", function()
     assert.same({ "two_leaders" }, seen { { n1 = { role = "leader" }, n2 = { role = "leader", term = 2 } } })
     assert.same({}, seen { { n1 = { role = "leader" } }, { n2 = { role = "leader", term = 2 } } })
+    assert.same({}, seen { { n1 = { role = "leader", later = {} }, n2 = { role = "leader", term = 2 } } })
   end)
 
   it("detects an election while a node lacks entries that the leader has compacted", function()
@@ -93,11 +101,13 @@ describe("kvserver.observer", function()
 
   it("detects that an operation was retried", function()
     assert.is_false(observer.retried { { attempts = { {} } }, {} })
+    assert.is_false(observer.retried { { attempts = { { response = "not_leader" }, { response = "ok" } } } })
     assert.is_true(observer.retried { { attempts = { {} } }, { attempts = { {}, {} } } })
   end)
 
   it("reports which outcomes occurred among the asynchronous writes", function()
     assert.same({ ok = false, fail = false, unknown = false }, observer.outcomes { { outcome = "ok" } })
+    assert.is_false(observer.outcomes { { outcome = "unknown", op_id = "x", is_pending = true } }.unknown)
     local taken <const>, other <const> = { { outcome = "fail", op_id = "x" }, { outcome = "ok", op_id = "y" } }, {}
     assert.same({ ok = true, fail = true, unknown = false }, observer.outcomes { taken[1], taken[2], other })
   end)

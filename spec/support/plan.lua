@@ -7,6 +7,7 @@ local M = {}
 
 --- Files that wait for real time during most of their run, slowest first.
 M.WAITING = {
+  "scenario/newcomer",
   "httpapi/recipes", "ctl/exit_codes", "console/lock", "world/nodes", "torture/torture", "server/security",
   "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "world/end", "manual/tour",
   "server/member", "console/restart", "manual/cluster", "hooks/hooks", "scenario/waiting", "scenario/idle",
@@ -23,7 +24,7 @@ M.BUSY = {
 --- Files that AddressSanitizer skips. They check documents, tools or Lua code, and other files run the same C code.
 M.WITHOUT_OWN_C = {
   "bench/", "install/", "manual/", "mutants/", "soak/", "workshop/", "lab/lessons", "lab/session", "scenario/campaign",
-  "scenario/runner", "scenario/shrink", "test/fencing",
+  "scenario/runner", "scenario/shrink", "scenario/newcomer", "scenario/seed", "test/fencing",
 }
 
 --- The only files that ThreadSanitizer runs. In them, the loop shares data with the log thread, the workers, the

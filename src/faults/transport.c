@@ -38,6 +38,7 @@ struct direction {
   uint64_t waiting_bytes;
   struct list withheld; /* struct withheld: requests whose replies are withheld, oldest first */
   uint32_t withheld_count;
+  uint64_t sent;
 };
 
 struct fault_transport {
@@ -118,6 +119,7 @@ static bool take_count(uint32_t *count) {
 }
 
 static bool is_lost(struct fault_transport *transport, struct direction *direction, enum raft_message_type type) {
+  direction->sent++;
   return take_count(&direction->drop_next[type]) || take_count(&direction->drop_next[FAULT_TYPES]) ||
          direction->link.cut || chance(transport, direction->link.drop_ppm);
 }
@@ -322,6 +324,7 @@ void fault_transport_view(const struct fault_transport *transport, const char *p
   if (direction == NULL) return;
   *out = (struct fault_link_view){.link = direction->link,
                                   .held = direction->held,
+                                  .sent = direction->sent,
                                   .waiting = direction->waiting_count,
                                   .withheld = direction->withheld_count};
   memcpy(out->drop_next, direction->drop_next, sizeof out->drop_next);

@@ -45,6 +45,7 @@ struct fault_link {
 struct fault_link_view {
   struct fault_link link;
   bool held;
+  uint64_t sent;                       /* number of messages, including the lost ones */
   uint32_t waiting;                    /* number of delayed or held messages */
   uint32_t withheld;                   /* number of replies that are withheld because of a cut */
   uint32_t drop_next[FAULT_TYPES + 1]; /* number of messages to drop, by type; last element: any type */

@@ -137,6 +137,7 @@ static void send_packet(struct sim_world *world, struct sim_packet *packet) {
     travel(world, packet, world->now_us + world->nodes[packet->from].spent_us);
     return;
   }
+  direction->sent++;
   world->faults[SIM_FAULT_BLOCKED]++;
   add_packet(&direction->stopped, packet);
 }
@@ -343,6 +344,7 @@ static void send_message(struct sim_world *world, uint8_t from, uint8_t to, cons
                          struct bytes entries, struct sim_exchange *exchange) {
   sim_check_sent(&world->check, from, message);
   struct sim_direction *direction = &world->directions[from][to];
+  direction->sent++;
   if (message->type == RAFT_APPEND) direction->entry_bytes += entries.len;
   uint64_t record_id = sim_record_sent(world, from, to, message);
   sim_record_violation(world);
@@ -557,7 +559,8 @@ struct sim_pending sim_world_pending(struct sim_world *world, uint8_t from, uint
   const struct sim_direction *direction = direction_of(world, from, to);
   return (struct sim_pending){.drops = direction->drop_next[type],
                               .is_delayed = direction->delay_next_us[type] > 0,
-                              .has_held = direction->held.first != NULL};
+                              .has_held = direction->held.first != NULL,
+                              .sent = direction->sent};
 }
 
 void sim_world_hold(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type) {

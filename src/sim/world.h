@@ -273,6 +273,7 @@ void sim_world_delay_next(struct sim_world *world, uint8_t from, uint8_t to, uin
 struct sim_pending {
   uint32_t drops;
   bool is_delayed, has_held;
+  uint64_t sent; /* grows with the traffic of any type in this direction */
 };
 struct sim_pending sim_world_pending(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type);
 /* Holds messages of this type (SIM_MESSAGE_TYPES: of any type) until sim_world_release. Other types pass. */

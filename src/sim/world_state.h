@@ -105,6 +105,7 @@ struct sim_connection {
 struct sim_direction {
   struct sim_net net;
   uint64_t entry_bytes;
+  uint64_t sent; /* grows with each message, and with each packet that a cut blocks */
   bool is_cut;
   uint64_t cut_at_us;
   struct sim_packets stopped;                    /* with connections: packets that the cut blocks */

@@ -36,6 +36,9 @@ local HELP_WIDTH <const> = 110
 --- The seed that the command line gives before the name of the script, or nil. M.read_script passes it on.
 M.process_seed = nil
 
+--- Whether the script has called M.read_script.
+M.has_read_script = false
+
 --- The options of the program itself. M.read_script reports one that follows the name of the script.
 M.process_rows = {}
 
@@ -198,6 +201,7 @@ end
 -- @tparam string usage the synopsis (see M.help)
 -- @treturn table key -> value
 function M.read_script(rows, list, usage)
+  M.has_read_script = true
   local all <const> = M.process_seed and M.find(rows, "--seed") and { "--seed", tostring(M.process_seed) } or {}
   local given <const>, why, flag = M.read(rows, table.move(list, 1, #list, #all + 1, all))
   if flag == "--help" then

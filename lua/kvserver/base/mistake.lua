@@ -21,6 +21,10 @@ local function is_own(source)
   return source:find(OWN_FOLDER .. "kvserver/", 1, true) == 1 or source:find(OWN_FOLDER .. "admin/", 1, true) == 1
 end
 
+--- Returns whether the `source` of debug.getinfo belongs to the program.
+-- @function is_own
+M.is_own = is_own
+
 local function position_of(frame)
   return ("%s:%d: "):format(frame.short_src, frame.currentline)
 end

@@ -34,6 +34,7 @@
 --   attempts          for each HTTP request, a table with node, at (milliseconds) and response ("ok", "timeout", ...).
 --                     The request of a program also has its number, and the fault that was injected
 --   op_id             the id of an asynchronous write. The outcome is "unknown" until client:outcome is called
+--   is_pending        true for an asynchronous write until client:outcome has returned
 --   batch             a number that all operations of the same mput, mget, mdelete or transaction share
 --   request, response for a raw HTTP request, the request line and a summary of the response
 --   number            the number of a program's request; after retries, that of the first one

@@ -140,6 +140,7 @@ local function run_script(name, list, script_index, script)
     os.exit(1, true)
   end
   started = { name = script, chunk = chunk, words = table.move(list, script_index + 1, #list, 1, {}) }
+  require("kvserver.scenario.run.command_line").begin(script, started.words)
   return chunk(set_arg(name, list, script_index, script)) -- a tail call, so that a traceback ends at the script
 end
 

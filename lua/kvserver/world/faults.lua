@@ -37,6 +37,7 @@ local bindings = require "kvserver.base.bindings"
 local failure = require "kvserver.world.failure"
 local files = require "kvserver.base.files"
 local mistake = require "kvserver.base.mistake"
+local node_options = require "kvserver.node.options"
 local rot = require "kvserver.world.rot"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
@@ -83,10 +84,9 @@ local function tell(node, text, ...)
   node.cluster.log('"%s %s" has no effect, because the node is %s', node.id, text, state)
 end
 
--- Makes the run undecided if a verb is only called for nodes that are not running.
+-- Notes a verb that has no effect on a node that is not running.
 local function expect_running(node, verb)
-  local state <const> = node:state()
-  local why <const> = state == "down" and ("%s was not running"):format(node.id)
+  local why <const> = node:state() == "down" and ("%s was not running"):format(node.id)
   node.cluster:expect_effect(verb, function() return why end)
 end
 
@@ -105,6 +105,7 @@ fault { verb = "n:stop", name = "stop", takes = {},
   run = function(node)
     node:check_crash()
     node.last_status = node:status()
+    node.cluster.has_had_fault = node.cluster.has_had_fault or node:state() ~= "down"
     tell(node, "stops", "up", "paused", "dead")
     node.world:stop(node.id)
   end,
@@ -124,11 +125,7 @@ fault { verb = "n:kill", name = "kill", takes = { options(KILL) },
     node:check_crash()
     expect_running(node, "kill")
     node.last_status = node:status() or node.last_status
-    if how.lose_unsynced then
-      node.cluster.log("%s loses power", node.id)
-    else
-      tell(node, "is killed", "up", "paused", "dead")
-    end
+    tell(node, how.lose_unsynced and "loses power" or "is killed", "up", "paused", "dead")
     node.world:kill(node.id, how)
     if how.lose_unsynced then node.disk.state.torn_next = nil end
   end,
@@ -156,13 +153,21 @@ fault { verb = "n:kill", name = "kill", takes = { options(KILL) },
 fault { feature = "lose_unsynced", needs_disk = true } -- an option of `kill`
 
 local CANNOT_PAUSE <const> = { inproc = "the nodes share a process" }
+local SHORT_PAUSE_MS <const> = 20 -- less than the time between two heartbeats
 
 --- Suspends the node, as SIGSTOP does, until n:resume().
 -- @verb n:pause()
 fault { verb = "n:pause", name = "pause", feature = "pause", lacks = CANNOT_PAUSE, takes = {},
   run = function(node)
     node.last_status = node:status() or node.last_status
-    expect_running(node, "pause")
+    local state <const>, history <const> = node:state(), node.cluster.history
+    local since <const>, operations <const> = node.world:now(), #history
+    local call <const> = node.cluster:expect_effect("pause", function()
+      if state ~= "up" then return ("%s was not running"):format(node.id) end
+      local is_short <const> = node.world:now() - since < SHORT_PAUSE_MS and #history == operations
+      return is_short and "it ended before anybody could notice it", true
+    end)
+    node.pause_call = state == "up" and call or node.pause_call
     tell(node, "is paused", "up")
     node.world:pause(node.id)
   end,
@@ -175,6 +180,7 @@ fault { verb = "n:pause", name = "pause", feature = "pause", lacks = CANNOT_PAUS
 -- @verb n:resume()
 fault { verb = "n:resume", name = "resume", feature = "pause", lacks = CANNOT_PAUSE, takes = {},
   run = function(node)
+    if node.pause_call then node.pause_call:finish() end
     tell(node, "resumes", "paused")
     node.world:resume(node.id)
   end,
@@ -237,12 +243,26 @@ fault { verb = "n:swap_disk", name = "swap_disk", feature = "swap_disk", needs_d
   texts = { swap_disk = { "NODE gets the disk of another node" } },
 }
 
+-- Returns the longest election timeout. A leader gives up a transfer after this time.
+local function election_ms(world)
+  local given <const> = (world.config.options or world.config).election_ms
+  return tonumber(tostring(given or node_options.by_key.election_ms.default):match "%d+$")
+end
+
 --- Asks the node, which must be the leader, to transfer its leadership to another node.
 -- @verb n:transfer(to)
 fault { verb = "n:transfer", name = "transfer", feature = "transfer", takes = { required("to", "node"), TERM },
   run = function(node, to)
     node.cluster.log("%s is asked to transfer its leadership to %s", node.id, to.id)
-    return node.world:transfer(node.id, to.id)
+    local cluster <const>, term <const> = node.cluster, (node:status() or {}).term
+    local answer <const> = table.pack(node.world:transfer(node.id, to.id))
+    if answer[1] then node.transfer_term, node.transfer_end_ms = term, node.world:now() + election_ms(node.world) end
+    cluster:expect_effect("transfer", function()
+      local leader <const>, its_term <const> = cluster:leader()
+      return not answer[1] and node.id .. " has refused it" or leader == node and its_term == term
+        and node.id .. " still leads", true
+    end)
+    return table.unpack(answer, 1, answer.n)
   end,
   sim = function(world, n, to) return world.inner:transfer(n, world.numbers[to]) end,
   record = function(_, _, to) return "transfer", to end,
@@ -255,8 +275,12 @@ fault { verb = "n:transfer", name = "transfer", feature = "transfer", takes = { 
 -- @treturn boolean false if the node leads, or is not running
 fault { verb = "n:campaign", name = "campaign", feature = "campaign", lacks = ONLY_IN_SIM, takes = {},
   run = function(node)
-    node.cluster.log("the election timeout of %s expires", node.id)
-    return node.world:campaign(node.id)
+    local has_expired <const> = node.world:campaign(node.id)
+    if has_expired then node.cluster.log("the election timeout of %s expires", node.id) end
+    node.cluster:expect_effect("campaign", function()
+      return not has_expired and node.id .. " was the leader, or was not running", true
+    end)
+    return has_expired
   end,
   sim = function(world, n) return world.inner:campaign(n) end,
   texts = { campaign = { "NODE is made to start an election" } },
@@ -287,8 +311,8 @@ fault { verb = "n.disk:full", field = "full", feature = "disk.full", needs_disk 
     set_disk(disk, "full", true, "the disk of %s is full")
     disk.cluster:expect_effect("disk:full", function()
       local is_idle <const> = period.is_idle or disk.period == period and has_space_left(disk)
-      return is_idle and not disk.cluster:has_other_faults "disk:full"
-        and ("the log of %s had space left; write more, or set a small config.segment_bytes"):format(disk.node.id)
+      return is_idle
+        and ("the log of %s had space left; write more, or set a small config.segment_bytes"):format(disk.node.id), true
     end)
   end,
   sim = function(world, n, is_full) world.inner:set_free_space(n, is_full and 0 or nil) end,
@@ -302,6 +326,7 @@ fault { verb = "n.disk:slow", field = "slow_ms", feature = "disk.slow", needs_di
   takes = { required("by", "delay") },
   run = function(disk, by)
     set_disk(disk, "slow_ms", texts.ms(by), "the disk of %s delays each sync by up to %s", by)
+    table.insert(disk.calls, disk.cluster:expect_sync("disk:slow", disk.node))
   end,
   sim = function(world, n, ms) world.inner:slow_disk(n, ms or 0) end,
   record = "slow_disk",
@@ -316,10 +341,10 @@ fault { verb = "n.disk:fail_fsync", field = "fail_sync", feature = "disk.fail_fs
     if disk.world.virtual then disk.world.failing[disk.node.number] = nil end
     set_disk(disk, "fail_sync", true, "the syncs of %s fail")
     local node <const>, starts <const> = disk.node, disk.world.starts[disk.node.id]
-    disk.cluster:expect_effect("fail_fsync", function()
+    table.insert(disk.calls, disk.cluster:expect_effect("fail_fsync", function()
       local lives <const> = node:state() == "up" and disk.world.starts[node.id] == starts
-      return lives and disk.state.fail_sync and node.id .. " has not synced its disk"
-    end)
+      return lives and node.id .. " has not synced its disk"
+    end))
   end,
   sim = function(world, n, fails) -- a simulated disk also works again when its node has ended
     if fails and not world.failing[n] then world.inner:fail_disk(n, { call = "sync" }) end
@@ -395,7 +420,8 @@ fault { verb = "n.disk:restore", name = "disk", takes = {},
       disk.period.is_idle = true
       disk.cluster.log("the log of %s has had space left all the time", disk.node.id)
     end
-    disk.state, disk.period = {}, nil
+    for _, call in ipairs(disk.calls) do call:finish() end
+    disk.state, disk.period, disk.calls = {}, nil, {}
     disk.cluster.log("the disk of %s works again", disk.node.id)
     disk.world:disk(disk.node.id, disk.state)
   end,
@@ -485,6 +511,7 @@ fault { verb = "c.net:oneway", name = "cut", between = true, feature = "net.cut"
     net:note_cut(from, to)
     net.world:cut(from.id, to.id)
     net.cluster.log("%s receives no messages from %s", to.id, from.id)
+    net:expect_messages("oneway", { { from, to } })
   end,
   sim = function(world, from, to) world.inner:cut(from, to) end,
   real = function(world, from, to) set_real_link(world, from, to, true) end,
@@ -557,12 +584,14 @@ fault { verb = "c.net:link", name = "link", between = true, feature = "net.link"
       end
     end
     local function set(faults)
+      net.dead[from.id .. " " .. to.id] = faults and faults.drop == 1 or nil
       world:link(from.id, to.id, faults)
       note_in_sim(net, link_record(faults), from, to)
     end
     net.endings[("link %s %s"):format(from.id, to.id)] = set
     set(link)
     net.cluster.log("from %s to %s: %s", from.id, to.id, table.concat(parts, ", "))
+    if next(link) then net:expect_messages("link", { { from, to } }) end
     if link.reorder and world.virtual and world.config.connections then
       net.cluster.log "reorder has no effect, because a simulated connection keeps its messages in order"
     end
@@ -601,7 +630,8 @@ fault { verb = "c.net:drop_next", name = "drop_next", between = true, feature = 
     note_in_sim(net, "drop_next", which.from, which.to)
     local name <const> = ("%s %s %s"):format(which.from.id, which.to.id, type_of(which))
     net.drops[name] = (net.drops[name] or 0) + 1
-    expect_message(net, "drop_next", which, function(drops) return drops and drops >= net.drops[name] end)
+    local earlier <const> = net.drops[name] - 1
+    expect_message(net, "drop_next", which, function(drops) return drops and drops >= net.drops[name] - earlier end)
     net.cluster.log("the next %s from %s to %s is lost", type_of(which) or "message", which.from.id, which.to.id)
   end,
   sim = function(world, from, to, kind) world.inner:drop_next(from, to, kind) end,
@@ -635,7 +665,7 @@ fault { verb = "c.net:delay_next", name = "delay_next", between = true, feature 
 -- @tparam table which from, to (nodes), type (as in c.net:drop_next; only in sim)
 fault { verb = "c.net:hold", name = "hold", between = true, feature = "net.hold", takes = { WHICH },
   run = function(net, which)
-    local held <const> = { from = which.from, to = which.to }
+    local held <const> = { from = which.from, to = which.to, type = type_of(which) }
     table.insert(net.held, held)
     expect_message(net, "hold", which, function(_, _, has_held)
       if held.is_released then return held.had_any == false end

@@ -148,8 +148,14 @@ end
 --- Returns what `pending` of kvserver.world.sim returns; nothing if that is unknown.
 function World:pending(from, to, kind)
   local link <const> = self:state(from) == "up" and ((self:faults_of(from) or {}).links or {})[to]
-  if link then return link.drop_next[kind or "any"] or 0, false, link.waiting > 0 end
+  if link then return link.drop_next[kind or "any"] or 0, false, link.waiting > 0, link.sent end
   return self.active:has_missed(from) and math.huge or nil
+end
+
+--- Returns how many snapshots a node has installed since its start; nil if it does not respond.
+function World:snapshots_installed(id)
+  local response <const> = self.requests:metrics(id)
+  return response and tonumber(response:match "\nkvserver_snapshot_received_total (%d+)")
 end
 
 function World:ready(id)

@@ -184,6 +184,12 @@ function Requests:status(id)
   return status and status.ok ~= false and status or nil
 end
 
+--- Returns the body of GET /metrics, or nil if the node does not respond.
+function Requests:metrics(id)
+  local response <const> = self:http(id, "GET", "/metrics", { headers = headers_of(self, id) })
+  return response and response.body
+end
+
 --- Sends GET /cluster. Returns a table id -> role, or nil if the node does not respond or knows no leader.
 function Requests:members(id)
   local cluster <const> = status_client_of(self, id):cluster { headers = headers_of(self, id) }

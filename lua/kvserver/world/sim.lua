@@ -233,10 +233,15 @@ function World:ready(id)
   return status ~= nil and not status.not_ready and status.leader_hint.leader_id ~= ""
 end
 
---- Returns how many messages of a type (nil: of any type) are still to be dropped, whether one is to be delayed, and
--- whether any messages are being held back.
+--- Returns how many messages of a type (nil: of any type) are still to be dropped, whether one is to be delayed,
+-- whether any messages are being held back, and a number that grows with each message.
 function World:pending(from, to, kind)
   return self.inner:pending(self.numbers[from], self.numbers[to], kind)
+end
+
+--- Returns how many snapshots all nodes together have installed.
+function World:snapshots_installed()
+  return self.inner:stats().snapshots.installed
 end
 
 function World:raft_log(id, from, to)

@@ -35,42 +35,49 @@ local function bounds_of(history, kind, end_of)
   return bounds, responses, waiting
 end
 
---- Returns the longest gap.
+--- Returns the gaps, without the time in which no client had sent a request yet.
 -- @tparam table history
 -- @tparam[opt] string kind the kind of operations to consider, such as "put" (default: all)
--- @treturn ?number milliseconds; nil if the history has no operation, or only one with a response
--- @treturn ?number the time at which this gap began
+-- @tparam function visit called for each gap with its start, the moment at which a client began to wait, the length of
+-- the last pause (see below), and its end. If the clients have given up and have paused before the request that got the
+-- response, the cluster may have recovered at any time in this pause
 -- @treturn integer the number of responses
-function M.longest(history, kind)
-  local bounds <const>, responses <const> = bounds_of(history, kind, end_finder(history))
-  if #history == 1 and responses == 1 then return nil, nil, responses end
-  local longest, at
-  for i = 2, #bounds do
-    local gap <const> = bounds[i] - bounds[i - 1]
-    if gap > (longest or -1) then longest, at = gap, bounds[i - 1] end
-  end
-  return longest, at, responses
-end
-
---- Returns the longest gap, but counts each gap only from the moment at which a client began to wait. The time before
--- says nothing about the cluster.
--- @tparam table history
--- @tparam[opt] string kind as for M.longest
--- @treturn number milliseconds
--- @treturn ?number the time at which the wait began
-function M.longest_wait(history, kind)
+function M.each(history, kind, visit)
   local end_of <const> = end_finder(history)
-  local bounds <const>, _, ops <const> = bounds_of(history, kind, end_of)
+  local bounds <const>, responses <const>, ops <const> = bounds_of(history, kind, end_of)
   table.sort(ops, function(a, b) return a.called < b.called end)
-  local longest, at, following, waited_until = 0, nil, 1, -math.huge
+  local following, waited_until = 1, -math.huge
   for i = 2, #bounds do
-    local from <const> = bounds[i - 1]
+    local from <const>, to <const>, pause = bounds[i - 1], bounds[i], 0
     while ops[following] and ops[following].called <= from do
       waited_until, following = math.max(waited_until, end_of(ops[following])), following + 1
     end
-    local began <const> = waited_until > from and from or ops[following] and ops[following].called or math.huge
-    if bounds[i] - began > longest then longest, at = bounds[i] - began, began end
+    local began = waited_until > from and from or nil
+    while ops[following] and ops[following].called < to do
+      local op <const> = ops[following]
+      if op.outcome ~= "ok" then
+        pause = 0
+      elseif began and op.called > waited_until then
+        pause = op.called - waited_until
+      end
+      began, waited_until, following = began or op.called, math.max(waited_until, end_of(op)), following + 1
+    end
+    visit(from, began or to, pause, to)
   end
+  return responses
+end
+
+--- Returns the longest time for which the clients have waited for a response.
+-- @tparam table history
+-- @tparam[opt] string kind as for M.each
+-- @treturn ?number milliseconds; nil if the history has no operation, or only one with a response
+-- @treturn ?number the time at which this wait began
+function M.longest(history, kind)
+  local longest, at
+  local responses <const> = M.each(history, kind, function(_, began, pause, to)
+    if to - began - pause > (longest or -1) then longest, at = to - began - pause, began end
+  end)
+  if #history == 1 and responses == 1 then return nil end
   return longest, at
 end
 

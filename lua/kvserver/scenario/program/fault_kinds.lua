@@ -116,13 +116,14 @@ end
 -- response only afterwards, so the order does not depend on timing.
 M.late = { takes = "after", apply = function(faults, fault, request)
   local left = fault.after or 1
-  request.is_late = true
+  request.is_late, fault.is_pending = true, true
   faults:tell(fault, request, "got stuck on its way, and its connection broke")
   table.insert(faults.observers, function(other, response)
     if faults.is_over then return true end
     if other == request or other.sender ~= request.sender or not response or response.status == REDIRECT then return end
     if fault.after or is_similar(request, other) then left = left - 1 else return end
     if left ~= 0 then return end
+    fault.is_pending = false
     local late <const> = not request.meaning.waits and faults:deliver(request) or nil
     faults:tell(fault, request, ("got no response, but arrived after %s, and %s"):format(faults:name(other),
       late and late.headers["x-replay"] and "was recognized as a retry" or done(request, late)))
@@ -202,7 +203,7 @@ M.kill_before_commit = { apply = function(faults, fault, request)
   local sending <const> = #cluster.list > 1 and world:spawn(function() results = { faults:deliver(request) } end)
   world:wait_until(function() return results end, APPEND_MS)
   local what <const> = results and results[1] and done(request, results[1]) .. ", but the leader %s"
-    or "reached the leader %s, which"
+    or sending and "reached the leader %s, which" or "did not reach the leader %s, which"
   faults:tell(fault, request, what:format(leader.id) .. " failed before the commit")
   fail_over(cluster, leader, reconnect)
   if sending and request.node ~= leader.id then sending:join() end

@@ -51,6 +51,12 @@ local function program()
   return first < 0 and arg[first] or "kvserver"
 end
 
+-- Returns the value of busted's option --seed, if the command line has it.
+local function given_seed()
+  local loader <const> = package.loaded["kvserver.scenario.run.busted_loader"]
+  return loader and loader.has_seed and math.tointeger(core.randomseed) or nil
+end
+
 -- Returns the full name of a block, and the command that runs only this block.
 local function identify(element, seed)
   local names <const>, is_test <const> = {}, element.descriptor == "it"
@@ -100,7 +106,7 @@ local function rewrite_message(element, why, trace)
   local is_pending <const> = type(why) == "table" and (getmetatable(why) or {}).__type == "pending"
   for _, run in ipairs(execution.runs()) do
     if not run.error and not is_pending then
-      if element.descriptor == "it" then run.name, run.replay = identify(element) end
+      if element.descriptor == "it" then run.name, run.replay = identify(element, given_seed()) end
       parts[#parts + 1] = standalone.explain(run, why)
     end
     run.error = run.error or why
@@ -205,8 +211,8 @@ function M.attach()
     failure.convert = convert
     execution.host = { owner = owner, undecided = function(why) doubt = doubt or "undecided: " .. why end }
   end
-  local name <const>, replay <const> = identify(core.context.get())
-  return { name = name, replay = replay, owner = owner() }
+  local name <const>, replay <const> = identify(core.context.get(), given_seed())
+  return { name = name, replay = replay, owner = owner(), seed = given_seed() }
 end
 
 -- ---- scenarios ----
@@ -228,8 +234,7 @@ function M.block(verb)
 end
 
 local function seed_of(scenario)
-  local loader <const> = package.loaded["kvserver.scenario.run.busted_loader"]
-  if scenario.seed and not (loader and loader.has_seed) then return scenario.seed end
+  if scenario.seed and not given_seed() then return scenario.seed end
   local seed <const> = math.tointeger(core.randomseed)
   return seed and seed >= 0 and seed or mistake.raise("--seed: expected an integer from 0, got " .. core.randomseed)
 end

@@ -1,7 +1,7 @@
 --- Runs one scenario with many seeds, on all processors, until the first failure.
 --
--- Each child process (kvserver.scenario.run.children) runs the scenario with a few seeds, and sends a message for each
--- seed. The parent process adds up the results.
+-- Each child process (kvserver.scenario.run.children) runs the scenario with one seed, so that no seed sees the
+-- variables of another one. The parent process adds up the results.
 local children = require "kvserver.scenario.run.children"
 local progress = require "kvserver.base.progress"
 local report = require "kvserver.scenario.run.report"
@@ -11,7 +11,7 @@ local verdicts = require "kvserver.scenario.run.verdict"
 
 local M = {}
 
-local SEEDS_PER_CHILD <const> = 10
+local SKIPPED_SEEDS_MAX <const> = 10
 local CHILD_TIMEOUT_MS <const> = 600000
 -- In a campaign with at least this many seeds, each event of kv.sometimes must happen at least once. This does
 -- not apply to a shrunk scenario, which has too few faults.
@@ -21,38 +21,47 @@ local SOMETIMES_SEEDS_MIN <const> = 50
 
 --- Runs a scenario in a child process of a campaign.
 -- @tparam table list a list with the scenario as its only item
--- @tparam table options the options of the runner, including `seeds`
+-- @tparam table options the options of the runner, including `seed`
 -- @tparam function run_once (scenario, options, seed) -> result
 -- @treturn integer the exit code
 function M.work(list, options, run_once)
   options.quiet = true
-  for seed = options.seeds.first, options.seeds.last do
-    local result = run_once(list[1], options, seed)
-    if result.verdict == "fail" and not result.kept and not options.no_report then -- runs the seed again, with a report
-      options.is_repeated = true
-      result = run_once(list[1], options, seed)
-    end
-    children.send("seed", {
-      seed = seed, verdict = result.is_chance and "idle" or result.verdict, why = verdicts.text(result), ms = result.ms,
-      operations = result.operations, happened = result.happened, kept = result.kept,
-      counts = result.counts, gap_ms = result.gap_ms,
-    })
-    if result.verdict == "fail" then return 1 end
-  end
+  local result <const> = run_once(list[1], options, options.seed)
+  children.send("seed", {
+    verdict = result.is_chance and "idle" or result.verdict, why = verdicts.text(result), ms = result.ms,
+    operations = result.operations, happened = result.happened, kept = result.kept, counts = result.counts,
+    gap_ms = result.gap_ms,
+  })
   return 0
 end
 
-local function arguments(self, first, last)
-  local list = {
-    "--script", self.options.file, "--worker", "--seeds", ("%d..%d"):format(first, last),
-    "--only", "^" .. self.scenario.name:gsub("%p", "%%%0") .. "$",
+-- Runs one seed in a child. Returns its message; after a crash, only seed, verdict and why.
+local function run_child(scenario, options, seed, flag)
+  local list <const> = {
+    "--script", options.file, "--worker", "--seed", tostring(seed),
+    "--only", "^" .. scenario.name:gsub("%p", "%%%0") .. "$", flag,
   }
-  if self.options.no_report then list[#list + 1] = "--no-report" end
   for _, name in ipairs { "report", "for", "slack", "results" } do
-    local value <const> = self.options[name]
-    if value then table.move({ "--" .. name, value }, 1, 2, #list + 1, list) end
+    if options[name] then table.move({ "--" .. name, options[name] }, 1, 2, #list + 1, list) end
   end
-  return list
+  local ended <const> = children.run { arguments = list, timeout_ms = CHILD_TIMEOUT_MS, shares_terminal = true }
+  local one = ended.messages[1] and ended.messages[1].value
+  if not one or not ended.has_succeeded and one.verdict ~= "fail" then
+    one = { verdict = "fail", why = (ended.has_timed_out and "timeout: " or "") .. ended.why }
+  end
+  one.seed = seed
+  return one
+end
+
+--- Returns whether a scenario does not fail in a process of its own.
+-- @tparam table scenario
+-- @tparam table options the options of the runner
+-- @tparam integer seed
+-- @treturn boolean
+function M.passes_alone(scenario, options, seed)
+  if (uv.fs_stat(options.file) or {}).type ~= "file" then return false end
+  local alone <const> = { file = options.file, ["for"] = options["for"], slack = options.slack }
+  return run_child(scenario, alone, seed).verdict ~= "fail"
 end
 
 -- ---- the results ----
@@ -72,24 +81,11 @@ function Campaign:add(one)
   end
   local known <const> = self.first[one.verdict]
   if not known or one.seed < known.seed then self.first[one.verdict] = one end
-  if one.verdict == "fail" then self:fail(one) end
-  return one.verdict
 end
 
 -- Records a failure, unless a failure with a smaller seed is known. This rule makes the result independent of timing.
 function Campaign:fail(one)
   if not self.failure or one.seed < self.failure.seed then self.failure = one end
-end
-
-local function run_child(self, first, last)
-  local ended <const> = children.run {
-    arguments = arguments(self, first, last), timeout_ms = CHILD_TIMEOUT_MS, shares_terminal = true,
-  }
-  local verdict
-  for _, message in ipairs(ended.messages) do verdict = self:add(message.value) end
-  if (not ended.has_succeeded or first + #ended.messages <= last) and verdict ~= "fail" then
-    self:fail { seed = first + #ended.messages, why = (ended.has_timed_out and "timeout: " or "") .. ended.why }
-  end
 end
 
 -- A world that lacks a feature skips each seed, so further seeds are only tried if any seed was not skipped.
@@ -98,11 +94,24 @@ function Campaign:is_skipped()
 end
 
 function Campaign:work()
-  while self.next_seed <= self.last and not self.failure and not self:is_skipped() do
-    local first <const> = self.next_seed
-    self.next_seed = first + SEEDS_PER_CHILD
-    run_child(self, first, math.min(self.last, first + SEEDS_PER_CHILD - 1))
+  while self.next_seed <= self.last and not self.failure do
+    if self:is_skipped() and self.done >= SKIPPED_SEEDS_MAX then return end
+    self.next_seed = self.next_seed + 1
+    local one <const> = run_child(self.scenario, self.options, self.next_seed - 1)
+    if one.verdict == "fail" then self:fail(one) end
+    if one.ms then self:add(one) end
   end
+end
+
+-- Runs the failed seed again, for its report.
+local function repeat_failure(self)
+  local failure <const> = self.failure
+  if not failure or not failure.ms or failure.kept or self.options.no_report then return end
+  local again <const> = run_child(self.scenario, self.options, failure.seed, "--repeated")
+  failure.kept = again.kept
+  if again.verdict == "fail" then return end
+  failure.why = failure.why .. "\nthis seed did not fail again, so the scenario depends on something else, such as a "
+    .. "file or the real time"
 end
 
 local function run_children(self, started)
@@ -165,6 +174,7 @@ function M.run(scenario, options, commands)
   print(("%s (sim, seeds %d to %d)"):format(scenario.name, options.seeds.first, options.seeds.last))
   local started <const> = uv.hrtime()
   run_children(self, started)
+  repeat_failure(self)
   local verdict, why, example = verdict_of(self)
   local wall_ms <const> = (uv.hrtime() - started) / 1e6
   print_sum(self, wall_ms / 1000)

@@ -11,6 +11,7 @@
 --   left_out              why it does not run
 local arguments = require "kvserver.base.arguments"
 local busted = require "kvserver.scenario.run.busted"
+local command_line = require "kvserver.scenario.run.command_line"
 local execution = require "kvserver.scenario.run.execution"
 local exit_guard = require "kvserver.scenario.run.exit_guard"
 local mistake = require "kvserver.base.mistake"
@@ -100,6 +101,7 @@ function M.with_faults(kv, name, plan, f)
   do
     local _ <close> = setmetatable({}, { __close = function() kv.list = list end })
     kv.list = candidates
+    if plan.seed and not block and not command_line.has_seed then math.randomseed(plan.seed) end
     f()
   end
   candidates[#candidates + 1] = find(list, block, name)
@@ -126,6 +128,7 @@ end
 function M.finish(kv, given)
   local _ <close> = setmetatable({}, { __close = function() is_finishing = false end })
   is_finishing = true
+  command_line.finish()
   local list <const>, is_in_spec <const> = {}, busted.is_in_file()
   for _, scenario in ipairs(kv.list) do
     if is_in_spec or not scenario.block then list[#list + 1] = scenario end
@@ -133,7 +136,7 @@ function M.finish(kv, given)
   local code <const> = list[1] and require("kvserver.scenario.run.runner").run(list, given, left_out)
   execution.close_rest()
   warn_if_idle(given or {})
-  return code
+  return (code or 0) == 0 and command_line.exit_code() or code
 end
 
 return M

@@ -1,10 +1,13 @@
 --- A run is a cluster with its output, its conditions (kv.always) and the task that checks them. Each scenario has a
 -- run, and so has each kv.cluster (kvserver.scenario.run.standalone). Only one scenario is active at a time. Functions
 -- such as kv.sleep and kv.mark refer to its run; outside a scenario, they refer to the newest run.
+local assertions = require "kvserver.scenario.run.assertions"
 local cluster = require "kvserver.scenario.verbs.cluster"
+local command_line = require "kvserver.scenario.run.command_line"
+local conditions = require "kvserver.scenario.run.conditions"
 local failure = require "kvserver.world.failure"
 local gaps = require "kvserver.scenario.history.gaps"
-local mistake = require "kvserver.base.mistake"
+local results = require "kvserver.scenario.verbs.results"
 local sandbox = require "kvserver.scenario.run.sandbox"
 local texts = require "kvserver.base.texts"
 local verdict = require "kvserver.scenario.run.verdict"
@@ -61,6 +64,14 @@ function M.log(text, ...)
   if run then run:log(text, ...) end
 end
 
+--- Adds the line of a check that has passed to the output. The arguments are those of string.format.
+function M.passed(text, ...)
+  local run <const> = M.current()
+  if run then run.has_judged = true end
+  for _, other in ipairs(M.runs()) do results.note_evidence(other.cluster) end
+  M.log("check: " .. text, ...)
+end
+
 --- Changes the verdict of the current run from "pass" to "undecided", because a check could not reach a result.
 -- @tparam string why
 -- @tparam[opt] boolean is_chance true if only this seed has drawn no fault; other seeds can make up for that
@@ -69,7 +80,9 @@ function M.undecided(why, is_chance)
   M.log("undecided: %s", why)
   if run and (not run.doubt or run.is_chance and not is_chance) then run.doubt, run.is_chance = why, is_chance end
   if scenario then return end
-  if M.host then M.host.undecided(why) else io.stderr:write("kvserver: undecided: ", why, "\n") end
+  if M.host then return M.host.undecided(why) end
+  command_line.is_undecided = true
+  io.stderr:write("kvserver: undecided: ", why, "\n")
 end
 
 local Run = {}
@@ -113,36 +126,15 @@ function Run:log(text, ...)
   return line
 end
 
-local function with_trace(why)
-  return { why = why, trace = mistake.trace() }
-end
-
--- Returns the error for a condition that has failed. The other arguments are the results of its xpcall.
-local function failure_of(property, ok, holds, why)
-  local trace, text = property.trace, ("%s happened"):format(property.name)
-  if not ok then
-    trace = holds.trace[1] and holds.trace or trace
-    text = ("%s: %s"):format(property.name, verdict.message(holds.why, trace))
-  elseif property.kind == "always" then
-    text = ("%s: %s"):format(property.name, why or "does not hold")
-  end
-  local details <const> = not ok and type(holds.why) == "table" and holds.why or {}
-  return { -- without the coroutine of the trace, because busted can write an error as JSON
-    failed = text, trace = { table.unpack(trace) }, rule = details.rule, guarantee = details.guarantee,
-    operations = details.operations,
-  }
-end
-
 -- Checks the declared conditions. Returns the error with which the run fails, or nil.
 local function broken(self)
   local properties <const> = self.properties
   for i = 1, math.maxinteger do -- the list can change while a condition waits
     local property <const> = properties[i]
     if not property then return nil end
-    local ok <const>, holds <const>, why <const> = xpcall(property.f, with_trace)
-    if not ok or property.kind == (holds and "never" or "always") then return failure_of(property, ok, holds, why) end
-    if type(holds) == "function" then return failure_of(property, false, { why = cluster.UNCALLED, trace = {} }) end
-    if holds and property.kind == "sometimes" then self.happened[property.name] = true end
+    local why <const> = conditions.check(property)
+    if why then return why end
+    if property.has_happened and property.kind == "sometimes" then self.happened[property.name] = true end
   end
 end
 
@@ -200,9 +192,9 @@ end
 -- Implements kv.always, kv.never and kv.sometimes. `kind` is the name of the function.
 function Run:watch(kind, name, f)
   if kind == "sometimes" then self.happened[name] = self.happened[name] or false end
-  self.properties[#self.properties + 1] = {
-    kind = kind, name = name, f = f, owner = self:current_owner(), trace = mistake.trace(),
-  }
+  local property <const> = conditions.new(kind, name, f)
+  self.properties[#self.properties + 1], property.owner = property, self:current_owner()
+  self.cluster:add_doubt(function() return conditions.doubt(property) end)
   for _, run in ipairs(M.runs()) do
     if run.is_idle then run:start_watcher() end
   end
@@ -219,9 +211,30 @@ function Run:watch_once(name, f)
   self.properties[#self.properties].is_own = true
 end
 
+local function finish_task(task, ...)
+  task.f = nil
+  return ...
+end
+
+-- Returns a reason if the scenario has reached no assertion, and has cancelled a task that has some.
+local function doubt_of_tasks(self)
+  for _, task in ipairs(self.has_judged and {} or self.unfinished) do
+    if task.f and assertions.are_in(task.f) then
+      local info <const> = debug.getinfo(task.f, "S")
+      return ("%s:%d: this task was cancelled before it reached an assertion, and the scenario has reached no other; "
+        .. "wait for the task with :join()"):format(info.short_src, info.linedefined)
+    end
+  end
+end
+
 -- Implements kv.spawn.
 function Run:spawn(f, ...)
-  local handle <const> = self.cluster.world:spawn(f, ...)
+  local unfinished <const>, task <const> = not self.has_judged and self.unfinished or {}, { f = f }
+  unfinished[#unfinished + 1] = task
+  local handle <const> = self.cluster.world:spawn(function(...)
+    results.set_role "background"
+    return finish_task(task, f(...))
+  end, ...)
   self.spawned[handle] = self:current_owner() or true
   return handle
 end
@@ -341,8 +354,14 @@ local function play(self, f)
   self:start_watcher()
   self.deadline = self.cluster.world:now() + texts.ms(self.options.timeout, TIMEOUT)
   self.cluster.world:spawn(end_in_time, self)
-  f(self.cluster)
+  local _ <close> = assertions.on_next(function() self.has_judged = true end)
+  self.unfinished = {} -- the tasks of kv.spawn; each loses its field `f` when it returns
+  local returned <const>, why <const> = f(self.cluster)
+  if returned == false then
+    failure.raise { failed = "the scenario returned false" .. (type(why) == "string" and ": " .. why or "") }
+  end
   self:conclude { has_last_steps = true }
+  self:consider(function() return doubt_of_tasks(self) end)
   local unfinished = 0
   for handle in next, self.spawned do unfinished = unfinished + (handle:is_running() and 1 or 0) end
   if unfinished > 0 then self:log("tasks of kv.spawn that are cancelled before their end: %d", unfinished) end
@@ -408,6 +427,8 @@ function M.run(name, options, f, how)
   scenario = self
   local _ <close> = setmetatable({}, { __close = function() abandon(self) end })
   local trace
+  local next_seed <const> = math.random(0)
+  math.randomseed(how.seed) -- for the option `sim`, and for worlds without the sandbox
   local ok, why = pcall(function()
     local drawn <const> = options.sim and options.sim(how.seed)
     self.is_down = drawn and drawn.down -- true: the scenario starts the nodes itself
@@ -417,6 +438,9 @@ function M.run(name, options, f, how)
       first_program = options.first_program, world = how.world,
       seed = how.seed, config = options.config, sim = drawn, directory = how.directory,
     }
+    if drawn and options.nodes and options.nodes ~= #self.cluster.list then
+      self:log("the option nodes has no effect, because the option sim has chosen %d nodes", #self.cluster.list)
+    end
     self.cluster.slack_ms = texts.ms(how.slack, "0s")
     local world <const> = self.cluster.world
     if world.virtual then -- the sandbox makes Lua code deterministic, so that runs are reproducible
@@ -436,6 +460,7 @@ function M.run(name, options, f, how)
     self:log "--for has no effect, because this scenario does not call kv.duration"
   end
   sandbox.leave()
+  math.randomseed(next_seed)
   local result <const> = self:result(ok, why, trace)
   leave(self)
   return result

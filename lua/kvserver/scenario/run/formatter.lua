@@ -6,6 +6,7 @@
 --
 -- The objects are recognized by their fields, because busted loads their classes again for each file.
 local luassert = require "luassert"
+local results = require "kvserver.scenario.verbs.results"
 local state = require "luassert.state"
 
 local M = {}
@@ -52,6 +53,7 @@ end
 -- Returns a table in which text replaces the objects, and the attempts of operations; nil if it has none of them.
 local function shorten(value, levels)
   local changes <const> = {}
+  results.reveal(value)
   for key, item in next, value do
     local kind <const>, name <const> = identify(item)
     if kind then

@@ -2,6 +2,7 @@
 local arguments = require "kvserver.base.arguments"
 local campaign = require "kvserver.scenario.run.campaign"
 local candidate = require "kvserver.scenario.run.shrink.candidate"
+local command_line = require "kvserver.scenario.run.command_line"
 local exit_guard = require "kvserver.scenario.run.exit_guard"
 local json = require "kvserver.json"
 local prompt = require "kvserver.scenario.run.prompt"
@@ -18,7 +19,7 @@ local M = {}
 
 local USAGE <const> = "kvserver --script FILE|FOLDER [OPTIONS]"
 local JOBS_MAX <const> = 1024
-local EXIT_USAGE <const>, EXIT_INTERRUPTED <const> = 2, 130
+local EXIT_USAGE <const>, EXIT_UNDECIDED <const>, EXIT_INTERRUPTED <const> = 2, 3, 130
 
 --- Parses a range of seeds, "A..B". Returns a table with first and last; or nil and what was expected.
 function M.range(text)
@@ -52,9 +53,11 @@ M.options = {
   { flag = "--report", argument = "DIR", completes = "directory",
     help = "Write a report with history, events and logs to DIR" },
   { flag = "--junit", argument = "FILE", completes = "file", help = "Write the results to FILE, as JUnit XML" },
+  { flag = "--strict", help = "Exit with 3 if nothing has failed and something is undecided" },
   { flag = "--quiet", help = "Print results only" },
   { flag = "--no-report", hidden = true, help = "With --seeds: do not repeat a failed seed to write its report" },
-  { flag = "--worker", hidden = true, help = "Print a JSON line for each seed" },
+  { flag = "--worker", hidden = true, help = "Print the result of --seed as a JSON line" },
+  { flag = "--repeated", key = "is_repeated", hidden = true, help = "With --worker: write a report" },
   { flag = "--candidate", hidden = true, help = "Run the candidate of --shrink that stdin describes" },
   { flag = "--results", argument = "FILE", hidden = true,
     help = "Run as a file of a folder: add the results to FILE, and print no summary" },
@@ -78,7 +81,7 @@ function M.read(list)
   end
   if options.seed and options.seeds then usage "--seed and --seeds: expected only one of them" end
   if options["until"] and not options.seed then usage "--until: expected together with --seed" end
-  if options.worker and not options.seeds then usage "--worker: expected together with --seeds" end
+  if options.worker and not options.seed then usage "--worker: expected together with --seed" end
   if options.shrink and options.world ~= "sim" then
     usage "--shrink: requires --world sim, because only the simulator repeats a run exactly"
   end
@@ -130,16 +133,18 @@ function M.file_line(path)
   return "kvserver --script " .. (path:find "^[%w_./+-]+$" and path or quoted(path))
 end
 
--- Returns a command line that runs one scenario of the file, with `words` as its first options.
-local function command_line(options, name, words)
-  local only <const> = options.alone and "" or " --only " .. quoted("^" .. name:gsub("%p", "%%%0") .. "$")
+-- Returns a command line that runs one scenario of the file (without a name: the chosen ones), with
+-- `words` as its first options.
+local function line_of(options, name, words)
+  local pattern <const> = name and "^" .. name:gsub("%p", "%%%0") .. "$" or options.only
+  local only <const> = pattern and not options.alone and " --only " .. quoted(pattern) or ""
   local how_long <const> = options["for"] and " --for " .. options["for"] or ""
-  local slack <const> = options.slack and " --slack " .. options.slack or ""
+  local slack <const> = (options.slack and " --slack " .. options.slack or "") .. (options.strict and " --strict" or "")
   return ("%s %s%s"):format(M.file_line(options.file), words, how_long .. slack .. only)
 end
 
 local function shrink_line(options, name, seed)
-  return command_line(options, name,
+  return line_of(options, name,
     ("--seed %d --shrink --report %s"):format(seed, texts.shell_word(options.report or "reports")))
 end
 
@@ -148,7 +153,7 @@ end
 -- @tparam table result seed, name
 -- @treturn string
 function M.replay_line(options, result)
-  return command_line(options, result.name, ("--world %s --seed %d"):format(options.world, result.seed))
+  return line_of(options, result.name, ("--world %s --seed %d"):format(options.world, result.seed))
 end
 
 local function is_in(list, item)
@@ -194,13 +199,17 @@ local function print_verdict(result, wall_ms)
   if missing then print("  did not happen with this seed: " .. missing) end
 end
 
-local function run_and_print(scenario, options, seed)
+local function run_and_print(scenario, options, seed, is_first)
   local started <const> = uv.hrtime()
   print(("%s (%s, seed %d)"):format(scenario.name, options.world, seed))
   local result = M.run_once(scenario, options, seed)
   result.wall_ms = (uv.hrtime() - started) / 1e6
   print_verdict(result, result.wall_ms)
-  if result.verdict == "fail" or result.verdict == "undecided" then
+  if result.verdict == "fail" and options.world == "sim" and not is_first
+    and campaign.passes_alone(scenario, options, seed) then
+    print "  this scenario does not fail alone, so it depends on what an earlier scenario of the file has changed"
+    print("  run again: " .. M.replay_line(options, { seed = seed }))
+  elseif result.verdict == "fail" or result.verdict == "undecided" then
     print("  run again: " .. result.replay)
     if result.events and result.events > 0 then
       print(("  add --until %d to stop just before the end"):format(result.events))
@@ -221,7 +230,7 @@ end
 --- Writes the file of --junit, and prints the totals.
 -- @tparam table options
 -- @tparam {table,...} results
--- @treturn integer the exit code: 1 if a scenario failed, otherwise 0
+-- @treturn integer the exit code: 1 if a scenario failed, 3 if one is undecided and --strict is set, otherwise 0
 function M.sum_up(options, results)
   if options.junit then report.junit(options.junit, options, results) end
   local counts = { pass = 0, fail = 0, undecided = 0, skipped = 0 }
@@ -231,17 +240,17 @@ function M.sum_up(options, results)
   end
   print(("%d passed, %d failed, %d undecided, %d skipped"):format(counts.pass, counts.fail, counts.undecided,
     counts.skipped))
-  return counts.fail > 0 and 1 or 0
+  return counts.fail > 0 and 1 or options.strict and counts.undecided > 0 and EXIT_UNDECIDED or 0
 end
 
-local function run_as_asked(scenario, options)
+local function run_as_asked(scenario, options, is_first)
   if options.seeds then
     return campaign.run(scenario, options, function(seed)
       return M.replay_line(options, { name = scenario.name, seed = seed }), shrink_line(options, scenario.name, seed)
     end)
   end
   if options.shrink then return shrink.run(scenario, options) end
-  return run_and_print(scenario, options, options.seed or scenario.seed or math.random(1 << 31))
+  return run_and_print(scenario, options, options.seed or scenario.seed or command_line.seed, is_first)
 end
 
 local function run_all(list, options, left_out)
@@ -253,7 +262,7 @@ local function run_all(list, options, left_out)
     arguments.warn(("%q does not run: %s"):format(scenario.name, scenario.left_out))
   end
   for i, scenario in ipairs(chosen) do
-    local result <const> = run_as_asked(scenario, options)
+    local result <const> = run_as_asked(scenario, options, i == 1)
     if result.is_interrupted then return EXIT_INTERRUPTED end
     results[i] = result
     tell_folder(options, {
@@ -268,7 +277,7 @@ end
 -- @tparam table list the declared scenarios: {{name=, options=, f=}, ...}
 -- @tparam {string,...} given the arguments
 -- @tparam[opt] table left_out the scenarios that kv.by_hand or kv.with_faults has removed from the list
--- @treturn integer the exit code: 1 if a scenario failed, 130 if Ctrl-C ended --shrink, otherwise 0
+-- @treturn integer the exit code: that of `sum_up`, or 130 if Ctrl-C ended --shrink
 function M.run(list, given, left_out)
   exit_guard.release() -- for --help
   local options <const> = M.read(given)

@@ -382,6 +382,20 @@ function M.leave()
   current = nil
 end
 
+--- Gives `pairs` its fixed order outside the sandbox, and replaces nothing else.
+-- @treturn function undoes this call
+function M.order_pairs()
+  local state <const>, before <const> = M.new { now_ms = clock, seed = 0 }, _G.pairs
+  local is_active = true
+  function _G.pairs(...)
+    if current or not is_active or type((...)) ~= "table" then return ordered_pairs(...) end
+    current = state
+    local _ <close> = setmetatable({}, { __close = function() current = nil end })
+    return ordered_pairs(...)
+  end
+  return function() _G.pairs, is_active = before, false end
+end
+
 --- Calls a function with the original global functions. Restores the replacements when the function returns.
 -- @tparam function f may yield
 -- @param ... the arguments of f

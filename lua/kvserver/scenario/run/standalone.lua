@@ -3,12 +3,22 @@
 -- the cluster is closed.
 --
 --     local c <close> = standalone.open { nodes = 3, seed = 1 }
+local arguments = require "kvserver.base.arguments"
+local command_line = require "kvserver.scenario.run.command_line"
 local execution = require "kvserver.scenario.run.execution"
+local process = require "kvserver.process"
 local report = require "kvserver.scenario.run.report"
 local sandbox = require "kvserver.scenario.run.sandbox"
 local texts = require "kvserver.base.texts"
+local uv = require "luv"
 
 local M = {}
+
+local EXIT_UNDECIDED <const> = 3
+local SEED_MS_MAX <const> = 86400000 -- a plain script has no timeout of its own
+local ONLY_FOR_SCENARIOS <const> = { "world", "report", "only", "until", "for", "shrink", "jobs", "junit" }
+
+local has_warned <const> = {}
 
 -- Writes the report of a run, once. Without the option `report`, only a recorded run that has failed gets one.
 local function write_report(run, ok, why)
@@ -35,10 +45,56 @@ function M.explain(run, why)
   return head .. report.ending(run) .. (ok and "" or "\n  no report: " .. tostring(problem))
 end
 
+local function warn_once(name, where)
+  if not has_warned[name] then arguments.warn(("--%s: has no effect on %s"):format(name, where)) end
+  has_warned[name] = true
+end
+
+-- Runs the script with each seed in a process of its own, until a seed fails. Returns the exit code.
+local function run_seeds(text, from, to)
+  local runner <const>, words <const> = require "kvserver.scenario.run.runner", command_line.words
+  local seeds <const>, code = runner.range(text), 0
+  if not seeds or (uv.fs_stat(arg[0]) or {}).type ~= "file" or command_line.has_seed then
+    arguments.fail("--seeds: expected A..B, a script in a file, and no --seed", "")
+  end
+  for seed = seeds.first, seeds.last do
+    local own <const>, args <const> = { table.unpack(words, 1, from - 1) }, { process.self(), "--script", arg[0] }
+    table.move({ "--seed", tostring(seed), table.unpack(words, to + 1) }, 1, math.max(0, #words - to) + 2, from, own)
+    print("seed " .. seed)
+    local ended <const> = process.run { args = table.move(own, 1, #own, #args + 1, args), timeout_ms = SEED_MS_MAX }
+    io.stdout:write(ended.stdout):flush()
+    io.stderr:write(ended.stderr)
+    if ended.code ~= 0 or ended.signal ~= 0 then
+      for i, word in ipairs(own) do own[i] = texts.shell_word(word) end
+      print(("run again: %s %s"):format(runner.file_line(arg[0]), table.concat(own, " ")))
+      code = ended.signal ~= 0 and 1 or ended.code
+      if code ~= EXIT_UNDECIDED then break end
+    end
+  end
+  return code
+end
+
+-- Returns the seed and the slack that the command line gives to a cluster of a plain script. With --seeds, runs the
+-- script once for each seed instead, and ends the program.
+local function apply_command_line(spec)
+  local find <const>, seed <const> = command_line.find, command_line.has_seed and command_line.seed or nil
+  if arguments.has_read_script then return nil end -- the script has declared its options, and applies them itself
+  if command_line.has_scenarios then return seed end
+  local seeds <const>, from, to = find "seeds"
+  if seeds and not spec.seed then os.exit(run_seeds(seeds, from, to), true) end
+  if spec.seed and (seeds or seed and spec.seed ~= seed) then
+    warn_once(seeds and "seeds" or "seed", "a kv.cluster with the option seed")
+  end
+  for _, name in ipairs(ONLY_FOR_SCENARIOS) do
+    if find(name) and spec[name] ~= find(name) then warn_once(name, "kv.cluster, only on kv.scenario") end
+  end
+  return seed, (find "slack")
+end
+
 --- Creates a cluster with a run of its own.
 -- @tparam table spec the options of kv.cluster
 -- @tparam[opt] table test the test that creates the cluster: name, replay (the command that repeats it), owner (the
--- block of busted with which the cluster ends)
+-- block of busted with which the cluster ends), seed (that of busted's --seed)
 -- @return the cluster
 function M.open(spec, test)
   local run <const> = execution.new {
@@ -48,7 +104,15 @@ function M.open(spec, test)
   }
   local given <const> = { record = test ~= nil or run.report_folder ~= nil }
   for name, value in pairs(spec) do given[name] = value end
+  local outer <const>, seed, slack = execution.current(), test and test.seed, nil
+  if outer and outer.scenario then
+    seed = outer.header.seed
+  elseif not test then
+    seed, slack = apply_command_line(spec)
+  end
+  given.seed = spec.seed or seed
   local cluster <const> = run:open(given)
+  cluster.slack_ms = outer and outer.scenario and outer.cluster.slack_ms or texts.ms(slack, "0s")
   local world <const> = cluster.world
   if world.virtual then -- the sandbox is active while the caller waits, which is when the tasks run
     local box <const> = sandbox.new { seed = world.seed, now_ms = function() return world:now() end }

@@ -5,6 +5,7 @@ local fault = require "kvserver.scenario.verbs.fault"
 local locks = require "kvserver.lock"
 local mistake = require "kvserver.base.mistake"
 local operations = require "kvserver.scenario.history.operations"
+local results = require "kvserver.scenario.verbs.results"
 local retry = require "kvserver.client.retry"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
@@ -138,10 +139,20 @@ local function result_of(asked)
   return result
 end
 
+-- Hands a result to the scenario, which must not take a failure for data (kvserver.scenario.verbs.results).
+local function deliver(self, request, result)
+  if result.outcome == "ok" then results.note_evidence(self.cluster) end
+  if result.outcome == "ok" and result.ok or self.is_dedicated or self.is_of_check then return result end
+  local has_failed <const> = result.outcome ~= "ok" and not result.ok
+  return results.watch(self.cluster, result, has_failed and ("%s%s %s (%s)"):format(request.op,
+    request.key and " " .. request.key or "", result.outcome == "fail" and "has failed" or "has an unknown outcome",
+    result.err_code) or nil)
+end
+
 -- Records that a node has accepted an asynchronous write, whose outcome is not known yet. Returns the result for the
 -- caller.
 local function accepted(self, ops, see, asked)
-  for _, op in ipairs(ops) do op.op_id = asked.response.op_id end
+  for _, op in ipairs(ops) do op.op_id, op.is_pending = asked.response.op_id, true end
   finish(self, ops, "unknown", asked.node, asked.attempts)
   local result <const> = result_of(asked)
   result.outcome = "unknown"
@@ -152,17 +163,19 @@ end
 local function run(self, request, ops, see)
   request.operations = ops
   local asked <const> = ask(self, request)
-  if asked.outcome == "ok" and asked.response.op_id then return accepted(self, ops, see, asked) end
+  if asked.outcome == "ok" and asked.response.op_id then
+    return deliver(self, request, accepted(self, ops, see, asked))
+  end
   local outcome <const> = asked.outcome == "ok" and asked.is_of_other_write and "unknown" or asked.outcome
   if outcome == "ok" then see(asked.response) end
   finish(self, ops, outcome, asked.node, asked.attempts)
-  return result_of(asked)
+  return deliver(self, request, result_of(asked))
 end
 
 local function ask_unrecorded(self, request, options)
   request.mode = options and options.mode
   request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
-  return result_of(ask(self, request))
+  return deliver(self, request, result_of(ask(self, request)))
 end
 
 -- ---- the verbs ----
@@ -192,6 +205,9 @@ local function write(self, fields, options)
   local request <const> = write_request(self, fields)
   local ops <const>, see <const> = begin(self, request)
   local mode <const> = options and options.mode or "sync"
+  if self.cluster.config.write_mode == "async" and not (options and options.mode) then
+    self.cluster:log_once 'config.write_mode has no effect on the clients of a scenario; give a write {mode="async"}'
+  end
   if not self.is_recorded then self.sent = {} end
   if request.seq then self.sent[request.seq] = { request = request, ops = ops, see = see } end
   request.mode = mode
@@ -429,7 +445,8 @@ function Client:outcome(written, options)
     outcome = outcome, response = final, kind = why, node = written.node, attempts = written.attempts,
   }
   result.replay, result.index = response and response.replay, response and response.index
-  return result
+  for _, op in ipairs(entry.ops) do op.is_pending = nil end
+  return deliver(self, { op = entry.ops[1].kind, key = entry.ops[1].key }, result)
 end
 
 --- Retries a write of this client with the same sequence number, as after a timeout. The history gets no new operation.
@@ -449,7 +466,7 @@ function Client:again(seq)
     if is_its_response then sent.see(asked.response) end
     finish(self, sent.ops, asked.outcome, asked.node, asked.attempts)
   end
-  return result_of(asked)
+  return deliver(self, sent.request, result_of(asked))
 end
 
 signature.methods(Client, "client:", verbs.client)

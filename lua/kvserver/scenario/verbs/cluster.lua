@@ -1,4 +1,5 @@
 --- The cluster of a scenario: its nodes, its network, and functions that wait for a state of the cluster.
+local effects = require "kvserver.scenario.verbs.effects"
 local failure = require "kvserver.world.failure"
 local history = require "kvserver.scenario.history"
 local mistake = require "kvserver.base.mistake"
@@ -16,9 +17,6 @@ Cluster.__index = Cluster
 
 local LEADER_WITHIN <const> = "10s"
 local CONVERGED_WITHIN <const> = "30s"
-
---- The message for a condition that returns a function, which would always count as true.
-M.UNCALLED = "expected true or false, but the condition returned a function; call it, or pass it as the condition"
 
 -- ---- creating a cluster ----
 
@@ -38,6 +36,7 @@ function M.new(spec)
   })
   local self = setmetatable({
     world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
+    logged = {}, elections = {}, -- when a leader was first seen that has replaced another one
     last_steps = {}, doubts = {}, effects = {}, cleanups = {}, config = spec.config or {}, directory = spec.directory,
   }, Cluster)
   self.history = history.new(self)
@@ -48,6 +47,9 @@ function M.new(spec)
     self.list[i], self.by_id[id] = new, new
   end
   self.net = net.new(self)
+  if spec.first_program and self.config.failover then
+    self.log "config.failover has no effect until a node restarts, because an older program may not know this option"
+  end
   for _, key in ipairs(world.unused_options or {}) do
     self.log("config.%s has no effect, because sim has no real processes, addresses, files or TLS", key)
   end
@@ -133,33 +135,17 @@ function Cluster:add_doubt(f)
   table.insert(self.doubts, { f = f, owner = self.run and self.run:current_owner() })
 end
 
---- Notes a call of a fault's verb. The run is undecided if no call of this verb has had an effect.
--- @tparam string verb
--- @tparam function find_obstacle called at the end; returns why this call has had no effect, or nil
-function Cluster:expect_effect(verb, find_obstacle)
-  local calls <const> = self.effects[verb] or {}
-  self.effects[verb], calls[#calls + 1] = calls, find_obstacle
-  if calls[2] then return end
-  self:add_doubt(function()
-    local first
-    self.effects[verb] = false -- a later call begins a new list
-    for _, find in ipairs(calls) do
-      local why <const> = find()
-      if not why then return nil end
-      first = first or why
-    end
-    return ("%s had no effect, because %s"):format(verb, first)
-  end)
-end
+--- Notes a call of a fault's verb, with the arguments of `expect` in kvserver.scenario.verbs.effects.
+Cluster.expect_effect = effects.expect
 
---- Returns whether the run has had a nemesis, or a fault of `expect_effect` other than this one.
--- @tparam string verb
--- @treturn boolean
-function Cluster:has_other_faults(verb)
-  for other in pairs(self.effects) do
-    if other ~= verb then return true end
-  end
-  return self.nemeses_count ~= nil
+--- The same for `expect_sync`.
+Cluster.expect_sync = effects.expect_sync
+
+--- Prints a line, unless this function has printed it before.
+-- @tparam string text
+function Cluster:log_once(text)
+  if not self.logged[text] then self.log("%s", text) end
+  self.logged[text] = true
 end
 
 --- Runs the functions of `at_end`.
@@ -237,7 +223,7 @@ end
 -- @treturn {node,...}
 function Cluster:others(...)
   local left_out, rest = {}, {}
-  for _, member in ipairs { ... } do
+  for _, member in ipairs(net.without_terms("c:others", { ... })) do
     local id <const> = type(member) == "table" and member.id or member
     if not self.by_id[id] then mistake.raise("c:others: expected nodes or their ids, got " .. values.quote(member)) end
     left_out[id] = true
@@ -283,20 +269,26 @@ local function is_among(member, among)
   return false
 end
 
+-- Remembers the term, so that a verb can tell it from the number of a node (net.without_terms).
+local function noted(leader, term)
+  if leader then leader.leader_term = term end
+  return leader, term
+end
+
 --- Returns the leader and its term, or nil if no node leads. If several nodes lead, returns the one with the highest
 -- term.
 -- @verb c:leader()
 function Cluster:leader()
   if self.world.leader then
     local id, term = self.world:leader()
-    return self.by_id[id], term
+    return noted(self.by_id[id], term)
   end
   local leader, term = nil, -1
   for _, member in ipairs(self.list) do
     local status = member:status()
     if status and status.role == "leader" and status.term > term then leader, term = member, status.term end
   end
-  return leader, leader and term
+  return noted(leader, leader and term)
 end
 
 --- Increases a counter, which the summary of the run shows.
@@ -312,6 +304,7 @@ local leader_of <const> = Cluster.leader -- without the check of the arguments; 
 function Cluster:log_leader()
   local leader <const>, term <const> = leader_of(self)
   if not leader or leader == self.last_leader and term == self.last_term then return end
+  if self.last_leader then table.insert(self.elections, self.world:now()) end
   self.last_leader, self.last_term = leader, term
   self:count "leader"
   self.log("%s leads in term %d", leader.id, term)
@@ -356,27 +349,37 @@ function Cluster:await(within, failure_text, condition)
   return self.world:wait_until(check, ms) or fail("%s within %s", failure_text(), within)
 end
 
---- Waits until there is a leader, and a majority of the voters are in the leader's term.
+--- Returns the leader and its term if it can commit: it does not hand over, and a majority of the voters are in its
+-- term and in contact with it. A leader notices a cut only after an election timeout, so its role proves nothing.
+function Cluster:working_leader()
+  local leader <const>, term <const> = self:leader()
+  local now <const>, own <const> = self.world:now(), leader and leader:status()
+  if not own or own.role ~= "leader" then return nil end
+  if leader.transfer_term == term and now < leader.transfer_end_ms then return nil end
+  local followers, voters = 0, 0
+  for _, member in ipairs(self:member_nodes(leader)) do
+    local status <const> = member.is_voter and (member == leader and own or member:status())
+    local is_in_contact <const> = status and (member == leader or self.net:has_contact(leader, member, own, now))
+    if is_in_contact and status.term == term then followers = followers + 1 end
+    if member.is_voter then voters = voters + 1 end
+  end
+  if followers > voters // 2 then return leader, term end
+  return nil
+end
+
+--- Waits until there is a leader that can commit: a majority of the voters are in its term, and in contact with it.
 -- @verb c:wait_leader{among=, within="10s"}
 -- @tparam[opt] table options among (a list of nodes, one of which must lead), within
 -- @return the leader
 function Cluster:wait_leader(options)
   options = options or {}
-  local found
-  local function has_leader()
-    local leader, term = self:leader()
-    if not leader or not is_among(leader, options.among) then return false end
-    local followers, voters = 0, 0
-    for _, member in ipairs(self:member_nodes(leader)) do
-      local status <const> = member.is_voter and member:status()
-      if status and status.term == term then followers = followers + 1 end
-      if member.is_voter then voters = voters + 1 end
-    end
-    found = leader
-    return followers > voters // 2
-  end
-  self:await(options.within or LEADER_WITHIN, function() return "no leader (" .. describe(self) .. ")" end,
-    has_leader)
+  local among <const> = options.among and net.without_terms("c:wait_leader: among", options.among)
+  local found <const> = self:await(options.within or LEADER_WITHIN,
+    function() return "no leader (" .. describe(self) .. ")" end,
+    function()
+      local leader <const> = self:working_leader()
+      return leader and is_among(leader, among) and leader
+    end)
   self:log_leader()
   return found
 end
@@ -393,7 +396,7 @@ function Cluster:wait_ready(options)
         if is_running and not self.world:ready(member.id) then return false end
         is_any_ready = is_any_ready or is_running
       end
-      return is_any_ready
+      return is_any_ready and (not self.net.changed_ms or self:working_leader())
     end)
 end
 
@@ -411,7 +414,7 @@ end
 -- list of nodes; default: all running members), within
 function Cluster:wait_applied(options)
   options = options or {}
-  local index = options.index or 0
+  local index, on <const> = options.index or 0, options.on and net.without_terms("c:wait_applied: on", options.on)
   if not options.index then
     for _, status in pairs(self:status()) do index = math.max(index, status.last_applied) end
   end
@@ -419,8 +422,8 @@ function Cluster:wait_applied(options)
     function() return ("index %d is not applied (%s)"):format(index, describe(self)) end,
     function()
       local members <const>, has_any = self:member_nodes(), false
-      for _, member in ipairs(options.on or members) do
-        if member.is_member and (options.on or member:state() == "up") then
+      for _, member in ipairs(on or members) do
+        if member.is_member and (on or member:state() == "up") then
           local status <const> = member:status()
           if not status or status.last_applied < index then return false end
           has_any = true
@@ -446,7 +449,7 @@ function Cluster:wait_converged(options)
   local term, index
   self:await(within, function() return "the nodes have not reached the same index (" .. describe(self) .. ")" end,
     function()
-      local leader, now = self:leader()
+      local leader, now = self:working_leader()
       local status <const> = leader and now ~= term and leader:status()
       if status then term, index = now, status.last_index end
       return leader ~= nil and now == term and have_applied(self, leader, term, index)

@@ -153,7 +153,7 @@ function Faults:tell(fault, request, what)
     if #sender.story > STORY_MAX then table.remove(sender.story, 1) end
   end
   fault.text = ("%s, %s"):format(self:name(request), what)
-  request.told.text = fault.text
+  request.told.text, self.cluster.has_had_fault = fault.text, true
   for i, op in ipairs(request.operations) do ids[i] = op.id end
   self.cluster.log("%s: %s", sender.name, fault.text)
   self.world:note("request_fault", {
@@ -325,6 +325,14 @@ function M.new(cluster, spec)
   self.method, self.sender = spec.method and spec.method:upper(), sender
   table.insert(M.of(cluster).list, self)
   cluster:add_doubt(function()
+    local hits <const> = math.max(0, self.seen - self.count + 1)
+    if self.text and self.is_pending then
+      cluster.log("the fault %s: the stuck request never arrived", describe(self))
+    elseif self.text and hits < self.times and self.times < math.huge then
+      cluster.log("the fault %s hit only %d of %d requests", describe(self), hits, self.times // 1)
+    elseif not self.text and self.is_stopped then
+      cluster.log("the fault %s had no effect, because it was stopped before", describe(self))
+    end
     return not self.text and not self.is_stopped
       and ("the fault %s never happened; matching requests: %d"):format(describe(self), self.seen)
   end)

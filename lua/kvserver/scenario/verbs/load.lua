@@ -2,6 +2,7 @@
 local client = require "kvserver.scenario.verbs.client"
 local mistake = require "kvserver.base.mistake"
 local plans = require "kvserver.scenario.verbs.plan"
+local results = require "kvserver.scenario.verbs.results"
 local signature = require "kvserver.base.signature"
 local sim = require "kvserver.sim"
 local texts = require "kvserver.base.texts"
@@ -229,6 +230,7 @@ local function work(self, number)
     number = number, key = function() return self:key() end, value = function() return self:value() end,
   }
   load.threads[number] = coroutine.running()
+  results.set_role "load"
   while not load.stopped do
     local choice <const>, began <const> = draw(self.random, load.choices), world:now()
     if choice.run then choice.run(self.client, own) else act[choice.name](self) end

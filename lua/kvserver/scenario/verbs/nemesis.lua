@@ -193,7 +193,7 @@ end
 -- time, and they sometimes affect a majority of the nodes. The only option is `every`
 -- @return the nemesis: `counts`, `:stop()`
 function M.start(cluster, spec)
-  cluster.nemeses_count = (cluster.nemeses_count or 0) + 1
+  cluster.nemeses_count, cluster.nemeses_running = (cluster.nemeses_count or 0) + 1, (cluster.nemeses_running or 0) + 1
   local self = setmetatable({
     cluster = cluster, number = cluster.nemeses_count, spec = {}, disturbed = {}, counts = {}, tasks = {},
     sleepers = {}, obstacles = {}, from = cluster.world:now(),
@@ -217,6 +217,7 @@ end
 --- Ends all faults.
 -- @verb nemesis:stop()
 function Nemesis:stop()
+  if not self.stopped then self.cluster.nemeses_running = self.cluster.nemeses_running - 1 end
   self.stopped = true
   if self.cluster.run then self.cluster.run:consider(function() return doubt(self) end) end
   for sleeper in pairs(self.sleepers) do sleeper:cancel() end
@@ -238,6 +239,7 @@ end
 --- Ends all faults, starts all members that are down, and waits as c:wait_converged does.
 -- @verb c:calm{within="30s"}
 function M.calm(cluster, options)
+  if (cluster.nemeses_running or 0) > 0 then cluster.log "c:calm does not stop the nemesis; call nemesis:stop()" end
   cluster.net:heal()
   for _, node in ipairs(cluster:nodes()) do
     local has_failed <const> = node.disk.state.fail_sync and node:state() == "dead"

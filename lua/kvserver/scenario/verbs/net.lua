@@ -1,6 +1,8 @@
 --- The network between the nodes of a scenario, with functions that cause faults. Clients are not affected. Except for
 -- those of a single message, a fault lasts until heal(), or until the end of the scenario. The verbs of single faults
 -- are in kvserver.world.faults.
+local effects = require "kvserver.scenario.verbs.effects"
+local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
 local values = require "kvserver.base.values"
 local verbs = require "kvserver.scenario.verbs.signatures"
@@ -17,14 +19,45 @@ function M.new(cluster)
     marks = {},   -- a task that is in Net:temporarily -> its mark
     held = {},    -- the arguments of c.net:hold
     endings = {}, -- the name of another lasting fault -> the function that ends it
+    dead = {},    -- "FROM TO" -> true if c.net:link drops all messages
+    calls = {},   -- the calls of lasting faults (kvserver.scenario.verbs.effects)
     drops = {},   -- a link and a type of message -> the number of calls of c.net:drop_next
   }, Net)
+end
+
+--- Returns a list of nodes without the term that follows the leader in the results of c:leader().
+-- @tparam string name the verb, for the message about other numbers
+-- @tparam table list
+-- @treturn table
+function M.without_terms(name, list)
+  local nodes <const> = {}
+  for i, item in ipairs(list) do
+    if type(item) ~= "number" then
+      nodes[#nodes + 1] = item
+    elseif i < #list or type(list[i - 1]) ~= "table" or list[i - 1].leader_term ~= item then
+      mistake.raise(("%s: expected a node, such as c:node(1), got %s"):format(name, item))
+    end
+  end
+  return nodes
 end
 
 local function names(nodes)
   local list = {}
   for i, node in ipairs(nodes) do list[i] = node.id end
   return table.concat(list, " ")
+end
+
+--- Notes a lasting fault of some links, which has no effect unless a message meets it.
+-- @tparam string verb
+-- @tparam table links a list of {FROM, TO}
+function Net:expect_messages(verb, links)
+  local messages <const>, history <const> = effects.messages(links), self.cluster.history
+  local function measure() -- a request to a separated node tests the partition, even if it needs no message
+    local sent <const> = messages()
+    return sent and verb == "partition" and sent .. " " .. #history or sent
+  end
+  local call <const> = effects.expect_change(self.cluster, verb, measure, "no message was sent meanwhile")
+  self.changed_ms, self.calls[#self.calls + 1] = self.world:now(), call.find_obstacle and call
 end
 
 --- Notes that a link is being cut. A cut of the scenario outlasts one of Net:temporarily.
@@ -56,6 +89,26 @@ end
 
 local function is_cut(self, from, to)
   return self.cuts[from.id .. " " .. to.id]
+end
+
+local function is_blocked(self, from, to)
+  for _, held in ipairs(self.held) do
+    if held.from == from and held.to == to and (held.type or "append"):find "^append" then return true end
+  end
+  return is_cut(self, from, to) or self.dead[from.id .. " " .. to.id]
+end
+
+--- Returns whether a leader and a follower reach each other: no fault blocks them, and the leader has heard from the
+-- follower since the last fault of the network began.
+-- @param leader
+-- @param follower
+-- @tparam table status the status of the leader
+-- @tparam number now the time at which it was asked for this status
+-- @treturn boolean
+function Net:has_contact(leader, follower, status, now)
+  if is_blocked(self, leader, follower) or is_blocked(self, follower, leader) then return false end
+  local peer <const> = self.changed_ms and status.peers and status.peers[follower.id]
+  return not peer or peer.last_contact_ms < now - self.changed_ms
 end
 
 -- Divides nodes into the groups between which all links are cut. The nodes keep their order.
@@ -97,27 +150,29 @@ end
 --- Divides the nodes into groups that cannot reach each other. Earlier cuts stay until c.net:heal(), and the output
 -- shows the result.
 -- @verb c.net:partition{{a, b}, {c}}
--- @tparam table groups lists of nodes. A node that is in no list cannot reach any other node
+-- @tparam table groups lists of nodes. A node in no list reaches no other node; a node in two lists reaches both
 function Net:partition(groups)
-  local group_of, shown, has_cut = {}, {}, false
-  for number, group in ipairs(groups) do
+  local reach_of <const>, shown <const>, links <const> = {}, {}, {} -- `reach_of`: a node -> the nodes of its groups
+  for _, given in ipairs(groups) do
+    local group <const> = M.without_terms("c.net:partition", given)
     for _, node in ipairs(group) do
-      shown[#shown + 1], group_of[node] = not group_of[node] and node or nil, number
+      if not reach_of[node] then shown[#shown + 1], reach_of[node] = node, {} end
+      for _, other in ipairs(group) do reach_of[node][other] = true end
     end
   end
   for _, from in ipairs(self.cluster.list) do
-    shown[#shown + 1] = not group_of[from] and not from.is_spare and from or nil
+    shown[#shown + 1] = not reach_of[from] and not from.is_spare and from or nil
     for _, to in ipairs(self.cluster.list) do
-      local together <const> = group_of[from] and group_of[from] == group_of[to]
-      if from ~= to and not together then
+      if from ~= to and not (reach_of[from] and reach_of[from][to]) then
         cut(self, from, to)
-        has_cut = has_cut or not from.is_spare and not to.is_spare
+        links[#links + 1] = not from.is_spare and not to.is_spare and { from, to } or nil
       end
     end
   end
-  self.cluster.log(has_cut and "the network is cut: %s" or "the partition cuts no link between running nodes: %s",
+  self.cluster.log(links[1] and "the network is cut: %s" or "the partition cuts no link between running nodes: %s",
     describe_cuts(self, shown))
-  self.cluster:expect_effect("partition", function() return not has_cut and "it cut no link between running nodes" end)
+  if links[1] then return self:expect_messages("partition", links) end
+  self.cluster:expect_effect("partition", function() return "it cut no link between running nodes" end)
 end
 
 --- Ends the cut of one direction of a link.
@@ -170,6 +225,7 @@ end
 function Net:heal()
   self:release()
   if not next(self.cuts) and not next(self.endings) then return end
+  while self.calls[1] do table.remove(self.calls):finish() end
   local endings <const> = self.endings
   self.endings, self.cuts = {}, {} -- with real nodes, another task can add a fault while this one waits
   for _, from in ipairs(self.cluster.list) do

@@ -1,6 +1,7 @@
 --- A node of a scenario's cluster, with its disk and its clock. The verbs of their faults are in
 -- kvserver.world.faults.
 local failure = require "kvserver.world.failure"
+local results = require "kvserver.scenario.verbs.results"
 local signature = require "kvserver.base.signature"
 local traffic = require "kvserver.scenario.history.traffic"
 local verbs = require "kvserver.scenario.verbs.signatures"
@@ -14,6 +15,7 @@ local ROLE_WITHIN <const> = "10s"
 local SNAPSHOT_WITHIN <const> = "30s"
 local JOIN_WITHIN <const> = "30s"
 local CHANGE_MS <const> = 2000
+local HTTP_ERROR_MIN <const> = 400
 
 function Node:__tostring()
   return self.id
@@ -21,7 +23,7 @@ end
 
 function M.new(cluster, id, number)
   local self = setmetatable({ cluster = cluster, world = cluster.world, id = id, number = number }, Node)
-  self.disk = setmetatable({ cluster = cluster, world = cluster.world, node = self, state = {} }, Disk)
+  self.disk = setmetatable({ cluster = cluster, world = cluster.world, node = self, state = {}, calls = {} }, Disk)
   self.clock = setmetatable({ cluster = cluster, world = cluster.world, node = self }, Clock)
   return self
 end
@@ -128,11 +130,13 @@ end
 --- Removes the node from the cluster, and then stops the node. A leader first transfers its leadership.
 -- @verb n:leave{within="30s"}
 function Node:leave(options)
+  local was_member = false
   change_members(self, options and options.within, "left", function(members)
+    was_member = was_member or members[self.id] ~= nil
     return members[self.id] and { op = "remove" } or nil
   end)
   self.is_member, self.is_voter, self.is_spare = false, false, true
-  self.cluster.log("%s has left", self.id)
+  self.cluster.log(was_member and "%s has left" or "%s does not leave, because it is no member", self.id)
   if self:state() ~= "down" then self:stop() end
 end
 
@@ -162,7 +166,7 @@ function Node:http(method, path, options)
   }
   local response <const>, kind, text = self.world:http(self.id, method, path, options)
   if entry then entry:finish(response or kind) end
-  if response then return response end
+  if response then return response.status >= HTTP_ERROR_MIN and results.watch(self.cluster, response) or response end
   return nil, kind, text
 end
 
@@ -190,11 +194,12 @@ end
 
 -- ---- waiting ----
 
---- Waits until the node has this role: "leader", "follower" or "candidate".
+--- Waits until the node has this role: "leader" (as for c:wait_leader), "follower" or "candidate".
 -- @verb n:wait_role(role, {within="10s"})
 function Node:wait_role(role, options)
   local within <const> = options and options.within or ROLE_WITHIN
   self.cluster:await(within, function() return ("%s has not become %s"):format(self.id, role) end, function()
+    if role == "leader" then return self.cluster:working_leader() == self end
     local status <const> = self:status()
     return status and status.role == role
   end)

@@ -41,6 +41,7 @@ local WITHIN <const> = { within = "duration" }
 local NAME <const>, F <const> = required("name", "string"), required("f", "function")
 -- The term is accepted and unused, so that the results of c:leader() can be passed as they are.
 local TERM <const> = optional("term", "integer")
+local NODES <const> = { items = { any_of = { "node", TERM.kind } } }
 
 local CONFIG <const> = { fields = {} }
 for _, rows in ipairs { node_options.by_key, node_options.of_node } do
@@ -95,8 +96,8 @@ M.cluster = {
   node = { required("id", "word") },
   others = { more = true },
   create_token = { required("token", options(client.TOKEN, { id = "string" }).kind) },
-  wait_leader = { options(WITHIN, { among = { items = { any_of = { "node", TERM.kind } } } }) },
-  wait_applied = { options(WITHIN, { index = "count", on = { items = "node" } }) },
+  wait_leader = { options(WITHIN, { among = NODES }) },
+  wait_applied = { options(WITHIN, { index = "count", on = NODES }) },
   wait_ready = { options(WITHIN) }, wait_no_leader = { options(WITHIN) }, wait_converged = { options(WITHIN) },
   calm = { options(WITHIN) },
   client = { options(CLIENT, { id = "string", via = "node", record = "boolean", token = "string" }) },
@@ -149,7 +150,7 @@ M.clock = { drift = { required("ppm", "number") } }
 -- ---- the network ----
 
 M.net = {
-  partition = { required("groups", { items = { items = "node" } }) },
+  partition = { required("groups", { items = NODES }) },
   isolate = { required("node", "node"), TERM },
   heal = {},
 }

@@ -16,7 +16,7 @@
  *   node:fault_lose() -> true, or nil, status, message
  *                                       simulates a power cut: undoes all writes that are not synced. Close the node
  *                                       afterwards
- *   node:faults() -> {links = {n2 = {cut =, ..., held =, waiting =, withheld =, drop_next = {append = 1}}, ...},
+ *   node:faults() -> {links = {n2 = {cut =, ..., held =, sent =, waiting =, withheld =, drop_next = {}}, ...},
  *                     counts = {dropped =, delayed =, duplicated =, overtaking =, held =},
  *                     disk = {full =, ..., lost =, unsynced =, refused_full =, slow_syncs =, failed_syncs =}}
  *                                       shows the current faults. `waiting` is the number of delayed or held messages,
@@ -175,6 +175,7 @@ static void push_link(lua_State *L, const struct fault_link_view *view) {
   set_chance(L, "dup", view->link.dup_ppm);
   set_chance(L, "reorder", view->link.reorder_ppm);
   lua_set_boolean(L, "held", view->held);
+  lua_set_integer(L, "sent", view->sent);
   lua_set_integer(L, "waiting", view->waiting);
   lua_set_integer(L, "withheld", view->withheld);
   push_drop_next(L, view);

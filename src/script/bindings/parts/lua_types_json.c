@@ -63,6 +63,7 @@ static void write_value(lua_State *L, int index, struct buffer *out, int depth);
 /* Returns the length of the array that holds all entries of a table, or -1 if the table needs an object. */
 static lua_Integer array_length(lua_State *L, int table) {
   lua_Integer count = 0, length = 0;
+  if (luaL_callmeta(L, table, "__pairs")) lua_pop(L, 1); /* a table can add its fields on demand */
   for (lua_pushnil(L); lua_next(L, table) != 0; lua_pop(L, 1), count++) {
     lua_Integer key = lua_isinteger(L, -2) ? lua_tointeger(L, -2) : 0;
     if (key < 1) return -1;

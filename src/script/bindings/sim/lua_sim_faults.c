@@ -56,7 +56,8 @@
  *   world:net({...}, from, to)                                                                in one direction
  *   world:drop_next(from, to [, type])   drops the next message
  *   world:delay_next(from, to, ms [, type])   delays the next message
- *   world:pending(from, to [, type]) -> the drops that are left, whether a delay is left, whether messages are held
+ *   world:pending(from, to [, type]) -> the drops that are left, whether a delay is left, whether messages are held,
+ *                                        and a number that grows with each message
  *   world:hold(from, to [, type])        holds messages back until world:release([from, to]) or world:heal()
  *                                        `type` is "append", "vote_reply", ..., as in a trace; by default any type */
 #include <lauxlib.h>
@@ -436,7 +437,8 @@ static int world_pending(lua_State *L) {
   lua_pushinteger(L, pending.drops);
   lua_pushboolean(L, pending.is_delayed);
   lua_pushboolean(L, pending.has_held);
-  return 3;
+  lua_pushinteger(L, (lua_Integer)pending.sent);
+  return 4;
 }
 
 static int world_hold(lua_State *L) {

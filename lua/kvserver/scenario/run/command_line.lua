@@ -1,0 +1,70 @@
+--- Applies the command line to a script before the runner can read it: to the top level of a scenario file, and to the
+-- clusters of a plain script. Such a script can have options of its own, so this module ignores the words that it does
+-- not know.
+--
+--     command_line.begin("mine.lua", { "--seed", "7" })
+--     command_line.seed   --> 7
+local arguments = require "kvserver.base.arguments"
+local script_file = require "kvserver.base.script_file"
+local uv = require "luv"
+
+local M = {}
+
+local EXIT_UNDECIDED <const> = 3
+local SEED_MAX <const> = 1 << 31
+
+--- The seed of the script: that of --seed, or a random one. nil if no script runs.
+M.seed = nil
+
+--- Whether the command line has given `seed`.
+M.has_seed = false
+
+--- Whether a cluster of kv.cluster is undecided.
+M.is_undecided = false
+
+--- The arguments after the script, and whether its file declares scenarios.
+M.words, M.has_scenarios = {}, false
+
+local restore_pairs
+
+--- Finds an option.
+-- @tparam string name without dashes
+-- @treturn ?string its value; "" if it is the last word
+-- @treturn ?integer the position of its first word
+-- @treturn ?integer that of its last word
+function M.find(name)
+  for i, word in ipairs(M.words) do
+    if word == "--" .. name then return M.words[i + 1] or "", i, i + 1 end
+    if word:sub(1, #name + 3) == ("--%s="):format(name) then return word:sub(#name + 4), i, i end
+  end
+end
+
+local function declares_scenarios(path)
+  local text <const> = (uv.fs_stat(path) or {}).type == "file" and script_file.read(path) or ""
+  return text:find "%.scenario%s*%(" or text:find "%.with_faults%s*%("
+end
+
+--- Chooses the seed before a script runs, so that this seed also decides the random choices outside the scenarios.
+-- @tparam string path the script
+-- @tparam {string,...} given the arguments after it
+function M.begin(path, given)
+  M.words, M.has_scenarios = given, declares_scenarios(path)
+  local seed <const> = math.tointeger(tonumber((M.find "seed"))) or arguments.process_seed
+  M.seed, M.has_seed = seed or math.random(SEED_MAX), seed ~= nil
+  math.randomseed(M.seed)
+  if M.has_scenarios then restore_pairs = require("kvserver.scenario.run.sandbox").order_pairs() end
+end
+
+--- Ends the top level of the script.
+function M.finish()
+  if restore_pairs then restore_pairs() end
+  restore_pairs = nil
+end
+
+--- Returns the exit code for --strict if a cluster of kv.cluster is undecided.
+-- @treturn ?integer
+function M.exit_code()
+  return M.is_undecided and M.find "strict" and EXIT_UNDECIDED or nil
+end
+
+return M

@@ -1,0 +1,86 @@
+-- A seed decides the whole run, and --strict refuses an undecided one.
+local child = require "spec.support.child"
+local directory = require "spec.support.directory"
+
+local HEAD <const> = 'local kv = require "kvserver.scenario"\n'
+
+local function run(code, ...)
+  local dir <close> = directory.new()
+  dir:write("s.lua", code)
+  return child.run({ "--script", dir.path .. "/s.lua", ... }, nil, { TMPDIR = dir.path })
+end
+
+describe("a seed", function()
+  it("sees no variable of another seed", function()
+    local done <const> = run(HEAD .. [[
+      local runs = 0
+      kv.scenario("s", { nodes = 1 }, function()
+        runs, RUNS = runs + 1, (RUNS or 0) + 1
+        assert.same({ 1, 1 }, { runs, RUNS })
+      end)]], "--seeds", "1..3", "--jobs", "1")
+    assert.equal(0, done.code, done.stdout)
+  end)
+
+  for _, world in ipairs { "sim", "inproc" } do
+    it("decides the random numbers and the order of pairs, also outside the scenario, in " .. world, function()
+      local code <const> = "local drawn = math.random(1 << 40)\n" .. HEAD .. [[
+        for key in pairs { a = 1, b = 1, c = 1, d = 1, e = 1, f = 1, g = 1 } do drawn = drawn .. key end
+        kv.scenario("s", { nodes = 1 }, function() print("drawn " .. drawn .. math.random(1 << 40)) end)]]
+      local seed <const>, drawn <const> = run(code, "--world", world).stdout:match "seed (%d+).*(drawn %w+)"
+      assert.matches("%dabcdefg%d", drawn)
+      assert.matches(drawn, run(code, "--world", world, "--seed", seed).stdout)
+      assert.not_matches(drawn, run(code, "--world", world, "--seed", seed .. "1").stdout)
+    end)
+  end
+
+  it("reaches kv.cluster, in a script and in a scenario", function()
+    local script <const> = HEAD .. 'local c <close> = kv.cluster { nodes = 1 } print("is " .. kv.seed())\n'
+    assert.equal("is 7\n", run(script, "--seed", "7").stdout)
+    local done <const> = run(script .. "assert(kv.seed() < 3)", "--seeds=2..9")
+    assert.equal(1, done.code)
+    assert.matches("^seed 2\nis 2\nseed 3\nis 3\nrun again: kvserver %-%-script %S+ %-%-seed 3\n$", done.stdout)
+    assert.equal(0, run(HEAD .. 'kv.scenario("s", {}, function() assert.equal(7, kv.cluster().world.seed) end)',
+      "--seed", "7").code)
+  end)
+
+  it("is called ineffective if kv.cluster has its own, as are the options of scenarios", function()
+    local done <const> = run(HEAD .. "kv.cluster { seed = 2 } print(kv.seed())", "--seed", "7", "--until", "9")
+    assert.equal("2\n", done.stdout)
+    assert.matches("%-%-seed: has no effect.*%-%-until: has no effect", done.stderr)
+  end)
+end)
+
+describe("the command after `run again`", function()
+  it("has the earlier scenarios if the failure needs them", function()
+    local done <const> = run(HEAD .. [[
+      local has_run
+      kv.scenario("first", { nodes = 1 }, function() has_run = true end)
+      kv.scenario("second", { nodes = 1 }, function() assert.is_nil(has_run) end)]], "--seed", "1")
+    assert.matches("does not fail alone[^\n]*\n  run again: [^\n]* %-%-seed 1\n", done.stdout)
+  end)
+
+  it("comes with a warning if the failure does not repeat", function()
+    local dir <close> = directory.new()
+    dir:write("once", "")
+    local done <const> = run(HEAD .. ('kv.scenario("s", {}, function() assert.is_nil(os.remove %q) end)')
+      :format(dir.path .. "/once"), "--seeds", "1..1")
+    assert.matches("FAIL: s\n.*this seed did not fail again", done.stdout)
+  end)
+end)
+
+describe("--strict", function()
+  it("makes the exit code 3 if something is undecided and nothing has failed", function()
+    local dir <close> = directory.new()
+    local undecided <const> = HEAD .. 'kv.scenario("s", { nodes = 1 }, function(c) c:load() end)\n'
+    dir:write("s.lua", undecided)
+    local function code(path, ...) return child.run({ "--script", path, ... }, nil, { TMPDIR = dir.path }).code end
+    assert.equal(0, code(dir.path .. "/s.lua"))
+    assert.equal(3, code(dir.path .. "/s.lua", "--strict"))
+    assert.equal(3, code(dir.path .. "/s.lua", "--strict", "--seeds", "1..2"))
+    assert.equal(3, code(dir.path, "--strict"))
+    dir:write("s.lua", undecided .. 'kv.scenario("t", { nodes = 1 }, error)')
+    assert.equal(1, code(dir.path .. "/s.lua", "--strict"))
+    dir:write("s.lua", HEAD .. "kv.cluster { nodes = 1 }:load()")
+    assert.same({ 0, 3 }, { code(dir.path .. "/s.lua"), code(dir.path .. "/s.lua", "--strict") })
+  end)
+end)
