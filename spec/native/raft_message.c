@@ -46,6 +46,7 @@ static void push_append(lua_State *L, const struct raft_append *append) {
   lua_set_boolean(L, "after_entries", append->after_entries);
   lua_set_boolean(L, "differs", append->differs);
   if (append->is_blocked) lua_set_boolean(L, "blocked", true);
+  if (append->is_crowded) lua_set_boolean(L, "crowded", true);
 }
 
 static void push_append_reply(lua_State *L, const struct raft_append_reply *reply) {
@@ -59,6 +60,8 @@ static void push_append_reply(lua_State *L, const struct raft_append_reply *repl
   lua_set_boolean(L, "disk_full", reply->disk_full);
   if (reply->awaits_commit) lua_set_boolean(L, "awaits_commit", true);
   if (reply->is_unfit) lua_set_boolean(L, "unfit", true);
+  if (reply->misses_leader) lua_set_boolean(L, "misses_leader", true);
+  if (reply->could_replace) lua_set_boolean(L, "could_replace", true);
   lua_set_integer(L, "digest_index", reply->digest_index);
   lua_set_integer(L, "digest", reply->digest);
   if (reply->limits.bytes[STORE_QUOTA] > 0) lua_set_integer(L, "quota", reply->limits.bytes[STORE_QUOTA]);
@@ -175,6 +178,8 @@ static void check_append_reply(lua_State *L, int table, struct raft_append_reply
                                  .disk_full = lua_raft_boolean(L, table, "disk_full"),
                                  .awaits_commit = lua_raft_boolean(L, table, "awaits_commit"),
                                  .is_unfit = lua_raft_boolean(L, table, "unfit"),
+                                 .misses_leader = lua_raft_boolean(L, table, "misses_leader"),
+                                 .could_replace = lua_raft_boolean(L, table, "could_replace"),
                                  .digest_index = lua_raft_integer(L, table, "digest_index"),
                                  .digest = lua_raft_integer(L, table, "digest"),
                                  .limits = {{lua_raft_integer(L, table, "quota"), lua_raft_integer(L, table, "memory"),
@@ -196,7 +201,8 @@ static void check_body(lua_State *L, int table, struct raft_message *out) {
                                           .round = lua_raft_integer(L, table, "round"),
                                           .after_entries = lua_raft_boolean(L, table, "after_entries"),
                                           .differs = lua_raft_boolean(L, table, "differs"),
-                                          .is_blocked = lua_raft_boolean(L, table, "blocked")};
+                                          .is_blocked = lua_raft_boolean(L, table, "blocked"),
+                                          .is_crowded = lua_raft_boolean(L, table, "crowded")};
     break;
   case RAFT_APPEND_REPLY:
     check_append_reply(L, table, &out->as.append_reply);

@@ -100,6 +100,7 @@ struct raft_freshness {
   /* STATUS_OK: the node follows the log. STATUS_REMOVED: it is no longer a member. STATUS_NO_LEADER: for several
    * election timeouts, it has had no leader, or has not received the entries that its leader has committed. */
   enum status contact;
+  bool is_leader_unreachable; /* the node may follow the log, but the leader does not reply to its requests */
   /* The node has caught up since its start, and has applied all entries that it knows to be committed. */
   bool is_whole;
   /* The time since the state last had all entries that a leader had committed. 0 at a leader that has contact with a

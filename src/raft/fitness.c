@@ -40,6 +40,9 @@ void fitness_update(struct fitness *fitness, struct raft_context *context, const
   if (core->has_made_way && !fitness->has_made_way)
     LOG_WARN("raft", "entries_lost", LOG_STR("effect", "this node has stepped down, so that another voter can lead"));
   fitness->has_made_way = core->has_made_way;
+  if (raft_is_unreachable(core) && !fitness->is_unreachable)
+    LOG_WARN("raft", "leader_unreachable", LOG_STR("effect", "this node transfers its leadership, if it can"));
+  fitness->is_unreachable = raft_is_unreachable(core);
   const char *why = why_unfit(fitness, context, stalls, measure_lag(fitness, context, freshness_lag(freshness)));
   bool is_unfit = why != NULL, hangs = stalls_should_hand_over(stalls, context);
   if (context->failed || (is_unfit == core->is_unfit && hangs == core->disk_hangs)) return;

@@ -10,6 +10,7 @@ enum {
   BATCH_TIME_DIVISOR = 16, /* further entries of a batch may take this fraction of the time since the last batch */
   ENTRY_US_MIN = 500,      /* the least time that is assumed for applying an entry of a batch */
   BATCH_GROWTH_MS = 1750,  /* if the leases are late by n times this, a batch has n * n more entries */
+  HAND_OVER_TIMEOUTS = 8,  /* by then, an unreachable leader has made way if it can */
   ENDING_WORK = 2          /* the work of ending a lease with one key */
 };
 
@@ -35,11 +36,23 @@ static bool accepts_writes(const struct raft_context *context) {
          storage->ops->space(storage) >= ENTRY_BYTES_MAX;
 }
 
+/* Heartbeats and OP_TIME use the leader's own connections, so they do not show that a holder could renew. But a leader
+ * that cannot be replaced may have clients that the fault spares. Their leases must end. */
+static void review_reach(struct lease_clock *clock) {
+  const struct raft_context *context = clock->context;
+  if (raft_is_reached(&context->core) || !raft_has_contact(&context->core)) {
+    clock->reached_ms = clock->read_ms;
+    clock->has_writer = false;
+  }
+  bool stays = clock->read_ms - clock->reached_ms >= (uint64_t)HAND_OVER_TIMEOUTS * context->options.election_max_ms;
+  clock->is_cut_off = clock->reached_ms < clock->read_ms && !(stays && clock->has_writer);
+}
+
 static bool writes_flow(const struct lease_clock *clock) {
   const struct raft_context *context = clock->context;
   bool advances = context->last_applied != clock->applied || context->last_applied == context->core.last_index;
-  return advances && !clock->lacks_space && pending_work_lag_ms(clock->pending) < LEASE_STALL_MS &&
-         accepts_writes(context);
+  return advances && !clock->is_cut_off && !clock->lacks_space &&
+         pending_work_lag_ms(clock->pending) < LEASE_STALL_MS && accepts_writes(context);
 }
 
 /* Counts the time up to the reading `now_ms`, or starts to count if this node has just become the leader. Returns
@@ -48,12 +61,17 @@ static bool count_until(struct lease_clock *clock, uint64_t now_ms) {
   const struct raft_context *context = clock->context;
   uint64_t term = raft_leads(&context->core) ? context->core.hard_state.term : 0;
   if (term != clock->term)
-    *clock = (struct lease_clock){
-        .context = clock->context, .pending = clock->pending, .term = term, .read_ms = now_ms, .flowed_ms = now_ms};
+    *clock = (struct lease_clock){.context = clock->context,
+                                  .pending = clock->pending,
+                                  .term = term,
+                                  .read_ms = now_ms,
+                                  .flowed_ms = now_ms,
+                                  .reached_ms = now_ms};
   if (term == 0) return false;
   uint64_t counted_ms = excess(min_u64(now_ms, clock->flowed_ms + LEASE_STALL_MS), clock->read_ms);
   clock->elapsed_ms = min_u64(clock->elapsed_ms + counted_ms, ELAPSED_MS_MAX);
   clock->read_ms = max_u64(clock->read_ms, now_ms);
+  review_reach(clock);
   if (writes_flow(clock)) clock->flowed_ms = clock->read_ms;
   clock->applied = context->last_applied;
   return true;

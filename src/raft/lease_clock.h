@@ -9,8 +9,9 @@
  *
  * Time in which no client can renew must not count. So the leader counts only LEASE_STALL_MS past the last moment at
  * which writes flowed: it accepted them, and had just applied an entry or had none to apply. This one rule covers a
- * long command, a slow or full disk, a missing majority, and a pause of the process. Measured by the leader's clock, a
- * lease never ends early. It ends late by the rest of each stall, and by up to LEASE_CLOCK_MS at each leader change.
+ * long command, a slow or full disk, a missing majority, and a pause of the process. Writes do not flow either while
+ * the followers cannot connect to the leader (probes.h). Measured by the leader's clock, a lease never ends early. It
+ * ends late by the rest of each stall, and by up to LEASE_CLOCK_MS at each leader change.
  *
  * Each OP_TIME ends a limited number of leases. If more leases are overdue, the leader writes further entries:
  *   - One batch at a time works off the overdue leases. A batch delays the writes behind it. So it is small at first. It
@@ -44,6 +45,9 @@ struct lease_clock {
   uint64_t batch_apply_us; /* the time that the node had spent on applying by then */
   uint64_t gap_end_ms;     /* the earliest reading for the next batch that ends leases */
   uint64_t period_ms;      /* not 0: time must advance this often, even without leases; raft/forgetting.c sets this */
+  uint64_t reached_ms;     /* the last reading at which the followers could connect to this node */
+  bool has_writer;         /* a write of a client has arrived since then; raft/proposals.c sets this */
+  bool is_cut_off;         /* clients probably cannot connect to this node */
   bool lacks_space;        /* the first queued write waits for space on the disk; raft/proposals.c sets this */
 };
 

@@ -124,6 +124,7 @@ static bool takes_work(const struct proposals *proposals, uint64_t limit) {
 
 static void enqueue(struct proposals *proposals, struct bytes command, struct raft_wait *wait) {
   log_entry_encode(&proposals->entries, 0, command);
+  proposals->lease_clock->has_writer = true;
   proposals->leases_max += command_leases_max(command);
   proposals->queued_work += work_of(proposals, command, PENDING_WORK_MAX);
   wait->queue_number = proposals->queued_first + proposals->queued_count++;

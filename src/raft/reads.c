@@ -3,13 +3,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
-
-enum {
-  PROBE_AFTER_TIMEOUTS = 2, /* election timeouts from a reply to the first probe; then each timeout has another one */
-  PROBES_TOLERATED = 3,
-  SLACK_DIVISOR = 10, /* a heartbeat is late by at most this fraction of its interval */
-  PROBE_ID = 0        /* no read waits for the request with this id, so the leader refuses it without a read round */
-};
+#include "raft/probes.h"
 
 /* A follower's request for a read index, while it waits on the leader. */
 struct remote_read {
@@ -142,27 +136,6 @@ static void reply_remote(struct reads *reads, struct remote_read *read, bool ok)
   free(read);
 }
 
-static uint64_t min_u64(uint64_t a, uint64_t b) {
-  return a < b ? a : b;
-}
-
-/* The probes of all followers together take the place of one heartbeat, so that they add no traffic to an idle cluster.
- * A missing heartbeat would bring the followers close to their timeouts, so several ones come a little later. */
-static void note_probe(struct reads *reads) {
-  uint64_t interval_ms = reads->context->options.heartbeat_ms, members = reads->context->members.count;
-  if (members > 1) reads->owed_ms = min_u64(reads->owed_ms + interval_ms / (members - 1) + 1, 2 * interval_ms);
-}
-
-uint64_t reads_heartbeat_slack_ms(const struct reads *reads) {
-  const struct raft_node_options *options = &reads->context->options;
-  uint64_t room_ms = min_u64(options->heartbeat_ms, options->election_min_ms - options->heartbeat_ms);
-  return reads->context->core.role == RAFT_LEADER ? min_u64(reads->owed_ms, room_ms / SLACK_DIVISOR) : 0;
-}
-
-void reads_note_late_heartbeat(struct reads *reads, uint64_t late_ms) {
-  reads->owed_ms -= min_u64(late_ms, reads_heartbeat_slack_ms(reads));
-}
-
 void reads_receive_request(struct reads *reads, const struct raft_message *message, void *token) {
   const struct raft_context *context = reads->context;
   struct remote_read *read = xcalloc(1, sizeof *read);
@@ -173,7 +146,6 @@ void reads_receive_request(struct reads *reads, const struct raft_message *messa
   reads->remote_count++;
   list_push_back(&reads->remote_unsent, &read->link);
   bool leads = !context->failed && raft_leads(&context->core);
-  if (leads && read->id == PROBE_ID) note_probe(reads);
   if (!leads || read->id == PROBE_ID || reads->remote_count > NODE_REMOTE_READS_MAX) {
     reply_remote(reads, read, false);
     return;
@@ -212,49 +184,18 @@ void reads_confirm(struct reads *reads) {
 
 /* ---- follower ---- */
 
-/* Returns false if this node is new, and does not know the leader's address yet. */
-static bool send_request(const struct raft_context *context, uint64_t id) {
-  const struct member *leader = members_find_number(&context->members, context->core.leader);
-  if (leader == NULL) return false;
-  struct raft_message message = raft_context_message(context, RAFT_READ, context->core.leader);
-  message.as.read.id = id;
-  context->transport->ops->send(context->transport, raft_context_address(context, leader), &message,
-                                bytes_make(NULL, 0));
-  return true;
-}
-
 static void ask_leader(struct reads *reads) {
   const struct raft_context *context = reads->context;
-  if (!send_request(context, reads->request_id + 1)) return;
-  reads->request_id++;
+  const struct member *leader = members_find_number(&context->members, context->core.leader);
+  if (leader == NULL) return; /* this node is new, and does not know the leader's address yet */
+  struct raft_message message = raft_context_message(context, RAFT_READ, context->core.leader);
+  message.as.read.id = ++reads->request_id;
+  context->transport->ops->send(context->transport, raft_context_address(context, leader), &message,
+                                bytes_make(NULL, 0));
   for (struct list *link = reads->unsent.next; link != &reads->unsent; link = link->next)
     if (raft_wait_of(link)->request_id == 0) raft_wait_of(link)->request_id = reads->request_id;
   list_move_all(&reads->unsent, &reads->sent);
   if (reads->retry_ms == UINT64_MAX) reads->retry_ms = context->now_ms + context->options.election_min_ms / 2;
-}
-
-static void postpone_probes(struct reads *reads) {
-  const struct raft_context *context = reads->context;
-  reads->probed_leader = context->core.leader;
-  reads->probe_ms = context->now_ms + (uint64_t)PROBE_AFTER_TIMEOUTS * context->options.election_max_ms;
-  reads->probes = 0;
-}
-
-/* Needs no deadline, because each heartbeat causes a turn. It counts probes instead of time, so that a pause of this
- * process is not taken for a silence of the leader. */
-static void probe_leader(struct reads *reads) {
-  const struct raft_context *context = reads->context;
-  const struct raft *core = &context->core;
-  if (core->leader == RAFT_NONE || !core->members.is_founded) return;
-  if (core->leader != reads->probed_leader) postpone_probes(reads);
-  if (core->role == RAFT_LEADER || context->now_ms < reads->probe_ms) return;
-  reads->probe_ms = context->now_ms + context->options.election_max_ms;
-  reads->probes++;
-  send_request(context, PROBE_ID);
-}
-
-bool reads_leader_is_unreachable(const struct reads *reads) {
-  return reads->probes > PROBES_TOLERATED;
 }
 
 /* A reply is valid for all reads that arrived before the matching request was sent, even if this node has sent more
@@ -262,7 +203,6 @@ bool reads_leader_is_unreachable(const struct reads *reads) {
 void reads_receive_reply(struct reads *reads, const struct raft_message *message) {
   const struct raft_read_reply *reply = &message->as.read_reply;
   const struct raft *core = &reads->context->core;
-  if (message->from == core->leader) postpone_probes(reads);
   if (core->role == RAFT_LEADER || reply->to_start != core->start || !reply->ok) return;
   struct raft_event event = {.type = RAFT_EVENT_LEARN, .term = message->term, .index = reply->index};
   raft_context_step(reads->context, event);
@@ -307,7 +247,6 @@ void reads_start(struct reads *reads) {
     end_all(reads, STATUS_REMOVED);
     return;
   }
-  probe_leader(reads);
   if (context->core.role == RAFT_LEADER) {
     if (!list_empty(&reads->unsent) || !list_empty(&reads->remote_unsent)) begin_round(reads);
     return;

@@ -5,9 +5,6 @@
  *
  * When the leader changes, unconfirmed reads are restarted.
  *
- * Heartbeats arrive on the leader's connections, so they do not show that a follower can connect to the leader. A
- * follower without reads therefore sends a probe from time to time, which takes the place of a heartbeat.
- *
  * A follower learns of a commit from the leader's next message. If a client waits for new entries, the follower says so
  * in its replies, and the leader sends that message at once. If the client comes after the reply, the follower asks for
  * a read index: the read round gives it another message to reply to. */
@@ -31,11 +28,6 @@ struct reads {
   uint64_t request_id; /* follower: id of the newest read request to the leader */
   uint64_t retry_ms;   /* follower: when to ask the leader again; UINT64_MAX: no reply is expected */
 
-  uint64_t probed_leader; /* the last known leader */
-  uint64_t probe_ms;      /* follower: when to send the next probe */
-  uint64_t probes;        /* follower: number of probes since the last reply of `probed_leader` */
-  uint64_t owed_ms;       /* leader: its heartbeats may still be late by this time in all, to make up for probes */
-
   bool is_watched;           /* clients wait for changes */
   uint64_t wanted_index;     /* at least the highest index for which a read waits */
   uint64_t awaited_until_ms; /* until then, replies say that clients wait */
@@ -58,11 +50,6 @@ void reads_receive_reply(struct reads *reads, const struct raft_message *message
 void reads_start(struct reads *reads);
 /* Notes in an outgoing message whether clients wait for new entries. */
 void reads_fill(struct reads *reads, struct raft_message *message);
-/* Returns whether the leader has not replied to the requests of this follower for several election timeouts. */
-bool reads_leader_is_unreachable(const struct reads *reads);
-/* Returns how long a leader without other work may sleep beyond its next heartbeat. */
-uint64_t reads_heartbeat_slack_ms(const struct reads *reads);
-void reads_note_late_heartbeat(struct reads *reads, uint64_t late_ms);
 /* Handles the reads whose round is confirmed:
  * - Reads of this node begin to wait until their read index is applied.
  * - Requests of followers get a reply. */

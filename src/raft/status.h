@@ -11,13 +11,13 @@
 
 #include "raft/freshness.h"
 #include "raft/pending_work.h"
-#include "raft/reads.h"
+#include "raft/probes.h"
 #include "raft/stalls.h"
 
 struct readiness {
   const struct freshness *freshness;
   const struct pending_work *pending;
-  const struct reads *reads;
+  const struct probes *probes;
   bool caught_up;
   bool is_blocked; /* the leader cannot complete writes, as far as this node knows */
   struct stalls stalls;

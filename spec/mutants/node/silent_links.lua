@@ -33,7 +33,7 @@ return {
     name = "silent-link-ready-without-leader", seen = "this project",
     bug = "a follower that cannot connect to its leader stays ready",
     campaign = SCENARIO, expect = { "readiness" },
-    edits = { { "src/raft/reads.c", "reads->probes++;", "" } },
+    edits = { { "src/raft/probes.c", "probes->count++;", "" } },
   },
   {
     name = "silent-link-mistaken-for-slow-link", seen = "this project",

@@ -242,14 +242,15 @@ describe("the binary format of Raft messages", function()
     for _ = 1, 1000 do refuses("binary", "append", random.bytes(random.int(0, 200))) end
   end))
 
-  it("keeps `blocked` in the byte of `differs`, so that older versions can decode a message without it", function()
-    for flags = 0, 3 do
+  it("keeps newer flags in the byte of `differs`, so that older versions can decode a message without them", function()
+    for flags = 0, 7 do
       local message <const> = { type = "append", from = 1, to = 2, term = 1 }
-      message.differs, message.blocked = flags & 1 > 0, flags > 1
+      message.differs, message.blocked, message.crowded = flags & 1 > 0, flags & 2 > 0, flags & 4 > 0
       local body <const> = raftrpc.encode("binary", cluster, message)
       assert.same({ 87, flags }, { #body, body:byte(-5) })
       local decoded <const> = raftrpc.decode("binary", cluster, "append", body)
-      assert.same({ message.differs, message.blocked }, { decoded.differs, decoded.blocked or false })
+      assert.same({ message.differs, message.blocked, message.crowded },
+        { decoded.differs, decoded.blocked or false, decoded.crowded or false })
     end
   end)
 
@@ -261,14 +262,15 @@ describe("the binary format of Raft messages", function()
       { #body, decoded.quota, decoded.memory, decoded.disk, decoded.conflict_index, decoded.conflict_term })
   end)
 
-  it("keeps `unfit` in the byte of `disk_full`, so that older versions can decode a reply without it", function()
-    for flags = 0, 3 do
+  it("keeps newer flags in the byte of `disk_full`, so that older versions can decode a reply without them", function()
+    local names <const> = { "disk_full", "unfit", "misses_leader", "could_replace" }
+    for flags = 0, 15 do
       local message <const> = { type = "append_reply", from = 2, to = 1, term = 1, success = true }
-      message.disk_full, message.unfit = flags & 1 > 0, flags > 1
+      for i, name in ipairs(names) do message[name] = flags >> i - 1 & 1 > 0 end
       local body <const> = raftrpc.encode("binary", cluster, message)
       assert.same({ 116, flags }, { #body, body:byte(-17) })
       local decoded <const> = raftrpc.decode("binary", cluster, "append_reply", body)
-      assert.same({ message.disk_full, message.unfit }, { decoded.disk_full, decoded.unfit or false })
+      for _, name in ipairs(names) do assert.equal(message[name], decoded[name] or false, name) end
     end
   end)
 

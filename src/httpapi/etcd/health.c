@@ -28,7 +28,8 @@ void route_etcd_health(struct request *request) {
 
 /* Clients give up a connection that does not serve. So an ordinary election does not count: calls wait for its end. */
 static enum health health_of(const struct httpapi *api) {
-  return api->contact == STATUS_OK && !api->stopping ? HEALTH_SERVING : HEALTH_NOT_SERVING;
+  bool has_leader = api->contact == STATUS_OK && !dkv_freshness(api->dkv).is_leader_unreachable;
+  return has_leader && !api->stopping ? HEALTH_SERVING : HEALTH_NOT_SERVING;
 }
 
 static bool asks_for_node(const struct request *request) {

@@ -74,6 +74,7 @@ void raft_become_leader(struct raft *raft, struct raft_output *out) {
   raft->round = 0;
   raft->voters_index = 0;
   raft->quiet_until_ms = 0;
+  raft->unreachable_ms = 0;
   raft->confirmed_round = 0;
   raft->transfer_to = RAFT_NONE;
   raft->heartbeat_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;

@@ -38,6 +38,7 @@ struct raft_append {
   bool after_entries;
   bool differs;          /* the receiver's state differs from the majority's state (raft/digests.h) */
   bool is_blocked;       /* the leader cannot complete writes (raft/status.h) */
+  bool is_crowded;       /* the data has outgrown the receiver's disk, but not those of a majority (raft/capacity.h) */
   const uint64_t *terms; /* incoming: the terms of the entries; borrowed */
 };
 
@@ -51,6 +52,8 @@ struct raft_append_reply {
   uint64_t round;          /* round of the request; 0 if the request has an earlier term */
   bool disk_full;          /* the sender's disk has no space for entries */
   bool is_unfit;           /* the sender could not serve clients as the leader (raft/fitness.h) */
+  bool misses_leader;      /* the sender's last request to the leader has got no reply (raft/probes.h) */
+  bool could_replace;      /* this has lasted for long, and the sender can reach a majority without the leader */
   bool awaits_commit;      /* a client of the sender waits, so it wants to know when received_index is committed */
   uint64_t digest_index;   /* the newest index with a digest (raft/digests.h); 0: none */
   uint64_t digest;         /* digest of the sender's state after this index */

@@ -235,9 +235,10 @@ struct raft_peer {
   uint64_t told_index;    /* the commit index that the peer has once the sent messages have arrived */
 
   bool heartbeat_due;
-  bool disk_full;      /* the peer's last reply reported a full disk */
-  bool is_unfit;       /* the peer's last reply reported that it could not serve as the leader */
-  bool is_starved;     /* the peer replies to heartbeats, but each connection for its entries fails */
+  bool disk_full;                    /* the peer's last reply reported a full disk */
+  bool is_unfit;                     /* the peer's last reply reported that it could not serve as the leader */
+  bool misses_leader, could_replace; /* as in the peer's last reply */
+  bool is_starved;                   /* the peer replies to heartbeats, but each connection for its entries fails */
   uint64_t lost_ms;    /* when a connection with entries first failed since the peer last received any; 0: none has */
   uint64_t entries_ms; /* REPLICATE: when the last entries were sent */
   uint64_t check_ms;   /* REPLICATE: when to check whether these entries have arrived */
@@ -291,6 +292,7 @@ struct raft {
   bool is_unfit;           /* this node could not serve clients as the leader now (raft/fitness.h) */
   bool has_made_way;       /* this node has made way for starved peers, and no entry was committed since then */
   uint64_t quiet_until_ms; /* a stuck leader sends nothing until this time; 0 if it was never quiet in its term */
+  uint64_t unreachable_ms; /* leader: since when a majority could replace it; 0: none can */
   uint64_t transfer_deadline_ms;
   uint64_t now_ms;
   uint64_t random;
@@ -315,6 +317,10 @@ uint64_t raft_own_bit(const struct raft *raft);
 bool raft_is_in_contact(const struct raft *raft, uint8_t position);
 /* Returns whether this leader is in contact with a majority. */
 bool raft_has_contact(const struct raft *raft);
+/* Returns whether the voters that can connect to this leader are a majority, with the leader itself. */
+bool raft_is_reached(const struct raft *raft);
+/* Returns whether this leader should hand over, because the other voters can reach each other, but not it. */
+bool raft_is_unreachable(const struct raft *raft);
 /* Returns the best target for a leadership transfer; RAFT_NONE if there is none, or if this node does not lead. The
  * target must be a voter that has replied
  * - within the shortest election timeout, and

@@ -210,6 +210,8 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
     if (reply->is_unfit && !peer->is_unfit && raft->transfer_to == message->from) raft->transfer_to = RAFT_NONE;
     peer->disk_full = reply->disk_full;
     peer->is_unfit = reply->is_unfit;
+    peer->misses_leader = reply->misses_leader;
+    peer->could_replace = reply->could_replace;
   }
   if (reply->round <= raft->round) peer->acked_round = raft_max(peer->acked_round, reply->round);
   raft_confirm_rounds(raft);

@@ -1,6 +1,7 @@
 /* Replaces a leader sooner than an election timeout would, or although its heartbeats arrive.
  *
- * A leader transfers its leadership (thesis 3.10) on request, or if another voter would serve clients better.
+ * A leader transfers its leadership (thesis 3.10) on request, or if another voter would serve clients better. One
+ * reason is that the followers cannot connect to it, although its own connections work (raft/probes.h).
  *
  * A link can pass heartbeats and lose all entries, for example with a wrong MTU. Such a peer is starved. If the other
  * peers are too few to commit, the leader steps down, because its heartbeats would prevent an election for ever.
@@ -22,6 +23,32 @@ enum {
   EARLY_ATTEMPTS = 4 /* the other voters may notice the end of the leader later */
 };
 
+/* ---- an unreachable leader ---- */
+
+bool raft_is_reached(const struct raft *raft) {
+  uint64_t members = raft_own_bit(raft);
+  for (uint8_t i = 0; i < raft->members.count; i++)
+    if (raft_is_in_contact(raft, i) && !raft->peers[i].misses_leader) members |= raft_bit(i);
+  return raft_can_decide(raft, members);
+}
+
+/* No successor could connect to this node, so the others must be a majority without it. Until the first commit of a
+ * term, the replies to probes wait behind those to reads, and so their absence means nothing. */
+static void review_reachability(struct raft *raft) {
+  uint64_t members = 0;
+  for (uint8_t i = 0; i < raft->members.count; i++)
+    if (raft_is_in_contact(raft, i) && raft->peers[i].could_replace) members |= raft_bit(i);
+  if (!raft_can_decide(raft, members) || raft->commit_index < raft->term_first_index || raft->config.has_fixed_leader)
+    raft->unreachable_ms = 0;
+  else if (raft->unreachable_ms == 0)
+    raft->unreachable_ms = raft->now_ms;
+}
+
+bool raft_is_unreachable(const struct raft *raft) {
+  return raft_leads(raft) && raft->unreachable_ms != 0 &&
+         raft->now_ms - raft->unreachable_ms >= raft->config.election_min_ms;
+}
+
 /* ---- transfers ---- */
 
 /* How well a peer would do as the leader, worst first. */
@@ -29,7 +56,7 @@ enum rank { RANK_FULL, RANK_UNFIT, RANK_UNKNOWN, RANK_SERVES };
 
 static enum rank rank_of(const struct raft_peer *peer) {
   if (peer->disk_full) return RANK_FULL;
-  if (peer->is_starved) return RANK_UNFIT;
+  if (peer->is_starved || (peer->misses_leader && !peer->could_replace)) return RANK_UNFIT;
   if (peer->is_unfit || peer->state == RAFT_PEER_SNAPSHOT) return RANK_UNFIT;
   return peer->state == RAFT_PEER_REPLICATE && peer->match_index > 0 ? RANK_SERVES : RANK_UNKNOWN;
 }
@@ -77,10 +104,11 @@ void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out) {
 /* Transfers the leadership if this node should not lead, for one of these reasons:
  * - It is not a voter.
  * - Its disk is full or hangs, and a majority of the voters has free space.
- * - It is unfit, and another voter can serve. */
+ * - It is unfit or unreachable, and another voter can serve. */
 void raft_give_up_leadership(struct raft *raft, struct raft_output *out) {
+  review_reachability(raft);
   bool has_bad_disk = raft->disk_full || raft->disk_hangs;
-  if (raft_is_voter(raft) && !has_bad_disk && !raft->is_unfit) return;
+  if (raft_is_voter(raft) && !has_bad_disk && !raft_is_unreachable(raft) && !raft->is_unfit) return;
   uint64_t successor = raft_successor(raft, 0), with_space = 0;
   if (successor == RAFT_NONE) return;
   for (uint8_t i = 0; i < raft->members.count; i++)

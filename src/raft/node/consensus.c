@@ -48,7 +48,9 @@ static void node_status(struct consensus *base, struct raft_status *out) {
 }
 
 static struct raft_freshness node_freshness(struct consensus *base) {
-  return freshness_get(&node_of(base)->freshness);
+  struct raft_freshness freshness = freshness_get(&node_of(base)->freshness);
+  freshness.is_leader_unreachable = probes_leader_is_unreachable(&node_of(base)->probes);
+  return freshness;
 }
 
 static void node_fence(struct consensus *base) {

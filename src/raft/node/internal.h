@@ -26,6 +26,7 @@ struct raft_node {
   struct lease_clock lease_clock;
   struct proposals proposals;
   struct reads reads;
+  struct probes probes;
   struct outbox outbox;
   struct digests digests;
   struct applier applier;

@@ -108,8 +108,10 @@ void raft_node_receive(struct raft_node *node, const struct raft_message *messag
   } else if (!discovery_accepts(&node->discovery, message, token)) {
     return;
   } else if (message->type == RAFT_READ) {
+    probes_receive(&node->probes, message);
     reads_receive_request(&node->reads, message, token);
   } else if (message->type == RAFT_READ_REPLY) {
+    probes_receive(&node->probes, message);
     reads_receive_reply(&node->reads, message);
   } else if (message->type == RAFT_APPEND) {
     receive_append(node, message, entries, token);
@@ -131,6 +133,7 @@ void raft_node_peer_down(struct raft_node *node, uint64_t peer, uint64_t now_ms)
     return;
   }
   raft_context_step(&node->context, (struct raft_event){.type = RAFT_EVENT_PEER_DOWN, .peer = peer});
+  probes_link_down(&node->probes, peer);
   snapshot_sender_link_down(&node->sender, peer);
 }
 
@@ -223,7 +226,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   fitness_update(&node->fitness, context, &node->freshness, &node->readiness.stalls);
   rivals_run(&node->rivals);
   if (now_ms >= node->core_deadline_ms && rivals_allow_election(&node->rivals)) {
-    reads_note_late_heartbeat(&node->reads, now_ms - node->core_deadline_ms);
+    probes_note_late_heartbeat(&node->probes, now_ms - node->core_deadline_ms);
     raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TIMEOUT});
   }
   if (rivals_allow_messages(&node->rivals) && !context->failed && !atomic_load(&context->stopping)) {
@@ -239,6 +242,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   member_request_run(&node->member_request); /* after the queued writes, which a transfer would refuse */
   proposals_forget_records(&node->proposals);
   lease_clock_run(&node->lease_clock);
+  probes_run(&node->probes);
   reads_start(&node->reads);
   const uint64_t *allowance = backlogs_allowance(&node->backlogs, context);
   raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_FLUSH, .allowance = allowance}); /* sends entries */
@@ -272,7 +276,7 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node) {
   if (!context->failed) {
     if (context->last_applied < context->core.commit_index && !context->lacks_keys) return context->now_ms;
     if (rivals_allow_election(&node->rivals))
-      deadline_ms = node->core_deadline_ms + reads_heartbeat_slack_ms(&node->reads);
+      deadline_ms = node->core_deadline_ms + probes_heartbeat_slack_ms(&node->probes);
     uint64_t lost_ms = freshness_leader_lost_ms(&node->freshness);
     uint64_t parts_ms[] = {lost_ms > context->now_ms ? lost_ms : UINT64_MAX,
                            rivals_deadline_ms(&node->rivals),
@@ -316,6 +320,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   proposals_init(&node->proposals, context, &node->pending, &node->lease_clock);
   member_request_init(&node->member_request, context, &node->proposals);
   reads_init(&node->reads, context);
+  node->probes.context = context;
   outbox_init(&node->outbox, context);
   node->digests.context = context;
   node->applier = (struct applier){.context = context, .proposals = &node->proposals, .digests = &node->digests};
@@ -329,7 +334,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   freshness_init(&node->freshness, context);
   node->readiness.freshness = &node->freshness;
   node->readiness.pending = &node->pending;
-  node->readiness.reads = &node->reads;
+  node->readiness.probes = &node->probes;
   list_init(&node->works_done);
   node->configuration.context = context;
   configuration_reset(&node->configuration);

@@ -23,7 +23,8 @@ static const struct dto_field append_fields[] = {
     {"leader_commit", DTO_NUMBER, true, AT(as.append.commit_index)},
     {"round", DTO_WORD, false, AT(as.append.round)},
     {"differs", DTO_FLAG, false, AT(as.append.differs)},
-    {"blocked", DTO_SECOND_FLAG, false, AT(as.append.is_blocked)},
+    {"blocked", DTO_FURTHER_FLAG, false, AT(as.append.is_blocked)},
+    {"crowded", DTO_FURTHER_FLAG, false, AT(as.append.is_crowded)},
 };
 static const struct dto_field append_reply_fields[] = {
     COMMON_FIELDS,
@@ -36,7 +37,9 @@ static const struct dto_field append_reply_fields[] = {
     {"prev_log_index", DTO_NUMBER, false, AT(as.append_reply.prev_index)},
     {"round", DTO_WORD, false, AT(as.append_reply.round)},
     {"disk_full", DTO_FLAG, false, AT(as.append_reply.disk_full)},
-    {"unfit", DTO_SECOND_FLAG, false, AT(as.append_reply.is_unfit)},
+    {"unfit", DTO_FURTHER_FLAG, false, AT(as.append_reply.is_unfit)},
+    {"misses_leader", DTO_FURTHER_FLAG, false, AT(as.append_reply.misses_leader)},
+    {"could_replace", DTO_FURTHER_FLAG, false, AT(as.append_reply.could_replace)},
     {"digest_index", DTO_NUMBER, false, AT(as.append_reply.digest_index)},
     {"digest", DTO_WORD, false, AT(as.append_reply.digest)},
 };
@@ -281,10 +284,11 @@ void dto_binary_encode(const struct dto *dto, struct buffer *out) {
   buffer_append_le(out, VERSION, 1);
   buffer_append_le(out, (uint64_t)message->type, 1);
   buffer_append_le(out, message->cluster, 8);
-  for (size_t i = 0; i < shape->fields_count; i++) {
+  for (size_t i = 0, bit = 0; i < shape->fields_count; i++) {
     const struct dto_field *field = &shape->fields[i];
-    if (field->kind == DTO_SECOND_FLAG)
-      out->data[out->len - 1] |= (uint8_t)(dto_get(message, field) << 1);
+    bit = field->kind == DTO_FURTHER_FLAG ? bit + 1 : 0;
+    if (bit > 0)
+      out->data[out->len - 1] |= (uint8_t)(dto_get(message, field) << bit);
     else
       buffer_append_le(out, dto_get(message, field), field_bytes(field));
   }
@@ -321,10 +325,8 @@ static enum status take_fields(struct bytes *rest, struct raft_message *message,
     const struct dto_field *field = &shape->fields[i];
     uint64_t value;
     bool is_valid = bytes_take_le(rest, field_bytes(field), &value);
-    if (is_valid && i + 1 < shape->fields_count && field[1].kind == DTO_SECOND_FLAG) {
-      is_valid = dto_set(message, &shape->fields[++i], value >> 1);
-      value &= 1;
-    }
+    for (; is_valid && i + 1 < shape->fields_count && field[1].kind == DTO_FURTHER_FLAG; i++, value >>= 1)
+      dto_set(message, field++, value & 1);
     if (!is_valid || !dto_set(message, field, value))
       return error_set(err, STATUS_INVALID, "%s: the field is incomplete or out of range", field->name);
   }

@@ -21,9 +21,9 @@ enum dto_kind {
   DTO_NUMBER, /* uint64_t up to DTO_NUMBER_MAX */
   DTO_WORD,   /* any uint64_t */
   DTO_FLAG,   /* bool */
-  /* A bool that follows a DTO_FLAG, and is bit 1 of its byte in the binary encoding. So a version that does not know
-   * the field can decode the message as long as the field is false. */
-  DTO_SECOND_FLAG
+  /* A bool that takes the next bit in the byte of the preceding DTO_FLAG, in the binary encoding. So a version that does
+   * not know the field can decode the message as long as the field is false. */
+  DTO_FURTHER_FLAG
 };
 
 struct dto_field {
@@ -46,7 +46,7 @@ const struct dto_shape *dto_shape_of(enum raft_message_type type);
 bool dto_type_of_path(struct bytes path, enum raft_message_type *type);
 
 static inline bool dto_is_flag(const struct dto_field *field) {
-  return field->kind == DTO_FLAG || field->kind == DTO_SECOND_FLAG;
+  return field->kind == DTO_FLAG || field->kind == DTO_FURTHER_FLAG;
 }
 uint64_t dto_get(const struct raft_message *message, const struct dto_field *field);
 
