@@ -58,6 +58,9 @@ local FAULTS <const> = {
   { name = "the leader receives nothing", deposes = true, cause = function(c, leader)
     for _, node in ipairs(c:others(leader)) do c.net:oneway(node, leader) end
   end },
+  { name = "the leader receives no connections", deposes = true, cause = function(c, leader)
+    c.net:block_incoming(leader, { silent = draw { true, false }, clients = draw { true, false } })
+  end },
   { name = "a follower gets no large messages", cause = function(c, leader, follower)
     silence(c, leader, follower, LANES, PACKET_BYTES)
   end },

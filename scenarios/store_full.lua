@@ -1,4 +1,4 @@
--- Runaway writers fill the store through all APIs, until the quota, the memory or the disk of a voter refuses them.
+-- Runaway writers fill the store through all APIs, until a quota, the memory or the disks refuse them.
 -- Nodes restart and the leader changes while the store is full. Then an operator deletes the keys. The scenario would
 -- fail if:
 --
@@ -82,11 +82,12 @@ local DELETIONS <const> = {
   { "POST", "/v3/kv/deleterange", json.encode { key = base64 "junk/", range_end = base64 "junk0" } },
 }
 
--- Limits one node, or all of them.
+-- Limits all nodes, or as few as the limit needs: one for memory, and a majority for disks.
 local function restrict(c, limit)
   local world <const>, weakest <const> = c.world.inner, math.random(0, #c:nodes())
   for n = 1, #c:nodes() do
-    if weakest == 0 or weakest == n then
+    local is_weak <const> = weakest == n or limit == "disk" and n == weakest % #c:nodes() + 1
+    if weakest == 0 or is_weak then
       if limit == "memory" then world:set_memory(n, 6 * DATA_BYTES) end
       if limit == "disk" then world:set_free_space(n, 5 * DATA_BYTES // 2 - world:status(n).disk_bytes) end
     end

@@ -80,8 +80,9 @@ struct raft_status {
   /* The entries up to this index were in the log when the node started, and no leader has replaced them since. The
    * index can only decrease, and is final when last_applied has reached it. */
   uint64_t kept_index;
-  struct store_usage store;
-  uint32_t peers_count; /* number of other members; only a leader sets this */
+  struct store_usage store;                   /* the nearest of `limits` */
+  struct store_usage limits[STORE_RESOURCES]; /* all fields are 0 if there is no such limit */
+  uint32_t peers_count;                       /* number of other members; only a leader sets this */
   struct raft_peer_status peers[RAFT_PEERS_MAX];
   const struct raft_unready *unready; /* why the node is not ready; NULL: the node is ready */
   uint64_t lag;                       /* number of entries to apply while the node is catching up; otherwise 0 */

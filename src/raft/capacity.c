@@ -8,7 +8,9 @@ enum {
   SHRINK_SHARE = 128,
   RISE_SHARE = 32,
   /* Tools use a new client_id for each run. If their writes add nothing else, their records may exceed the limit. */
-  RECORDS_SHARE = 32
+  RECORDS_SHARE = 32,
+  CROWDED_LEVEL = 8,      /* the first command level at which all members can decode raft_append.is_crowded */
+  HAND_OVER_TIMEOUTS = 10 /* election timeouts between attempts to hand over, because each of them holds up writes */
 };
 
 static const char *const resource_names[STORE_RESOURCES] = {"quota", "memory", "disk"};
@@ -33,11 +35,6 @@ void capacity_set_own(struct capacity *capacity, struct store_limits limits) {
   set_limits(capacity, &capacity->own, &limits);
 }
 
-void capacity_fill(const struct capacity *capacity, struct raft_message *message) {
-  if (message->type == RAFT_APPEND_REPLY && message->as.append_reply.success)
-    message->as.append_reply.limits = capacity->own;
-}
-
 static int find_report(const struct capacity *capacity, uint64_t member) {
   for (int i = 0; i < MEMBERS_MAX; i++)
     if (capacity->reports[i].member == member) return i;
@@ -53,7 +50,12 @@ void capacity_receive(struct capacity *capacity, const struct raft_message *mess
     capacity->reports[i] = (struct capacity_report){.member = message->from};
     at = i;
   }
-  if (at >= 0) set_limits(capacity, &capacity->reports[at].limits, &message->as.append_reply.limits);
+  if (at < 0) return;
+  struct capacity_report *report = &capacity->reports[at];
+  set_limits(capacity, &report->limits, &message->as.append_reply.limits);
+  report->term = message->term;
+  if (report->limits.bytes[STORE_DISK] != STORE_DISK_EXHAUSTED)
+    report->is_overfull = report->limits.bytes[STORE_DISK] == STORE_DISK_OVERFULL;
 }
 
 struct limit {
@@ -65,31 +67,80 @@ static bool is_overfull(int resource, struct limit limit) {
   return resource == STORE_DISK && limit.bytes == STORE_DISK_OVERFULL;
 }
 
-static struct limit limit_of(const struct capacity *capacity, uint64_t member, int resource) {
+static uint64_t reported_bytes(const struct capacity *capacity, uint64_t member, int resource) {
+  if (member == capacity->context->options.number) return capacity->own.bytes[resource];
   int at = find_report(capacity, member);
-  uint64_t bytes = at >= 0 ? capacity->reports[at].limits.bytes[resource] : STORE_UNLIMITED;
-  if (member == capacity->context->options.number) bytes = capacity->own.bytes[resource];
+  return at >= 0 ? capacity->reports[at].limits.bytes[resource] : STORE_UNLIMITED;
+}
+
+static struct limit limit_of(const struct capacity *capacity, uint64_t member, int resource) {
+  uint64_t bytes = reported_bytes(capacity, member, resource);
   if (resource == STORE_DISK && bytes == STORE_DISK_EXHAUSTED) bytes = STORE_UNLIMITED;
   return (struct limit){bytes == STORE_UNLIMITED ? UINT64_MAX : bytes, member};
 }
 
-static struct limit lowest_limit(const struct capacity *capacity, int resource) {
-  const struct raft_context *context = capacity->context;
-  if (!raft_leads(&context->core)) return limit_of(capacity, context->options.number, resource);
-  struct limit lowest = {UINT64_MAX, context->options.number}, overfull = lowest;
-  uint32_t voters = 0, with_room = 0;
-  for (uint8_t i = 0; i < context->members.count; i++) {
-    if (context->members.list[i].role != MEMBER_VOTER) continue;
-    struct limit limit = limit_of(capacity, context->members.list[i].number, resource);
-    voters++;
-    if (is_overfull(resource, limit)) {
-      overfull = limit;
-    } else {
-      with_room++;
-      if (limit.bytes < lowest.bytes) lowest = limit;
-    }
+/* Returns how much data the cluster can rely on the disk of members.list[position] to take; 0: it takes no entries now,
+ * or soon will not. */
+static uint64_t reliable_bytes(const struct capacity *capacity, uint8_t position) {
+  const struct raft *core = &capacity->context->core;
+  const struct raft_peer *peer = &core->peers[position];
+  uint64_t member = core->members.list[position].number;
+  int at = find_report(capacity, member);
+  bool takes_entries = at >= 0 && capacity->reports[at].term == core->hard_state.term &&
+                       raft_is_in_contact(core, position) && !peer->disk_full && peer->state != RAFT_PEER_SNAPSHOT;
+  if (member == core->config.self) takes_entries = !core->disk_full;
+  if (!takes_entries || reported_bytes(capacity, member, STORE_DISK) == STORE_DISK_EXHAUSTED) return 0;
+  return limit_of(capacity, member, STORE_DISK).bytes;
+}
+
+/* Returns the most data that the disks of a majority can be relied on to take; 0: there is no such majority. */
+static uint64_t majority_bytes(const struct capacity *capacity) {
+  const struct raft *core = &capacity->context->core;
+  uint64_t bytes[MEMBERS_MAX], most = 0;
+  for (uint8_t i = 0; i < core->members.count; i++)
+    bytes[i] = reliable_bytes(capacity, i);
+  for (uint8_t i = 0; i < core->members.count; i++) {
+    uint64_t holders = 0;
+    for (uint8_t j = 0; j < core->members.count; j++)
+      holders |= (uint64_t)(bytes[j] >= bytes[i]) << j;
+    if (bytes[i] > most && raft_can_decide(core, holders)) most = bytes[i];
   }
-  return with_room > voters / 2 ? lowest : overfull;
+  return most;
+}
+
+/* Returns the lowest limit of the voters that count. All count for memory and quotas, because no node survives beyond
+ * them. A disk counts if commits need it, as they do that of a fixed leader. */
+static struct limit lowest_limit(const struct capacity *capacity, int resource) {
+  const struct raft *core = &capacity->context->core;
+  if (!raft_leads(core)) return limit_of(capacity, core->config.self, resource);
+  struct limit lowest = {UINT64_MAX, core->config.self};
+  const uint64_t least_bytes = resource == STORE_DISK ? majority_bytes(capacity) : 0;
+  for (uint8_t i = 0; i < core->members.count; i++) {
+    if (core->members.list[i].role != MEMBER_VOTER) continue;
+    struct limit limit = limit_of(capacity, core->members.list[i].number, resource);
+    bool counts = resource != STORE_DISK || (limit.member == core->config.self && core->config.has_fixed_leader) ||
+                  ((limit.member == core->config.self || raft_is_in_contact(core, i)) &&
+                   reliable_bytes(capacity, i) >= least_bytes);
+    if (counts && limit.bytes < lowest.bytes) lowest = limit;
+  }
+  return lowest;
+}
+
+bool capacity_awaits_reports(const struct capacity *capacity) {
+  const struct raft *core = &capacity->context->core;
+  for (uint8_t i = 0; capacity->doubts_disk_limit && i < core->members.count; i++)
+    if (core->members.list[i].role == MEMBER_VOTER && raft_is_in_contact(core, i) && core->peers[i].start == 0)
+      return true;
+  return false;
+}
+
+void capacity_fill(const struct capacity *capacity, struct raft_message *message) {
+  if (message->type == RAFT_APPEND_REPLY && message->as.append_reply.success)
+    message->as.append_reply.limits = capacity->own;
+  if (message->type != RAFT_APPEND || capacity->context->level < CROWDED_LEVEL) return;
+  int at = find_report(capacity, message->to);
+  message->as.append.is_crowded =
+      at >= 0 && capacity->reports[at].is_overfull && majority_bytes(capacity) > STORE_DISK_OVERFULL;
 }
 
 double capacity_share(const struct capacity *capacity, int resource, struct data_size size) {
@@ -120,6 +171,9 @@ static bool has_room_again(const struct capacity *capacity, int resource) {
 }
 
 void capacity_update(struct capacity *capacity) {
+  uint64_t disk_bytes = lowest_limit(capacity, STORE_DISK).bytes; /* it also changes with the contact to the voters */
+  if (disk_bytes < capacity->disk_bytes) capacity->safe_bytes = 0;
+  capacity->disk_bytes = disk_bytes;
   for (int resource = 0; resource < STORE_RESOURCES; resource++) {
     struct fullness *full = &capacity->full[resource];
     if (full->is_full && !raft_leads(&capacity->context->core)) full->is_full = false;
@@ -129,24 +183,60 @@ void capacity_update(struct capacity *capacity) {
   }
 }
 
-struct store_usage capacity_usage(const struct capacity *capacity) {
+uint64_t capacity_successor(struct capacity *capacity) {
+  const struct raft_context *context = capacity->context;
+  const struct raft *core = &context->core;
+  if (!raft_leads(core) || core->config.has_fixed_leader || context->now_ms < capacity->hand_over_ms) return RAFT_NONE;
+  const struct limit own = limit_of(capacity, core->config.self, STORE_DISK);
+  const bool is_exhausted = capacity->own.bytes[STORE_DISK] == STORE_DISK_EXHAUSTED;
+  if (!is_exhausted && thousandths_of(need_of(STORE_DISK, kvsm_data_size(context->sm)), own) < NEAR_THOUSANDTHS)
+    return RAFT_NONE;
+  const uint64_t bytes = majority_bytes(capacity);
+  if (bytes <= STORE_DISK_OVERFULL || (!is_exhausted && own.bytes >= bytes - bytes / RISE_SHARE)) return RAFT_NONE;
+  int best = -1;
+  for (uint8_t i = 0; i < core->members.count; i++) {
+    const struct raft_peer *peer = &core->peers[i];
+    if (core->members.list[i].role != MEMBER_VOTER || reliable_bytes(capacity, i) < bytes || peer->is_unfit) continue;
+    if (best < 0 || peer->match_index > core->peers[best].match_index) best = i;
+  }
+  if (best < 0) return RAFT_NONE;
+  capacity->hand_over_ms = context->now_ms + (uint64_t)HAND_OVER_TIMEOUTS * context->options.election_max_ms;
+  LOG_WARN("raft", "disk_crowded", LOG_STR("effect", "this node transfers its leadership, if it can"));
+  return core->members.list[best].number;
+}
+
+/* Returns the member whose log has no space, if this stops the writes at this node; otherwise RAFT_NONE. */
+static uint64_t member_without_space(const struct raft *core) {
+  if (core->disk_full) return core->config.self;
+  for (uint8_t i = 0; i < core->members.count && raft_leads(core) && !raft_has_space(core); i++)
+    if (core->members.list[i].role == MEMBER_VOTER && core->peers[i].disk_full) return core->members.list[i].number;
+  return RAFT_NONE;
+}
+
+void capacity_fill_status(const struct capacity *capacity, struct raft_status *out) {
+  const struct raft *core = &capacity->context->core;
   const struct data_size size = kvsm_data_size(capacity->context->sm);
-  struct store_usage usage = {0, resource_names[STORE_MEMORY], capacity->context->options.number};
   double highest = 0;
+  out->store = (struct store_usage){0, resource_names[STORE_MEMORY], core->config.self, 0};
   for (int resource = 0; resource < STORE_RESOURCES; resource++) {
     struct limit limit = lowest_limit(capacity, resource);
     uint64_t used = capacity->full[resource].is_full ? limit.bytes : need_of(resource, size);
+    out->limits[resource] =
+        (struct store_usage){thousandths_of(used, limit), resource_names[resource], limit.member, limit.bytes};
     double ratio = (double)used / (double)limit.bytes;
+    if (limit.bytes == UINT64_MAX) out->limits[resource] = (struct store_usage){0};
     if (limit.bytes == UINT64_MAX || ratio < highest) continue;
     highest = ratio;
-    usage = (struct store_usage){thousandths_of(used, limit), resource_names[resource], limit.member};
+    out->store = out->limits[resource];
   }
-  const struct raft *core = &capacity->context->core;
-  bool lacks_space = raft_leads(core) ? !raft_has_space(core) : core->disk_full;
-  if (usage.thousandths < STORE_USED_WHOLE && (lacks_space || capacity->own.bytes[STORE_DISK] == STORE_DISK_EXHAUSTED))
-    usage =
-        (struct store_usage){STORE_USED_WHOLE - (lacks_space ? 0 : 1), resource_names[STORE_DISK], core->config.self};
-  return usage;
+  const uint64_t member = member_without_space(core);
+  struct store_usage *disk = &out->limits[STORE_DISK];
+  if (member != RAFT_NONE)
+    *disk = (struct store_usage){STORE_USED_WHOLE, resource_names[STORE_DISK], member, STORE_DISK_EXHAUSTED};
+  else if (disk->thousandths < STORE_USED_WHOLE && capacity->own.bytes[STORE_DISK] == STORE_DISK_EXHAUSTED)
+    *disk =
+        (struct store_usage){STORE_USED_WHOLE - 1, resource_names[STORE_DISK], core->config.self, STORE_DISK_EXHAUSTED};
+  if (disk->thousandths > out->store.thousandths) out->store = *disk;
 }
 
 /* ---- judging a write ---- */
@@ -167,6 +257,8 @@ static enum status judge(struct capacity *capacity, int resource, struct data_si
   const struct limit limit = lowest_limit(capacity, resource);
   const uint64_t used = need_of(resource, size), next = need_of(resource, growth->next),
                  most = need_of(resource, growth->most), record = need_of(resource, growth->record);
+  capacity->doubts_disk_limit = resource == STORE_DISK && next + record > excess(limit.bytes, used);
+  if (capacity_awaits_reports(capacity)) return STATUS_OVERLOADED;
   if (used >= limit.bytes) become_full(capacity, resource, used, limit);
   const uint64_t room = room_of(capacity, resource, size);
   bool fits = next + record <= room;

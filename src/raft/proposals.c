@@ -199,7 +199,9 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
 
 bool proposals_can_release(const struct proposals *proposals) {
   if (!list_empty(&proposals->refused)) return true;
-  if (proposals->held.count == 0 || (proposals->awaits_results && has_writes_ahead(proposals))) return false;
+  if (proposals->held.count == 0) return false;
+  if (proposals->awaits_results && (has_writes_ahead(proposals) || capacity_awaits_reports(&proposals->capacity)))
+    return false;
   return takes_work(proposals, PENDING_WORK_MAX);
 }
 

@@ -10,6 +10,8 @@ static const struct raft_unready storage_failed = {
 static const struct raft_unready disk_full = {
     "disk_full", "the disk of the node is full",
     "free some space; the node then accepts writes again, and reads still work"};
+static const struct raft_unready crowded = {"disk_full", "the disk of the node has too little room for the data",
+                                            "free some space; the node then continues by itself"};
 static const struct raft_unready disk_hangs = {"disk_hangs", "the disk of the node completes no writes",
                                                "check the disk; the node continues when the disk does"};
 static const struct raft_unready no_quorum = {"no_quorum", "the leader cannot reach a majority of the voters",
@@ -47,6 +49,7 @@ static const struct raft_unready catching_up = {"catching_up", "the node is catc
 
 void readiness_receive(struct readiness *readiness, const struct raft_message *message) {
   readiness->is_blocked = message->as.append.is_blocked;
+  readiness->is_crowded = message->as.append.is_crowded;
 }
 
 /* Returns why this leader cannot complete writes; NULL if it can. */
@@ -84,6 +87,7 @@ static const struct raft_unready *why_unready(const struct readiness *readiness,
   if (!core->members.is_founded) return &founding;
   if (context->is_removed) return &removed;
   if (core->leader == RAFT_NONE || context->now_ms >= freshness_leader_lost_ms(readiness->freshness)) return &no_leader;
+  if (core->role != RAFT_LEADER && (readiness->is_crowded || readiness->lacks_space)) return &crowded;
   if (core->role == RAFT_LEADER && core->commit_index < core->term_first_index) return &not_committed;
   /* A new member is missing from its own configuration until it has received the entry that adds it. */
   if (position < 0 || core->members.list[position].role == MEMBER_LEARNER) return &learner;

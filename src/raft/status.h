@@ -19,7 +19,9 @@ struct readiness {
   const struct pending_work *pending;
   const struct probes *probes;
   bool caught_up;
-  bool is_blocked; /* the leader cannot complete writes, as far as this node knows */
+  bool is_blocked;  /* the leader cannot complete writes, as far as this node knows */
+  bool is_crowded;  /* as in the leader's last message */
+  bool lacks_space; /* the snapshot that this node needs does not fit on its disk */
   struct stalls stalls;
 };
 

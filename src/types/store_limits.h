@@ -27,6 +27,7 @@ struct store_usage {
   uint32_t thousandths; /* STORE_USED_WHOLE: the store is full */
   const char *resource; /* the nearest limit: "quota", "memory" or "disk" */
   uint64_t member;      /* the number of the member that has this limit */
+  uint64_t limit_bytes; /* as in struct store_limits */
 };
 
 #endif

@@ -3,6 +3,7 @@
 local SUCCESSION <const> = "src/raft/core/succession.c"
 local SCENARIO <const> = "scenarios/silent_links.lua"
 local SPEC <const> = "spec/raft/node/silent_link_spec.lua"
+local UNREACHABLE <const> = "spec/sim/unreachable_leader_spec.lua"
 
 return {
   {
@@ -34,6 +35,30 @@ return {
     bug = "a follower that cannot connect to its leader stays ready",
     campaign = SCENARIO, expect = { "readiness" },
     edits = { { "src/raft/probes.c", "probes->count++;", "" } },
+  },
+  {
+    name = "unreachable-leader-stays", seen = "this project",
+    bug = "a leader to which no follower can connect leads for ever",
+    spec = UNREACHABLE, expect = { "makes way once" },
+    edits = { { SUCCESSION, "!raft_is_unreachable(raft) && ", "" } },
+  },
+  {
+    name = "unreachable-leader-ends-leases", seen = "this project",
+    bug = "leases end while no holder can connect to the leader",
+    spec = UNREACHABLE, expect = { "does not count this time against leases" },
+    edits = { { "src/raft/lease_clock.c", "!clock->is_cut_off && ", "" } },
+  },
+  {
+    name = "unreachable-leader-has-no-successor", seen = "this project",
+    bug = "followers that can connect to nobody depose their leader",
+    spec = UNREACHABLE, expect = { "stays if the followers cannot reach each other" },
+    edits = { { "src/raft/probes.c", " && probes->reaches_others;", ";" } },
+  },
+  {
+    name = "unreachable-leader-looks-healthy", seen = "this project",
+    bug = "gRPC's clients keep using a node that cannot connect to its leader",
+    spec = UNREACHABLE, expect = { "is NOT_SERVING while a node cannot reach" },
+    edits = { { "src/httpapi/etcd/health.c", " && !dkv_freshness(api->dkv).is_leader_unreachable", "" } },
   },
   {
     name = "silent-link-mistaken-for-slow-link", seen = "this project",

@@ -50,12 +50,24 @@ static const char *name_old_members(struct httpapi *api) {
   return (const char *)api->value.data;
 }
 
-/* Returns the error message `text`, and what takes the room if that is not keys. The result is valid until api->value
- * changes. */
+/* Returns the error message `text` with the limit, and with what takes the room if that is not keys. The result is valid
+ * until api->value changes. */
 static const char *explain_lack_of_room(struct httpapi *api, enum status status, const char *text) {
+  struct raft_status raft;
+  struct kvsm_stats stats;
+  dkv_status(api->dkv, &raft, &stats);
+  const struct store_usage *quota = &raft.limits[STORE_QUOTA], *usage = &raft.limits[STORE_MEMORY];
+  if (quota->resource != NULL && quota->thousandths >= usage->thousandths) usage = quota;
+  if (status == STATUS_DISK_FULL) usage = &raft.limits[STORE_DISK];
   buffer_clear(&api->value);
-  buffer_append_format(&api->value, "%s; ", text);
-  if (!gate_describe_room(api->dkv, status == STATUS_STORE_FULL, &api->value)) return text;
+  buffer_append_text(&api->value, text);
+  if (usage->resource != NULL) {
+    buffer_append_text(&api->value, "; ");
+    api_append_limit(api, usage, &api->value);
+  }
+  const size_t length = api->value.len;
+  buffer_append_text(&api->value, "; ");
+  if (!gate_describe_room(api->dkv, status == STATUS_STORE_FULL, &api->value)) api->value.len = length;
   buffer_append_byte(&api->value, '\0');
   return (const char *)api->value.data;
 }

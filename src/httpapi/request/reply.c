@@ -2,6 +2,7 @@
 
 #include "types/json.h"
 
+#include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -181,4 +182,14 @@ void api_connection_error(void *context, int status, const char *text, struct bu
   error_set(&why, STATUS_INVALID, "%s%s", text, status == 413 ? "; the request is too large" : "");
   json_write_error(out, err_code_name(api_code_of_status(status)), why.text);
   buffer_append_byte(out, '}');
+}
+
+void api_append_limit(const struct httpapi *api, const struct store_usage *usage, struct buffer *out) {
+  const struct member *member = members_find_number(dkv_members(api->dkv), usage->member);
+  buffer_append_format(out, "the limit is the %s of %s", usage->resource,
+                       member != NULL ? member->at.id : api->config->id);
+  if (strcmp(usage->resource, "disk") == 0 && usage->limit_bytes <= STORE_DISK_EXHAUSTED)
+    buffer_append_text(out, ", which has no room left");
+  else
+    buffer_append_format(out, ", which allows %" PRIu64 " bytes for data", usage->limit_bytes);
 }

@@ -40,6 +40,8 @@ void api_write_json(struct httpapi *api, struct http_exchange *exchange, int sta
 /* Responds with an error in the dialect of the route. If the error is that there is no leader, and the dialect hides
  * this from its clients, can hold the request instead. */
 void api_write_error(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text);
+/* Appends a sentence that names a limit of the store, and the member that has it. */
+void api_append_limit(const struct httpapi *api, const struct store_usage *usage, struct buffer *out);
 /* Like api_write_error, with the other members of struct api_error. */
 void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,
                           const struct leader_hint *hint, const char *header, struct bytes value);

@@ -17,6 +17,14 @@ static void append_number_field(struct buffer *out, const char *prefix, uint64_t
   buffer_append_u64_decimal(out, value);
 }
 
+/* Only the leader knows whether the store refuses growth. */
+static void append_store_full(struct httpapi *api, const struct raft_status *raft, struct buffer *out) {
+  if (raft->store.thousandths < STORE_USED_WHOLE || !dkv_is_leader(api->dkv)) return;
+  buffer_append_text(out, ",\"store_full\":\"");
+  api_append_limit(api, &raft->store, out); /* ids need no escapes */
+  buffer_append_byte(out, '"');
+}
+
 static void write_health(struct httpapi *api, struct http_exchange *exchange, const struct raft_status *raft,
                          const struct leader_hint *hint) {
   struct buffer *out = &api->reply;
@@ -25,6 +33,7 @@ static void write_health(struct httpapi *api, struct http_exchange *exchange, co
   append_text_field(out, ",\"role\":", raft->role);
   append_number_field(out, ",\"term\":", raft->term);
   append_text_field(out, ",\"leader_id\":", hint->leader_id);
+  append_store_full(api, raft, out);
   buffer_append_byte(out, '}');
   api_write_json(api, exchange, 200, 0, "", buffer_view(out));
 }
@@ -44,7 +53,8 @@ enum { UNREADY_TEXT_MAX = 256, BEHIND_TEXT_MAX = 48 };
 /* Responds with 503 not_ready. The body gives the reason and says what to do. It also contains `behind`, the number of
  * entries that are not applied yet, unless this number is 0. */
 static void write_not_ready(struct httpapi *api, struct http_exchange *exchange, const struct raft_unready *unready,
-                            uint64_t behind) {
+                            const struct raft_status *raft) {
+  const uint64_t behind = api->stopping ? 0 : raft->lag;
   char text[UNREADY_TEXT_MAX];
   char by[BEHIND_TEXT_MAX] = "";
   if (behind > 0) snprintf(by, sizeof by, ", %" PRIu64 " entries are missing", behind);
@@ -53,6 +63,7 @@ static void write_not_ready(struct httpapi *api, struct http_exchange *exchange,
   json_write_error(&api->reply, err_code_name(ERR_NOT_READY), text);
   buffer_append_format(&api->reply, ",\"reason\":\"%s\"", unready->code);
   if (behind > 0) buffer_append_format(&api->reply, ",\"behind\":%" PRIu64, behind);
+  append_store_full(api, raft, &api->reply);
   buffer_append_byte(&api->reply, '}');
   api_write_json(api, exchange, api_http_status(ERR_NOT_READY), 0, "", buffer_view(&api->reply));
 }
@@ -72,7 +83,7 @@ void route_readyz(struct request *request) {
   if (unready == NULL)
     write_health(api, request->exchange, &raft, &hint);
   else
-    write_not_ready(api, request->exchange, unready, api->stopping ? 0 : raft.lag);
+    write_not_ready(api, request->exchange, unready, &raft);
 }
 
 static void append_raft(struct buffer *out, const struct raft_status *raft, const struct leader_hint *hint) {

@@ -5,7 +5,7 @@
 #define ROUTE(...)  ROUTE_OF(native_dialect, __VA_ARGS__)
 #define BODY(field) BODY_BIT(BODY_##field)
 #define LEASE       "lease# ttl_ms#"
-#define HEALTH      "id role term# leader_id"
+#define HEALTH      "id role term# leader_id ~store_full"
 #define VALUE       "~value ~value_base64 created# modified# ~lease# ~expires_in_ms#"
 #define SECRET      "~id ~secret" /* the response to a retry has neither */
 #define OUTCOME                                                                                                        \
@@ -136,7 +136,7 @@ static const struct route node_rows[] = {
 const struct route_table native_node_routes = {node_rows, sizeof node_rows / sizeof *node_rows};
 
 const struct api_schema api_schemas[] = {
-    {"Error", "ok? err_code err_msg " FAILURE " ~first_index# ~reason ~behind#"},
+    {"Error", "ok? err_code err_msg " FAILURE " ~first_index# ~reason ~behind# ~store_full"},
     {"LeaderHint", "leader_id leader_addr"},
     /* A 202 has none of the OUTCOME. But generators unite the types of 200 and 202, and a client can use a field of
      * the union only if both types name it. */

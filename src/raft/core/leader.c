@@ -25,10 +25,10 @@ bool raft_has_contact(const struct raft *raft) {
 }
 
 bool raft_has_space(const struct raft *raft) {
-  uint64_t with_space = 0;
+  uint64_t with_space = raft_own_bit(raft);
   for (uint8_t i = 0; i < raft->members.count; i++)
-    if (!raft_is_self(raft, i) && !raft->peers[i].disk_full) with_space |= raft_bit(i);
-  return !raft->disk_full && raft_can_decide(raft, with_space | raft_own_bit(raft));
+    if (raft_is_in_contact(raft, i) && !raft->peers[i].disk_full) with_space |= raft_bit(i);
+  return !raft->disk_full && (raft_can_decide(raft, with_space) || !raft_has_contact(raft));
 }
 
 /* Returns the largest value that a majority of the voters has reached; 0 while a cluster is being founded. The value of

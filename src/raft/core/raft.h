@@ -338,7 +338,7 @@ bool raft_must_take_back(const struct raft *raft);
 bool raft_may_drop_other_voter(const struct raft *raft);
 /* Returns whether this leader has made two voters of one, and must confirm this before any other change. */
 bool raft_must_confirm_growth(const struct raft *raft);
-/* Returns whether this leader and a majority of the voters have disk space for more entries. */
+/* Returns false if this leader has a full disk, or is in contact with a majority only if full disks count. */
 bool raft_has_space(const struct raft *raft);
 /* Returns the index of a disk in members.list; -1 if the list does not contain the disk. */
 int raft_position_of(const struct raft_members *members, uint64_t number);

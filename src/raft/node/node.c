@@ -241,6 +241,9 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
     proposals_refuse_queued(&node->proposals, STATUS_DISK_FULL);
   member_request_run(&node->member_request); /* after the queued writes, which a transfer would refuse */
   proposals_forget_records(&node->proposals);
+  uint64_t successor = gathers ? RAFT_NONE : capacity_successor(&node->proposals.capacity);
+  if (successor != RAFT_NONE)
+    raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = successor});
   lease_clock_run(&node->lease_clock);
   probes_run(&node->probes);
   reads_start(&node->reads);
@@ -259,6 +262,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
     pending_work_update(&node->pending);
     capacity_update(&node->proposals.capacity);
     lease_clock_observe(&node->lease_clock);
+    node->readiness.lacks_space = node->receiver.lacks_space && context->core.commit_index < node->receiver.mark.index;
     readiness_update(&node->readiness, context);
     freshness_update(&node->freshness, node->proposals.queued_count > 0);
     snapshot_taker_run(&node->taker);

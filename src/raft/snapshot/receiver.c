@@ -133,6 +133,7 @@ static void end_transfer(struct snapshot_receiver *receiver) {
   receiver->drop_first = true;
   receiver->failures = 0;
   receiver->least_bytes = 0;
+  receiver->lacks_space = false;
   receiver->processed_bytes = 0;
   receiver->mark = (struct snapshot_mark){0};
   buffer_shrink(&receiver->processing, 0);
@@ -145,11 +146,17 @@ static void fail_transfer(struct snapshot_receiver *receiver) {
   bool still_no_space = no_space && receiver->processed_bytes == 0 && receiver->failures > 0;
   if (!still_no_space)
     LOG_WARN("raft", "snapshot_refused", LOG_U64("index", receiver->mark.index), LOG_STR("why", receiver->err.text));
-  if (no_space && receiver->least_bytes < bytes) receiver->least_bytes = bytes;
+  receiver->lacks_space = no_space;
   /* The leader replaces a damaged file, so the first retry is soon, however large the snapshot is. */
   if (receiver->status == STATUS_CORRUPT && receiver->failures == 0) bytes = 1;
   receiver->retry_ms =
       receiver->context->now_ms + snapshot_retry_wait_ms(still_no_space ? 0 : bytes, &receiver->failures);
+  if (no_space && receiver->least_bytes < bytes) { /* until the disk has this much space, attempts write nothing */
+    receiver->least_bytes = bytes;
+    receiver->least_index = receiver->mark.index;
+    receiver->least_until_ms = receiver->retry_ms;
+    receiver->retry_ms = receiver->context->now_ms + NODE_RETRY_MS_MIN;
+  }
   receiver->processed_bytes = 0;
   if (receiver->status == STATUS_IO) raft_context_fail(receiver->context);
 }
@@ -236,6 +243,9 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
     send_reply(receiver, message->from, token, receiver->processed_bytes, false);
     return;
   }
+  /* Another snapshot may be smaller, because keys were deleted. */
+  if (!receiver->busy && install->index != receiver->least_index && context->now_ms >= receiver->least_until_ms)
+    receiver->least_bytes = 0;
   buffer_append_bytes(&receiver->queue, piece);
   receiver->taker->receives_ms = context->now_ms + context->options.election_max_ms;
   receiver->queue_last = install->done;

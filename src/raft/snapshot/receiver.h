@@ -62,8 +62,11 @@ struct snapshot_receiver {
   bool queue_last;                              /* `queue` contains the end of the snapshot */
   struct queued_piece pieces[QUEUE_PIECES_MAX]; /* sorted by `end` */
   size_t pieces_count;
-  uint64_t retry_ms; /* the earliest time at which a piece is accepted again */
-  uint32_t failures; /* number of failed transfers since the last success */
+  uint64_t retry_ms;       /* the earliest time at which a piece is accepted again */
+  uint64_t least_index;    /* the snapshot for which `least_bytes` was learned */
+  uint64_t least_until_ms; /* until then, `least_bytes` is assumed for other snapshots, too */
+  bool lacks_space;        /* the last transfer has failed because the disk was full */
+  uint32_t failures;       /* number of failed transfers since the last success */
 };
 
 void snapshot_receiver_init(struct snapshot_receiver *receiver, struct raft_context *context, struct outbox *outbox,

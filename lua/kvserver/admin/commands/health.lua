@@ -77,12 +77,17 @@ local function ask_member(access, member, cluster, timeout_ms)
   local http <close> = client.connect(member.address, access)
   local now <const>, _, text = http:readyz { timeout_ms = timeout_ms, retry_ms = 0 }
   if not now then return silent(text) end
-  if not now.ok then return { reason = now.reason or now.err_code, behind = now.behind, next_action = now.err_msg } end
+  if not now.ok then
+    local action <const> = now.store_full and now.err_msg .. "; " .. now.store_full or now.err_msg
+    return { reason = now.reason or now.err_code, behind = now.behind, next_action = action }
+  end
   if member.id and (now.id ~= member.id or (http.last_cluster or cluster) ~= cluster) then
     return { reason = "other_node", next_action = ("the node %s of the cluster %s has the address of this member")
       :format(now.id, http.last_cluster) }
   end
-  return { id = now.id, ready = true }
+  if not now.store_full then return { id = now.id, ready = true } end
+  return { id = now.id, ready = true, reason = "store_full",
+    next_action = ("the store is full; %s; delete keys (see kvctl du), or raise this limit"):format(now.store_full) }
 end
 
 -- Runs kvctl health. Half of the time is for finding the members, so that the rest is enough to ask them.
