@@ -740,7 +740,7 @@ local mutants = {
     name = "full-leader-takes-writes", seen = "canonical/raft@250df1a",
     bug = "a leader accepts writes although a majority has no space for them",
     spec = "spec/raft/node/disk_full_spec.lua", expect = { "refuses writes if the disks of a majority are full" },
-    edits = { { NODE .. "proposals.c", "  if (!raft_has_space(&context->core)) return STATUS_DISK_FULL;\n", "" } },
+    edits = { { NODE .. "proposals.c", "(!raft_has_space(&context->core) &&", "(false &&" } },
   },
 
   -- ---- snapshots ----

@@ -39,7 +39,11 @@ describe("a node on a full copy-on-write disk", function()
     assert.equal("ok", put(world, acknowledged))
     for node = 1, nodes do world:set_free_space(node, 0) end
     for number = 1, 5 do
-      local status <const> = put(world, number .. VALUE)
+      local status = put(world, number .. VALUE)
+      if status == "no_leader" and nodes > 1 then -- the leader hands over before the others find their disks full
+        await_leader(world)
+        status = put(world, number .. VALUE)
+      end
       if status == "disk_full" then return acknowledged end
       assert.equal("ok", status)
       acknowledged = number .. VALUE

@@ -6,7 +6,7 @@ local SMALL_BYTES <const>, LARGE_BYTES <const> = 150000, 600000 -- disks for abo
 
 local function start(nodes, options)
   local c <const> = etcd.cluster { nodes = nodes, segment_bytes = 4096, snapshot_threshold = 50, snapshot_tail = 0,
-    catch_up_bytes = 0, options = options }
+    snapshot_threshold_bytes = 50000, catch_up_bytes = 0, options = options }
   c.others, c.keys = {}, 0
   for n = 1, nodes do c.others[#c.others + 1] = n ~= c.leader and n or nil end
   return c

@@ -87,7 +87,7 @@ enum status proposals_admit(const struct proposals *proposals) {
   if (context->is_removed) return STATUS_REMOVED;
   if (!raft_leads(&context->core) || context->core.transfer_to != RAFT_NONE) return proposals_not_leading(context);
   if (!raft_has_contact(&context->core)) return STATUS_NO_QUORUM;
-  if (!raft_has_space(&context->core)) return STATUS_DISK_FULL;
+  if (!raft_has_space(&context->core) && !raft_leaves_full_disk(&context->core)) return STATUS_DISK_FULL;
   return proposals->waiting >= NODE_PROPOSALS_MAX ? STATUS_OVERLOADED : STATUS_OK;
 }
 
@@ -321,8 +321,8 @@ bool proposals_append(struct proposals *proposals) {
   if (proposals->has_ended) drop_ended(proposals);
   proposals->lease_clock->lacks_space = false;
   if (proposals->queued_count == 0) return true;
-  if (context->failed) {
-    proposals_refuse_queued(proposals, STATUS_NO_LEADER);
+  if (context->failed || !raft_leads(&context->core) || context->core.transfer_to != RAFT_NONE) {
+    proposals_refuse_queued(proposals, proposals_not_leading(context));
     return true;
   }
   size_t bytes;

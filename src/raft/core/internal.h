@@ -64,6 +64,7 @@ void raft_snapshot(struct raft *raft, uint64_t index, uint64_t term, struct raft
 
 /* ---- leader.c ---- */
 
+uint64_t raft_peers_with_space(const struct raft *raft); /* as an argument of raft_can_decide */
 void raft_become_leader(struct raft *raft, struct raft_output *out);
 void raft_leader_timeout(struct raft *raft, struct raft_output *out);
 /* Commits the entries that enough members have. While the cluster is being founded, continues the founding instead. */

@@ -24,11 +24,16 @@ bool raft_has_contact(const struct raft *raft) {
   return raft_can_decide(raft, members);
 }
 
-bool raft_has_space(const struct raft *raft) {
-  uint64_t with_space = raft_own_bit(raft);
+uint64_t raft_peers_with_space(const struct raft *raft) {
+  uint64_t with_space = 0;
   for (uint8_t i = 0; i < raft->members.count; i++)
     if (raft_is_in_contact(raft, i) && !raft->peers[i].disk_full) with_space |= raft_bit(i);
-  return !raft->disk_full && (raft_can_decide(raft, with_space) || !raft_has_contact(raft));
+  return with_space;
+}
+
+bool raft_has_space(const struct raft *raft) {
+  return !raft->disk_full &&
+         (raft_can_decide(raft, raft_peers_with_space(raft) | raft_own_bit(raft)) || !raft_has_contact(raft));
 }
 
 /* Returns the largest value that a majority of the voters has reached; 0 while a cluster is being founded. The value of

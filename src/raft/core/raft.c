@@ -295,7 +295,6 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
     break;
   case RAFT_EVENT_DISK:
     raft->disk_full = event->disk_full;
-    if (raft->disk_full && raft_leads(raft)) raft_give_up_leadership(raft, out); /* before it refuses any write */
     break;
   }
 }

@@ -340,6 +340,8 @@ bool raft_may_drop_other_voter(const struct raft *raft);
 bool raft_must_confirm_growth(const struct raft *raft);
 /* Returns false if this leader has a full disk, or is in contact with a majority only if full disks count. */
 bool raft_has_space(const struct raft *raft);
+/* Returns whether this leader's disk is full, and it hands over at its next heartbeat. Writes should wait for this. */
+bool raft_leaves_full_disk(const struct raft *raft);
 /* Returns the index of a disk in members.list; -1 if the list does not contain the disk. */
 int raft_position_of(const struct raft_members *members, uint64_t number);
 const char *raft_message_type_name(enum raft_message_type type); /* "append", "append_reply", ... */

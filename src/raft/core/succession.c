@@ -101,6 +101,11 @@ void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out) {
   raft_try_timeout_now(raft, out);
 }
 
+bool raft_leaves_full_disk(const struct raft *raft) {
+  return raft_leads(raft) && raft->disk_full && !raft->config.has_fixed_leader &&
+         raft_can_decide(raft, raft_peers_with_space(raft));
+}
+
 /* Transfers the leadership if this node should not lead, for one of these reasons:
  * - It is not a voter.
  * - Its disk is full or hangs, and a majority of the voters has free space.
@@ -109,12 +114,10 @@ void raft_give_up_leadership(struct raft *raft, struct raft_output *out) {
   review_reachability(raft);
   bool has_bad_disk = raft->disk_full || raft->disk_hangs;
   if (raft_is_voter(raft) && !has_bad_disk && !raft_is_unreachable(raft) && !raft->is_unfit) return;
-  uint64_t successor = raft_successor(raft, 0), with_space = 0;
+  uint64_t successor = raft_successor(raft, 0);
   if (successor == RAFT_NONE) return;
-  for (uint8_t i = 0; i < raft->members.count; i++)
-    if (raft_is_in_contact(raft, i) && !raft->peers[i].disk_full) with_space |= raft_bit(i);
   enum rank rank = rank_of(&raft->peers[raft_position_of(&raft->members, successor)]);
-  bool helps = has_bad_disk ? raft_can_decide(raft, with_space) : rank == RANK_SERVES;
+  bool helps = has_bad_disk ? raft_can_decide(raft, raft_peers_with_space(raft)) : rank == RANK_SERVES;
   if (raft_is_voter(raft) ? helps : rank != RANK_FULL) raft_transfer(raft, successor, out);
 }
 

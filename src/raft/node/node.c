@@ -237,7 +237,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
 
   proposals_release(&node->proposals);
   bool gathers = proposals_gather_until_ms(&node->proposals) != UINT64_MAX && list_empty(&node->member_request.waits);
-  if (!gathers && !proposals_append(&node->proposals) && disk_is_full(node))
+  if (!gathers && !proposals_append(&node->proposals) && disk_is_full(node) && !raft_leaves_full_disk(&context->core))
     proposals_refuse_queued(&node->proposals, STATUS_DISK_FULL);
   member_request_run(&node->member_request); /* after the queued writes, which a transfer would refuse */
   proposals_forget_records(&node->proposals);
