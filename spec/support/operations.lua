@@ -104,6 +104,9 @@ M.SAMPLES = {
     command = etcd_txn { { put = "k", value = "v" } }, request = { "POST /v3/kv/put", '{"key":"aw==","value":"dg=="}' },
     no_kvctl = FOR_ETCD,
   },
+  unique_lease = {
+    command = { ttl_ms = 10000 }, request = { "POST /v3/lease/grant", '{"TTL":10}' }, no_kvctl = FOR_ETCD,
+  },
   compact = { command = { mark = 3 }, request = { "POST /v3/kv/compaction", '{"revision":2}' }, no_kvctl = FOR_ETCD },
   forget = { command = { mark = 3 }, no_request = ONLY_LEADERS, no_kvctl = ONLY_LEADERS },
 }

@@ -64,14 +64,15 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
 }
 
 /* Encodes a command, and proposes it. While some members do not understand fingerprints, the command goes without its
- * fingerprint, so that writes continue during an upgrade. */
+ * fingerprint, so that writes continue during an upgrade. In the same way, a lease gets an ordinary number. */
 static enum status propose(struct distributedkv *dkv, const struct command *command, struct raft_wait *wait) {
   buffer_clear(&dkv->encoded);
   command_encode(command, &dkv->encoded);
   enum status status = dkv->node->ops->propose(dkv->node, buffer_view(&dkv->encoded), wait);
-  if (status == STATUS_UNSUPPORTED && command->fingerprint.hash != 0) {
+  if (status == STATUS_UNSUPPORTED && (command->fingerprint.hash != 0 || command->op == OP_UNIQUE_LEASE)) {
     struct command plain = *command;
     plain.fingerprint = (struct fingerprint){0};
+    if (plain.op == OP_UNIQUE_LEASE) plain.op = OP_LEASE;
     buffer_clear(&dkv->encoded);
     command_encode(&plain, &dkv->encoded);
     status = dkv->node->ops->propose(dkv->node, buffer_view(&dkv->encoded), wait);

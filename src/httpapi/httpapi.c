@@ -7,6 +7,7 @@
 #include "httpapi/access/trace.h"
 #include "httpapi/access/trust.h"
 #include "httpapi/calls/held_views.h"
+#include "httpapi/calls/leader.h"
 #include "httpapi/input/input.h"
 #include "httpapi/internal.h"
 #include "httpapi/watch/watchers.h"
@@ -88,6 +89,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   list_init(&api->idle);
   list_init(&api->held_views);
   list_init(&api->pauses);
+  list_init(&api->relays);
   api->watchers = watchers_create(options->clock_us());
   api->access = access_create(api);
   access_refresh(api);
@@ -133,6 +135,13 @@ void httpapi_set_starting(struct httpapi *api, bool is_starting) {
 void httpapi_set_stopping(struct httpapi *api) {
   api->stopping = true;
   watchers_wake_all(api);
+  leader_end_waits(api);
+}
+
+bool httpapi_has_errands(const struct httpapi *api) {
+  for (const struct dialect *const *dialect = api->dialects; *dialect != NULL; dialect++)
+    if ((*dialect)->has_errands != NULL && (*dialect)->has_errands(api)) return true;
+  return false;
 }
 
 /* ---- a turn of the loop ---- */

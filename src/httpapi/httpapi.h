@@ -32,6 +32,8 @@ const struct http_handler *httpapi_handler(struct httpapi *api);
 void httpapi_set_starting(struct httpapi *api, bool is_starting);
 /* Makes /readyz report that the node is stopping, and ends the responses to clients that watch keys. */
 void httpapi_set_stopping(struct httpapi *api);
+/* Returns whether the node still needs the cluster to clean up after requests that have ended. */
+bool httpapi_has_errands(const struct httpapi *api);
 
 /* Releases the oldest views of the state if views keep too much memory in use, and continues the backups that have
  * yielded to other requests. Call this once per turn of the loop. */

@@ -351,6 +351,7 @@ static void count_command(struct estimate *estimate, const struct command *comma
     count_consul_txn(estimate, command->value);
     break;
   case OP_LEASE:
+  case OP_UNIQUE_LEASE:
     count_change(estimate, (struct data_size){0}, of_lease);
     break;
   case OP_SESSION_CREATE:

@@ -31,7 +31,9 @@ enum {
   TLS_WARNING_PAUSE_MS = 3600000, /* failed reloads are retried often, and repeat a warning only after this time */
   DAY_SECONDS = 86400,
   FITTED_MEMBERS_MIN = 3, /* so a single node can grow to a cluster without disconnecting clients */
-  SLOW_TURN_MS = 50,      /* threshold for logging a turn as slow; a slow turn delays all requests and heartbeats */
+  ERRANDS_PAUSE_MS = 10,
+  DRAIN_MS_MIN = 500,
+  SLOW_TURN_MS = 50, /* threshold for logging a turn as slow; a slow turn delays all requests and heartbeats */
 
   INFLIGHT_MAX = HTTP_PIPELINE_MAX / 2,    /* maximum number of AppendEntries in flight per member */
   SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
@@ -147,7 +149,15 @@ static void on_drained(void *context) {
   end_stop(server);
 }
 
+/* A node that drains gets no more entries, so it first gives the API a part of the grace period for its errands. */
 static void drain(struct server *server) {
+  uint64_t now_ms = io_loop_now_ms(server->loop);
+  if (httpapi_has_errands(server->api) && now_ms + DRAIN_MS_MIN < server->stop_deadline_ms) {
+    server->is_transferring = true;
+    server->transfer_deadline_ms = now_ms + ERRANDS_PAUSE_MS;
+    io_loop_wake(server->loop);
+    return;
+  }
   server->is_transferring = false;
   http_server_drain(server->http, server->stop_deadline_ms, on_drained, server);
 }

@@ -49,7 +49,8 @@ bool condition_is_true(struct condition condition, struct bytes expected, uint64
  * several of its items have a TTL, lease n = 2, 3, ... has the number
  *   LEASE_FURTHER + (index * LEASE_STEP + n) % LEASE_FURTHER
  * So all lease numbers are below 2^53, and a double represents them exactly. The formula repeats its results after 2^35
- * entries; a number that is still in use is skipped.
+ * entries; a number that is still in use is skipped. OP_UNIQUE_LEASE uses it, too, with a hash of the
+ * cluster's id as n.
  *
  * The `lease` field of an item is one of:
  *   - 0: no lease;

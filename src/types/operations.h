@@ -33,9 +33,10 @@ enum op_type {
   OP_SESSION_DESTROY,
   OP_ADD, /* adds a number to the value of a key */
   OP_ETCD_TXN,
-  OP_COMPACT, /* moves the compaction mark (struct revisions in kvsm/kvsm.h) */
-  OP_FORGET,  /* forgets the client records up to the log index `mark`; only leaders propose it */
-  OP_TYPES    /* not an operation */
+  OP_COMPACT,      /* moves the compaction mark (struct revisions in kvsm/kvsm.h) */
+  OP_FORGET,       /* forgets the client records up to the log index `mark`; only leaders propose it */
+  OP_UNIQUE_LEASE, /* like OP_LEASE, but no other cluster is likely to use the number of the lease */
+  OP_TYPES         /* not an operation */
 };
 
 /* The newest level of commands that this version understands. Increase it when you add an operation, or change the
@@ -45,6 +46,7 @@ enum op_type {
  * (spec/kvsm/level_*_spec.lua). */
 enum { COMMAND_LEVEL = 8 };
 enum {
+  UNIQUE_LEASE_LEVEL = 8,  /* the command level that OP_UNIQUE_LEASE needs */
   REPEATS_LEVEL = 8,       /* the command level from which a key that changes twice leaves a trace (kvsm/deletions.h) */
   FORGET_LEVEL = 8,        /* the command level that OP_FORGET needs */
   REVISIONS_LEVEL = 7,     /* the command level for etcd's API: key_versions.writes, and struct revisions */

@@ -31,6 +31,30 @@ describe("with etcd's API, a follower", function()
     assert.equal("a=6", c:list({ key = "a", serializable = true, revision = c:put("a", "6") }, at))
   end)
 
+  it("serves serializable reads without a quorum, with each write that it has answered", function()
+    local read <const> = { key = "a", serializable = true }
+    c.world:net({ delay_us = 30000 }, c.leader, c.follower)
+    c:put("a", "1", at)
+    assert.equal(200, c:ask("PUT /v1/kv/b", "of another API", at).status)
+    for _, node in ipairs { c.leader, 6 - c.leader - c.follower } do c.world:pause(node) end
+    for _ = 1, 2 do
+      assert.equal("a=1", c:list(read, at))
+      local txn <const> = c:call("kv/txn", { success = { { request_range = read } } }, at)
+      assert.equal("a=1", etcd.shown(txn.responses[1].response_range.kvs))
+      c:run(7000)
+    end
+  end)
+
+  it("says `timed out` for a write that it cannot apply, but renews leases", function()
+    local lease <const>, revision <const> = c:call("lease/grant", { TTL = 60 }, at).ID, c:put("a", "1", at)
+    c.world:net({ loss = 1 }, c.leader, c.follower)
+    local write <const> = c:begin("kv/put", { key = "a", value = "2" }, at)
+    c:run(20)
+    local renewal <const> = c:call("lease/keepalive", { ID = lease }, at)
+    assert.same({ 60, revision }, { renewal.TTL, renewal.header.revision })
+    assert.equal("etcdserver: request timed out", c:await(write).json.message)
+  end)
+
   it("holds calls during an election, applies each write once, and keeps its watches", function()
     local watch <const>, outcomes <const> = c:watch({ key = "a" }, at), {}
     c.world:kill(c.leader)

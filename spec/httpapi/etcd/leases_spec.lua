@@ -54,3 +54,26 @@ describe("a lease of etcd's API", function()
     assert.equal("", c:list())
   end)
 end)
+
+describe("the id of a lease of etcd's API", function()
+  local function grant(c) return c:call("lease/grant", { TTL = 60 }).ID end
+
+  it("is exact as a double, and means nothing in another cluster", function()
+    local old <close> = etcd.cluster { seed = 1 }
+    local new <close> = etcd.cluster { seed = 2 }
+    local id <const> = grant(old)
+    for _ = 1, 5 do grant(new) end
+    assert.is_true(id < 1 << 53)
+    assert.is_nil(new:call("lease/keepalive", { ID = id }).TTL)
+    assert.is_true(old:ask("POST /leases", '{"ttl_ms":1000}').json.lease < 10)
+  end)
+
+  it("is a log index until all members are upgraded, and stays valid", function()
+    local c <close> = etcd.cluster { command_level = 7 }
+    local id <const> = grant(c)
+    c.world:kill(1)
+    assert(c.world:restart(1))
+    c:run(2000)
+    assert.same({ true, true, 60 }, { id < 10, grant(c) > 1 << 52, c:call("lease/keepalive", { ID = id }).TTL })
+  end)
+end)

@@ -98,14 +98,31 @@ for _, role in ipairs { "leader", "follower" } do
       end
     end)
 
-    it("a stop ends a wait, and the repeated call has the same place at another node", function()
+    it("a stop ends a wait and deletes its key, unless the call was repeated at another node", function()
       local other <const> = { node = 6 - c.leader - c.follower }
-      local holder <const>, waiter <const>, last <const> = lock(other), lock(at), lock(other)
+      local holder <const>, waiter <const>, moved <const>, last <const> = lock(other), lock(at), lock(at), lock(other)
+      local again <const> = lock(other, moved.lease)
       c.world:stop(at.node)
       assert.same({ "etcdserver: server stopped", "down" }, { waiter.state(ELECTION_MS), c.world:state(at.node) })
-      local again <const> = lock(other, waiter.lease)
       holder.unlock()
       assert.same({ "holds", "waits" }, { again.state(), last.state() })
+    end)
+
+    it("a call that times out without a quorum leaves no key", function()
+      local holder <const>, id <const> = lock(at), lease(at)
+      for node = 1, 3 do c.world:hang_disk(node, node ~= c.leader) end
+      assert.equal("etcdserver: request timed out", lock(at, id).state(8000))
+      for node = 1, 3 do c.world:hang_disk(node, false) end
+      c:run(ELECTION_MS)
+      assert.equal(holder.key .. "=", c:list())
+    end)
+
+    it("a waiter outlasts the end of a later call with its lease", function()
+      local holder <const>, waiter <const> = lock(at), lock(at)
+      lock(at, waiter.lease).leave()
+      assert.equal("waits", waiter.state())
+      holder.unlock()
+      assert.equal("holds", waiter.state())
     end)
 
     it("a node can stop or die at any moment of these calls", function()
@@ -175,6 +192,15 @@ describe("a waiter for a lock", function()
     assert.same({ "holds", "waits" }, { waiter.state(), late.state() })
     waiter.unlock()
     assert.equal("holds", late.state())
+  end)
+
+  it("gets the lock although the leader dies with its write", function()
+    local id <const> = lease()
+    c.world:pause(c.leader)
+    local waiter <const> = c:begin("lock/lock", { name = JOB, lease = id }, at)
+    c:run(20)
+    c.world:kill(c.leader)
+    assert.equal(200, c:await(waiter).status)
   end)
 
   it("learns of its turn from a snapshot, and so does an observer", function()

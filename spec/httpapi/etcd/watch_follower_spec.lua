@@ -1,7 +1,6 @@
 -- Tests gRPC watches at a follower that lacks changes which the other members have.
 local etcd = require "spec.support.etcd"
 local grpc = require "spec.support.grpc"
-local sim_worlds = require "spec.support.sim_worlds"
 
 local field <const> = grpc.field
 local WATCH <const>, START_REVISION <const>, COMPACT_REVISION <const> = "Watch/Watch", 3, 5
@@ -27,19 +26,16 @@ describe("a follower", function()
     assert.equal(last + 1, field(watch("a"):read()[2], COMPACT_REVISION))
   end)
 
-  it("that is cut off begins a watch, and reports progress, only after the write that it has relayed", function()
+  it("that has just started does not end a watch that needs a leader", function()
     local c <close> = etcd.cluster { nodes = 3 }
-    local stream <const> = grpc.connect(c, c.follower):open(WATCH)
-    stream:read()
-    c.world:net({ loss = 1 }, c.leader, c.follower)
-    local revision <const> = c:put("a", "1", { node = c.follower })
-    sim_worlds.isolate(c.world, c.follower)
-    c:run(5000)
-    local created <const> = stream:send { [3] = {} }:send { { "a" } }:read()
-    assert.same({ 1, revision }, { #created, field(created[1], 1, 3) })
-    c.world:heal()
-    c.world:net({ loss = 0 }, c.leader, c.follower)
-    local progress <const> = stream:read(3000)
-    assert.same({ 1, -1, revision }, { #progress, field(progress[1], 2), field(progress[1], 1, 3) })
+    for node = 1, 3 do c.world:kill(node) end
+    assert(c.world:restart(1))
+    c:run(10000)
+    local strict <const> = { node = 1, headers = { ["Grpc-Metadata-hasleader"] = "true" } }
+    assert.matches("^14 the state of this node may be old", (c:try("watch", {}, strict)))
+    local watch <const> = c:stream("watch", { { create_request = { key = "a" } } }, strict)
+    c:run(1000)
+    assert(c.world:restart(2))
+    assert.is_true(watch:read(3000)[1].created)
   end)
 end)

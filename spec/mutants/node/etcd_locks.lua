@@ -14,7 +14,7 @@ return {
     "does not get the lock at a slow node after its lease has ended",
     { CONTENDER, "  contender->is_confirmed = false;\n", "" }),
   bug("keeps-place", "the key of a client that has left stays in the queue", "a waiter that leaves gives up its place",
-    { CONTENDER, "if (contender->has_won || contender->written == 0", "if (true || contender->written == 0" }),
+    { CONTENDER, "if (contender->has_won || (", "if (true || (" }),
   bug("deletes-earlier-lock", "a canceled call deletes the lock that an earlier call with its lease has got",
     "spares the lock of an earlier call",
     { CONTENDER, "is_creator = own.created == contender->written", "is_creator = true" }),

@@ -141,6 +141,18 @@ void call_read(struct call *call, enum read_policy policy) {
   if (status != STATUS_OK) call_fail(call, status, NULL);
 }
 
+static void on_waited(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  (void)status, (void)result;
+  call_read((struct call *)(void *)request, READ_POLICY_STALE);
+}
+
+void call_read_soon(struct call *call) {
+  const struct httpapi *api = call->api;
+  call->request.wait.deadline_ms = dkv_now_ms(api->dkv) + api->config->election_max_ms;
+  call->request.done = on_waited;
+  if (dkv_read(api->dkv, &call->request, READ_POLICY_READINDEX) != STATUS_OK) call_read(call, READ_POLICY_STALE);
+}
+
 struct call *call_begin_read(const struct request *request, call_reader *finish) {
   struct call *call = call_begin(request->api, request->exchange);
   call->read.finish = finish;

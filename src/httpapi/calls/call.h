@@ -54,6 +54,8 @@ void calls_destroy(struct httpapi *api);
 struct call *call_begin_read(const struct request *request, call_reader *finish);
 /* A stale read becomes linearizable if the state is too old for call->read.need. */
 void call_read(struct call *call, enum read_policy policy);
+/* A stale read that first waits for a linearizable one, but for no longer than an election timeout. */
+void call_read_soon(struct call *call);
 /* Begins a call for a write, whose write.finish is call_respond. */
 struct call *call_begin_write(const struct request *request);
 /* Checks the client's rights for the keys of a command, adds the client's token to the command, and passes the command

@@ -128,11 +128,14 @@ static void on_outcome(struct forward_receiver *receiver, const struct forward_o
   struct forward_outcome own = *outcome;
   struct buffer body = {0};
   struct bytes index;
-  if (http_header_find(own.head, "X-Raft-Index", &index) && json_number_u64(index, UINT64_MAX, &own.index) &&
-      own.index > call->api->relayed_index)
-    call->api->relayed_index = own.index;
-  if (own.head->status == 200 && dialect->adopt_response != NULL && dialect->adopt_response(call->api, own.body, &body))
+  if (http_header_find(own.head, "X-Raft-Index", &index)) json_number_u64(index, UINT64_MAX, &own.index);
+  if (own.head->status == 200 && dialect->adopt_response != NULL &&
+      dialect->adopt_response(call->api, own.body, &body, call->is_repeatable ? NULL : &own.due_index)) {
     own.body = buffer_view(&body);
+    if (own.due_index < own.index) own.due_index = own.index;
+  }
+  uint64_t highest = own.due_index > own.index ? own.due_index : own.index;
+  if (highest > call->api->relayed_index) call->api->relayed_index = highest;
   call->done(call, &own);
   buffer_deinit(&body);
 }
@@ -146,6 +149,7 @@ static bool send_request(struct forward_client *client, struct forward_request *
   call->receiver.done = on_outcome;
   call->api = client->api;
   call->dialect = client->dialect;
+  call->is_repeatable = request->is_repeatable;
   request->origin = client->origin;
   request->headers = buffer_view(&client->headers);
   /* The member would reject an oversized head by closing the connection, which other clients share. */

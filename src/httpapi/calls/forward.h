@@ -8,7 +8,8 @@
 
 #include "httpapi/request/api.h"
 
-#define FORWARD_NO_LEADER "the leader is not known, or has just changed; nothing was done, try again"
+#define FORWARD_NO_LEADER   "the leader is not known, or has just changed; nothing was done, try again"
+#define FORWARD_NOT_APPLIED "the leader has applied the write, but this node has not received it in time"
 
 /* A request in flight. The caller sets `done`, and keeps the struct until `done` has run. That happens exactly once,
  * possibly during the call that sends the request, and always before httpapi_destroy. */
@@ -17,6 +18,7 @@ struct forward_call {
   void (*done)(struct forward_call *call, const struct forward_outcome *outcome);
   struct httpapi *api;
   const struct dialect *dialect;
+  bool is_repeatable;
 };
 
 /* Appends the header lines of a member's response that are meant for the client. */

@@ -13,6 +13,8 @@ struct relay {
   bool is_write, is_repeatable;
   enum { SENDING, HELD, RELEASED } request; /* only a request that is held can be admitted again */
   bool has_outcome;
+  struct dkv_request applying; /* waits for forward_outcome.due_index */
+  struct list link;            /* in httpapi.relays during this wait */
 
   enum err_code failure; /* see struct forward_outcome */
   struct buffer why;     /* with a NUL */
@@ -105,19 +107,58 @@ static void keep_response(struct relay *relay, const struct forward_outcome *out
   spool_write(relay->spool, outcome->body);
 }
 
-static void on_outcome(struct forward_call *call, const struct forward_outcome *outcome) {
-  struct relay *relay = (struct relay *)(void *)call;
+static void complete(struct relay *relay) {
+  list_remove(&relay->link);
   relay->has_outcome = true;
-  (outcome->failure != ERR_NONE ? keep_failure : keep_response)(relay, outcome);
   if (relay->request == HELD)
     http_exchange_continue(relay->exchange);
   else if (relay->request == RELEASED)
     respond(relay);
 }
 
+static void on_applied(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct relay *relay = CONTAINER_OF(request, struct relay, applying);
+  (void)result;
+  if (status != STATUS_OK)
+    keep_failure(relay, &(struct forward_outcome){.failure = ERR_TIMEOUT, .why = FORWARD_NOT_APPLIED});
+  complete(relay);
+}
+
+static void on_outcome(struct forward_call *call, const struct forward_outcome *outcome) {
+  struct relay *relay = (struct relay *)(void *)call;
+  struct httpapi *api = call->api;
+  (outcome->failure != ERR_NONE ? keep_failure : keep_response)(relay, outcome);
+  bool waits = relay->request == HELD && !api->stopping && outcome->due_index > gate_last_applied(api->dkv);
+  if (waits) {
+    relay->applying =
+        (struct dkv_request){.min_index = outcome->due_index,
+                             .done = on_applied,
+                             .wait.deadline_ms = dkv_now_ms(api->dkv) + api_time_left_ms(api, relay->exchange)};
+    waits = dkv_read(api->dkv, &relay->applying, READ_POLICY_STALE) == STATUS_OK;
+  }
+  if (waits)
+    list_push_back(&api->relays, &relay->link);
+  else
+    complete(relay);
+}
+
+static void end_wait(struct relay *relay) {
+  dkv_cancel(&relay->applying);
+  complete(relay);
+}
+
+void leader_end_waits(struct httpapi *api) {
+  while (!list_empty(&api->relays))
+    end_wait(CONTAINER_OF(api->relays.next, struct relay, link));
+}
+
 static void end_hold(void *context, const struct http_message *message) {
   struct relay *relay = context;
   relay->request = RELEASED;
+  if (!list_empty(&relay->link)) {
+    end_wait(relay);
+    return;
+  }
   if (!relay->has_outcome) return; /* the client has left; the audit log still gets the status */
   bool repeats = relay->failure == ERR_TIMEOUT ? relay->is_repeatable
                                                : relay->failure == ERR_NO_LEADER && relay->call.dialect->hides_leader;
@@ -135,6 +176,7 @@ bool leader_relay(const struct request *request, const char *to) {
                           .exchange = request->exchange,
                           .is_write = route_writes(request->route),
                           .is_repeatable = to == NULL && forward_is_repeatable(request)};
+  list_init(&relay->link);
   if (!forward_pass(request, to, &relay->call)) {
     free_relay(relay);
     return false;

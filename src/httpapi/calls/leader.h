@@ -15,5 +15,7 @@
 void leader_pass(const struct request *request);
 /* Responds with the response of the member `to` (NULL: the leader). Returns false instead if forward_pass does. */
 bool leader_relay(const struct request *request, const char *to);
+/* Relays the responses that wait until this node has applied their writes. A node that stops gets no more entries. */
+void leader_end_waits(struct httpapi *api);
 
 #endif

@@ -4,7 +4,13 @@
 
 #include "httpapi/etcd/internal.h"
 
-static bool adopt_grpc(struct bytes body, uint64_t member, uint64_t *revision, struct buffer *out) {
+struct adoption {
+  uint64_t member;
+  uint64_t revision; /* the leader's, unless `is_own` is set */
+  bool is_own;
+};
+
+static bool adopt_grpc(struct bytes body, struct adoption *adoption, struct buffer *out) {
   struct bytes rest = body, prefix;
   struct pb_field header;
   if (!bytes_take(&rest, GRPC_PREFIX_BYTES, &prefix) || !pb_next(&rest, &header)) return false;
@@ -13,8 +19,9 @@ static bool adopt_grpc(struct bytes body, uint64_t member, uint64_t *revision, s
   size_t begun = pb_begin(out, F_HEADER);
   for (struct pb_field field; pb_next(&header.bytes, &field);) {
     if (field.form != PB_VARINT) return false;
-    if (field.number == F_HEADER_REVISION) *revision = field.value;
-    pb_append_number(out, (uint32_t)field.number, field.number == F_HEADER_MEMBER_ID ? member : field.value);
+    if (field.number == F_HEADER_REVISION && !adoption->is_own) adoption->revision = field.value;
+    if (field.number == F_HEADER_REVISION) field.value = adoption->revision;
+    pb_append_number(out, (uint32_t)field.number, field.number == F_HEADER_MEMBER_ID ? adoption->member : field.value);
   }
   pb_end(out, begun);
   buffer_append_bytes(out, rest);
@@ -34,23 +41,29 @@ static bool take_number(struct bytes *rest, const char *before, struct bytes *di
   return take_text(rest, before) && bytes_take(rest, http_prefix_bytes(*rest, ""), digits);
 }
 
-static bool adopt_json(struct bytes body, uint64_t member, uint64_t *revision, struct buffer *out) {
+static bool adopt_json(struct bytes body, struct adoption *adoption, struct buffer *out) {
+  static const char before_revision[] = "\",\"revision\":\"";
   struct bytes rest = body, digits;
   take_text(&rest, "{\"result\":");
   if (!take_number(&rest, "{\"header\":{\"cluster_id\":\"", &digits) ||
       !take_number(&rest, "\",\"member_id\":\"", &digits))
     return false;
   buffer_append(out, body.data, (size_t)(digits.data - body.data));
-  buffer_append_u64_decimal(out, member);
+  buffer_append_u64_decimal(out, adoption->member);
+  if (take_number(&rest, before_revision, &digits)) {
+    if (!adoption->is_own && !json_number_u64(digits, UINT64_MAX, &adoption->revision)) return false;
+    buffer_append_text(out, before_revision);
+    buffer_append_u64_decimal(out, adoption->revision);
+  }
   buffer_append_bytes(out, rest);
-  return !take_number(&rest, "\",\"revision\":\"", &digits) || json_number_u64(digits, UINT64_MAX, revision);
+  return true;
 }
 
-bool etcd_adopt_response(struct httpapi *api, struct bytes body, struct buffer *out) {
+bool etcd_adopt_response(struct httpapi *api, struct bytes body, struct buffer *out, uint64_t *index) {
   const struct member *self = members_find(dkv_members(api->dkv), api->config->id);
-  uint64_t revision = 0;
   if (self == NULL || body.len == 0) return false;
-  bool is_adopted = (body.data[0] == '{' ? adopt_json : adopt_grpc)(body, self->number, &revision, out);
-  if (revision > api->relayed_revision) api->relayed_revision = revision;
+  struct adoption adoption = {self->number, index == NULL ? gate_revisions(api->dkv).last_change : 0, index == NULL};
+  bool is_adopted = (body.data[0] == '{' ? adopt_json : adopt_grpc)(body, &adoption, out);
+  if (is_adopted && index != NULL) *index = adoption.revision;
   return is_adopted;
 }

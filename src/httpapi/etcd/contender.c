@@ -2,12 +2,13 @@
  * left. It watches only its own key and the one before it, so a release wakes one contender. After each wake, it reads
  * the state instead of the history. So no snapshot and no change of the leader ends its wait.
  *
- * If the client leaves, the contender deletes its key. But the client may repeat the call with the same lease, at any
+ * If the call fails, or the client leaves, the contender deletes its key. But the client may repeat the call with the same lease, at any
  * node, and get the lock before that deletion arrives. So each call writes the key, which keeps its place, and a
  * deletion has the condition that no later call has done so. A call that has not created the key must also spare an
  * earlier call's lock. So it deletes the key only while an older key exists.
  *
- * A node that stops leaves the keys, so that their clients can continue at another node. */
+ * The write of an abandoned call can also arrive after that of its retry, and then its deletion succeeds. So a contender
+ * that loses its key after another call has written it joins again. */
 #include "base/check.h"
 #include "httpapi/etcd/deputy.h"
 #include "httpapi/etcd/keys.h"
@@ -20,18 +21,27 @@
 enum { OWN_LEASE_SECONDS = 60 }; /* as in etcd, a call without a lease gets one, which nobody renews */
 /* Fewer than H2_STREAMS_MAX. Otherwise, the Unlock of a holder on the same connection would never get a stream. */
 enum { CONNECTION_WAITERS_MAX = 2000 };
+enum {
+  KEPT_VALUE_BYTES_MAX = 1024, /* no limit counts the memory of a waiter, so one with a larger value joins only once */
+  OVERDUE_MS = 1500            /* after the request timeout; a forwarded write has ended by then */
+};
 
 struct contender {
   struct deputy deputy; /* must be the first member */
   struct etcd_output output;
   struct buffer key;
   size_t prefix_bytes;
-  struct buffer value; /* until the key is written */
+  struct buffer value;
+  bool has_value;
   uint64_t lease;
   uint64_t connection;
 
-  uint64_t written;  /* the revision at which this call has written the key; 0: it has not, or nobody knows */
-  bool is_confirmed; /* this node has caught up with the cluster since that write, and since the last wait */
+  uint64_t written;    /* the revision at which this call has written the key; 0: it has not, or nobody knows */
+  bool is_confirmed;   /* this node has caught up with the cluster since that write, and since the last wait */
+  uint64_t timeout_ms; /* the time at which the request timeout of that write ends */
+  bool is_in_doubt;    /* a write of this call has had an unknown outcome */
+  bool is_settled;     /* that write cannot commit any more */
+  bool is_shared;      /* another call has written the key after this one */
   bool has_won;
   bool has_waited;             /* it counts in etcd.waiters until its response ends */
   struct queue_search search;  /* for the key before the own one */
@@ -62,7 +72,8 @@ static enum place find_place(struct contender *contender, struct key_versions *o
   struct gate_state *state;
   if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) return PLACE_LOADING;
   *own = queue_versions(api, state, buffer_view(&contender->key));
-  if (own->created == 0 || own->created > contender->written) return PLACE_LOST;
+  if (contender->written != 0 && own->modified > contender->written) contender->is_shared = true;
+  if (own->created == 0 || (contender->written != 0 && own->created > contender->written)) return PLACE_LOST;
   if (!search->is_running && search->created != 0 &&
       queue_versions(api, state, buffer_view(&search->found)).created == search->created)
     return PLACE_BEHIND;
@@ -83,15 +94,45 @@ static void on_deletion_tried(struct deputy *deputy) {
     deputy_pause(deputy, QUEUE_RETRY_MS, leave);
 }
 
+static void on_marked(struct deputy *deputy) {
+  if (deputy->outcome.succeeded) contender_of(deputy)->written = deputy->outcome.revision;
+  if (deputy->outcome.succeeded)
+    leave(deputy);
+  else
+    on_deletion_tried(deputy);
+}
+
+/* Nobody knows whether this call or its retry has written the key. If it holds no lock, this call writes it once more,
+ * so that a retry joins again after the deletion. `items` are those of delete_key. */
+static void mark_key(struct deputy *deputy, const struct key_versions *own, struct etcd_item items[3]) {
+  items[1].number = own->modified;
+  items[2].kind = ETCD_PUT;
+  items[2].flags = ETCD_KEEPS_VALUE | ETCD_KEEPS_LEASE;
+  deputy_write(deputy, items, 3, on_marked);
+}
+
+static void on_settled(struct deputy *deputy) {
+  contender_of(deputy)->is_settled = deputy->outcome.code == ERR_NONE;
+  on_deletion_tried(deputy);
+}
+
+/* A write with an unknown outcome can commit until a later one does. This one has a false condition. */
+static void settle(struct contender *contender) {
+  struct bytes key = buffer_view(&contender->key);
+  struct etcd_item items[] = {{.part = TXN_IF, .kind = ETCD_IF_MODIFIED, .key = key, .number = INT64_MAX},
+                              {.part = TXN_THEN, .kind = ETCD_DELETE, .key = key}};
+  deputy_write(&contender->deputy, items, 2, on_settled);
+}
+
 static void delete_key(struct deputy *deputy) {
   struct contender *contender = contender_of(deputy);
   struct key_versions own = {0};
-  if (deputy->outcome.code != ERR_NONE || deputy->api->stopping) {
+  if (deputy->outcome.code != ERR_NONE) {
     leave(deputy);
     return;
   }
   enum place place = find_place(contender, &own);
-  bool is_creator = own.created == contender->written;
+  bool is_creator = own.created == contender->written && own.created != 0;
   struct etcd_item items[] = {
       {.part = TXN_IF,
        .kind = ETCD_IF_CREATED,
@@ -101,7 +142,9 @@ static void delete_key(struct deputy *deputy) {
       {.part = TXN_THEN, .kind = ETCD_DELETE, .key = buffer_view(&contender->key)}};
   if (place == PLACE_LOADING || (place == PLACE_SEARCHING && !is_creator))
     deputy_pause(deputy, place == PLACE_LOADING ? QUEUE_RETRY_MS : 1, delete_key);
-  else if (own.modified != contender->written || (place == PLACE_FIRST && !is_creator))
+  else if (contender->written == 0 && place == PLACE_BEHIND)
+    mark_key(deputy, &own, items);
+  else if (contender->written == 0 || own.modified != contender->written || (place == PLACE_FIRST && !is_creator))
     free_contender(deputy);
   else if (is_creator)
     deputy_write(deputy, items + 1, 2, on_deletion_tried);
@@ -111,9 +154,12 @@ static void delete_key(struct deputy *deputy) {
 
 /* Runs after the end of the response, until the key is deleted or must stay. */
 static void leave(struct deputy *deputy) {
-  const struct contender *contender = contender_of(deputy);
-  if (contender->has_won || contender->written == 0 || queue_check_wait(deputy->api, &deputy->pass).code != ERR_NONE)
+  struct contender *contender = contender_of(deputy);
+  bool can_write = access_is_valid(deputy->api, &deputy->pass) && deputy->api->contact != STATUS_REMOVED;
+  if (contender->has_won || (contender->written == 0 && !contender->is_in_doubt) || !can_write)
     free_contender(deputy);
+  else if (contender->written == 0 && !contender->is_settled)
+    settle(contender);
   else
     deputy_confirm(deputy, delete_key);
 }
@@ -132,31 +178,54 @@ static void on_confirmed(struct deputy *deputy) {
   continue_call(contender_of(deputy));
 }
 
-static void on_joined(struct deputy *deputy) {
-  if (deputy->outcome.code == ERR_NONE) {
-    contender_of(deputy)->written = deputy->outcome.revision;
-    deputy_confirm(deputy, on_confirmed);
-  } else {
-    continue_call(contender_of(deputy));
-  }
-}
+static deputy_step on_joined;
 
-static void join(struct contender *contender, uint64_t lease) {
-  contender->lease = lease;
-  buffer_append_format(&contender->key, "%" PRIx64, lease);
+static void write_key(struct contender *contender) {
   struct etcd_item put = {.part = TXN_THEN,
                           .kind = ETCD_PUT,
-                          .number = lease,
+                          .number = contender->lease,
                           .key = buffer_view(&contender->key),
                           .operand = buffer_view(&contender->value)};
   deputy_write(&contender->deputy, &put, 1, on_joined);
-  buffer_deinit(&contender->value);
+  contender->has_value = contender->value.len <= KEPT_VALUE_BYTES_MAX;
+  if (!contender->has_value) buffer_deinit(&contender->value);
+}
+
+/* The write keeps the place of the key, so it can be repeated. */
+static void on_joined(struct deputy *deputy) {
+  struct contender *contender = contender_of(deputy);
+  bool has_time = deputy->exchange != NULL && dkv_now_ms(deputy->api->dkv) < contender->timeout_ms;
+  contender->written = deputy->outcome.revision;
+  contender->is_in_doubt |= deputy->outcome.code == ERR_TIMEOUT;
+  if (contender->written != 0)
+    deputy_confirm(deputy, on_confirmed);
+  else if (deputy->outcome.code == ERR_TIMEOUT && has_time && contender->has_value && !deputy->api->stopping)
+    write_key(contender);
+  else
+    continue_call(contender);
+}
+
+static void join(struct contender *contender) {
+  const struct httpapi *api = contender->deputy.api;
+  contender->written = 0;
+  queue_search_deinit(&contender->search);
+  contender->search = (struct queue_search){0};
+  contender->is_confirmed = contender->is_in_doubt = contender->is_shared = false;
+  contender->timeout_ms = dkv_now_ms(api->dkv) + api->config->request_timeout_ms;
+  contender->deputy.is_patient = true;
+  write_key(contender);
+}
+
+static void join_with(struct contender *contender, uint64_t lease) {
+  contender->lease = lease;
+  buffer_append_format(&contender->key, "%" PRIx64, lease);
+  join(contender);
 }
 
 static void on_granted(struct deputy *deputy) {
   struct contender *contender = contender_of(deputy);
   if (deputy->outcome.code == ERR_NONE && contender->deputy.exchange != NULL)
-    join(contender, deputy->outcome.lease);
+    join_with(contender, deputy->outcome.lease);
   else
     continue_call(contender);
 }
@@ -216,6 +285,29 @@ static void begin_wait(struct contender *contender) {
   }
 }
 
+/* The state can miss a write that a deletion follows at once. */
+static void note_sharing(struct contender *contender) {
+  struct watch_walk walk;
+  struct change change;
+  if (contender->watchers[0] != NULL && watch_walk_begin(&walk, contender->watchers[0]) &&
+      watch_walk_next_record(&walk) && watch_walk_find(&walk, 0, &change) == WATCH_CHANGED && change.kind == CHANGE_PUT)
+    contender->is_shared = true;
+}
+
+/* For a call that has not written its key yet. The write goes on after the end of the response. */
+static enum http_next await_write(struct contender *contender, struct buffer *out) {
+  struct deputy *deputy = &contender->deputy;
+  uint64_t now_ms = dkv_now_ms(deputy->api->dkv);
+  uint64_t until_ms = (contender->timeout_ms != 0 ? contender->timeout_ms : now_ms) + OVERDUE_MS;
+  if (deputy_is_busy(deputy) && now_ms < until_ms) {
+    http_exchange_wake_at(deputy->exchange, until_ms);
+    return HTTP_NEXT_LATER;
+  }
+  if (deputy_is_busy(deputy) || (contender->is_in_doubt && api_is_leaderless(deputy->outcome.code)))
+    return fail(contender, (struct api_error){.code = ERR_TIMEOUT, .text = "the key was not written in time"}, out);
+  return fail(contender, queue_error(deputy->outcome.code, deputy->outcome.why.text), out);
+}
+
 static void end_wait(struct contender *contender) {
   for (size_t i = 0; i < 2; i++) {
     if (contender->watchers[i] != NULL) watch_end(contender->watchers[i]);
@@ -234,10 +326,11 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   struct deputy *deputy = &contender->deputy;
   struct httpapi *api = deputy->api;
   struct key_versions own = {0};
+  note_sharing(contender);
   end_wait(contender);
   if (http_exchange_input_ended(contender->deputy.exchange)) return fail(contender, gone, out);
+  if (contender->written == 0) return await_write(contender, out);
   if (deputy_is_busy(deputy)) return HTTP_NEXT_LATER;
-  if (contender->written == 0) return fail(contender, queue_error(deputy->outcome.code, deputy->outcome.why.text), out);
 
   struct api_error end = queue_check_wait(api, &deputy->pass);
   enum place place = gate_last_applied(api->dkv) >= contender->written ? find_place(contender, &own) : PLACE_LOADING;
@@ -248,7 +341,11 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   case PLACE_SEARCHING:
     return HTTP_NEXT_MORE;
   case PLACE_LOST:
-    return fail(contender, lost, out);
+    if (!contender->is_shared || !contender->has_value ||
+        !gate_lease(api->dkv, contender->lease, &(struct kvsm_lease){0}))
+      return fail(contender, lost, out);
+    join(contender);
+    return HTTP_NEXT_MORE;
   case PLACE_BEHIND:
     if (!admit_wait(contender)) return fail(contender, crowded, out);
     begin_wait(contender);
@@ -284,6 +381,11 @@ void route_etcd_contend(struct request *request) {
     return;
   buffer_append_format(key, "%" PRIx64, lease != 0 ? lease : UINT64_MAX); /* a new lease can have any length */
   if (!keys_check_put(request, buffer_view(key), value) || !deputy_admit(request)) return;
+  if (request->api->stopping) { /* it might stop before it can delete the key */
+    etcd_write_error(request->api, request->exchange,
+                     &(struct api_error){.code = ERR_NO_LEADER, .text = "this node stops; use another one"});
+    return;
+  }
 
   struct contender *contender = xmalloc(sizeof *contender);
   *contender =
@@ -293,7 +395,7 @@ void route_etcd_contend(struct request *request) {
   deputy_init(&contender->deputy, request, free_contender);
   etcd_output_init(&contender->output, request->api, request->exchange);
   if (lease != 0)
-    join(contender, lease);
+    join_with(contender, lease);
   else
     deputy_grant(&contender->deputy, OWN_LEASE_SECONDS, on_granted);
   http_exchange_stream(request->exchange, 200, contender->output.content_type, bytes_make(NULL, 0), HTTP_LENGTH_UNKNOWN,

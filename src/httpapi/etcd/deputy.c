@@ -4,7 +4,7 @@
 #include "io/loop.h"
 
 enum { DEPUTIES_MAX = HTTP_REQUESTS_MAX / 2 }; /* waiters must leave room for the request that releases their lock */
-enum { MS_PER_SECOND = 1000 };
+enum { MS_PER_SECOND = 1000, PATIENCE_MS = 600000 };
 
 /* ---- the end of a step ---- */
 
@@ -30,7 +30,7 @@ static void on_written(struct dkv_request *request, enum status status, const st
   deputy->has_request = false;
   deputy->outcome.succeeded = known.succeeded;
   deputy->outcome.lease = known.lease;
-  deputy->outcome.revision = gate_revisions(deputy->api->dkv).last_change;
+  if (known.ok) deputy->outcome.revision = gate_revisions(deputy->api->dkv).last_change;
   end_attempt(deputy, known.err_code, known.err_msg);
 }
 
@@ -51,6 +51,7 @@ static void write_here(struct deputy *deputy) {
     end_attempt(deputy, ERR_NO_LEADER, API_OLD_STATE);
   } else {
     begin_request(deputy)->done = on_written;
+    if (deputy->is_patient) deputy->request.wait.deadline_ms += PATIENCE_MS;
     enum status status = dkv_write(api->dkv, &deputy->request, &deputy->command, &why);
     if (status != STATUS_OK) on_written(&deputy->request, status, NULL);
   }
@@ -69,6 +70,7 @@ static void append_item(struct buffer *txn, const struct etcd_item *item) {
     pb_append_bytes(txn, F_PUT_KEY, item->key);
     pb_append_bytes(txn, F_PUT_VALUE, item->operand);
     pb_append_number(txn, F_PUT_LEASE, item->number);
+    pb_append_number(txn, F_PUT_IGNORE_VALUE, (item->flags & ETCD_KEEPS_VALUE) != 0);
     pb_append_number(txn, F_PUT_IGNORE_LEASE, (item->flags & ETCD_KEEPS_LEASE) != 0);
     pb_end(txn, op);
   }
@@ -94,9 +96,16 @@ static void take_refusal(struct deputy *deputy, const struct http_message *head)
     end_attempt(deputy, code, (const char *)text->data);
 }
 
+static void on_applied(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct deputy *deputy = CONTAINER_OF(request, struct deputy, request);
+  (void)result;
+  deputy->has_request = false;
+  end_attempt(deputy, status == STATUS_OK ? ERR_NONE : ERR_TIMEOUT, status == STATUS_OK ? "" : FORWARD_NOT_APPLIED);
+}
+
 static void on_forwarded(struct forward_call *call, const struct forward_outcome *outcome) {
   struct deputy *deputy = CONTAINER_OF(call, struct deputy, forward);
-  enum message_type type = deputy->command.op == OP_LEASE ? MESSAGE_LEASE_REPLY : MESSAGE_TXN_REPLY;
+  enum message_type type = deputy->command.op == OP_UNIQUE_LEASE ? MESSAGE_LEASE_REPLY : MESSAGE_TXN_REPLY;
   struct bytes body = outcome->body, message;
   if (outcome->failure != ERR_NONE) {
     end_attempt(deputy, outcome->failure, outcome->why);
@@ -109,12 +118,16 @@ static void on_forwarded(struct forward_call *call, const struct forward_outcome
     deputy->outcome.revision = (uint64_t)pb_int(&header, F_HEADER_REVISION);
     if (type == MESSAGE_LEASE_REPLY) deputy->outcome.lease = (uint64_t)pb_int(&fields, F_LEASE_REPLY_ID);
     if (type == MESSAGE_TXN_REPLY) deputy->outcome.succeeded = pb_bool(&fields, F_TXN_REPLY_SUCCEEDED);
-    end_attempt(deputy, ERR_NONE, "");
+    begin_request(deputy)->done = on_applied;
+    deputy->request.min_index = outcome->due_index;
+    bool waits = deputy->exchange != NULL && !deputy->api->stopping &&
+                 dkv_read(deputy->api->dkv, &deputy->request, READ_POLICY_STALE) == STATUS_OK;
+    if (!waits) on_applied(&deputy->request, STATUS_OK, NULL);
   }
 }
 
 static void write_at_leader(struct deputy *deputy) {
-  bool is_grant = deputy->command.op == OP_LEASE;
+  bool is_grant = deputy->command.op == OP_UNIQUE_LEASE;
   struct bytes items = deputy->command.value;
   struct buffer body = {0};
   buffer_append(&body, (uint8_t[GRPC_PREFIX_BYTES]){0}, GRPC_PREFIX_BYTES);
@@ -173,7 +186,7 @@ void deputy_write(struct deputy *deputy, const struct etcd_item *items, size_t c
 }
 
 void deputy_grant(struct deputy *deputy, uint64_t ttl_seconds, deputy_step *then) {
-  begin_write(deputy, OP_LEASE, ttl_seconds * MS_PER_SECOND, then);
+  begin_write(deputy, OP_UNIQUE_LEASE, ttl_seconds * MS_PER_SECOND, then);
 }
 
 static void on_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {

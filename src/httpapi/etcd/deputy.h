@@ -17,11 +17,12 @@ struct deputy {
   struct httpapi *api;
   struct access_pass pass;
   struct http_exchange *exchange; /* the owner sets it to NULL when the response has ended */
-  struct deputy_outcome {         /* of the last step */
+  bool is_patient;        /* the owner sets it if it must learn the outcome of a write even after the request timeout */
+  struct deputy_outcome { /* of the last step */
     enum err_code code;
     struct error why;
     bool succeeded;    /* all comparisons were true */
-    uint64_t revision; /* the last change after the transaction */
+    uint64_t revision; /* the last change after the transaction; 0: nobody knows that it was applied */
     uint64_t lease;    /* the granted lease */
   } outcome;
 

@@ -58,7 +58,7 @@ static struct error_row translate_for_read(const struct http_exchange *exchange,
 static bool must_report_no_leader(const struct httpapi *api, const struct http_exchange *exchange) {
   const struct request *request = api->current;
   return api->contact != STATUS_OK && !api->stopping && request != NULL && request->exchange == exchange &&
-         etcd_needs_leader(request->http);
+         etcd_needs_leader(request->http) && etcd_has_served(api);
 }
 
 static struct error_row translate_for_call(const struct httpapi *api, const struct http_exchange *exchange,
@@ -70,7 +70,9 @@ static struct error_row translate_for_call(const struct httpapi *api, const stru
     /* A write cannot wait for the next leader if its node stops, or has already proposed it. This text makes the Go
      * client send a write to its next endpoint. */
     bool has_time = api_time_left_ms(api, exchange) > 0 && !must_report_no_leader(api, exchange);
-    if (is_grpc && api_is_leaderless(code) && has_time) row.text = "there is no connection available";
+    /* After "no leader", the Go client closes the channels of the renewals that need a leader. */
+    bool is_early = route->handle == route_etcd_keep_alive && !etcd_has_served(api);
+    if (is_grpc && api_is_leaderless(code) && (has_time || is_early)) row.text = "there is no connection available";
     return row;
   }
   /* "no leader" ends all watches of a stream for good. The Go client logs in before it opens a stream, and there each

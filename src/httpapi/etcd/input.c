@@ -164,7 +164,8 @@ void etcd_decode(struct request *request) {
   const struct etcd_call *call = request->route->details;
   if (call == NULL || request->route->has_parameter)
     request->route->handle(request);
-  else if (request->api->contact == STATUS_NO_LEADER && etcd_needs_leader(request->http))
+  else if (request->api->contact == STATUS_NO_LEADER && etcd_needs_leader(request->http) &&
+           etcd_has_served(request->api))
     etcd_write_error(request->api, request->exchange,
                      &(struct api_error){.code = ERR_NO_LEADER, .text = API_OLD_STATE});
   else if (input_check_query(request))

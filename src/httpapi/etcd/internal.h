@@ -54,6 +54,10 @@ void etcd_decode(struct request *request);
 struct api_error etcd_take_message(struct bytes *body, enum message_type type, struct bytes *message);
 /* Returns whether the client would rather have an error than wait at a node without a leader. */
 bool etcd_needs_leader(const struct http_message *request);
+/* Returns whether this node has caught up since its start. Until then, a member of etcd would accept no connection. */
+static inline bool etcd_has_served(const struct httpapi *api) {
+  return dkv_freshness(api->dkv).age_ms != RAFT_AGE_UNKNOWN;
+}
 /* Reads the fields of the request's message. */
 void etcd_read(const struct request *request, struct pb_fields *out);
 /* Returns the range that a key and a range_end stand for. */

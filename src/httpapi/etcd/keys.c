@@ -179,14 +179,19 @@ bool etcd_check_rights(const struct request *request, const struct command *comm
 
 /* ---- executing a request ---- */
 
-/* A member of etcd has applied each write that it has answered, so its clients see their writes even in serializable
- * reads. Here, such a read asks the leader if this node lacks a write that it has relayed, or the wanted revision. */
-static enum read_policy choose_policy(const struct httpapi *api, const struct plan *plan) {
-  if (plan->is_linearizable || !plan->reads) return READ_POLICY_READINDEX;
+/* This node has applied each write of this API that it has answered. For the writes of other APIs, and for a revision
+ * from another node, a serializable read gives it a moment to catch up. */
+static void begin_read(struct call *call, const struct plan *plan) {
+  const struct httpapi *api = call->api;
   uint64_t applied = history_last(gate_history(api->dkv));
-  if (applied < api->relayed_revision) return READ_POLICY_READINDEX; /* even if that fails */
   bool is_behind = applied < api->relayed_index || applied < (uint64_t)plan->revision_max;
-  return is_behind && api->contact == STATUS_OK ? READ_POLICY_READINDEX : READ_POLICY_STALE;
+  call->read.need.age_ms_max = GATE_ANY_AGE_MS;
+  if (plan->is_linearizable || !plan->reads)
+    call_read(call, READ_POLICY_READINDEX);
+  else if (is_behind && api->contact == STATUS_OK)
+    call_read_soon(call);
+  else
+    call_read(call, READ_POLICY_STALE);
 }
 
 static void keep_request(struct call *call, enum keys_kind kind, struct bytes message) {
@@ -206,8 +211,7 @@ static void execute(struct request *request, enum keys_kind kind) {
                                          : call_begin_read(request, keys_finish_read);
     if (call == NULL) return;
     keep_request(call, kind, message);
-    call->read.need.age_ms_max = GATE_ANY_AGE_MS;
-    call_read(call, choose_policy(api, &plan));
+    begin_read(call, &plan);
   } else if (api_is_for_leader(api, request->route)) {
     leader_pass(request);
   } else {

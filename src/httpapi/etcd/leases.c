@@ -50,7 +50,7 @@ void route_etcd_grant(struct request *request) {
     request_refuse(request, ERR_UNSUPPORTED,
                    "kvserver does not support a chosen lease ID; send 0, and use the ID of the response");
   else
-    write_lease(request, (struct command){.op = OP_LEASE, .ttl_ms = seconds * MS_PER_SECOND});
+    write_lease(request, (struct command){.op = OP_UNIQUE_LEASE, .ttl_ms = seconds * MS_PER_SECOND});
 }
 
 void route_etcd_keep_alive(struct request *request) {

@@ -76,10 +76,7 @@ void etcd_append_header(struct httpapi *api, uint64_t revision, struct buffer *m
 
 struct buffer *etcd_begin_message(struct httpapi *api) {
   struct buffer *message = etcd_scratch(api);
-  uint64_t revision = gate_revisions(api->dkv).last_change;
-  /* A route that responds at once has waited neither for the log nor for the leader, so the state can be behind. */
-  if (api->current != NULL && revision < api->relayed_revision) revision = api->relayed_revision;
-  etcd_append_header(api, revision, message);
+  etcd_append_header(api, gate_revisions(api->dkv).last_change, message);
   return message;
 }
 

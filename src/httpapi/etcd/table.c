@@ -127,6 +127,10 @@ static void end_turn(struct httpapi *api) {
   buffer_shrink(&etcd->scratch, (size_t)4 * HTTP_STEP_BYTES);
 }
 
+static bool has_errands(const struct httpapi *api) {
+  return etcd_of(api)->deputies_count > 0;
+}
+
 const struct dialect etcd_dialect = {
     .path_prefix = "/v3",
     .rename_path = rename_path,
@@ -147,4 +151,5 @@ const struct dialect etcd_dialect = {
     .destroy = destroy,
     .after_apply = after_apply,
     .end_turn = end_turn,
+    .has_errands = has_errands,
 };

@@ -61,10 +61,9 @@ struct stream {
   uint32_t client;
   bool needs_leader;
   struct etcd_output output;
-  struct buffer requests;    /* as etcd.message */
-  size_t requests_at;        /* the offset of the next one */
-  uint64_t relayed_revision; /* of the node, when they arrived; the state reaches it unless their confirmation fails */
-  uint64_t fails_at_ms;      /* a watch has found no room, so no further request is taken; UINT64_MAX: none has */
+  struct buffer requests; /* as etcd.message */
+  size_t requests_at;     /* the offset of the next one */
+  uint64_t fails_at_ms;   /* a watch has found no room, so no further request is taken; UINT64_MAX: none has */
 
   struct list watches;
   struct list ready;
@@ -86,12 +85,6 @@ struct stream {
 
 static uint64_t last_change(const struct stream *stream) {
   return gate_revisions(stream->api->dkv).last_change;
-}
-
-/* The revision for the answer to a request. It is not behind the writes that this node has answered before. */
-static uint64_t current_revision(const struct stream *stream) {
-  uint64_t revision = last_change(stream);
-  return revision > stream->relayed_revision ? revision : stream->relayed_revision;
 }
 
 static struct buffer *begin_message(struct stream *stream, uint64_t revision, int64_t id) {
@@ -170,7 +163,7 @@ static void cancel_watch(struct stream *stream, int64_t id, uint64_t first_revis
   struct buffer *ids = &stream->compacted_ids;
   uint8_t *compacted = find_compacted_id(stream, id);
   if (watch == NULL && compacted == NULL) return;
-  struct buffer *message = begin_message(stream, first_revision == 0 ? current_revision(stream) : 0, id);
+  struct buffer *message = begin_message(stream, first_revision == 0 ? last_change(stream) : 0, id);
   pb_append_number(message, F_WATCH_REPLY_CANCELED, true);
   pb_append_number(message, F_WATCH_REPLY_COMPACT_REVISION, first_revision);
   send_message(stream, message, out);
@@ -222,7 +215,7 @@ static void read_filters(struct event_filter *filter, struct bytes request) {
 }
 
 static void announce(struct stream *stream, int64_t id, const char *refusal, struct buffer *out) {
-  struct buffer *message = begin_message(stream, current_revision(stream), id);
+  struct buffer *message = begin_message(stream, last_change(stream), id);
   pb_append_number(message, F_WATCH_REPLY_CREATED, true);
   pb_append_number(message, F_WATCH_REPLY_CANCELED, refusal != NULL);
   if (refusal != NULL) pb_append_bytes(message, F_WATCH_REPLY_CANCEL_REASON, bytes_of(refusal));
@@ -231,7 +224,6 @@ static void announce(struct stream *stream, int64_t id, const char *refusal, str
 
 static void create_watch(struct stream *stream, struct bytes request, struct buffer *out) {
   struct revisions revisions = gate_revisions(stream->api->dkv);
-  revisions.last_change = current_revision(stream);
   struct pb_fields fields;
   pb_read(MESSAGE_CREATE, request, &fields);
   struct bytes key = pb_bytes(&fields, F_CREATE_KEY);
@@ -304,7 +296,6 @@ static void on_confirmed(struct dkv_request *request, enum status status, const 
 static bool receive_requests(struct stream *stream) {
   struct httpapi *api = stream->api;
   bool has_more = http_exchange_receive(stream->exchange, &stream->requests);
-  if (stream->requests.len > 0) stream->relayed_revision = api->relayed_revision;
   if (stream->requests.len == 0 || api->contact != STATUS_OK) return has_more;
   stream->confirmation = (struct dkv_request){
       .done = on_confirmed, .wait.deadline_ms = dkv_now_ms(api->dkv) + api->config->request_timeout_ms};
@@ -459,16 +450,14 @@ static enum http_next take_step(struct stream *stream, struct buffer *out) {
   if (stream->requests.len > 0 && !stream->is_confirming && !is_full) return take_request(stream, out);
   if (now_ms >= stream->progress_at_ms) begin_period(stream, now_ms);
   if (!list_empty(&stream->ready)) return begin_batch(stream, out);
-  bool is_current = stream->progress_requests > 0 && last_change(stream) >= stream->relayed_revision;
-  if (is_current && watchers_are_woken(api)) {
+  if (stream->progress_requests > 0 && watchers_are_woken(api)) {
     answer_progress(stream, out);
     return HTTP_NEXT_MORE;
   }
   /* Patroni overlooks `canceled`, but notices the end of the stream. */
   if ((list_empty(&stream->watches) && !has_requests) || http_exchange_input_ended(stream->exchange))
     return HTTP_NEXT_LAST;
-  uint64_t due_ms =
-      stream->progress_requests > 0 ? now_ms + (is_current ? 1 : WATCH_DEADLINE_STEP_MS) : stream->progress_at_ms;
+  uint64_t due_ms = stream->progress_requests > 0 ? now_ms + 1 : stream->progress_at_ms;
   if (stream->fails_at_ms < due_ms) due_ms = stream->fails_at_ms;
   http_exchange_wake_at(stream->exchange, due_ms < valid_until_ms ? due_ms : valid_until_ms);
   return HTTP_NEXT_LATER;

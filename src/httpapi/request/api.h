@@ -124,11 +124,11 @@ struct httpapi {
   struct list inflight; /* struct call, by `link`: calls that DistributedKV has not completed yet */
   struct list idle;     /* struct call, by `link`: unused calls that are kept for reuse */
   size_t idle_count;
-  uint64_t tokens_index;     /* the result of access_refresh in the last turn */
-  enum status contact;       /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
-  uint64_t relayed_index;    /* the highest X-Raft-Index in the responses that this node has relayed */
-  uint64_t relayed_revision; /* the highest revision in their bodies; see dialect.adopt_response */
-  struct list held_views;    /* struct held_view, oldest first */
+  uint64_t tokens_index;  /* the result of access_refresh in the last turn */
+  enum status contact;    /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
+  uint64_t relayed_index; /* the highest index in the responses that this node has relayed */
+  struct list relays;     /* of calls/leader.c: the responses that wait until this node has applied their index */
+  struct list held_views; /* struct held_view, oldest first */
   struct read_memory read_memory;
   struct access_list *access;       /* owned; the access tokens; NULL without --tokens */
   struct trust *trust;              /* owned */

@@ -61,15 +61,17 @@ struct dialect {
    * leader waits for one. write_error must add Retry-After to each error for which api_is_leaderless is true. */
   bool hides_leader;
   /* Optional. Gets the body of a response with the status 200 from another member, or at least its first
-   * HTTP_SMALL_BYTES. Returns true if `out`, which was empty, has the bytes that this node sends in their place. */
-  bool (*adopt_response)(struct httpapi *api, struct bytes body, struct buffer *out);
+   * HTTP_SMALL_BYTES. Returns true if `out`, which was empty, has the bytes that this node sends in their place.
+   * The response then waits until this node has applied *index. A renewal must not wait, so its `index` is NULL. */
+  bool (*adopt_response)(struct httpapi *api, struct bytes body, struct buffer *out, uint64_t *index);
   uint32_t level; /* the COMMAND_LEVEL of the first version that has this dialect */
 
   /* The state that its routes share; see api_dialect_state. */
-  void *(*create)(struct httpapi *api);     /* returns owned */
-  void (*destroy)(void *state);             /* runs after all connections were destroyed */
-  void (*after_apply)(struct httpapi *api); /* optional; runs in each turn, before the watchers are woken */
-  void (*end_turn)(struct httpapi *api);    /* optional */
+  void *(*create)(struct httpapi *api);           /* returns owned */
+  void (*destroy)(void *state);                   /* runs after all connections were destroyed */
+  void (*after_apply)(struct httpapi *api);       /* optional; runs in each turn, before the watchers are woken */
+  void (*end_turn)(struct httpapi *api);          /* optional */
+  bool (*has_errands)(const struct httpapi *api); /* optional; see httpapi_has_errands */
 };
 
 #endif

@@ -56,6 +56,7 @@ struct forward_outcome {
 
   const struct http_message *head; /* the status and the headers of the response */
   uint64_t index;                  /* its X-Raft-Index; 0: none */
+  uint64_t due_index;              /* this node must apply it before a client gets the response; 0: none */
   struct bytes body;
   /* Unless it is NULL, `body` is only the beginning. The receiver becomes the reader of this spool, which is empty. */
   struct spool *rest;

@@ -51,6 +51,17 @@ bool kvsm_execute_lease(struct kvsm *sm, uint64_t index, const struct command *c
   return true;
 }
 
+bool kvsm_execute_unique_lease(struct kvsm *sm, uint64_t index, const struct command *command,
+                               struct apply_result *result) {
+  uint64_t n = hash64_mix(0, sm->state->members.cluster);
+  *result = reply_result(CLIENT_REPLY_OK, 0);
+  do
+    result->lease = LEASE_FURTHER + (index * LEASE_STEP + n++) % LEASE_FURTHER;
+  while (leases_find(&sm->state->leases, result->lease, NULL));
+  leases_grant(&sm->state->leases, result->lease, command->ttl_ms, false, command_lease_owner(command));
+  return true;
+}
+
 bool kvsm_execute_renew(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
   struct lease lease;
   (void)index;
