@@ -16,6 +16,7 @@ local M = {
   { name = "refused deletion", "^refused deletion:" },
   { name = "overrun", "^overrun:" },
   { name = "early refusal", "^early refusal:" },
+  { name = "keeps writing", "^keeps writing:" },
   { name = "expiry", "^expiry:" },
   { name = "answers", "^answers:" },
   { name = "trade", "^trade:" },
