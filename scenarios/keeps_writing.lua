@@ -1,8 +1,8 @@
 -- A healthy cluster keeps writing. Its members have small and uneven quotas, memory and disks. Clients send each write
 -- with a new Idempotency-Key, at times more than fit, while faults come and go. The scenario would fail if:
 --
---   * for PATIENCE_MS, a majority was healthy and connected, and the data fitted the capacity that sizing.md states, but
---     no write succeeded
+--   * for PATIENCE_MS, a majority was healthy and connected, and the data fitted the capacity that sizing.md states,
+--     but no write succeeded
 --   * a retry within the window was applied again
 --
 -- The judge asks no node about its state. It knows the faults and limits that it has caused, and adds up the data from

@@ -81,6 +81,16 @@ describe("a store with many client records", function()
     end)
   end
 
+  it("refuses nothing while the young ones take 70 %, even in the first window", function()
+    local c <close> = start()
+    local start_ms <const>, pause_ms <const> = c.world:now(), WINDOW_MS / (0.7 * RECORDS_MAX)
+    for number = 1, 2 * RECORDS_MAX do
+      assert.equal(200, count(c, number).status, number)
+      c:run(start_ms + number * pause_ms - c.world:now())
+      assert.is_true(status(c).store_used_ratio < 0.8)
+    end
+  end)
+
   it("keeps old ones while it is far from its limit, and stops writing the time when all are old", function()
     local c <close> = start()
     count_all(c, 1, 280)

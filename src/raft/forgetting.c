@@ -10,7 +10,8 @@ enum {
 /* Shares of a limit. */
 static const double near_share = 0.75; /* below the warnings of kvctl and of the alerts */
 static const double kept_share = 0.25;
-static const double step_share = 1.0 / 64; /* an OP_FORGET frees this much in advance, so that few are needed */
+static const double timed_share = 1.0 / 16; /* below this, records need no ages, so a quiet log gets no OP_TIME */
+static const double step_share = 1.0 / 64;  /* an OP_FORGET frees this much in advance, so that few are needed */
 
 /* ---- ages ---- */
 
@@ -69,12 +70,12 @@ static struct plan make_plan(const struct forgetting *forgetting) {
   double fraction = 0; /* of all records */
   for (int resource = 0; resource < STORE_RESOURCES && records.memory_bytes > 0; resource++) {
     const double own = capacity_share(capacity, resource, records);
-    if (own <= kept_share) continue;
+    if (own <= timed_share) continue;
     const double used = capacity_share(capacity, resource, kvsm_data_size(context->sm));
+    if (own > used * timed_share) plan.needs_ages = kvsm_newest_record(context->sm) > forgetting->old_index;
     /* Data can exceed a limit that was lowered. Then the records keep their share of the data. */
     const double spare = own - larger(kept_share, (used - own) * kept_share / (1 - kept_share));
     if (spare <= 0) continue;
-    plan.needs_ages = kvsm_newest_record(context->sm) > forgetting->old_index;
     double wanted = capacity_share(capacity, resource, forgetting->wanted);
     if (used - spare + wanted > 1) wanted = 0; /* that write would not fit anyway */
     const bool is_full = capacity->full[resource].is_full;

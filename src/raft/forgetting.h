@@ -7,7 +7,7 @@
  *   - These records are older than the retry window, so no retry can need them.
  *
  * Ages are measured in cluster time (raft/lease_clock.h), so an outage does not count. That time advances while records
- * take more than a quarter of a limit, and some are young. Each node notes at which log indices it has applied which
+ * take more than a sixteenth of a limit, and some are young. Each node notes at which log indices it has applied which
  * time. So a new leader knows the ages, and a node that restarts learns them again from its log. Records from a
  * snapshot count as written at the next OP_TIME. */
 #ifndef KV_RAFT_FORGETTING_H
