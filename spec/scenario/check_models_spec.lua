@@ -132,24 +132,48 @@ function models.no_acked_write_lost(calls, final)
   return has_lasted or can_end(function(last) return not final.saw and can_expire(last, final.at) end), has_lasted
 end
 
+-- Goes through the milliseconds. A wait begins with a request, and ends with the next response to any client. A long
+-- pause of all clients in a wait counts only if a later request fails, too.
+function models.availability(calls, limit, election_at)
+  local verdict, waited, idle, doubtful, has_election = "pass", 0, 0, 0, false
+  for now = 0, 60 do
+    local is_answered <const> = any(calls, function(call) return call.outcome == "ok" and call.until_at == now end)
+    if any(calls, function(call) return call.outcome ~= "ok" and call.until_at == now end) then doubtful = 0 end
+    if is_answered or not any(calls, function(call) return call.until_at > now end) then
+      if waited - doubtful > limit then return "fail" end
+      if doubtful > 0 then verdict = "undecided" end
+      waited, idle, doubtful, has_election = 0, 0, 0, false
+    end
+    has_election = has_election or now == election_at and not is_answered
+    if any(calls, function(call) return call.at <= now and now < call.until_at end) then
+      if idle > limit and waited > 0 then doubtful = idle end
+      if idle > limit and waited == 0 and has_election then verdict = "undecided" end
+      waited, idle = waited + 1, 0
+    elseif any(calls, function(call) return call.at <= now end) then
+      waited, idle = waited + (waited > 0 and 1 or 0), idle + 1
+    end
+  end
+  return select_all(calls, is_acknowledged)[2] and verdict or "fail"
+end
+
 describe("the checks of histories", function()
   local undecided, is_undecided = execution.undecided, false
   setup(function() execution.undecided = function() is_undecided = true end end)
   teardown(function() execution.undecided = undecided end)
 
-  local function verdict_of(name, history)
+  local function verdict_of(name, history, ...)
     is_undecided = false
-    local ok <const>, why <const> = pcall(check[name], history)
+    local ok <const>, why <const> = pcall(check[name], history, ...)
     if not ok and not why.failed then error(why, 0) end
     return not ok and "fail" or is_undecided and "undecided" or "pass"
   end
 
-  -- `draw` returns a history, and a function that returns the verdict of the model.
-  local function compare(name, draw)
+  -- `draw` returns a history, and a function that returns the verdict of the model. The check gets `...`, too.
+  local function compare(name, draw, ...)
     local counts <const> = { pass = 0, fail = 0, undecided = 0 }
     for round = 1, COUNT do
       local history <const>, model <const> = draw()
-      local verdict <const> = verdict_of(name, history)
+      local verdict <const> = verdict_of(name, history, ...)
       local expected <const> = model()
       if verdict ~= expected then
         local lines <const> = { ("history %d: expected %s, got %s"):format(round, expected, verdict) }
@@ -179,6 +203,21 @@ describe("the checks of histories", function()
       end)
     end))
   end
+
+  it("check.availability agrees with its model", seeded.run(function(random)
+    compare("availability", function()
+      local history <const>, calls <const>, at = { cluster = { elections = { random.int(0, 20) } } }, {}, 0
+      for i = 1, random.int(2, 6) do
+        at = at + random.pick { 0, 0, 1, 2, 3, 7, 9 }
+        local outcome <const> = random.chance(70) and "ok" or random.pick { "unknown", "fail" }
+        local until_at <const> = at + random.pick { 1, 1, 1, 2, 2, 3, 5 }
+        calls[i], history[i] = { at = at, until_at = until_at, outcome = outcome }, {
+          kind = "put", outcome = outcome, called = at, [outcome == "unknown" and "gave_up" or "returned"] = until_at,
+        }
+      end
+      return history, function() return models.availability(calls, 4, history.cluster.elections[1]) end
+    end, { max_gap = "4ms" })
+  end))
 
   -- The log has one transaction at each index. The model demands the final change of each acknowledged one.
   it("check.watches agrees with its model", seeded.run(function(random)

@@ -55,7 +55,7 @@ function M.each(history, kind, visit)
     local began = waited_until > from and from or nil
     while ops[following] and ops[following].called < to do
       local op <const> = ops[following]
-      if op.outcome ~= "ok" then
+      if op.outcome ~= "ok" and end_of(op) <= to then
         pause = 0
       elseif began and op.called > waited_until then
         pause = op.called - waited_until
