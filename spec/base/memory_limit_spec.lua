@@ -26,6 +26,16 @@ describe("the memory limit of a cgroup", function()
     assert.equal(800, limit(list, { ["memory/memory.limit_in_bytes"] = 800 }))
   end)
 
+  it("counts memory.high, also that of a parent", function()
+    assert.equal(300, limit("0::/a/b", { ["a/memory.high"] = 300, ["a/b/memory.high"] = "max",
+      ["a/memory.max"] = 900 }))
+  end)
+
+  it("counts a parent of version 1 that a container cannot see", function()
+    assert.equal(600, limit("4:memory:/pods/a/b", { ["memory/memory.limit_in_bytes"] = 9223372036854771712,
+      ["memory/memory.stat"] = "rss 5\nhierarchical_memory_limit 600\nhierarchical_memsw_limit 7" }))
+  end)
+
   it("can be missing", function()
     assert.equal(-1, limit("0::/", { ["memory.max"] = "max" }))
     assert.equal(-1, limit("", {}))

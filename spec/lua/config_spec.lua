@@ -6,6 +6,7 @@ describe("config.complete", function()
       id = "n1", listen = "127.0.0.1:7000", heartbeat_ms = 50, election_ms = "300-600", memory = false,
       data = "./kvdata", segment_bytes = 67108864, snapshot_threshold = 100000,
       read_policy = "readindex", write_mode = "sync", forward_writes = false, async_result_ttl = 60,
+      max_memory_bytes = 0,
       max_body_bytes = 8388608, max_key_bytes = 4096, max_value_bytes = 1048576, max_connections = 10000,
       request_timeout_ms = 5000, idle_timeout_ms = 60000, connections_bytes = 134217728, watch_history_bytes = 67108864,
       tls_required = false, prefer_http1 = false, insecure = false, tokens = false, script_memory_bytes = 0,

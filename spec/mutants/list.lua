@@ -935,7 +935,7 @@ local mutants = {
     spec = "spec/opcache/opcache_spec.lua",
     expect = { "refuses operations when it is full, until a result expires" },
     edits = { { "src/opcache/opcache.c",
-      "  if (cache->count >= cache->limits.ops_max) return STATUS_OVERLOADED;\n", "" } },
+      "  if (cache->count >= cache->count_max) return STATUS_OVERLOADED;\n", "" } },
   },
   {
     name = "async-place-not-released", seen = "this project",
@@ -1259,7 +1259,7 @@ local mutants = {
     bug = "a slow client of a backup makes the node keep all old values in memory",
     spec = "spec/httpapi/backup_spec.lua",
     expect = { "is aborted if its client reads too slowly, so that the node does not keep too many old values" },
-    edits = { { "src/httpapi/routes/backup.c", "if (kept <= KEPT_BYTES_MIN) return;", "if (kept > 0) return;" } },
+    edits = { { "src/httpapi/routes/backup.c", "if (kept <= share->max) return;", "if (kept > 0) return;" } },
   },
 
   -- ---- changes and leases ----

@@ -106,7 +106,8 @@ static int past_read(lua_State *L) {
   struct kvsm *sm = lua_kvsm_check(L);
   struct key_range range = range_of(L, 2);
   lua_getfield(L, 2, "memory_bytes");
-  struct read_memory memory = {.bytes_max = (uint64_t)luaL_optinteger(L, -1, LUA_MAXINTEGER)};
+  struct share share = {.max = (uint64_t)luaL_optinteger(L, -1, LUA_MAXINTEGER)};
+  struct read_memory memory = {.share = &share};
   struct overlay overlay = {.memory = &memory};
   struct kvsm_view *view = lua_getfield(L, 2, "is_before") != LUA_TNIL ? kvsm_view_take_before(sm) : kvsm_view_take(sm);
   enum rewind_progress progress = REWIND_DONE;

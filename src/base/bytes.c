@@ -29,6 +29,11 @@ void buffer_shrink(struct buffer *b, size_t keep_bytes) {
   b->capacity = keep_bytes;
 }
 
+void buffer_fit(struct buffer *b) {
+  b->data = xrealloc(b->data, b->len);
+  b->capacity = b->len;
+}
+
 void buffer_grow(struct buffer *b, size_t extra) {
   CHECK(extra <= SIZE_MAX / 2 - b->len);
   size_t needed = b->len + extra;

@@ -119,6 +119,7 @@ void buffer_deinit(struct buffer *b); /* frees the memory, and leaves an empty b
 void buffer_clear(struct buffer *b);  /* empties the buffer, and keeps its memory */
 /* Empties the buffer, and reduces its memory to at most `keep_bytes`. */
 void buffer_shrink(struct buffer *b, size_t keep_bytes);
+void buffer_fit(struct buffer *b);                /* frees the memory beyond `len` */
 void buffer_grow(struct buffer *b, size_t extra); /* the slow path of buffer_reserve */
 void buffer_append_le(struct buffer *b, uint64_t value, size_t bytes);
 void buffer_append_u64_decimal(struct buffer *b, uint64_t value);

@@ -5,10 +5,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
-#include <sys/resource.h>
 #include <unistd.h>
 
 #include "base/machine.h"
+#include "base/memory_limit.h"
 
 #ifndef MADV_POPULATE_WRITE
 #define MADV_POPULATE_WRITE 23 /* since Linux 5.14; the headers of some C libraries lack it */
@@ -108,8 +108,9 @@ size_t memory_block_bytes(void *block) {
 
 void memory_save_addresses(void) {
 #ifdef __GLIBC__
-  struct rlimit limit;
-  if (getrlimit(RLIMIT_AS, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY) (void)mallopt(M_ARENA_MAX, 1);
+  if (!memory_limit_counts_mappings()) return;
+  (void)mallopt(M_ARENA_MAX, 1);
+  (void)mallopt(M_MMAP_THRESHOLD, 1 << 17);
 #endif
 }
 

@@ -34,7 +34,8 @@ size_t memory_block_bytes(void *block);
 
 /* Returns freed memory to the kernel. Until then, malloc gives it only to the thread that had allocated it. */
 void memory_trim(void);
-/* Under RLIMIT_AS, keeps malloc from reserving 64 MiB of addresses for each thread. Call this before threads start. */
+/* Under RLIMIT_AS or RLIMIT_DATA, keeps malloc from reserving 64 MiB of addresses for each thread, and makes it unmap
+ * large blocks when they are freed. Call this before threads start. */
 void memory_save_addresses(void);
 
 /* Returns memory directly from the kernel, aligned to its size, which must be a multiple of the page size. Aborts the

@@ -200,6 +200,10 @@ void dkv_operations(struct distributedkv *dkv, struct opcache_metrics *out) {
   opcache_metrics(dkv->cache, out);
 }
 
+void dkv_limit_operations(struct distributedkv *dkv, uint64_t bytes_max) {
+  opcache_resize(dkv->cache, bytes_max);
+}
+
 /* ---- creation and destruction ---- */
 
 struct distributedkv *dkv_create(struct consensus *node, struct kvsm *sm, const struct dkv_options *options) {

@@ -70,7 +70,8 @@ enum op_found {
 };
 /* Finds the result of an asynchronous write. Sets `out` only if it returns OP_FOUND. */
 enum op_found dkv_find_operation(struct distributedkv *dkv, const struct op_id *id, struct op_result *out);
-void dkv_expire(struct distributedkv *dkv); /* frees some results that have expired */
+void dkv_expire(struct distributedkv *dkv);                               /* frees some results that have expired */
+void dkv_limit_operations(struct distributedkv *dkv, uint64_t bytes_max); /* at first, ASYNC_BYTES_MAX */
 void dkv_operations(struct distributedkv *dkv, struct opcache_metrics *out);
 
 /* Starts a read. `done` runs when the state of this node is new enough for `policy` and request->min_index. */

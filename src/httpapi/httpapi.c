@@ -75,7 +75,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   api->config = config;
   api->options = *options;
   api->started_ms = options->now_ms(options->context);
-  api->read_memory.bytes_max = API_READ_MEMORY_BYTES + 2 * config->watch_history_bytes;
+  api->read_memory.share = &options->shares[SHARE_READS];
   collect_routes(api);
   name_routes(api);
   api->handler = (struct http_handler){.context = api,

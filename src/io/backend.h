@@ -93,6 +93,7 @@ struct io_backend {
   ssize_t (*send)(struct io_socket *socket, struct bytes data);
   int (*error)(struct io_socket *socket); /* returns the errno of the socket's failure; 0: none */
   size_t (*unacknowledged)(const struct io_socket *socket);
+  void (*limit_input)(struct io_socket *socket, int bytes); /* NULL: the back end has no buffers that grow */
   /* Sends a FIN. If `is_final` is true, the socket no longer keeps the loop alive. */
   void (*shutdown)(struct io_socket *socket, bool is_final);
   /* Closes the socket, with a reset or a FIN. Frees `owner` (may be NULL) when the running callbacks have returned. */

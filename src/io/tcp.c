@@ -369,6 +369,10 @@ size_t io_tcp_unacknowledged(const struct io_tcp *tcp) {
   return tcp->socket != NULL ? tcp->backend->unacknowledged(tcp->socket) : 0;
 }
 
+void io_tcp_limit_input(struct io_tcp *tcp, int bytes) {
+  if (tcp->socket != NULL && tcp->backend->limit_input != NULL) tcp->backend->limit_input(tcp->socket, bytes);
+}
+
 void io_tcp_shutdown(struct io_tcp *tcp) {
   if (tcp->state != TCP_OPEN) return;
   if (tcp->tls != NULL) tls_end(tcp->tls);

@@ -90,6 +90,8 @@ void io_tcp_receive(struct io_tcp *tcp, size_t bytes_max);
  * After an error, on_closed runs later. */
 size_t io_tcp_write(struct io_tcp *tcp, struct bytes data);
 size_t io_tcp_unacknowledged(const struct io_tcp *tcp);
+/* Keeps the kernel's buffer for unread bytes at about this size. Otherwise it can grow to several MiB. */
+void io_tcp_limit_input(struct io_tcp *tcp, int bytes);
 /* Sends a FIN after the written bytes. The connection can still receive. */
 void io_tcp_shutdown(struct io_tcp *tcp);
 void io_tcp_close(struct io_tcp *tcp); /* takes `tcp`; sends a FIN after the written bytes */

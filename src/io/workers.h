@@ -37,4 +37,8 @@ void io_pool_run(struct io_pool *pool, void (*work)(void *subject), void (*done)
 /* Waits for the running jobs, and destroys the pool. */
 void io_pool_destroy(struct io_pool *pool);
 
+/* Gives all later threads small stacks, because `ulimit -d` and `ulimit -v` count a stack in full. Call this at most once
+ * per process, with a real loop, before the first job. */
+void io_use_small_stacks(struct io_loop *loop);
+
 #endif

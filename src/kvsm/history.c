@@ -41,6 +41,12 @@ void history_destroy(struct history *history) {
   free(history);
 }
 
+void history_resize(struct history *history, uint64_t bytes_max) {
+  ring_resize(&history->changes, bytes_max);
+  ring_resize(&history->previous, bytes_max);
+  ring_remove_until(&history->previous, history->changes.start);
+}
+
 static uint64_t lease_of_index(uint64_t index, bool is_further) {
   return is_further ? LEASE_FURTHER + index * LEASE_STEP % LEASE_FURTHER : index;
 }

@@ -6,7 +6,7 @@
  * size, so that a deletion of large values does not push out the changes that watchers need.
  *
  * Only the thread that applies commands may use a history. Returned bytes are borrowed until the next command is
- * applied. */
+ * applied, or the history is resized. */
 #ifndef KV_KVSM_HISTORY_H
 #define KV_KVSM_HISTORY_H
 
@@ -38,6 +38,7 @@ struct history_record {
 
 struct history *history_create(uint64_t bytes_max); /* returns owned */
 void history_destroy(struct history *history);
+void history_resize(struct history *history, uint64_t bytes_max); /* removes the oldest records that exceed the size */
 
 /* ---- for the state machine ---- */
 

@@ -43,8 +43,12 @@ void kvsm_set_clients_max(struct kvsm *sm, uint64_t clients_max) {
 
 void kvsm_keep_history(struct kvsm *sm, uint64_t bytes_max) {
   mutex_lock(&sm->mutex);
-  CHECK(sm->state->history == NULL && sm->state->last_applied == 0);
-  sm->state->history = history_create(bytes_max);
+  if (sm->state->history != NULL) {
+    history_resize(sm->state->history, bytes_max);
+  } else {
+    CHECK(sm->state->last_applied == 0);
+    sm->state->history = history_create(bytes_max);
+  }
   mutex_unlock(&sm->mutex);
 }
 
@@ -431,6 +435,7 @@ struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm) {
       .index = state->last_applied,
   };
   kvmap_snapshot_measure(state->entries, snapshot->entries, &snapshot->needed_bytes);
+  kvmap_snapshot_count_in(snapshot->entries, &sm->snapshots_bytes);
   buffer_append_bytes(&snapshot->tokens, buffer_view(&state->tokens));
   state->snapshots_count++;
   mutex_unlock(&sm->mutex);
@@ -457,6 +462,13 @@ uint64_t kvsm_snapshot_index(const struct kvsm_snapshot *snapshot) {
 uint64_t kvsm_snapshot_bytes(struct kvsm *sm, const struct kvsm_snapshot *snapshot) {
   mutex_lock(&sm->mutex);
   uint64_t bytes = snapshot->needed_bytes + replaced_state_bytes(sm, snapshot->state);
+  mutex_unlock(&sm->mutex);
+  return bytes;
+}
+
+uint64_t kvsm_snapshots_bytes(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  uint64_t bytes = sm->snapshots_bytes;
   mutex_unlock(&sm->mutex);
   return bytes;
 }

@@ -39,7 +39,7 @@ void kvsm_destroy(struct kvsm *sm);
 /* Sets how many clients are remembered. Only specs use this function. */
 void kvsm_set_clients_max(struct kvsm *sm, uint64_t clients_max);
 
-/* Records the changes of the keys from now on. Call this at most once, before the first command. */
+/* Records the changes of the keys from now on. Call this before the first command. A later call changes the size. */
 void kvsm_keep_history(struct kvsm *sm, uint64_t bytes_max);
 /* Returns the history of recent changes, borrowed; NULL if kvsm_keep_history was not called. Only the thread that
  * applies commands may use the history. */
@@ -231,6 +231,7 @@ void kvsm_snapshot_lower_level(struct kvsm_snapshot *snapshot);
 uint64_t kvsm_snapshot_index(const struct kvsm_snapshot *snapshot);
 /* Returns the memory of the old keys and values that this snapshot needs. */
 uint64_t kvsm_snapshot_bytes(struct kvsm *sm, const struct kvsm_snapshot *snapshot);
+uint64_t kvsm_snapshots_bytes(struct kvsm *sm); /* the memory of old values that all snapshots keep together */
 
 /* Writes the snapshot to `sink`, in chunks of at most 256 KiB. Any thread may call this function while commands are
  * applied. Stops if the sink does not return STATUS_OK, and returns that status. */

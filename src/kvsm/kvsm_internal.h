@@ -61,6 +61,7 @@ struct kvsm {
   struct kvsm_state *state; /* owned */
   struct list retired;      /* replaced states, owned, oldest first */
   struct kvsm_view *view;   /* the newest view, while it is in use; NULL: none */
+  uint64_t snapshots_bytes; /* the memory that the map of the keys keeps for all snapshots */
   uint64_t views_bytes;     /* the memory that the maps keep for all views */
   struct parts parts;
   struct buffer results;           /* the encoded results of the last transaction */

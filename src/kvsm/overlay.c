@@ -13,14 +13,14 @@ enum {
 /* ---- memory ---- */
 
 bool read_memory_take(struct read_memory *memory, uint64_t *held, uint64_t bytes) {
-  if (bytes > memory->bytes_max - memory->bytes) return false;
-  memory->bytes += bytes;
+  if (memory->share->used + bytes > memory->share->max) return false;
+  memory->share->used += bytes;
   *held += bytes;
   return true;
 }
 
 void read_memory_release(struct read_memory *memory, uint64_t *held) {
-  memory->bytes -= *held;
+  memory->share->used -= *held;
   *held = 0;
 }
 
@@ -38,7 +38,7 @@ bool read_memory_reclaim(struct read_memory *memory) {
 void read_memory_deinit(struct read_memory *memory) {
   while (read_memory_reclaim(memory))
     continue;
-  CHECK(memory->bytes == 0);
+  CHECK(memory->share->used == 0);
   buffer_deinit(&memory->retired);
 }
 

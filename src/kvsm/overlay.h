@@ -10,11 +10,11 @@
 #define KV_KVSM_OVERLAY_H
 
 #include "kvsm/kvsm.h"
+#include "types/shares.h"
 
 /* The memory that all reads of a node share for their overlays and other intermediate results. */
 struct read_memory {
-  uint64_t bytes_max;
-  uint64_t bytes;
+  struct share *share;
   struct buffer retired; /* struct overlay: those that read_memory_reclaim has not freed yet */
 };
 

@@ -1,127 +1,160 @@
 #include "kvsm/ring.h"
 
-#include <stdlib.h>
-
 #include "base/check.h"
 
 enum {
-  RECORDS_MIN = 64, /* a power of two */
-  /* The buffer has at most this size until the changes need more. Sanitizers take time for each allocated byte, and
-   * most simulated nodes make few changes before they restart. */
-  FIRST_MEMORY_BYTES = 1 << 19
+  PAGE_BYTES_MAX = 1 << 18, /* a page is closed with the record that takes it beyond this size */
+  PAGES_MIN = 8,            /* a small ring has smaller pages */
+  NEWEST_RECORDS = 64
 };
 
-static struct ring_record *record_at(const struct ring *ring, uint64_t number) {
-  return &ring->records[number & (ring->records_capacity - 1)];
+struct record {
+  uint64_t index;
+  size_t at; /* offset in page.bytes */
+  size_t bytes;
+};
+
+struct page {
+  uint64_t first_number;
+  struct buffer records; /* struct record */
+  struct buffer bytes;
+};
+
+static struct page *first_page(const struct ring *ring) {
+  return (struct page *)(void *)ring->pages.data;
+}
+
+static struct page *last_page(const struct ring *ring) {
+  return (struct page *)(void *)(ring->pages.data + ring->pages.len) - 1;
+}
+
+static const struct page *page_of(const struct ring *ring, uint64_t number) {
+  const struct page *low = first_page(ring), *high = last_page(ring);
+  if (number >= high->first_number) return high;
+  while (high - low > 1) {
+    const struct page *middle = low + (high - low) / 2;
+    if (middle->first_number <= number)
+      low = middle;
+    else
+      high = middle;
+  }
+  return low;
+}
+
+static const struct record *record_in(const struct page *page, uint64_t number) {
+  return (const struct record *)(const void *)page->records.data + (number - page->first_number);
+}
+
+static uint64_t index_at(const struct ring *ring, uint64_t number) {
+  return record_in(page_of(ring, number), number)->index;
+}
+
+static void free_page(struct page *page) {
+  buffer_deinit(&page->records);
+  buffer_deinit(&page->bytes);
 }
 
 void ring_init(struct ring *ring, uint64_t bytes_max) {
   *ring = (struct ring){.bytes_max = bytes_max};
-  ring->memory_bytes = bytes_max < FIRST_MEMORY_BYTES ? bytes_max : FIRST_MEMORY_BYTES;
-  ring->memory = xmalloc(ring->memory_bytes);
-  ring->records_capacity = RECORDS_MIN;
-  ring->records = xcalloc(RECORDS_MIN, sizeof *ring->records);
+  buffer_append(&ring->pages, &(struct page){0}, sizeof(struct page));
 }
 
 void ring_deinit(struct ring *ring) {
-  free(ring->memory);
-  free(ring->records);
+  for (struct page *page = first_page(ring); page <= last_page(ring); page++)
+    free_page(page);
+  buffer_deinit(&ring->pages);
 }
+
+/* ---- removing ---- */
 
 static bool is_empty(const struct ring *ring) {
   return ring->first_number == ring->next_number;
 }
 
 static void remove_oldest(struct ring *ring) {
-  const struct ring_record *oldest = record_at(ring, ring->first_number++);
+  struct page *page = first_page(ring);
+  const struct record *oldest = record_in(page, ring->first_number++);
   if (ring->start < oldest->index) ring->start = oldest->index;
   ring->bytes -= oldest->bytes + sizeof *oldest;
+  if (page == last_page(ring) || ring->first_number < page[1].first_number) return;
+  free_page(page);
+  buffer_consume(&ring->pages, sizeof *page);
 }
 
-/* Removes the oldest record repeatedly, as long as its offset in `memory` is in the range [from, to). */
-static void clear_memory(struct ring *ring, size_t from, size_t to) {
-  while (!is_empty(ring)) {
-    const struct ring_record *oldest = record_at(ring, ring->first_number);
-    if (oldest->at < from || oldest->at >= to) return;
+static void make_room(struct ring *ring, uint64_t bytes) {
+  while (!is_empty(ring) && ring->bytes + bytes > ring->bytes_max)
     remove_oldest(ring);
-  }
 }
 
-/* Makes room for `bytes` more bytes of the pending record. Returns false if the record is larger than the whole
- * memory. */
-static bool make_room(struct ring *ring, size_t bytes) {
-  struct ring_record *pending = &ring->pending;
-  if (bytes > ring->bytes_max - pending->bytes) return false;
-  if (ring->memory_bytes < ring->bytes_max && bytes > ring->memory_bytes - pending->at - pending->bytes) {
-    ring->memory_bytes = ring->bytes_max;
-    ring->memory = xrealloc(ring->memory, ring->memory_bytes);
-  }
-  if (bytes > ring->bytes_max - pending->at - pending->bytes) {
-    clear_memory(ring, pending->at, ring->bytes_max);
-    clear_memory(ring, 0, pending->bytes + bytes);
-    memmove(ring->memory, ring->memory + pending->at, pending->bytes);
-    pending->at = 0;
-  }
-  clear_memory(ring, pending->at, pending->at + pending->bytes + bytes);
-  return true;
-}
-
-void ring_add(struct ring *ring, struct bytes head, struct bytes key, struct bytes value) {
-  size_t bytes = head.len + key.len + value.len;
-  if (ring->is_too_large || !make_room(ring, bytes)) {
-    ring->is_too_large = true;
-    return;
-  }
-  uint8_t *at = ring->memory + ring->pending.at + ring->pending.bytes;
-  memcpy(at, head.data, head.len);
-  if (key.len > 0) memcpy(at + head.len, key.data, key.len);
-  if (value.len > 0) memcpy(at + head.len + key.len, value.data, value.len);
-  ring->pending.bytes += bytes;
-}
-
-static void grow_records(struct ring *ring) {
-  struct ring old = *ring;
-  ring->records_capacity *= 2;
-  ring->records = xcalloc(ring->records_capacity, sizeof *ring->records);
-  for (uint64_t number = old.first_number; number < old.next_number; number++)
-    *record_at(ring, number) = *record_at(&old, number);
-  free(old.records);
-}
-
-void ring_commit(struct ring *ring, uint64_t index) {
-  struct ring_record *pending = &ring->pending;
-  if (ring->is_too_large) {
-    ring_restart(ring, index);
-  } else if (pending->bytes > 0) {
-    while (!is_empty(ring) && ring->bytes + pending->bytes + sizeof *pending > ring->bytes_max)
-      remove_oldest(ring);
-    if (ring->next_number - ring->first_number == ring->records_capacity) grow_records(ring);
-    pending->index = index;
-    *record_at(ring, ring->next_number++) = *pending;
-    ring->bytes += pending->bytes + sizeof *pending;
-    *pending = (struct ring_record){.at = pending->at + pending->bytes};
-  }
+void ring_resize(struct ring *ring, uint64_t bytes_max) {
+  ring->bytes_max = bytes_max;
+  make_room(ring, ring->pending_bytes);
 }
 
 void ring_remove_until(struct ring *ring, uint64_t index) {
-  while (!is_empty(ring) && record_at(ring, ring->first_number)->index <= index)
+  while (!is_empty(ring) && record_in(first_page(ring), ring->first_number)->index <= index)
     remove_oldest(ring);
 }
 
 void ring_restart(struct ring *ring, uint64_t index) {
+  struct buffer *bytes = &last_page(ring)->bytes;
+  bytes->len -= ring->pending_bytes;
+  buffer_fit(bytes);
   ring->start = index;
-  ring->pending.bytes = 0;
+  ring->pending_bytes = 0;
   ring->is_too_large = false;
 }
+
+/* ---- adding ---- */
+
+void ring_add(struct ring *ring, struct bytes head, struct bytes key, struct bytes value) {
+  const size_t bytes = head.len + key.len + value.len;
+  if (ring->pending_bytes + bytes > ring->bytes_max) ring->is_too_large = true;
+  if (ring->is_too_large) return;
+  ring->pending_bytes += bytes;
+  make_room(ring, ring->pending_bytes);
+  struct buffer *out = &last_page(ring)->bytes;
+  buffer_append_bytes(out, head);
+  buffer_append_bytes(out, key);
+  buffer_append_bytes(out, value);
+}
+
+/* The next page is likely to get records of the same sizes, so it begins with as much memory as this one has needed. */
+static void close_page(struct ring *ring) {
+  struct page *page = last_page(ring), next = {.first_number = ring->next_number};
+  buffer_fit(&page->records);
+  buffer_fit(&page->bytes);
+  if (page->bytes.len <= PAGE_BYTES_MAX) {
+    buffer_reserve(&next.records, page->records.len);
+    buffer_reserve(&next.bytes, page->bytes.len);
+  }
+  buffer_append(&ring->pages, &next, sizeof next);
+}
+
+void ring_commit(struct ring *ring, uint64_t index) {
+  if (ring->is_too_large) ring_restart(ring, index);
+  if (ring->pending_bytes == 0) return;
+  make_room(ring, ring->pending_bytes + sizeof(struct record));
+  struct page *page = last_page(ring);
+  const struct record record = {index, page->bytes.len - ring->pending_bytes, ring->pending_bytes};
+  buffer_append(&page->records, &record, sizeof record);
+  ring->next_number++;
+  ring->bytes += record.bytes + sizeof record;
+  ring->pending_bytes = 0;
+  const size_t page_bytes = page->records.len + page->bytes.len;
+  if (page_bytes > PAGE_BYTES_MAX || page_bytes > ring->bytes_max / PAGES_MIN) close_page(ring);
+}
+
+/* ---- reading ---- */
 
 uint64_t ring_find(const struct ring *ring, uint64_t index) {
   uint64_t low = ring->first_number;
   uint64_t high = ring->next_number;
-  if (high - low > RECORDS_MIN && record_at(ring, high - RECORDS_MIN)->index <= index)
-    low = high - RECORDS_MIN; /* most readers want one of the newest records */
+  if (high - low > NEWEST_RECORDS && index_at(ring, high - NEWEST_RECORDS) <= index)
+    low = high - NEWEST_RECORDS; /* most readers want one of these */
   while (low < high) {
     uint64_t middle = low + (high - low) / 2;
-    if (record_at(ring, middle)->index <= index)
+    if (index_at(ring, middle) <= index)
       low = middle + 1;
     else
       high = middle;
@@ -132,8 +165,9 @@ uint64_t ring_find(const struct ring *ring, uint64_t index) {
 bool ring_get(const struct ring *ring, uint64_t number, uint64_t *index, struct bytes *bytes) {
   CHECK(number >= ring->first_number);
   if (number >= ring->next_number) return false;
-  const struct ring_record *record = record_at(ring, number);
+  const struct page *page = page_of(ring, number);
+  const struct record *record = record_in(page, number);
   *index = record->index;
-  *bytes = bytes_make(ring->memory + record->at, record->bytes);
+  *bytes = bytes_make(page->bytes.data + record->at, record->bytes);
   return true;
 }

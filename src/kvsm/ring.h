@@ -1,35 +1,29 @@
-/* A queue of records in a fixed amount of memory, for kvsm/history.c. A record has the bytes that one command has added.
- * New records push the oldest ones out. If a single record does not fit, an empty queue starts after it. */
+/* A queue of records in a limited amount of memory, for kvsm/history.c. A record has the bytes that one command has
+ * added. New records push the oldest ones out. If a single record does not fit, an empty queue starts after it.
+ *
+ * The records are in pages, and a page is freed with its last record. So the memory follows `bytes`, and the limit can
+ * change at any time. */
 #ifndef KV_KVSM_RING_H
 #define KV_KVSM_RING_H
 
 #include "base/bytes.h"
 
-struct ring_record {
-  uint64_t index;
-  size_t at; /* offset of the record's bytes in ring.memory */
-  size_t bytes;
-};
-
-/* The arrays `records` and `memory` are ring buffers. Record number n is at index n % records_capacity. The bytes of
- * one record are contiguous: if they do not fit before the end of `memory`, they begin at position 0. Only ring.c
- * changes the members. */
+/* Records have consecutive numbers. Only ring.c changes the members. */
 struct ring {
   uint64_t bytes_max;
-  uint64_t bytes;        /* size of all records */
-  uint64_t start;        /* index after which no record is missing; older records may still exist */
-  uint8_t *memory;       /* owned; the system allocates its pages on first use */
-  uint64_t memory_bytes; /* size of `memory`; grows to bytes_max before the first record wraps around */
-  struct ring_record *records;
-  uint64_t records_capacity; /* a power of two */
+  uint64_t bytes;      /* size of all records */
+  uint64_t start;      /* index after which no record is missing; older records may still exist */
+  struct buffer pages; /* oldest first; the last one takes new records */
   uint64_t first_number;
   uint64_t next_number;
-  struct ring_record pending; /* the record of the command that is being applied */
-  bool is_too_large;          /* the pending bytes do not fit into `memory`, and are lost */
+  size_t pending_bytes; /* the record of the command that is being applied, at the end of the last page */
+  bool is_too_large;    /* the pending bytes exceeded the limit, and are lost */
 };
 
 void ring_init(struct ring *ring, uint64_t bytes_max);
 void ring_deinit(struct ring *ring);
+/* Changes the limit, and removes the oldest records that exceed it. */
+void ring_resize(struct ring *ring, uint64_t bytes_max);
 
 /* Adds three runs of bytes to the pending record. */
 void ring_add(struct ring *ring, struct bytes head, struct bytes key, struct bytes value);

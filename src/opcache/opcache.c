@@ -31,6 +31,7 @@ struct opcache {
   struct operation **buckets; /* owned */
   uint64_t buckets_count;
   uint64_t count;
+  uint64_t count_max; /* what both limits allow */
   uint64_t finished_count;
   uint64_t taken;
   uint64_t released;
@@ -89,8 +90,8 @@ static uint64_t operations_that_fit(uint64_t bytes_max) {
 }
 
 static enum status find_room(const struct opcache *cache, uint32_t client) {
-  if (exceeds_share(cache->clients[client], cache->count, cache->limits.ops_max)) return STATUS_TOO_MANY;
-  if (cache->count >= cache->limits.ops_max) return STATUS_OVERLOADED;
+  if (exceeds_share(cache->clients[client], cache->count, cache->count_max)) return STATUS_TOO_MANY;
+  if (cache->count >= cache->count_max) return STATUS_OVERLOADED;
   return STATUS_OK;
 }
 
@@ -126,13 +127,19 @@ static void expire(struct opcache *cache, uint64_t now_ms, uint64_t steps) {
 
 /* ---- the interface ---- */
 
+void opcache_resize(struct opcache *cache, uint64_t bytes_max) {
+  const uint64_t fitting = operations_that_fit(bytes_max);
+  mutex_lock(&cache->mutex);
+  cache->count_max = fitting < cache->limits.ops_max ? fitting : cache->limits.ops_max;
+  mutex_unlock(&cache->mutex);
+}
+
 struct opcache *opcache_create(const struct opcache_limits *limits) {
   CHECK(limits->ops_max > 0 && limits->ttl_ms > 0);
   struct opcache *cache = xcalloc(1, sizeof *cache);
   CHECK(pthread_mutex_init(&cache->mutex, NULL) == 0);
   cache->limits = *limits;
-  uint64_t fitting = operations_that_fit(limits->bytes_max);
-  if (fitting < limits->ops_max) cache->limits.ops_max = fitting;
+  opcache_resize(cache, limits->bytes_max);
   cache->buckets_count = BUCKETS_MIN;
   cache->buckets = xcalloc(cache->buckets_count, sizeof cache->buckets[0]);
   list_init(&cache->finished);

@@ -34,6 +34,7 @@ struct opcache;
 
 struct opcache *opcache_create(const struct opcache_limits *limits); /* returns owned */
 void opcache_destroy(struct opcache *cache);
+void opcache_resize(struct opcache *cache, uint64_t bytes_max); /* keeps all operations, even above the new limit */
 
 /* Creates a pending operation. `client` is the hash of the client, less than CLIENT_HASHES. Errors, in the order in
  * which they are checked:

@@ -79,12 +79,16 @@ void raft_node_set_watched(struct raft_node *node, bool is_watched);
 enum status raft_node_create_snapshot(struct raft_node *node, uint64_t now_ms);
 /* Sets how much data this node can hold (raft/capacity.h). At first, there are no limits. */
 void raft_node_set_limits(struct raft_node *node, struct store_limits limits);
+/* Limits the size of the waiting writes below NODE_UNCOMMITTED_BYTES_MAX, and changes the options' sizes of the log. */
+void raft_node_set_sizes(struct raft_node *node, uint64_t writes_bytes_max,
+                         const struct raft_node_snapshots *snapshots);
 /* Reports the size of a snapshot's file; 0 if it is missing. The node replaces a file that has the wrong size. */
 void raft_node_check_snapshot(struct raft_node *node, struct snapshot_mark mark, uint64_t bytes);
 
 /* ---- for status, metrics and checks ---- */
 
 size_t raft_node_writes_waiting(const struct raft_node *node);
+uint64_t raft_node_writes_bytes(const struct raft_node *node); /* of those that are not both committed and durable */
 size_t raft_node_reads_waiting(const struct raft_node *node);
 /* Returns whether a client waits for a change that removes a member, or makes it a reader. */
 bool raft_node_takes_vote(const struct raft_node *node);

@@ -11,6 +11,7 @@ enum {
   SMALL_FACTOR = 8,
   /* Held writes do not take the space of a command of this size, so that they cannot lock out other clients. */
   SMALL_BYTES = 1024,
+  SMALL_MARGIN_BYTES = 4 << 20, /* nor do large writes when memory is short */
   /* Thousands of writes can arrive at once, so estimating a held write must cost little. Its work is counted only up to
    * this fraction of the limit. It is estimated again when it enters the queue. */
   ROUGH_DIVISOR = 16,
@@ -22,6 +23,7 @@ void proposals_init(struct proposals *proposals, struct raft_context *context, s
                     struct lease_clock *lease_clock) {
   proposals->context = context;
   proposals->pending = pending;
+  proposals->bytes_max = NODE_UNCOMMITTED_BYTES_MAX;
   proposals->capacity.context = context;
   proposals->forgetting =
       (struct forgetting){.context = context, .capacity = &proposals->capacity, .clock = lease_clock};
@@ -68,17 +70,30 @@ enum status proposals_not_leading(const struct raft_context *context) {
   return known ? STATUS_NOT_LEADER : STATUS_NO_LEADER;
 }
 
-/* Returns true if another command can be queued. The queue has a limit, and so has the sum of the held writes, the
- * queue and the uncommitted entries. */
-static bool has_space(const struct proposals *proposals, struct bytes command) {
+/* Returns the size of the queue, and of the entries that are not both committed and durable. */
+static uint64_t unfinished_bytes(const struct proposals *proposals) {
   const struct raft *core = &proposals->context->core;
   struct log_store *log = proposals->context->storage->log;
+  uint64_t done = core->commit_index < core->durable_index ? core->commit_index : core->durable_index;
+  if (done < proposals->context->snapshot.index) done = proposals->context->snapshot.index;
+  uint64_t entries = core->last_index - done + proposals->queued_count;
+  return log->ops->bytes(log, done + 1, core->last_index) + proposals->entries.len + entries * NODE_ENTRY_BYTES;
+}
+
+uint64_t proposals_bytes(const struct proposals *proposals) {
+  return proposals->context->failed ? 0 : unfinished_bytes(proposals) + proposals->held.bytes;
+}
+
+/* Returns true if another command can be queued. The queue has a limit, and so has the sum of the held writes and the
+ * unfinished entries. While that sum is small, a command of any size fits. */
+static bool has_space(const struct proposals *proposals, struct bytes command) {
   size_t queued = proposals->entries.len;
   if (queued > 0 && queued + command.len > NODE_PROPOSAL_BYTES_MAX) return false;
-  uint64_t uncommitted = log->ops->bytes(log, core->commit_index + 1, core->last_index);
-  uint64_t entries = core->last_index - core->commit_index + proposals->queued_count;
-  uint64_t held = command.len > SMALL_BYTES ? proposals->held.bytes : 0;
-  return held + uncommitted + queued + entries * NODE_ENTRY_BYTES + command.len <= NODE_UNCOMMITTED_BYTES_MAX;
+  const bool is_small = command.len <= SMALL_BYTES;
+  const uint64_t bytes = unfinished_bytes(proposals) + (is_small ? 0 : proposals->held.bytes);
+  if (bytes + command.len > NODE_UNCOMMITTED_BYTES_MAX) return false;
+  return bytes <= proposals->bytes_max / 4 ||
+         bytes + command.len <= proposals->bytes_max + (is_small ? SMALL_MARGIN_BYTES : 0);
 }
 
 enum status proposals_admit(const struct proposals *proposals) {

@@ -29,7 +29,8 @@ struct timed_batch {
 
 struct proposals {
   struct raft_context *context;
-  uint32_t waiting; /* number of writes that have not ended */
+  uint64_t bytes_max; /* the limit for proposals_bytes */
+  uint32_t waiting;   /* number of writes that have not ended */
 
   struct pending_work *pending;
   struct held_writes held;
@@ -63,6 +64,8 @@ struct proposals {
 
 void proposals_init(struct proposals *proposals, struct raft_context *context, struct pending_work *pending,
                     struct lease_clock *lease_clock);
+/* Returns the size of the writes that are not both committed and durable. */
+uint64_t proposals_bytes(const struct proposals *proposals);
 void proposals_deinit(struct proposals *proposals);
 /* Returns STATUS_OK if this node accepts writes now, or else the status with which writes are refused. */
 enum status proposals_admit(const struct proposals *proposals);

@@ -21,6 +21,8 @@ struct raft_worker {
   void (*submit)(void *context, struct raft_work *work);
 };
 
+enum { LOG_ENTRY_MEMORY_BYTES = 32 }; /* what each entry of the log needs in memory, however small it is */
+
 struct raft_node_snapshots {
   /* A snapshot is taken when the entries since the last snapshot meet both of these conditions:
    * - Their total size is at least the size of that snapshot.

@@ -53,6 +53,7 @@ struct forwarder {
   const struct config *config;
   struct io_timer *timer; /* owned; only causes a turn */
   size_t bytes;           /* total size of the requests in flight */
+  size_t bytes_max;       /* for `bytes`, and again for the spools */
   struct spools spools;
   size_t spooling_links;
   bool has_former; /* a target that does not lead may have write links */
@@ -85,8 +86,18 @@ struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const 
   forwarder->tls = tls;
   forwarder->config = config;
   forwarder->timer = io_timer_create(loop, on_timer, forwarder);
-  spools_init(&forwarder->spools, config->connections_bytes + SPOOLS_MARGIN_BYTES);
+  spools_init(&forwarder->spools, 0);
+  forwarder_resize(forwarder, config->connections_bytes);
   return forwarder;
+}
+
+void forwarder_resize(struct forwarder *forwarder, size_t bytes_max) {
+  forwarder->bytes_max = bytes_max;
+  forwarder->spools.bytes_max = bytes_max + SPOOLS_MARGIN_BYTES;
+}
+
+size_t forwarder_bytes(const struct forwarder *forwarder) {
+  return forwarder->bytes + forwarder->spools.bytes;
 }
 
 static void disconnect(struct target *target) {
@@ -187,7 +198,7 @@ static void on_response(void *context, enum status status, const struct http_mes
 /* Returns whether a link must wait for the client of its last large response. A bystander is a request of another
  * sender behind this response. For its sake, the link soon uses more memory, and finally goes on even if spools break. */
 static bool must_pause(const struct forwarder *forwarder, const struct link *link) {
-  size_t quarter = forwarder->config->connections_bytes / 4;
+  size_t quarter = forwarder->bytes_max / 4;
   if (forwarder->spools.bytes < quarter || spool_unread_bytes(link->spool) == 0) return false;
   for (const struct list *item = link->requests.next; item != &link->requests; item = item->next) {
     const struct forwarded *request = (const struct forwarded *)item;
@@ -316,7 +327,7 @@ static struct link *find_link(struct forwarder *forwarder, struct target *target
 
 /* A body can be larger than the limit, and would then never fit. So it is enough if half of the memory is free. */
 static bool has_memory_for(const struct forwarder *forwarder, size_t bytes) {
-  size_t limit = forwarder->config->connections_bytes;
+  size_t limit = forwarder->bytes_max;
   return forwarder->bytes <= limit / 2 || forwarder->bytes + bytes <= limit;
 }
 
@@ -332,7 +343,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   struct sender *sender = strcmp(request->method, "GET") != 0 ? find_sender(forwarder, &request->origin) : NULL;
   struct link *link = target != NULL ? find_link(forwarder, target, &request->origin, sender) : NULL;
   size_t requests = link != NULL ? http_client_requests(link->client) : 0;
-  if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, config->connections_bytes) ||
+  if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, forwarder->bytes_max) ||
       exceeds_share(usage->forwarded_requests, requests, LINK_REQUESTS_MAX)) {
     refuse(receiver, ERR_TOO_MANY_REQUESTS,
            "your token or address has too many forwarded requests in flight; nothing was done, try again later");

@@ -93,6 +93,8 @@ static void write_status(const struct metrics_sources *sources, struct buffer *o
   metrics_gauge(out, "kvserver_state_clients", "Clients in the deduplication table.", state.clients);
   metrics_ratio(out, "kvserver_store_used_ratio", "How near the data is to its limit by quota, memory or disk.",
                 raft.store.thousandths);
+  metrics_gauge(out, "kvserver_memory_limit_bytes", "Memory that the process may use; 0 without a limit.",
+                sources->memory_bytes != UINT64_MAX ? sources->memory_bytes : 0);
   write_leases(sources->dkv, out);
 }
 
@@ -211,7 +213,7 @@ static void write_watchers(const struct metrics_sources *sources, struct buffer 
 static void write_connections(const struct metrics_sources *sources, struct buffer *out) {
   metrics_gauge(out, "kvserver_http_connections", "Open connections.", http_server_connections(sources->http));
   metrics_gauge(out, "kvserver_http_connections_max", "Maximum number of client connections.",
-                sources->config->connections_max);
+                http_server_connections_max(sources->http));
   metrics_counter(out, "kvserver_http_connections_accepted_total", "Connections accepted.",
                   http_server_accepted(sources->http));
   metrics_counter(out, "kvserver_http_connections_refused_total", "Connections refused because there were too many.",

@@ -13,6 +13,7 @@
 /* The parts of a node, borrowed by metrics_write. */
 struct metrics_sources {
   const struct config *config;
+  uint64_t memory_bytes; /* what the process may use */
   struct io_loop *loop;
   struct distributedkv *dkv;
   const struct httpapi *api;

@@ -41,17 +41,11 @@ static void log_leader(struct raft_host *host) {
   memcpy(host->logged_leader, hint.leader_id, sizeof host->logged_leader);
 }
 
-static void update_limits(struct raft_host *host, uint64_t now_ms) {
-  server_limits_update(&host->limits, now_ms);
-  raft_node_set_limits(host->node, host->limits.current);
-}
-
 /* For an in-memory node, a sync is complete as soon as it is requested, and can commit more entries. So the loop
  * repeats until no sync completes. */
 void raft_host_turn(struct raft_host *host, uint64_t now_ms) {
   struct storage_snapshot_file file;
   if (storage_take_snapshot_file(host->storage, &file)) raft_node_check_snapshot(host->node, file.mark, file.bytes);
-  update_limits(host, now_ms);
   complete_syncs(host, now_ms);
   do
     raft_node_turn(host->node, now_ms);
@@ -193,8 +187,6 @@ void raft_host_open(struct raft_host *host, const struct raft_host_options *give
   if (host->probe != NULL) options.observer = host->probe->observer;
   host->node =
       raft_node_create(&options, storage_base(host->storage), transport, given->sm, io_loop_now_ms(host->loop));
-  host->limits = (struct server_limits){config, host->storage, given->sm, .memory_bytes = UINT64_MAX};
-  update_limits(host, io_loop_now_ms(host->loop));
   struct transporthttp_events events = {
       host, on_message, on_peer_down, identity.number, raft_node_members(host->node), on_leader_left};
   if (host->probe == NULL && config->failover != FAILOVER_TIMEOUT) {

@@ -9,7 +9,6 @@
 #include "io/workers.h"
 #include "raft/node.h"
 #include "raft/transporthttp/transporthttp.h"
-#include "server/limits.h"
 #include "server/probe.h"
 #include "server/storage.h"
 
@@ -32,7 +31,6 @@ struct raft_host {
   struct io_loop *loop;
   struct server_probe *probe;
   struct storage *storage;
-  struct server_limits limits;
   struct io_pool *pool;                      /* thread pool for the background work of the node */
   struct io_timer *timer;                    /* only wakes the loop */
   uint64_t timer_ms;                         /* the deadline of `timer`; UINT64_MAX: none */

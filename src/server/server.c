@@ -14,6 +14,7 @@
 #include "io/tcp.h"
 #include "raft/node.h"
 #include "raft/transporthttp/transporthttp.h"
+#include "server/budget.h"
 #include "server/forwarder.h"
 #include "server/loopback.h"
 #include "server/metrics.h"
@@ -36,7 +37,7 @@ enum {
   SLOW_TURN_MS = 50, /* threshold for logging a turn as slow; a slow turn delays all requests and heartbeats */
 
   INFLIGHT_MAX = HTTP_PIPELINE_MAX / 2,    /* maximum number of AppendEntries in flight per member */
-  SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
+  SNAPSHOT_LOG_BYTES = BUDGET_LOG_BYTES,   /* log size that triggers a snapshot, whatever the number of entries */
   LOG_TAIL_DIVISOR = 10,                   /* log kept after a snapshot = snapshot threshold / this divisor */
   CATCH_UP_BYTES = 2 * SNAPSHOT_LOG_BYTES, /* bytes of log that a leader keeps for members that catch up */
 };
@@ -46,6 +47,7 @@ struct server {
   struct config config;
   struct server_probe *probe; /* NULL: a real node */
   struct server_sizes sizes;
+  struct budget budget;
   struct kvsm *sm;
   struct storage *storage;
   bool is_open; /* server_open has succeeded */
@@ -68,6 +70,7 @@ struct server {
   struct http_limits member_limits;
   struct http_memory member_memory;
   struct http_usage member_usage; /* counts only the memory */
+  struct http_share unsynced;     /* in `member_memory`, so that a slow disk makes the leader's next entries wait */
   struct http_server *http;       /* the HTTP server; NULL: the address could not be bound */
   uint32_t fitted_members;        /* see fit_connections */
   struct loopback_check loopback;
@@ -104,16 +107,24 @@ struct server *server_create(struct io_loop *loop, const struct config *config, 
   server->sizes = probe != NULL ? probe->sizes : server_sizes_of(config);
   server->sizes.snapshots.install_bytes = (uint32_t)threshold(THRESHOLD_INSTALL_BYTES);
   server->sizes.snapshots.install_window = (uint32_t)threshold(THRESHOLD_INSTALL_WINDOW);
+  struct budget *budget = &server->budget;
+  budget_init(budget, &server->config, config->data[0] == '\0' && probe == NULL);
+  server->config.body_bytes_max = budget_body_bytes(budget, config->body_bytes_max);
+  server->sizes.inflight_max = budget_messages_in_flight(budget, server->sizes.inflight_max);
   server->sm = kvsm_create();
-  kvsm_keep_history(server->sm, config->watch_history_bytes);
-  server->storage = storage_create(config, threshold(THRESHOLD_CACHE_BYTES), probe);
+  kvsm_keep_history(server->sm, budget->shares[SHARE_HISTORY].max);
+  server->storage = storage_create(config, budget->shares[SHARE_LOG_CACHE].max, probe);
   return server;
 }
 
 enum status server_open(struct server *server, struct error *err) {
   enum status status = storage_open(server->storage, &server->config, server->sm, err);
-  server->is_open = status == STATUS_OK;
-  return status;
+  if (status != STATUS_OK) return status;
+  server->is_open = true;
+  budget_update(&server->budget, kvsm_data_size(server->sm), 0);
+  kvsm_keep_history(server->sm, server->budget.shares[SHARE_HISTORY].max);
+  storage_load_history(server->storage, server->sm);
+  return STATUS_OK;
 }
 
 void server_stop_opening(struct server *server) {
@@ -195,6 +206,85 @@ void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void 
   io_loop_wake(server->loop);
 }
 
+/* ---- the budget of memory ---- */
+
+static uint64_t larger(uint64_t a, uint64_t b) {
+  return a > b ? a : b;
+}
+
+struct log_size {
+  uint64_t bytes;
+  uint64_t memory_bytes; /* without the cache */
+};
+
+static struct log_size measure_log(struct server *server) {
+  struct log_store *log = storage_base(server->storage)->log;
+  const uint64_t first = log->ops->first_index(log), last = log->ops->last_index(log);
+  const uint64_t bytes = log->ops->bytes(log, first, last);
+  return (struct log_size){bytes,
+                           (last + 1 - first) * LOG_ENTRY_MEMORY_BYTES + (server->budget.is_in_memory ? bytes : 0)};
+}
+
+/* Reports what the parts use. The HTTP API reports its own shares. */
+static void count_shares(struct server *server, struct data_size data) {
+  struct share *shares = server->budget.shares;
+  struct opcache_metrics results;
+  dkv_operations(server->dkv, &results);
+  http_memory_hold(&server->member_memory, &server->unsynced, storage_waiting_bytes(server->storage));
+  /* These four mostly count the same writes, in different places. */
+  shares[SHARE_TRAFFIC].used = larger(larger(server->memory.used, forwarder_bytes(server->forwarder)),
+                                      larger(server->member_memory.used, raft_node_writes_bytes(server->raft)));
+  shares[SHARE_CONNECTIONS].used = server->usage.connections;
+  shares[SHARE_REQUESTS].used = server->usage.requests;
+  shares[SHARE_BACKUPS].used = larger(kvsm_snapshots_bytes(server->sm), data.memory_bytes) - data.memory_bytes;
+  shares[SHARE_RESULTS].used = results.bytes;
+  const uint64_t of_log =
+      measure_log(server).memory_bytes; /* the sizing rules count the excess as a part of the data */
+  shares[SHARE_LOG].used = of_log < shares[SHARE_LOG].max ? of_log : shares[SHARE_LOG].max;
+}
+
+/* Lowers the sizes of the log if entries like the current ones would need more memory than SHARE_LOG. Large entries on
+ * a disk need next to none, so a member that catches up still finds as much of them. */
+static struct raft_node_snapshots fit_log_sizes(struct server *server) {
+  struct raft_node_snapshots sizes = server->sizes.snapshots;
+  const uint64_t share = server->budget.shares[SHARE_LOG].max;
+  if (share == BUDGET_LOG_BYTES) return sizes;
+  const struct log_size log = measure_log(server);
+  const double fitting = (double)share * (double)(log.bytes + 1) / (double)(log.memory_bytes + 1) / BUDGET_LOG_BYTES;
+  uint64_t *lowered[] = {&sizes.threshold_bytes, &sizes.tail_bytes, &sizes.catch_up_bytes};
+  for (size_t i = 0; fitting < 1 && i < sizeof lowered / sizeof *lowered; i++)
+    *lowered[i] = (uint64_t)((double)*lowered[i] * fitting);
+  return sizes;
+}
+
+/* Gives the parts their limits. This precedes the Raft node's part of a turn, so the caches shrink before the writes
+ * that have arrived are copied. */
+static void share_memory(struct server *server, uint64_t now_ms) {
+  const struct config *config = &server->config;
+  const struct share *shares = server->budget.shares;
+  const struct data_size data = kvsm_data_size(server->sm);
+  count_shares(server, data);
+  budget_update(&server->budget, data, now_ms);
+  struct store_limits limits = {.bytes = {[STORE_QUOTA] = config->data_bytes_max,
+                                          [STORE_MEMORY] = budget_for_data(&server->budget, data),
+                                          [STORE_DISK] = storage_snapshot_bytes_max(server->storage)}};
+  raft_node_set_limits(server->raft, limits);
+
+  const uint64_t traffic = shares[SHARE_TRAFFIC].max;
+  const uint64_t connections_bytes = config->is_given.connections_bytes ? config->connections_bytes : traffic;
+  http_memory_resize(&server->memory, connections_bytes);
+  http_memory_resize(&server->member_memory, connections_bytes);
+  forwarder_resize(server->forwarder, connections_bytes);
+  http_server_afford(server->http, (uint32_t)shares[SHARE_CONNECTIONS].max);
+  server->usage.requests_withheld = HTTP_REQUESTS_MAX - shares[SHARE_REQUESTS].max;
+  dkv_limit_operations(server->dkv, shares[SHARE_RESULTS].max);
+
+  const struct raft_node_snapshots snapshots = fit_log_sizes(server);
+  raft_node_set_sizes(server->raft, traffic, &snapshots);
+  kvsm_keep_history(server->sm, shares[SHARE_HISTORY].max);
+  storage_resize_cache(server->storage, shares[SHARE_LOG_CACHE].max);
+}
+
 /* ---- the Raft node's part of a turn ---- */
 
 /* A node that will lead alone lets requests wait until it does, but for no longer than a request may take. */
@@ -207,6 +297,7 @@ static void end_starting(struct server *server, uint64_t now_ms) {
 static void on_raft_turn(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, raft_hook);
   uint64_t now_ms = io_loop_now_ms(server->loop);
+  share_memory(server, now_ms);
   raft_host_turn(&server->host, now_ms);
   if (server->starting_until_ms != 0) end_starting(server, now_ms);
   httpapi_set_leader(server->api, raft_node_core(server->raft)->leader);
@@ -238,18 +329,18 @@ static const struct member *find_leader(const struct server *server) {
 
 /* Keeps descriptors for the connections of the members. A cluster that grows takes them from the clients. */
 static void fit_connections(struct server *server) {
-  struct config *config = &server->config;
+  const struct config *config = &server->config;
   uint32_t members = raft_node_members(server->raft)->count;
   if (members == 0) members = config->peers_count;
   if (members < FITTED_MEMBERS_MIN) members = FITTED_MEMBERS_MIN;
   if (server->http == NULL || members == server->fitted_members) return;
   server->fitted_members = members;
+  http_server_afford(server->http, UINT32_MAX); /* share_memory sets this again */
   http_server_fit(server->http, members, FORWARDER_LINKS + (members - 1) * (RAFT_LANES + 1));
   uint32_t connections_max = http_server_connections_max(server->http);
   if (connections_max < config->connections_max)
     LOG_WARN("http", "few_descriptors", LOG_U64("max_connections", connections_max),
              LOG_U64("wanted", config->connections_max), LOG_STR("action", "raise the hard limit of open files"));
-  config->connections_max = connections_max;
 }
 
 static void on_turn_end(struct io_hook *hook) {
@@ -289,6 +380,7 @@ static bool forward(void *context, const struct forward_request *request, struct
 static void write_metrics(void *context, struct buffer *out) {
   struct server *server = context;
   struct metrics_sources sources = {.config = &server->config,
+                                    .memory_bytes = server->budget.memory_bytes,
                                     .loop = server->loop,
                                     .dkv = server->dkv,
                                     .api = server->api,
@@ -326,6 +418,7 @@ static void create_api(struct server *server) {
                                                .is_member = true,
                                                .memory = &server->member_memory};
   struct httpapi_options api = {.loop = server->loop,
+                                .shares = server->budget.shares,
                                 .context = server,
                                 .now_ms = get_now_ms,
                                 .clock_us = machine_clock_us,
@@ -393,6 +486,7 @@ enum status server_serve(struct server *server, struct error *err) {
   if (server->tls != NULL) http_server_use_tls(server->http, server->tls, config->tls_required);
   fit_connections(server);
   config->listen_port = http_server_port(server->http);
+  share_memory(server, io_loop_now_ms(server->loop));
   raft_node_set_port(server->raft, config->listen_port);
   server->starting_until_ms = io_loop_now_ms(server->loop) + config->request_timeout_ms;
   httpapi_set_starting(server->api, raft_node_will_lead(server->raft));

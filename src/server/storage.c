@@ -169,8 +169,12 @@ uint64_t storage_snapshot_bytes_max(const struct storage *storage) {
   return storage->snapshot_bytes_max;
 }
 
-bool storage_is_in_memory(const struct storage *storage) {
-  return storage->memory != NULL;
+void storage_resize_cache(struct storage *storage, uint64_t cache_bytes_max) {
+  if (storage->memory == NULL) wal_resize_cache(storage->wal, cache_bytes_max);
+}
+
+uint64_t storage_waiting_bytes(const struct storage *storage) {
+  return storage->memory == NULL ? wal_waiting_bytes(storage->wal) : 0;
 }
 
 static void on_check_done(void *owner, void *subject) {
@@ -233,9 +237,7 @@ static enum status open_directory(struct storage *storage, const struct config *
   if (status != STATUS_OK) return status;
   storage->base = wal_base(storage->wal);
   if (storage->probe != NULL) status = storage->probe->opened(storage->probe, storage->wal, &storage->base, err);
-  if (status == STATUS_OK) status = raft_restart(storage->base, sm, err);
-  if (status == STATUS_OK) history_file_load(storage->disk, sm, storage->base->ops->snapshot(storage->base));
-  return status;
+  return status == STATUS_OK ? raft_restart(storage->base, sm, err) : status;
 }
 
 enum status storage_open(struct storage *storage, const struct config *config, struct kvsm *sm, struct error *err) {
@@ -260,6 +262,10 @@ enum status storage_open(struct storage *storage, const struct config *config, s
   if (advice == NULL) return status;
   struct error why = *err;
   return error_set(err, status, "%s; %s", why.text, advice);
+}
+
+void storage_load_history(struct storage *storage, struct kvsm *sm) {
+  if (storage->memory == NULL) history_file_load(storage->disk, sm, storage->base->ops->snapshot(storage->base));
 }
 
 struct datadir_identity storage_identity(const struct storage *storage) {

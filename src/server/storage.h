@@ -67,7 +67,11 @@ struct storage_snapshot_file {
 /* Returns false if no check has ended since the last call. */
 bool storage_take_snapshot_file(struct storage *storage, struct storage_snapshot_file *out);
 
-bool storage_is_in_memory(const struct storage *storage);
+/* Loads the history that a clean stop has saved, as far as it fits. Call this once, directly after storage_open. */
+void storage_load_history(struct storage *storage, struct kvsm *sm);
+void storage_resize_cache(struct storage *storage, uint64_t cache_bytes_max);
+/* Returns the size of the records in memory that wait for the disk. */
+uint64_t storage_waiting_bytes(const struct storage *storage);
 /* Returns how large a snapshot may become on this disk, as in struct store_limits. */
 uint64_t storage_snapshot_bytes_max(const struct storage *storage);
 

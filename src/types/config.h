@@ -65,6 +65,11 @@ struct config {
   uint32_t idle_timeout_ms;     /* --idle-timeout-ms: how long a connection may be idle */
   uint64_t connections_bytes;   /* --connections-bytes: memory for requests and responses of all clients */
   uint64_t watch_history_bytes; /* --watch-history-bytes: memory for the latest changes */
+  uint64_t memory_bytes_max;    /* --max-memory-bytes; 0: only the system limits the memory */
+  /* Whether the user has set an option whose default gives way to a lack of memory (server/budget.h). */
+  struct {
+    bool body_bytes_max, connections_max, connections_bytes, watch_history_bytes;
+  } is_given;
 };
 
 #endif

@@ -9,6 +9,9 @@ local values = require "kvserver.base.values"
 
 local M = {}
 
+-- For each result of M.complete, the options that the user has given.
+local sources <const> = setmetatable({}, { __mode = "k" })
+
 local function port_of(address)
   return address:match(":(%d+)$")
 end
@@ -155,6 +158,7 @@ function M.complete(given)
       config[row.key] = row.default
     end
   end
+  sources[config] = given
   local converted <const>, why <const> = convert_urls(config)
   if not converted then return nil, why end
   -- The default of --listen is the node's own address in --peers.
@@ -196,12 +200,29 @@ function M.check_reachable(config)
   return true
 end
 
---- Returns the subset of the options that kvserver.server accepts.
+--- Checks that the node has the least memory that works.
+-- @tparam table config the result of M.complete
+-- @tparam integer system_bytes the limit of the system
+-- @tparam integer least_bytes
+-- @treturn ?boolean true; or nil and a message
+function M.check_memory(config, system_bytes, least_bytes)
+  local given <const> = config.max_memory_bytes
+  local is_given <const> = given > 0 and given <= system_bytes
+  local bytes <const> = is_given and given or system_bytes
+  if bytes >= least_bytes then return true end
+  return nil, ("memory: a node needs at least %d MiB, but has only %.1f MiB; raise %s"):format(least_bytes >> 20,
+    (bytes * 10 >> 20) / 10, is_given and "--max-memory-bytes" or "the limit of the container, the cgroup or ulimit")
+end
+
+--- Returns the subset of the options that kvserver.server accepts. Leaves out the defaults that give way, because a
+-- given option does not.
 -- @tparam table config the result of M.complete
 -- @treturn table key -> value
 function M.of_node(config)
-  local chosen = {}
-  for key in pairs(options.of_node) do chosen[key] = config[key] end
+  local chosen, given <const> = {}, sources[config] or config
+  for key, row in pairs(options.of_node) do
+    if not row.gives_way or given[key] ~= nil then chosen[key] = config[key] end
+  end
   return chosen
 end
 
@@ -209,13 +230,13 @@ end
 -- @tparam table given key -> value; without `data`, the node keeps everything in memory
 -- @treturn table key -> value
 function M.node(given)
-  local config = { data = "" }
+  local config = { data = "", is_given = {} }
   for key, value in next, given do
     local row <const> = options.of_node[key]
     if not row then mistake.raise(mistake.unknown("option", key, values.sorted_keys(options.of_node))) end
     local checked <const>, why = values.check(row, value, key)
     if checked == nil then mistake.raise(why) end
-    config[key] = checked
+    config[key], config.is_given[key] = checked, true
   end
   for key, row in next, options.of_node do
     if config[key] == nil then config[key] = row.default end

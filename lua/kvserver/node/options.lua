@@ -12,6 +12,7 @@
 --   completes   what the value is, for completion in the shell: "file", "lua" (a Lua file) or "directory"
 --   flag_only   true: the option is not allowed in a configuration file
 --   is_list     true: the value is a list, so a repeated option adds to it
+--   gives_way   true: a node that lacks memory uses less than the default (src/server/budget.h)
 --   of_process  true: the option concerns the process, so kvserver.server does not accept it
 local arguments = require "kvserver.base.arguments"
 local endpoint = require "kvserver.base.endpoint"
@@ -282,12 +283,12 @@ M.rows = {
   { name = "async-result-ttl", argument = "SECONDS", parse = time(1000, 1, DAY_SECONDS), default = 60,
     help = "Time for which the node keeps the result of an asynchronous write" },
   { name = "max-body-bytes", argument = "SIZE", parse = values.size(1, 67108864), default = 8 * MIB,
-    help = "Maximum size of a request body" },
+    gives_way = true, help = "Maximum size of a request body" },
   { name = "max-key-bytes", argument = "SIZE", parse = values.size(1, 65535), default = 4096,
     help = "Maximum length of a key" },
   { name = "max-value-bytes", argument = "SIZE", parse = values.size(1, 16777215), default = MIB,
     help = "Maximum size of a value" },
-  { name = "max-connections", argument = "N", parse = values.integer(1, 1000000), default = 10000,
+  { name = "max-connections", argument = "N", parse = values.integer(1, 1000000), default = 10000, gives_way = true,
     help = "Maximum number of client connections. At this limit, the node makes room for a new connection by closing "
       .. "an idle one. The idle connection must belong to a client with more connections than the new client. If "
       .. "there is none, the new connection gets status 503" },
@@ -305,9 +306,15 @@ M.rows = {
   { name = "retry-window-ms", argument = "MS", parse = time(1, 0, 365 * 86400000), default = 300000,
     help = "Time for which a retry with a client_id or an Idempotency-Key is safe. A nearly full store forgets older "
       .. "records of clients" },
+  { name = "max-memory-bytes", argument = "SIZE", parse = values.size(0, math.maxinteger), default = 0,
+    help = "Memory that the whole process may use. A lower limit of the machine, the cgroup or ulimit wins, and with 0 "
+      .. "only these count. Where memory is short, the defaults of --connections-bytes, --watch-history-bytes, "
+      .. "--max-connections and --max-body-bytes shrink" },
   { name = "connections-bytes", argument = "SIZE", parse = values.size(MIB, math.maxinteger), default = 128 * MIB,
+    gives_way = true,
     help = "Memory limit for the requests and responses of all clients together. At this limit, new requests wait" },
   { name = "watch-history-bytes", argument = "SIZE", parse = values.size(4096, 1024 * GIB), default = 64 * MIB,
+    gives_way = true,
     help = "Memory for the latest changes of keys. After an interruption, a client of GET /watch gets the missed "
       .. "changes from this memory. The values that these changes have replaced get the same amount again, for reads "
       .. "at an earlier index" },

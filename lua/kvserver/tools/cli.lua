@@ -227,11 +227,13 @@ function M.main(name, ...)
   local _, bad_token <const> = require("kvserver.client").default_token()
   if complete.join and bad_token then usage_error(bad_token) end
   require("kvserver.tools.restore").refuse_format_1(complete)
+  -- These problems stop only a new node, because stored data must always open.
+  local is_new <const> = not (complete.data and uv.fs_lstat(complete.data .. "/FORMAT"))
   local reachable <const>, why = config.check_reachable(complete)
-  if not reachable then
-    if not (complete.data and uv.fs_lstat(complete.data .. "/FORMAT")) then usage_error(why) end
-    log.write("warn", "server", "wildcard_in_peers", { why = why })
-  end
+  local fits <const>, need = config.check_memory(complete, program.prepare_memory())
+  if is_new and (why or need) then usage_error(why or need) end
+  if not reachable then log.write("warn", "server", "wildcard_in_peers", { why = why }) end
+  if not fits then log.write("warn", "server", "too_little_memory", { why = need }) end
   local protected <const>, advice = config.check_protection(complete)
   if not protected then
     io.stderr:write("kvserver: ", advice, "\n")

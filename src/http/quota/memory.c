@@ -30,7 +30,7 @@ static void grant(struct http_memory *memory, const struct http_claim *claim) {
 static void grant_waiting(struct http_memory *memory, struct list *waiting) {
   while (!list_empty(waiting)) {
     struct http_claim *claim = (struct http_claim *)waiting->next;
-    if (!has_space(memory, claim->bytes)) return;
+    if (!has_space(memory, http_memory_counted(memory, claim->bytes))) return; /* the limit may have fallen */
     list_remove(&claim->link);
     grant(memory, claim);
     claim->granted(claim);
@@ -68,17 +68,29 @@ static void continue_client(struct http_memory *memory, uint32_t client) {
   }
 }
 
-static void grant_after_release(struct http_memory *memory, uint32_t client) {
-  continue_client(memory, client);
+static void grant_all(struct http_memory *memory) {
   grant_waiting(memory, &memory->small);
   if (list_empty(&memory->small)) grant_waiting(memory, &memory->large);
 }
 
+static void grant_after_release(struct http_memory *memory, uint32_t client) {
+  continue_client(memory, client);
+  grant_all(memory);
+}
+
 void http_memory_init(struct http_memory *memory, size_t bytes_max, struct http_usage *usage) {
-  *memory = (struct http_memory){.bytes_max = bytes_max, .clients = usage->clients};
+  *memory = (struct http_memory){.bytes_max = bytes_max, .tolerated_bytes = bytes_max, .clients = usage->clients};
   list_init(&memory->small);
   list_init(&memory->large);
   list_init(&memory->over_quota);
+}
+
+void http_memory_resize(struct http_memory *memory, size_t bytes_max) {
+  const size_t needed = memory->used + bytes_max / RESERVE_DIVISOR;
+  if (needed < memory->tolerated_bytes) memory->tolerated_bytes = needed;
+  if (bytes_max > memory->tolerated_bytes) memory->tolerated_bytes = bytes_max;
+  memory->bytes_max = bytes_max;
+  grant_all(memory);
 }
 
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes) {
@@ -132,5 +144,5 @@ bool http_memory_is_short(const struct http_memory *memory) {
 }
 
 bool http_memory_exceeded(const struct http_memory *memory) {
-  return memory->used > memory->bytes_max;
+  return memory->used > memory->tolerated_bytes;
 }

@@ -29,6 +29,7 @@ enum {
 
 struct http_memory {
   size_t bytes_max;
+  size_t tolerated_bytes;            /* bytes_max, or more until the claims of a higher limit have ended */
   size_t used;                       /* bytes that all connections hold, including granted claims */
   struct list small;                 /* struct http_claim: waiting claims of up to HTTP_STEP_BYTES, oldest first */
   struct list large;                 /* struct http_claim: larger waiting claims, oldest first */
@@ -52,6 +53,8 @@ struct http_claim {
 
 /* Requires bytes_max >= HTTP_STEP_BYTES. Keeps `usage`, whose records no other http_memory may use. */
 void http_memory_init(struct http_memory *memory, size_t bytes_max, struct http_usage *usage);
+/* Changes the limit. A lower limit makes further claims wait, but disconnects nobody. */
+void http_memory_resize(struct http_memory *memory, size_t bytes_max);
 /* Changes the counted bytes of a connection to `bytes`. If the number shrinks, grants waiting claims that fit into the
  * memory. */
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes);

@@ -2,6 +2,10 @@
 
 enum { SLOTS_DIVISOR = 512 }; /* one connection can use 1/SLOTS_DIVISOR of the free request slots */
 
+static size_t requests_max(const struct http_usage *totals) {
+  return HTTP_REQUESTS_MAX - totals->requests_withheld;
+}
+
 /* ---- connections ---- */
 
 void http_usage_add_connection(struct http_connection_usage *connection, struct http_usage *totals, bool is_reserved) {
@@ -28,7 +32,7 @@ bool http_usage_bind_token(struct http_connection_usage *connection, uint32_t to
 bool http_usage_may_pipeline(const struct http_connection_usage *connection, size_t pipelined) {
   const struct http_usage *totals = connection->account.totals;
   if (totals == NULL) return true;
-  size_t left = totals->requests < HTTP_REQUESTS_MAX ? HTTP_REQUESTS_MAX - totals->requests : 0;
+  size_t left = totals->requests < requests_max(totals) ? requests_max(totals) - totals->requests : 0;
   return pipelined < left / SLOTS_DIVISOR;
 }
 
@@ -53,7 +57,7 @@ void http_usage_remove_request(const struct http_account *request) {
 bool http_usage_address_exceeds(const struct http_account *request) {
   const struct http_usage *totals = request->totals;
   return totals != NULL &&
-         exceeds_share(totals->clients[request->address].address_requests, totals->requests, HTTP_REQUESTS_MAX);
+         exceeds_share(totals->clients[request->address].address_requests, totals->requests, requests_max(totals));
 }
 
 bool http_usage_set_token(struct http_account *request, uint32_t token) {
@@ -61,7 +65,7 @@ bool http_usage_set_token(struct http_account *request, uint32_t token) {
   if (totals == NULL) return true;
   if (request->token != 0) totals->clients[request->token].token_requests--; /* a held request is handled again */
   request->token = token;
-  return !exceeds_share(++totals->clients[token].token_requests, totals->requests, HTTP_REQUESTS_MAX);
+  return !exceeds_share(++totals->clients[token].token_requests, totals->requests, requests_max(totals));
 }
 
 /* ---- throttling ---- */

@@ -36,6 +36,7 @@ struct http_usage {
   size_t requests;    /* number of requests in flight */
   size_t connections; /* number of open connections, not counting those reserved for members */
   size_t connections_max;
+  size_t requests_withheld; /* the part of HTTP_REQUESTS_MAX for which the memory is lacking */
   struct http_client_usage clients[CLIENT_HASHES];
 };
 

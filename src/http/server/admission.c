@@ -106,7 +106,7 @@ void http_admission_cut_excess(struct http_server *server) {
 
 /* Returns 0 if `client` can have another connection, otherwise the HTTP status of the refusal. */
 static int find_refusal(struct http_server *server, uint32_t client) {
-  size_t max = server->connections_max;
+  size_t max = http_server_connections_max(server);
   if (server->connections_count - server->reserved_count >= max) close_idle_for(server, client);
   size_t used = server->connections_count - server->reserved_count;
   if (used >= max) return 503;
@@ -150,7 +150,7 @@ void http_admission_accept(void *context, struct io_tcp *tcp) {
   uint32_t client = (uint32_t)((network + peer.data[peer.len - 1]) % CLIENT_HASHES);
   int refusal = find_refusal(server, client);
   if (refusal != 0 && !server->overload_logged)
-    LOG_WARN("http", "too_many_connections", LOG_U64("limit", server->connections_max),
+    LOG_WARN("http", "too_many_connections", LOG_U64("limit", http_server_connections_max(server)),
              LOG_U64("of_client", server->usage->clients[client].address_connections));
   server->overload_logged = refusal != 0;
   if (refusal != 0 && !free_reserved_for(server, client)) {

@@ -31,11 +31,13 @@ struct http_server {
   uint64_t reading_since_us;       /* when this turn began to read from clients; 0: not yet */
   size_t connections_count;
   size_t connections_wanted;
-  size_t connections_max;    /* connections_wanted, or less if descriptors are scarce */
-  size_t member_connections; /* number of additional connections that only cluster members can use */
-  struct list reserved;      /* struct connection by `reserved`: the reserved connections, oldest first */
-  size_t reserved_count;     /* number of open connections that are reserved for members */
-  struct http_usage *usage;  /* limits->usage; if that is NULL, the server owns this one */
+  size_t connections_max;        /* connections_wanted, or less if descriptors are scarce */
+  size_t connections_shared;     /* what the share of one client is measured against */
+  size_t connections_affordable; /* see http_server_afford */
+  size_t member_connections;     /* number of additional connections that only cluster members can use */
+  struct list reserved;          /* struct connection by `reserved`: the reserved connections, oldest first */
+  size_t reserved_count;         /* number of open connections that are reserved for members */
+  struct http_usage *usage;      /* limits->usage; if that is NULL, the server owns this one */
   uint64_t seed;
   uint64_t accepted;
   uint64_t refused;
@@ -62,6 +64,7 @@ struct connection {
   enum ready ready_list;      /* the list of `ready` */
   uint64_t served_turn;
   uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
+  bool is_narrow;              /* see narrow_if_short */
   bool was_read;               /* bytes of a request were read */
   int refusal;                 /* HTTP status from find_refusal; unless 0, only a member can use the connection */
   uint64_t handshake_until_ms; /* the deadline of a TLS handshake; UINT64_MAX: already checked, or no data yet */

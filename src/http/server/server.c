@@ -21,6 +21,7 @@
 enum {
   /* Number of loop turns before a drain closes idle connections. The delay lets requests in transit get a response. */
   DRAIN_TURNS = 4,
+  NARROW_BELOW_BYTES = 16 << 20, /* see narrow_if_short */
   SHORT_SCAN_MS = 500,
   THROTTLE_PAUSE_MS = 1,
   ARRIVED_SCAN_MAX = 256, /* how far take_arrived looks for a connection with short requests */
@@ -198,6 +199,15 @@ static void send_output(struct connection *connection, uint64_t now) {
     http_deadlines_watch(connection, now);
 }
 
+/* The bodies that wait for memory fill the buffers of their sockets, and a cgroup counts these, too. */
+static void narrow_if_short(struct connection *connection) {
+  const struct http_memory *memory = connection->server->limits->memory;
+  if (connection->is_narrow || memory == NULL || memory->bytes_max >= NARROW_BELOW_BYTES) return;
+  if (!connection->was_read || http_connection_is_member(connection->http)) return;
+  connection->is_narrow = true;
+  io_tcp_limit_input(connection->tcp, HTTP_STEP_BYTES);
+}
+
 /* Serves a connection: one step and one write. The step comes first, because it can produce output. */
 static void serve(struct connection *connection, uint64_t now) {
   struct http_server *server = connection->server;
@@ -225,6 +235,7 @@ static void serve(struct connection *connection, uint64_t now) {
     http_admission_free(connection);
     return;
   }
+  narrow_if_short(connection);
   if (http_connection_wants_resume(connection->http) && !throttle(connection)) http_server_mark_ready(connection);
   io_tcp_read(connection->tcp, http_connection_wants_input(connection->http));
   http_deadlines_scan_by(server, http_deadlines_of(connection));
@@ -335,7 +346,7 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
     free(server);
     return status;
   }
-  server->connections_wanted = connections_max;
+  server->connections_wanted = server->connections_affordable = connections_max;
   server->loop = loop;
   server->port = io_listener_port(server->listener);
   server->seed = machine_clock_ns(); /* prevents clients from choosing addresses with equal hashes */
@@ -370,7 +381,8 @@ void http_server_fit(struct http_server *server, uint32_t members, uint32_t outg
   server->member_connections = allowed - server->connections_max;
   /* One address or token may take nearly all of a lowered limit, as it could of the limit that the operator chose. */
   size_t shared = for_clients + for_clients / (CLIENT_SHARE + 1);
-  server->usage->connections_max = shared < wanted ? shared : wanted;
+  server->connections_shared = shared < wanted ? shared : wanted;
+  http_server_afford(server, (uint32_t)server->connections_affordable);
   http_admission_cut_excess(server);
 }
 
@@ -388,7 +400,13 @@ size_t http_server_connections(const struct http_server *server) {
 }
 
 uint32_t http_server_connections_max(const struct http_server *server) {
-  return (uint32_t)server->connections_max;
+  const size_t affordable = server->connections_affordable;
+  return (uint32_t)(affordable < server->connections_max ? affordable : server->connections_max);
+}
+
+void http_server_afford(struct http_server *server, uint32_t connections) {
+  server->connections_affordable = connections;
+  server->usage->connections_max = connections < server->connections_shared ? connections : server->connections_shared;
 }
 
 uint64_t http_server_accepted(const struct http_server *server) {

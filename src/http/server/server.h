@@ -53,6 +53,8 @@ void http_server_use_tls(struct http_server *server, struct tls *tls, bool requi
 uint16_t http_server_port(const struct http_server *server);
 size_t http_server_connections(const struct http_server *server);
 uint32_t http_server_connections_max(const struct http_server *server); /* the limit in force */
+/* Sets for how many connections of clients the memory suffices. Open connections stay. */
+void http_server_afford(struct http_server *server, uint32_t connections);
 uint64_t http_server_accepted(const struct http_server *server);
 uint64_t http_server_refused(const struct http_server *server);
 /* Stops listening, and closes each connection after its requests were answered. At `deadline_ms` (loop time), closes

@@ -18,9 +18,12 @@ void held_view_release(struct httpapi *api, struct held_view *held) {
 }
 
 void held_views_trim(struct httpapi *api) {
+  struct share *share = &api->options.shares[SHARE_VIEWS];
+  share->used = 0;
   for (int lost = 0; lost < LOSSES_PER_TURN_MAX && !list_empty(&api->held_views); lost++) {
     struct held_view *oldest = CONTAINER_OF(api->held_views.next, struct held_view, link);
-    if (gate_view_memory(api->dkv, oldest->view).all_bytes <= HELD_VIEWS_BYTES_MAX + oldest->own_bytes) return;
+    share->used = gate_view_memory(api->dkv, oldest->view).all_bytes;
+    if (share->used <= share->max + oldest->own_bytes) return;
     if (oldest->on_loss != NULL) oldest->on_loss(oldest);
     held_view_release(api, oldest);
   }

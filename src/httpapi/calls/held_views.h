@@ -1,13 +1,11 @@
 /* Holds the views of all responses that last longer than a turn, and limits the memory that they keep together.
  *
  * A view keeps the values that are overwritten or deleted while a client reads its response. If all views together keep
- * more than HELD_VIEWS_BYTES_MAX, the oldest responses lose theirs. Only the loop thread may use this module. */
+ * more than SHARE_VIEWS allows, the oldest responses lose theirs. Only the loop thread may use this module. */
 #ifndef KV_HTTPAPI_HELD_VIEWS_H
 #define KV_HTTPAPI_HELD_VIEWS_H
 
 #include "httpapi/request/api.h"
-
-enum { HELD_VIEWS_BYTES_MAX = 1 << 26 };
 
 #define HELD_VIEW_LOST "too many values were overwritten while the response waited; try again, or read fewer keys"
 

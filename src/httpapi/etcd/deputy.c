@@ -3,7 +3,6 @@
 #include "base/check.h"
 #include "io/loop.h"
 
-enum { DEPUTIES_MAX = HTTP_REQUESTS_MAX / 2 }; /* waiters must leave room for the request that releases their lock */
 enum { MS_PER_SECOND = 1000, PATIENCE_MS = 600000 };
 
 /* ---- the end of a step ---- */
@@ -213,7 +212,9 @@ void deputy_pause(struct deputy *deputy, uint64_t pause_ms, deputy_step *then) {
 bool deputy_admit(const struct request *request) {
   const struct etcd *etcd = etcd_of(request->api);
   size_t own = etcd->client_deputies[http_exchange_client(request->exchange)];
-  if (etcd->deputies_count < DEPUTIES_MAX && !exceeds_share(own, etcd->deputies_count, DEPUTIES_MAX)) return true;
+  /* Waiters must leave room for the request that releases their lock. */
+  size_t max = request->api->options.shares[SHARE_REQUESTS].max / 2;
+  if (etcd->deputies_count < max && !exceeds_share(own, etcd->deputies_count, max)) return true;
   return request_refuse(request, ERR_OVERLOADED,
                         "too many calls wait for locks or elections; nothing was done, try again later");
 }

@@ -31,8 +31,7 @@ struct etcd {
     enum status contact;
     uint64_t tokens_index;
   } conditions;
-  size_t watches; /* their total weight; see watch.c */
-  uint32_t client_watches[CLIENT_HASHES];
+  uint32_t client_watches[CLIENT_HASHES]; /* the weight of each client's watches; see watch.c */
 
   struct list deputies; /* see deputy.h */
   size_t deputies_count;

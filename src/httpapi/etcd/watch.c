@@ -18,7 +18,6 @@
 
 enum {
   STREAM_WATCHES_MAX = 1 << 14,
-  WATCHES_MAX = 1 << 17,    /* the total weight of the watches of a node; each client gets a share (exceeds_share) */
   WATCH_WEIGHT_BYTES = 256, /* a watch weighs 1, and 1 more for this many bytes of its bounds */
   COMPACTED_IDS_MAX = 128,  /* per stream; a client need not cancel a compacted watch, so older ids become free */
   PROGRESS_MS = 5000,       /* far less than in etcd, because a revision leaves the history sooner */
@@ -142,14 +141,14 @@ static struct watch *add_watch(struct stream *stream, int64_t id, struct key_ran
   list_push_back(&stream->watches, &watch->link);
   list_push_back(&stream->ready, &watch->ready_link);
   kvmap_put(stream->by_id, bytes_make(&id, sizeof id), bytes_make(&address, sizeof address));
-  etcd->watches += watch->weight;
+  stream->api->options.shares[SHARE_WATCHES].used += watch->weight;
   etcd->client_watches[stream->client] += watch->weight;
   return watch;
 }
 
 static void free_watch(struct stream *stream, struct watch *watch) {
   struct etcd *etcd = etcd_of(stream->api);
-  etcd->watches -= watch->weight;
+  stream->api->options.shares[SHARE_WATCHES].used -= watch->weight;
   etcd->client_watches[stream->client] -= watch->weight;
   list_remove(&watch->link);
   list_remove(&watch->ready_link);
@@ -195,8 +194,9 @@ static const char *find_refusal(struct stream *stream, int64_t id, struct key_ra
   if (id != 0 && is_taken(stream, id)) return "mvcc: duplicate watch ID provided on the WatchStream";
   if (kvmap_count(stream->by_id) == STREAM_WATCHES_MAX)
     return "the stream has 16384 watches, the maximum; open another one";
-  if (etcd->watches + weight > WATCHES_MAX ||
-      exceeds_share(etcd->client_watches[stream->client] + weight, etcd->watches + weight, WATCHES_MAX))
+  const struct share *all = &stream->api->options.shares[SHARE_WATCHES];
+  if (all->used + weight > all->max ||
+      exceeds_share(etcd->client_watches[stream->client] + weight, all->used + weight, all->max))
     return too_many_watches;
   return NULL;
 }

@@ -98,8 +98,6 @@ struct request {
 };
 
 #define API_STEP_BYTES ((size_t)threshold(THRESHOLD_STEP_BYTES))
-/* The size of httpapi.read_memory, in addition to twice --watch-history-bytes. */
-enum { API_READ_MEMORY_BYTES = 1 << 26 };
 
 struct access_list;
 struct trust;

@@ -6,6 +6,7 @@
 #include "http/spool.h"
 #include "metrics/histogram.h"
 #include "types/result.h"
+#include "types/shares.h"
 
 struct io_loop;
 
@@ -69,6 +70,7 @@ struct forward_receiver {
 /* Functions and limits that the server provides. `context` is passed to all functions that have this argument. */
 struct httpapi_options {
   struct io_loop *loop; /* for timers */
+  struct share *shares; /* indexed by enum share_name; the API counts its watches, reads and views */
   void *context;
   uint64_t (*now_ms)(void *context); /* the loop's time, for deadlines */
   uint64_t (*clock_us)(void);

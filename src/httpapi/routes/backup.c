@@ -2,8 +2,9 @@
  * come from one immutable copy of the state. The node continues to work meanwhile (bulk.h).
  *
  * Keys and values that are overwritten or deleted during a backup stay in memory for this copy. A client is too slow if
- * this memory exceeds both KEPT_BYTES_MIN and half the size of the current state. Then its backup ends, and its
- * connection is reset. The client can recognize an incomplete backup, because the last line is missing. */
+ * this memory exceeds both KEPT_BYTES_MIN and half the size of the current state, or if it overdraws SHARE_BACKUPS.
+ * Then its backup ends, and its connection is reset. The client can recognize an incomplete backup, because the last
+ * line is missing. */
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -17,7 +18,7 @@
 
 enum {
   BACKUPS_MAX = 4,         /* maximum number of concurrent backups; further requests get a 503 */
-  KEPT_BYTES_MIN = 1 << 26 /* size of the overwritten data that a backup may always keep in memory */
+  KEPT_BYTES_MIN = 1 << 26 /* size of the overwritten data that a backup may keep if the memory is not short */
 };
 
 struct backup {
@@ -54,10 +55,11 @@ static const struct http_source source = {next_piece, end};
 
 static void end_if_slow(struct httpapi *api, struct backup *backup) {
   uint64_t kept = gate_snapshot_bytes(api->dkv, backup->snapshot);
-  if (kept <= KEPT_BYTES_MIN) return;
+  const struct share *share = &api->options.shares[SHARE_BACKUPS];
+  if (kept <= share->max) return;
   struct kvsm_stats stats;
   gate_stats(api->dkv, &stats);
-  if (kept <= stats.bytes / 2) return;
+  if (share->used <= share->max && (kept <= KEPT_BYTES_MIN || kept <= stats.bytes / 2)) return;
   LOG_WARN("http", "backup_too_slow", LOG_U64("index", kvsm_snapshot_index(backup->snapshot)),
            LOG_U64("kept_bytes", kept));
   release(backup);

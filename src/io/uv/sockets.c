@@ -181,6 +181,10 @@ static int error_of(struct io_socket *socket) {
   return getsockopt(fd_of(socket), SOL_SOCKET, SO_ERROR, &error, &size) == 0 ? error : errno;
 }
 
+static void limit_input(struct io_socket *socket, int bytes) {
+  set_option(fd_of(socket), SOL_SOCKET, SO_RCVBUF, bytes);
+}
+
 static size_t unacknowledged(const struct io_socket *socket) {
   int bytes = 0;
   return ioctl(fd_of(socket), TIOCOUTQ, &bytes) == 0 && bytes > 0 ? (size_t)bytes : 0;
@@ -216,6 +220,7 @@ void io_uv_add_sockets(struct io_backend *backend) {
   backend->send = send_bytes;
   backend->error = error_of;
   backend->unacknowledged = unacknowledged;
+  backend->limit_input = limit_input;
   backend->shutdown = send_fin;
   backend->close = close_socket;
 }

@@ -8,7 +8,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-enum { NICENESS = 10 };
+enum { NICENESS = 10, SMALL_STACK_BYTES = 1 << 19 };
 
 void io_lower_priority(void) {
   static _Thread_local bool is_nice;
@@ -185,6 +185,23 @@ static void pool_destroy(struct io_pool *base) {
     CHECK(pthread_cond_wait(&pool->idle, &pool->mutex) == 0);
   mutex_unlock(&pool->mutex);
   free_if_over(pool);
+}
+
+static void do_nothing(uv_work_t *uv) {
+  (void)uv;
+}
+
+/* libuv starts its threads with the first job. Before version 1.45, it takes the size of their stacks from RLIMIT_STACK. */
+void io_use_small_stacks(struct io_loop *loop) {
+  static uv_work_t first_job;
+  pthread_attr_t small;
+  struct rlimit usual;
+  CHECK(pthread_attr_init(&small) == 0 && pthread_attr_setstacksize(&small, SMALL_STACK_BYTES) == 0);
+  CHECK(pthread_setattr_default_np(&small) == 0 && pthread_attr_destroy(&small) == 0);
+  CHECK(getrlimit(RLIMIT_STACK, &usual) == 0);
+  (void)setrlimit(RLIMIT_STACK, &(struct rlimit){SMALL_STACK_BYTES, usual.rlim_max});
+  CHECK(uv_queue_work(io_loop_uv(loop), &first_job, do_nothing, NULL) == 0);
+  (void)setrlimit(RLIMIT_STACK, &usual);
 }
 
 void io_uv_add_workers(struct io_backend *backend) {

@@ -180,6 +180,19 @@ void raft_node_set_limits(struct raft_node *node, struct store_limits limits) {
   capacity_set_own(&node->proposals.capacity, limits);
 }
 
+void raft_node_set_sizes(struct raft_node *node, uint64_t writes_bytes_max,
+                         const struct raft_node_snapshots *snapshots) {
+  struct raft_node_snapshots *own = &node->context.options.snapshots; /* a worker thread reads its other members */
+  node->proposals.bytes_max = writes_bytes_max;
+  own->threshold_bytes = snapshots->threshold_bytes;
+  own->tail_bytes = snapshots->tail_bytes;
+  own->catch_up_bytes = snapshots->catch_up_bytes;
+}
+
+uint64_t raft_node_writes_bytes(const struct raft_node *node) {
+  return proposals_bytes(&node->proposals);
+}
+
 void raft_node_check_snapshot(struct raft_node *node, struct snapshot_mark mark, uint64_t bytes) {
   uint64_t expected = node->context.snapshot_bytes;
   if (bytes == 0 || (expected != 0 && bytes != expected))

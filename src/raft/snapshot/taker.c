@@ -5,7 +5,6 @@
 
 /* The reserve for the next snapshot has a margin of this share, for the entries that the log can still take. */
 enum { RESERVE_MARGIN_SHARE = 8 };
-enum { ENTRY_MEMORY_BYTES = 32 }; /* what each entry of the log needs in memory, however small it is */
 
 enum { FIRST_DOUBLINGS = 4 }; /* a snapshot of up to 16 pieces is written in one job */
 
@@ -306,7 +305,7 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   bool enough = applied - covered >= options->threshold || bytes >= options->threshold_bytes;
   /* A snapshot in the middle of the replay after a start would be outdated at once, and keep old values in memory. */
   bool is_replaying = applied < taker->start_last_index && applied < context->core.commit_index;
-  uint64_t memory = (applied - covered) * ENTRY_MEMORY_BYTES;
+  uint64_t memory = (applied - covered) * LOG_ENTRY_MEMORY_BYTES;
   bool is_long = memory >= options->threshold_bytes / 2 && memory >= context->snapshot_bytes / 4;
   bool has_grown = enough && (bytes >= context->snapshot_bytes || is_long);
   uint64_t stored = context->snapshot_bytes + bytes, next = state_bytes(taker);

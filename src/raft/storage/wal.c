@@ -16,6 +16,15 @@ static void fail(struct wal *wal, const struct error *err) {
   LOG_ERROR("wal", "failed", LOG_STR("why", wal->failure.text));
 }
 
+void wal_resize_cache(struct wal *wal, uint64_t cache_bytes_max) {
+  wal->options.cache_bytes_max = cache_bytes_max;
+  if (wal->entries.durable_bytes > cache_bytes_max) wal_entries_trim(&wal->entries, cache_bytes_max);
+}
+
+uint64_t wal_waiting_bytes(const struct wal *wal) {
+  return wal_entries_waiting_bytes(&wal->entries);
+}
+
 const struct wal_metrics *wal_metrics(const struct wal *wal) {
   return &wal->metrics;
 }

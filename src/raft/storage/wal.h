@@ -124,6 +124,8 @@ bool wal_disk_full(const struct wal *wal);
 /* Adapts the log to a new measurement of its disk, and to data whose snapshot would have `snapshot_bytes`. Returns the
  * limit for this size, as in struct store_limits. */
 uint64_t wal_plan_space(struct wal *wal, struct disk_usage usage, uint64_t snapshot_bytes);
+void wal_resize_cache(struct wal *wal, uint64_t cache_bytes_max);
+uint64_t wal_waiting_bytes(const struct wal *wal); /* the size of the batches that are not durable */
 const struct wal_metrics *wal_metrics(const struct wal *wal);
 const char *wal_failure(const struct wal *wal); /* error message if the log has failed; otherwise NULL */
 

@@ -260,16 +260,17 @@ static bool first_batch_is_used(const struct wal_entries *entries) {
 void wal_entries_durable(struct wal_entries *entries, uint64_t cache_bytes_max) {
   struct wal_batch *batch = wal_entries_oldest(entries);
   struct buffer *bytes = &batch->bytes;
-  if (bytes->capacity / 4 > bytes->len / 3) { /* frees unused memory */
-    bytes->data = xrealloc(bytes->data, bytes->len);
-    bytes->capacity = bytes->len;
-  }
+  if (bytes->capacity / 4 > bytes->len / 3) buffer_fit(bytes);
   entries->durable_bytes += memory_of(batch);
   entries->first_waiting++;
+  wal_entries_trim(entries, cache_bytes_max);
+}
+
+void wal_entries_trim(struct wal_entries *entries, uint64_t cache_bytes_max) {
   for (int freed = 0; entries->first_batch != entries->first_waiting; freed++) {
     bool is_needless = freed < UNUSED_BATCHES_PER_CALL && !first_batch_is_used(entries);
     if (!is_needless && entries->durable_bytes <= cache_bytes_max) return;
-    batch = batch_at(entries, entries->first_batch);
+    const struct wal_batch *batch = batch_at(entries, entries->first_batch);
     for (; first_batch_is_used(entries); entries->cached_from++) {
       struct wal_slot *slot = slot_at(entries, entries->cached_from);
       slot->source = (uint32_t)batch->sequence;

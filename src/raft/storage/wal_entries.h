@@ -92,8 +92,10 @@ struct wal_batch *wal_entries_newest(const struct wal_entries *entries);
 struct wal_batch *wal_entries_oldest(const struct wal_entries *entries);
 struct wal_batch *wal_entries_begin(struct wal_entries *entries); /* adds an empty batch */
 uint64_t wal_entries_waiting_bytes(const struct wal_entries *entries);
-/* Marks the oldest waiting batch as durable. Then frees the oldest durable batches until the remaining durable
- * batches use at most `cache_bytes_max` bytes of memory. Also frees a few batches whose entries were removed. */
+/* Marks the oldest waiting batch as durable, and then calls wal_entries_trim. */
 void wal_entries_durable(struct wal_entries *entries, uint64_t cache_bytes_max);
+/* Frees the oldest durable batches until the remaining durable batches use at most `cache_bytes_max` bytes of memory.
+ * Also frees a few batches whose entries were removed. */
+void wal_entries_trim(struct wal_entries *entries, uint64_t cache_bytes_max);
 
 #endif

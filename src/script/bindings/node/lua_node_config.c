@@ -131,5 +131,11 @@ void lua_node_config_read(lua_State *L, int table, struct config *config) {
   config->idle_timeout_ms = (uint32_t)number_field(L, "idle_timeout_ms");
   config->connections_bytes = number_field(L, "connections_bytes");
   config->watch_history_bytes = number_field(L, "watch_history_bytes");
-  lua_pop(L, 2);
+  config->memory_bytes_max = number_field(L, "max_memory_bytes");
+  lua_getfield(L, -1, "is_given");
+  config->is_given.body_bytes_max = flag_field(L, "max_body_bytes");
+  config->is_given.connections_max = flag_field(L, "max_connections");
+  config->is_given.connections_bytes = flag_field(L, "connections_bytes");
+  config->is_given.watch_history_bytes = flag_field(L, "watch_history_bytes");
+  lua_pop(L, 3);
 }

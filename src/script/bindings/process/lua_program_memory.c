@@ -1,9 +1,13 @@
-/* The functions of kvserver.program that limit the memory of Lua values.
+/* The functions of kvserver.program that concern memory.
  *
+ *   prepare_memory()               adapts the process to its limits, for running a node. Returns how much memory the
+ *                                  system allows, and the least that a node needs
  *   limit_memory(bytes, f, ...)    calls f(...), and returns its results. If f needs more than `bytes` additional bytes
  *                                  for Lua values, it fails with the error "not enough memory"
  *   set_memory_max(bytes)          limits the memory of all Lua values; 0: no limit. A task that needs more fails with
  *                                  the error "not enough memory" */
+#include "base/memory_limit.h"
+#include "io/workers.h"
 #include "script/bindings/process/lua_program.h"
 #include "script/vm/vm.h"
 
@@ -70,8 +74,22 @@ static int set_memory_max(lua_State *L) {
   return 0;
 }
 
+static int prepare_memory(lua_State *L) {
+  uint64_t bytes = UINT64_MAX;
+  if (memory_limit_counts_mappings()) {
+    io_use_small_stacks(script_vm_of(L)->loop);
+    memory_limit_discount_mappings();
+  }
+  memory_limit_update(&bytes);
+  lua_pushinteger(L, bytes < INT64_MAX ? (lua_Integer)bytes : INT64_MAX);
+  lua_pushinteger(L, MEMORY_BYTES_MIN);
+  return 2;
+}
+
 void lua_program_add_memory(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"limit_memory", limit_memory}, {"set_memory_max", set_memory_max}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"prepare_memory", prepare_memory},
+                                       {"limit_memory", limit_memory},
+                                       {"set_memory_max", set_memory_max},
+                                       {NULL, NULL}};
   luaL_setfuncs(L, functions, 0);
 }
