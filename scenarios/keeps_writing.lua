@@ -217,8 +217,8 @@ end
 
 -- Other files take the disk, so that it holds only a part of the capacity, or nothing.
 function Run:crowd(node)
-  local before <const> = self.limits[node].disk
-  self:set_disk(node, math.random(4) == 1 and 0 or math.random(3 * self.s, 3 * self.s + CAPACITY_BYTES))
+  local before <const>, own <const> = self.limits[node].disk, self.c.world.inner:status(node.number).disk_bytes
+  self:set_disk(node, math.random(5) == 1 and 0 or math.max(own, 2 * self.s) + math.random(CAPACITY_BYTES))
   self.c.world:sleep(draw { 0, MEASURE_MS, MEASURE_MS, MEASURE_MS })
   return function() self:set_disk(node, before) end
 end
@@ -226,11 +226,11 @@ end
 -- Each fault hits a member, and returns the function that ends it.
 local FAULTS <const> = {
   { name = "is down", cause = Run.kill },
-  { name = "is isolated", cause = function(run, node)
+  { name = "is isolated", needs_peers = true, cause = function(run, node)
     run.c.net:isolate(node)
     return function() run.c.net:heal() end
   end },
-  { name = "cannot be reached", cause = function(run, node)
+  { name = "cannot be reached", needs_peers = true, cause = function(run, node)
     run.c.net:block_incoming(node, { silent = math.random(2) == 1, clients = true })
     return function() run.c.net:heal() end
   end },
@@ -248,6 +248,7 @@ local FAULTS <const> = {
 
 function Run:suffer(fault)
   local node <const> = math.random(3) > 1 and self.c:wait_leader { within = "20s" } or draw(self.c:nodes())
+  if fault.needs_peers and #self.c:nodes() == 1 then return end
   kv.mark("%s %s", node.id, fault.name)
   self.faulty[node] = true
   local finish <const> = fault.cause(self, node)
@@ -273,8 +274,8 @@ kv.scenario("a healthy majority keeps writing while the data fits", OPTIONS, fun
   run:draw_limits()
   kv.spawn(run.count_time, run)
   run:add_items(math.random(0, CAPACITY_BYTES // 2))
-  for _ = 1, ROUNDS do
-    run:suffer(draw(FAULTS))
+  for round = 1, ROUNDS do -- a few consecutive seeds have each fault before the first flood
+    run:suffer(round == 1 and FAULTS[kv.seed() % #FAULTS + 1] or draw(FAULTS))
     run:flood(math.random(0, 400))
   end
   run:probe()
