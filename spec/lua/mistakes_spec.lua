@@ -70,6 +70,7 @@ describe("a mistake", function()
     local leader <const> = c:wait_leader()
     assert.equal(leader, c:wait_leader { among = { c:leader() }, within = false })
     c.net:isolate(c:leader())
+    kv.sleep "100ms"
   end)
 end)
 

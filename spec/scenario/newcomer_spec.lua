@@ -1,6 +1,7 @@
 -- Short scenarios, as a newcomer writes them. In each, `{{RIGHT|WRONG}}` marks the difference between a version that
 -- must pass and one that must not. The text after the code is a part of the reason for the second verdict.
 local child = require "spec.support.child"
+local kv = require "kvserver.scenario"
 local expect = require("spec.support.verdicts").expect
 
 local LINES_MAX <const> = 10
@@ -101,10 +102,10 @@ local PAIRS <const> = {
     {{|c:stop() kv.sleep "1200ms"}}
     load:stop()
     check.availability(load.history, { max_gap = "1s" })]] },
-  { "a cut between two nodes", "oneway had no effect", [[
-    local leader, followers = c:wait_leader(), c:followers()
-    c.net:oneway(leader, {{followers[1]|c:leader()}})
-    kv.sleep "200ms"]] },
+  { "a lost message", "sent no install", [[
+    c.net:drop_next { from = c:wait_leader(), to = c:followers()[1], type = "{{append|install}}" }
+    c:client():put("k", "v")
+    c:wait_converged()]] },
   { "a slow disk", "has not synced its disk", [[
     c:wait_converged()
     c:leader().disk:slow "20ms"
@@ -161,6 +162,9 @@ describe("the output", function()
       local leader <const>, follower <const> = c:wait_leader(), c:followers()[1]
       c.net:drop_next { from = leader, to = follower }
       c.net:drop_next { from = leader, to = follower, type = "install" }
+      c.net:oneway(leader, follower)
+      c.net:link(follower, leader, { drop = 1 })
+      c.net:heal()
       follower:transfer(leader)
       leader:campaign()
       follower:pause()
@@ -170,14 +174,27 @@ describe("the output", function()
       c:client():put("k", "v")
       c:node(4):leave()
       c:node(4):kill { lose_unsynced = true }
-      follower:kill()
+      follower.disk:torn_next()
+      kv.sleep "100ms"
+      follower:kill { lose_unsynced = true }
+      leader:join()
     end, { nodes = 4, founders = 3, config = { write_mode = "async" } })
     for _, text in ipairs {
       "sent no install", "transfer had no effect", "campaign had no effect",
       "pause had no effect", "hit only 1 of 3 requests", "because it was stopped before", "n4 does not leave",
       '"n4 loses power" has no effect', "config.write_mode has no effect",
+      "was not writing when it lost power", "was a member already", "oneway had no effect", "link had no effect",
     } do assert.matches(text, result.output, 1, true) end
-    assert.equal(5, result.counts["calls without effect"])
+    assert.equal(8, result.counts["calls without effect"])
+  end)
+
+  it("shows the timeout_ms of a request without retries", function()
+    expect("pass", "gave up after 30 ms", function(c)
+      local leader <const>, began <const> = c:wait_leader(), kv.now()
+      leader:pause()
+      assert.is_false(c:client { via = leader, retry = "none" }:get("k", { timeout_ms = 30 }).ok)
+      kv.mark("gave up after %.0f ms", kv.now() - began)
+    end)
   end)
 
   it("has all fields of a failed result in JSON", function()

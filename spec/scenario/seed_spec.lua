@@ -43,6 +43,12 @@ describe("a seed", function()
       "--seed", "7").code)
   end)
 
+  it("reaches a simulator whose configuration has no seed", function()
+    local done <const> = run(HEAD .. [[kv.scenario("s", { sim = function() return { nodes = 3 } end },
+      function(c) assert.equal(7, c.world.config.seed) end)]], "--seed", "7")
+    assert.equal(0, done.code, done.stdout)
+  end)
+
   it("is called ineffective if kv.cluster has its own, as are the options of scenarios", function()
     local done <const> = run(HEAD .. "kv.cluster { seed = 2 } print(kv.seed())", "--seed", "7", "--until", "9")
     assert.equal("2\n", done.stdout)

@@ -113,6 +113,11 @@ fault { verb = "n:stop", name = "stop", takes = {},
   texts = { stop = until_restart "NODE is stopped" },
 }
 
+-- Returns the number of writes that the simulator has cut short; false with real nodes.
+local function torn_writes(world)
+  return world.virtual and world.inner:stats().faults.cut_short
+end
+
 local KILL <const> = { lose_unsynced = "boolean", last_work = { choices = { "not_begun", "done", "cut_short" } } }
 
 --- Kills the node. `n.last_status` keeps the last status of the node before the kill.
@@ -126,8 +131,11 @@ fault { verb = "n:kill", name = "kill", takes = { options(KILL) },
     expect_running(node, "kill")
     node.last_status = node:status() or node.last_status
     tell(node, how.lose_unsynced and "loses power" or "is killed", "up", "paused", "dead")
+    local tear <const> = how.lose_unsynced and node.disk.state.torn_next and node.disk.tear
+    local torn_before <const> = tear and torn_writes(node.world)
     node.world:kill(node.id, how)
     if how.lose_unsynced then node.disk.state.torn_next = nil end
+    if tear then tear.has_lost_power, tear.is_idle = true, torn_before and torn_writes(node.world) == torn_before end
   end,
   check = function(world, _, how)
     check_fields("kill", KILL, how)
@@ -360,8 +368,11 @@ fault { verb = "n.disk:fail_fsync", field = "fail_sync", feature = "disk.fail_fs
 fault { verb = "n.disk:torn_next", field = "torn_next", feature = "disk.torn_next", needs_disk = true, takes = {},
   run = function(disk)
     set_disk(disk, "torn_next", true, "the next power cut will tear the last write of %s")
+    local tear <const> = {}
+    disk.tear = tear
     disk.cluster:expect_effect("torn_next", function()
-      return disk.state.torn_next and disk.node.id .. " did not lose power"
+      if not tear.has_lost_power then return disk.node.id .. " did not lose power" end
+      return tear.is_idle and disk.node.id .. " was not writing when it lost power", true
     end)
   end,
   sim = function(world, n, tears) world.torn[n] = tears end,

@@ -90,7 +90,12 @@ function M.open(spec)
     mistake.raise "config: the option sim replaces this option; put the options of the nodes into its field `options`"
   end
   local unused <const> = {}
-  local config <const> = spec.sim and released.sim_config(spec.sim) or world_config(spec, unused)
+  local config = spec.sim and released.sim_config(spec.sim) or world_config(spec, unused)
+  if not config.seed then -- the caller may use its table again, with another seed
+    local seeded <const> = { seed = spec.seed }
+    for name, value in pairs(config) do seeded[name] = value end
+    config = seeded
+  end
   local self = setmetatable({
     name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, failing = {}, starts = {},
     stops = {}, config = config, inner = sim.world(config), is_recorded = spec.record, responses = {},

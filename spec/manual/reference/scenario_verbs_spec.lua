@@ -54,7 +54,8 @@ describe(reference.PATH, function()
       ["c.net.mute"] = true, ["client.leave_node"] = true, ["c.net.reconnect"] = true, ["c.add_doubt"] = true,
       ["c.member_nodes"] = true, ["c.check_deaths"] = true, ["n.check_alive"] = true, ["n.check_crash"] = true,
       ["c.expect_effect"] = true, ["c.log_deaths"] = true, ["c.net.temporarily"] = true,
-      ["c.net.note_cut"] = true, ["c.has_other_faults"] = true,
+      ["c.net.note_cut"] = true, ["c.expect_sync"] = true, ["c.log_once"] = true, ["c.working_leader"] = true,
+      ["c.net.expect_messages"] = true, ["c.net.has_contact"] = true,
     }
     for _, verb in ipairs(reference.verbs()) do named[verb.owner .. "." .. verb.name] = true end
     for name, owner in pairs(owners(c)) do

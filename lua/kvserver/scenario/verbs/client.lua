@@ -105,7 +105,7 @@ local function ask(self, request)
   local rules <const> = {
     effect = request.is_read and "read" or request.seq and "numbered" or "repeatable",
     retry_ms = within_ms - retry.PAUSE_MS, -- the last attempt begins in time, even after a pause
-    timeout_ms = math.huge, timeout_ms_max = nil,
+    timeout_ms = request.timeout_ms or math.huge, timeout_ms_max = nil,
   }
   if self.retry ~= "none" then
     rules.timeout_ms_max = timeout_ms_max or math.huge

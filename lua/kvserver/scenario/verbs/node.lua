@@ -124,7 +124,7 @@ function Node:join(options)
     return now ~= role and (now == "reader" or role == "reader") and { op = "update", role = role }
   end)
   self.is_member, self.is_voter = true, role == "voter"
-  if is_new then self.cluster.log("%s has joined as a %s", self.id, role) end
+  self.cluster.log(is_new and "%s has joined as a %s" or "%s was a member already, and is a %s", self.id, role)
 end
 
 --- Removes the node from the cluster, and then stops the node. A leader first transfers its leadership.
