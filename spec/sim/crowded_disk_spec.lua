@@ -88,7 +88,10 @@ describe("a follower with a crowded disk", function()
   end)
 
   it("limits the data while commits need it, so that deletions keep their quorum", function()
+    assert.is_nil(write(c, 50)) -- no snapshot follows soon, so only its silence disqualifies the other follower
+    c:run(1000)
     c.world:kill(c.others[2])
+    c:run(500)
     local refusal <const> = write(c, 400)
     local limit <const> = ("the limit is the disk of n%d, which allows %%d+ bytes for data"):format(crowded)
     assert.matches(limit, refusal.err_msg)
