@@ -49,6 +49,17 @@ describe("kvctl health", function()
       other:members().cluster, b), message, 1, true)
   end)
 
+  it("exits with 0 for a full store, and names the member and its limit", function()
+    local node <close> = assert(server.start { listen = "127.0.0.1:0", max_data_bytes = 100000 })
+    local how <const> = { endpoints = "127.0.0.1:" .. node:port() }
+    local limit <const> = "the quota of n1, which allows 100000"
+    assert.equal(0, kvctl.run(how, "put", "a", ("x"):rep(90000)).code)
+    assert.matches(limit, kvctl.run(how, "put", "b", ("x"):rep(20000)).stderr)
+    local result <const> = kvctl.run(how, "health")
+    assert.equal(0, result.code)
+    assert.matches("the store is full; the limit is " .. limit, result.stdout)
+  end)
+
   it("exits with 3 if no node responds in time, or none has a leader", function()
     local silent <const> = uv.new_tcp()
     finally(function() silent:close() end)

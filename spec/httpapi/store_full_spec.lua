@@ -204,6 +204,8 @@ describe("a full store", function()
     c.world:set_memory(c.follower, 6 * QUOTA)
     c:run(2000)
     assert.same({ 94, "507 store_full" }, { fill(c) })
+    assert.matches(("the limit is the memory of n%d, which allows %%d+ bytes"):format(c.follower),
+      c:ask("PUT /kv/more?raw", VALUE).json.err_msg)
     local weakest <const> = c:call("maintenance/status", nil, { node = c.follower }).header.member_id
     for node = 1, 3 do
       assert.same({ { memberID = weakest, alarm = "NOSPACE" } },
