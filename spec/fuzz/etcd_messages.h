@@ -21,10 +21,12 @@ static inline uint64_t draw_number(const struct field_row *row) {
   return 1 + draw(count - 1);
 }
 
-/* NOLINTNEXTLINE(misc-no-recursion): the depth is at most PB_DEPTH_MAX */
+enum { MADE_DEPTH_MAX = 20 }; /* the same message in JSON stays within JSON_DEPTH_MAX */
+
+/* NOLINTNEXTLINE(misc-no-recursion): the depth is at most MADE_DEPTH_MAX */
 static inline void make_message(enum message_type type, unsigned depth, struct buffer *out) {
   for (const struct field_row *row = field_rows[type]; row < field_rows[type] + FIELD_SLOTS; row++) {
-    if (row->name == NULL || (row->type == TYPE_MESSAGE && depth == PB_DEPTH_MAX)) continue;
+    if (row->name == NULL || (row->type == TYPE_MESSAGE && depth == MADE_DEPTH_MAX)) continue;
     bool is_usual = strcmp(row->name, "key") == 0;
     for (size_t count = row->is_repeated ? draw(4) : (draw(4) == 1) != is_usual; count > 0; count--) {
       if (row->type == TYPE_MESSAGE) {

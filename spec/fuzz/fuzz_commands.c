@@ -58,19 +58,35 @@ static void apply_txn(struct kvsm *sm, struct bytes *in, struct buffer *scratch)
   apply(sm, &(struct command){.op = OP_CONSUL_TXN, .value = buffer_view(scratch)});
 }
 
-static void apply_etcd(struct kvsm *sm, struct bytes *in, struct buffer *scratch) {
+/* Appends a list if `depth` is 0, and otherwise a transaction of a tree. */
+/* NOLINTNEXTLINE(misc-no-recursion): the depth is at most 3 */
+static void append_etcd(struct bytes *in, unsigned depth, struct buffer *out) {
+  size_t marker = depth > 0 ? etcd_begin_marker(out, ETCD_TXN) : 0;
   for (enum txn_part part = TXN_IF; part <= TXN_ELSE; part++) {
+    if (depth > 0 && part == TXN_ELSE) {
+      size_t second = etcd_begin_marker(out, ETCD_ELSE);
+      etcd_end_marker(out, marker);
+      marker = second;
+    }
     for (unsigned count = choose(in, 4); count > 0; count--) {
-      struct etcd_item item = {.part = part};
-      item.kind =
-          (enum etcd_kind)(part == TXN_IF ? choose(in, ETCD_PUT) : ETCD_PUT + choose(in, ETCD_KINDS - ETCD_PUT));
+      struct etcd_item item = {.part = depth > 0 && part == TXN_ELSE ? TXN_THEN : part};
+      item.kind = (enum etcd_kind)(part == TXN_IF ? choose(in, ETCD_PUT) : ETCD_PUT + choose(in, ETCD_ELSE - ETCD_PUT));
       item.flags = (uint8_t)choose(in, 4);
       item.number = choose(in, 16);
       item.key = bytes_of(keys[choose(in, 4)]);
       item.operand = bytes_of(choose(in, 2) == 0 ? "" : keys[choose(in, 4)]);
-      etcd_append_item(scratch, &item);
+      if (depth > 0 && part == TXN_IF && choose(in, 2) == 0) item.end = bytes_of(keys[choose(in, 4)]);
+      if (item.kind != ETCD_TXN)
+        etcd_append_item(out, &item);
+      else if (depth > 1)
+        append_etcd(in, depth - 1, out);
     }
   }
+  if (depth > 0) etcd_end_marker(out, marker);
+}
+
+static void apply_etcd(struct kvsm *sm, struct bytes *in, struct buffer *scratch) {
+  append_etcd(in, choose(in, 4), scratch);
   apply(sm, &(struct command){.op = OP_ETCD_TXN, .value = buffer_view(scratch)});
 }
 

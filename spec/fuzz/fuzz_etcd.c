@@ -34,7 +34,7 @@ static void push_call(lua_State *L) {
   bool is_json = draw(2) == 1 && !bytes_equal(call->grpc_path, bytes_of(route->path)); /* some are only gRPC */
   struct buffer message = {0}, json = {0}, *body = is_json ? &json : &message;
   make_message(call->request, 1, &message);
-  CHECK(pb_check(call->request, buffer_view(&message)) == NULL);
+  CHECK(pb_check(call->request, buffer_view(&message), 0) == NULL);
   translate(call->request, buffer_view(&message), &json);
   while (draw(4) == 1)
     damage(body);

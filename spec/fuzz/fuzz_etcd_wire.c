@@ -34,7 +34,7 @@ static void read_json(enum message_type type, struct bytes text) {
   CHECK(is_valid == from_json(type, text, 7, &stepwise));
   if (is_valid) {
     CHECK(bytes_equal(buffer_view(&whole), buffer_view(&stepwise)));
-    CHECK(pb_check(type, buffer_view(&whole)) == NULL || whole.len > PB_FIELDS_MAX);
+    CHECK(pb_check(type, buffer_view(&whole), 0) == NULL || whole.len > PB_FIELDS_MAX);
     read_message(type, buffer_view(&whole));
   }
   buffer_deinit(&whole);
@@ -46,7 +46,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
   enum message_type type = (enum message_type)draw(MESSAGE_TYPES);
   size_t format = draw(FORMATS);
   if (format == FORMAT_PROTOBUF) {
-    if (pb_check(type, input) == NULL) read_message(type, input);
+    if (pb_check(type, input, 0) == NULL) read_message(type, input);
   } else if (format == FORMAT_JSON) {
     for (struct bytes object; (object = gateway_next_object(&input)).len > 0;)
       read_json(type, object);

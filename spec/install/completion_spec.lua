@@ -56,7 +56,7 @@ describe("completion", function()
   it("offers every option", function()
     assert.same(flags(), complete { "--" })
     assert.same({ "--max-body-bytes", "--max-connections", "--max-data-bytes", "--max-key-bytes", "--max-memory-bytes",
-      "--max-value-bytes" },
+      "--max-txn-ops", "--max-value-bytes" },
       complete { "--memory", "--id", "--data", "--max-" })
   end)
 

@@ -10,7 +10,7 @@ describe("config.complete", function()
       max_body_bytes = 8388608, max_key_bytes = 4096, max_value_bytes = 1048576, max_connections = 10000,
       request_timeout_ms = 5000, idle_timeout_ms = 60000, connections_bytes = 134217728, watch_history_bytes = 67108864,
       tls_required = false, prefer_http1 = false, insecure = false, tokens = false, script_memory_bytes = 0,
-      max_data_bytes = 0, retry_window_ms = 300000, slow_request_ms = 100,
+      max_txn_ops = 128, max_data_bytes = 0, retry_window_ms = 300000, slow_request_ms = 100,
       log_level = "info", log_format = "logfmt",
       admin_socket = "./kvdata/admin.sock", enable_faults = false,
     }, (config.complete {}))

@@ -454,3 +454,20 @@ describe("the history of etcd's services Lock and Election", function()
     end)
   end)
 end)
+
+describe("the history of etcd's transactions", function()
+  it("has the writes of the nested branches that have run", function()
+    with_program(function(program, c)
+      local function call(path, message) return (select(2, program:send("POST", "/v3/kv/" .. path, message))) end
+      local function put(value) return { request_put = { key = "YQ", value = value } } end
+      local is_empty <const> = { key = "YQ", range_end = "eg", version = 0 }
+      call("put", { key = "Yg" })
+      for _, value in ipairs { "Mg==", "Mw==" } do
+        local inner <const> = { compare = { is_empty }, success = { put "MQ" }, failure = { put(value) } }
+        call("txn", { success = { { request_txn = inner } } })
+        assert.equal(value, call("range", { key = "YQ" }).kvs[1].value)
+      end
+      assert.matches("are linearizable, and 2 are left out$", check_all(c)[1])
+    end)
+  end)
+end)

@@ -280,16 +280,24 @@ static void count_txn(struct estimate *estimate, struct bytes items) {
   }
 }
 
+/* After a comparison that is too costly to evaluate, every put may run, and no deletion is sure to. */
 static void count_etcd_txn(struct estimate *estimate, struct bytes items) {
-  bool holds = true;
+  struct etcd_path path = {0};
+  struct etcd_item next;
   struct key_shape old;
   struct key_versions versions;
-  for (struct etcd_item item; etcd_next_item(&items, &item);) {
-    estimate->is_chosen = item.part == (holds ? TXN_THEN : TXN_ELSE);
-    if (item.part == TXN_IF) {
+  struct bytes rest = items;
+  bool is_known = true, has_next = etcd_path_next(items, &path, &next);
+  for (struct etcd_item item; etcd_next_item(&rest, &item);) {
+    const bool is_on_path = has_next && path.at == items.len - rest.len;
+    if (is_on_path && item.part == TXN_IF) {
+      is_known = is_known && item.end.len == 0 && estimate->lookups_left > 0;
       look_up(estimate, item.key, &old, &versions);
-      holds = holds && etcd_compare(&item, &versions, old.value);
-    } else if (item.kind == ETCD_DELETE) {
+      if (!etcd_compare(&item, &versions, old.value)) etcd_path_fail(&path);
+    }
+    if (is_on_path) has_next = etcd_path_next(items, &path, &next);
+    estimate->is_chosen = is_known ? is_on_path : item.kind == ETCD_PUT;
+    if (item.kind == ETCD_DELETE) {
       count_delete_all(estimate, etcd_item_range(&item), false);
     } else if (item.kind == ETCD_PUT) {
       count_put(estimate, (struct key_shape){item.key, item.operand, item.number,

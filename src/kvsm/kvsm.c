@@ -271,6 +271,7 @@ void kvsm_end_parts(struct kvsm *sm) {
     kvmap_snapshot_release(sm->state->leases.maps[LEASES_KEYS], sm->parts.lease_keys);
     release_view(sm, sm->parts.before);
   }
+  buffer_deinit(&sm->parts.etcd.next_key);
   sm->parts = (struct parts){0};
 }
 

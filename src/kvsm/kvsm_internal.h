@@ -5,11 +5,23 @@
 
 #include "base/thresholds.h"
 #include "kvsm/kvsm_state.h"
+#include "types/etcd.h"
 
 #include <pthread.h>
 
 /* The maximum number of items or keys in one part of a command; see also BATCH_PART_ITEMS. */
 #define PART_ITEMS ((uint32_t)threshold(THRESHOLD_PART_ITEMS))
+
+/* The progress of an OP_ETCD_TXN, which passes its chosen items twice: to decide and check them, and to execute them. */
+struct etcd_parts {
+  struct etcd_path path;
+  bool is_decided;
+  size_t result_at;       /* in kvsm.results: deciding: of the last nested transaction, or 0; executing: the next one */
+  uint32_t items;         /* on the path */
+  uint32_t compared_keys; /* in intervals */
+  struct buffer next_key; /* where the comparison of an interval continues; empty: it has not begun */
+  bool reads, can_take_parts, adds_guests;
+};
 
 /* The progress of a command that is applied in parts. A batch or a transaction goes through these phases:
  *   1. All items are validated.
@@ -33,9 +45,10 @@ struct parts {
   /* For each branch of a transaction (TXN_THEN, TXN_ELSE): the error message if the key of an item cannot be attached
    * to its lease, or NULL. A batch uses TXN_THEN. */
   const char *lease_faults[TXN_PARTS];
-  bool leases_are_done;       /* OP_TIME: only sessions and lock delays are left to end */
-  uint32_t timers;            /* OP_TIME: number of sessions and lock delays that have ended */
-  uint32_t position;          /* number of operations that were executed (OP_CONSUL_TXN) or tried (OP_TXN) */
+  bool leases_are_done; /* OP_TIME: only sessions and lock delays are left to end */
+  uint32_t timers;      /* OP_TIME: number of sessions and lock delays that have ended */
+  uint32_t position;    /* number of operations that were executed (OP_CONSUL_TXN) or tried (OP_TXN) */
+  struct etcd_parts etcd;
   bool is_executed;           /* only the emptied leases are left to do */
   struct apply_result result; /* the result of the command, if `is_executed` is set */
   /* The state before the command, for readers while the command is executed. The members after `before` are set only if

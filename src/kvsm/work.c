@@ -121,7 +121,8 @@ uint64_t kvsm_etcd_txn_work(const struct kvsm_state *state, const struct command
   (void)ahead;
   uint64_t work = 0;
   for (struct etcd_item item; work < max && etcd_next_item(&items, &item); work++) {
-    if (item.kind == ETCD_DELETE) work += delete_range_work(state, etcd_item_range(&item), max - work);
+    if (item.kind == ETCD_DELETE || item.end.len > 0)
+      work += delete_range_work(state, etcd_item_range(&item), max - work);
     if (item.kind == ETCD_PUT && (item.flags & ETCD_KEEPS_VALUE) != 0) work += read_value_work(state, item.key);
   }
   return work;

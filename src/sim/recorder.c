@@ -243,10 +243,13 @@ static void append_etcd_items(struct buffer *out, struct bytes items) {
   static const char *const relations[] = {"=", ">", "<", "!="};
   unsigned count = 0;
   for (struct etcd_item item; etcd_next_item(&items, &item);) {
-    if (item.kind == ETCD_READ || ++count > OPS_SHOWN_MAX) continue;
+    if (item.kind == ETCD_ELSE && count < OPS_SHOWN_MAX) buffer_append_text(out, "; else");
+    if (item.kind >= ETCD_READ || ++count > OPS_SHOWN_MAX) continue;
     buffer_append_format(out, "%s%s%s ", count > 1 ? "; " : "", item.part == TXN_ELSE ? "else " : "",
                          item.part == TXN_IF ? "if" : kinds[item.kind]);
     append_short(out, item.key);
+    if (item.end.len > 0) buffer_append_text(out, " up to ");
+    append_short(out, item.end);
     if (item.part == TXN_IF)
       buffer_append_format(out, " %s %s ", kinds[item.kind], relations[item.flags]);
     else if (item.operand.len > 0)

@@ -356,6 +356,7 @@ static uint64_t operand_level(const struct command *command, enum operand operan
   if (operand == OPERAND_LEVEL) return command->level;
   if (operand == OPERAND_MEMBERS && command->client_id.len > 0) return MEMBERS_SEQ_LEVEL;
   if (operand == OPERAND_TXN) return command->has_adds ? ADD_LEVEL : command->has_leases ? 3 : 1;
+  if (operand == OPERAND_ETCD_ITEMS && etcd_is_tree(command->value)) return TXN_TREE_LEVEL;
   if (operand == OPERAND_CONSUL_OPS && consul_ops_count(command->value) > CONSUL_OPS_OF_LEVEL_5)
     return CONSUL_LIMITS_LEVEL;
   if (operand == OPERAND_SESSION && session_decode(command->value, &session) && session.ttl_ms == 0)

@@ -58,6 +58,7 @@ struct config {
   uint64_t data_bytes_max;      /* --max-data-bytes; 0: no quota */
   uint64_t retry_window_ms;     /* --retry-window-ms */
   uint64_t key_bytes_max;       /* --max-key-bytes */
+  uint32_t txn_ops_max;         /* --max-txn-ops */
   uint64_t value_bytes_max;     /* --max-value-bytes */
   uint32_t connections_max;     /* --max-connections */
   uint32_t request_timeout_ms;  /* --request-timeout-ms: time limit to receive a request, and to respond */

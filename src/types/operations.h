@@ -47,6 +47,7 @@ enum op_type {
 enum { COMMAND_LEVEL = 8 };
 enum {
   UNIQUE_LEASE_LEVEL = 8,  /* the command level that OP_UNIQUE_LEASE needs */
+  TXN_TREE_LEVEL = 8,      /* the command level for nested and large transactions of etcd's API (types/etcd.h) */
   REPEATS_LEVEL = 8,       /* the command level from which a key that changes twice leaves a trace (kvsm/deletions.h) */
   FORGET_LEVEL = 8,        /* the command level that OP_FORGET needs */
   REVISIONS_LEVEL = 7,     /* the command level for etcd's API: key_versions.writes, and struct revisions */

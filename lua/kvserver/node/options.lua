@@ -288,6 +288,8 @@ M.rows = {
     help = "Maximum length of a key" },
   { name = "max-value-bytes", argument = "SIZE", parse = values.size(1, 16777215), default = MIB,
     help = "Maximum size of a value" },
+  { name = "max-txn-ops", argument = "N", parse = values.integer(1, 65536), default = 128,
+    help = "Maximum number of compares, and of operations in a branch, in a transaction of etcd's API" },
   { name = "max-connections", argument = "N", parse = values.integer(1, 1000000), default = 10000, gives_way = true,
     help = "Maximum number of client connections. At this limit, the node makes room for a new connection by closing "
       .. "an idle one. The idle connection must belong to a client with more connections than the new client. If "

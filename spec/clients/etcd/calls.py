@@ -88,23 +88,29 @@ class Calls(random.Random):
         }
         target = self.choice(list(operands))
         operand = operands[target] if self.chance(90) else self.choice([{}, *operands.values()])
-        return {**self.interval(99), "target": target, "result": self.enum("EQUAL GREATER LESS NOT_EQUAL"), **operand}
+        return {**self.interval(75), "target": target, "result": self.enum("EQUAL GREATER LESS NOT_EQUAL"), **operand}
 
-    def operation(self):
+    def operation(self, depth):
         if self.chance(1):
             return self.choice([{}, {"request_txn": {}}])
+        if depth < 3 and self.chance(12):
+            return {"request_txn": self.txn(depth + 1)}
         if self.chance(20):
             return {"request_delete_range": self.delete()}
         return {"request_put": self.put()} if self.chance(50) else {"request_range": self.range(4)}
 
-    def txn(self):
+    def txn(self, depth=0):
         if self.chance(1):
             name, item = self.choice([("compare", self.compare()), ("success", {"request_range": self.range()})])
-            return {name: [item] * self.choice([128, 129])}
-        operation = self.operation if self.chance(85) else lambda: {"request_range": self.range()}
+            return {name: [item] * self.choice([128, 129] if depth == 0 else [123, 126])}
+        reads_only = self.chance(15)
+
+        def operation():
+            return {"request_range": self.range()} if reads_only else self.operation(depth)
+
         return {
             "compare": [self.compare() for _ in range(self.choice([0, 1, 1, 1, 2, 3]))],
-            "success": [operation() for _ in range(self.randrange(6))],
+            "success": [operation() for _ in range(self.randrange(6 - depth))],
             "failure": [operation() for _ in range(self.randrange(4))],
         }
 

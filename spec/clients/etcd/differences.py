@@ -1,5 +1,6 @@
 """The deliberate differences from etcd 3.4 and 3.5 that compare.py meets. src/manual/etcd.md lists them too."""
 import copy
+import itertools
 
 from calls import contains, decode
 
@@ -7,21 +8,32 @@ INVALID_ARGUMENT, OUT_OF_RANGE, UNIMPLEMENTED = 3, 11, 12
 
 
 class Parts:
-    """The operations of a request, by kind."""
+    """The operations of a request and of its nested transactions, by kind."""
 
     def __init__(self, method, request):
-        branches = [request.get("success", []), request.get("failure", [])]
+        def flatten(branch):
+            return [found for op in branch for inner in [op.get("request_txn", {})]
+                    for found in [op, *flatten(inner.get("success", [])), *flatten(inner.get("failure", []))]]
+
+        ops = flatten(request.get("success", []) + request.get("failure", []))
 
         def operations(name, field):
-            return [request] if method == name else [op[field] for branch in branches for op in branch if field in op]
+            return [request] if method == name else [op[field] for op in ops if field in op]
 
-        self.branches = [Parts("Branch", {"success": branch}) for branch in branches] if method == "Txn" else []
-        self.compares = request.get("compare", [])
         self.ranges = operations("Range", "request_range")
         self.puts = operations("Put", "request_put")
         self.deletes = operations("DeleteRange", "request_delete_range")
-        self.nested = operations(None, "request_txn")
+        self.txns = [request] * (method == "Txn") + operations(None, "request_txn")
         self.grant = request if method == "LeaseGrant" else {}
+
+    def deleted_puts(self):
+        """Yields each deletion that can run with a put of one of its keys, and whether it is in a later nested Txn."""
+        for branch in (txn.get(name, []) for txn in self.txns for name in ("success", "failure")):
+            parts = [Parts("Branch", {"success": [op]}) for op in branch]
+            for (i, putting), (j, deleting) in itertools.permutations(enumerate(parts), 2):
+                for put, delete in itertools.product(putting.puts, deleting.deletes):
+                    if contains(delete, decode(put, "key")):
+                        yield delete, i < j and bool(putting.txns and deleting.txns)
 
 
 def is_binary(key):
@@ -31,13 +43,12 @@ def is_binary(key):
 # Name, kvserver's error code, and the requests concerned. These go only to kvserver, which must refuse them.
 REFUSED = [
     ("a binary key", INVALID_ARGUMENT, lambda r: any(is_binary(decode(put, "key")) for put in r.puts)),
-    ("a nested transaction", UNIMPLEMENTED, lambda r: r.nested),
-    ("a compare on an interval", UNIMPLEMENTED, lambda r: any(compare.get("range_end") for compare in r.compares)),
     ("a revision in a writing transaction", UNIMPLEMENTED,
      lambda r: (r.puts or r.deletes) and any(read.get("revision", 0) > 0 for read in r.ranges)),
     ("a put in a deleted interval without end", INVALID_ARGUMENT,
-     lambda r: any(decode(delete, "range_end") == b"\0" and contains(delete, decode(put, "key"))
-                   for branch in r.branches for delete in branch.deletes for put in branch.puts)),
+     lambda r: any(decode(delete, "range_end") == b"\0" for delete, _ in r.deleted_puts())),
+    ("a put that a later nested transaction deletes", INVALID_ARGUMENT,
+     lambda r: any(is_later for _, is_later in r.deleted_puts())),
     ("a chosen lease id", UNIMPLEMENTED, lambda r: r.grant.get("ID")),
     ("a TTL of more than ten years", OUT_OF_RANGE, lambda r: 315360000 < int(r.grant.get("TTL", 0)) <= 9000000000),
 ]

@@ -38,8 +38,6 @@ describe("etcd's API", function()
       { "maintenance/snapshot", {}, "kvctl backup" }, { "maintenance/hash", {}, "state_digest" },
       { "maintenance/alarm", { action = "ACTIVATE" }, "no alarms" },
       { "lease/grant", { TTL = 5, ID = 7 }, "send 0" },
-      { "kv/txn", { success = { PUT }, failure = { { request_txn = {} } } }, "into one transaction" },
-      { "kv/txn", { compare = { etcd.prefix "a" }, failure = { PUT } }, "compare single keys" },
       { "kv/txn", { success = { PUT, { request_range = { key = "a", revision = 1 } } } }, "the range by itself" },
     })
   end)

@@ -19,7 +19,14 @@ return {
     { API .. "keys.c", "plan->is_linearizable || !plan->reads", "!plan->reads" },
     { API .. "keys.c", "applied < (uint64_t)plan->revision_max", "plan->revision_max > 0" }),
   bug("txn-reads-deleted-keys", LINEAR, "a range does not see an earlier deletion of its transaction",
-    { API .. "keys_response.c", "if (op.kind == KEYS_DELETE) overlay_hide(", "if (false) overlay_hide(" }),
+    { API .. "keys_response.c", "    overlay_hide(&selection", "    if (false) overlay_hide(&selection" }),
+  {
+    name = "etcd-compares-one-part", seen = "this project", bug = "a compare on an interval ends with its first part",
+    spec = "spec/httpapi/etcd/txn_spec.lua", expect = { "compares each key of an interval" },
+    edits = {
+      { "src/kvsm/apply/kvsm_etcd.c", "buffer_append_bytes(&parts->next_key, key);\n      return false;", "break;" },
+    },
+  },
   bug("timeout-is-no-leader", { "linearizability", "watch" }, "a write with an unknown outcome is reported as refused",
     { API .. "errors.c", '"request timed out"', '"no leader"' }),
 

@@ -108,7 +108,7 @@ static void on_forwarded(struct forward_call *call, const struct forward_outcome
   struct bytes body = outcome->body, message;
   if (outcome->failure != ERR_NONE) {
     end_attempt(deputy, outcome->failure, outcome->why);
-  } else if (outcome->head->status != 200 || etcd_take_message(&body, type, &message).code != ERR_NONE) {
+  } else if (outcome->head->status != 200 || etcd_take_message(deputy->api, &body, type, &message).code != ERR_NONE) {
     take_refusal(deputy, outcome->head);
   } else {
     struct pb_fields fields, header;

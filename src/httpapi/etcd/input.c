@@ -5,7 +5,11 @@
 
 #include <stdlib.h>
 
-enum { STREAM_BODY_BYTES_MAX = 1 << 20 };
+enum { STREAM_BODY_BYTES_MAX = 1 << 20, FIELDS_PER_TXN_OP = 48 /* of a compare and of an operation in each branch */ };
+
+static const char *check_message(const struct httpapi *api, enum message_type type, struct bytes message) {
+  return pb_check(type, message, type == MESSAGE_TXN ? (size_t)FIELDS_PER_TXN_OP * api->config->txn_ops_max : 0);
+}
 
 void etcd_read(const struct request *request, struct pb_fields *out) {
   const struct etcd_call *call = request->route->details;
@@ -78,8 +82,8 @@ static enum json_progress read_objects(struct json_input *input, struct error *w
     if (progress != JSON_DONE) return progress;
     json_reader_destroy(input->json);
     input->json = NULL;
-    const char *fault =
-        pb_check(input->call->request, bytes_make(messages->data + input->begun, messages->len - input->begun));
+    const char *fault = check_message(input->request.api, input->call->request,
+                                      bytes_make(messages->data + input->begun, messages->len - input->begun));
     if (fault != NULL) {
       error_set(why, STATUS_INVALID, "%s", fault);
       return JSON_FAILED;
@@ -127,14 +131,15 @@ static void decode_json(struct request *request, const struct etcd_call *call) {
 
 /* ---- gRPC ---- */
 
-struct api_error etcd_take_message(struct bytes *body, enum message_type type, struct bytes *message) {
+struct api_error etcd_take_message(const struct httpapi *api, struct bytes *body, enum message_type type,
+                                   struct bytes *message) {
   struct bytes prefix;
   if (!grpc_take_message(body, message) || !bytes_take(message, GRPC_PREFIX_BYTES, &prefix))
     return (struct api_error){.code = ERR_BAD_REQUEST, .text = "the body: incomplete gRPC message"};
   if (prefix.data[0] != 0)
     return (struct api_error){.code = ERR_UNSUPPORTED,
                               .text = "kvserver does not support compressed messages; turn compression off"};
-  const char *fault = pb_check(type, *message);
+  const char *fault = check_message(api, type, *message);
   return (struct api_error){.code = fault != NULL ? ERR_BAD_REQUEST : ERR_NONE, .text = fault};
 }
 
@@ -142,7 +147,8 @@ static void decode_grpc(struct request *request, const struct etcd_call *call) {
   struct bytes body = request->http->body, *message = &etcd_of(request->api)->message;
   struct api_error error = {.code = ERR_NONE};
   *message = bytes_make(NULL, 0);
-  if (request->route->input != HTTP_INPUT_STREAM) error = etcd_take_message(&body, call->request, message);
+  if (request->route->input != HTTP_INPUT_STREAM)
+    error = etcd_take_message(request->api, &body, call->request, message);
   if (error.code != ERR_NONE)
     request_refuse(request, error.code, "%s", error.text);
   else if (body.len > 0)

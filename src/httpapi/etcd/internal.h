@@ -50,7 +50,8 @@ static inline struct etcd *etcd_of(const struct httpapi *api) {
 
 void etcd_decode(struct request *request);
 /* Removes the first message from a body of gRPC, and checks it. Returns an error with the code ERR_NONE if it is valid. */
-struct api_error etcd_take_message(struct bytes *body, enum message_type type, struct bytes *message);
+struct api_error etcd_take_message(const struct httpapi *api, struct bytes *body, enum message_type type,
+                                   struct bytes *message);
 /* Returns whether the client would rather have an error than wait at a node without a leader. */
 bool etcd_needs_leader(const struct http_message *request);
 /* Returns whether this node has caught up since its start. Until then, a member of etcd would accept no connection. */

@@ -9,33 +9,42 @@
 
 /* ---- reading a request ---- */
 
-bool keys_next_op(struct keys_branch *branch, struct keys_op *out) {
+void keys_read_op(enum keys_kind kind, struct bytes message, struct keys_op *out) {
   struct pb_fields *fields = &out->fields;
-  struct pb_field field = {.bytes = branch->rest};
-  out->kind = branch->kind;
-  if (branch->kind == KEYS_TXN) {
-    if (!pb_find(&branch->rest, branch->part == TXN_THEN ? F_TXN_SUCCESS : F_TXN_FAILURE, &field)) return false;
-    pb_read(MESSAGE_OP, field.bytes, fields);
-    out->kind = (enum keys_kind)pb_only_field(fields);
-    if (out->kind == KEYS_INVALID) return true;
-    field.bytes = pb_bytes(fields, out->kind);
-  } else {
-    if (branch->kind == KEYS_INVALID || branch->part != TXN_THEN) return false;
-    branch->kind = KEYS_INVALID;
-  }
-  pb_read(field_rows[MESSAGE_OP][out->kind].inside, field.bytes, fields);
+  out->kind = kind;
+  out->message = message;
+  out->range = (struct key_range){0};
+  out->reads = false;
+  if (kind == KEYS_INVALID || kind == KEYS_TXN) return;
+  pb_read(field_rows[MESSAGE_OP][kind].inside, message, fields);
   /* The three operations have the same numbers for the key and for the end. */
   out->range = etcd_range(pb_bytes(fields, F_RANGE_KEY),
-                          out->kind == KEYS_PUT ? bytes_make(NULL, 0) : pb_bytes(fields, F_RANGE_RANGE_END));
-  out->reads = out->kind == KEYS_RANGE || pb_bool(fields, out->kind == KEYS_PUT ? F_PUT_PREV_KV : F_DELETE_PREV_KV);
+                          kind == KEYS_PUT ? bytes_make(NULL, 0) : pb_bytes(fields, F_RANGE_RANGE_END));
+  out->reads = kind == KEYS_RANGE || pb_bool(fields, kind == KEYS_PUT ? F_PUT_PREV_KV : F_DELETE_PREV_KV);
+}
+
+bool keys_next_op(struct keys_branch *branch, struct keys_op *out) {
+  struct pb_field field;
+  if (branch->kind == KEYS_TXN) {
+    if (!pb_find(&branch->rest, branch->part == TXN_THEN ? F_TXN_SUCCESS : F_TXN_FAILURE, &field)) return false;
+    pb_read(MESSAGE_OP, field.bytes, &out->fields);
+    uint32_t kind = pb_only_field(&out->fields);
+    keys_read_op((enum keys_kind)kind, pb_bytes(&out->fields, kind), out);
+    return true;
+  }
+  if (branch->kind == KEYS_INVALID || branch->part != TXN_THEN) return false;
+  keys_read_op(branch->kind, branch->rest, out);
+  branch->kind = KEYS_INVALID;
   return true;
 }
 
 struct etcd_item keys_comparison(const struct pb_fields *fields) {
+  struct key_range range = etcd_range(pb_bytes(fields, F_COMPARE_KEY), pb_bytes(fields, F_COMPARE_RANGE_END));
   struct etcd_item item = {.part = TXN_IF,
                            .kind = (enum etcd_kind)pb_int(fields, F_COMPARE_TARGET),
                            .flags = (uint8_t)pb_int(fields, F_COMPARE_RESULT),
-                           .key = pb_bytes(fields, F_COMPARE_KEY)};
+                           .key = range.first,
+                           .end = range.end};
   if (item.kind == ETCD_IF_VALUE)
     item.operand = pb_bytes(fields, F_COMPARE_VALUE);
   else
@@ -46,21 +55,36 @@ struct etcd_item keys_comparison(const struct pb_fields *fields) {
 
 /* ---- checking a request; each function that returns false has refused it ---- */
 
-/* What the operations of both branches need. */
+/* What the operations of all branches need. */
 struct plan {
   const struct request *request;
   struct buffer *items; /* of the command */
+  bool is_tree;         /* their form; see types/etcd.h */
+  uint32_t depth;       /* of the current transaction */
+  uint32_t ops_max;     /* for its longest list */
   bool reads, writes;
   bool is_linearizable; /* a range is not serializable */
   int64_t revision_max; /* of all ranges */
 };
 
-static bool check_counts(const struct request *request, struct bytes message) {
-  uint32_t counts[FIELD_SLOTS] = {0};
+/* Returns the length of the longest list of a transaction. */
+static uint32_t count_ops(struct bytes message) {
+  uint32_t counts[FIELD_SLOTS] = {0}, most = 0;
   for (struct pb_field field; pb_next(&message, &field);)
-    if (field.number <= F_TXN_FAILURE && ++counts[field.number] > ETCD_ITEMS_MAX)
-      return request_refuse(request, ERR_BAD_REQUEST, TOO_MANY_OPS);
-  return true;
+    if (field.number <= F_TXN_FAILURE && ++counts[field.number] > most) most++;
+  return most;
+}
+
+/* Older members understand only a list, so a tree is used only where it is needed. */
+static bool needs_tree(struct bytes message) {
+  if (count_ops(message) > ETCD_ITEMS_MAX) return true;
+  for (struct pb_field field, inner; pb_next(&message, &field);) {
+    bool is_compare = field.number == F_TXN_COMPARE;
+    while (field.number <= F_TXN_FAILURE &&
+           pb_find(&field.bytes, is_compare ? F_COMPARE_RANGE_END : F_OP_REQUEST_TXN, &inner))
+      if (!is_compare || inner.bytes.len > 0) return true;
+  }
+  return false;
 }
 
 static bool add_comparisons(struct plan *plan, struct bytes message) {
@@ -72,9 +96,6 @@ static bool add_comparisons(struct plan *plan, struct bytes message) {
     if ((uint64_t)pb_int(&fields, F_COMPARE_TARGET) > ETCD_IF_LEASE ||
         (uint64_t)pb_int(&fields, F_COMPARE_RESULT) > ETCD_NOT_EQUAL)
       return request_refuse(request, ERR_BAD_REQUEST, "compare: unknown target or result");
-    if (pb_bytes(&fields, F_COMPARE_RANGE_END).len > 0)
-      return request_refuse(request, ERR_UNSUPPORTED,
-                            "kvserver does not support a compare with range_end; compare single keys");
     struct etcd_item item = keys_comparison(&fields);
     etcd_append_item(plan->items, &item);
   }
@@ -125,10 +146,7 @@ static bool add_op(struct plan *plan, enum txn_part part, const struct keys_op *
   const struct request *request = plan->request;
   if (op->kind == KEYS_INVALID)
     return request_refuse(request, op->fields.present == 0 ? ERR_NOT_FOUND : ERR_BAD_REQUEST,
-                          "expected exactly one of request_range, request_put and request_delete_range");
-  if (op->kind == KEYS_TXN)
-    return request_refuse(request, ERR_UNSUPPORTED,
-                          "kvserver does not support nested transactions; put all compares into one transaction");
+                          "expected exactly one of request_range, request_put, request_delete_range and request_txn");
   if (op->range.first.len == 0) return request_refuse(request, ERR_BAD_REQUEST, KEYS_NO_KEY);
   if (op->reads && !access_check_prefix(request, RIGHT_READ, key_range_prefix(op->range))) return false;
   if (op->kind == KEYS_RANGE) return add_range(plan, &op->fields);
@@ -140,22 +158,49 @@ static bool add_op(struct plan *plan, enum txn_part part, const struct keys_op *
   return true;
 }
 
+static bool add_txn(struct plan *plan, struct bytes message);
+
+/* NOLINTNEXTLINE(misc-no-recursion): at most ETCD_NESTING_MAX levels */
 static bool add_branch(struct plan *plan, struct keys_branch branch) {
+  const enum txn_part part = plan->is_tree ? TXN_THEN : branch.part;
   bool reads = false;
   for (struct keys_op op; keys_next_op(&branch, &op); reads |= op.reads)
-    if (!add_op(plan, branch.part, &op)) return false;
-  if (reads) etcd_append_item(plan->items, &(struct etcd_item){.part = branch.part, .kind = ETCD_READ});
+    if (op.kind == KEYS_TXN ? !add_txn(plan, op.message) : !add_op(plan, part, &op)) return false;
+  if (reads) etcd_append_item(plan->items, &(struct etcd_item){.part = part, .kind = ETCD_READ});
   plan->reads |= reads;
+  return true;
+}
+
+/* As in etcd, a nested transaction may have as many operations as the longest lists around it have left over. */
+/* NOLINTNEXTLINE(misc-no-recursion): at most ETCD_NESTING_MAX levels */
+static bool add_txn(struct plan *plan, struct bytes message) {
+  const uint32_t count = count_ops(message);
+  if (count > plan->ops_max) return request_refuse(plan->request, ERR_BAD_REQUEST, TOO_MANY_OPS);
+  if (plan->depth > ETCD_NESTING_MAX)
+    return request_refuse(plan->request, ERR_BAD_REQUEST, "request_txn: nested deeper than %d levels",
+                          ETCD_NESTING_MAX);
+  plan->ops_max -= count;
+  plan->depth++;
+  size_t first = plan->is_tree ? etcd_begin_marker(plan->items, ETCD_TXN) : 0;
+  if (!add_comparisons(plan, message) || !add_branch(plan, (struct keys_branch){KEYS_TXN, TXN_THEN, message}))
+    return false;
+  size_t second = plan->is_tree ? etcd_begin_marker(plan->items, ETCD_ELSE) : 0;
+  if (plan->is_tree) etcd_end_marker(plan->items, first);
+  if (!add_branch(plan, (struct keys_branch){KEYS_TXN, TXN_ELSE, message})) return false;
+  if (plan->is_tree) etcd_end_marker(plan->items, second);
+  plan->ops_max += count;
+  plan->depth--;
   return true;
 }
 
 static bool make_plan(struct plan *plan, enum keys_kind kind, struct bytes message) {
   const struct request *request = plan->request;
   if (kind != KEYS_TXN) return add_branch(plan, (struct keys_branch){kind, TXN_THEN, message});
-  if (!check_counts(request, message) || !add_comparisons(plan, message) ||
-      !add_branch(plan, (struct keys_branch){kind, TXN_THEN, message}) ||
-      !add_branch(plan, (struct keys_branch){kind, TXN_ELSE, message}))
-    return false;
+  plan->is_tree = needs_tree(message);
+  plan->ops_max = request->api->config->txn_ops_max;
+  if (!add_txn(plan, message)) return false;
+  if (plan->is_tree && !etcd_items_decode(buffer_view(plan->items)))
+    return request_refuse(request, ERR_BAD_REQUEST, TOO_MANY_OPS);
   if (etcd_items_overlap(buffer_view(plan->items)))
     return request_refuse(request, ERR_BAD_REQUEST, ETCD_TEXT "duplicate key given in txn request");
   if (plan->writes && plan->revision_max > 0)
@@ -171,7 +216,7 @@ bool etcd_check_rights(const struct request *request, const struct command *comm
   if (command->op == OP_COMPACT) return access_check_prefix(request, RIGHT_WRITE, bytes_of(""));
   for (struct etcd_item item; etcd_next_item(&items, &item);) {
     enum token_right right = item.part == TXN_IF ? RIGHT_READ : RIGHT_WRITE;
-    if (item.kind != ETCD_READ && !access_check_prefix(request, right, key_range_prefix(etcd_item_range(&item))))
+    if (item.kind < ETCD_READ && !access_check_prefix(request, right, key_range_prefix(etcd_item_range(&item))))
       return false;
   }
   return true;

@@ -13,6 +13,7 @@ enum keys_kind { KEYS_INVALID, KEYS_RANGE, KEYS_PUT, KEYS_DELETE, KEYS_TXN };
 
 struct keys_op {
   enum keys_kind kind;
+  struct bytes message;
   struct key_range range;
   bool reads; /* its response can have entries */
   struct pb_fields fields;
@@ -27,6 +28,7 @@ struct keys_branch {
 
 /* Refuses the request, and returns false, if this key or value cannot be stored. */
 bool keys_check_put(const struct request *request, struct bytes key, struct bytes value);
+void keys_read_op(enum keys_kind kind, struct bytes message, struct keys_op *out);
 bool keys_next_op(struct keys_branch *branch, struct keys_op *out);
 /* Makes an item from a message MESSAGE_COMPARE that was checked. */
 struct etcd_item keys_comparison(const struct pb_fields *fields);

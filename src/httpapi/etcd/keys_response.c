@@ -16,31 +16,46 @@ enum {
   READ_RESPONSE_BYTES_MAX = INT32_MAX /* the limit of protobuf */
 };
 
-/* The response to one operation. */
+enum { REPLAY_WORK_BYTES = 8 }; /* the cost of passing an earlier answer, as a number of bytes written */
+
+/* The response to one operation. The answers of a nested transaction follow its own. */
 struct answer {
   enum keys_kind kind;
-  uint64_t revision; /* for its header */
+  uint32_t depth; /* the number of nested transactions around it */
+  bool reads;
+  bool succeeded;       /* of a transaction */
+  struct bytes message; /* of the operation */
+  struct key_range range;
+  uint64_t revision; /* for its header; 0 for a transaction, as in etcd */
   uint64_t deleted;
-  int64_t old_revision;        /* of a range; not positive: none */
-  struct selection *selection; /* owned; NULL: the operation does not read */
+  uint64_t nested_bytes;       /* of the answers of a transaction, as fields */
+  struct selection *selection; /* owned; NULL: the operation does not read, or has not been opened */
 };
 
 struct response {
   struct view_response base; /* its `input` is the request */
   struct etcd_output output;
-  struct keys_branch branch;
+  enum keys_kind kind;
+  bool reads;
   uint64_t write_index; /* 0: the transaction only reads */
   uint64_t revision;
+  uint64_t held_bytes;   /* its share in the read memory */
   struct buffer answers; /* struct answer */
   size_t position;       /* the current answer */
   size_t work_bytes;     /* the cost of this piece so far */
-  enum { CHOOSING_BRANCH, OPENING, REWINDING, REPLAYING, MEASURING, WRITING_HEAD, WRITING_ENTRIES, WRITTEN } phase;
+  enum { COMPARING, LISTING, OPENING, REWINDING, REPLAYING, MEASURING, WRITING_HEAD, WRITING_ENTRIES, WRITTEN } phase;
   struct api_error failure;
 
-  struct rewind rewind;       /* REWINDING */
-  struct keys_branch earlier; /* REPLAYING: the operations from the position `replayed` on */
-  size_t replayed;
-  struct entry entry; /* WRITING_ENTRIES: the current entry, if `entry_at` is not 0 */
+  struct keys_branch branches[ETCD_NESTING_MAX + 1]; /* of the open transactions, outermost first */
+  uint32_t depth;                                    /* the current one */
+  struct bytes results;  /* LISTING, after a write: the unused numbers of its result (types/etcd.h) */
+  struct bytes compares; /* COMPARING: the rest of the transaction after `comparison` */
+  struct etcd_item comparison;
+  struct key_walk *walk; /* owned; passes the keys of `comparison`; NULL: between two comparisons */
+  bool has_keys;         /* the walk has found one */
+  struct rewind rewind;  /* REWINDING */
+  size_t replayed;       /* REPLAYING: the next earlier answer */
+  struct entry entry;    /* WRITING_ENTRIES: the current entry, if `entry_at` is not 0 */
   size_t entry_at;
 };
 
@@ -81,56 +96,97 @@ static struct selection *create_selection(struct httpapi *api, const struct keys
   return selection;
 }
 
-/* Adds an answer for each operation of the branch. response->revision must be the last change before them. `deleted` has
- * the results of the deletions (types/etcd.h). Returns whether an operation reads. */
-static bool list_answers(struct response *response, struct bytes deleted) {
-  struct keys_branch branch = response->branch;
-  bool reads = false;
-  for (struct keys_op op; keys_next_op(&branch, &op); reads |= op.reads) {
-    struct answer answer = {.kind = op.kind, .selection = op.reads ? create_selection(response->base.api, &op) : NULL};
-    if (op.kind == KEYS_RANGE) answer.old_revision = pb_int(&op.fields, F_RANGE_REVISION);
-    if (op.kind == KEYS_DELETE) CHECK(bytes_take_le(&deleted, 8, &answer.deleted));
-    if (op.kind == KEYS_PUT || answer.deleted > 0) response->revision = response->write_index;
-    answer.revision = response->revision;
-    buffer_append(&response->answers, &answer, sizeof answer);
-  }
-  response->phase = OPENING;
-  return reads;
+static void choose_branch(struct response *response, bool succeeded) {
+  response->branches[response->depth].part = succeeded ? TXN_THEN : TXN_ELSE;
+  if (response->depth > 0) answer_at(response, answers_count(response) - 1)->succeeded = succeeded;
+  response->phase = LISTING;
 }
 
-static void choose_branch(struct response *response) {
-  struct keys_branch *branch = &response->branch;
-  struct bytes rest = branch->rest;
+/* Compares one more key, by the rules of kvsm/apply/kvsm_etcd.c. */
+static void compare_next(struct response *response) {
+  static const struct overlay none;
+  struct entry entry = {0};
   struct pb_fields fields;
-  for (struct pb_field field; branch->kind == KEYS_TXN && pb_find(&rest, F_TXN_COMPARE, &field);) {
-    struct entry entry = {0};
+  struct pb_field field;
+  if (response->walk == NULL) {
+    if (response->kind != KEYS_TXN || !pb_find(&response->compares, F_TXN_COMPARE, &field)) {
+      choose_branch(response, true);
+      return;
+    }
     pb_read(MESSAGE_COMPARE, field.bytes, &fields);
-    struct etcd_item item = keys_comparison(&fields);
-    kvsm_view_get(response->base.held.view, item.key, &entry.value, &entry.versions);
-    if (!etcd_compare(&item, &entry.versions, entry.value)) branch->part = TXN_ELSE;
+    response->comparison = keys_comparison(&fields);
+    response->has_keys = false;
+    response->walk = xmalloc(sizeof *response->walk);
+    key_walk_begin(response->walk, response->base.held.view, &none, etcd_item_range(&response->comparison), false);
   }
-  response->revision = kvsm_view_revisions(response->base.held.view).last_change;
-  list_answers(response, bytes_make(NULL, 0));
+  bool is_found = key_walk_next(response->walk, &entry) == WALK_FOUND;
+  bool is_true = (!is_found && response->has_keys) || etcd_compare(&response->comparison, &entry.versions, entry.value);
+  response->has_keys = true;
+  response->work_bytes += VIEW_KEY_WORK_BYTES + response->comparison.operand.len;
+  if (is_found && is_true) return;
+  free(response->walk);
+  response->walk = NULL;
+  if (!is_true) choose_branch(response, false);
+}
+
+static uint64_t take_result(struct response *response) {
+  uint64_t number = 0;
+  CHECK(bytes_take_le(&response->results, 8, &number));
+  return number;
+}
+
+/* Adds the answer for the next chosen operation. response->revision must be the last change before it. */
+static void list_next(struct response *response) {
+  struct keys_op op;
+  response->work_bytes += VIEW_KEY_WORK_BYTES;
+  if (!keys_next_op(&response->branches[response->depth], &op)) {
+    if (response->depth == 0)
+      response->phase = OPENING;
+    else
+      response->depth--;
+    return;
+  }
+  struct answer answer = {
+      .kind = op.kind, .depth = response->depth, .reads = op.reads, .message = op.message, .range = op.range};
+  if (op.kind == KEYS_DELETE) answer.deleted = take_result(response);
+  if (op.kind == KEYS_PUT || answer.deleted > 0) response->revision = response->write_index;
+  if (op.kind != KEYS_TXN) answer.revision = response->revision;
+  response->reads |= op.reads;
+  buffer_append(&response->answers, &answer, sizeof answer);
+  if (op.kind != KEYS_TXN) return;
+  response->branches[++response->depth] = (struct keys_branch){KEYS_TXN, TXN_THEN, op.message};
+  response->compares = op.message;
+  response->phase = COMPARING;
+  if (response->write_index != 0) choose_branch(response, take_result(response) != 0);
 }
 
 /* ---- measuring ---- */
 
-static void open_answer(struct response *response, const struct answer *answer) {
+static void open_answer(struct response *response, struct answer *answer) {
   const struct kvsm_view *view = response->base.held.view;
-  uint64_t revision = (uint64_t)answer->old_revision;
-  if (answer->selection == NULL) {
+  struct httpapi *api = response->base.api;
+  struct keys_op op;
+  if (!answer->reads) {
     response->position++;
-  } else if (answer->old_revision <= 0) {
-    response->earlier = response->branch;
-    response->replayed = 0;
-    response->phase = response->write_index != 0 ? REPLAYING : MEASURING;
-  } else if (revision > response->revision) {
+    return;
+  }
+  keys_read_op(answer->kind, answer->message, &op);
+  answer->selection = create_selection(api, &op);
+  const int64_t revision = op.kind == KEYS_RANGE ? pb_int(&op.fields, F_RANGE_REVISION) : 0;
+  response->work_bytes += VIEW_KEY_WORK_BYTES;
+  /* A small transaction must not fail because other reads have taken the memory. */
+  if (response->position >= ETCD_ITEMS_MAX &&
+      !read_memory_take(&api->read_memory, &response->held_bytes, sizeof *answer->selection)) {
+    fail(response, ERR_OVERLOADED, ETCD_NO_MEMORY);
+  } else if (revision <= 0) {
+    response->replayed = 0; /* no other operation touches the key of a put */
+    response->phase = response->write_index != 0 && op.kind != KEYS_PUT ? REPLAYING : MEASURING;
+  } else if ((uint64_t)revision > response->revision) {
     fail(response, ERR_OUT_OF_RANGE, "revision: is after the last change");
-  } else if (revision < kvsm_view_revisions(view).mark) {
+  } else if ((uint64_t)revision < kvsm_view_revisions(view).mark) {
     fail(response, ERR_COMPACTED, "revision: is before the last compaction");
   } else {
-    response->rewind =
-        rewind_begin(gate_history(response->base.api->dkv), view, revision, answer->selection->query.range);
+    response->rewind = rewind_begin(gate_history(api->dkv), view, (uint64_t)revision, op.range);
     response->rewind.page_keys = selection_page_keys(&answer->selection->query);
     response->phase = REWINDING;
   }
@@ -145,17 +201,25 @@ static void rewind_answer(struct response *response, struct selection *selection
          "revision: the history of this node does not reach back so far; see --watch-history-bytes");
 }
 
-/* Adds the next earlier operation to the overlay. No other operation of the branch has touched the key of a put. */
+/* Adds the next earlier operation to the overlay. */
 static void replay_next(struct response *response, struct selection *selection) {
+  const struct key_range range = selection->query.range;
   struct keys_op op;
-  if (response->replayed++ == response->position) {
+  if (response->replayed == response->position) {
     response->phase = MEASURING;
     return;
   }
-  CHECK(keys_next_op(&response->earlier, &op));
+  const struct answer *earlier = answer_at(response, response->replayed++);
+  response->work_bytes += REPLAY_WORK_BYTES;
+  if ((earlier->kind != KEYS_PUT && earlier->deleted == 0) || key_range_ends_before(earlier->range, range.first) ||
+      key_range_ends_before(range, earlier->range.first))
+    return;
   response->work_bytes += VIEW_KEY_WORK_BYTES;
-  if (op.kind == KEYS_DELETE) overlay_hide(&selection->overlay, op.range);
-  if (op.kind != KEYS_PUT || !key_range_has(selection->query.range, op.range.first)) return;
+  if (earlier->kind == KEYS_DELETE) {
+    overlay_hide(&selection->overlay, earlier->range);
+    return;
+  }
+  keys_read_op(KEYS_PUT, earlier->message, &op);
   struct entry entry = {.key = op.range.first, .versions.created = response->write_index};
   kvsm_view_get(response->base.held.view, entry.key, &entry.value, &entry.versions);
   entry.versions.modified = response->write_index;
@@ -182,7 +246,7 @@ static void measure_answer(struct response *response, struct selection *selectio
 /* Returns the size of the fields of an answer, without its header. */
 static uint64_t fields_bytes(const struct answer *answer) {
   const struct selection *selection = answer->selection;
-  uint64_t bytes = pb_number_bytes(answer->deleted);
+  uint64_t bytes = pb_number_bytes(answer->deleted) + pb_number_bytes(answer->succeeded) + answer->nested_bytes;
   if (selection == NULL) return bytes;
   if (answer->kind == KEYS_RANGE) bytes += pb_number_bytes(selection->more) + pb_number_bytes(selection->count);
   return bytes + selection->bytes;
@@ -193,15 +257,23 @@ static uint64_t inner_bytes(const struct answer *answer) {
   return pb_sized_bytes(pb_number_bytes(answer->revision)) + fields_bytes(answer);
 }
 
-static void begin_message(struct response *response, struct buffer *message, struct buffer *out) {
-  bool is_txn = response->branch.kind == KEYS_TXN;
-  etcd_append_header(response->base.api, response->revision, message);
-  if (is_txn) pb_append_number(message, F_TXN_REPLY_SUCCEEDED, response->branch.part == TXN_THEN);
-  uint64_t bytes = message->len;
-  for (size_t i = 0; i < answers_count(response); i++) {
-    const struct answer *answer = answer_at(response, i);
-    bytes += is_txn ? pb_sized_bytes(pb_sized_bytes(inner_bytes(answer))) : fields_bytes(answer);
+/* Sets `nested_bytes` of the answers. Returns the size of the outermost ones, as fields. */
+static uint64_t measure_nesting(const struct response *response) {
+  uint64_t sums[ETCD_NESTING_MAX + 2] = {0}; /* of the later answers at each depth */
+  for (size_t i = answers_count(response); i-- > 0;) {
+    struct answer *answer = answer_at(response, i);
+    answer->nested_bytes = sums[answer->depth + 1];
+    sums[answer->depth + 1] = 0;
+    sums[answer->depth] += pb_sized_bytes(pb_sized_bytes(inner_bytes(answer)));
   }
+  return sums[0];
+}
+
+static void begin_message(struct response *response, struct buffer *message, struct buffer *out) {
+  bool is_txn = response->kind == KEYS_TXN;
+  etcd_append_header(response->base.api, response->revision, message);
+  if (is_txn) pb_append_number(message, F_TXN_REPLY_SUCCEEDED, response->branches[0].part == TXN_THEN);
+  uint64_t bytes = message->len + (is_txn ? measure_nesting(response) : fields_bytes(answer_at(response, 0)));
   if (bytes > (response->write_index != 0 ? WRITE_RESPONSE_BYTES_MAX : READ_RESPONSE_BYTES_MAX)) {
     fail(response, ERR_BAD_REQUEST, "the response would be larger than 2 GiB; set a limit, and read the keys in pages");
     return;
@@ -212,13 +284,14 @@ static void begin_message(struct response *response, struct buffer *message, str
 }
 
 static void write_head(struct response *response, const struct answer *answer, struct buffer *message) {
-  if (response->branch.kind == KEYS_TXN) {
+  if (response->kind == KEYS_TXN) {
     pb_append_head(message, F_TXN_REPLY_RESPONSES, PB_SIZED, pb_sized_bytes(inner_bytes(answer)));
     pb_append_head(message, answer->kind, PB_SIZED, inner_bytes(answer));
     pb_append_head(message, F_HEADER, PB_SIZED, pb_number_bytes(answer->revision));
     pb_append_number(message, F_HEADER_REVISION, answer->revision);
   }
   pb_append_number(message, F_DELETE_REPLY_DELETED, answer->deleted);
+  pb_append_number(message, F_TXN_REPLY_SUCCEEDED, answer->succeeded);
   response->phase = WRITING_ENTRIES;
 }
 
@@ -242,12 +315,15 @@ static void write_entry(struct response *response, const struct answer *answer, 
 /* ---- the pieces ---- */
 
 static void take_step(struct response *response, struct buffer *message, struct buffer *out) {
-  if (response->phase == CHOOSING_BRANCH) choose_branch(response);
+  if (response->phase == COMPARING || response->phase == LISTING) {
+    (response->phase == COMPARING ? compare_next : list_next)(response);
+    return;
+  }
   if (response->position == answers_count(response)) {
     begin_message(response, message, out);
     return;
   }
-  const struct answer *answer = answer_at(response, response->position);
+  struct answer *answer = answer_at(response, response->position);
   switch (response->phase) {
   case OPENING:
     open_answer(response, answer);
@@ -267,7 +343,8 @@ static void take_step(struct response *response, struct buffer *message, struct 
   case WRITING_ENTRIES:
     write_entry(response, answer, message);
     break;
-  case CHOOSING_BRANCH:
+  case COMPARING:
+  case LISTING:
   case WRITTEN:
     break;
   }
@@ -278,6 +355,7 @@ static bool make_piece(struct response *response, struct buffer *out) {
   struct buffer *message = etcd_scratch(response->base.api);
   const size_t step_bytes = API_STEP_BYTES;
   response->work_bytes = 0;
+  if (response->write_index == 0) response->revision = kvsm_view_revisions(response->base.held.view).last_change;
   while (response->phase != WRITTEN && response->work_bytes < step_bytes && message->len < step_bytes) {
     take_step(response, message, out);
     if (response->failure.code != ERR_NONE) return false;
@@ -302,12 +380,17 @@ static void release(struct view_response *base) {
     free(selection);
   }
   buffer_deinit(&response->answers);
+  read_memory_release(&base->api->read_memory, &response->held_bytes);
+  free(response->walk);
+  response->walk = NULL;
 }
 
-static struct response *create_response(struct call *call, enum txn_part part) {
+static struct response *create_response(struct call *call) {
   struct response *response = xmalloc(sizeof *response);
   *response = (struct response){.base = {.write = write_piece, .release = release, .api = call->api},
-                                .branch = {*CALL_DATA(call, enum keys_kind), part, buffer_view(&call->kept)}};
+                                .kind = *CALL_DATA(call, enum keys_kind),
+                                .compares = buffer_view(&call->kept)};
+  response->branches[0] = (struct keys_branch){response->kind, TXN_THEN, response->compares};
   etcd_output_init(&response->output, call->api, call->exchange);
   response->base.content_type = response->output.content_type;
   return response;
@@ -335,23 +418,25 @@ static bool reply_at_once(struct call *call, struct response *response, struct k
 void keys_finish_read(struct call *call, struct gate_state *state) {
   if (*CALL_DATA(call, enum keys_kind) == KEYS_RANGE) {
     struct kvsm_view *view = gate_take_view(state);
-    bool is_sent = reply_at_once(call, create_response(call, TXN_THEN), view);
+    bool is_sent = reply_at_once(call, create_response(call), view);
     gate_release_view(call->api->dkv, view);
     if (is_sent) return;
   }
-  view_response_send(call, &create_response(call, TXN_THEN)->base);
+  view_response_send(call, &create_response(call)->base);
 }
 
 void keys_finish_write(struct call *call, const struct apply_result *result) {
-  struct bytes numbers = result->results;
   if (!result->ok) {
     etcd_finish_write(call, result);
     return;
   }
-  struct response *response = create_response(call, result->succeeded ? TXN_THEN : TXN_ELSE);
+  struct response *response = create_response(call);
   response->write_index = call->request.index;
-  CHECK(bytes_take_le(&numbers, 8, &response->revision));
-  if (list_answers(response, numbers))
+  response->results = result->results;
+  response->revision = take_result(response);
+  for (choose_branch(response, result->succeeded); response->phase == LISTING;)
+    list_next(response);
+  if (response->reads)
     view_response_send_written(call, &response->base, gate_take_view_before(call->api->dkv));
   else
     reply_at_once(call, response, NULL);

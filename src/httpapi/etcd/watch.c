@@ -274,7 +274,7 @@ static enum http_next take_request(struct stream *stream, struct buffer *out) {
   struct buffer *requests = &stream->requests;
   struct bytes rest = bytes_make(requests->data + stream->requests_at, requests->len - stream->requests_at);
   struct bytes request;
-  struct api_error error = etcd_take_message(&rest, MESSAGE_WATCH, &request);
+  struct api_error error = etcd_take_message(stream->api, &rest, MESSAGE_WATCH, &request);
   if (error.code != ERR_NONE) return etcd_fail_stream(stream->exchange, error.code, error.text, out);
   if (!handle_request(stream, request, out))
     return etcd_fail_stream(stream->exchange, ERR_BAD_REQUEST,

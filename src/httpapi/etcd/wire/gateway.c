@@ -132,8 +132,8 @@ struct bytes gateway_next_object(struct bytes *text) {
 /* ---- to JSON ---- */
 
 static void open_message(struct gateway_writer *writer, enum message_type type, uint64_t bytes, struct buffer *out) {
-  CHECK(writer->depth < PB_DEPTH_MAX);
-  writer->levels[writer->depth++] = (struct gateway_level){.type = type, .left = bytes};
+  CHECK(writer->depth < PB_DEPTH_MAX && bytes <= UINT32_MAX);
+  writer->levels[writer->depth++] = (struct gateway_level){.type = type, .left = (uint32_t)bytes};
   buffer_append_byte(out, '{');
 }
 
@@ -170,7 +170,7 @@ static void write_field(struct gateway_writer *writer, struct bytes *part, struc
   CHECK(field != NULL);
   uint64_t bytes = before - part->len + (field->type >= TYPE_BYTES ? value : 0);
   CHECK(bytes <= level->left);
-  level->left -= bytes;
+  level->left -= (uint32_t)bytes;
   write_name(level, field, out);
   if (field->type == TYPE_MESSAGE) {
     open_message(writer, field->inside, value, out);

@@ -38,7 +38,7 @@ struct gateway_writer {
   unsigned depth; /* 0: the message is complete */
   struct gateway_level {
     enum message_type type;
-    uint64_t left;                /* the bytes of this message after the current field */
+    uint32_t left;                /* the bytes of this message after the current field */
     const struct field_row *last; /* the current field; NULL: none yet */
   } levels[PB_DEPTH_MAX];
   uint64_t value_left; /* the bytes of the current value that are still to come */

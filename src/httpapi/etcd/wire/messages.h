@@ -118,6 +118,7 @@ enum message_type {
   ROW(OP_REPLY, RESPONSE_RANGE, 1, "response_range", INSIDE(RANGE_REPLY))                                              \
   ROW(OP_REPLY, RESPONSE_PUT, 2, "response_put", INSIDE(PUT_REPLY))                                                    \
   ROW(OP_REPLY, RESPONSE_DELETE_RANGE, 3, "response_delete_range", INSIDE(DELETE_REPLY))                               \
+  ROW(OP_REPLY, RESPONSE_TXN, 4, "response_txn", INSIDE(TXN_REPLY))                                                    \
   ROW(TXN, COMPARE, 1, "compare", INSIDE(COMPARE), REPEATED)                                                           \
   ROW(TXN, SUCCESS, 2, "success", INSIDE(OP), REPEATED)                                                                \
   ROW(TXN, FAILURE, 3, "failure", INSIDE(OP), REPEATED)                                                                \

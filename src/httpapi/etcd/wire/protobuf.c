@@ -23,7 +23,7 @@ bool pb_find(struct bytes *rest, uint64_t number, struct pb_field *out) {
   return false;
 }
 
-const char *pb_check(enum message_type type, struct bytes message) {
+const char *pb_check(enum message_type type, struct bytes message, size_t more_fields) {
   struct level {
     enum message_type type;
     uint32_t seen; /* a bit for each slot */
@@ -31,7 +31,7 @@ const char *pb_check(enum message_type type, struct bytes message) {
   } levels[PB_DEPTH_MAX];
   size_t depth = 0, fields = 0;
   levels[depth++] = (struct level){type, 0, message};
-  while (depth > 0 && fields <= PB_FIELDS_MAX) {
+  while (depth > 0 && fields <= PB_FIELDS_MAX + more_fields) {
     struct level *level = &levels[depth - 1];
     struct pb_field field;
     if (level->rest.len == 0) {

@@ -5,12 +5,13 @@
 #define KV_HTTPAPI_ETCD_WIRE_PROTOBUF_H
 
 #include "httpapi/etcd/wire/messages.h"
+#include "types/etcd.h"
 
 enum pb_form { PB_VARINT = 0, PB_FIXED_64 = 1, PB_SIZED = 2, PB_FIXED_32 = 5 };
 enum {
   PB_FORM_BITS = 3,
-  PB_DEPTH_MAX = 8,     /* of messages inside messages */
-  PB_FIELDS_MAX = 16384 /* in a request, with all messages inside it; bounds the time to read it */
+  PB_DEPTH_MAX = 2 * ETCD_NESTING_MAX + 6, /* of messages inside messages; the routes refuse the deepest ones */
+  PB_FIELDS_MAX = 16384                    /* in a request, with all messages inside it; bounds the time to read it */
 };
 
 /* ---- reading ---- */
@@ -27,8 +28,8 @@ bool pb_next(struct bytes *rest, struct pb_field *out);
 /* Like pb_next, for the next field with this number. */
 bool pb_find(struct bytes *rest, uint64_t number, struct pb_field *out);
 /* Checks a message of a client, and the messages inside it. Returns NULL, or a static text that says what is wrong. The
- * routes read only messages that have passed. */
-const char *pb_check(enum message_type type, struct bytes message);
+ * routes read only messages that have passed. It may have `more_fields` besides PB_FIELDS_MAX. */
+const char *pb_check(enum message_type type, struct bytes message, size_t more_fields);
 
 /* The last value of each field of a message, by FIELD_SLOT. An absent field is 0, or empty. */
 struct pb_fields {

@@ -124,6 +124,7 @@ void lua_node_config_read(lua_State *L, int table, struct config *config) {
   config->data_bytes_max = number_field(L, "max_data_bytes");
   config->retry_window_ms = number_field(L, "retry_window_ms");
   config->key_bytes_max = number_field(L, "max_key_bytes");
+  config->txn_ops_max = (uint32_t)number_field(L, "max_txn_ops");
   config->value_bytes_max = number_field(L, "max_value_bytes");
   config->connections_max = (uint32_t)number_field(L, "max_connections");
   config->request_timeout_ms = (uint32_t)number_field(L, "request_timeout_ms");

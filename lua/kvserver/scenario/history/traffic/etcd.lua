@@ -92,7 +92,8 @@ end
 -- Returns a condition of the history that the compares of a transaction imply for a key.
 local function condition_of(compares, key)
   for _, compare in ipairs(compares) do
-    if compare.key == key and (compare.result == "EQUAL" or not is_set(compare.result)) then
+    local is_of_key <const> = compare.key == key and (compare.range_end or "") == ""
+    if is_of_key and (compare.result == "EQUAL" or not is_set(compare.result)) then
       local target <const> = TARGETS[compare.target or 0] or compare.target
       if target == "MOD" then return { modified = compare.mod_revision or 0 } end
       if target == "VALUE" then return { value = compare.value or "" } end
@@ -103,41 +104,56 @@ local function condition_of(compares, key)
   return nil
 end
 
--- Adds the operations of a transaction's branch to an action, and its steps to a list.
-local function add_branch(action, steps, items, compares)
-  for position, item in ipairs(items or {}) do
-    local kind <const> = item.request_put and "put" or item.request_delete_range and "delete_range" or "range"
-    local request <const> = item["request_" .. kind] or {}
-    local op <const>, see <const> = convert[kind](request)
-    table.insert(action.keys, (scope_of(request)))
-    action.writes = action.writes or kind ~= "range"
-    if is_set(request.lease) then action.uses_lease = lease_path(request.lease) end
-    action.stale = action.stale ~= false and kind == "range" and request.serializable == true
-    -- The history cannot say that an unknown value begins to expire.
-    action.is_unreadable = action.is_unreadable or request.ignore_value and is_set(request.lease)
-    if op then
-      op.condition = compares and kind ~= "range" and not op.is_prefix and condition_of(compares, op.key) or nil
-      table.insert(action.ops, op)
-      steps[#steps + 1] = {
-        op = op, see = see, kind = kind, position = position, needs_success = compares ~= nil, lease = request.lease,
-      }
-    elseif kind == "range" then
-      action.range = action.range or range_of(request)
-    end
+-- Adds an operation of a transaction to an action, and its step to a list. `find` takes the response to the call, and
+-- returns that to the operation, or nil if another branch has run.
+local function add_operation(action, steps, item, compares, find)
+  local kind <const> = item.request_put and "put" or item.request_delete_range and "delete_range" or "range"
+  local request <const> = item["request_" .. kind] or {}
+  local op <const>, see <const> = convert[kind](request)
+  table.insert(action.keys, (scope_of(request)))
+  action.writes = action.writes or kind ~= "range"
+  if is_set(request.lease) then action.uses_lease = lease_path(request.lease) end
+  action.stale = action.stale ~= false and kind == "range" and request.serializable == true
+  -- The history cannot say that an unknown value begins to expire.
+  action.is_unreadable = action.is_unreadable or request.ignore_value and is_set(request.lease)
+  if op then
+    op.condition = compares and kind ~= "range" and not op.is_prefix and condition_of(compares, op.key) or nil
+    table.insert(action.ops, op)
+    steps[#steps + 1] = { op = op, see = see, kind = kind, find = find, lease = request.lease }
+  elseif kind == "range" then
+    action.range = action.range or range_of(request)
   end
 end
 
+-- Like add_operation, for a transaction with all nested ones.
+local function add_txn(action, steps, request, find)
+  local compares <const> = request.compare or {}
+  action.is_conditional = action.is_conditional or compares[1] ~= nil
+  for _, branch in ipairs { "success", "failure" } do
+    for position, item in ipairs(request[branch] or {}) do
+      local function find_item(message)
+        local response <const> = find(message)
+        local has_run <const> = response and (response.succeeded == true) == (branch == "success")
+        return has_run and response.responses[position] or nil
+      end
+      if item.request_txn then
+        add_txn(action, steps, item.request_txn, function(message) return (find_item(message) or {}).response_txn end)
+      else
+        add_operation(action, steps, item, branch == "success" and compares or nil, find_item)
+      end
+    end
+  end
+  for _, compare in ipairs(compares) do table.insert(action.keys, (scope_of(compare))) end
+end
+
 local function txn(request)
-  local compares <const>, steps <const> = request.compare or {}, {}
-  local action <const> = { ops = {}, keys = {}, is_batch = true, is_conditional = compares[1] ~= nil }
-  add_branch(action, steps, request.success, compares)
-  add_branch(action, steps, request.failure)
-  for _, compare in ipairs(compares) do action.keys[#action.keys + 1] = compare.key end
+  local action <const>, steps <const> = { ops = {}, keys = {}, is_batch = true }, {}
+  add_txn(action, steps, request, function(message) return message end)
   function action.see(reply)
-    local response <const> = reply.message
     for _, step in ipairs(steps) do
-      if step.needs_success == (response.succeeded == true) then
-        step.see(response.responses[step.position]["response_" .. step.kind] or {}, response.header.revision)
+      local response <const> = step.find(reply.message)
+      if response then
+        step.see(response["response_" .. step.kind] or {}, reply.message.header.revision)
       else
         step.op.skipped = true
       end

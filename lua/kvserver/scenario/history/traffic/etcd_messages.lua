@@ -20,7 +20,7 @@ for form, names in pairs {
   bytes = "key value range_end name",
   integer = [[ID TTL lease revision mod_revision create_revision version count deleted watch_id min_mod_revision
     max_mod_revision min_create_revision max_create_revision start_revision]],
-  table = "compare success failure request_range request_put request_delete_range create_request leader",
+  table = "compare success failure request_range request_put request_delete_range request_txn create_request leader",
 } do
   for name in names:gmatch "%S+" do FORMS[name] = form end
 end
