@@ -54,7 +54,8 @@ describe("kvctl health", function()
     local how <const> = { endpoints = "127.0.0.1:" .. node:port() }
     local limit <const> = "the quota of n1, which allows 100000"
     assert.equal(0, kvctl.run(how, "put", "a", ("x"):rep(90000)).code)
-    assert.matches(limit, kvctl.run(how, "put", "b", ("x"):rep(20000)).stderr)
+    local http <close> = client.connect(how.endpoints, { timeout_ms = 60000, retry_ms = 0 })
+    assert.matches(limit, http:put("b", ("x"):rep(20000)).err_msg)
     local result <const> = kvctl.run(how, "health")
     assert.equal(0, result.code)
     assert.matches("the store is full; the limit is " .. limit, result.stdout)
