@@ -12,13 +12,13 @@
 local kv = require "kvserver.scenario"
 local sim = require "kvserver.sim"
 
-local CAPACITY_BYTES <const> = 40000 -- the least quota; the other limits are of a similar size
-local USABLE <const> = 0.7           -- of the capacity, beside old client records
+local CAPACITY_BYTES <const> = 100000 -- the least quota; the other limits are of a similar size
+local USABLE <const> = 0.7            -- of the capacity, beside old client records
 -- The shares of a small memory and of a small disk that sizing.md gives to the data.
 local MEMORY_SHARE <const>, DISK_SHARE <const> = 3 / 8, 1 / 3
-local ID_BYTES <const> = 90
+local ID_BYTES <const> = 250
 local RECORD <const> = { m = 2 * ID_BYTES + 130, s = ID_BYTES + 230 }
-local PROBE <const> = { value = ("p"):rep(1500), m = 1559, s = 1579 }
+local PROBE <const> = { value = ("p"):rep(4000), m = 4059, s = 4079 }
 local REQUEST_MS <const> = 1000
 -- Connections time out, a leader makes way, the next one is elected, and it measures the disks.
 local PATIENCE_MS <const> = 15000
@@ -100,7 +100,7 @@ function Run:new_write(method, target, body)
   self.writes = self.writes + 1
   return {
     method = method, target = target, body = body, sent_ms = kv.now(),
-    id = ("%0" .. ID_BYTES .. "d"):format(self.writes),
+    id = ("%s%010d"):format(("i"):rep(ID_BYTES - 10), self.writes),
   }
 end
 
@@ -163,7 +163,7 @@ end
 
 -- Items that stay, with their M and S. Each # becomes a number of three digits.
 local ITEMS <const> = {
-  { "PUT", "/kv/#?raw", ("x"):rep(900), m = 953, s = 973 },
+  { "PUT", "/kv/#?raw", ("x"):rep(2900), m = 2953, s = 2973 },
   { "PUT", "/kv/#?raw&ttl=1h", ("x"):rep(500), m = 769, s = 733 },
   { "POST", "/leases", '{"ttl":"1h"}', m = 130, s = 120 },
   { "PUT", "/v1/session/create", '{"Node":"n1"}', m = 182, s = 232 },
