@@ -25,6 +25,10 @@ local PAIRS <const> = {
     local old = c:wait_leader()
     for _, n in ipairs(c:others(old)) do c.net:link(old, n, { drop = {{1|0.001}} }) end
     assert.not_equal(old, c:wait_leader(), "the same leader")]] },
+  { "a leader whose messages are late", "the same leader", [[
+    local old = c:wait_leader()
+    for _, n in ipairs(c:others(old)) do c.net:link(old, n, { delay = "{{20s|1ms}}" }) end
+    assert.not_equal(old, c:wait_leader(), "the same leader")]] },
   { "a transfer", "the same leader", [[
     local old, other = c:wait_leader(), c:followers()[1]
     {{old:transfer(other)|other:transfer(old)}}

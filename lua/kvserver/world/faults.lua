@@ -595,7 +595,7 @@ fault { verb = "c.net:link", name = "link", between = true, feature = "net.link"
       end
     end
     local function set(faults)
-      net.dead[from.id .. " " .. to.id] = faults and faults.drop == 1 or nil
+      net.links[from.id .. " " .. to.id] = faults
       world:link(from.id, to.id, faults)
       note_in_sim(net, link_record(faults), from, to)
     end

@@ -19,7 +19,7 @@ function M.new(cluster)
     marks = {},   -- a task that is in Net:temporarily -> its mark
     held = {},    -- the arguments of c.net:hold
     endings = {}, -- the name of another lasting fault -> the function that ends it
-    dead = {},    -- "FROM TO" -> true if c.net:link drops all messages
+    links = {},   -- "FROM TO" -> the faults of c.net:link
     calls = {},   -- the calls of lasting faults (kvserver.scenario.verbs.effects)
     drops = {},   -- a link and a type of message -> the number of calls of c.net:drop_next
   }, Net)
@@ -91,24 +91,27 @@ local function is_cut(self, from, to)
   return self.cuts[from.id .. " " .. to.id]
 end
 
-local function is_blocked(self, from, to)
+-- Returns the time that the faults add to each message of a link.
+local function delay_ms(self, from, to)
   for _, held in ipairs(self.held) do
-    if held.from == from and held.to == to and (held.type or "append"):find "^append" then return true end
+    if held.from == from and held.to == to and (held.type or "append"):find "^append" then return math.huge end
   end
-  return is_cut(self, from, to) or self.dead[from.id .. " " .. to.id]
+  local link <const> = self.links[from.id .. " " .. to.id] or {}
+  return (is_cut(self, from, to) or link.drop == 1) and math.huge or link.delay or 0
 end
 
---- Returns whether a leader and a follower reach each other: no fault blocks them, and the leader has heard from the
--- follower since the last fault of the network began.
+--- Returns whether a leader and a follower reach each other: the leader has heard from the follower since the last
+-- fault of the network began. A reply that came sooner than the faults allow was already on its way then.
 -- @param leader
 -- @param follower
 -- @tparam table status the status of the leader
 -- @tparam number now the time at which it was asked for this status
 -- @treturn boolean
 function Net:has_contact(leader, follower, status, now)
-  if is_blocked(self, leader, follower) or is_blocked(self, follower, leader) then return false end
+  local delay <const> = delay_ms(self, leader, follower) + delay_ms(self, follower, leader)
+  if delay == math.huge then return false end
   local peer <const> = self.changed_ms and status.peers and status.peers[follower.id]
-  return not peer or peer.last_contact_ms < now - self.changed_ms
+  return not peer or peer.last_contact_ms < now - self.changed_ms - delay
 end
 
 -- Divides nodes into the groups between which all links are cut. The nodes keep their order.
