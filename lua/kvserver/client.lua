@@ -71,6 +71,7 @@ local M = {}
 local TIMEOUT_MS <const> = 5000
 local REDIRECTS_MAX <const> = 5
 local SMALL_BODY_BYTES <const> = 4096 -- a larger body can take a long time on a slow link
+local LARGE_VALUE_BYTES <const> = 1 << 18 -- a smaller value fits into the smallest default body, however it is escaped
 local WAIT_MS <const> = 30000 -- default time for which the node waits for changes before it answers a watch request
 local READ_OPTIONS <const> = { "read", "min_index", "at" }
 local WRITE_OPTIONS <const> = { "prefix", "limit", "mode" }
@@ -262,6 +263,10 @@ end
 -- retried write only once.
 local function write(self, method, path, body, options)
   options = options or {}
+  -- In JSON, a control character takes six bytes, and a node with little memory takes only small bodies.
+  local value <const> = body.value
+  local text <const> = type(value) == "string" and #value > LARGE_VALUE_BYTES and types.json_string(value)
+  if text and #text > #value * 3 // 2 then body.value, body.value_base64 = nil, types.base64_encode(value) end
   body.client_id = options.client_id or self.client_id
   if options.seq then
     body.seq = options.seq

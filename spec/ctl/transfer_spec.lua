@@ -58,6 +58,16 @@ describe("import and export", function()
   end)
 end)
 
+describe("a put", function()
+  it("fits a large value of control characters into the body that the smallest node takes", function()
+    local w <close> = world { max_body_bytes = 2 << 20 }
+    local value <const>, c <const> = ("\0"):rep(1 << 20), w.node:http()
+    assert.is_nil(c:put("k", value).err_msg)
+    assert.is_true(c:cas("other", "", value).ok)
+    assert.is_true(c:get("k").value == value and c:get("other").value == value)
+  end)
+end)
+
 describe("an import", function()
   it("writes nothing if the last line is bad, too large for the node, or contradicts an earlier one", function()
     local w <close> = world { max_value_bytes = 100, max_key_bytes = 50 }
@@ -90,6 +100,14 @@ describe("an import", function()
     local escaped <const> = ('{"key":"z","value":"%s"}\n'):format(("\\u0001"):rep(1024))
     w:import(escaped)
     assert.equal(escaped, w:export { prefix = "z" })
+  end)
+
+  it("names the refusal of the leader, whichever node has got the last attempt", function()
+    local w <close> = world { max_data_bytes = 1000 }
+    for retry_ms = 200, 300, 10 do
+      w.node.access.retry_ms = retry_ms
+      assert.matches("^store_full: ", tostring(select(2, pcall(w.import, w, lines(100)))))
+    end
   end)
 
   it("needs few requests to separate a large key from many small ones", function()

@@ -73,7 +73,7 @@ end
 
 -- Returns the fields of a response that kvserver.client.retry needs, and the response itself as `whole`.
 local function summary_of(response)
-  local body <const> = response.status > REDIRECT and json.decode(response.body)
+  local body <const> = response.status >= REDIRECT and json.decode(response.body)
   return { status = response.status, err_code = type(body) == "table" and body.err_code or nil, whole = response }
 end
 
@@ -111,7 +111,9 @@ function Link:send(method, path, request)
     retry_ms = retry_ms, is_bounded = true,
     timeout_ms = math.max(client_of(self, self.address).timeout_ms, is_stream and retry_ms or 0),
   })
-  local summary <const> = result.response
+  local summary = result.response
+  -- The last attempt may have gone to a follower, although the leader has said why it refuses.
+  if summary and summary.status == REDIRECT and result.refusal then summary = result.refusal.response end
   if not errors.can_retry(summary, result.kind) then return summary.whole end
   if summary then error(M.failure(summary.whole)) end
   errors.raise(result.kind, result.text)
