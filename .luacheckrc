@@ -3,5 +3,5 @@ max_line_length = 120
 files["spec"] = { std = "+busted" }
 files[".busted"] = { std = "lua54" }
 files["lua/admin"] = { read_globals = { "about", "access", "connect", "nodes", "raft", "status" } } -- admin scripts
-files["lua/install/backup-hooks.lua"] = { read_globals = { "backup", "every" } } -- hooks
+files["lua/install/backup-hooks.lua"] = { read_globals = { "backup", "every", "prune_backups" } } -- hooks
 files["scenarios"] = { std = "+busted" } -- luassert

@@ -16,3 +16,8 @@ every(interval, { leader_only = true, timeout = "1h" }, function()
   print(("wrote %s with %d keys"):format(written.path, written.keys))
   for _, path in ipairs(written.deleted) do print("deleted " .. path) end
 end)
+
+-- A former leader still has its backups, while the data can grow.
+every(interval, function()
+  for _, path in ipairs(prune_backups(directory).deleted) do print("deleted " .. path) end
+end)

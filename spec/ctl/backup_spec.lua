@@ -102,6 +102,23 @@ describe("a node's disk", function()
     assert.equal(1, #home:names "disk/backups")
   end)
 
+  it("gets space from old backups without a new one when the data has grown, but keeps the newest", function()
+    local function prune()
+      local result <const> = child.run {
+        "--console", home.path .. "/disk/kvdata", "-e", ("prune_backups(%q)"):format(home.path .. "/disk/backups"),
+      }
+      assert.equal(0, result.code, result.stderr)
+      return home:names "disk/backups"
+    end
+    local newest
+    for _ = 1, 5 do newest = backup(24).path end
+    assert.equal(5, #prune())
+    for i = 1, 10 do assert(c:put("more" .. i, ("v"):rep(MB // 5)).ok) end
+    assert.equal(3, #prune())
+    shell "cat /dev/zero >disk/other"
+    assert.same({ newest:match "[^/]*$" }, prune())
+  end)
+
   for _, command in ipairs {
     "backup disk/$i", "backup disk/kvdata/$i && : >disk/$i", "backup - >disk/$i", "export >disk/$i",
   } do

@@ -123,4 +123,13 @@ return {
       end,
     },
   },
+  {
+    name = "prune_backups", takes = { PATH },
+    summary = "Deletes old backups in a directory if a node on this disk needs the space",
+    help = "The newest backup of the cluster stays, and so do those of other clusters.",
+    returns = "a record with the paths of the deleted backups",
+    example = "prune_backups('/var/backups/kv')",
+    columns = { "deleted" }, no_kvctl = "it is for the hooks of followers; kvctl backup --keep does the same",
+    in_console = function(...) return require("kvserver.admin.transfer.backup").prune(...) end,
+  },
 }

@@ -119,4 +119,14 @@ function M.run(connection, path, options)
   }
 end
 
+--- Deletes old backups if a node on the same disk needs their space, without writing a new one.
+-- @param node the connection of a console
+-- @tparam string path a directory; if it is missing, nothing is deleted
+-- @treturn table `deleted`, a list of paths
+function M.prune(node, path)
+  local about <const> = uv.fs_stat(path)
+  if about and about.type ~= "directory" then error(path .. ": expected a directory", 0) end
+  return { deleted = json.array(about and rotation.prune(path:gsub("/+$", "") .. "/", space.new(node)) or {}) }
+end
+
 return M

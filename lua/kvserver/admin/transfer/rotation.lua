@@ -121,4 +121,18 @@ function M.delete_old(new, index, keep, room, deleted)
   delete_after(older, count_staying(older, keep - 1, new, room, false), new, deleted)
 end
 
+--- Deletes the oldest backups of a cluster while a node on the same disk needs their space. The newest one stays.
+-- @tparam string directory with a slash at its end
+-- @param room see kvserver.admin.transfer.space
+-- @treturn {string,...} the deleted paths
+function M.prune(directory, room)
+  local deleted <const> = {}
+  room:examine(directory)
+  if not (room.cluster and room.index) then return deleted end
+  local older <const> = find_older(directory .. M.new_name(directory, room.cluster), room.index, true)
+  local newest <const> = table.remove(older, 1)
+  if newest then delete_after(older, count_staying(older, #older, newest.path, room, false), newest.path, deleted) end
+  return deleted
+end
+
 return M

@@ -95,6 +95,12 @@ local function learn_size(self, directories)
   self.cluster = response.headers["x-cluster"]
 end
 
+--- Sets the fields of the cluster (see M.new) if a node could need the space of a directory.
+-- @tparam string path the directory
+function Room:examine(path)
+  learn_size(self, nodes_beside(self, path))
+end
+
 --- Returns how many bytes the backups in a directory must give up.
 -- @tparam string path the directory
 -- @tparam integer backups_bytes the size of these backups
