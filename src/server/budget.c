@@ -20,7 +20,7 @@ enum {
   BODY_BASE_BYTES = 40 * MIB,
   BODY_BYTES_MIN = 2 * MIB,
   MEMORY_PER_MESSAGE = 32 * MIB, /* a message in flight has up to 1 MiB, for each member */
-  MESSAGES_MIN = 3,
+  MESSAGES_MIN = 5,              /* with fewer, a member that lags is hardly faster than the writers */
   READ_PAUSE_MS = 1000,
   TRIM_PAUSE_MS = 20
 };

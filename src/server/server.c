@@ -208,6 +208,8 @@ void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void 
 
 /* ---- the budget of memory ---- */
 
+enum { MEMBER_FACTOR = 3 }; /* the entries of a leader are copied so much less often than the writes of a client */
+
 static uint64_t larger(uint64_t a, uint64_t b) {
   return a > b ? a : b;
 }
@@ -232,8 +234,9 @@ static void count_shares(struct server *server, struct data_size data) {
   dkv_operations(server->dkv, &results);
   http_memory_hold(&server->member_memory, &server->unsynced, storage_waiting_bytes(server->storage));
   /* These four mostly count the same writes, in different places. */
-  shares[SHARE_TRAFFIC].used = larger(larger(server->memory.used, forwarder_bytes(server->forwarder)),
-                                      larger(server->member_memory.used, raft_node_writes_bytes(server->raft)));
+  shares[SHARE_TRAFFIC].used =
+      larger(larger(server->memory.used, forwarder_bytes(server->forwarder)),
+             larger(server->member_memory.used / MEMBER_FACTOR, raft_node_writes_bytes(server->raft)));
   shares[SHARE_CONNECTIONS].used = server->usage.connections;
   shares[SHARE_REQUESTS].used = server->usage.requests;
   shares[SHARE_BACKUPS].used = larger(kvsm_snapshots_bytes(server->sm), data.memory_bytes) - data.memory_bytes;
@@ -273,7 +276,7 @@ static void share_memory(struct server *server, uint64_t now_ms) {
   const uint64_t traffic = shares[SHARE_TRAFFIC].max;
   const uint64_t connections_bytes = config->is_given.connections_bytes ? config->connections_bytes : traffic;
   http_memory_resize(&server->memory, connections_bytes);
-  http_memory_resize(&server->member_memory, connections_bytes);
+  http_memory_resize(&server->member_memory, MEMBER_FACTOR * traffic);
   forwarder_resize(server->forwarder, connections_bytes);
   http_server_afford(server->http, (uint32_t)shares[SHARE_CONNECTIONS].max);
   server->usage.requests_withheld = HTTP_REQUESTS_MAX - shares[SHARE_REQUESTS].max;
