@@ -1,4 +1,6 @@
 -- Tests how a node divides its memory. The sizes that the specs expect are those of src/manual/sizing.md.
+local etcd = require "spec.support.etcd"
+local grpc = require "spec.support.grpc"
 local http = require "spec.support.http"
 local metrics = require "spec.support.metrics"
 local sim = require "kvserver.sim"
@@ -175,5 +177,42 @@ describe("the limits for clients of a node with little memory", function()
       node.world:run(200)
       assert.matches("^HTTP/1.1 200", (upload:read()))
     end
+  end)
+end)
+
+describe("a connection of gRPC to a node with little memory", function()
+  -- Sends puts at once, as fast as their windows allow. Returns how many have ended with each status.
+  local function put_together(count, bytes)
+    local c <close> = etcd.cluster { byte_ns = 0 }
+    c.world:set_memory(c.leader, 24 * MIB)
+    c:run(1100)
+    local client <const>, message <const> = grpc.connect(c), grpc.message { "k", ("v"):rep(bytes) }
+    local streams <const>, sent <const>, statuses <const> = {}, {}, {}
+    for i = 1, count do streams[i], sent[i] = client:open "KV/Put", 0 end
+    for _ = 1, 3000 do
+      local is_open = false
+      for i, stream in ipairs(streams) do
+        local last <const> = math.min(stream.credit, #message)
+        if last > sent[i] and not stream.ended then stream:write(message:sub(sent[i] + 1, last), last == #message) end
+        sent[i], is_open = last, is_open or not stream.ended
+      end
+      if not is_open then break end
+      client:run(1)
+    end
+    for _, stream in ipairs(streams) do
+      local status <const> = stream:status(0):match "%w+"
+      statuses[status] = (statuses[status] or 0) + 1
+    end
+    return statuses
+  end
+
+  it("takes 200 large writes at once, one after the other", function()
+    assert.same({ ["0"] = 200 }, put_together(200, 100000))
+  end)
+
+  it("stays open if the first windows of its writes do not fit, and the excess is refused", function()
+    local statuses <const> = put_together(1000, 20000)
+    assert.is_true(statuses["0"] > 200, statuses["0"]) -- what 6 MiB hold beside the heads of all streams
+    assert.equal(1000, statuses["0"] + statuses["14"])
   end)
 end)

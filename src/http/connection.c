@@ -29,6 +29,8 @@ static void count_memory(struct http_connection *connection) {
   if (connection->memory == NULL) return;
   size_t bytes = connection->output.capacity + connection->framing->counted_memory(connection);
   bytes = bytes > HTTP_SMALL_BYTES ? bytes - HTTP_SMALL_BYTES : 0;
+  const size_t unclaimed = bytes > 0 ? connection->framing->memory(connection) : 0;
+  bytes -= http_memory_park(connection->memory, &connection->memory_share, unclaimed < bytes ? unclaimed : bytes);
   if (connection->response_granted) bytes += HTTP_STEP_BYTES;
   if (bytes != connection->memory_share.bytes) http_memory_hold(connection->memory, &connection->memory_share, bytes);
 }
@@ -37,6 +39,7 @@ void connection_leave_memory(struct http_connection *connection) {
   if (connection->memory == NULL) return;
   http_memory_withdraw(connection->memory, &connection->body_claim);
   http_memory_withdraw(connection->memory, &connection->response_claim);
+  http_memory_park(connection->memory, &connection->memory_share, 0);
   http_memory_hold(connection->memory, &connection->memory_share, 0);
   connection->response_granted = false;
 }

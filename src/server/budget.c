@@ -32,6 +32,7 @@ static const struct row {
 } rows[SHARES] = {
     /* A write is in its request, in the queue, in the log, and in a message to each of two followers. */
     [SHARE_TRAFFIC] = {128 << 20, 2 << 20, 5},
+    [SHARE_PARKED] = {128 << 20, 6 << 20, 1},
     [SHARE_CONNECTIONS] = {0, 1280, 6 << 10},
     [SHARE_REQUESTS] = {HTTP_REQUESTS_MAX, 4096, 1 << 10},
     [SHARE_WATCHES] = {1 << 17, 2048, 640},

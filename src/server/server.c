@@ -237,6 +237,7 @@ static void count_shares(struct server *server, struct data_size data) {
   shares[SHARE_TRAFFIC].used =
       larger(larger(server->memory.used, forwarder_bytes(server->forwarder)),
              larger(server->member_memory.used / MEMBER_FACTOR, raft_node_writes_bytes(server->raft)));
+  shares[SHARE_PARKED].used = server->memory.parked;
   shares[SHARE_CONNECTIONS].used = server->usage.connections;
   shares[SHARE_REQUESTS].used = server->usage.requests;
   shares[SHARE_BACKUPS].used = larger(kvsm_snapshots_bytes(server->sm), data.memory_bytes) - data.memory_bytes;
@@ -275,6 +276,11 @@ static void share_memory(struct server *server, uint64_t now_ms) {
 
   const uint64_t traffic = shares[SHARE_TRAFFIC].max;
   const uint64_t connections_bytes = config->is_given.connections_bytes ? config->connections_bytes : traffic;
+  server->memory.parked_max = config->is_given.connections_bytes ? 0 : shares[SHARE_PARKED].max;
+  /* HTTP/1.1 keeps a body until its response; HTTP/2 and asynchronous writes do not. */
+  const bool waits = !config->is_given.connections_bytes && raft_leads(raft_node_core(server->raft));
+  const uint64_t writes = waits ? raft_node_writes_bytes(server->raft) : 0;
+  server->memory.handed_on = larger(writes, server->memory.used) - server->memory.used;
   http_memory_resize(&server->memory, connections_bytes);
   http_memory_resize(&server->member_memory, MEMBER_FACTOR * traffic);
   forwarder_resize(server->forwarder, connections_bytes);
@@ -283,7 +289,7 @@ static void share_memory(struct server *server, uint64_t now_ms) {
   dkv_limit_operations(server->dkv, shares[SHARE_RESULTS].max);
 
   const struct raft_node_snapshots snapshots = fit_log_sizes(server);
-  raft_node_set_sizes(server->raft, traffic, &snapshots);
+  raft_node_set_sizes(server->raft, 2 * traffic, &snapshots);
   kvsm_keep_history(server->sm, shares[SHARE_HISTORY].max);
   storage_resize_cache(server->storage, shares[SHARE_LOG_CACHE].max);
 }

@@ -8,6 +8,7 @@
 
 enum share_name {
   SHARE_TRAFFIC,     /* bytes of bodies and unsent responses; also those of writes that are not stored and committed */
+  SHARE_PARKED,      /* bytes of requests that wait before they have claimed memory (http/quota/memory.h) */
   SHARE_CONNECTIONS, /* connections of clients */
   SHARE_REQUESTS,    /* requests in flight */
   SHARE_WATCHES,     /* the weight of the watches of etcd's API */

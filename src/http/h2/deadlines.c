@@ -112,7 +112,7 @@ static void tick_stream(struct h2_stream *stream, bool is_urgent) {
   } else if (first_message_deadline_ms(stream, is_urgent) <= now_ms) {
     h2_end_call(stream, GRPC_UNAVAILABLE, "the stream has not sent its first message in time; open another one");
   } else if (request_deadline_ms(stream) <= now_ms && !list_empty(&stream->claim_link)) {
-    h2_refuse(stream, 503, "the node has no memory for the body, see --connections-bytes; nothing was done, try again");
+    h2_refuse(stream, 503, H2_NO_MEMORY);
   } else if (request_deadline_ms(stream) <= now_ms) {
     connection_explain_timeout(connection, text);
     h2_refuse(stream, 408, text);

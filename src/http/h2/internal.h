@@ -28,6 +28,8 @@ enum {
   H2_OUTPUT_BYTES = 2 * HTTP_STEP_BYTES /* frames are written to `output` until it has this size */
 };
 
+#define H2_NO_MEMORY "the node has no memory for the body, see --connections-bytes; nothing was done, try again"
+
 struct h2_stream {
   struct list link;         /* in h2.streams; must be the first member */
   struct list ready_link;   /* in h2.ready */

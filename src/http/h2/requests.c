@@ -109,6 +109,13 @@ static void ask_for_memory(struct h2_stream *stream, size_t bytes) {
     call_handler(exchange);
     return;
   }
+  /* The first windows of further bodies would exceed the memory, and cost the client its connection. */
+  const struct http_memory *memory = stream->connection->memory;
+  if (memory != NULL && memory->parked_max > 0 && memory->parked >= memory->parked_max &&
+      !list_empty(&stream->connection->h2->claimants)) {
+    h2_refuse(stream, 503, H2_NO_MEMORY);
+    return;
+  }
   stream->wanted_bytes = bytes;
   list_push_back(&stream->connection->h2->claimants, &stream->claim_link);
 }

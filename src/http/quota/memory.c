@@ -19,7 +19,8 @@ static size_t bytes_max_of(const struct http_memory *memory, size_t bytes) {
 
 static bool has_space(const struct http_memory *memory, size_t bytes) {
   size_t bytes_max = bytes_max_of(memory, bytes);
-  return memory->used <= bytes_max && bytes <= bytes_max - memory->used;
+  size_t used = memory->used + (is_small(bytes) ? 0 : memory->handed_on);
+  return used <= bytes_max && bytes <= bytes_max - used;
 }
 
 static void grant(struct http_memory *memory, const struct http_claim *claim) {
@@ -101,6 +102,14 @@ void http_memory_hold(struct http_memory *memory, struct http_share *share, size
   *of_client += bytes - share->bytes;
   share->bytes = bytes;
   if (!grew) grant_after_release(memory, share->client);
+}
+
+size_t http_memory_park(struct http_memory *memory, struct http_share *share, size_t bytes) {
+  const size_t most = share->parked + (memory->parked < memory->parked_max ? memory->parked_max - memory->parked : 0);
+  memory->parked -= share->parked;
+  share->parked = bytes < most ? bytes : most;
+  memory->parked += share->parked;
+  return share->parked;
 }
 
 void http_memory_move(struct http_memory *memory, struct http_share *share, uint32_t client) {

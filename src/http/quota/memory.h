@@ -12,8 +12,9 @@
  * The large bodies of one client can use half of the memory (the client's quota), so that one client cannot block the
  * large bodies of other clients. Further bodies of this client wait until the client has freed memory.
  *
- * Large heads and pipelined requests use memory without a claim. This memory is counted, too. When the total exceeds
- * the limit, http_memory_exceeded returns true, and the server disconnects clients. */
+ * Large heads, pipelined requests and the streams of HTTP/2 use memory without a claim. Up to `parked_max`, this memory
+ * is PARKED, so that waiting requests do not take the memory that they wait for. The rest is counted. When the total
+ * exceeds the limit, http_memory_exceeded returns true, and the server disconnects clients. */
 #ifndef KV_HTTP_QUOTA_MEMORY_H
 #define KV_HTTP_QUOTA_MEMORY_H
 
@@ -29,10 +30,12 @@ enum {
 
 struct http_memory {
   size_t bytes_max;
-  size_t tolerated_bytes;            /* bytes_max, or more until the claims of a higher limit have ended */
-  size_t used;                       /* bytes that all connections hold, including granted claims */
-  struct list small;                 /* struct http_claim: waiting claims of up to HTTP_STEP_BYTES, oldest first */
-  struct list large;                 /* struct http_claim: larger waiting claims, oldest first */
+  size_t tolerated_bytes;    /* bytes_max, or more until the claims of a higher limit have ended */
+  size_t parked, parked_max; /* the owner may set the limit at any time; at first, it is 0 */
+  size_t handed_on;  /* set by the owner: bodies that are kept elsewhere by now, and for which large claims wait, too */
+  size_t used;       /* bytes that all connections hold, including granted claims */
+  struct list small; /* struct http_claim: waiting claims of up to HTTP_STEP_BYTES, oldest first */
+  struct list large; /* struct http_claim: larger waiting claims, oldest first */
   struct list over_quota;            /* struct http_claim: large claims that wait until their client has freed memory */
   struct http_client_usage *clients; /* indexed by http_share.client */
 };
@@ -40,6 +43,7 @@ struct http_memory {
 /* The counted memory of a connection. */
 struct http_share {
   size_t bytes;
+  size_t parked;   /* in addition */
   uint32_t client; /* the hash of the client's token or address; see http_memory_move */
 };
 
@@ -58,6 +62,8 @@ void http_memory_resize(struct http_memory *memory, size_t bytes_max);
 /* Changes the counted bytes of a connection to `bytes`. If the number shrinks, grants waiting claims that fit into the
  * memory. */
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes);
+/* Parks as many as possible of the `bytes` that a connection uses without a claim, and returns their number. */
+size_t http_memory_park(struct http_memory *memory, struct http_share *share, size_t bytes);
 /* Counts the bytes of a connection for another client. The connection must have no waiting claim. */
 void http_memory_move(struct http_memory *memory, struct http_share *share, uint32_t client);
 /* Returns how much of a body counts: at most three quarters of the memory. If a larger body counted in full, it would
