@@ -51,5 +51,9 @@ return {
       reason = "Single seeds pass. With 50 or more, it demands status 4 from the node at a deadline, a wrong result.",
     },
   },
-  ["27483207"] = {},
+  ["27483207"] = {
+    ["scenarios/store_full.lua"] = {
+      reason = "Some seeds demand that the small disk of one voter refuses the writes of all, a wrong result.",
+    },
+  },
 }

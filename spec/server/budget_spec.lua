@@ -144,6 +144,12 @@ describe("the limits for clients of a node with little memory", function()
     assert.equal(200, told:ask("POST", "/kv/mput", mput(6)).status)
   end)
 
+  it("admit a value of the size that the user has set, with a warning if its copies cannot fit", function()
+    local node <close> = start { max_memory_bytes = 64 * MIB, max_value_bytes = 5 * MIB }
+    assert.equal(200, node:ask("PUT", "/kv/k?raw", VALUE:rep(6)).status)
+    assert.is_true(node:has_logged "options_exceed_memory option=%-%-max%-value%-bytes")
+  end)
+
   it("allow fewer connections, but more than a thousand, unless the user has set the number", function()
     local node <close> = start { max_memory_bytes = 64 * MIB }
     node:add(100)

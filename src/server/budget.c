@@ -14,11 +14,10 @@ enum {
   RESERVE_BYTES_MAX = 256 * MIB, /* without the history */
   RESERVE_LOG_BYTES = 128 * MIB, /* with --memory, in addition */
   RESERVE_EIGHTHS_MAX = 5,       /* a node with too little memory still takes some data */
-  /* A body is copied many times on its way to the logs and the state, beside the base and the data of a small node.
-   * The smallest limit has room for a value of 1 MiB in base64. */
+  /* A body is copied many times on its way to the logs and the state, beside the base and the data of a small node. */
   BODY_COPIES = 10,
   BODY_BASE_BYTES = 40 * MIB,
-  BODY_BYTES_MIN = 2 * MIB,
+  TLS_SESSION_BYTES = 16 << 10,
   MEMORY_PER_MESSAGE = 32 * MIB, /* a message in flight has up to 1 MiB, for each member */
   MESSAGES_MIN = 5,              /* with fewer, a member that lags is hardly faster than the writers */
   READ_PAUSE_MS = 1000,
@@ -60,6 +59,10 @@ static uint64_t full_size(const struct config *config, int name) {
   return name == SHARE_LOG_CACHE ? threshold(THRESHOLD_CACHE_BYTES) : rows[name].full;
 }
 
+static uint64_t unit_bytes(const struct config *config, int name) {
+  return rows[name].unit_bytes + (name == SHARE_CONNECTIONS && config->tls_cert[0] != '\0' ? TLS_SESSION_BYTES : 0);
+}
+
 /* ---- the data ---- */
 
 static uint64_t reserve_bytes(const struct budget *budget) {
@@ -87,7 +90,7 @@ uint64_t budget_for_data(const struct budget *budget, struct data_size data) {
 /* ---- the shares ---- */
 
 static void set_max(struct budget *budget, int name, uint64_t bytes) {
-  const uint64_t units = bytes / rows[name].unit_bytes;
+  const uint64_t units = bytes / unit_bytes(budget->config, name);
   budget->shares[name].max =
       smaller(full_size(budget->config, name), units > rows[name].least ? units : rows[name].least);
 }
@@ -98,9 +101,9 @@ static void divide(struct budget *budget, uint64_t spare) {
   const uint64_t history_unit = rows[SHARE_HISTORY].unit_bytes;
   uint64_t used = config->is_given.watch_history_bytes ? history_unit * config->watch_history_bytes : 0;
   for (int name = 0; name < SHARES_FIRST_CACHE; name++)
-    used += shares[name].used * rows[name].unit_bytes;
+    used += shares[name].used * unit_bytes(budget->config, name);
   for (int name = 0; name < SHARES_FIRST_CACHE; name++)
-    set_max(budget, name, left_of(spare, used - shares[name].used * rows[name].unit_bytes) / 2);
+    set_max(budget, name, left_of(spare, used - shares[name].used * unit_bytes(budget->config, name)) / 2);
   if (config->is_given.connections_max) shares[SHARE_CONNECTIONS].max = config->connections_max;
 
   uint64_t rest = left_of(spare, used);
@@ -125,7 +128,8 @@ static void check_options(struct budget *budget, uint64_t spare) {
        config->watch_history_bytes * rows[SHARE_HISTORY].unit_bytes},
       {"--connections-bytes", config->is_given.connections_bytes, smaller(config->connections_bytes, INT64_MAX / 2)},
       {"--max-connections", config->is_given.connections_max,
-       config->connections_max * rows[SHARE_CONNECTIONS].unit_bytes},
+       config->connections_max * unit_bytes(config, SHARE_CONNECTIONS)},
+      {"--max-value-bytes", config->value_bytes_max > MIB, config->value_bytes_max * BODY_COPIES},
       {"--max-body-bytes", config->is_given.body_bytes_max, config->body_bytes_max * rows[SHARE_TRAFFIC].unit_bytes},
   };
   const char *largest = NULL;
@@ -171,8 +175,10 @@ void budget_init(struct budget *budget, const struct config *config, bool is_in_
 
 uint64_t budget_body_bytes(const struct budget *budget, uint64_t usual) {
   const uint64_t fitting = left_of(budget->memory_bytes, BODY_BASE_BYTES) / BODY_COPIES;
+  const uint64_t least =
+      2 * (budget->config->value_bytes_max > MIB ? budget->config->value_bytes_max : MIB); /* for base64 */
   if (budget->config->is_given.body_bytes_max) return usual;
-  return smaller(usual, fitting > BODY_BYTES_MIN ? fitting : BODY_BYTES_MIN);
+  return smaller(usual, fitting > least ? fitting : least);
 }
 
 uint32_t budget_messages_in_flight(const struct budget *budget, uint32_t usual) {
