@@ -144,6 +144,16 @@ describe("the limits for clients of a node with little memory", function()
     assert.equal(200, told:ask("POST", "/kv/mput", mput(6)).status)
   end)
 
+  it("follow the weakest voter, which must take each entry", function()
+    local c <close> = etcd.cluster { byte_ns = 0 }
+    c.world:set_memory(c.follower, 64 * MIB)
+    c:run(1200)
+    assert.equal(413, c:ask("POST /kv/mput", mput(6), { node = c.leader }).status)
+    c.world:set_memory(c.follower)
+    c:run(1200)
+    assert.equal(200, c:ask("POST /kv/mput", mput(6), { node = c.leader }).status)
+  end)
+
   it("admit a value of the size that the user has set, with a warning if its copies cannot fit", function()
     local node <close> = start { max_memory_bytes = 64 * MIB, max_value_bytes = 5 * MIB }
     assert.equal(200, node:ask("PUT", "/kv/k?raw", VALUE:rep(6)).status)

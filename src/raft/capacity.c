@@ -143,8 +143,12 @@ void capacity_fill(const struct capacity *capacity, struct raft_message *message
       at >= 0 && capacity->reports[at].is_overfull && majority_bytes(capacity) > STORE_DISK_OVERFULL;
 }
 
+uint64_t capacity_limit(const struct capacity *capacity, int resource) {
+  return lowest_limit(capacity, resource).bytes;
+}
+
 double capacity_share(const struct capacity *capacity, int resource, struct data_size size) {
-  return (double)need_of(resource, size) / (double)lowest_limit(capacity, resource).bytes;
+  return (double)need_of(resource, size) / (double)capacity_limit(capacity, resource);
 }
 
 /* ---- the full store ---- */

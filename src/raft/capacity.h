@@ -53,6 +53,7 @@ void capacity_set_own(struct capacity *capacity, struct store_limits limits);
 /* Adds this node's limits to an outgoing message, or that the receiver is left behind. */
 void capacity_fill(const struct capacity *capacity, struct raft_message *message);
 void capacity_receive(struct capacity *capacity, const struct raft_message *message);
+uint64_t capacity_limit(const struct capacity *capacity, int resource); /* the one in force; UINT64_MAX: none */
 /* Returns which share of the limit for a resource data of this size would take; 1: all of it. */
 double capacity_share(const struct capacity *capacity, int resource, struct data_size size);
 /* Notices that a full store has room again. Call this in each turn, after applying. */

@@ -89,6 +89,8 @@ void raft_node_check_snapshot(struct raft_node *node, struct snapshot_mark mark,
 
 size_t raft_node_writes_waiting(const struct raft_node *node);
 uint64_t raft_node_writes_bytes(const struct raft_node *node); /* of those that are not both committed and durable */
+/* Returns the limit STORE_MEMORY of the weakest voter at a leader, and otherwise the node's own; UINT64_MAX: none. */
+uint64_t raft_node_memory_limit(const struct raft_node *node);
 size_t raft_node_reads_waiting(const struct raft_node *node);
 /* Returns whether a client waits for a change that removes a member, or makes it a reader. */
 bool raft_node_takes_vote(const struct raft_node *node);

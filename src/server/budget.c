@@ -173,12 +173,15 @@ void budget_init(struct budget *budget, const struct config *config, bool is_in_
   divide(budget, left_of(budget->memory_bytes, BASE_BYTES));
 }
 
-uint64_t budget_body_bytes(const struct budget *budget, uint64_t usual) {
-  const uint64_t fitting = left_of(budget->memory_bytes, BODY_BASE_BYTES) / BODY_COPIES;
-  const uint64_t least =
-      2 * (budget->config->value_bytes_max > MIB ? budget->config->value_bytes_max : MIB); /* for base64 */
-  if (budget->config->is_given.body_bytes_max) return usual;
-  return smaller(usual, fitting > least ? fitting : least);
+uint64_t budget_body_bytes(const struct budget *budget, uint64_t own, uint64_t weakest) {
+  const struct config *config = budget->config;
+  if (config->is_given.body_bytes_max) return config->body_bytes_max;
+  uint64_t memory = budget->memory_bytes;
+  if (weakest != UINT64_MAX && (own == STORE_UNLIMITED || weakest < own - own / 8))
+    memory = smaller(memory, (weakest + RESERVE_FIXED_BYTES) / (RESERVE_DIVISOR - 1) * RESERVE_DIVISOR);
+  const uint64_t fitting = left_of(memory, BODY_BASE_BYTES) / BODY_COPIES;
+  const uint64_t least = 2 * (config->value_bytes_max > MIB ? config->value_bytes_max : MIB); /* a value in base64 */
+  return smaller(config->body_bytes_max, fitting > least ? fitting : least);
 }
 
 uint32_t budget_messages_in_flight(const struct budget *budget, uint32_t usual) {

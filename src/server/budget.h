@@ -35,8 +35,10 @@ void budget_update(struct budget *budget, struct data_size data, uint64_t now_ms
 /* Returns the limit for 2 M + S / 4, as in struct store_limits. */
 uint64_t budget_for_data(const struct budget *budget, struct data_size data);
 
-/* These limits are set once, at the start. Each is at most `usual`. */
-uint64_t budget_body_bytes(const struct budget *budget, uint64_t usual);
+/* Returns the limit for a body. A follower must take each entry, so the weakest voter counts. `own` and `weakest` are
+ * the results of budget_for_data at this node and at that voter. */
+uint64_t budget_body_bytes(const struct budget *budget, uint64_t own, uint64_t weakest);
+/* Returns how many messages with entries may be in flight to a member; at most `usual`. */
 uint32_t budget_messages_in_flight(const struct budget *budget, uint32_t usual);
 
 #endif

@@ -109,7 +109,6 @@ struct server *server_create(struct io_loop *loop, const struct config *config, 
   server->sizes.snapshots.install_window = (uint32_t)threshold(THRESHOLD_INSTALL_WINDOW);
   struct budget *budget = &server->budget;
   budget_init(budget, &server->config, config->data[0] == '\0' && probe == NULL);
-  server->config.body_bytes_max = budget_body_bytes(budget, config->body_bytes_max);
   server->sizes.inflight_max = budget_messages_in_flight(budget, server->sizes.inflight_max);
   server->sm = kvsm_create();
   kvsm_keep_history(server->sm, budget->shares[SHARE_HISTORY].max);
@@ -273,6 +272,8 @@ static void share_memory(struct server *server, uint64_t now_ms) {
                                           [STORE_MEMORY] = budget_for_data(&server->budget, data),
                                           [STORE_DISK] = storage_snapshot_bytes_max(server->storage)}};
   raft_node_set_limits(server->raft, limits);
+  server->limits.body_bytes_max =
+      budget_body_bytes(&server->budget, limits.bytes[STORE_MEMORY], raft_node_memory_limit(server->raft));
 
   const uint64_t traffic = shares[SHARE_TRAFFIC].max;
   const uint64_t connections_bytes = config->is_given.connections_bytes ? config->connections_bytes : traffic;

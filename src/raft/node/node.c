@@ -189,6 +189,10 @@ void raft_node_set_sizes(struct raft_node *node, uint64_t writes_bytes_max,
   own->catch_up_bytes = snapshots->catch_up_bytes;
 }
 
+uint64_t raft_node_memory_limit(const struct raft_node *node) {
+  return capacity_limit(&node->proposals.capacity, STORE_MEMORY);
+}
+
 uint64_t raft_node_writes_bytes(const struct raft_node *node) {
   return proposals_bytes(&node->proposals);
 }
