@@ -220,6 +220,31 @@ describe("a watch that resumes after a restart", function()
     return fault >= 5
   end
 
+  -- Restores a backup on a node, which then finds the history that it has saved before. The restore has undone some of
+  -- the events `all`, so no watch may continue from them.
+  local function restore(c, random, node, backup, all)
+    snapshot(c, node)
+    stop(c, node)
+    c.world:keep_files(node)
+    for other = 1, 3 do c.world:kill(other) end
+    assert(c.world:restore(node, backup, random.int(0, 60)))
+    start(c, node)
+    c.leader = node
+    local first <const> = c:put("a/1", "restored")
+    snapshot(c, node)
+    stop(c, node)
+    local is_foreign <const> = random.chance(70)
+    if is_foreign then assert.is_true(c.world:damage(node, FILE, "older")) end
+    assert.matches(is_foreign and "^history_not_loaded .*another" or "^history_loaded", start(c, node))
+    for _ = 1, 6 do
+      local request <const> = { key = random.pick(KEYS), start_revision = random.pick(all).kv.mod_revision + 1 }
+      assert.is_false(collect(c:watch(request), {}))
+    end
+    c:put("a/1", "later")
+    assert.equal(is_foreign and "a/1=later" or "a/1=restored a/1=later",
+      c:watch({ key = "a/1", start_revision = first + (is_foreign and 1 or 0) }):events())
+  end
+
   it("gets the events of a watch that never stopped, or ends after a fault", seeded.run(function(random)
     local c <close>, all <const>, resumed = etcd.cluster {
       nodes = 3, seed = random.int(1 << 30), load_piece_bytes = 256 << random.int(0, 4), snapshot_threshold = 0,
@@ -228,8 +253,10 @@ describe("a watch that resumes after a restart", function()
     local steady <const>, others <const> = { node = c.follower }, { c.leader, 6 - c.leader - c.follower }
     local witness <const> = c:watch({ key = "a", range_end = "c", prev_kv = true }, steady)
     c:put("a/1", "first")
-    for _ = 1, 30 do
+    local backup_round <const>, backup = random.int(30), nil
+    for round = 1, 30 do
       local node <const> = random.pick(others)
+      if round == backup_round then backup = c:ask("GET /backup", nil, { node = c.world:leader() }).body end
       for _ = 1, random.int(12) do
         write(c, random, steady)
         if random.chance(15) then snapshot(c, node) end
@@ -255,5 +282,6 @@ describe("a watch that resumes after a restart", function()
       end
     end
     assert.is_true(resumed >= 10)
+    restore(c, random, random.pick(others), backup, all)
   end))
 end)

@@ -176,10 +176,13 @@ bool sim_world_restore(struct sim_world *world, uint8_t number, struct bytes bac
   for (uint8_t i = 0; i < world->config.nodes_count; i++)
     if (world->nodes[i].up) return error_set(why, STATUS_INVALID, "n%u is running", i + 1u) == STATUS_OK;
   world->check.is_off = true;
+  struct simdisk *older_files = node->storage.older_files; /* somebody can copy them into the new directory */
+  node->storage.older_files = NULL;
   for (uint8_t i = 0; i < world->config.nodes_count; i++) {
     lose_disk(&world->nodes[i]);
     world->nodes[i].founders = (uint8_t)(i == number ? 1u << i : 0);
   }
+  node->storage.older_files = older_files;
   sim_storage_fail(&node->storage, &(struct simdisk_fault){.call = SIMDISK_CALLS, .after = calls, .status = STATUS_IO});
   bool is_done = restore_once(node, backup, why) == STATUS_OK;
   sim_storage_detach(&node->storage);
