@@ -106,6 +106,19 @@ describe("the limits of a transaction", function()
     assert.equal(TOO_MANY, c:try("kv/txn", { success = each(10001, put) }))
   end)
 
+  it("count the list of its answers in the memory for reads", function()
+    local c <close> = etcd.cluster { options = { max_txn_ops = 10000, max_memory_bytes = 24 << 20 } }
+    local function try(width, ...)
+      local inner <const> = nested(nil, each(width, function() return nested() end))
+      return (c:try("kv/txn", { success = { nested(nil, each(width, function() return inner end)), ... } }))
+    end
+    assert.equal("8 etcdserver: too many requests", try(160))
+    assert.equal("14 etcdserver: request timed out", try(160, put("a", "1"), get "a"))
+    assert.equal("ok", try(160, put("b", "2")))
+    assert.equal("a=1 b=2", c:list())
+    for _ = 1, 5 do assert.equal("ok", try(100)) end
+  end)
+
   it("refuse a write that compares more than a million keys", function()
     local c <close> = etcd.cluster()
     c:fill("k/", 8200)

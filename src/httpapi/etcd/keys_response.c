@@ -75,6 +75,15 @@ static void fail(struct response *response, enum err_code code, const char *text
       .code = ERR_TIMEOUT, .text = "the write was applied, but its response is too large; read fewer keys in a write"};
 }
 
+/* Counts memory for the answer at `position`, or fails. A small transaction must not fail because other reads have taken
+ * the memory. */
+static bool hold(struct response *response, size_t position, size_t bytes) {
+  if (position < ETCD_ITEMS_MAX || read_memory_take(&response->base.api->read_memory, &response->held_bytes, bytes))
+    return true;
+  fail(response, ERR_OVERLOADED, ETCD_NO_MEMORY);
+  return false;
+}
+
 /* ---- the list of answers ---- */
 
 static struct selection *create_selection(struct httpapi *api, const struct keys_op *op) {
@@ -148,6 +157,7 @@ static void list_next(struct response *response) {
   }
   struct answer answer = {
       .kind = op.kind, .depth = response->depth, .reads = op.reads, .message = op.message, .range = op.range};
+  if (response->write_index == 0 && !hold(response, answers_count(response), sizeof answer)) return;
   if (op.kind == KEYS_DELETE) answer.deleted = take_result(response);
   if (op.kind == KEYS_PUT || answer.deleted > 0) response->revision = response->write_index;
   if (op.kind != KEYS_TXN) answer.revision = response->revision;
@@ -174,11 +184,8 @@ static void open_answer(struct response *response, struct answer *answer) {
   answer->selection = create_selection(api, &op);
   const int64_t revision = op.kind == KEYS_RANGE ? pb_int(&op.fields, F_RANGE_REVISION) : 0;
   response->work_bytes += VIEW_KEY_WORK_BYTES;
-  /* A small transaction must not fail because other reads have taken the memory. */
-  if (response->position >= ETCD_ITEMS_MAX &&
-      !read_memory_take(&api->read_memory, &response->held_bytes, sizeof *answer->selection)) {
-    fail(response, ERR_OVERLOADED, ETCD_NO_MEMORY);
-  } else if (revision <= 0) {
+  if (!hold(response, response->position, sizeof *answer->selection)) return;
+  if (revision <= 0) {
     response->replayed = 0; /* no other operation touches the key of a put */
     response->phase = response->write_index != 0 && op.kind != KEYS_PUT ? REPLAYING : MEASURING;
   } else if ((uint64_t)revision > response->revision) {
@@ -356,10 +363,10 @@ static bool make_piece(struct response *response, struct buffer *out) {
   const size_t step_bytes = API_STEP_BYTES;
   response->work_bytes = 0;
   if (response->write_index == 0) response->revision = kvsm_view_revisions(response->base.held.view).last_change;
-  while (response->phase != WRITTEN && response->work_bytes < step_bytes && message->len < step_bytes) {
+  while (response->failure.code == ERR_NONE && response->phase != WRITTEN && response->work_bytes < step_bytes &&
+         message->len < step_bytes)
     take_step(response, message, out);
-    if (response->failure.code != ERR_NONE) return false;
-  }
+  if (response->failure.code != ERR_NONE) return false;
   etcd_output_write(&response->output, buffer_view(message), out);
   CHECK(response->phase != WRITTEN || response->output.left == 0);
   return response->phase == WRITTEN;
@@ -436,6 +443,9 @@ void keys_finish_write(struct call *call, const struct apply_result *result) {
   response->revision = take_result(response);
   for (choose_branch(response, result->succeeded); response->phase == LISTING;)
     list_next(response);
+  /* Only a response that reads outlasts this turn. */
+  if (response->reads && !hold(response, answers_count(response) - 1, response->answers.len))
+    buffer_deinit(&response->answers);
   if (response->reads)
     view_response_send_written(call, &response->base, gate_take_view_before(call->api->dkv));
   else
