@@ -90,9 +90,9 @@ uint64_t budget_for_data(const struct budget *budget, struct data_size data) {
 /* ---- the shares ---- */
 
 static void set_max(struct budget *budget, int name, uint64_t bytes) {
-  const uint64_t units = bytes / unit_bytes(budget->config, name);
-  budget->shares[name].max =
-      smaller(full_size(budget->config, name), units > rows[name].least ? units : rows[name].least);
+  const uint64_t unit = unit_bytes(budget->config, name), units = bytes / unit;
+  const uint64_t least = rows[name].least / (unit > rows[name].unit_bytes ? 2 : 1); /* fewer connections with TLS */
+  budget->shares[name].max = smaller(full_size(budget->config, name), units > least ? units : least);
 }
 
 static void divide(struct budget *budget, uint64_t spare) {
