@@ -1,5 +1,5 @@
 --- Checks for scenarios. A check that fails ends the scenario with an explanation. A check that finds nothing to look
--- at makes the scenario undecided.
+-- at makes the scenario undecided. If a check returns, its result is true for `assert` and for conditions.
 --
 --     local check = require "kvserver.check"
 --     kv.always("raft safety", check.raft(c))
@@ -45,10 +45,12 @@ end
 
 local function passed(text, ...)
   execution.passed(text, ...)
+  return true
 end
 
 local function undecided(name, text, ...)
   execution.undecided(("check.%s: %s"):format(name, text:format(...)))
+  return true
 end
 
 -- ---- histories ----
@@ -159,10 +161,13 @@ function M.linearizable(history)
     local operations <const>, why = explain_register(history, report)
     refuse("linearizability", operations, "%s", why)
   end
-  if verdict == "undecided" then return execution.undecided "the history is too complex to be checked in time" end
+  if verdict == "undecided" then
+    execution.undecided "the history is too complex to be checked in time"
+    return true
+  end
   local count <const>, has_seen <const> = count_checked(list)
   if not has_seen then return undecided("linearizable", "%s", why_blind(history)) end
-  passed("%d operations are linearizable%s", count,
+  return passed("%d operations are linearizable%s", count,
     count < #history and (", and %d are left out"):format(#history - count) or "")
 end
 
@@ -183,7 +188,7 @@ function M.exactly_once(history)
       histories.draw(list, found.operations))
   end
   if is_checked then return passed "no write took effect twice" end
-  undecided("exactly_once", "%s", has_read and "no key that was read has a value that was written only once"
+  return undecided("exactly_once", "%s", has_read and "no key that was read has a value that was written only once"
     or why_blind(history))
 end
 
@@ -267,7 +272,7 @@ function M.no_acked_write_lost(history)
   if count == 0 then
     return undecided("no_acked_write_lost", "no key that the check can judge has an acknowledged write that must last")
   end
-  passed("no acknowledged write to the %d keys is lost", count)
+  return passed("no acknowledged write to the %d keys is lost", count)
 end
 
 -- Waits until the watchers have the last acknowledged write. Returns a watcher that lacks it, and the write's index.
@@ -300,7 +305,7 @@ function M.watches(history)
       late.position, goal)
   end
   if compared == 0 then return undecided("watches", "no event belongs to an acknowledged write of the history") end
-  passed("the watchers got %d events, and missed no write", events)
+  return passed("the watchers got %d events, and missed no write", events)
 end
 
 --- Checks that the clients never wait longer than max_gap for the next response. Time without a request does not
@@ -382,7 +387,7 @@ function M.same_state(cluster, options)
     return undecided("same_state", "%s", list[2] and "the nodes compute their digests in different versions"
       or ("only %s runs, so there is nothing to compare"):format(list[1].node.id))
   end
-  passed("%d nodes are in the same state, at index %d", count, list[1].index)
+  return passed("%d nodes are in the same state, at index %d", count, list[1].index)
 end
 
 --- Returns a condition for kv.always that checks the guarantees of Raft. With real nodes, the condition only checks

@@ -139,6 +139,31 @@ local PAIRS <const> = {
     client:put("x", "2")
     client:get "x"
     check.linearizable(c.history)]] },
+  { "an asserted cas", "cas k was refused (cas_failed)", [[
+    local client = c:client()
+    client:put("k", "1")
+    assert(client:cas("k", "{{1|0}}", "2"))]] },
+  { "an asserted read", "get j was refused (not_found)", [[
+    local client = c:client()
+    client:put("k", "1")
+    assert.is_not_nil(client:get "{{k|j}}")]] },
+  { "an asserted check", "no read", [[
+    c:client():put("k", "v")
+    {{c:client():get "k"|}}
+    assert(check.linearizable(c.history))
+    assert(check.exactly_once(c.history) and check.no_acked_write_lost(c.history) and check.same_state(c))]] },
+  { "a wait for an asserted put", "put k has", [[
+    {{|c:stop()}}
+    kv.eventually("a put works", "1s", function()
+      assert(c:client { timeout = "200ms" }:put("k", "v"))
+    end)]] },
+  { "a wait with a guarded assertion", "has reached no assertion", [[
+    {{c:client():put("k", "v")|}}
+    kv.eventually("k is v", "1s", function()
+      local read = c:client():get "k"
+      if not read.ok then return end
+      assert.equal("v", read.value)
+    end)]] },
 }
 
 -- The scenario is a file, because the verdicts depend on its source code.

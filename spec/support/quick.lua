@@ -38,6 +38,8 @@ local shortcuts <const> = {
 
 for name, holds in pairs(shortcuts) do
   luassert[name] = function(...)
+    local assertions <const> = package.loaded["kvserver.scenario.run.assertions"]
+    if assertions then assertions.note() end -- it cannot notice the functions that are set here
     if holds(...) then return ... end
     return luassert.state()[name](...)
   end

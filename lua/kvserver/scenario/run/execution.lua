@@ -9,6 +9,7 @@ local failure = require "kvserver.world.failure"
 local gaps = require "kvserver.scenario.history.gaps"
 local results = require "kvserver.scenario.verbs.results"
 local sandbox = require "kvserver.scenario.run.sandbox"
+local source = require "kvserver.scenario.run.source"
 local texts = require "kvserver.base.texts"
 local verdict = require "kvserver.scenario.run.verdict"
 
@@ -66,8 +67,7 @@ end
 
 --- Adds the line of a check that has passed to the output. The arguments are those of string.format.
 function M.passed(text, ...)
-  local run <const> = M.current()
-  if run then run.has_judged = true end
+  assertions.note()
   for _, other in ipairs(M.runs()) do results.note_evidence(other.cluster) end
   M.log("check: " .. text, ...)
 end
@@ -219,7 +219,7 @@ end
 -- Returns a reason if the scenario has reached no assertion, and has cancelled a task that has some.
 local function doubt_of_tasks(self)
   for _, task in ipairs(self.has_judged and {} or self.unfinished) do
-    if task.f and assertions.are_in(task.f) then
+    if task.f and source.calls(task.f, "assert check") then
       local info <const> = debug.getinfo(task.f, "S")
       return ("%s:%d: this task was cancelled before it reached an assertion, and the scenario has reached no other; "
         .. "wait for the task with :join()"):format(info.short_src, info.linedefined)

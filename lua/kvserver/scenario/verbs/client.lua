@@ -23,6 +23,7 @@ local ATTEMPT_MS <const> = 1000 -- timeout of the first attempt, if retries are 
 local POLL_MS <const> = 20 -- pause between two questions for the outcome of an asynchronous write
 local OUTCOME_WITHIN <const> = "10s"
 local DELETE_LIMIT <const> = 10000 -- default maximum number of keys for delete_prefix, as in the HTTP API
+local NO_SUCCESS <const> = { ok = "was refused", fail = "has failed", unknown = "has an unknown outcome" }
 
 --- Creates a client, which records its operations on keys in the history of the cluster.
 -- @verb c:client{id=, via=, read=, timeout="5s", retry="same_seq", record=true, token=}
@@ -143,10 +144,8 @@ end
 local function deliver(self, request, result)
   if result.outcome == "ok" then results.note_evidence(self.cluster) end
   if result.outcome == "ok" and result.ok or self.is_dedicated or self.is_of_check then return result end
-  local has_failed <const> = result.outcome ~= "ok" and not result.ok
-  return results.watch(self.cluster, result, has_failed and ("%s%s %s (%s)"):format(request.op,
-    request.key and " " .. request.key or "", result.outcome == "fail" and "has failed" or "has an unknown outcome",
-    result.err_code) or nil)
+  return results.watch(self.cluster, result, request.op, not result.ok and ("%s%s %s (%s)"):format(request.op,
+    request.key and " " .. request.key or "", NO_SUCCESS[result.outcome], result.err_code) or nil)
 end
 
 -- Records that a node has accepted an asynchronous write, whose outcome is not known yet. Returns the result for the

@@ -3,11 +3,13 @@
 -- A result is a table, so Lua counts it as true, and a failed read has no `value`, like a missing key. So this module
 -- hides the fields that tell a failure, until somebody reads one of them. A failure that nobody has read makes the run
 -- undecided. A scenario can also discard a result on purpose: in a background task, after c:fault, or if a later
--- response or a check tells what has become of the request.
+-- response or a check tells what has become of the request. A refusal, such as that of a cas, counts as a failure only
+-- if the scenario takes it for true and reads nothing of it.
 --
---     local result = results.watch(cluster, { ok = false, outcome = "fail", err_code = "connect" }, "get k")
-local assertions = require "kvserver.scenario.run.assertions"
+--     local result = results.watch(cluster, { ok = false, outcome = "fail", err_code = "connect" }, "get",
+--       "get k has failed")
 local mistake = require "kvserver.base.mistake"
+local source = require "kvserver.scenario.run.source"
 
 local M = {}
 
@@ -19,7 +21,8 @@ local TELLING <const> = {
 }
 
 -- An unread result -> its note: `hidden` (the fields), `misread` (the name of an absent field that was read), and for a
--- failure `text`, `frame`, `number`, `is_expected` and `set` (the unread failures that it belongs to).
+-- failure `text`, `use` (see source.use_of_result), `number`, `is_refusal`, `is_expected` and `set` (the unread
+-- failures that it belongs to).
 local notes <const> = setmetatable({}, { __mode = "k" })
 -- A coroutine -> "load", "background", or the unread failures of the condition that it evaluates.
 local scopes <const> = setmetatable({}, { __mode = "k" })
@@ -42,7 +45,9 @@ local Unread <const> = {}
 
 function Unread:__index(name)
   if not TELLING[name] then
-    notes[self].misread = name
+    local note <const> = notes[self]
+    if note.use ~= "polled" then note.misread = name end
+    if note.is_refusal then note.set[note] = nil end
     return nil
   end
   M.reveal(self)
@@ -54,11 +59,12 @@ function Unread:__pairs()
   return pairs(self)
 end
 
--- Describes the earliest of some unread failures; with `only_misread`, the earliest whose content was read.
-local function describe(set, only_misread)
+-- Describes the earliest of some unread failures; with `only_used`, the earliest that was taken for data or for true.
+local function describe(set, only_used)
   local first
   for note in next, set do
-    if (note.misread or not only_misread) and (not first or note.number < first.number) then first = note end
+    local is_wanted <const> = not only_used or note.misread or note.use == "tested"
+    if is_wanted and (not first or note.number < first.number) then first = note end
   end
   return first and ("%s, but the scenario has %s its `ok` or `outcome`"):format(first.text,
     first.misread and ("read its `%s` without"):format(first.misread) or "not read")
@@ -74,7 +80,7 @@ local function unread_of(cluster)
     local ignored <const> = {}
     for note in next, set do
       local is_judged <const> = note.is_expected or note.number <= (cluster.judged_results or 0)
-      if is_judged and not note.misread and not assertions.uses_result(note.frame) then
+      if is_judged and not note.misread and note.use ~= "tested" then
         set[note], ignored[note] = nil, not note.is_expected or nil
       end
     end
@@ -87,16 +93,19 @@ end
 --- Prepares the result of a request for the scenario.
 -- @tparam table cluster
 -- @tparam table result a result of a client, or a response of n:http
--- @tparam[opt] string failure what has failed, if the result says nothing about the data
+-- @tparam[opt] string verb the name of the client's function
+-- @tparam[opt] string failure what has failed or was refused
 -- @treturn table result
-function M.watch(cluster, result, failure)
+function M.watch(cluster, result, verb, failure)
   local scope <const> = scopes[running()]
   if scope == "load" then return result end
   local note <const> = { hidden = {} }
   for name in next, TELLING do note.hidden[name], result[name] = result[name], nil end
-  if failure then
-    local frame <const> = mistake.trace()[1]
-    count, note.frame = count + 1, frame
+  local trace <const>, is_answered <const> = failure and mistake.trace(), note.hidden.outcome == "ok"
+  note.use = failure and source.use_of_result(trace, verb)
+  if failure and (not is_answered or note.use == "tested") then
+    local frame <const> = trace[1]
+    count, note.is_refusal = count + 1, is_answered
     note.text = (frame and ("%s:%d: "):format(frame.file, frame.line) or "") .. failure
     note.set, note.number = type(scope) == "table" and scope or unread_of(cluster), count
     note.set[note], note.is_expected = true, scope == "background"
@@ -120,10 +129,13 @@ end
 
 local function end_evaluation(set, ok, holds, why)
   local note <const> = ok and notes[holds]
-  if not note then return describe(set, true), ok, holds, why end
-  M.reveal(holds)
-  return describe(set, true), ok, false, note.text
-    or ("the result is %s"):format(holds.err_code or holds.outcome or holds.status)
+  if note then
+    M.reveal(holds)
+    holds, why = false, note.text or ("the result is %s"):format(holds.err_code or holds.outcome or holds.status)
+  end
+  local is_tested = false
+  for other in next, set do is_tested = is_tested or other.use == "tested" and not other.misread end
+  return describe(set, true), ok, holds, why, is_tested
 end
 
 local Evaluation <const> = { __close = function(self) scopes[self.thread] = self.outer end }
@@ -133,6 +145,7 @@ local Evaluation <const> = { __close = function(self) scopes[self.thread] = self
 -- @tparam function call calls f, and has the results of pcall
 -- @treturn ?string the failure that the condition has taken for data; its results mean nothing then
 -- @return the first three results of `call`
+-- @treturn boolean whether the condition has taken a failure for true
 function M.evaluate(f, call)
   local thread <const>, set <const> = running(), {}
   local _ <close> = setmetatable({ thread = thread, outer = scopes[thread] }, Evaluation)

@@ -1,0 +1,209 @@
+--- Reads from the source code of a scenario what Lua cannot tell at run time: whether a function returns a value, and
+-- what becomes of the result of a call. Where the code is not available or ambiguous, the answers raise no doubt.
+--
+--     source.lacks_return(function() print "hello" end)   --> true
+local mistake = require "kvserver.base.mistake"
+local script_file = require "kvserver.base.script_file"
+local uv = require "luv"
+
+local M = {}
+
+local function set_of(words)
+  local set <const> = {}
+  for word in words:gmatch "%S+" do set[word] = true end
+  return set
+end
+
+local STRING <const> = '""' -- the token of every string
+local OPENS <const>, CLOSES <const> = set_of "( [ { function do if repeat", set_of ") ] } end until"
+local ENDS_BLOCK <const>, BEGINS_ARGUMENTS <const> = set_of "end else elseif until ;", set_of '( { ""'
+local TESTS_NEXT <const>, TESTS_PREVIOUS <const> = set_of "if elseif while until not", set_of "then and or"
+local KEYWORDS <const> = set_of [[and break do else elseif end false for function goto if in local nil not or repeat
+  return then true until while]]
+
+-- Returns the token at a position (nil for a comment), and its last position.
+local function scan(text, at)
+  local dashes <const> = text:match("^%-%-", at)
+  local level <const>, quote <const> = text:match("^%[(=*)%[", dashes and at + 2 or at), text:match("^[\"']", at)
+  if level then return not dashes and STRING or nil, select(2, text:find("]" .. level .. "]", at, true)) or #text end
+  if dashes then return nil, text:find("\n", at, true) or #text end
+  if quote then
+    repeat at = text:find("[\\" .. quote .. "]", at + (text:sub(at, at) == "\\" and 2 or 1)) or #text + 1
+    until text:sub(at, at) ~= "\\"
+    return STRING, at
+  end
+  local word <const> = text:match("^[%w_]+", at) or text:match("^[=~<>]=", at) or text:match("^%.+", at)
+    or text:sub(at, at)
+  return word, at + #word - 1
+end
+
+-- A path -> the list of its tokens, with `line` (a position -> its line), `first` (a line -> its first position) and
+-- `partner` (the position of a bracket, or of the start or end of a block -> that of its other end).
+local files <const> = {}
+
+local function tokens_of(path)
+  if files[path] then return files[path] end
+  local text <const> = (uv.fs_stat(path) or {}).type == "file" and script_file.read(path) or "" -- a pipe could block
+  local tokens <const>, open <const>, line, last = { line = {}, first = {}, partner = {} }, {}, 1, 0
+  while text:find("%S", last + 1) do
+    local word <const>, ends <const> = scan(text, text:find("%S", last + 1))
+    line, last = line + select(2, text:sub(last + 1, ends):gsub("\n", "")), ends
+    if word then
+      local i <const> = #tokens + 1
+      local other <const> = CLOSES[word] and table.remove(open)
+      tokens[i], tokens.line[i], tokens.first[line] = word, line, tokens.first[line] or i
+      if other then tokens.partner[i], tokens.partner[other] = other, i end
+      if OPENS[word] then open[#open + 1] = i end
+    end
+  end
+  files[path] = tokens
+  return tokens
+end
+
+local function is_name(word)
+  return word ~= nil and not KEYWORDS[word] and word:find "^[%a_]" ~= nil
+end
+
+local function is_field(tokens, i)
+  return tokens[i - 1] == "." or tokens[i - 1] == ":"
+end
+
+-- ---- functions ----
+
+-- Returns the tokens of the file of a user's function, and the positions of its word `function`. Several functions can
+-- have the same lines.
+local function locate(f)
+  local info <const>, found <const> = debug.getinfo(f, "S"), {}
+  if not info.source:find "^@" or mistake.is_own(info.source) then return nil, found end
+  local tokens <const> = tokens_of(info.source:sub(2))
+  local i = tokens.first[info.linedefined]
+  while i and tokens.line[i] == info.linedefined do
+    if tokens[i] == "function" and tokens.line[tokens.partner[i]] == info.lastlinedefined then found[#found + 1] = i end
+    i = i + 1
+  end
+  return tokens, found
+end
+
+--- Returns true if a function certainly returns no value.
+-- @tparam function f
+-- @treturn boolean
+function M.lacks_return(f)
+  local tokens <const>, found <const> = locate(f)
+  for _, start in ipairs(found) do
+    local i = start + 1
+    while i < tokens.partner[start] do
+      if tokens[i] == "return" and not ENDS_BLOCK[tokens[i + 1]] then return false end
+      i = (tokens[i] == "function" and tokens.partner[i] or i) + 1
+    end
+  end
+  return found[1] ~= nil
+end
+
+local function calls(f, names, seen)
+  if seen[f] then return false end
+  seen[f] = true
+  local tokens <const>, found <const> = locate(f)
+  if not found[1] then return false end
+  for i = found[#found], tokens.partner[found[#found]] do
+    local is_used <const> = BEGINS_ARGUMENTS[tokens[i + 1]] or tokens[i + 1] == "."
+    if names[tokens[i]] and is_used and not is_field(tokens, i) then return true end
+  end
+  for i = 1, debug.getinfo(f, "u").nups do
+    local _, value <const> = debug.getupvalue(f, i)
+    if type(value) == "function" and calls(value, names, seen) then return true end
+  end
+  return false
+end
+
+--- Returns whether a function, or a local function that it uses, calls one of some functions or modules.
+-- @tparam function f
+-- @tparam string names such as "assert check"
+-- @treturn boolean
+function M.calls(f, names)
+  return calls(f, set_of(names), {})
+end
+
+-- ---- results ----
+
+-- Returns the last position of the expression that begins with a name, such as `c:client():get "k".value`, and the last
+-- position of its first call of the function `name`.
+local function span(tokens, i, name)
+  local named
+  while true do
+    local word <const> = tokens[i + 1]
+    if word == "." or word == ":" then
+      i = i + 2
+    elseif BEGINS_ARGUMENTS[word] or word == "[" then
+      local last <const> = tokens.partner[i + 1] or i + 1
+      named, i = named or tokens[i] == name and last, last
+    else
+      return i, named
+    end
+  end
+end
+
+local function is_asserted(tokens, from)
+  local i = from - 2
+  while is_field(tokens, i) do i = i - 2 end
+  return tokens[from - 1] == "(" and tokens[i] == "assert"
+end
+
+-- Returns what becomes of the value of the expression between two positions: "tested", "polled", "returned" or nil.
+local function use_of(tokens, from, to)
+  local before <const>, after <const> = tokens[from - 1], tokens[to + 1]
+  if after == "." then
+    local goes_on <const> = before == "while" and "~=" or (before == "until" or tokens[to + 6] == "break") and "=="
+    return tokens[to + 3] == goes_on and tokens[to + 4] ~= "nil" and "polled" or nil
+  end
+  if after == "==" or after == "~=" then return tokens[to + 2] == "nil" and "tested" or nil end
+  if after == ":" or after == "[" then return nil end
+  if TESTS_NEXT[before] or TESTS_PREVIOUS[after] or is_asserted(tokens, from) then return "tested" end
+  if before == "return" then return "returned" end
+  if before ~= "=" or not is_name(tokens[from - 2]) or is_field(tokens, from - 2) then return nil end
+  local block_end = to + 1
+  while tokens[block_end] and not CLOSES[tokens[block_end]] do
+    block_end = (OPENS[tokens[block_end]] and tokens.partner[block_end] or block_end) + 1
+  end
+  for i = to + 1, block_end + 1 do -- the condition after `until` belongs to the block
+    if tokens[i] == tokens[from - 2] and not is_field(tokens, i) then
+      if tokens[i + 1] == "=" then return nil end
+      local use <const> = use_of(tokens, i, i)
+      if use then return use end
+    end
+  end
+end
+
+-- Returns the use of the calls of `name` in a line, if they all have the same. A line without such a call has reached
+-- `name` through any of its outermost calls.
+local function use_in(tokens, line, name)
+  local named <const>, outermost <const>, i, covered = {}, {}, tokens.first[line], 0
+  while i and tokens.line[i] == line do
+    if is_name(tokens[i]) and not is_field(tokens, i) and tokens[i] ~= "assert" and tokens[i - 1] ~= "function" then
+      local last <const>, call_end <const> = span(tokens, i, name)
+      if call_end then named[#named + 1] = use_of(tokens, i, call_end) or false end
+      if i > covered and last > i and not is_name(tokens[last]) then
+        outermost[#outermost + 1], covered = use_of(tokens, i, last) or false, last
+      end
+    end
+    i = i + 1
+  end
+  local uses <const> = #named > 0 and named or outermost
+  for _, use in ipairs(uses) do
+    if use ~= uses[1] then return nil end
+  end
+  return uses[1] or nil
+end
+
+--- Tells what the user's code does with the result of a call.
+-- @tparam table trace the result of mistake.trace, during the call
+-- @tparam string name the name of the called function
+-- @treturn ?string "tested": the code takes the result itself for true or false. "polled": a loop goes on until a field
+-- of the result has a certain value
+function M.use_of_result(trace, name)
+  for _, frame in ipairs(trace) do
+    local use <const> = frame.path and use_in(tokens_of(frame.path), frame.line, name)
+    if use ~= "returned" then return use end
+  end
+end
+
+return M

@@ -1,0 +1,73 @@
+-- The verdicts that depend on the source code of a scenario must not depend on its layout.
+local child = require "spec.support.child"
+local expect = require("spec.support.verdicts").expect
+
+local HEAD <const> = 'local kv = require "kvserver.scenario" return function(c)\n'
+  .. 'c:wait_leader() local client = c:client { timeout = "200ms" }\n'
+
+local function judges(verdict, text, before, after, codes)
+  for _, code in ipairs(codes) do
+    it(("gives %s to: %s"):format(verdict, (code:gsub("\n", " / "))), function()
+      local file <close> = child.file(("%s%s\n%s\n%s\nend"):format(HEAD, before, code, after))
+      expect(verdict, text, dofile(file.path))
+    end)
+  end
+end
+
+describe("a failed result that a response follows", function()
+  local STOP <const>, START <const> = "c:stop()", 'c:start() c:client():get "k"'
+  judges("undecided", "has not read its `ok`", STOP, START, {
+    'assert(\nclient:put("k", "v")\n)',
+    'if client:put("k", "v") then kv.mark "done" end',
+    'while not client:put("k", "v") do end',
+    'repeat local put = client:put("k", "v") until put',
+    'local put = client:put("k", "v")\nkv.sleep "1ms"\nassert(put)',
+    'local function put(key) assert(client:put(key, "v")) end\nput "k"',
+    'local function put(key) return client:put(key, "v") end\nassert(put "k")',
+    'local function put(key)\nlocal result = client:put(key, "v")\nreturn result\nend\nassert(put "k")',
+    'assert(client:add "k")',
+  })
+  judges("pass", nil, STOP, START, {
+    'client:put("k", "v") assert(true)',
+    'if c:node(1) then client:add "k" end',
+    'local put = client:put("k", "v")\nput = true\nassert(put)',
+    'kv.spawn(function() kv.sleep "1s" c:start() c:client():put("k", "v") end)\n'
+      .. 'while client:get("k").value ~= "v" do end\nc:stop()',
+  })
+  judges("undecided", "has read its `value`", STOP, START, { 'while client:get("k").value ~= nil do end' })
+end)
+
+describe("a refusal", function()
+  judges("pass", nil, "", "", {
+    'client:cas("k", "0", "1")',
+    'assert.is_nil(assert(client:get "k").value)',
+    'assert(client:put("j", "v")) client:get "k"',
+    'local read = client:get "k"\nassert(read and not read.ok)',
+  })
+end)
+
+describe("a condition", function()
+  judges("pass", nil, "local checks = { run = function() assert(true) end }", 'kv.sleep "100ms"', {
+    'kv.never("x", function() --[[ a comment ]] return false end)',
+    'kv.never("x", function() local text = "\\"" return text == "" end)',
+    'kv.never("x", function() local text = [[--]] return text == "" end)',
+    'kv.never("x", function()\nchecks.run()\nend)',
+    'kv.always("x", function()\nchecks.run()\nend)',
+    'kv.eventually("x", "1s", function()\nchecks.run()\nend)',
+    'kv.always("x", function()\nif not c:leader() then return end\nassert(true)\nend)',
+    'kv.always("x", function()\nassert(pcall(function() return 1 end))\nend)',
+    'kv.always("x", function()\nif not c:node(1) then error "no node" end\nend)',
+  })
+  judges("no pass", "has no `return`", "", "", {
+    'kv.never("x", function() --[[\nreturn 1\n]] end)',
+    'assert(kv.eventually("x", "1s", function() c:leader() end))',
+    'kv.eventually("x", "1s", function() local _ = c:node(1):status().error end)',
+  })
+  judges("undecided", "has reached no assertion", "", "", {
+    'kv.always("x", function()\nif not c:node(1) then assert(true) end\nend)',
+  })
+  judges("no pass", "put k has", "", 'kv.sleep "100ms" c:stop() kv.sleep "1s"', {
+    'kv.always("x", function()\nassert(client:put("k", "v"))\nend)',
+    'c:stop() kv.eventually("x", "1s", function() return client:put("k", "v") and true end)',
+  })
+end)
