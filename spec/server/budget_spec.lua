@@ -229,6 +229,6 @@ describe("a connection of gRPC to a node with little memory", function()
   it("stays open if the first windows of its writes do not fit, and the excess is refused", function()
     local statuses <const> = put_together(1000, 20000)
     assert.is_true(statuses["0"] > 200, statuses["0"]) -- what 6 MiB hold beside the heads of all streams
-    assert.equal(1000, statuses["0"] + statuses["14"])
+    assert.equal(1000, statuses["0"] + statuses["14"] + statuses["8"]) -- no memory for the body, or a full queue
   end)
 end)
