@@ -32,7 +32,7 @@ describe("etcdctl", function()
 
   it("shows the status of each member", function()
     local statuses <const> = etcdctl("endpoint", "status", "--cluster")
-    for port = 7001, 7003 do assert.matches(port .. ", %x+, 3%.5%.21, ", statuses) end
+    for port = 7001, 7003 do assert.matches(port .. ", %x+, 3%.5%.24, ", statuses) end
     assert.equal(1, select(2, statuses:gsub("B, true, ", "")), statuses)
   end)
 
