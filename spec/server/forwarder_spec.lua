@@ -246,16 +246,18 @@ describe("a follower whose leader changes", function()
     local function connections()
       return tonumber(c:ask(former, "GET /metrics").body:match "\nkvserver_http_connections (%d+)")
     end
-    local writers <const> = {}
-    for i = 1, 200 do
-      writers[i] = task.spawn(function()
-        local connection <close> = c:connect(others[1])
-        connection:send("PUT /kv/k HTTP/1.1\r\nHost: kv\r\nContent-Length: 1\r\n" .. RAW .. "\r\n\r\nv")
-        return connection:receive().status
-      end)
-    end
-    for _, writer in ipairs(writers) do assert.equal(200, writer:join()) end
-    assert.is_true(connections() > 12)
+    -- The follower opens a link only while the others are busy, and one address gets a random half of the links.
+    local port <const> = c.servers[others[1]]:port()
+    wait_until(function()
+      local writers <const> = {}
+      for i = 1, 200 do writers[i] = http.connect_from("127.0.0." .. 2 + i % 16, port, c.host) end
+      for _, writer in ipairs(writers) do writer:send(http.request("PUT /kv/k", "v", { RAW })) end
+      for _, writer in ipairs(writers) do
+        assert.equal(200, writer:receive().status)
+        writer.socket:close()
+      end
+      return connections() > 12
+    end)
     assert.equal(200, c:ask(former, "POST /cluster/leader", ('{"id":"%s"}'):format(others[2])).status)
     wait_until(function() return c:leader() == others[2] end)
     assert.equal(200, c:ask(others[1], "PUT /kv/k", '{"value":"1"}').status)
