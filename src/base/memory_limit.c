@@ -93,14 +93,15 @@ static struct usage read_usage(void) {
   return (struct usage){bytes[0], bytes[1], bytes[2], bytes[FIGURES - 1]};
 }
 
-static uint64_t soft_limit(int resource, uint64_t discount) {
+/* Returns RLIMIT_DATA, or else RLIMIT_AS. The type of these constants differs between C libraries. */
+static uint64_t soft_limit(bool of_data, uint64_t discount) {
   struct rlimit limit;
-  if (getrlimit(resource, &limit) != 0 || limit.rlim_cur == RLIM_INFINITY) return UINT64_MAX;
+  if (getrlimit(of_data ? RLIMIT_DATA : RLIMIT_AS, &limit) != 0 || limit.rlim_cur == RLIM_INFINITY) return UINT64_MAX;
   return limit.rlim_cur > discount ? limit.rlim_cur - discount : 1;
 }
 
 bool memory_limit_counts_mappings(void) {
-  return soft_limit(RLIMIT_DATA, 0) != UINT64_MAX || soft_limit(RLIMIT_AS, 0) != UINT64_MAX;
+  return soft_limit(true, 0) != UINT64_MAX || soft_limit(false, 0) != UINT64_MAX;
 }
 
 static uint64_t unused_writable_bytes, unused_mapped_bytes;
@@ -132,8 +133,8 @@ void memory_limit_update(uint64_t *bytes) {
   }
   long pages = sysconf(_SC_PHYS_PAGES);
   uint64_t lowest = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : UINT64_MAX;
-  lower(&lowest, soft_limit(RLIMIT_DATA, unused_writable_bytes));
-  lower(&lowest, soft_limit(RLIMIT_AS, unused_mapped_bytes));
+  lower(&lowest, soft_limit(true, unused_writable_bytes));
+  lower(&lowest, soft_limit(false, unused_mapped_bytes));
   if (!memory_limit_of_cgroups("/proc/self/cgroup", "/sys/fs/cgroup", &lowest)) lower(&lowest, *bytes);
   *bytes = lowest;
 }

@@ -46,7 +46,7 @@ return {
     name = "growth-not-taken-back-after-restart", seen = "this project",
     bug = "the only voter needs a lost second voter for ever if it restarts during the change",
     spec = SPEC, expect = { "goes on if the leader restarts, and the second voter has lost its disk" },
-    edits = { { CORE .. "election.c", "raft->role == RAFT_PRE_CANDIDATE && raft_can_take", "false && can_take" } },
+    edits = { { CORE .. "election.c", "raft->role == RAFT_PRE_CANDIDATE && raft_can_take", "false && raft_can_take" } },
   },
   {
     name = "growth-not-confirmed", seen = "this project",
