@@ -1,4 +1,4 @@
--- Tests `at` and `previous` in kvctl and in the Lua client. spec/workshop/transcripts_spec.lua runs the undo recipe.
+-- Tests `at` and `previous` in kvctl and in the Lua client. spec/manual/transcripts_spec.lua runs the undo recipe.
 local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"

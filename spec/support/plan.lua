@@ -7,34 +7,36 @@ local M = {}
 
 --- Files that wait for real time during most of their run, slowest first.
 M.WAITING = {
-  "scenario/newcomer",
-  "httpapi/recipes", "ctl/exit_codes", "console/lock", "world/nodes", "torture/torture", "server/security",
-  "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "world/end", "manual/tour",
-  "server/member", "console/restart", "manual/cluster", "hooks/hooks", "scenario/waiting", "scenario/idle",
-  "test/clock", "integration/join", "world/disk", "lua/serve", "world/faults", "tls/credentials", "io/names",
-  "ctl/health", "script/clean_up", "world/network", "integration/cluster_processes", "world/messages",
+  "scenario/newcomer", "httpapi/recipes", "ctl/exit_codes", "console/lock", "world/nodes", "torture/torture",
+  "server/security", "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "world/end",
+  "manual/tour", "server/member", "console/restart", "manual/cluster", "hooks/hooks", "scenario/waiting",
+  "scenario/idle", "testing_programs/clock", "integration/join", "world/disk", "command_line/serve", "world/faults",
+  "tls/credentials", "io/names", "ctl/health", "lua_vm/clean_up", "world/network", "integration/cluster_processes",
+  "world/messages",
 }
 
 --- Files that need the most processor time, slowest first.
 M.BUSY = {
-  "scenario/shipped", "sim/campaign", "workshop/transcripts", "test/fencing", "tls/tls", "test/command", "sim/storage",
-  "tls/clients", "server/damage", "test/commands", "lab/session", "kvsm/kvmap", "sim/world", "lab/lessons",
+  "scenario/shipped", "sim/campaign", "manual/transcripts", "testing_programs/fencing", "tls/tls",
+  "testing_programs/command", "sim/storage", "tls/clients", "server/damage", "testing_programs/commands", "lab/session",
+  "kvsm/kvmap", "sim/world", "lab/lessons",
 }
 
 --- Files that AddressSanitizer skips. They check documents, tools or Lua code, and other files run the same C code.
 M.WITHOUT_OWN_C = {
-  "bench/", "install/", "manual/", "mutants/", "soak/", "workshop/", "lab/lessons", "lab/session", "scenario/campaign",
-  "scenario/runner", "scenario/shrink", "scenario/newcomer", "scenario/seed", "test/fencing",
+  "bench/", "install/", "lint/", "manual/", "mutants/", "soak/", "support/", "lab/lessons", "lab/session",
+  "scenario/campaign", "scenario/runner", "scenario/shrink", "scenario/newcomer", "scenario/seed",
+  "testing_programs/fencing",
 }
 
 --- The only files that ThreadSanitizer runs. In them, the loop shares data with the log thread, the workers, the
 -- threads for handshakes and host names, or a signal handler. A spec with the tag #one_thread is skipped.
 M.WITH_THREADS = {
   "integration/", "tls/", "torture/", "console/backup", "console/restart", "httpapi/consul/cluster", "httpapi/tokens",
-  "httpapi/watch", "io/loop", "io/names", "io/workers", "kvsm/hammer", "lua/admin", "lua/backup", "lua/serve",
-  "opcache/hammer", "raft/storage/snapshots_hammer", "script/exit", "script/runaway", "script/signals",
-  "server/backup_file", "server/datadir", "server/durable", "server/formats", "server/forwarder", "server/restore",
-  "server/server", "server/slow", "world/disk", "world/messages", "world/network", "world/nodes",
+  "httpapi/watch", "io/loop", "io/names", "io/workers", "kvsm/hammer", "console/admin", "command_line/backup",
+  "command_line/serve", "opcache/hammer", "raft/storage/snapshots_hammer", "lua_vm/exit", "lua_vm/runaway",
+  "lua_vm/signals", "server/backup_file", "server/datadir", "server/durable", "server/formats", "server/forwarder",
+  "server/restore", "server/server", "server/slow", "world/disk", "world/messages", "world/network", "world/nodes",
 }
 
 --- Returns the path that a name in one of the lists stands for.

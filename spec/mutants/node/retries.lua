@@ -15,7 +15,7 @@ return {
   {
     name = "retry-repeats-single-write", seen = "this project",
     bug = "a client sends a write without a client_id again after a timeout",
-    spec = "spec/lua/client_spec.lua",
+    spec = "spec/lua_client/client_spec.lua",
     expect = { "retries a request at the next node if the first attempt had no effect, or if a retry is safe" },
     edits = { { RETRY, [[ or doubt and rules.effect == "single"]], "" } },
   },

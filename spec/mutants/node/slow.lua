@@ -46,6 +46,6 @@ return {
     edits = { { "src/io/handshakes.c", "if (step->is_low) io_lower", "io_lower" } },
   },
   by_spec("stop-needs-the-loop", "the time limit of a stop begins only when the loop handles the signal",
-    "spec/lua/serve_spec.lua", "exits on SIGTERM even if its loop is blocked",
+    "spec/command_line/serve_spec.lua", "exits on SIGTERM even if its loop is blocked",
     { "src/script/vm/interrupt.c", "  limit_time(stop_limit_ms);\n", "" }),
 }

@@ -43,7 +43,7 @@ describe("the line numbers of keys in a configuration file", function()
 
   it("are found in large source files without an error", function()
     for _, name in ipairs {
-      "spec/lua/config_source_spec.lua", "lua/kvserver/node/options.lua", "spec/mutants/list.lua",
+      "spec/options/config_source_spec.lua", "lua/kvserver/node/options.lua", "spec/mutants/list.lua",
     } do
       local file <close> = assert(io.open(name))
       config_file.lines(file:read "a")
