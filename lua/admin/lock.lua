@@ -13,11 +13,10 @@
 --   or another error).
 local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
+local EXIT = require "kvserver.base.exit_codes"
 local lock = require "kvserver.tools.ctl.lock"
 local mistake = require "kvserver.base.mistake"
 local verbs = require "kvserver.tools.ctl.verbs"
-
-local EXIT_HELD <const>, EXIT_NO_CONNECTION <const> = 1, 3
 
 local ROWS <const> = { table.unpack(lock.FLAGS) }
 for _, flag in ipairs { "--endpoints", "--ca", "--help" } do ROWS[#ROWS + 1] = arguments.find(verbs.COMMON, flag) end
@@ -46,4 +45,4 @@ local is_valid <const>, connected <const> = pcall(client.connect, given.endpoint
 if not is_valid then arguments.fail(mistake.text_of(connected) or connected, "Try kvserver lock.lua --help.") end
 local c <close> = connected
 local code <const>, why = lock.run(c, name, command, given)
-os.exit(code or why == "held" and EXIT_HELD or EXIT_NO_CONNECTION, true)
+os.exit(code or why == "held" and EXIT.FAILED or EXIT.NO_ANSWER, true)

@@ -22,6 +22,7 @@
 --   hidden       true: the help does not show the option
 local argparse = require "argparse"
 local environment = require "kvserver.environment"
+local EXIT = require "kvserver.base.exit_codes"
 local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
 local synonyms = require "kvserver.base.synonyms"
@@ -30,7 +31,6 @@ local values = require "kvserver.base.values"
 
 local M = {}
 
-local EXIT_USAGE <const> = 2
 local HELP_WIDTH <const> = 110
 
 --- The seed that the command line gives before the name of the script, or nil. M.read_script passes it on.
@@ -192,7 +192,7 @@ end
 -- @tparam string help
 function M.fail(why, help)
   io.stderr:write("kvserver: ", why, "\n", help, "\n")
-  os.exit(EXIT_USAGE, true)
+  os.exit(EXIT.USAGE, true)
 end
 
 --- Reads the options of a script that takes no positional arguments. Ends the program if the command line is wrong.

@@ -3,13 +3,13 @@
 -- what the file is. This module also loads the admin scripts that are part of the program (lua/admin).
 --
 --     local chunk <const>, why, is_own = script_file.load("lock.lua")
+local EXIT = require "kvserver.base.exit_codes"
 local lookalikes = require "kvserver.base.lookalikes"
 local program = require "kvserver.program"
 local uv = require "luv"
 
 local M = {}
 
-local EXIT_FAILED <const> = 1
 local LUA_FILE_SEARCHER <const> = 3 -- in package.searchers, after package.preload and the embedded modules
 local EMBEDDED_SEARCHER <const> = 2
 
@@ -72,7 +72,7 @@ function M.input_lines(next_line)
     local text <const>, why = plain("stdin", line)
     if not text then
       io.stderr:write("kvserver: ", why, "\n")
-      os.exit(EXIT_FAILED, true)
+      os.exit(EXIT.FAILED, true)
     end
     return text:find "^#!" and "" or text -- `#list` is a statement of the console
   end

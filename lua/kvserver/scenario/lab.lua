@@ -8,6 +8,7 @@
 -- Each command increments the revision number of the session, and the response contains the new number. If a request
 -- does not carry the newest revision, the response contains the whole recording. This happens if the page was just
 -- loaded, or if another page has sent a command.
+local EXIT = require "kvserver.base.exit_codes"
 local httpserver = require "kvserver.httpserver"
 local json = require "kvserver.json"
 local program = require "kvserver.program"
@@ -17,7 +18,6 @@ local ui = require "kvserver.ui"
 
 local M = {}
 
-local EXIT_FAILED <const> = 1
 local SEED <const> = 1
 local RUN_MS_MAX <const> = 10000
 
@@ -206,7 +206,7 @@ function M.run(path, seed)
     local text <const>, why = script_file.read(path)
     if not text then
       io.stderr:write("kvserver: --lab: ", why, "\n")
-      os.exit(EXIT_FAILED, true)
+      os.exit(EXIT.FAILED, true)
     end
     source = { text = text, name = path }
     script_file.search_beside(path)
@@ -215,7 +215,7 @@ function M.run(path, seed)
   local lab <close>, why = M.new(source or M.lesson "cluster", seed)
   if not lab then
     io.stderr:write("kvserver: --lab: ", why, "\n")
-    os.exit(EXIT_FAILED, true)
+    os.exit(EXIT.FAILED, true)
   end
   local server <close> = assert(httpserver.open {})
   io.stdout:setvbuf "line"

@@ -3,6 +3,7 @@
 local arguments = require "kvserver.base.arguments"
 local data = require "kvserver.scenario.test.data"
 local execution = require "kvserver.scenario.run.execution"
+local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
 local loop = require "kvserver.loop"
 local program = require "kvserver.program"
@@ -30,7 +31,6 @@ local BASELINE_MS <const> = 6000 -- with --fault, the time for further runs that
 local JOBS_MIN <const>, JOBS_MAX <const> = 4, 1024
 local JOBS_PER_PROCESSOR <const> = 2 -- a run mostly waits
 local EXTRA_JOBS <const> = 8 -- they start runs only while a processor is idle
-local EXIT_PASSED <const>, EXIT_FAILED <const>, EXIT_UNDECIDED <const> = 0, 1, 3
 local SIGNAL_EXITS <const> = { sighup = 129, sigint = 130, sigterm = 143 }
 
 local function shell_command(text)
@@ -165,7 +165,7 @@ local function run_search(options)
   write_junit(options, search.results)
   print(summary.search(search, findings, wall_ms))
   if search.error then io.stderr:write("kvserver: the search was aborted: ", search.error, "\n") end
-  return signal.code or findings[1] and EXIT_FAILED or doubt and EXIT_UNDECIDED or EXIT_PASSED
+  return signal.code or findings[1] and EXIT.FAILED or doubt and EXIT.UNDECIDED or EXIT.DONE
 end
 
 -- Ends the active run such that it still has a report.
@@ -216,7 +216,7 @@ local function run_with_fault(options)
     if result.verdict == "pass" and result.has_lost_update then print(summary.UNNOTICED_LOSS) end
     if result.kept then print("  report: " .. result.kept .. "/report.html") end
   end
-  return signal.code or ({ pass = EXIT_PASSED, fail = EXIT_FAILED })[result.verdict] or EXIT_UNDECIDED
+  return signal.code or ({ pass = EXIT.DONE, fail = EXIT.FAILED })[result.verdict] or EXIT.UNDECIDED
 end
 
 --- Runs `kvserver --test`.
@@ -232,7 +232,7 @@ function M.run(list)
   else
     return (options.fault and run_with_fault or run_search)(options)
   end
-  return EXIT_PASSED
+  return EXIT.DONE
 end
 
 return M

@@ -2,6 +2,7 @@
 local arguments = require "kvserver.base.arguments"
 local config = require "kvserver.node.config"
 local config_file = require "kvserver.node.config_file"
+local EXIT = require "kvserver.base.exit_codes"
 local log = require "kvserver.log"
 local lookalikes = require "kvserver.base.lookalikes"
 local options = require "kvserver.node.options"
@@ -16,12 +17,11 @@ local version = require "kvserver.version"
 
 local M = {}
 
-local EXIT_USAGE <const> = 2
 local CONSOLE_FLAG <const> = "--console"
 
 local function usage_error(message)
   io.stderr:write("kvserver: ", message, "\nTry kvserver --help.\n")
-  os.exit(EXIT_USAGE, true)
+  os.exit(EXIT.USAGE, true)
 end
 
 local function help_text()
@@ -137,7 +137,7 @@ local function run_script(name, list, script_index, script)
       table.concat(words, " ")))
   elseif not chunk then
     io.stderr:write("kvserver: ", why, "\n")
-    os.exit(1, true)
+    os.exit(EXIT.FAILED, true)
   end
   started = { name = script, chunk = chunk, words = table.move(list, script_index + 1, #list, 1, {}) }
   require("kvserver.scenario.run.command_line").begin(script, started.words)
@@ -152,7 +152,7 @@ local function serve(complete, name, list)
   if not node.run(complete, path) then return end
   local _, why = program.replace(path, { name, table.unpack(list) })
   log.say("kvserver: cannot restart: " .. why)
-  os.exit(1, true)
+  os.exit(EXIT.FAILED, true)
 end
 
 local function merge_file(given)
@@ -237,7 +237,7 @@ function M.main(name, ...)
   local protected <const>, advice = config.check_protection(complete)
   if not protected then
     io.stderr:write("kvserver: ", advice, "\n")
-    os.exit(EXIT_USAGE, true)
+    os.exit(EXIT.USAGE, true)
   end
   return serve(complete, name, list)
 end

@@ -6,6 +6,7 @@ local console_node = require "kvserver.tools.console.node"
 local console_options = require "kvserver.tools.console.options"
 local editline = require "kvserver.editline"
 local environment = require "kvserver.environment"
+local EXIT = require "kvserver.base.exit_codes"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
 local sessions = require "kvserver.tools.console.session"
@@ -15,19 +16,17 @@ local version = require "kvserver.version"
 
 local M = {}
 
-local EXIT_DONE <const>, EXIT_FAILED <const>, EXIT_USAGE <const>, EXIT_NO_NODE <const>, EXIT_INTERRUPTED <const> =
-  0, 1, 2, 3, 130
 local CODES <const> = {
-  done = EXIT_DONE, failed = EXIT_FAILED, disconnected = EXIT_NO_NODE, cancelled = EXIT_INTERRUPTED,
+  done = EXIT.DONE, failed = EXIT.FAILED, disconnected = EXIT.NO_ANSWER, cancelled = EXIT.INTERRUPTED,
 }
 local STDIN <const>, STDOUT <const>, STDERR <const> = 0, 1, 2
 
 local function fail(why, code, format)
   if format == "json" then
-    local kind <const> = code == EXIT_USAGE and "usage" or "no_node"
+    local kind <const> = code == EXIT.USAGE and "usage" or "no_node"
     io.stderr:write(json.encode { ok = false, kind = kind, message = why }, "\n")
   else
-    io.stderr:write("kvserver: ", why, "\n", code == EXIT_USAGE and "Try kvserver --console --help.\n" or "")
+    io.stderr:write("kvserver: ", why, "\n", code == EXIT.USAGE and "Try kvserver --console --help.\n" or "")
   end
   os.exit(code, true)
 end
@@ -65,7 +64,7 @@ end
 -- Runs the statements given with -e and the files given with -f. Without these options, reads statements from standard
 -- input and runs them. Returns the exit code.
 local function run_batch(session, given)
-  local worst = EXIT_DONE
+  local worst = EXIT.DONE
   local function goes_on(outcome)
     worst = math.max(worst, CODES[outcome])
     return outcome == "done" or outcome == "failed" and given.keep_going
@@ -87,7 +86,7 @@ local function run_batch(session, given)
       has_run, are_used = true, are_used or reads_words { text = text }
       return goes_on(backslash.run(session, text, "=stdin", line)) and not session.over
     end)
-    if not are_used and not has_run then fail(unused_words(given.words), EXIT_USAGE, given.format) end
+    if not are_used and not has_run then fail(unused_words(given.words), EXIT.USAGE, given.format) end
     if not are_used then arguments.warn(unused_words(given.words)) end
   end
   return worst
@@ -97,19 +96,19 @@ end
 -- @tparam {string,...} list
 function M.run(list)
   local given <const>, usage = console_options.read(list)
-  if not given then fail(usage, EXIT_USAGE) end
+  if not given then fail(usage, EXIT.USAGE) end
   if given.help then return print(console_options.help()) end
   local are_used = #given.words == 0
   for _, program in ipairs(given.programs) do are_used = are_used or reads_words(program) end
   if not are_used and #given.programs > 0 and not given.interactive then
-    fail(unused_words(given.words), EXIT_USAGE, given.format)
+    fail(unused_words(given.words), EXIT.USAGE, given.format)
   end
   local _, bad_token <const> = client.default_token()
-  if bad_token then fail(bad_token, EXIT_USAGE, given.format) end
+  if bad_token then fail(bad_token, EXIT.USAGE, given.format) end
   local path <const>, why, code = console_node.resolve(given.target)
   if not path then fail(why, code, given.format) end
   local node <const>, problem = console_node.attach(path, given.timeout_s and given.timeout_s * 1000, given.ca)
-  if not node then fail(problem, EXIT_NO_NODE, given.format) end
+  if not node then fail(problem, EXIT.NO_ANSWER, given.format) end
   if node.about.version ~= version then
     io.stderr:write(("kvserver: the node has version %s, but the console has version %s; some commands may fail\n")
       :format(node.about.version, version))
@@ -122,11 +121,11 @@ function M.run(list)
   })
   if #given.programs > 0 or not given.interactive and not (to_terminal and is_terminal(STDIN)) then
     local worst <const> = run_batch(session, given)
-    if not given.interactive or worst ~= EXIT_DONE and not given.keep_going then os.exit(worst, true) end
+    if not given.interactive or worst ~= EXIT.DONE and not given.keep_going then os.exit(worst, true) end
   end
   if not are_used then arguments.warn(unused_words(given.words)) end
   terminal.run(session, given.no_startup)
-  os.exit(EXIT_DONE, true)
+  os.exit(EXIT.DONE, true)
 end
 
 return M

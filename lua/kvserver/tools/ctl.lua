@@ -6,6 +6,7 @@ local commands = require "kvserver.tools.console.commands"
 local editline = require "kvserver.editline"
 local environment = require "kvserver.environment"
 local errors = require "kvserver.errors"
+local EXIT = require "kvserver.base.exit_codes"
 local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
 local phrases = require "kvserver.tools.console.phrases"
@@ -21,7 +22,6 @@ local version = require "kvserver.version"
 
 local M = {}
 
-local EXIT_DONE <const>, EXIT_FAILED <const>, EXIT_USAGE <const>, EXIT_NO_ANSWER <const> = 0, 1, 2, 3
 local STDOUT <const>, EPIPE <const> = 1, 32
 local TIMEOUT_S <const> = 10 -- default of --timeout
 local ATTEMPT_MS <const> = 5000 -- after this silence, a request that is safe goes to the next node; then it doubles
@@ -31,7 +31,7 @@ local USAGE_WIDTH <const> = 42
 local UNKNOWN_OUTCOME <const> = { bad_response = true, closed = true, timeout = true }
 
 local function usage_error(why, name)
-  return EXIT_USAGE, ("%s\nTry kvctl help%s."):format(why, name and " " .. name or "")
+  return EXIT.USAGE, ("%s\nTry kvctl help%s."):format(why, name and " " .. name or "")
 end
 
 -- ---- the command line ----
@@ -240,7 +240,7 @@ function M.execute(call)
   node.timeout_ms = given.timeout_s and timeout_ms
   local _ <close> = node
   local silence <const> = not verb.connects_itself and find_node(node:http(), timeout_ms, node.timeout_ms or REFUSED_MS)
-  if silence then return EXIT_NO_ANSWER, silence end
+  if silence then return EXIT.NO_ANSWER, silence end
 
   local to_terminal <const> = uv.guess_handle(STDOUT) == "tty"
   local writes <const> = verb.writes and not call.options.dry_run
@@ -252,7 +252,7 @@ function M.execute(call)
   shell.functions = commands.of(node, shell)
   local ok <const>, code, kind = pcall(verb.run, shell, call)
   for _, cut in pairs(shell.cuts) do arguments.warn(cut.note) end
-  if ok then return errors.is_outage(kind) and EXIT_NO_ANSWER or code or EXIT_DONE end
+  if ok then return errors.is_outage(kind) and EXIT.NO_ANSWER or code or EXIT.DONE end
 
   local why = mistake.text_of(code) or tostring(code)
   kind = errors.kind_of(code)
@@ -260,7 +260,7 @@ function M.execute(call)
   if kind == "unauthorized" and not given.cert and not environment.get "KVSERVER_TOKEN" then
     why = why .. "\nSet KVSERVER_TOKEN to the secret of an access token."
   end
-  return errors.is_outage(kind) and EXIT_NO_ANSWER or EXIT_FAILED, ("%s: %s"):format(verb.name, why)
+  return errors.is_outage(kind) and EXIT.NO_ANSWER or EXIT.FAILED, ("%s: %s"):format(verb.name, why)
 end
 
 local function exit(code, why)

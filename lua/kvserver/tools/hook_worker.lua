@@ -7,6 +7,7 @@
 local client = require "kvserver.client"
 local console_node = require "kvserver.tools.console.node"
 local events = require "kvserver.node.hooks.events"
+local EXIT = require "kvserver.base.exit_codes"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
 local mistake = require "kvserver.base.mistake"
@@ -27,7 +28,6 @@ local M = {}
 
 local ADMIN <const>, EVENTS_FD <const>, REPORTS_FD <const> = "/dev/fd/3", 4, 5
 local POSITIONS_FD <const>, LIFELINE_FD <const> = 6, 7
-local EXIT_FAILED <const> = 1
 local TIMEOUT_MS <const> = 600000 -- default time limit for one call of a hook
 local ALIVE_MS <const> = 1000 -- time between two signs of life
 local RETRY_MS <const> = 10000 -- a command waits this long for a leader
@@ -47,7 +47,7 @@ local node, session
 -- ---- reports to the node ----
 
 local function send(report)
-  if not uv.fs_write(REPORTS_FD, json.encode(report) .. "\n") then os.exit(EXIT_FAILED) end
+  if not uv.fs_write(REPORTS_FD, json.encode(report) .. "\n") then os.exit(EXIT.FAILED) end
 end
 
 local function send_error(name, why, is_fatal)
@@ -58,7 +58,7 @@ end
 local function give_up(name, why)
   program.set_memory_max(0)
   send_error(name, why, true)
-  os.exit(EXIT_FAILED)
+  os.exit(EXIT.FAILED)
 end
 
 -- Tells the node that this process is not blocked, and ends the process if a call is overdue.
@@ -102,7 +102,7 @@ local function follow_events()
   for line in input.next, input do
     for _, hook in ipairs(registered[json.decode(line).name] or {}) do call(hook, (json.decode(line))) end
   end
-  os.exit(EXIT_FAILED) -- the node is gone
+  os.exit(EXIT.FAILED) -- the node is gone
 end
 
 local function applied_index()

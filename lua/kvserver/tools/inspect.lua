@@ -6,13 +6,13 @@
 --     print(report.log.verdict, #report.problems)
 local backup = require "kvserver.node.backup"
 local datadir = require "kvserver.datadir"
+local EXIT = require "kvserver.base.exit_codes"
 local json = require "kvserver.json"
 local task = require "kvserver.task"
 local uv = require "luv"
 
 local M = {}
 
-local EXIT_REFUSED <const> = 4
 local FORMAT_VERSION <const> = 2
 local FORMAT_BYTES_MAX <const> = 65536
 local RECORDS_SHOWN <const> = 100 -- without --records, only this many of the newest log records are shown
@@ -483,10 +483,10 @@ local function inspect_backup(given)
   local report <const>, message = backup.look(given.inspect)
   if not report then
     io.stderr:write("kvserver: ", message, "\n")
-    os.exit(EXIT_REFUSED, true)
+    os.exit(EXIT.REFUSED, true)
   end
   io.stdout:write(given.json and json.encode(report) .. "\n" or backup.text(report))
-  if not report.ok then os.exit(EXIT_REFUSED, true) end
+  if not report.ok then os.exit(EXIT.REFUSED, true) end
 end
 
 --- Prints the report. Ends the program with an error code if there is a problem.
@@ -499,10 +499,10 @@ function M.run(given)
   local report <const>, records = M.look(given.inspect, { records = given.records, show = show })
   if not report then
     io.stderr:write("kvserver: ", records, "\n")
-    os.exit(EXIT_REFUSED, true)
+    os.exit(EXIT.REFUSED, true)
   end
   io.stdout:write(given.json and json_text(report, records) or report_text(report, records))
-  if not report.ok then os.exit(EXIT_REFUSED, true) end
+  if not report.ok then os.exit(EXIT.REFUSED, true) end
 end
 
 return M

@@ -6,6 +6,7 @@
 --
 -- An argument `client:NAME` creates DIR/clients/NAME/cert.pem and key.pem for the token NAME. Clients have a CA of
 -- their own, DIR/client-ca.pem and DIR/client-ca.key, so that it can be replaced without touching the members.
+local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
@@ -16,14 +17,12 @@ local M = {}
 
 local SECRET <const> = 384 -- rw-------
 local PUBLIC <const> = 420 -- rw-r--r--
-local EXIT_FAILED <const> = 1
-local EXIT_USAGE <const> = 2
 local ENOENT <const> = 2
 local MEMBER_SECONDS <const> = 825 * 86400 -- MEMBER_DAYS in src/tls/certificate.h
 
 local function fail(why, code)
   io.stderr:write("kvserver: --pki: ", why, "\n")
-  os.exit(code or EXIT_FAILED, true)
+  os.exit(code or EXIT.FAILED, true)
 end
 
 local function write_file(path, text, mode)
@@ -84,7 +83,7 @@ local function check_authority(stem, authority)
   local cert <const>, expires_at, why = tls.inspect_authority(authority)
   if not cert then
     fail(("%s.pem, %s.key: %s\nCorrect or restore both files, or choose another directory."):format(stem, stem, why),
-      EXIT_USAGE)
+      EXIT.USAGE)
   end
   local date <const> = os.date("!%Y-%m-%d %H:%M UTC", expires_at)
   if expires_at <= os.time() then
@@ -113,16 +112,16 @@ local function read_members(arguments)
     local id <const>, hosts <const> = argument:match "^([^=]+)=([^=]+)$"
     if not id or not options.by_key.id.parse(id) then
       fail(("expected ID=HOST or ID=HOST,HOST,... with spaces between the members, got %s"):format(argument),
-        EXIT_USAGE)
+        EXIT.USAGE)
     end
-    if id == "." or id == ".." then fail(('expected an id other than "." and "..", got %s'):format(id), EXIT_USAGE) end
+    if id == "." or id == ".." then fail(('expected an id other than "." and "..", got %s'):format(id), EXIT.USAGE) end
     if not by_id[id] then
       by_id[id] = { id = id, hosts = {} }
       members[#members + 1] = by_id[id]
     end
     for host in (hosts .. ","):gmatch "%s*(.-)%s*," do
       if host:find "^[^:]+:%d+$" or host:find "^%[.*%]:%d+$" then
-        fail(("expected a host without a port, got %s"):format(argument), EXIT_USAGE)
+        fail(("expected a host without a port, got %s"):format(argument), EXIT.USAGE)
       end
       table.insert(by_id[id].hosts, host:match "^%[(.*:.*)%]$" or host)
     end
@@ -153,7 +152,7 @@ local function issue_members(directory, members)
         .. "to %s; otherwise remove %s"):format(own, directory, directory, own))
     end
     local made <const>, _, why = tls.certificate(authority, member.id, hosts)
-    member.made = made or fail(("%s=%s: %s"):format(member.id, hosts, why), EXIT_USAGE)
+    member.made = made or fail(("%s=%s: %s"):format(member.id, hosts, why), EXIT.USAGE)
   end
   local trusted <const> = tls.tidy(authority.cert) -- ca.pem may also contain the key, which members must not get
   for _, member in ipairs(members) do
@@ -174,7 +173,7 @@ local function issue_clients(directory, names)
     local own <const> = directory .. "/clients/" .. name
     refuse_link(own)
     local made <const>, _, why = tls.certificate(authority, name)
-    write_certificate(own, made or fail(("client:%s: %s"):format(name, why), EXIT_USAGE))
+    write_certificate(own, made or fail(("client:%s: %s"):format(name, why), EXIT.USAGE))
     print(("client:%s: %s/cert.pem and %s/key.pem, for nodes with --tls-client-ca %s.pem"):format(name, own, own, stem))
   end
 end
@@ -183,12 +182,12 @@ end
 -- @tparam string directory
 -- @tparam {string,...} arguments "ID=HOST", "ID=HOST,HOST,..." or "client:NAME"
 function M.run(directory, arguments)
-  if #arguments == 0 then fail("expected ID=HOST for each member, such as n1=10.0.0.1, or client:NAME", EXIT_USAGE) end
+  if #arguments == 0 then fail("expected ID=HOST for each member, such as n1=10.0.0.1, or client:NAME", EXIT.USAGE) end
   local clients <const>, others <const> = {}, {}
   for _, argument in ipairs(arguments) do
     local name <const> = argument:match "^client:(.*)$"
     if name and (not options.by_key.id.parse(name) or name == "." or name == "..") then
-      fail(("expected client:NAME with the name of a token, got %s"):format(argument), EXIT_USAGE)
+      fail(("expected client:NAME with the name of a token, got %s"):format(argument), EXIT.USAGE)
     end
     table.insert(name and clients or others, name or argument)
   end

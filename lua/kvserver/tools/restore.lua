@@ -2,6 +2,7 @@
 -- backup or from the data directory of another node. It also converts a directory of format 1.
 local config = require "kvserver.node.config"
 local datadir = require "kvserver.datadir"
+local EXIT = require "kvserver.base.exit_codes"
 local log = require "kvserver.log"
 local options = require "kvserver.node.options"
 local shell_word = require("kvserver.base.texts").shell_word
@@ -10,9 +11,6 @@ local values = require "kvserver.base.values"
 
 local M = {}
 
-local EXIT_FAILED <const> = 1
-local EXIT_USAGE <const> = 2
-local EXIT_REFUSED <const> = 4
 local CLOCK_TOLERANCE_SECONDS <const> = 60 -- a backup can come from a machine whose clock is slightly ahead
 
 -- The error codes for a backup or a data directory that cannot be used.
@@ -106,11 +104,11 @@ local function next_steps(complete)
 end
 
 local function check_restore_options(complete)
-  if not complete.data then fail("--restore: expected --data, not --memory", EXIT_USAGE) end
-  if complete.listen:find ":0$" then fail("--restore: expected a fixed port in --listen", EXIT_USAGE) end
+  if not complete.data then fail("--restore: expected --data, not --memory", EXIT.USAGE) end
+  if complete.listen:find ":0$" then fail("--restore: expected a fixed port in --listen", EXIT.USAGE) end
   if complete.fixed_leader and other_peers(complete)[1] then
     fail("--restore: the other nodes in --peers could never join a cluster with a fixed leader; remove --fixed-leader",
-      EXIT_USAGE)
+      EXIT.USAGE)
   end
 end
 
@@ -154,7 +152,7 @@ function M.restore(complete, source, revisions)
   end
   local node <const> = config.of_node(copy_with(complete, { advertise = address, peers = false, join = false }))
   local report <const>, status, message = datadir.restore(node, source, nil, revisions)
-  if not report then fail(message, REFUSED[status] and EXIT_REFUSED or EXIT_FAILED) end
+  if not report then fail(message, REFUSED[status] and EXIT.REFUSED or EXIT.FAILED) end
   io.stdout:write(([[
 restored %s to %s
 index %d, %d keys, %d clients; the new cluster continues at index %d
@@ -203,7 +201,7 @@ function M.refuse_format_1(complete)
     or "Stop all members. Convert only the directory with the highest last term, and among those the highest last "
     .. "entry (--inspect shows both); the other members then join the new cluster. Convert it"
   fail(("%s: the directory has format 1, which an older version wrote.%s %s with this command: %s"):format(
-    complete.data, done, how, conversion_command(complete, target)), EXIT_REFUSED)
+    complete.data, done, how, conversion_command(complete, target)), EXIT.REFUSED)
 end
 
 return M

@@ -3,6 +3,7 @@ local admin = require "kvserver.admin.socket"
 local certificates = require "kvserver.node.certificates"
 local configuration = require "kvserver.node.config"
 local environment = require "kvserver.environment"
+local EXIT = require "kvserver.base.exit_codes"
 local hooks = require "kvserver.node.hooks.supervisor"
 local join = require "kvserver.node.join"
 local log = require "kvserver.log"
@@ -25,9 +26,6 @@ local RELEASE_MS_MAX <const> = 1000
 -- Practically unlimited, because reading and applying a large log can take a long time on a slow disk.
 local RECOVERY_TIMEOUT_MS <const> = 1000000000
 local SEND_RETRY_MS <const> = 100
-local EXIT_FAILED <const> = 1
-local EXIT_USAGE <const> = 2
-local EXIT_REFUSED <const> = 4
 
 -- Makes sure that the process ends in time, with this exit code. Returns how long it may still run.
 local function limit_end(code)
@@ -70,7 +68,7 @@ local function start(config, over)
     return nil
   end
   local _, node, why, kind = started:wait()
-  if not node then fail(why, kind == "refused" and EXIT_REFUSED or EXIT_FAILED) end
+  if not node then fail(why, kind == "refused" and EXIT.REFUSED or EXIT.FAILED) end
   return node
 end
 
@@ -106,7 +104,7 @@ local function open_admin_socket(node, config, over, executable)
   local socket, why
   if path then
     socket, why = listen(absolute(path))
-    if not socket and path ~= (config.data or "") .. "/admin.sock" then fail(why, EXIT_FAILED) end
+    if not socket and path ~= (config.data or "") .. "/admin.sock" then fail(why, EXIT.FAILED) end
   elseif config.data then
     why = "the path of the data directory is too long for a Unix socket; set --admin-socket to a shorter path"
   end
@@ -186,7 +184,7 @@ end
 function M.run(config, executable)
   if config.hooks then
     local ok <const>, why = hooks.check(config.hooks)
-    if not ok then fail("--hooks: " .. why, EXIT_USAGE) end
+    if not ok then fail("--hooks: " .. why, EXIT.USAGE) end
     -- The hooks close their handle of SIGHUP before the node stops. If that were the last handle, libuv would restore
     -- the default action, and SIGHUP would end the process.
     uv.new_signal():start("sighup", function() end)
@@ -214,7 +212,7 @@ function M.run(config, executable)
   if not restart and not failure then limit_end(0) end
   if running_hooks then running_hooks:stop() end
   if socket then socket:close(restart and "the node restarts" or "the node stops") end
-  if failure then fail(failure, kind == "refused" and EXIT_REFUSED or EXIT_FAILED) end
+  if failure then fail(failure, kind == "refused" and EXIT.REFUSED or EXIT.FAILED) end
   notify_end(restart)
   program.leave_memory()
   node:stop(restart and GRACE_MS or math.max(0, limit_end(0) - CLOSE_MS))

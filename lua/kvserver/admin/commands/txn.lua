@@ -3,6 +3,7 @@ local arguments = require "kvserver.base.arguments"
 local calls = require "kvserver.client.call"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
+local EXIT = require "kvserver.base.exit_codes"
 local json = require "kvserver.json"
 local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
@@ -11,7 +12,6 @@ local texts = require "kvserver.base.texts"
 
 local expect <const>, optional <const> = common.expect, signature.optional
 
-local EXIT_FALSE <const> = 1
 local RESPONSE <const> = { columns = { "succeeded", "index", "condition", "modified", "results" } }
 local RESULT <const> = { columns = { "op", "key", "value", "modified", "deleted" } }
 local OPERATIONS <const> = { "put", "add", "delete", "get" }
@@ -112,7 +112,7 @@ local function run(shell, call)
   local failed <const> = reply.condition and (txn["if"] or {})[reply.condition + 1]
   arguments.warn(failed and ("txn: the condition %s is false"):format(texts.terminal(json.encode(failed)))
     or "txn: a condition is false, so the operations of else were executed")
-  return EXIT_FALSE
+  return EXIT.FAILED
 end
 
 return {

@@ -5,6 +5,7 @@
 -- The supervisor adopts orphans, so it knows even a daemon that has left its session. The keeper gives the supervisor
 -- the environment and the pipes of the program. If this process dies, the kernel kills the keeper, and the supervisor
 -- then kills the rest.
+local EXIT = require "kvserver.base.exit_codes"
 local mistake = require "kvserver.base.mistake"
 local process = require "kvserver.process"
 local program = require "kvserver.program"
@@ -17,7 +18,6 @@ local Processes = {}
 Processes.__index = Processes
 
 local NEVER_MS <const> = 1 << 52
-local EXIT_CANNOT_EXECUTE <const>, EXIT_SIGNALS <const> = 126, 128
 local WAIT_MS <const> = 5000 -- for a process to start or to end; a busy machine can be slow
 
 --- The main function of the keeper. Runs a command, kills what it leaves behind, and exits with its exit code.
@@ -26,7 +26,7 @@ function M.keep(...)
   local supervisor <const>, why = program.supervise({ ... }, NEVER_MS, 0, NEVER_MS)
   if not supervisor then
     io.stderr:write("kvserver: ", why, "\n")
-    os.exit(EXIT_CANNOT_EXECUTE)
+    os.exit(EXIT.CANNOT_EXECUTE)
   end
   local ended <const>, poll <const> = task.event(), uv.new_poll(supervisor:descriptor())
   poll:start("r", function()
@@ -75,7 +75,7 @@ function M.start(spec)
     env = process.environment(process.self(), spec.env), cwd = spec.cwd, detached = true,
   }, function(code, signal)
     self.keeper:close()
-    self.code = signal ~= 0 and EXIT_SIGNALS + signal or code
+    self.code = signal ~= 0 and EXIT.SIGNALS + signal or code
     changed(self)
   end)
   uv.fs_close(stdout)

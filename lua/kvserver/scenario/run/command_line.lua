@@ -5,12 +5,12 @@
 --     command_line.begin("mine.lua", { "--seed", "7" })
 --     command_line.seed   --> 7
 local arguments = require "kvserver.base.arguments"
+local EXIT = require "kvserver.base.exit_codes"
 local script_file = require "kvserver.base.script_file"
 local uv = require "luv"
 
 local M = {}
 
-local EXIT_UNDECIDED <const> = 3
 local SEED_MAX <const> = 1 << 31
 
 --- The seed of the script: that of --seed, or a random one. nil if no script runs.
@@ -64,7 +64,7 @@ end
 --- Returns the exit code for --strict if a cluster of kv.cluster is undecided.
 -- @treturn ?integer
 function M.exit_code()
-  return M.is_undecided and M.find "strict" and EXIT_UNDECIDED or nil
+  return M.is_undecided and M.find "strict" and EXIT.UNDECIDED or nil
 end
 
 return M

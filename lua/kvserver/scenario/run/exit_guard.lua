@@ -1,7 +1,7 @@
 --- Keeps os.exit from reporting success while scenarios have no verdict, or while their verdicts are not yet summed up.
-local M = {}
+local EXIT = require "kvserver.base.exit_codes"
 
-local EXIT_FAILED <const> = 1
+local M = {}
 
 local original -- os.exit before `hold`
 local is_held = false
@@ -9,7 +9,7 @@ local is_held = false
 local function exit(code, ...)
   if not is_held or code ~= nil and code ~= true and code ~= 0 then return original(code, ...) end
   io.stderr:write("kvserver: os.exit: expected no exit with success before all scenarios have run\n")
-  return original(EXIT_FAILED, ...)
+  return original(EXIT.FAILED, ...)
 end
 
 --- From now on, os.exit turns success into a failure with a message.

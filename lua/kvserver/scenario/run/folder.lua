@@ -3,6 +3,7 @@
 -- Each file runs in a child process, which has the terminal. So the file behaves as it does alone, and its crash ends
 -- only this file. The child gets the hidden option --results, and writes its results to this file.
 local arguments = require "kvserver.base.arguments"
+local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
@@ -14,7 +15,6 @@ local uv = require "luv"
 local M = {}
 
 local STDIN <const>, STDOUT <const>, STDERR <const> = 0, 1, 2
-local EXIT_USAGE <const> = 2
 
 -- Returns the options for a child.
 local function words_of(options)
@@ -96,7 +96,7 @@ function M.run(folder, before, given)
   if not self.results[1] then
     arguments.warn(self.has_scenarios and ('--only: no scenario matches "%s"'):format(options.only)
       or folder .. ": expected a Lua file, or a folder with a file that calls kv.scenario")
-    return EXIT_USAGE
+    return EXIT.USAGE
   end
   table.sort(others)
   for i, path in ipairs(others) do others[i] = path:match "[^/]*$" end

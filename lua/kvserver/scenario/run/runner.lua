@@ -3,6 +3,7 @@ local arguments = require "kvserver.base.arguments"
 local campaign = require "kvserver.scenario.run.campaign"
 local candidate = require "kvserver.scenario.run.shrink.candidate"
 local command_line = require "kvserver.scenario.run.command_line"
+local EXIT = require "kvserver.base.exit_codes"
 local exit_guard = require "kvserver.scenario.run.exit_guard"
 local json = require "kvserver.json"
 local prompt = require "kvserver.scenario.run.prompt"
@@ -19,7 +20,6 @@ local M = {}
 
 local USAGE <const> = "kvserver --script FILE|FOLDER [OPTIONS]"
 local JOBS_MAX <const> = 1024
-local EXIT_USAGE <const>, EXIT_UNDECIDED <const>, EXIT_INTERRUPTED <const> = 2, 3, 130
 
 --- Parses a range of seeds, "A..B". Returns a table with first and last; or nil and what was expected.
 function M.range(text)
@@ -111,7 +111,7 @@ local function choose(list, options)
   for _, scenario in ipairs(list) do
     local ok, found = pcall(string.find, scenario.name, pattern or "")
     if not ok then
-      tell_folder(options, { code = EXIT_USAGE })
+      tell_folder(options, { code = EXIT.USAGE })
       usage(('--only: expected a Lua pattern, got "%s"'):format(pattern))
     end
     if found then chosen[#chosen + 1] = scenario end
@@ -240,7 +240,7 @@ function M.sum_up(options, results)
   end
   print(("%d passed, %d failed, %d undecided, %d skipped"):format(counts.pass, counts.fail, counts.undecided,
     counts.skipped))
-  return counts.fail > 0 and 1 or options.strict and counts.undecided > 0 and EXIT_UNDECIDED or 0
+  return counts.fail > 0 and 1 or options.strict and counts.undecided > 0 and EXIT.UNDECIDED or 0
 end
 
 local function run_as_asked(scenario, options, is_first)
@@ -263,7 +263,7 @@ local function run_all(list, options, left_out)
   end
   for i, scenario in ipairs(chosen) do
     local result <const> = run_as_asked(scenario, options, i == 1)
-    if result.is_interrupted then return EXIT_INTERRUPTED end
+    if result.is_interrupted then return EXIT.INTERRUPTED end
     results[i] = result
     tell_folder(options, {
       path = options.file, name = texts.printable(result.name), world = result.world, verdict = result.verdict,

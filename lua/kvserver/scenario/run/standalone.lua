@@ -6,6 +6,7 @@
 local arguments = require "kvserver.base.arguments"
 local command_line = require "kvserver.scenario.run.command_line"
 local execution = require "kvserver.scenario.run.execution"
+local EXIT = require "kvserver.base.exit_codes"
 local process = require "kvserver.process"
 local report = require "kvserver.scenario.run.report"
 local sandbox = require "kvserver.scenario.run.sandbox"
@@ -14,7 +15,6 @@ local uv = require "luv"
 
 local M = {}
 
-local EXIT_UNDECIDED <const> = 3
 local SEED_MS_MAX <const> = 86400000 -- a plain script has no timeout of its own
 local ONLY_FOR_SCENARIOS <const> = { "world", "report", "only", "until", "for", "shrink", "jobs", "junit" }
 
@@ -68,7 +68,7 @@ local function run_seeds(text, from, to)
       for i, word in ipairs(own) do own[i] = texts.shell_word(word) end
       print(("run again: %s %s"):format(runner.file_line(arg[0]), table.concat(own, " ")))
       code = ended.signal ~= 0 and 1 or ended.code
-      if code ~= EXIT_UNDECIDED then break end
+      if code ~= EXIT.UNDECIDED then break end
     end
   end
   return code

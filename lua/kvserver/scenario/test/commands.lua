@@ -5,6 +5,7 @@
 -- An *honest error* is an exit code that the options accept. A crash is none, so only the check can excuse it.
 local data = require "kvserver.scenario.test.data"
 local execution = require "kvserver.scenario.run.execution"
+local EXIT = require "kvserver.base.exit_codes"
 local failure = require "kvserver.world.failure"
 local faults = require "kvserver.scenario.verbs.fault"
 local leases = require "kvserver.scenario.test.leases"
@@ -19,7 +20,7 @@ Commands.__index = Commands
 --- The name of COMMAND in messages and in the report.
 M.NAME = "your program"
 
-local EXIT_SIGNALS <const>, SIGNAL_MAX <const> = 128, 64
+local SIGNAL_MAX <const> = 64
 local CRASH_SIGNALS <const> = { [4] = true, [5] = true, [6] = true, [7] = true, [8] = true, [11] = true, [31] = true }
 local NAMES_NO_PROGRAM <const> = { done = true, esac = true, exit = true, fi = true, wait = true }
 local OUTPUT_BYTES <const> = 16 << 10
@@ -94,7 +95,7 @@ local function fail(self, kind, program, what)
 end
 
 local function kind_of(code)
-  return code > EXIT_SIGNALS and code <= EXIT_SIGNALS + SIGNAL_MAX and "signal" or "exit"
+  return code > EXIT.SIGNALS and code <= EXIT.SIGNALS + SIGNAL_MAX and "signal" or "exit"
 end
 
 -- Returns whether an exit code other than 0 is an honest error. --allow-exit names these codes; without it, the answer
@@ -105,7 +106,7 @@ local function is_honest(self, program, is_judged_later)
   for _, code in ipairs(allowed) do
     if code == program.code then return true end
   end
-  return not allowed[1] and is_judged_later and not CRASH_SIGNALS[program.code - EXIT_SIGNALS]
+  return not allowed[1] and is_judged_later and not CRASH_SIGNALS[program.code - EXIT.SIGNALS]
 end
 
 -- A daemon that fails before any fault is broken, whatever the options allow.

@@ -3,13 +3,13 @@
 -- A real program gives up with an honest error under most faults. These failures must form few groups, so that the one
 -- crash among them stands out. So the key of a group has only the lines of the output that name the error, without the
 -- parts that differ from run to run or from fault to fault.
+local EXIT = require "kvserver.base.exit_codes"
 local texts = require "kvserver.base.texts"
 
 local M = {}
 
 local LINE_BYTES_MAX <const> = 300
 local SHOWN_BYTES_MAX <const> = 100
-local EXIT_SIGNALS <const> = 128
 local ERROR_STARTS <const> = { "^error[:!]", "^fatal[:!]", "^%a*error:", "^%a*exception:" }
 -- Words with which a program passes on what the fault did to its request.
 local SYMPTOMS <const> = {
@@ -64,7 +64,7 @@ end
 function M.classify(result)
   local ending <const> = result.ending or {}
   local form <const>, code <const> = ENDINGS[ending.kind], math.tointeger(ending.code) or 0
-  local how = form and form:format(ending.kind == "signal" and code - EXIT_SIGNALS or code) or "another failure"
+  local how = form and form:format(ending.kind == "signal" and code - EXIT.SIGNALS or code) or "another failure"
   if result.has_fault == false then how = how .. ", without a fault" end
   local lines <const> = ending.crash and { ending.crash } or ending.tests
     or telling_lines(form and ending.output or result.why:match "[^\n]*")

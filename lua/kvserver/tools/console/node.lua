@@ -7,6 +7,7 @@ local admin_client = require "kvserver.admin_client"
 local client = require "kvserver.client"
 local endpoint = require "kvserver.base.endpoint"
 local environment = require "kvserver.environment"
+local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
 local lookalikes = require "kvserver.base.lookalikes"
 local remote = require "kvserver.tools.console.remote"
@@ -104,7 +105,6 @@ end
 
 Node.__close = Node.close
 
-local EXIT_USAGE <const>, EXIT_NO_NODE <const> = 2, 3
 local PATH_BYTES_MAX <const> = files.SOCKET_PATH_BYTES_MAX
 local PING_MS <const> = 1000
 local PROGRAM <const> = "kvserver" -- the name of kvserver processes in /proc/PID/comm
@@ -176,17 +176,17 @@ local function find_node()
     local path <const> = found[1].path
     if not client.default_token() or (uv.fs_stat(path) or {}).uid == uv.getuid() then return path end
     return nil, ("the only running node belongs to another user, who would get your KVSERVER_TOKEN; if you trust this "
-      .. "node, run: kvserver --console %s"):format(texts.terminal(path)), EXIT_USAGE
+      .. "node, run: kvserver --console %s"):format(texts.terminal(path)), EXIT.USAGE
   end
   if #found == 0 then
     return nil, "found no running node that this user can access; start a node, or give its data directory or URL as "
-      .. "TARGET", EXIT_NO_NODE
+      .. "TARGET", EXIT.NO_ANSWER
   end
   local lines <const> = { "several nodes run on this machine; choose one of these targets:" }
   for i, node in ipairs(found) do
     lines[i + 1] = ("  kvserver --console %s   (%s)"):format(texts.terminal(node.path), texts.terminal(node.id))
   end
-  return nil, table.concat(lines, "\n"), EXIT_USAGE
+  return nil, table.concat(lines, "\n"), EXIT.USAGE
 end
 
 --- Returns the path of the admin socket for the command-line argument TARGET. An endpoint is returned unchanged.
@@ -198,18 +198,18 @@ function M.resolve(target)
   local kind <const> = kind_of(target)
   if not kind and endpoint.parse(target) then return target end
   if not kind and target:find "://" then
-    return nil, target .. ": expected a URL such as https://HOST:PORT, without a path", EXIT_USAGE
+    return nil, target .. ": expected a URL such as https://HOST:PORT, without a path", EXIT.USAGE
   end
   local path <const> = kind == "directory" and target:gsub("/+$", "") .. "/admin.sock" or target
   if #path > PATH_BYTES_MAX then
     return nil, ("%s: expected a path of up to %d bytes, the limit for Unix sockets, got %d bytes; use a relative path")
-      :format(path, PATH_BYTES_MAX, #path), EXIT_USAGE
+      :format(path, PATH_BYTES_MAX, #path), EXIT.USAGE
   elseif kind == "directory" and kind_of(path) ~= "socket" then
-    return nil, ("%s: no node runs there (there is no %s)"):format(target, path), EXIT_NO_NODE
+    return nil, ("%s: no node runs there (there is no %s)"):format(target, path), EXIT.NO_ANSWER
   elseif not kind then
-    return nil, target .. ": expected an existing data directory or socket" .. lookalikes.hint(target), EXIT_NO_NODE
+    return nil, target .. ": expected an existing data directory or socket" .. lookalikes.hint(target), EXIT.NO_ANSWER
   elseif kind ~= "directory" and kind ~= "socket" then
-    return nil, target .. ": not a socket; TARGET must be a data directory or an admin socket", EXIT_USAGE
+    return nil, target .. ": not a socket; TARGET must be a data directory or an admin socket", EXIT.USAGE
   end
   return path
 end

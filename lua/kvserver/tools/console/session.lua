@@ -11,6 +11,7 @@ local arguments = require "kvserver.base.arguments"
 local commands = require "kvserver.tools.console.commands"
 local console_node = require "kvserver.tools.console.node"
 local errors = require "kvserver.errors"
+local EXIT = require "kvserver.base.exit_codes"
 local groups = require "kvserver.tools.console.groups"
 local hints = require "kvserver.tools.console.hints"
 local json = require "kvserver.json"
@@ -30,7 +31,6 @@ local uv = require "luv"
 
 local M = {}
 
-local EXIT_FAILED <const>, EXIT_INTERRUPTED <const>, EXIT_BROKEN_PIPE <const> = 1, 130, 141
 local EPIPE <const> = 32
 -- Machine-readable formats. With these formats, `print` writes to standard error.
 local FOR_PROGRAMS <const> = { json = true, lua = true, yaml = true, csv = true, markdown = true }
@@ -49,9 +49,9 @@ function M.write(file, text)
   local ok, why, code = file:write(text)
   if ok then ok, why, code = file:flush() end
   if ok then return end
-  if code == EPIPE then os.exit(EXIT_BROKEN_PIPE) end
+  if code == EPIPE then os.exit(EXIT.BROKEN_PIPE) end
   arguments.warn("cannot write: " .. why)
-  os.exit(EXIT_FAILED)
+  os.exit(EXIT.FAILED)
 end
 
 -- Returns whether standard output belongs to a backup or an export.
@@ -124,7 +124,7 @@ function Session:watch_interrupts(on_idle)
     if not self.running or self.paging then
       on_idle()
     elseif self.cancelled then
-      os.exit(EXIT_INTERRUPTED, true)
+      os.exit(EXIT.INTERRUPTED, true)
     else
       self.cancelled = true
       self.running:cancel()

@@ -23,6 +23,7 @@
 -- lock is released. Under nohup, both this process and the command ignore SIGHUP.
 local arguments = require "kvserver.base.arguments"
 local errors = require "kvserver.errors"
+local EXIT = require "kvserver.base.exit_codes"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
 local task = require "kvserver.task"
@@ -32,7 +33,6 @@ local values = require "kvserver.base.values"
 
 local M = {}
 
-local EXIT_FAILED <const>, EXIT_NO_ANSWER <const>, SIGNAL_CODES <const> = 1, 3, 128
 local TTL <const>, KILL_AFTER <const> = "10s", "5s"
 local GRACE_SHARE_MAX <const> = 1 / 3 -- of the TTL; a longer grace period would leave too little time for renewals
 -- SIGKILL comes this long before the lease can end, because signals take time and clocks differ in speed.
@@ -149,7 +149,7 @@ function M.run(c, name, command, given)
   if running.early_signal then
     acquiring:cancel()
     if lock then lock:release() end
-    return SIGNAL_CODES + running.early_signal
+    return EXIT.SIGNALS + running.early_signal
   end
   acquiring:join()
   if not lock then
@@ -180,7 +180,7 @@ function M.run(c, name, command, given)
   if unnoticed and not running.loss then say("%s: the lock was lost (%s) while the command ran", name, unnoticed) end
   local loss <const> = running.loss or unnoticed
   if not loss or ending.exit_code ~= 0 then return ending.exit_code end
-  return errors.is_outage(loss) and EXIT_NO_ANSWER or EXIT_FAILED
+  return errors.is_outage(loss) and EXIT.NO_ANSWER or EXIT.FAILED
 end
 
 return M

@@ -26,6 +26,7 @@
 --                      uses `brief` (see kvserver.tools.ctl)
 local admin_commands = require "kvserver.admin.commands"
 local endpoint = require "kvserver.base.endpoint"
+local EXIT = require "kvserver.base.exit_codes"
 local lock = require "kvserver.tools.ctl.lock"
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
@@ -34,7 +35,6 @@ local watch = require "kvserver.tools.ctl.watch"
 
 local M = {}
 
-local EXIT_FAILED <const> = 1
 local optional <const>, required <const> = signature.optional, signature.required
 
 --- The default of --endpoints.
@@ -157,7 +157,7 @@ local LOCK <const> = {
   run = function(shell, call)
     shell.node:http().retry_ms = call.given.timeout_s and shell.node.access.retry_ms or 0
     local code <const>, kind = lock.run(shell.node:http(), call.values[1], call.command, call.given)
-    return code or EXIT_FAILED, kind
+    return code or EXIT.FAILED, kind
   end,
 }
 

@@ -5,6 +5,7 @@
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
+local EXIT = require "kvserver.base.exit_codes"
 local json = require "kvserver.json"
 local lock = require "kvserver.tools.ctl.lock"
 local program = require "kvserver.program"
@@ -16,7 +17,6 @@ local values = require "kvserver.base.values"
 
 local expect <const> = common.expect
 
-local SIGNAL_CODES <const> = 128
 local VARIABLE_BYTES_MAX <const> = 65536 -- Linux limits the size of an environment variable
 local KILL_AFTER_MS <const> = 5000 -- for a command that runs when kvctl must end
 local PAGE_KEYS <const> = 1000
@@ -55,7 +55,7 @@ local function run_for(change, command)
   ending = lock.await(supervisor, "has_ended")
   if ending.never_ran then error(command[1] .. ": the command cannot run, so the watch ends", 0) end
   if ending.exit_code == 0 then return end
-  local how <const> = ending.was_signalled and "ended by signal " .. ending.exit_code - SIGNAL_CODES
+  local how <const> = ending.was_signalled and "ended by signal " .. ending.exit_code - EXIT.SIGNALS
     or "exit code " .. ending.exit_code
   arguments.warn(("%s: %s, for the key %s"):format(command[1], how, texts.terminal(change.key)))
 end
