@@ -26,13 +26,14 @@ describe("the include table", function()
     { "reports an #include of random numbers in raft/core", "raft/core/a.c",
       '#include "base/check.h"\n#include "base/prng.h"\n',
       'raft/core/a.c:2: "base/prng.h": ' .. CORE_RULE },
-    { "lets the Raft node include the Raft core and the storage", "raft/node.c",
+    { "lets the Raft node include the Raft core and the storage", "raft/base/context.c",
       '#include "raft/core/raft.h"\n#include "raft/storage/storage.h"\n', "" },
     { "reports an #include of sockets in the Raft node", "raft/node.c", '#include "io/tcp.h"\n',
-      'raft/node.c:1: "io/tcp.h": raft may include only itself, base, types, metrics/histogram.h, kvsm, '
-        .. "kvsm/map/kvmap.h, raft/core, raft/storage, distributedkv/consensus.h\n" },
+      'raft/node.c:1: "io/tcp.h": raft may include only itself, base, types, kvsm, distributedkv/consensus.h, raft/core, '
+        .. "raft/base, raft/flow, raft/health, raft/clock\n" },
     { "keeps the parts of the Raft node below the node", "raft/members/a.c", '#include "raft/node/node.h"\n',
-      'raft/members/a.c:1: "raft/node/node.h": raft/members may include only itself, base, raft\n' },
+      'raft/members/a.c:1: "raft/node/node.h": raft/members may include only itself, base, raft/base, raft/health, '
+        .. "raft\n" },
     { "keeps the state machine of DistributedKV from the HTTP API", "httpapi/a.c",
       '#include "distributedkv/gate.h"\n#include "distributedkv/internal.h"\n',
       'httpapi/a.c:2: "distributedkv/internal.h" is private to distributedkv\n' },

@@ -30,7 +30,7 @@ describe("the manual on monitoring", function()
   it("lists all reasons why a node is not ready, and no others", function()
     local listed, given = {}, {}
     for reason in page("monitoring.md"):section("Health"):gmatch "\n| `([%w_]+)` |" do listed[reason] = true end
-    for _, path in ipairs { "src/raft/status.c", "src/httpapi/routes/node.c" } do
+    for _, path in ipairs { "src/raft/health/status.c", "src/httpapi/routes/node.c" } do
       local file <close> = assert(io.open(path))
       for reason in file:read("a"):gmatch 'struct raft_unready [%w_]+ = {%s*"([%w_]+)"' do given[reason] = true end
     end

@@ -161,7 +161,7 @@ local mutants = {
       { CORE .. "election.c",
         "  if (raft->role != RAFT_PRE_CANDIDATE || raft->leader != RAFT_NONE) out->leader_changed = true;\n"
           .. "  raft->role = RAFT_PRE_CANDIDATE;",
-        "  campaign(raft, out, false);\n  return;\n  raft->role = RAFT_PRE_CANDIDATE;" },
+        "  raft_campaign(raft, out, false);\n  return;\n  raft->role = RAFT_PRE_CANDIDATE;" },
     },
   },
   {
@@ -192,7 +192,7 @@ local mutants = {
     bug = "a delayed TimeoutNow message replaces a leader that has abandoned the transfer",
     spec = "spec/raft/core/transfer_spec.lua",
     expect = { "is not started by a delayed TimeoutNow message after the transfer was abandoned" },
-    edits = { { CORE .. "election.c", " || !raft_leader_is_alive(raft)) return;\n  if (!raft_may",
+    edits = { { CORE .. "succession.c", " || !raft_leader_is_alive(raft)) return;\n  if (!raft_may",
       ") return;\n  if (!raft_may" } },
   },
 
@@ -331,7 +331,8 @@ local mutants = {
     name = "entry-changes-in-flight", seen = "redisraft@baa72db",
     bug = "the bytes of an entry change while the entry is sent",
     expect = { "log matching", "storage failed" },
-    edits = { { NODE .. "context.c", "static void encode_visited(void *context, const struct log_entry *entry) {\n",
+    edits = { { NODE .. "base/context.c",
+      "static void encode_visited(void *context, const struct log_entry *entry) {\n",
       "static void encode_visited(void *context, const struct log_entry *entry) {\n"
         .. "  if (entry->command.len > 250) ((uint8_t"
           .. " *)(uintptr_t)entry->command.data)[entry->command.len - 1] ^= 1;\n" } },
@@ -1039,7 +1040,7 @@ local mutants = {
     bug = "a learner does not campaign, although it can be the only member with the newest entries",
     spec = "spec/raft/core/members_spec.lua",
     expect = { "can elect a leader after the old leader is lost and only a learner has that leader's no-op" },
-    edits = { { CORE .. "election.c", "  if (raft_own_bit(raft) == 0) return false;",
+    edits = { { CORE .. "membership.c", "  if (raft_own_bit(raft) == 0) return false;",
       "  if (raft_own_bit(raft) == 0 || raft_is_learner_or_reader(raft)) return false;" } },
   },
   {
@@ -1047,7 +1048,7 @@ local mutants = {
     bug = "a reader does not campaign, although it can be the only member with the entry that made it a reader",
     spec = "spec/raft/core/members_spec.lua",
     expect = { "can elect a leader if a voter becomes a reader, and only the new reader has the entry" },
-    edits = { { CORE .. "election.c", "  if (raft_own_bit(raft) == 0) return false;",
+    edits = { { CORE .. "membership.c", "  if (raft_own_bit(raft) == 0) return false;",
       "  int position = raft_position_of(&raft->members, raft->config.self);\n"
         .. "  if (position < 0 || raft->members.list[position].role == MEMBER_READER) return false;" } },
   },
@@ -1287,7 +1288,7 @@ local mutants = {
     name = "lease-time-too-fast", seen = "etcd#12528",
     bug = "a leader counts the same time more than once, so leases end too early",
     expect = { "leases" },
-    edits = { { "src/raft/lease_clock.c", "    clock->elapsed_ms = 0;\n", "" } },
+    edits = { { "src/raft/clock/lease_clock.c", "    clock->elapsed_ms = 0;\n", "" } },
   },
   {
     name = "lease-time-goes-back", seen = "redis#416",
@@ -1339,8 +1340,8 @@ local mutants = {
     bug = "a member reports that it is ready when it has applied its own commit index instead of the leader's",
     spec = "spec/raft/node/ready_spec.lua",
     expect = { "is not ready after a restart until it has applied the entries that were committed while it was down" },
-    edits = { { NODE .. "freshness.c", "  if (commit < freshness->leader_commit) commit = freshness->leader_commit;\n",
-      "" } },
+    edits = { { NODE .. "health/freshness.c",
+      "  if (commit < freshness->leader_commit) commit = freshness->leader_commit;\n", "" } },
   },
   {
     name = "log-blocks-on-pipe", seen = "clice#514",

@@ -60,7 +60,7 @@ local HIDES_LEASED_KEYS <const> = {
 
 -- Turns off the comparison of the members' states. This comparison would find the bug before the scenario does.
 local NODES_DO_NOT_COMPARE <const> = {
-  "src/raft/digests.c", "  if (theirs->index == 0 || ", "  if (theirs != NULL || ",
+  "src/raft/health/digests.c", "  if (theirs->index == 0 || ", "  if (theirs != NULL || ",
 }
 
 -- The simulator itself checks the rules of Raft after each event, so it can find a bug before the scenario does. For

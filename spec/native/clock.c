@@ -28,16 +28,16 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "base/time_units.h"
+
 int luaopen_native_clock(lua_State *L);
 
 enum {
-  NS_PER_MS = 1000000,
-  NS_PER_SECOND = 1000000000,
-  SPEED = 20,          /* a jump takes this many times less real time than it skips */
-  STEP_MS = 10,        /* the longest step while the clock follows real time; a stall counts as one step */
-  FREE_TURNS = 256,    /* this many turns in a row take no time */
-  TURNS_PER_MS = 16,   /* after FREE_TURNS */
-  NEVER_MS = 86400000, /* longer than any spec */
+  SPEED = 20,         /* a jump takes this many times less real time than it skips */
+  STEP_MS = 10,       /* the longest step while the clock follows real time; a stall counts as one step */
+  FREE_TURNS = 256,   /* this many turns in a row take no time */
+  TURNS_PER_MS = 16,  /* after FREE_TURNS */
+  NEVER_MS = 86400000 /* longer than any spec */
 };
 
 struct deadline {

@@ -4,8 +4,7 @@
 #include <time.h>
 
 #include "base/check.h"
-
-enum { NS_PER_US = 1000, NS_PER_MS = 1000000, NS_PER_SECOND = 1000000000 };
+#include "base/time_units.h"
 
 _Thread_local struct machine *machine_of_thread;
 

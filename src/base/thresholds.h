@@ -17,7 +17,7 @@
   ROW(COUNTER_HEADROOM, 0, 4, 1 << 10)                                                                                 \
   /* The items or keys in one part of a command. Affects the state: an OP_TIME ends this many leases and keys. */      \
   ROW(PART_ITEMS, 512, 8, 64)                                                                                          \
-  /* The unapplied work in the log of a leader, above which it holds writes back (raft/pending_work.h). */             \
+  /* The unapplied work in the log of a leader, above which it holds writes back (raft/flow/pending_work.h). */        \
   ROW(PENDING_WORK_MAX, 1 << 14, 1 << 5, 1 << 11)                                                                      \
   /* The ranges of deleted keys that the state records (kvsm/deletions.h). Affects the state. */                       \
   ROW(DELETIONS_MAX, 4096, 16, 128)                                                                                    \

@@ -1,6 +1,6 @@
 #include "base/words.h"
 
-enum { NS_PER_MS = 1000000 };
+#include "base/time_units.h"
 
 __extension__ typedef unsigned __int128 wide; /* a number times its unit */
 

@@ -41,7 +41,7 @@ struct raft_wait {
   void (*released)(struct raft_wait *wait);
 
   /* Only the Raft node uses these members. */
-  struct list due; /* link in struct deadlines (raft/deadlines.h) */
+  struct list due; /* link in struct deadlines (raft/base/deadlines.h) */
   bool is_write;
   uint64_t queue_number; /* queued write: its position in the queue */
   uint64_t term;         /* write in the log: term of its entry */

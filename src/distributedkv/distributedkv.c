@@ -9,12 +9,12 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/time_units.h"
 #include "distributedkv/internal.h"
 
 enum {
   ENCODED_KEEP_BYTES = 1 << 20, /* size to which the buffer shrinks after a large command */
-  EXPIRED_AT_A_TIME = 512,
-  MS_PER_SECOND = 1000
+  EXPIRED_AT_A_TIME = 512
 };
 
 static struct apply_result failure(enum err_code code, const char *text) {

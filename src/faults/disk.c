@@ -17,10 +17,9 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "base/time_units.h"
+
 enum {
-  MS_PER_S = 1000,
-  NS_PER_MS = 1000000,
-  NS_PER_S = 1000000000,
   HEAD_BYTES = 39, /* size of a record up to its first name */
   KEPT_CHARS = 64,
   JOURNAL_MODE = 0600
@@ -374,11 +373,11 @@ static enum status truncate_file(struct disk *base, struct disk_file *file, uint
 /* ---- syncs ---- */
 
 static struct timespec after_ms(struct timespec since, uint32_t ms) {
-  since.tv_sec += ms / MS_PER_S;
-  since.tv_nsec += (long)(ms % MS_PER_S) * NS_PER_MS;
-  if (since.tv_nsec >= NS_PER_S) {
+  since.tv_sec += ms / MS_PER_SECOND;
+  since.tv_nsec += (long)(ms % MS_PER_SECOND) * NS_PER_MS;
+  if (since.tv_nsec >= NS_PER_SECOND) {
     since.tv_sec++;
-    since.tv_nsec -= NS_PER_S;
+    since.tv_nsec -= NS_PER_SECOND;
   }
   return since;
 }

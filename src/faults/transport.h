@@ -12,7 +12,7 @@
 #ifndef KV_FAULTS_TRANSPORT_H
 #define KV_FAULTS_TRANSPORT_H
 
-#include "raft/transport.h"
+#include "raft/base/transport.h"
 
 struct io_loop;
 struct fault_transport;

@@ -2,8 +2,7 @@
 
 #include "base/date.h"
 #include "base/machine.h"
-
-enum { MS_PER_SECOND = 1000 };
+#include "base/time_units.h"
 
 void http_common_headers_deinit(struct http_common_headers *headers) {
   buffer_deinit(&headers->lines);

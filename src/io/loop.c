@@ -10,7 +10,7 @@
 
 #include <stdlib.h>
 
-enum { NS_PER_US = 1000, NS_PER_MS = 1000000 };
+#include "base/time_units.h"
 
 void io_loop_init(struct io_loop *loop, const struct io_backend *backend) {
   loop->backend = backend;

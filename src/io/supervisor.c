@@ -18,15 +18,15 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "base/time_units.h"
+
 enum {
   KILL_WAIT_MS = 10000, /* a process can survive SIGKILL, for example if it belongs to another user */
   KILL_REPEAT_MS = 10,  /* SIGKILL is repeated, because a search misses the processes that start during the search */
   EXIT_CANNOT_EXECUTE = 126,
   EXIT_NOT_FOUND = 127,
   EXIT_SIGNALS = 128,
-  STAT_BYTES = 128, /* the beginning of /proc/PID/stat, which includes the parent */
-  MS_PER_S = 1000,
-  NS_PER_MS = 1000000
+  STAT_BYTES = 128 /* the beginning of /proc/PID/stat, which includes the parent */
 };
 
 static const int forwarded_signals[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
@@ -34,7 +34,7 @@ static const int forwarded_signals[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR
 static uint64_t now_ms(void) {
   struct timespec now;
   CHECK(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
-  return (uint64_t)now.tv_sec * MS_PER_S + (uint64_t)now.tv_nsec / NS_PER_MS;
+  return (uint64_t)now.tv_sec * MS_PER_SECOND + (uint64_t)now.tv_nsec / NS_PER_MS;
 }
 
 /* ---- finding descendants ---- */

@@ -12,7 +12,7 @@
  *   - The results bad_request, forbidden and lease_not_found are not stored, so the client can use that seq again.
  *   - The values that a transaction has read or computed are not stored.
  *   - At most DEDUPE_CLIENTS_MAX clients are stored. Beyond that, the client with the oldest last request is evicted.
- *   - An OP_FORGET evicts clients earlier, if the store needs their room (raft/forgetting.h).
+ *   - An OP_FORGET evicts clients earlier, if the store needs their room (raft/clock/forgetting.h).
  *   - Commands with different tokens belong to different clients, even if they have the same client_id.
  * The fingerprint of a command (types/command.h) is stored with its result, for two purposes:
  *   - A different request with the same Idempotency-Key gets the error idempotency_key_reused.

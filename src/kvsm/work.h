@@ -1,5 +1,5 @@
-/* Estimates the work of applying a command, so that a leader can limit the work in its log (raft/pending_work.h). The
- * size of a command says little about it: a few bytes can delete a million keys.
+/* Estimates the work of applying a command, so that a leader can limit the work in its log (raft/flow/pending_work.h).
+ * The size of a command says little about it: a few bytes can delete a million keys.
  *
  * One unit of work is a key or a lease that is read, written or deleted, or WORK_UNIT_BYTES that are copied. A unit
  * takes about a microsecond. Estimates use the current state, and never affect it. Any thread may call these

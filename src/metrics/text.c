@@ -4,7 +4,9 @@
 
 #include <stdio.h>
 
-enum { SECONDS_CHARS_MAX = 32, US_PER_S = 1000000 };
+#include "base/time_units.h"
+
+enum { SECONDS_CHARS_MAX = 32 };
 
 static const char *type_name(enum metric_type type) {
   switch (type) {
@@ -73,8 +75,8 @@ static void put_number(struct buffer *out, const char *name, const char *suffix,
 
 /* Formats microseconds as seconds: 1500 becomes 0.0015. */
 static const char *seconds_text(uint64_t us, char text[SECONDS_CHARS_MAX]) {
-  int len =
-      snprintf(text, SECONDS_CHARS_MAX, "%llu.%06u", (unsigned long long)(us / US_PER_S), (unsigned)(us % US_PER_S));
+  int len = snprintf(text, SECONDS_CHARS_MAX, "%llu.%06u", (unsigned long long)(us / US_PER_SECOND),
+                     (unsigned)(us % US_PER_SECOND));
   while (text[len - 1] == '0')
     text[--len] = '\0';
   if (text[len - 1] == '.') text[--len] = '\0';

@@ -1,7 +1,7 @@
 #include "raft/applier.h"
 
 #include "base/check.h"
-#include "raft/damage.h"
+#include "raft/health/damage.h"
 
 /* Applies an entry. Returns false if the entry is not applied completely, for one of these reasons:
  * - The time slice has ended. The next turn continues with this entry.

@@ -2,7 +2,7 @@
 #ifndef KV_RAFT_APPLIER_H
 #define KV_RAFT_APPLIER_H
 
-#include "raft/digests.h"
+#include "raft/health/digests.h"
 #include "raft/proposals.h"
 
 struct applier {

@@ -18,9 +18,9 @@
 #define KV_RAFT_NODE_H
 
 #include "distributedkv/consensus.h"
+#include "raft/base/transport.h"
+#include "raft/base/types.h"
 #include "raft/core/raft.h"
-#include "raft/transport.h"
-#include "raft/types.h"
 
 struct raft_node;
 
@@ -44,8 +44,8 @@ void raft_node_stop_work(struct raft_node *node);
 void raft_node_work_done(struct raft_node *node, struct raft_work *work);
 struct consensus *raft_node_consensus(struct raft_node *node);
 
-/* Handles a message from another member, and borrows the message. raft/transport.h describes `entries`. If `entries` is
- * malformed, the message is ignored. `token` identifies a request, to which the node replies through
+/* Handles a message from another member, and borrows the message. raft/base/transport.h describes `entries`. If
+ * `entries` is malformed, the message is ignored. `token` identifies a request, to which the node replies through
  * raft_transport_ops.reply. If the message is a reply, `token` is NULL. */
 void raft_node_receive(struct raft_node *node, const struct raft_message *message, struct bytes entries, void *token,
                        uint64_t now_ms);
@@ -77,7 +77,7 @@ void raft_node_set_watched(struct raft_node *node, bool is_watched);
  * - STATUS_INVALID: the newest snapshot already covers all applied entries.
  * - STATUS_IO: the node has failed, or is stopping. */
 enum status raft_node_create_snapshot(struct raft_node *node, uint64_t now_ms);
-/* Sets how much data this node can hold (raft/capacity.h). At first, there are no limits. */
+/* Sets how much data this node can hold (raft/flow/capacity.h). At first, there are no limits. */
 void raft_node_set_limits(struct raft_node *node, struct store_limits limits);
 /* Limits the size of the waiting writes below NODE_UNCOMMITTED_BYTES_MAX, and changes the options' sizes of the log. */
 void raft_node_set_sizes(struct raft_node *node, uint64_t writes_bytes_max,

@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "raft/damage.h"
+#include "raft/health/damage.h"
 
 void outbox_init(struct outbox *outbox, struct raft_context *context) {
   outbox->context = context;

@@ -3,7 +3,7 @@
 #ifndef KV_RAFT_OUTBOX_H
 #define KV_RAFT_OUTBOX_H
 
-#include "raft/context.h"
+#include "raft/base/context.h"
 
 struct held_message {
   struct raft_message message;

@@ -10,15 +10,15 @@
  * While the log has too much work that is not applied yet, writes are held back in front of the queue, and enter it
  * in a fair order. So a client that sends many costly commands delays the write of another client by about one of
  * them. A write that is still held back at its deadline ends with STATUS_OVERLOADED. Writes are also held back if
- * only the results of earlier writes can show whether the store has room for them (raft/capacity.h). */
+ * only the results of earlier writes can show whether the store has room for them (raft/flow/capacity.h). */
 #ifndef KV_RAFT_PROPOSALS_H
 #define KV_RAFT_PROPOSALS_H
 
-#include "raft/capacity.h"
-#include "raft/context.h"
-#include "raft/forgetting.h"
-#include "raft/held_writes.h"
-#include "raft/lease_clock.h"
+#include "raft/base/context.h"
+#include "raft/clock/forgetting.h"
+#include "raft/clock/lease_clock.h"
+#include "raft/flow/capacity.h"
+#include "raft/flow/held_writes.h"
 
 /* The entries that were appended in one turn. Used to measure the commit latency. */
 struct timed_batch {

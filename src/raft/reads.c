@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "raft/probes.h"
+#include "raft/health/probes.h"
 
 /* A follower's request for a read index, while it waits on the leader. */
 struct remote_read {

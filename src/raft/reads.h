@@ -11,7 +11,7 @@
 #ifndef KV_RAFT_READS_H
 #define KV_RAFT_READS_H
 
-#include "raft/context.h"
+#include "raft/base/context.h"
 
 enum { INDEX_BITS = 64 };
 

@@ -15,7 +15,9 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { US_PER_MS = 1000, US_PER_S = 1000000, PROC_TEXT_MAX = 1024, START_TIME_FIELD = 22, STATUS_CHARS_MAX = 12 };
+#include "base/time_units.h"
+
+enum { PROC_TEXT_MAX = 1024, START_TIME_FIELD = 22, STATUS_CHARS_MAX = 12 };
 
 static void put(struct buffer *out, const char *name, const char *label, const char *label_value, uint64_t value) {
   const struct metric_label labels[] = {{label, label_value}, {NULL, NULL}};
@@ -257,7 +259,7 @@ static uint64_t count_open_files(void) {
 static uint64_t clock_us(clockid_t clock) {
   struct timespec now;
   clock_gettime(clock, &now);
-  return (uint64_t)now.tv_sec * US_PER_S + (uint64_t)now.tv_nsec / 1000;
+  return (uint64_t)now.tv_sec * US_PER_SECOND + (uint64_t)now.tv_nsec / 1000;
 }
 
 static void write_start_time(struct buffer *out) {
@@ -267,7 +269,7 @@ static void write_start_time(struct buffer *out) {
   for (int i = 2; field != NULL && i < START_TIME_FIELD; i++)
     field = strchr(field + 1, ' ');
   if (field == NULL) return;
-  uint64_t tick_us = US_PER_S / (uint64_t)sysconf(_SC_CLK_TCK);
+  uint64_t tick_us = US_PER_SECOND / (uint64_t)sysconf(_SC_CLK_TCK);
   uint64_t boot_us = clock_us(CLOCK_REALTIME) - clock_us(CLOCK_BOOTTIME);
   uint64_t start_us = boot_us + strtoull(field, NULL, 10) * tick_us;
   /* The two clocks are not read at the same moment, so start_us varies between calls. Rounding to ticks hides this. */
@@ -283,7 +285,7 @@ static void write_process(struct buffer *out) {
     uint64_t s = (uint64_t)usage.ru_utime.tv_sec + (uint64_t)usage.ru_stime.tv_sec;
     uint64_t us = (uint64_t)usage.ru_utime.tv_usec + (uint64_t)usage.ru_stime.tv_usec;
     metrics_family(out, "process_cpu_seconds_total", METRIC_COUNTER, "CPU time of the process, user and system.");
-    metrics_seconds(out, "process_cpu_seconds_total", NULL, s * US_PER_S + us);
+    metrics_seconds(out, "process_cpu_seconds_total", NULL, s * US_PER_SECOND + us);
   }
   uint64_t open_files = count_open_files();
   if (open_files > 0) metrics_gauge(out, "process_open_fds", "Open file descriptors.", open_files);

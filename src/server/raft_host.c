@@ -11,8 +11,7 @@ enum {
   /* How long a lone node listens for a cluster: the longest delay before a member reconnects, plus a margin, plus the
    * time between the member's messages. */
   LISTEN_MS_MIN = 450,
-  LISTEN_MS_MAX = 900,
-  LINK_TIMEOUT_ELECTIONS = 5 /* the timeout of a message to another member, in election timeouts */
+  LISTEN_MS_MAX = 900
 };
 
 /* ---- a turn ---- */
@@ -147,7 +146,7 @@ void raft_host_open(struct raft_host *host, const struct raft_host_options *give
   struct hash128 seeds = hash128_of(bytes_of(config->id), config->seed);
   struct transporthttp_options link = {.loop = host->loop,
                                        .id = config->id,
-                                       .timeout_ms = LINK_TIMEOUT_ELECTIONS * config->election_max_ms,
+                                       .timeout_ms = LINK_TIMEOUTS * config->election_max_ms,
                                        .seed = seeds.low,
                                        .tls = given->tls,
                                        .tls_required = config->tls_required};

@@ -3,13 +3,13 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/time_units.h"
 #include "sim/world_state.h"
 
 enum {
   DELAY_US = 400,    /* upper bound for the random time that a packet takes to arrive */
   LATE_US = 1500000, /* upper bound for the additional time of a late packet */
-  RESPONSE_BYTES_MAX = 1 << 26,
-  US_PER_MS = 1000
+  RESPONSE_BYTES_MAX = 1 << 26
 };
 
 struct connection {

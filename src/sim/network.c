@@ -22,7 +22,6 @@ enum {
   LOSS_NOTICED_US = 50000,
 
   /* With connections: */
-  TIMEOUT_ELECTIONS = 5,       /* timeout of a response, in election timeouts (as in server/raft_host.c) */
   BACKOFF_MIN_US = 10000,      /* as in transporthttp.c */
   BACKOFF_MAX_US = 320000,     /* as in transporthttp.c */
   INFLIGHT_BYTES_FACTOR = 32,  /* limit for the entry bytes in flight, as a multiple of message_bytes_max */
@@ -101,7 +100,7 @@ static struct sim_exchange *make_exchange(struct sim_world *world, struct sim_co
   } else {
     world->exchanges_free = exchange->next_free;
   }
-  uint64_t timeout_us = (uint64_t)world->config.options.election_max_ms * 1000 * TIMEOUT_ELECTIONS;
+  uint64_t timeout_us = (uint64_t)world->config.options.election_max_ms * 1000 * LINK_TIMEOUTS;
   exchange->connection = connection;
   exchange->state = SIM_EXCHANGE_SENT;
   exchange->deadline_us = world->now_us + timeout_us;

@@ -12,6 +12,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "base/time_units.h"
 #include "server/datadir.h"
 #include "sim/recorder.h"
 
@@ -25,8 +26,7 @@ enum {
   CUT_SHORT_CALLS = 16, /* an interrupted job makes fewer disk calls than this */
   COPY_PPM = 300000,    /* the probability that a start keeps a copy of the disk, for sim_world_use_copy */
   SLOWEST_PPM = SIM_MILLION / 2,
-  LOG_BYTES_MAX = 1 << 20, /* when a node's log exceeds this size, its older half is removed */
-  US_PER_MS = 1000
+  LOG_BYTES_MAX = 1 << 20 /* when a node's log exceeds this size, its older half is removed */
 };
 #define FIRST_WALL_MS UINT64_C(1700000000000) /* the time of day at which every run begins */
 

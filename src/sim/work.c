@@ -5,7 +5,7 @@
  * they have a backlog of any size after a restart or a partition. So does a leader, until it applies its own term. */
 #include "sim/world_state.h"
 
-enum { US_PER_MS = 1000 };
+#include "base/time_units.h"
 
 uint64_t sim_work_us(const struct sim_node *node) {
   const struct sim_config *config = &node->world->config;

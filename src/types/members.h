@@ -1,7 +1,7 @@
 /* The configuration of a cluster: the list of its members. Log entries and snapshots contain it.
  *
- * A member is identified by the number of its disk: 64 random bits, drawn when the data directory is created. So a
- * node that lost its disk is a new member, although it keeps its id. Any thread may call these functions. */
+ * A member is identified by its member number: 64 random bits, drawn when the data directory is created. So a
+ * node that lost its data directory is a new member, although it keeps its id. Any thread may call these functions. */
 #ifndef KV_TYPES_MEMBERS_H
 #define KV_TYPES_MEMBERS_H
 
@@ -44,7 +44,7 @@ enum member_role {
 
 struct member {
   struct node_address at;
-  uint64_t number;        /* the number of the member's disk; never 0 */
+  uint64_t number;        /* the member number; never 0 */
   uint64_t start;         /* the newest known start of the node (see below); 0: unknown */
   struct program program; /* the program that the node has been running since `start` */
   enum member_role role;
@@ -72,7 +72,7 @@ bool node_address_is_wildcard(const struct node_address *address);
 /* Returns whether `id` has 1 to NODE_ID_BYTES_MAX characters of a-z A-Z 0-9 . _ - */
 bool node_id_valid(struct bytes id);
 
-/* These functions find a member by its id, or by the number of its disk. They return NULL if there is no such
+/* These functions find a member by its id, or by its number. They return NULL if there is no such
  * member. */
 const struct member *members_find(const struct members *members, const char *id);
 const struct member *members_find_number(const struct members *members, uint64_t number);
@@ -112,7 +112,7 @@ void members_encode(const struct members *members, struct buffer *out);
 /* Decodes a configuration. Returns STATUS_INVALID unless the bytes are exactly one valid configuration:
  * - It has 1 to MEMBERS_MAX members, and at least one of them is a voter.
  * - The members are sorted by id.
- * - No two members have the same disk number. */
+ * - No two members have the same number. */
 enum status members_decode(struct bytes encoded, struct members *out);
 
 #endif

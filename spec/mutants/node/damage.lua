@@ -18,7 +18,7 @@ return {
     edits = {
       { NODE .. "snapshot/sender.c", "transfer->status = check_piece(transfer);",
         "(void)(transfer->piece_bytes == SIZE_MAX && check_piece(transfer) == STATUS_OK);" },
-      { NODE .. "damage.c", "  context->snapshot_is_damaged = true;\n  context->has_work = true;\n", "" },
+      { NODE .. "health/damage.c", "  context->snapshot_is_damaged = true;\n  context->has_work = true;\n", "" },
     },
   },
   {
@@ -35,7 +35,7 @@ return {
     spec = "spec/sim/damage_spec.lua",
     expect = { "keeps the writes going" },
     edits = {
-      { NODE .. "damage.c", "  if (first <= context->last_applied) first = context->last_applied + 1;\n", "" },
+      { NODE .. "health/damage.c", "  if (first <= context->last_applied) first = context->last_applied + 1;\n", "" },
     },
   },
   {

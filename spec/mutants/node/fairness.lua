@@ -1,7 +1,7 @@
 --- Bugs that let one client hold up the others, or take their leases. ../list.lua describes the fields.
 
-local CLOCK <const> = "src/raft/lease_clock.c"
-local HELD <const> = "src/raft/held_writes.c"
+local CLOCK <const> = "src/raft/clock/lease_clock.c"
+local HELD <const> = "src/raft/flow/held_writes.c"
 local PROPOSALS <const> = "src/raft/proposals.c"
 local WAITS <const> = { "backlog", "expiry" }
 
@@ -35,7 +35,7 @@ return {
     { "src/kvsm/work.c", "work += ahead + tree_work(state, op.key, UINT64_MAX, max - work);",
       "work += tree_work(state, op.key, UINT64_MAX, ahead & 1);" }),
   by_seeds("ready-while-applying-lags", "a leader is ready while it applies one command for seconds", { "answers" },
-    { "src/raft/status.c", "  if (pending_work_lags(readiness->pending)) return &applying_lags;\n", "" }),
+    { "src/raft/health/status.c", "  if (pending_work_lags(readiness->pending)) return &applying_lags;\n", "" }),
   by_spec("held-write-overtakes-its-connection", "a cheap write overtakes a held write of the same connection",
     "keeps the order of its connection",
     { HELD, "(origin.finish > held->progress ? origin.finish : held->progress) + work * FRACTIONS;",

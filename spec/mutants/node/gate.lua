@@ -3,7 +3,7 @@
 local GATE <const> = "src/distributedkv/gate.c"
 local CALL <const> = "src/httpapi/calls/call.c"
 local CONSUL <const> = "src/httpapi/consul/read.c"
-local FRESHNESS <const> = "src/raft/freshness.c"
+local FRESHNESS <const> = "src/raft/health/freshness.c"
 local AGE <const> = "age_ms > need.age_ms_max &&"
 
 local function bug(name, text, detector, ...)

@@ -1,6 +1,6 @@
 --- Bugs that stop a healthy cluster, or forget a retry too early. ../list.lua describes the fields.
 
-local FORGETTING <const> = "src/raft/forgetting.c"
+local FORGETTING <const> = "src/raft/clock/forgetting.c"
 
 -- Returns a bug that the invariant of scenarios/keeps_writing.lua must find.
 local function stops(name, text, edits)

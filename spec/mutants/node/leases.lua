@@ -1,6 +1,6 @@
 --- Bugs that end a lease early, late or never, or show a part of a command. ../list.lua describes the fields.
 
-local CLOCK <const> = "src/raft/lease_clock.c"
+local CLOCK <const> = "src/raft/clock/lease_clock.c"
 local EXECUTE <const> = "src/kvsm/apply/kvsm_execute.c"
 local KVSM <const> = "src/kvsm/kvsm.c"
 local KVSM_LEASES <const> = "spec/kvsm/leases_spec.lua"

@@ -2,7 +2,7 @@
 
 local TRUST <const> = "src/httpapi/access/trust.c"
 local API <const> = "src/httpapi/calls/call.c"
-local FRESHNESS <const> = "src/raft/freshness.c"
+local FRESHNESS <const> = "src/raft/health/freshness.c"
 local API_SPEC <const> = "spec/httpapi/old_state_spec.lua"
 local NODE_SPEC <const> = "spec/raft/node/freshness_spec.lua"
 local SEEN <const> = "this project"

@@ -34,7 +34,7 @@ return {
     name = "pause-counts-as-hang", seen = "this project",
     bug = "a leader that was paused believes that its disk hangs",
     spec = SPEC, expect = { "does not count the time for which its process was paused" },
-    edits = { { NODE .. "stalls.c", "if (passed_ms > context->options.election_min_ms)", "if (false)" } },
+    edits = { { NODE .. "health/stalls.c", "if (passed_ms > context->options.election_min_ms)", "if (false)" } },
   },
   {
     name = "start-blocks-replacement", seen = "this project",
@@ -46,7 +46,7 @@ return {
     name = "growth-not-taken-back-after-restart", seen = "this project",
     bug = "the only voter needs a lost second voter for ever if it restarts during the change",
     spec = SPEC, expect = { "goes on if the leader restarts, and the second voter has lost its disk" },
-    edits = { { CORE .. "election.c", "raft->role == RAFT_PRE_CANDIDATE && raft_can_take", "false && raft_can_take" } },
+    edits = { { CORE .. "membership.c", "raft->role == RAFT_PRE_CANDIDATE && can_take", "false && can_take" } },
   },
   {
     name = "growth-not-confirmed", seen = "this project",
@@ -64,24 +64,25 @@ return {
     name = "ready-without-quorum", seen = "this project",
     bug = "a leader without a majority reports that it is ready",
     spec = SPEC, expect = { "while the leader has no majority" },
-    edits = { { NODE .. "status.c", "if (!raft_has_contact(&context->core))", "if (false)" } },
+    edits = { { NODE .. "health/status.c", "if (!raft_has_contact(&context->core))", "if (false)" } },
   },
   {
     name = "follower-of-blocked-leader-ready", seen = "this project",
     bug = "a follower reports that it is ready although its leader cannot complete writes",
     spec = SPEC, expect = { "while the disks of too many voters hang" },
-    edits = { { NODE .. "status.c", "= message->as.append.is_blocked;", "= message == NULL;" } },
+    edits = { { NODE .. "health/status.c", "= message->as.append.is_blocked;", "= message == NULL;" } },
   },
   {
     name = "ready-with-silent-fixed-leader", seen = "this project",
     bug = "a follower reports that it is ready although its fixed leader is down",
     spec = SPEC, expect = { "while its fixed leader is silent" },
-    edits = { { NODE .. "status.c", " || context->now_ms >= freshness_leader_lost_ms(readiness->freshness)", "" } },
+    edits = { { NODE .. "health/status.c",
+      " || context->now_ms >= freshness_leader_lost_ms(readiness->freshness)", "" } },
   },
   {
     name = "blocked-flag-to-old-members", seen = "this project",
     bug = "a leader sends a flag that members of the previous version cannot decode",
     spec = SPEC, expect = { "does not tell members whose version could not decode this" },
-    edits = { { NODE .. "status.c", "context->level >= BLOCKED_LEVEL", "context->level > 0" } },
+    edits = { { NODE .. "health/status.c", "context->level >= BLOCKED_LEVEL", "context->level > 0" } },
   },
 }

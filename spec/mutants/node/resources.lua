@@ -73,7 +73,7 @@ return {
     NODE .. "reads.c", "  if (context->lacks_keys) return;\n", ""),
   bug("ready-without-keys", "a node is ready before the keys of an installed snapshot are loaded",
     INSTALL_SPEC, "is not ready until it has the keys",
-    NODE .. "status.c", " || context->lacks_keys", ""),
+    NODE .. "health/status.c", " || context->lacks_keys", ""),
   bug("apply-without-keys", "entries are applied to a state that the loaded snapshot then replaces",
     INSTALL_SPEC, "stores later entries, and applies them when it has the keys",
     NODE .. "applier.c", " || context->lacks_keys", ""),

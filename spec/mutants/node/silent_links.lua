@@ -28,13 +28,13 @@ return {
     name = "silent-link-ready-without-entries", seen = "this project",
     bug = "a follower that gets only heartbeats stays ready",
     campaign = SCENARIO, expect = { "readiness" },
-    edits = { { "src/raft/status.c", "!= STATUS_OK ? &no_entries", "== STATUS_REMOVED ? &no_entries" } },
+    edits = { { "src/raft/health/status.c", "!= STATUS_OK ? &no_entries", "== STATUS_REMOVED ? &no_entries" } },
   },
   {
     name = "silent-link-ready-without-leader", seen = "this project",
     bug = "a follower that cannot connect to its leader stays ready",
     campaign = SCENARIO, expect = { "readiness" },
-    edits = { { "src/raft/probes.c", "probes->count++;", "" } },
+    edits = { { "src/raft/health/probes.c", "probes->count++;", "" } },
   },
   {
     name = "unreachable-leader-stays", seen = "this project",
@@ -46,13 +46,13 @@ return {
     name = "unreachable-leader-ends-leases", seen = "this project",
     bug = "leases end while no holder can connect to the leader",
     spec = UNREACHABLE, expect = { "does not count this time against leases" },
-    edits = { { "src/raft/lease_clock.c", "!clock->is_cut_off && ", "" } },
+    edits = { { "src/raft/clock/lease_clock.c", "!clock->is_cut_off && ", "" } },
   },
   {
     name = "unreachable-leader-has-no-successor", seen = "this project",
     bug = "followers that can connect to nobody depose their leader",
     spec = UNREACHABLE, expect = { "stays if the followers cannot reach each other" },
-    edits = { { "src/raft/probes.c", " && probes->reaches_others;", ";" } },
+    edits = { { "src/raft/health/probes.c", " && probes->reaches_others;", ";" } },
   },
   {
     name = "unreachable-leader-looks-healthy", seen = "this project",

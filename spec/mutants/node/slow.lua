@@ -7,7 +7,7 @@ local SLOW_DISK <const> = "spec/sim/slow_disk_spec.lua"
 
 local SMALL_PIECES <const> = { "src/base/pace.c", "    stride->doublings++;\n", "" }
 local WHOLE_SPARES <const> = { NODE .. "storage/wal_segments.c", "if (need > 0) job->awaited_us += job->run_us;", "" }
-local NO_PARTS <const> = { NODE .. "stalls.c", "context->storage->ops->progress(context->storage)", "0" }
+local NO_PARTS <const> = { NODE .. "health/stalls.c", "context->storage->ops->progress(context->storage)", "0" }
 
 local function by_spec(name, bug, spec, title, edit)
   return { name = name, seen = "this project", bug = bug, spec = spec, expect = { title }, edits = { edit } }
@@ -33,7 +33,7 @@ return {
     "wins an election if no other voter can, and then hands over",
     { CORE .. "succession.c", " && !raft->is_unfit)", ")" }),
   by_spec("unfit-told-to-old-leader", "a member sends a reply that an older leader cannot decode", FITNESS,
-    "tells nothing to a cluster with a member", { NODE .. "fitness.c", ">= UNFIT_LEVEL", ">= UNFIT_LEVEL - 1" }),
+    "tells nothing to a cluster with a member", { NODE .. "health/fitness.c", ">= UNFIT_LEVEL", ">= UNFIT_LEVEL - 1" }),
   by_spec("late-votes-ignored", "no candidate wins if the disks of the voters are slower than the timeout", FITNESS,
     "has a winner if only the disk of the voter is slow",
     { CORE .. "election.c", "raft->earlier_votes = raft->votes;", "raft->earlier_votes = 0;" }),

@@ -1,6 +1,6 @@
 --- Bugs that let the data outgrow a voter, or leave no way out of a full store. ../list.lua describes the fields.
 
-local CAPACITY <const> = "src/raft/capacity.c"
+local CAPACITY <const> = "src/raft/flow/capacity.c"
 
 local function bug(name, text, detector, ...)
   return {

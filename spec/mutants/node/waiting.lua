@@ -71,5 +71,5 @@ return {
   of_failover("dead-leader-needs-one-witness", "an early election skips the turns and the pre-vote", "leadership",
     { SUCCESSION, "turn * turn_ms", "0 * turn * turn_ms" },
     { ELECTION, "  raft_plan_next_attempt(raft);\n",
-      "  if (raft->leader_is_gone) {\n campaign(raft, out, true);\n return;\n }\n  raft_plan_next_attempt(raft);\n" }),
+      "  if (raft->leader_is_gone) { raft_campaign(raft, out, true); return; }\n  raft_plan_next_attempt(raft);\n" }),
 }

@@ -1,4 +1,4 @@
--- Tests what a node knows about the age of its state (raft/freshness.h).
+-- Tests what a node knows about the age of its state (raft/health/freshness.h).
 local nodes = require "spec.raft.node.nodes"
 
 local LIMIT_MS <const> = 4 * 600 -- NODE_LEADERLESS_TIMEOUTS election timeouts

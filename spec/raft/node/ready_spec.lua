@@ -1,7 +1,7 @@
 -- Tests when a node reports that it is ready to serve clients.
 local nodes = require "spec.raft.node.nodes"
 
-local LAG_MAX <const> = 4096 -- maximum lag of a ready node, in entries (NODE_READY_LAG_MAX in src/raft/context.h)
+local LAG_MAX <const> = 4096 -- maximum lag of a ready node, in entries (NODE_READY_LAG_MAX in src/raft/base/context.h)
 
 local function put(key, value)
   return { op = "put", key = key, value = value }

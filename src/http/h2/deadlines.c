@@ -2,6 +2,8 @@
  * slow only if its connection is. */
 #include "http/h2/internal.h"
 
+#include "base/time_units.h"
+
 enum { RECHECK_MS = 1000 };
 
 /* A body that waits for memory holds its first window, and many of them could fill the memory that they wait for. So a
@@ -55,7 +57,6 @@ void h2_note_reading(struct h2_stream *stream, size_t bytes) {
 
 /* The time of the loop is rounded down, and stands still during a turn. A call that counted from it would end early. */
 static void start_call_timeout(struct h2_stream *stream) {
-  enum { US_PER_MS = 1000 };
   const struct http_handler *handler = stream->connection->handler;
   uint64_t now_ms = handler->clock_us != NULL ? (handler->clock_us(handler->context) + US_PER_MS - 1) / US_PER_MS : 0;
   stream->call_until_ms = (now_ms > stream->begun_ms ? now_ms : stream->begun_ms) + stream->head.timeout_ms;

@@ -6,10 +6,13 @@
 
 #include <stdlib.h>
 
-enum { US_PER_MS = 1000, SLOW_WINDOW_MS = 1000, SLOW_WINDOW_LINES = 3, SLOW_FIELDS_MAX = 11 };
+#include "base/time_units.h"
+
+enum { SLOW_WINDOW_MS = 1000, SLOW_WINDOW_LINES = 3, SLOW_FIELDS_MAX = 11 };
 
 /* The recent slow requests of one route. One slow request often delays thousands of others, whose lines must not use up
- * the rate limit of the log. So each route has a few lines per window, and further ones only for much slower requests. */
+ * the rate limit of the log. So each route has a few lines per window, and further ones only for much slower
+ * requests. */
 struct slow_window {
   uint64_t end_ms;
   uint32_t lines;

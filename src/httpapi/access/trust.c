@@ -3,9 +3,10 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/time_units.h"
 #include "httpapi/access/access.h"
 
-enum { US_PER_MS = 1000, TOKENS_US = TRUST_TOKENS_MS * US_PER_MS };
+enum { TOKENS_US = TRUST_TOKENS_MS * US_PER_MS };
 
 /* A linearizable read that only confirms the state. */
 struct confirmation {

@@ -2,7 +2,7 @@
 #include "types/json.h"
 #include "httpapi/consul/internal.h"
 
-enum { NS_PER_MS = 1000000 };
+#include "base/time_units.h"
 
 static void append_number(struct buffer *out, const char *text_before, uint64_t number) {
   buffer_append_text(out, text_before);

@@ -7,7 +7,9 @@
 
 #include <inttypes.h>
 
-enum { DELAY_MS_DEFAULT = 15000, NS_PER_MS = 1000000, MS_PER_SECOND = 1000 };
+#include "base/time_units.h"
+
+enum { DELAY_MS_DEFAULT = 15000 };
 
 /* ---- the body of PUT /v1/session/create ---- */
 

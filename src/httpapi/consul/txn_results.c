@@ -11,7 +11,7 @@
 
 #include <stdlib.h>
 
-enum { NS_PER_MS = 1000000 };
+#include "base/time_units.h"
 
 #define RESULTS_BEGIN "{\"Results\":["
 #define RESULTS_END   "],\"Errors\":null"

@@ -1,9 +1,10 @@
 #include "httpapi/etcd/deputy.h"
 
 #include "base/check.h"
+#include "base/time_units.h"
 #include "io/loop.h"
 
-enum { MS_PER_SECOND = 1000, PATIENCE_MS = 600000 };
+enum { PATIENCE_MS = 600000 };
 
 /* ---- the end of a step ---- */
 

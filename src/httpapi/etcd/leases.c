@@ -5,7 +5,9 @@
 
 #include <stdlib.h>
 
-enum { MS_PER_SECOND = 1000, TTL_SECONDS_MIN = 2 /* etcd raises a shorter TTL to this one */ };
+#include "base/time_units.h"
+
+enum { TTL_SECONDS_MIN = 2 /* etcd raises a shorter TTL to this one */ };
 
 /* Rounds up, because clients take a TTL of 0 for the end of the lease. */
 static uint64_t ttl_seconds(uint64_t ttl_ms) {

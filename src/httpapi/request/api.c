@@ -5,10 +5,11 @@
 
 #include <stdlib.h>
 
+#include "base/time_units.h"
+
 enum {
   SCRATCH_KEEP_BYTES = 1 << 20, /* maximum capacity that a scratch buffer keeps after use */
-  RETRY_MS = 25,
-  US_PER_MS = 1000
+  RETRY_MS = 25
 };
 
 void *api_dialect_state(const struct httpapi *api, const struct dialect *dialect) {
@@ -58,7 +59,8 @@ void api_drop(struct http_exchange *exchange, int status) {
   http_exchange_reply(exchange, status, NULL, bytes_make(NULL, 0), bytes_make(NULL, 0));
 }
 
-/* The refusal of the old leader can arrive after the news of its successor, so the first pauses after that are short. */
+/* The refusal of the old leader can arrive after the news of its successor, so the first pauses after that are
+ * short. */
 void api_pause_begin(struct httpapi *api, struct api_pause *pause) {
   uint64_t known_ms = io_loop_now_ms(api->options.loop) - api->leader_since_ms;
   list_push_back(&api->pauses, &pause->link);

@@ -6,7 +6,7 @@
 
 #include <stdlib.h>
 
-enum { US_PER_MS = 1000 };
+#include "base/time_units.h"
 
 /* ---- timers ---- */
 

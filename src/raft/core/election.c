@@ -1,4 +1,4 @@
-/* Elections (thesis 3.4, 3.6) with pre-votes (9.6) and leadership transfer (3.10).
+/* Elections (thesis 3.4, 3.6) with pre-votes (9.6).
  *
  * 1. The election timer expires. The node becomes a PRE_CANDIDATE and asks the others whether they would vote for it.
  * 2. If a majority agrees, the node becomes a CANDIDATE: it increases the term and votes for itself. When both changes
@@ -10,40 +10,18 @@
  * - While a node stores its vote, it starts no election and grants no pre-vote. The time does not count for its timer.
  * - A candidate that has timed out still counts the votes of its term, until it begins a new term.
  *
- * If the leader's process has ended, step 1 begins early (succession.c).
- *
- * A cluster is founded by an election that needs the votes of all founders. The winner is the first leader (leader.c).
- * Founders whose log already belongs to a cluster refuse their vote.
- *
- * With a fixed leader, only that node starts elections. Once its log belongs to a cluster, the fixed leader has all
- * committed entries (leader.c), so it needs no votes to lead. */
+ * succession.c moves the timer, so that the best node wins soon. membership.c has the cases in which a node leads
+ * without votes, and the founding of a cluster. */
 #include "raft/core/internal.h"
 
 #include "base/check.h"
 
-enum { MAKE_WAY_TIMEOUTS = 5 }; /* leaves the other voters time for several attempts to elect one of them */
-
-/* Learners and readers can start elections, too, because the voters may be unable to elect a leader among themselves.
- * Example: a leader appends an entry that changes the role of a member, and crashes when only that member has received
- * the entry. The member now has the newest log, so it refuses to vote for the others, and only it can become the
- * leader. Such a leader does not count itself as a voter, and soon transfers the leadership (succession.c). */
-bool raft_may_campaign(const struct raft *raft) {
-  if (raft_own_bit(raft) == 0) return false;
-  return !raft->config.has_fixed_leader || raft->members.fixed_leader == raft->config.self;
-}
+/* ---- the follower's timer ---- */
 
 void raft_reset_election_timer(struct raft *raft) {
-  raft->early_attempts = 0;
   uint64_t range = raft->config.election_max_ms - raft->config.election_min_ms;
   raft->election_deadline_ms = raft->now_ms + raft->config.election_min_ms + raft->random % range;
-  /* Learners, readers, unfit nodes and nodes with a full disk wait longer, so that a voter that can serve wins. */
-  bool yields = raft->disk_full || raft->is_unfit || raft_is_learner_or_reader(raft);
-  if (yields) raft->election_deadline_ms += raft->config.election_max_ms;
-  /* A leader that could not deliver its entries has the longest log, so it would win any election that it starts. */
-  if (raft->has_made_way) raft->election_deadline_ms += (uint64_t)MAKE_WAY_TIMEOUTS * raft->config.election_max_ms;
-  /* If no other node can lead, the election begins at once. */
-  bool leads_without_votes = raft->members.fixed_leader == raft->config.self && !raft_is_founding(raft);
-  if (leads_without_votes || raft_can_decide(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
+  raft_adjust_election_timer(raft);
 }
 
 /* Starts the timer again if the disk has used up a noticeable part of it. */
@@ -51,13 +29,6 @@ void raft_vote_stored(struct raft *raft) {
   raft->is_storing_vote = false;
   if (raft->election_deadline_ms + raft->config.heartbeat_ms < raft->now_ms + raft->config.election_min_ms)
     raft_reset_election_timer(raft);
-}
-
-bool raft_leader_is_alive(const struct raft *raft) {
-  if (raft->role == RAFT_LEADER) return raft_has_contact(raft);
-  if (raft->leader_is_gone) return false;
-  return raft->role == RAFT_FOLLOWER && raft->leader != RAFT_NONE &&
-         raft->now_ms - raft->leader_contact_ms < raft->config.election_min_ms;
 }
 
 /* Makes this node a follower. A higher term alone does not reset the election timer (thesis 3.4). If it did, a
@@ -79,6 +50,8 @@ void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t t
   raft->transfer_to = RAFT_NONE;
 }
 
+/* ---- the candidate ---- */
+
 static void ask_for_votes(struct raft *raft, struct raft_output *out, uint64_t term, bool pre, bool transfer) {
   for (uint8_t i = 0; i < raft->members.count; i++) {
     const struct raft_member *member = &raft->members.list[i];
@@ -95,7 +68,7 @@ static void ask_for_votes(struct raft *raft, struct raft_output *out, uint64_t t
   }
 }
 
-static void campaign(struct raft *raft, struct raft_output *out, bool transfer) {
+void raft_campaign(struct raft *raft, struct raft_output *out, bool transfer) {
   raft_set_hard_state(raft, out, raft->hard_state.term + 1, raft->config.self);
   raft->role = RAFT_CANDIDATE;
   raft->leader = RAFT_NONE;
@@ -110,18 +83,9 @@ static void campaign(struct raft *raft, struct raft_output *out, bool transfer) 
   ask_for_votes(raft, out, raft->hard_state.term, false, transfer);
 }
 
+/* Asks for pre-votes. They change no term, so a node that cannot win disturbs nobody. */
 void raft_election_timeout(struct raft *raft, struct raft_output *out) {
-  if (raft->role == RAFT_PRE_CANDIDATE && raft_can_take_back_growth(raft)) { /* the second voter has not replied */
-    raft_set_hard_state(raft, out, raft->hard_state.term + 1, raft->config.self);
-    raft_become_leader(raft, out);
-    out->append = RAFT_APPEND_TAKE_BACK;
-    return;
-  }
-  if (raft->config.has_fixed_leader && !raft_is_founding(raft)) {
-    raft_set_hard_state(raft, out, raft->hard_state.term + 1, raft->config.self);
-    raft_become_leader(raft, out);
-    return;
-  }
+  if (raft_lead_without_votes(raft, out)) return;
   raft_plan_next_attempt(raft);
   if (raft->role == RAFT_CANDIDATE) raft->earlier_votes = raft->votes;
   if (raft->role != RAFT_PRE_CANDIDATE || raft->leader != RAFT_NONE) out->leader_changed = true;
@@ -129,11 +93,34 @@ void raft_election_timeout(struct raft *raft, struct raft_output *out) {
   raft->leader = RAFT_NONE;
   raft->votes = raft_own_bit(raft);
   if (raft_can_decide(raft, raft->votes)) {
-    campaign(raft, out, false);
+    raft_campaign(raft, out, false);
     return;
   }
   ask_for_votes(raft, out, raft->hard_state.term + 1, true, false);
 }
+
+void raft_handle_vote_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+  const struct raft_vote_reply *reply = &message->as.vote_reply;
+  enum raft_role asking = reply->pre ? RAFT_PRE_CANDIDATE : RAFT_CANDIDATE;
+  uint64_t asked_term = raft->hard_state.term + (reply->pre ? 1 : 0);
+  int position = raft_position_of(&raft->members, message->from);
+  bool is_late = !reply->pre && reply->granted && reply->vote_term == asked_term && raft->earlier_votes != 0;
+  if (is_late) { /* the election of this term is still going on */
+    raft->role = RAFT_CANDIDATE;
+    raft->votes = raft->earlier_votes;
+    raft->earlier_votes = 0;
+  }
+  if (raft->role != asking || reply->vote_term != asked_term || !reply->granted || position < 0) return;
+  raft->votes |= UINT64_C(1) << position;
+  if (!raft_can_decide(raft, raft->votes)) return;
+  if (reply->pre) {
+    raft_campaign(raft, out, false);
+  } else {
+    raft_become_leader(raft, out);
+  }
+}
+
+/* ---- the voter ---- */
 
 /* Returns whether the candidate's log is at least as up to date as this node's log (thesis 3.6.1).
  * - This node's entries count even if they are not durable yet, because the node may still acknowledge them.
@@ -154,16 +141,7 @@ static struct raft_message *vote_reply(struct raft *raft, const struct raft_mess
   return reply;
 }
 
-void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
-  struct raft_message *reply = vote_reply(raft, message, out);
-  reply->as.vote_reply.granted =
-      message->term > raft->hard_state.term && !raft_leader_is_alive(raft) && log_is_acceptable(raft, message);
-  if (raft->is_storing_vote) reply->as.vote_reply.granted = false;
-  if (raft->now_ms < raft->favorite_until_ms && message->from != raft->favorite) reply->as.vote_reply.granted = false;
-  if (reply->as.vote_reply.granted && raft->early_attempts > 0)
-    reply->as.vote_reply.granted = raft_give_way(raft, message, out);
-}
-
+/* Handles RequestVote. A node has one vote in each term. */
 void raft_handle_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   struct raft_hard_state *state = &raft->hard_state;
   bool free_to_vote = state->voted_for == RAFT_NONE || state->voted_for == message->from;
@@ -176,31 +154,16 @@ void raft_handle_vote(struct raft *raft, const struct raft_message *message, str
   reply->after_sync = raft_unsynced(raft, raft_newest_sync(raft));
 }
 
-void raft_handle_vote_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
-  const struct raft_vote_reply *reply = &message->as.vote_reply;
-  enum raft_role asking = reply->pre ? RAFT_PRE_CANDIDATE : RAFT_CANDIDATE;
-  uint64_t asked_term = raft->hard_state.term + (reply->pre ? 1 : 0);
-  int position = raft_position_of(&raft->members, message->from);
-  bool is_late = !reply->pre && reply->granted && reply->vote_term == asked_term && raft->earlier_votes != 0;
-  if (is_late) { /* the election of this term is still going on */
-    raft->role = RAFT_CANDIDATE;
-    raft->votes = raft->earlier_votes;
-    raft->earlier_votes = 0;
-  }
-  if (raft->role != asking || reply->vote_term != asked_term || !reply->granted || position < 0) return;
-  raft->votes |= UINT64_C(1) << position;
-  if (!raft_can_decide(raft, raft->votes)) return;
-  if (reply->pre) {
-    campaign(raft, out, false);
-  } else {
-    raft_become_leader(raft, out);
-  }
+bool raft_leader_is_alive(const struct raft *raft) {
+  if (raft->role == RAFT_LEADER) return raft_has_contact(raft);
+  if (raft->leader_is_gone) return false;
+  return raft->role == RAFT_FOLLOWER && raft->leader != RAFT_NONE &&
+         raft->now_ms - raft->leader_contact_ms < raft->config.election_min_ms;
 }
 
-/* Starts an election at the leader's request. A delayed TimeoutNow can arrive after the leader has abandoned the
- * transfer. So this node ignores the request unless it has received another message from the leader recently. */
-void raft_handle_timeout_now(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
-  if (raft->role != RAFT_FOLLOWER || message->from != raft->leader || !raft_leader_is_alive(raft)) return;
-  if (!raft_may_campaign(raft)) return;
-  campaign(raft, out, true);
+void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+  struct raft_message *reply = vote_reply(raft, message, out);
+  bool could_win =
+      message->term > raft->hard_state.term && !raft_leader_is_alive(raft) && log_is_acceptable(raft, message);
+  reply->as.vote_reply.granted = could_win && !raft->is_storing_vote && raft_give_way(raft, message, out);
 }

@@ -44,14 +44,13 @@ void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t t
 void raft_reset_election_timer(struct raft *raft);
 void raft_vote_stored(struct raft *raft);
 void raft_election_timeout(struct raft *raft, struct raft_output *out);
-bool raft_may_campaign(const struct raft *raft);
+void raft_campaign(struct raft *raft, struct raft_output *out, bool transfer);
 /* Returns true if this node knows of a leader that is alive. The node then refuses to vote (thesis 4.2.3, 9.6), unless
  * that leader is transferring its leadership. */
 bool raft_leader_is_alive(const struct raft *raft);
 void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 void raft_handle_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 void raft_handle_vote_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out);
-void raft_handle_timeout_now(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 
 /* ---- follower.c ---- */
 
@@ -64,11 +63,10 @@ void raft_snapshot(struct raft *raft, uint64_t index, uint64_t term, struct raft
 
 /* ---- leader.c ---- */
 
-uint64_t raft_peers_with_space(const struct raft *raft); /* as an argument of raft_can_decide */
 void raft_become_leader(struct raft *raft, struct raft_output *out);
 void raft_leader_timeout(struct raft *raft, struct raft_output *out);
 /* Commits the entries that enough members have. While the cluster is being founded, continues the founding instead. */
-void raft_commit_or_complete_founding(struct raft *raft, struct raft_output *out);
+void raft_try_commit(struct raft *raft, struct raft_output *out);
 void raft_append_own(struct raft *raft, enum raft_append_source source, uint32_t count, struct raft_output *out);
 void raft_propose(struct raft *raft, uint32_t count, struct raft_output *out);
 void raft_read(struct raft *raft, struct raft_output *out);
@@ -89,7 +87,9 @@ void raft_handle_install_reply(struct raft *raft, const struct raft_message *mes
 /* A node that is not a member is neither of these. */
 bool raft_is_voter(const struct raft *raft);
 bool raft_is_learner_or_reader(const struct raft *raft);
-bool raft_can_take_back_growth(const struct raft *raft);
+bool raft_may_campaign(const struct raft *raft);
+bool raft_lead_without_votes(struct raft *raft, struct raft_output *out);
+void raft_complete_founding(struct raft *raft, struct raft_output *out);
 void raft_change(struct raft *raft, const struct raft_members *members, struct raft_output *out);
 void raft_set_members(struct raft *raft, const struct raft_members *members, struct raft_output *out);
 
@@ -97,11 +97,17 @@ void raft_set_members(struct raft *raft, const struct raft_members *members, str
 
 void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out);
 void raft_try_timeout_now(struct raft *raft, struct raft_output *out);
+void raft_handle_timeout_now(struct raft *raft, const struct raft_message *message, struct raft_output *out);
+void raft_peer_caught_up(struct raft *raft, uint64_t peer);
+/* Notes what the reply to an AppendEntries says about its sender. */
+void raft_note_health(struct raft *raft, struct raft_peer *peer, const struct raft_message *message);
 void raft_give_up_leadership(struct raft *raft, struct raft_output *out);
 void raft_note_loss(struct raft *raft, uint8_t position);
 void raft_forget_losses(struct raft_peer *peer);
 /* Lets the others elect a leader if this one cannot deliver its entries. Returns whether it has stepped down. */
 bool raft_make_way(struct raft *raft, struct raft_output *out);
+/* Moves an election timer that was just reset. */
+void raft_adjust_election_timer(struct raft *raft);
 void raft_peer_gone(struct raft *raft, uint64_t peer);
 void raft_plan_next_attempt(struct raft *raft);
 bool raft_give_way(struct raft *raft, const struct raft_message *message, struct raft_output *out);

@@ -1,9 +1,6 @@
 /* The leader appends entries, commits them (thesis 3.6), confirms reads (6.4), and steps down if it cannot reach a
- * majority (6.2). replication.c sends the entries, membership.c changes the configuration, and succession.c decides when
- * another voter should lead.
- *
- * The first leader of a cluster founds it. The first entry contains the founders. When all founders have this entry
- * on their disks, the leader appends the second entry. From then on, a majority of the voters can commit entries. */
+ * majority (6.2). replication.c sends the entries, membership.c changes the configuration, and succession.c decides
+ * when another voter should lead. */
 #include "raft/core/internal.h"
 
 /* ---- the majority ---- */
@@ -12,9 +9,12 @@ bool raft_leads(const struct raft *raft) {
   return raft->role == RAFT_LEADER && !raft_is_founding(raft);
 }
 
+bool raft_has_replied_within(const struct raft *raft, uint8_t position, uint64_t ms) {
+  return !raft_is_self(raft, position) && raft->now_ms - raft->peers[position].contact_ms < ms;
+}
+
 bool raft_is_in_contact(const struct raft *raft, uint8_t position) {
-  return !raft_is_self(raft, position) &&
-         raft->now_ms - raft->peers[position].contact_ms < raft->config.election_min_ms;
+  return raft_has_replied_within(raft, position, raft->config.election_min_ms);
 }
 
 bool raft_has_contact(const struct raft *raft) {
@@ -22,18 +22,6 @@ bool raft_has_contact(const struct raft *raft) {
   for (uint8_t i = 0; i < raft->members.count; i++)
     if (raft_is_in_contact(raft, i)) members |= raft_bit(i);
   return raft_can_decide(raft, members);
-}
-
-uint64_t raft_peers_with_space(const struct raft *raft) {
-  uint64_t with_space = 0;
-  for (uint8_t i = 0; i < raft->members.count; i++)
-    if (raft_is_in_contact(raft, i) && !raft->peers[i].disk_full) with_space |= raft_bit(i);
-  return with_space;
-}
-
-bool raft_has_space(const struct raft *raft) {
-  return !raft->disk_full &&
-         (raft_can_decide(raft, raft_peers_with_space(raft) | raft_own_bit(raft)) || !raft_has_contact(raft));
 }
 
 /* Returns the largest value that a majority of the voters has reached; 0 while a cluster is being founded. The value of
@@ -102,27 +90,17 @@ void raft_propose(struct raft *raft, uint32_t count, struct raft_output *out) {
 /* Advances the commit index. A leader commits an entry of its own term when a majority has the entry. This also commits
  * all earlier entries (thesis 3.6.2). After a restart, a fixed leader leads again without an election, so it commits
  * only entries that are durable on its own disk. */
-static void try_commit(struct raft *raft) {
+void raft_try_commit(struct raft *raft, struct raft_output *out) {
+  if (raft_is_founding(raft)) {
+    raft_complete_founding(raft, out);
+    return;
+  }
   uint64_t index = decided_value(raft, raft->durable_index, false);
   if (raft->config.has_fixed_leader) index = raft_min(index, raft->durable_index);
   if (index < raft->term_first_index) return;
   bool first = raft->commit_index < raft->term_first_index;
   raft_advance_commit(raft, index);
   if (first) heartbeat_now(raft); /* tells the followers at once, so that they become ready sooner */
-}
-
-static void complete_founding(struct raft *raft, struct raft_output *out) {
-  uint64_t holders = 0;
-  for (uint8_t i = 0; i < raft->members.count; i++)
-    if ((raft_is_self(raft, i) ? raft->durable_index : raft->peers[i].match_index) > 0) holders |= raft_bit(i);
-  if (raft->last_index == 1 && raft_can_decide(raft, holders)) raft_append_own(raft, RAFT_APPEND_NOOP, 1, out);
-}
-
-void raft_commit_or_complete_founding(struct raft *raft, struct raft_output *out) {
-  if (raft_is_founding(raft))
-    complete_founding(raft, out);
-  else
-    try_commit(raft);
 }
 
 /* ---- reads ---- */
@@ -142,8 +120,8 @@ void raft_confirm_rounds(struct raft *raft) {
   raft->confirmed_round = raft_max(raft->confirmed_round, decided_value(raft, raft->round, true));
 }
 
-/* A follower's request shows that it was in this term after its reads had arrived, which is all that its reply to a round
- * would show. So with up to three voters, a voter's read needs one round trip instead of two. */
+/* A follower's request shows that it was in this term after its reads had arrived, which is all that its reply to a
+ * round would show. So with up to three voters, a voter's read needs one round trip instead of two. */
 void raft_peer_read(struct raft *raft, uint64_t peer, uint64_t term, struct raft_output *out) {
   int position = raft_position_of(&raft->members, peer);
   bool knows_commits = raft_leads(raft) && raft->commit_index >= raft->term_first_index;

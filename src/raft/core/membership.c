@@ -1,7 +1,11 @@
 /* The leader changes the configuration, by one voter at a time (thesis 4).
  *
+ * A cluster is founded by an election that needs the votes of all founders. Those whose log already belongs to a
+ * cluster refuse. The winner's first entry contains the founders. When this entry is durable at all of them, the leader
+ * appends the second entry. From then on, a majority of the voters can commit entries.
+ *
  * Two voters have rules of their own, because each of them is needed for every commit. Without these rules, the loss of
- * one disk during a change would stop the cluster for good. */
+ * one data directory during a change would stop the cluster for good. */
 #include "raft/core/internal.h"
 
 #include <string.h>
@@ -69,7 +73,7 @@ static bool can_take_back(const struct raft *raft) {
          !have_same_voters(&raft->members, &raft->settled);
 }
 
-/* Returns whether a majority of the voters in `members` might be running. Disks that are no longer members count as
+/* Returns whether a majority of the voters in `members` might be running. Former members count as
  * running, because this leader cannot know their state. */
 static bool majority_may_be_running(const struct raft *raft, const struct raft_members *members) {
   uint32_t voters = 0, count = 0;
@@ -78,7 +82,7 @@ static bool majority_may_be_running(const struct raft *raft, const struct raft_m
     int position = raft_position_of(&raft->members, members->list[i].number);
     voters++;
     count += position < 0 || raft_is_self(raft, (uint8_t)position) ||
-             raft->now_ms - raft->peers[position].contact_ms < raft->config.election_min_ms / 2;
+             raft_has_replied_within(raft, (uint8_t)position, raft->config.election_min_ms / 2);
   }
   return count > voters / 2;
 }
@@ -102,9 +106,9 @@ bool raft_must_confirm_growth(const struct raft *raft) {
  * leader restarts.
  *
  * The rule is safe as long as this node belongs to every majority. For that to end, a leader must change the voters
- * again. Before it does so, it commits an entry, which needs this node's disk: a later leader commits the first entry
+ * again. Before it does so, it commits an entry, which needs this node: a later leader commits the first entry
  * of its term, and the same leader commits a confirmation (raft_must_confirm_growth). This log has neither entry. */
-bool raft_can_take_back_growth(const struct raft *raft) {
+static bool can_take_back_growth(const struct raft *raft) {
   const struct raft_members *members = &raft->members;
   return members->grown_from == raft->config.self && members->index > raft->commit_index &&
          raft_term_of(raft, members->index) == raft->last_term;
@@ -118,12 +122,13 @@ bool raft_can_take_back_growth(const struct raft *raft) {
  *
  * While the last change is not committed, the leader can only take it back, with an entry that restores the previous
  * voters. If this were not allowed, a cluster that grows from one voter to two would stop working if the new voter lost
- * its disk before storing the change. Taking a change back is safe because any two configurations that can be in force
- * still differ by at most one voter. Only a leader that has committed an entry of its own term knows which
+ * its directory before storing the change. Taking a change back is safe because any two configurations that can be in
+ * force still differ by at most one voter. Only a leader that has committed an entry of its own term knows which
  * configuration was committed last.
  *
  * An entry that changes no voter, for example an address, is no danger for the next change. With two voters, such an
- * entry cannot be committed once the other voter has lost its disk. So the leader may still replace that disk. */
+ * entry cannot be committed once the other voter has lost its directory. So the leader may still replace that
+ * directory. */
 void raft_change(struct raft *raft, const struct raft_members *members, struct raft_output *out) {
   if (!raft_leads(raft) || raft->transfer_to != RAFT_NONE || raft->commit_index < raft->term_first_index) return;
   bool is_settled = raft->members.index <= raft->commit_index;
@@ -137,7 +142,7 @@ void raft_change(struct raft *raft, const struct raft_members *members, struct r
 }
 
 /* Replaces the configuration, and keeps the state of each peer that is still a member. A leader that is founding the
- * cluster steps down if a founder now has a different disk. */
+ * cluster steps down if a founder now has a different directory. */
 void raft_set_members(struct raft *raft, const struct raft_members *members, struct raft_output *out) {
   struct raft_peer peers[MEMBERS_MAX];
   uint64_t votes = 0;
@@ -162,4 +167,34 @@ void raft_set_members(struct raft *raft, const struct raft_members *members, str
     raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
   else /* if a voter was removed, a waiting read round can have a majority now */
     raft_confirm_rounds(raft);
+}
+
+/* ---- who may lead ---- */
+
+void raft_complete_founding(struct raft *raft, struct raft_output *out) {
+  uint64_t holders = 0;
+  for (uint8_t i = 0; i < raft->members.count; i++)
+    if ((raft_is_self(raft, i) ? raft->durable_index : raft->peers[i].match_index) > 0) holders |= raft_bit(i);
+  if (raft->last_index == 1 && raft_can_decide(raft, holders)) raft_append_own(raft, RAFT_APPEND_NOOP, 1, out);
+}
+
+/* Learners and readers can start elections, too, because the voters may be unable to elect a leader among themselves.
+ * Example: a leader appends an entry that changes the role of a member, and crashes when only that member has received
+ * the entry. The member now has the newest log, so it refuses to vote for the others, and only it can become the
+ * leader. Such a leader does not count itself as a voter, and soon transfers the leadership (succession.c). */
+bool raft_may_campaign(const struct raft *raft) {
+  if (raft_own_bit(raft) == 0) return false;
+  return !raft->config.has_fixed_leader || raft->members.fixed_leader == raft->config.self;
+}
+
+/* Makes this node the leader of a new term if it needs no votes. Returns whether it has. There are two cases:
+ * - The second voter has not replied to a pre-vote, and this node can take it back.
+ * - This node is the fixed leader. Its log has all committed entries (raft_try_commit). */
+bool raft_lead_without_votes(struct raft *raft, struct raft_output *out) {
+  bool takes_back = raft->role == RAFT_PRE_CANDIDATE && can_take_back_growth(raft);
+  if (!takes_back && (!raft->config.has_fixed_leader || raft_is_founding(raft))) return false;
+  raft_set_hard_state(raft, out, raft->hard_state.term + 1, raft->config.self);
+  raft_become_leader(raft, out);
+  if (takes_back) out->append = RAFT_APPEND_TAKE_BACK;
+  return true;
 }

@@ -1,7 +1,7 @@
 /* The Raft messages. A request has at most one reply; RAFT_TIMEOUT_NOW has none. The struct of an AppendEntries does
  * not contain the log entries: the node sends them together with the message, and the core never reads them.
  *
- * Disk numbers (types/members.h) identify the sender and the receiver. So a node with a new disk is a new sender. */
+ * Member numbers (types/members.h) identify the sender and the receiver. So a wiped node is a new sender. */
 #ifndef KV_RAFT_CORE_MESSAGE_H
 #define KV_RAFT_CORE_MESSAGE_H
 
@@ -12,7 +12,7 @@
 #include "types/members.h"
 #include "types/store_limits.h"
 
-enum { RAFT_NONE = 0 /* an invalid disk number, which stands for no vote, no leader, or no receiver */ };
+enum { RAFT_NONE = 0 /* an invalid member number, which stands for no vote, no leader, or no receiver */ };
 
 enum raft_message_type {
   RAFT_APPEND,
@@ -24,7 +24,7 @@ enum raft_message_type {
   RAFT_READ_REPLY,
   RAFT_INSTALL, /* a piece of a snapshot (thesis 5); its bytes are sent with the message */
   RAFT_INSTALL_REPLY,
-  RAFT_HELLO,   /* asks for the number of the disk at an address; the node handles it, not the core */
+  RAFT_HELLO,   /* asks for the member number at an address; the node handles it, not the core */
   RAFT_IDENTITY /* the reply to RAFT_HELLO, and to requests that discovery_accepts refuses */
 };
 
@@ -36,9 +36,9 @@ struct raft_append {
   uint32_t entries_count; /* number of entries; the first one has the index prev_index + 1 */
   /* Only for outgoing messages without entries: the message must arrive after the entries that were sent before it. */
   bool after_entries;
-  bool differs;          /* the receiver's state differs from the majority's state (raft/digests.h) */
-  bool is_blocked;       /* the leader cannot complete writes (raft/status.h) */
-  bool is_crowded;       /* the data has outgrown the receiver's disk, but not those of a majority (raft/capacity.h) */
+  bool differs;          /* the receiver's state differs from the majority's state (raft/health/digests.h) */
+  bool is_blocked;       /* the leader cannot complete writes (raft/health/status.h) */
+  bool is_crowded;       /* the data has outgrown the receiver's disk, but not those of a majority (capacity.h) */
   const uint64_t *terms; /* incoming: the terms of the entries; borrowed */
 };
 
@@ -51,14 +51,14 @@ struct raft_append_reply {
   uint64_t conflict_term;  /* refusal: the term of the entry at conflict_index; 0: the log is too short */
   uint64_t round;          /* round of the request; 0 if the request has an earlier term */
   bool disk_full;          /* the sender's disk has no space for entries */
-  bool is_unfit;           /* the sender could not serve clients as the leader (raft/fitness.h) */
-  bool misses_leader;      /* the sender's last request to the leader has got no reply (raft/probes.h) */
+  bool is_unfit;           /* the sender could not serve clients as the leader (raft/health/fitness.h) */
+  bool misses_leader;      /* the sender's last request to the leader has got no reply (raft/health/probes.h) */
   bool could_replace;      /* this has lasted for long, and the sender can reach a majority without the leader */
   bool awaits_commit;      /* a client of the sender waits, so it wants to know when received_index is committed */
-  uint64_t digest_index;   /* the newest index with a digest (raft/digests.h); 0: none */
+  uint64_t digest_index;   /* the newest index with a digest (raft/health/digests.h); 0: none */
   uint64_t digest;         /* digest of the sender's state after this index */
 
-  struct store_limits limits; /* success: how much data the sender can hold (raft/capacity.h) */
+  struct store_limits limits; /* success: how much data the sender can hold (raft/flow/capacity.h) */
 };
 
 /* A piece of a snapshot. Snapshots with the same index and term have the same bytes on every node. So a new leader can
@@ -102,19 +102,19 @@ struct raft_read_reply {
   uint64_t index;
 };
 
-/* Describes the sender of a RAFT_HELLO or a RAFT_IDENTITY. With these messages, nodes learn each other's disk
+/* Describes the sender of a RAFT_HELLO or a RAFT_IDENTITY. With these messages, nodes learn each other's member
  * numbers. */
 struct raft_identity {
   struct node_address at;
   struct program program;
-  uint64_t outdated_start; /* the receiver's start number if the receiver's disk is an older copy; otherwise 0 */
-  uint64_t removed_index;  /* a committed index at which the receiver's disk is not a member; 0: unknown */
+  uint64_t outdated_start; /* the receiver's start number if its data directory is an older copy; otherwise 0 */
+  uint64_t removed_index;  /* a committed index at which the receiver is not a member; 0: unknown */
 };
 
 struct raft_message {
   enum raft_message_type type;
   uint64_t from;
-  uint64_t to;      /* disk number of the receiver; a RAFT_HELLO has one only for raft/members/rivals.h */
+  uint64_t to;      /* member number of the receiver; a RAFT_HELLO has one only for raft/members/rivals.h */
   uint64_t cluster; /* the cluster that the sender belongs to or is founding; 0: none */
   uint64_t start;   /* number of the sender's current start (types/members.h) */
   /* The term of the sender. In a pre-vote: the term of the election. In a claim (raft/members/rivals.h): 0, unless the

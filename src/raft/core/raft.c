@@ -228,7 +228,7 @@ static void synced(struct raft *raft, uint64_t sync, uint64_t index, struct raft
     }
   }
   raft->durable_index = raft_max(raft->durable_index, raft_min(index, raft->last_index));
-  if (raft->role == RAFT_LEADER) raft_commit_or_complete_founding(raft, out);
+  if (raft->role == RAFT_LEADER) raft_try_commit(raft, out);
 }
 
 /* Uses the commit index in the leader's reply to a read, so that the read does not wait for the next heartbeat. */

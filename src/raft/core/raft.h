@@ -33,6 +33,7 @@
 #define KV_RAFT_CORE_RAFT_H
 
 #include "raft/core/message.h"
+#include "raft/core/timeouts.h"
 
 enum {
   RAFT_INFLIGHT_MAX = 64, /* maximum number of unacknowledged non-empty AppendEntries per peer */
@@ -62,17 +63,17 @@ struct raft_member {
  * the configuration in the snapshot is in force.
  *
  * The first entry of a log founds a cluster. The founding can fail until there is a second entry. So a log with at most
- * one entry belongs to no cluster yet. `list` then contains the founders: the current disks of all nodes in --peers.
- * The list is empty as long as one of these disks is unknown, or if the node must not found a cluster. */
+ * one entry belongs to no cluster yet. `list` then contains the founders: the member numbers of all nodes in --peers.
+ * The list is empty as long as one of these numbers is unknown, or if the node must not found a cluster. */
 struct raft_members {
   uint64_t cluster; /* the cluster's random number, from the first entry; 0: the log is empty */
   bool is_founded;  /* the log belongs to `cluster` */
   /* The index of the entry with the configuration, even if the log no longer has this entry. */
   uint64_t index;
   uint64_t founders;     /* if is_founded is false: a hash of the ids of all founders; 0: there are none */
-  uint64_t fixed_leader; /* disk number of the fixed leader; RAFT_NONE: unknown, or no fixed leader (raft_config) */
+  uint64_t fixed_leader; /* member number of the fixed leader; RAFT_NONE: unknown, or no fixed leader (raft_config) */
   /* If this configuration has two voters, and the previous one had one: that voter. Otherwise, and if the entry is
-   * known to be committed at the start: RAFT_NONE. See raft_can_take_back_growth. */
+   * known to be committed at the start: RAFT_NONE. See membership.c. */
   uint64_t grown_from;
   uint8_t count;
   struct raft_member list[MEMBERS_MAX];
@@ -94,7 +95,7 @@ struct raft_log_view {
 };
 
 struct raft_config {
-  uint64_t self;              /* the number of this node's disk; not RAFT_NONE */
+  uint64_t self;              /* the member number of this node; not RAFT_NONE */
   bool has_fixed_leader;      /* there is a fixed leader (members.fixed_leader); it begins a new term at each start */
   uint32_t heartbeat_ms;      /* interval between heartbeats; > 0 */
   uint32_t election_min_ms;   /* lower bound of the random election timeout; > heartbeat_ms */
@@ -124,7 +125,7 @@ struct raft_start {
 
 enum raft_event_type {
   RAFT_EVENT_TIMEOUT, /* the deadline of the last output has passed; stepping this early or late is harmless */
-  RAFT_EVENT_MESSAGE, /* `message` has arrived; it is well-formed, and this disk is its receiver */
+  RAFT_EVENT_MESSAGE, /* `message` has arrived; it is well-formed, and this node is its receiver */
   RAFT_EVENT_PROPOSE, /* append `count` entries; a leader accepts them unless it is transferring its leadership */
   RAFT_EVENT_CHANGE,  /* append an entry that changes the configuration to `members` (membership.c) */
   RAFT_EVENT_MEMBERS, /* `members` is the configuration in force from now on */
@@ -148,7 +149,7 @@ struct raft_event {
   const struct raft_message *message;
   const struct raft_members *members;
   uint32_t count;
-  uint64_t peer; /* the number of the peer's disk */
+  uint64_t peer; /* the member number of the peer */
   uint64_t sync;
   uint64_t index;
   uint64_t term;
@@ -289,7 +290,7 @@ struct raft {
   bool transfer_sent;
   bool disk_full;          /* this node has no space for entries */
   bool disk_hangs;         /* this node's disk makes no progress, so another voter should lead */
-  bool is_unfit;           /* this node could not serve clients as the leader now (raft/fitness.h) */
+  bool is_unfit;           /* this node could not serve clients as the leader now (raft/health/fitness.h) */
   bool has_made_way;       /* this node has made way for starved peers, and no entry was committed since then */
   uint64_t quiet_until_ms; /* a stuck leader sends nothing until this time; 0 if it was never quiet in its term */
   uint64_t unreachable_ms; /* leader: since when a majority could replace it; 0: none can */
@@ -313,7 +314,13 @@ bool raft_leads(const struct raft *raft);
 bool raft_can_decide(const struct raft *raft, uint64_t members);
 /* Returns the bit of this node in the argument `members` of raft_can_decide; 0 if the node is not a member. */
 uint64_t raft_own_bit(const struct raft *raft);
-/* Returns whether the peer members.list[position] has replied to this leader within the shortest election timeout. */
+/* Returns the duration of a timeout of timeouts.h. */
+static inline uint64_t raft_timeouts_ms(const struct raft *raft, uint32_t timeouts) {
+  return (uint64_t)timeouts * raft->config.election_max_ms;
+}
+/* Returns whether the peer members.list[position] has replied to this leader within the last `ms`. */
+bool raft_has_replied_within(const struct raft *raft, uint8_t position, uint64_t ms);
+/* The same, within the shortest election timeout. */
 bool raft_is_in_contact(const struct raft *raft, uint8_t position);
 /* Returns whether this leader is in contact with a majority. */
 bool raft_has_contact(const struct raft *raft);
@@ -342,7 +349,7 @@ bool raft_must_confirm_growth(const struct raft *raft);
 bool raft_has_space(const struct raft *raft);
 /* Returns whether this leader's disk is full, and it hands over at its next heartbeat. Writes should wait for this. */
 bool raft_leaves_full_disk(const struct raft *raft);
-/* Returns the index of a disk in members.list; -1 if the list does not contain the disk. */
+/* Returns the index of a member in members.list; -1 if the list does not contain it. */
 int raft_position_of(const struct raft_members *members, uint64_t number);
 const char *raft_message_type_name(enum raft_message_type type); /* "append", "append_reply", ... */
 /* Returns "leader", "follower" or "candidate". A pre-candidate is reported as "candidate". */

@@ -205,14 +205,7 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   struct raft_peer *peer = &raft->peers[position];
   const struct raft_append_reply *reply = &message->as.append_reply;
   peer->contact_ms = raft->now_ms;
-  if (reply->round >= peer->acked_round) {
-    /* If the target of a transfer has just become unfit, writes need not wait for the end of the transfer. */
-    if (reply->is_unfit && !peer->is_unfit && raft->transfer_to == message->from) raft->transfer_to = RAFT_NONE;
-    peer->disk_full = reply->disk_full;
-    peer->is_unfit = reply->is_unfit;
-    peer->misses_leader = reply->misses_leader;
-    peer->could_replace = reply->could_replace;
-  }
+  if (reply->round >= peer->acked_round) raft_note_health(raft, peer, message);
   if (reply->round <= raft->round) peer->acked_round = raft_max(peer->acked_round, reply->round);
   raft_confirm_rounds(raft);
   if (peer->start != message->start) restarted(raft, peer, message->start);
@@ -221,13 +214,11 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   bool was_behind = peer->match_index < raft->last_index;
   if (possible) advance(raft, peer, reply->match_index, reply->received_index);
   if (possible && reply->awaits_commit) peer->awaited_index = raft_max(peer->awaited_index, reply->received_index);
-  /* The target of a transfer needs one sync for the entries and another one for its vote. Each gets a whole timeout. */
-  if (raft->transfer_to == message->from && was_behind && peer->match_index == raft->last_index)
-    raft->transfer_deadline_ms = raft->now_ms + raft->config.election_min_ms;
+  if (was_behind && peer->match_index == raft->last_index) raft_peer_caught_up(raft, message->from);
   if (!reply->success) handle_refusal(raft, peer, reply);
   if (peer->disk_full && peer->state == RAFT_PEER_REPLICATE) raft_probe(raft, peer, peer->received_index + 1);
   replicate_if_ready(peer);
-  raft_commit_or_complete_founding(raft, out);
+  raft_try_commit(raft, out);
   raft_try_timeout_now(raft, out);
 }
 

@@ -1,7 +1,7 @@
 /* Replaces a leader sooner than an election timeout would, or although its heartbeats arrive.
  *
  * A leader transfers its leadership (thesis 3.10) on request, or if another voter would serve clients better. One
- * reason is that the followers cannot connect to it, although its own connections work (raft/probes.h).
+ * reason is that the followers cannot connect to it, although its own connections work (raft/health/probes.h).
  *
  * A link can pass heartbeats and lose all entries, for example with a wrong MTU. Such a peer is starved. If the other
  * peers are too few to commit, the leader steps down, because its heartbeats would prevent an election for ever.
@@ -12,11 +12,6 @@
  * configuration, so that they do not split the votes. Followers that still hear the leader refuse, so a mistaken
  * minority deposes nobody. */
 #include "raft/core/internal.h"
-
-/* A peer is starved if its connections keep failing for this many election timeouts. The timeout of a request is
- * longer, so the second silent connection in a row is enough. */
-enum { STARVED_TIMEOUTS = 4 };
-enum { QUIET_TIMEOUTS = 4, BETWEEN_QUIET_TIMEOUTS = 36 }; /* in election timeouts */
 
 enum {
   TURNS_PER_HEARTBEAT = 5,
@@ -47,6 +42,20 @@ static void review_reachability(struct raft *raft) {
 bool raft_is_unreachable(const struct raft *raft) {
   return raft_leads(raft) && raft->unreachable_ms != 0 &&
          raft->now_ms - raft->unreachable_ms >= raft->config.election_min_ms;
+}
+
+/* ---- full disks ---- */
+
+static uint64_t peers_with_space(const struct raft *raft) {
+  uint64_t with_space = 0;
+  for (uint8_t i = 0; i < raft->members.count; i++)
+    if (raft_is_in_contact(raft, i) && !raft->peers[i].disk_full) with_space |= raft_bit(i);
+  return with_space;
+}
+
+bool raft_has_space(const struct raft *raft) {
+  return !raft->disk_full &&
+         (raft_can_decide(raft, peers_with_space(raft) | raft_own_bit(raft)) || !raft_has_contact(raft));
 }
 
 /* ---- transfers ---- */
@@ -101,9 +110,32 @@ void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out) {
   raft_try_timeout_now(raft, out);
 }
 
+/* The target of a transfer needs one sync for the entries and another one for its vote. Each gets a whole timeout. */
+void raft_peer_caught_up(struct raft *raft, uint64_t peer) {
+  if (raft->transfer_to == peer) raft->transfer_deadline_ms = raft->now_ms + raft->config.election_min_ms;
+}
+
+void raft_note_health(struct raft *raft, struct raft_peer *peer, const struct raft_message *message) {
+  const struct raft_append_reply *reply = &message->as.append_reply;
+  /* If the target of a transfer has just become unfit, writes need not wait for the end of the transfer. */
+  if (reply->is_unfit && !peer->is_unfit && raft->transfer_to == message->from) raft->transfer_to = RAFT_NONE;
+  peer->disk_full = reply->disk_full;
+  peer->is_unfit = reply->is_unfit;
+  peer->misses_leader = reply->misses_leader;
+  peer->could_replace = reply->could_replace;
+}
+
+/* Starts an election at the leader's request. A delayed TimeoutNow can arrive after the leader has abandoned the
+ * transfer. So this node ignores the request unless it has received another message from the leader recently. */
+void raft_handle_timeout_now(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+  if (raft->role != RAFT_FOLLOWER || message->from != raft->leader || !raft_leader_is_alive(raft)) return;
+  if (!raft_may_campaign(raft)) return;
+  raft_campaign(raft, out, true);
+}
+
 bool raft_leaves_full_disk(const struct raft *raft) {
   return raft_leads(raft) && raft->disk_full && !raft->config.has_fixed_leader &&
-         raft_can_decide(raft, raft_peers_with_space(raft));
+         raft_can_decide(raft, peers_with_space(raft));
 }
 
 /* Transfers the leadership if this node should not lead, for one of these reasons:
@@ -117,7 +149,7 @@ void raft_give_up_leadership(struct raft *raft, struct raft_output *out) {
   uint64_t successor = raft_successor(raft, 0);
   if (successor == RAFT_NONE) return;
   enum rank rank = rank_of(&raft->peers[raft_position_of(&raft->members, successor)]);
-  bool helps = has_bad_disk ? raft_can_decide(raft, raft_peers_with_space(raft)) : rank == RANK_SERVES;
+  bool helps = has_bad_disk ? raft_can_decide(raft, peers_with_space(raft)) : rank == RANK_SERVES;
   if (raft_is_voter(raft) ? helps : rank != RANK_FULL) raft_transfer(raft, successor, out);
 }
 
@@ -138,7 +170,7 @@ void raft_note_loss(struct raft *raft, uint8_t position) {
   else if (peer->lost_ms == 0)
     peer->lost_ms = raft->now_ms;
   else
-    peer->is_starved = raft->now_ms - peer->lost_ms >= (uint64_t)STARVED_TIMEOUTS * raft->config.election_max_ms;
+    peer->is_starved = raft->now_ms - peer->lost_ms >= raft_timeouts_ms(raft, STARVED_TIMEOUTS);
 }
 
 /* Returns whether this leader is in contact with a majority only if starved peers count. */
@@ -160,9 +192,9 @@ static bool sees_successor(const struct raft *raft) {
 }
 
 static void keep_quiet_if_due(struct raft *raft) {
-  const uint64_t timeout_ms = raft->config.election_max_ms;
-  if (raft->quiet_until_ms == 0 || raft->now_ms >= raft->quiet_until_ms + BETWEEN_QUIET_TIMEOUTS * timeout_ms)
-    raft->quiet_until_ms = raft->now_ms + QUIET_TIMEOUTS * timeout_ms;
+  if (raft->quiet_until_ms == 0 ||
+      raft->now_ms >= raft->quiet_until_ms + raft_timeouts_ms(raft, BETWEEN_QUIET_TIMEOUTS))
+    raft->quiet_until_ms = raft->now_ms + raft_timeouts_ms(raft, QUIET_TIMEOUTS);
 }
 
 bool raft_make_way(struct raft *raft, struct raft_output *out) {
@@ -176,7 +208,19 @@ bool raft_make_way(struct raft *raft, struct raft_output *out) {
   return false;
 }
 
-/* ---- early elections ---- */
+/* ---- earlier and later elections ---- */
+
+void raft_adjust_election_timer(struct raft *raft) {
+  raft->early_attempts = 0;
+  /* Learners, readers, unfit nodes and nodes with a full disk wait longer, so that a voter that can serve wins. */
+  bool yields = raft->disk_full || raft->is_unfit || raft_is_learner_or_reader(raft);
+  if (yields) raft->election_deadline_ms += raft->config.election_max_ms;
+  /* A leader that could not deliver its entries has the longest log, so it would win any election that it starts. */
+  if (raft->has_made_way) raft->election_deadline_ms += raft_timeouts_ms(raft, MAKE_WAY_TIMEOUTS);
+  /* If no other node can lead, the election begins at once. */
+  bool leads_without_votes = raft->members.fixed_leader == raft->config.self && !raft_is_founding(raft);
+  if (leads_without_votes || raft_can_decide(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
+}
 
 /* The first turn is left to the leader, which connects again at once if it is alive. It cannot do so while this node's
  * own address refuses connections, for example because a proxy in front of all members restarts. */
@@ -207,9 +251,11 @@ void raft_plan_next_attempt(struct raft *raft) {
 }
 
 /* Decides between this node and another one that could win an early election. Turns alone do not keep them apart if the
- * network or the disks are slow. Returns whether this node gives up its early attempts. */
+ * network or the disks are slow. Returns whether the other node may get the pre-vote. */
 bool raft_give_way(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_vote *vote = &message->as.vote;
+  if (raft->now_ms < raft->favorite_until_ms && message->from != raft->favorite) return false;
+  if (raft->early_attempts == 0) return true;
   if (raft->role == RAFT_PRE_CANDIDATE) {
     bool is_first =
         raft_position_of(&raft->members, raft->config.self) < raft_position_of(&raft->members, message->from);

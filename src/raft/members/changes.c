@@ -36,10 +36,10 @@ static bool has_news(const struct member *member, const struct seen_node *seen) 
   return seen->start != member->start || (seen->program.level != 0 && member->program.level == 0);
 }
 
-/* Returns whether this member has lost the disk that the configuration lists. This is the case if, within the last
- * election timeout, the node has replied with a different disk number, and never with the listed number. Older replies
- * do not count: they can come from a disk that the node used before the listed disk. */
-static bool has_lost_disk(const struct raft_context *context, uint8_t position, const struct seen_node *seen) {
+/* Returns whether this member has lost the directory that the configuration lists. This is the case if, within the last
+ * election timeout, the node has replied with a different member number, and never with the listed number. Older
+ * replies do not count: they can come from a directory that the node used before the listed directory. */
+static bool has_lost_directory(const struct raft_context *context, uint8_t position, const struct seen_node *seen) {
   const struct members *members = &context->members;
   uint64_t silent_ms = context->now_ms - context->core.peers[position].contact_ms;
   bool replies = seen->replied_ms != 0 && context->now_ms - seen->replied_ms < context->options.election_max_ms;
@@ -48,10 +48,10 @@ static bool has_lost_disk(const struct raft_context *context, uint8_t position, 
          members_find_number(members, seen->number) == NULL;
 }
 
-/* Gives *member its new disk if it has lost the listed one. Returns whether it has. */
-static bool replace_lost_disk(struct changes *changes, uint8_t position, struct member *member) {
+/* Gives *member its new directory if it has lost the listed one. Returns whether it has. */
+static bool replace_lost_directory(struct changes *changes, uint8_t position, struct member *member) {
   const struct seen_node *seen = discovery_find(changes->discovery, member->at.id);
-  if (seen == NULL || !has_lost_disk(changes->context, position, seen)) return false;
+  if (seen == NULL || !has_lost_directory(changes->context, position, seen)) return false;
   LOG_INFO("raft", "disk_replaced", LOG_STR("member", member->at.id),
            LOG_STR("effect", "the new disk receives all data; a former voter votes again once it has caught up"));
   member->at = seen->at;
@@ -81,7 +81,7 @@ static bool has_caught_up(struct changes *changes, uint8_t position) {
 /* Updates *member if a change is due that needs no client request. Returns false if no such change is due. A change is
  * due in these cases:
  * - The node has reported a later start or its version.
- * - The node has lost its disk.
+ * - The node has lost its directory.
  * - The node is a learner that has caught up. */
 static bool make_due_change(struct changes *changes, uint8_t position, struct member *member) {
   const struct raft_context *context = changes->context;
@@ -98,7 +98,7 @@ static bool make_due_change(struct changes *changes, uint8_t position, struct me
     return true;
   }
   if (is_self) return false;
-  if (replace_lost_disk(changes, position, member)) return true;
+  if (replace_lost_directory(changes, position, member)) return true;
   if (member->role != MEMBER_LEARNER || !has_caught_up(changes, position)) return false;
   LOG_INFO("raft", "learner_votes", LOG_STR("member", member->at.id));
   member->role = MEMBER_VOTER;
@@ -123,8 +123,8 @@ static void make_next_change(struct changes *changes) {
   for (uint8_t i = 0; i < context->members.count; i++) {
     struct member member = context->members.list[i];
     bool is_other_voter = member.role == MEMBER_VOTER && member.number != context->options.number;
-    bool is_due =
-        is_settled ? make_due_change(changes, i, &member) : is_other_voter && replace_lost_disk(changes, i, &member);
+    bool is_due = is_settled ? make_due_change(changes, i, &member)
+                             : is_other_voter && replace_lost_directory(changes, i, &member);
     if (!is_due) continue;
     struct members next = context->members;
     members_put(&next, &member);
@@ -137,8 +137,8 @@ static void make_next_change(struct changes *changes) {
 }
 
 /* Restores the last committed configuration if too few voters reply to commit the change that follows it. For example,
- * the second voter of a cluster can lose its disk before storing the entry that made it a voter. The new entry has the
- * same client_id and seq as the change, so that the client can retry the change (types/command.h). */
+ * the second voter of a cluster can lose its directory before storing the entry that made it a voter. The new entry has
+ * the same client_id and seq as the change, so that the client can retry the change (types/command.h). */
 static void take_back(struct changes *changes) {
   struct raft_context *context = changes->context;
   struct members settled;

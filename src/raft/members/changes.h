@@ -1,8 +1,9 @@
 /* Lets the leader change the configuration. It does so for clients (member_request.h), and in these cases:
  *
- * - A LOST DISK. A node replies with a disk number that differs from the number in the configuration. When the old disk
- *   has been silent for an election timeout, the leader replaces it: one entry removes the old disk, and adds the new
- *   disk as a learner. A RAFT_HELLO alone is not enough: it can come from a node with the same id in another cluster.
+ * - A LOST DIRECTORY. A node replies with a member number that differs from the number in the configuration. When the
+ *   old directory has been silent for an election timeout, the leader replaces it: one entry removes the old directory,
+ *   and adds the new directory as a learner. A RAFT_HELLO alone is not enough: it can come from a node with the same id
+ *   in another cluster.
  * - A LEARNER becomes a voter when it has all entries that were committed a short time ago (struct catch_up).
  * - A NEW START of a member is stored in the configuration, with the address that the node has reported since then.
  * - A NEW VERSION of the program understands more commands. When all members understand them, the leader enables them

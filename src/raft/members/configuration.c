@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "base/check.h"
-#include "raft/damage.h"
+#include "raft/health/damage.h"
 
 bool configuration_is_founded(const struct raft_context *context) {
   struct log_store *log = context->storage->log;
@@ -54,7 +54,7 @@ void configuration_cut(struct configuration *configuration, uint64_t index) {
   if (index <= configuration->index) configuration_reset(configuration);
 }
 
-/* Returns the number of voters, and sets *last to the disk of the last one. */
+/* Returns the number of voters, and sets *last to the number of the last one. */
 static uint32_t count_voters(const struct members *members, uint64_t *last) {
   uint32_t count = 0;
   for (uint8_t i = 0; i < members->count; i++) {

@@ -3,7 +3,7 @@
 #ifndef KV_RAFT_MEMBERS_CONFIGURATION_H
 #define KV_RAFT_MEMBERS_CONFIGURATION_H
 
-#include "raft/context.h"
+#include "raft/base/context.h"
 
 /* A copy of the client_id and the seq of a request. */
 struct client_request {

@@ -95,7 +95,7 @@ void discovery_init(struct discovery *discovery, struct configuration *configura
 
 /* ---- messages ---- */
 
-/* Returns the commit index if the committed configuration does not contain the disk `number`; otherwise 0. */
+/* Returns the commit index if the committed configuration does not contain the directory `number`; otherwise 0. */
 static uint64_t removed_index(const struct raft_context *context, uint64_t number) {
   const struct raft *core = &context->core;
   bool is_committed = core->members.is_founded && core->members.index <= core->commit_index;
@@ -145,9 +145,9 @@ void discovery_say_hello(const struct raft_context *context, const struct node_a
   context->transport->ops->send(context->transport, to, &hello, bytes_make(NULL, 0));
 }
 
-/* Returns whether a member's first reply after its restart shows that its disk lacks an entry that used to be durable
- * on that disk. Such a disk is an older copy. start_is_older does not detect a copy that was made after the previous
- * start of the member. */
+/* Returns whether a member's first reply after its restart shows that its directory lacks an entry that used to be
+ * durable on that directory. Such a directory is an older copy. start_is_older does not detect a copy that was made
+ * after the previous start of the member. */
 static bool lacks_durable_entry(const struct raft_context *context, const struct raft_message *message) {
   const struct raft *core = &context->core;
   const struct raft_append_reply *reply = &message->as.append_reply;
@@ -224,8 +224,8 @@ static uint64_t other_cluster(const struct discovery *discovery) {
 }
 
 /* Handles a report from the member `by`: at the committed index `index`, the configuration does not contain this node's
- * disk. Ignores the report if this node has newer information. For example, a member that lags does not know a disk
- * that has just been added. */
+ * directory. Ignores the report if this node has newer information. For example, a member that lags does not know a
+ * directory that has just been added. */
 static void note_removal(struct discovery *discovery, uint64_t index, const char *by) {
   struct raft_context *context = discovery->context;
   const struct raft_members *members = &context->core.members;
@@ -257,7 +257,7 @@ void discovery_meet(struct discovery *discovery, const struct raft_message *mess
                                         .program = from->program,
                                         .replied_ms = message->type == RAFT_IDENTITY ? context->now_ms : 0});
   if (message->type == RAFT_HELLO) reply_identity(context, message, token, outdated ? message->start : 0);
-  /* The message can be a late reply that is addressed to a previous disk of this node. */
+  /* The message can be a late reply that is addressed to a previous directory of this node. */
   if (message->cluster == discovery->configuration->in_force.cluster && message->to == context->options.number)
     note_removal(discovery, from->removed_index, from->at.id);
   uint64_t other = other_cluster(discovery);
@@ -276,7 +276,7 @@ uint64_t discovery_deadline_ms(const struct discovery *discovery) {
   return has_leader && is_trusted(discovery) && !lacks_peers ? UINT64_MAX : discovery->hello_ms;
 }
 
-/* Sends RAFT_HELLO to all other nodes, so that the nodes learn each other's disk numbers and addresses. Does so after
+/* Sends RAFT_HELLO to all other nodes, so that the nodes learn each other's member numbers and addresses. Does so after
  * this node has started, and whenever there is no leader. Takes the addresses from both --peers and the configuration,
  * or what a member has reported since, because either can be outdated. */
 void discovery_run(struct discovery *discovery) {
@@ -299,8 +299,8 @@ void discovery_run(struct discovery *discovery) {
 
 /* ---- the members for the core ---- */
 
-/* Returns the founders as the voters of a new cluster. Returns an empty list if the disk of a founder is still unknown,
- * or already belongs to a cluster. */
+/* Returns the founders as the voters of a new cluster. Returns an empty list if the directory of a founder is still
+ * unknown, or already belongs to a cluster. */
 static struct members founding_members(struct discovery *discovery) {
   const struct raft_node_options *options = &discovery->context->options;
   const struct members none = {.cluster = discovery->configuration->in_force.cluster};

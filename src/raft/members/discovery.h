@@ -1,13 +1,14 @@
-/* Learns from other nodes which disk is at which address. A member is a disk with a number (types/members.h). Nodes
- * report their disks in RAFT_HELLO and RAFT_IDENTITY. A RAFT_IDENTITY is also the reply to a request that is addressed
- * to a different disk. This module handles these cases, and leaves the others to the leader (changes.h):
+/* Learns from other nodes which member is at which address. A member is a data directory with a number
+ * (types/members.h). Nodes report their directories in RAFT_HELLO and RAFT_IDENTITY. A RAFT_IDENTITY is also the reply
+ * to a request that is addressed to a different directory. This module handles these cases, and leaves the others to
+ * the leader (changes.h):
  *
  * - FOUNDING. A node whose log belongs to no cluster sends RAFT_HELLO to the other nodes in --peers. When it knows the
- *   disks of all these nodes, and none of the disks belongs to a cluster, the core can elect the first leader
- *   (raft/core/election.c).
- * - AN OLDER COPY of a disk is detected if the configuration contains a later start of this disk, or if the copy lacks
- *   entries that were durable before the node restarted. A RAFT_HELLO or a RAFT_IDENTITY informs the node that uses the
- *   copy, and that node stops. */
+ *   directories of all these nodes, and none of the directories belongs to a cluster, the core can elect the first
+ *   leader (raft/core/election.c).
+ * - AN OLDER COPY of a directory is detected if the configuration contains a later start of this directory, or if the
+ *   copy lacks entries that were durable before the node restarted. A RAFT_HELLO or a RAFT_IDENTITY informs the node
+ *   that uses the copy, and that node stops. */
 #ifndef KV_RAFT_MEMBERS_DISCOVERY_H
 #define KV_RAFT_MEMBERS_DISCOVERY_H
 
@@ -18,11 +19,11 @@ enum { DISCOVERY_GAP_MS_MAX = 300 };
 /* What a node has reported about itself. */
 struct seen_node {
   struct node_address at;
-  uint64_t number; /* the number of its disk; 0: unknown */
+  uint64_t number; /* its member number; 0: unknown */
   uint64_t cluster;
   uint64_t start;
   struct program program; /* the version that the node runs; level 0: not reported since this start */
-  uint64_t replied_ms;    /* time of the last reply from this disk; 0: it has never replied */
+  uint64_t replied_ms;    /* time of the last reply from this directory; 0: it has never replied */
 };
 
 struct discovery {
@@ -35,7 +36,7 @@ struct discovery {
   /* The time from which the node trusts its data directory (is_trusted); 0: unknown. */
   uint64_t trusted_ms;
   /* The highest commit index that this node has received from a leader. Leaders send only to members. So if this node's
-   * disk was removed at or before this index, it has been added again. */
+   * directory was removed at or before this index, it has been added again. */
   uint64_t member_index;
   uint64_t removed_index; /* the committed index in the report that set context->is_removed */
 };
@@ -61,13 +62,13 @@ static inline uint32_t discovery_gap_ms(const struct raft_context *context) {
   uint32_t gap_ms = context->options.election_min_ms / 2;
   return gap_ms < DISCOVERY_GAP_MS_MAX ? gap_ms : DISCOVERY_GAP_MS_MAX;
 }
-/* Returns a RAFT_HELLO of this node. `to` is the disk that the sender expects; RAFT_NONE: any disk. */
+/* Returns a RAFT_HELLO of this node. `to` is the directory that the sender expects; RAFT_NONE: any directory. */
 struct raft_message discovery_hello(const struct raft_context *context, uint64_t to);
-/* Sends a RAFT_HELLO, to learn the number of the disk at `to`. `outdated_start` is that of struct raft_identity. */
+/* Sends a RAFT_HELLO, to learn the member number at `to`. `outdated_start` is that of struct raft_identity. */
 void discovery_say_hello(const struct raft_context *context, const struct node_address *to, uint64_t outdated_start);
 /* Returns whether this node can handle the message. Returns false in these cases:
- * - The message is addressed to a different disk.
- * - The message comes from an older copy of a member's disk.
+ * - The message is addressed to a different directory.
+ * - The message comes from an older copy of a member's directory.
  * - The message is a RAFT_READ from a removed member.
  * If it returns false for a request, this function sends the reply. */
 bool discovery_accepts(struct discovery *discovery, const struct raft_message *message, void *token);

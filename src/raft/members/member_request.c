@@ -47,10 +47,10 @@ static struct apply_result check(const struct member_request *request, const str
   return refusal(ERR_NONE, "");
 }
 
-/* Sets the deadline for replies from other nodes to two election timeouts from now. */
+/* Sets the deadline for replies from other nodes. */
 static void set_deadline(struct member_request *request) {
   const struct raft_context *context = request->context;
-  request->deadline_ms = context->now_ms + 2 * (uint64_t)context->options.election_max_ms;
+  request->deadline_ms = context->now_ms + raft_timeouts_ms(&context->core, NODE_REPLY_TIMEOUTS);
   if (request->deadline_ms > wait_of(request)->deadline_ms) request->deadline_ms = wait_of(request)->deadline_ms;
 }
 
@@ -170,8 +170,8 @@ static bool has_wildcard(const struct members *members) {
   return false;
 }
 
-/* Adds the node to `next` after the node has reported the number of its disk. If a member with the same id has lost its
- * disk, the request waits until the leader has replaced the old disk in the configuration (changes.c). */
+/* Adds the node to `next` after the node has reported its member number. If a member with the same id has lost its
+ * directory, the request waits until the leader has replaced the old directory in the configuration (changes.c). */
 static bool add(struct member_request *request, struct members *next) {
   const struct member_change *change = &request->change;
   const struct member *member = members_find(next, change->at.id);

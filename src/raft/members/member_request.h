@@ -1,9 +1,10 @@
 /* Handles client requests that add, change or remove a member, or make it the leader. A leader handles one such
  * request at a time.
  *
- *   ADD     The leader asks the node at the new address for the number of its disk, and adds this disk as a learner or
+ *   ADD     The leader asks the node at the new address for its member number, and adds this directory as a learner or
  *           a reader.
- *   UPDATE  The leader stores a new address or role. The member's disk must reply at the new address first. A reader
+ *   UPDATE  The leader stores a new address or role. The member's directory must reply at the new address first. A
+ *   reader
  *           is promoted to learner first, then to voter. For a voter that becomes a reader, the rules of REMOVE apply.
  *   REMOVE  Before the leader removes a voter, it waits for replies from a majority of the remaining voters. Without
  *           that majority, the cluster could not commit anything after the change. A leader does not remove itself: it
@@ -38,9 +39,9 @@ void member_request_deinit(struct member_request *request);
 /* Implements consensus_ops.change_members. */
 enum status member_request_begin(struct member_request *request, const struct member_change *change,
                                  struct raft_wait *wait, struct apply_result *refused);
-/* Handles a RAFT_IDENTITY, the message in which a node reports the number of its disk. Ignores the message unless the
+/* Handles a RAFT_IDENTITY, the message in which a node reports its member number. Ignores the message unless the
  * current request is waiting for it. `address` is the HOST:PORT that the transport passes in `entries`
- * (raft/transport.h). */
+ * (raft/base/transport.h). */
 void member_request_meet(struct member_request *request, const struct raft_message *identity, struct bytes address);
 void member_request_run(struct member_request *request);
 uint64_t member_request_deadline_ms(const struct member_request *request);

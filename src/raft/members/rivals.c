@@ -5,14 +5,7 @@
 
 #include "base/log.h"
 
-enum {
-  /* Longest extension of the time for listening, in election timeouts. Members of the previous version send no claims,
-   * so the node waits until their leader has had the time to replace the listed disk. */
-  LISTEN_EXTENSION_TIMEOUTS = 4,
-  CLAIMS_LEVEL = 4,    /* the first command level whose programs send claims */
-  ASK_TIMEOUTS = 2,    /* how long the node waits for a reply of the original, in election timeouts */
-  FOREIGN_TIMEOUTS = 3 /* how long a restored node tolerates another cluster in --peers, in election timeouts */
-};
+enum { CLAIMS_LEVEL = 4 }; /* the first command level whose programs send claims */
 
 static const struct member *own_member(const struct raft_context *context) {
   return context->core.members.is_founded ? members_find_number(&context->members, context->options.number) : NULL;
@@ -36,11 +29,11 @@ void rivals_init(struct rivals *rivals, struct raft_context *context, struct dis
   bool is_doubtful = options->start >> 32 <= 1 || options->founders_count != 1;
   if (options->listen_ms > 0 && (founds_alone || (is_alone(context) && is_doubtful))) {
     rivals->listen_until_ms = context->now_ms + options->listen_ms;
-    rivals->listen_limit_ms = rivals->listen_until_ms + (uint64_t)LISTEN_EXTENSION_TIMEOUTS * options->election_max_ms;
+    rivals->listen_limit_ms = rivals->listen_until_ms + raft_timeouts_ms(&context->core, LISTEN_LONGER_TIMEOUTS);
   }
   const struct member *listed = own_member(context);
   if (listed != NULL && (options->is_advertised || !node_address_equal(&listed->at, &options->self)))
-    rivals->ask_until_ms = context->now_ms + (uint64_t)ASK_TIMEOUTS * options->election_max_ms;
+    rivals->ask_until_ms = context->now_ms + raft_timeouts_ms(&context->core, NODE_REPLY_TIMEOUTS);
 }
 
 /* ---- another cluster ---- */
@@ -72,10 +65,10 @@ static uint64_t leader_probe_ms(const struct rivals *rivals) {
 }
 
 static bool is_claim(const struct raft_context *context, const struct raft_message *message) {
-  bool is_for_other_disk = message->to != RAFT_NONE && message->to != context->options.number;
+  bool is_for_other_directory = message->to != RAFT_NONE && message->to != context->options.number;
   bool is_own_cluster = context->core.members.is_founded && message->cluster == context->members.cluster;
-  return message->type == RAFT_HELLO && is_for_other_disk && message->to != message->from && message->cluster != 0 &&
-         !is_own_cluster;
+  return message->type == RAFT_HELLO && is_for_other_directory && message->to != message->from &&
+         message->cluster != 0 && !is_own_cluster;
 }
 
 /* Stops the node. If it is alone, the next start counts as the first one, so that the node listens before it serves. */

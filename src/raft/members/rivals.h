@@ -1,11 +1,11 @@
 /* Keeps a node from serving in the place of another one. Raft cannot see this danger, because it identifies members by
- * their disks, while clients find them by their addresses. A node can have two kinds of rivals:
+ * their directories, while clients find them by their addresses. A node can have two kinds of rivals:
  *
- * - A CLUSTER that lists the id and the address of the node with another disk. If the node led a cluster of its own,
- *   clients would reach two stores. So each member that finds a different disk at a listed address sends a CLAIM there:
- *   a RAFT_HELLO that is addressed to the listed disk. A node that would lead alone listens for claims first. After a
- *   claim, a new node founds no cluster, and waits until the leader replaces the listed disk. A node that already has a
- *   cluster of its own stops.
+ * - A CLUSTER that lists the id and the address of the node with another directory. If the node led a cluster of its
+ *   own, clients would reach two stores. So each member that finds a different directory at a listed address sends a
+ *   CLAIM there: a RAFT_HELLO that is addressed to the listed directory. A node that would lead alone listens for
+ *   claims first. After a claim, a new node founds no cluster, and waits until the leader replaces the listed
+ *   directory. A node that already has a cluster of its own stops.
  * - The ORIGINAL of a copied data directory. The copy has the later start, so the members would stop the original. So
  *   a node that may not be the one at its listed address sends a RAFT_HELLO there, before it talks to any member. If
  *   the original replies, the copy stops. */
@@ -31,8 +31,8 @@ struct rivals {
 
 /* Decides which rivals the node must look for. Call this before the first turn, and again if the port changes. */
 void rivals_init(struct rivals *rivals, struct raft_context *context, struct discovery *discovery);
-/* Looks at each incoming message. `address` is the `entries` of a RAFT_IDENTITY (raft/transport.h). Returns false if
- * the node must not handle the message. */
+/* Looks at each incoming message. `address` is the `entries` of a RAFT_IDENTITY (raft/base/transport.h). Returns false
+ * if the node must not handle the message. */
 bool rivals_receive(struct rivals *rivals, const struct raft_message *message, struct bytes address);
 /* Reports that the connection to the listed address has failed. */
 void rivals_found_no_original(struct rivals *rivals);

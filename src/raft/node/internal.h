@@ -4,14 +4,14 @@
 #define KV_RAFT_NODE_INTERNAL_H
 
 #include "base/prng.h"
-#include "raft/backlog.h"
-#include "raft/fitness.h"
+#include "raft/flow/backlog.h"
+#include "raft/health/fitness.h"
+#include "raft/health/status.h"
 #include "raft/members/member_request.h"
 #include "raft/members/rivals.h"
 #include "raft/node.h"
 #include "raft/reads.h"
 #include "raft/snapshot/receiver.h"
-#include "raft/status.h"
 
 struct raft_node {
   struct consensus base; /* must be the first member */

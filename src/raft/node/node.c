@@ -5,7 +5,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
-#include "raft/damage.h"
+#include "raft/health/damage.h"
 
 /* ---- disk space ---- */
 

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/thresholds.h"
-#include "raft/damage.h"
+#include "raft/health/damage.h"
 
 enum {
   KEY_MEMORY_BYTES = 64, /* approximate memory for a key, in addition to the key and its value */

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/pace.h"
-#include "raft/damage.h"
+#include "raft/health/damage.h"
 
 enum { WAIT_MS_MAX = 2000 /* maximum wait before a piece is sent again, if there is no progress */ };
 
@@ -29,7 +29,7 @@ struct transfer {
   bool reading; /* a worker thread reads a piece or closes `reader`, and uses the members above */
   bool opened;  /* `reader` and `bytes` are set */
 
-  uint64_t to;       /* the disk number of the receiving member; RAFT_NONE: the transfer has ended */
+  uint64_t to;       /* the member number of the receiving member; RAFT_NONE: the transfer has ended */
   uint64_t start;    /* raft_message.start of the member's last reply; 0: none yet */
   uint64_t held;     /* how many bytes the member has received */
   uint64_t next;     /* offset of the next piece; the bytes from `held` to `next` were sent, and have no reply yet */
@@ -136,8 +136,9 @@ void snapshot_sender_deinit(struct snapshot_sender *sender) {
     destroy(&transfer_of(sender->transfers.next)->work);
 }
 
-static bool is_in_contact(const struct raft_context *context, const struct raft_peer *peer) {
-  return context->now_ms - peer->contact_ms < context->options.election_max_ms;
+/* A transfer is costly, so it outlasts the loss of contact a little. */
+static bool is_present(const struct raft *core, uint8_t position) {
+  return raft_has_replied_within(core, position, core->config.election_max_ms);
 }
 
 /* Returns whether this node should send a snapshot to `to`. A leader sends nothing before its term is durable. */
@@ -146,7 +147,7 @@ static bool is_wanted(const struct raft_context *context, uint64_t to) {
   int position = raft_position_of(&core->members, to);
   bool leads = !context->failed && raft_leads(core) && core->term_sync <= core->synced;
   return leads && position >= 0 && core->peers[position].state == RAFT_PEER_SNAPSHOT &&
-         is_in_contact(context, &core->peers[position]) && !atomic_load(&context->stopping);
+         is_present(core, (uint8_t)position) && !atomic_load(&context->stopping);
 }
 
 /* Returns true if the log no longer has all entries after this snapshot, or needs the space of its file. A newer
@@ -333,7 +334,7 @@ uint64_t snapshot_sender_needed_after(const struct snapshot_sender *sender) {
   uint64_t bytes_max = kept_bytes_max(context);
   for (uint8_t i = 0; i < core->members.count; i++) {
     uint64_t number = core->members.list[i].number;
-    if (number == core->config.self || !is_in_contact(context, &core->peers[i])) continue;
+    if (!is_present(core, i)) continue;
     const struct transfer *transfer = find(sender, number);
     uint64_t held = transfer != NULL ? transfer->mark.index : core->peers[i].match_index;
     if (held < base || held >= needed || log->ops->bytes(log, held + 1, last) > bytes_max) continue;

@@ -11,15 +11,15 @@
  * If the log no longer has the entries after the snapshot, a transfer of the newest snapshot replaces it.
  *
  * The worker thread checks the pieces as the member will, because the member cannot say why it refuses a snapshot. If
- * the file is damaged, missing or unreadable, the transfer ends, and the node replaces the file (raft/damage.h). A
- * transfer that continues another one is not checked. If the member refuses it, the next attempt begins at offset 0.
+ * the file is damaged, missing or unreadable, the transfer ends, and the node replaces the file (raft/health/damage.h).
+ * A transfer that continues another one is not checked. If the member refuses it, the next attempt begins at offset 0.
  *
  * The leader keeps only a limited amount of log for a member. So if clients write faster than the member receives
  * snapshots, the member cannot catch up until the write rate drops. */
 #ifndef KV_RAFT_SNAPSHOT_SENDER_H
 #define KV_RAFT_SNAPSHOT_SENDER_H
 
-#include "raft/context.h"
+#include "raft/base/context.h"
 
 struct snapshot_sender {
   struct raft_context *context;

@@ -5,8 +5,8 @@
  * (base/pace.h). When the file is durable, the storage records the snapshot. Only then does the node remove the
  * covered log entries. It keeps the last of these entries for members that were unreachable for a short time.
  *
- * A snapshot also repairs damage (raft/damage.h), whatever the thresholds are. It replaces a damaged file of the same
- * index, and lets the node remove the damaged part of the log, with no tail.
+ * A snapshot also repairs damage (raft/health/damage.h), whatever the thresholds are. It replaces a damaged file of the
+ * same index, and lets the node remove the damaged part of the log, with no tail.
  *
  * A small disk holds only two snapshots. So a snapshot that is due for lack of space waits while the second one is
  * being received, or is a replaced one that a transfer is giving up. Writes wait with it.

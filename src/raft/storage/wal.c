@@ -4,10 +4,11 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/time_units.h"
 #include "raft/storage/wal_internal.h"
 #include "raft/storage/wal_scan.h"
 
-enum { US_PER_MS = 1000, PAGE_BYTES = 4096 };
+enum { PAGE_BYTES = 4096 };
 
 static void fail(struct wal *wal, const struct error *err) {
   if (wal->failed) return;

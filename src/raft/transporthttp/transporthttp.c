@@ -60,7 +60,7 @@ struct link {
 
 struct peer {
   struct node_address at; /* port 0: free */
-  uint64_t number;        /* disk number of the node at this address */
+  uint64_t number;        /* member number of the node at this address */
   uint64_t used;          /* value of transporthttp.uses when the last message was sent */
   struct link links[RAFT_LANES];
 };

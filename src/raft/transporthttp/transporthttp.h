@@ -14,7 +14,7 @@
 #define KV_RAFT_TRANSPORTHTTP_TRANSPORTHTTP_H
 
 #include "http/connection.h"
-#include "raft/transport.h"
+#include "raft/base/transport.h"
 
 struct io_loop;
 struct tls;
@@ -43,9 +43,9 @@ struct transporthttp_events {
   /* Called for each incoming message. For a request, the node must reply with `token`. For a reply, `token` is NULL. */
   void (*receive)(void *context, const struct raft_message *message, struct bytes entries, void *token,
                   uint64_t now_ms);
-  /* Called when requests to a peer fail, so messages may have been lost. `peer` is the peer's disk number. */
+  /* Called when requests to a peer fail, so messages may have been lost. `peer` is the peer's member number. */
   void (*peer_down)(void *context, uint64_t peer, uint64_t now_ms);
-  uint64_t self; /* the number of this node's disk */
+  uint64_t self; /* the member number of this node */
   /* the configuration in force, used to complete hand-written JSON messages (dto_identify); kept */
   const struct members *members;
   /* Called when a connection has ended on which `peer` has sent an AppendEntries; NULL: nobody wants to know. */

@@ -15,9 +15,9 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "base/time_units.h"
+
 enum {
-  MS_PER_S = 1000,
-  US_PER_MS = 1000,
   SIGNAL_CODES = 128, /* shells report this number plus that of the signal */
   UNFINISHED_MAX = 64,
   TICK_MS = 200,
@@ -145,9 +145,9 @@ static void on_time_over(int number) {
 static uint32_t limit_time(uint32_t ms) {
   struct itimerval timer = {0};
   (void)getitimer(ITIMER_REAL, &timer);
-  uint32_t left_ms = (uint32_t)(timer.it_value.tv_sec * MS_PER_S + timer.it_value.tv_usec / US_PER_MS);
+  uint32_t left_ms = (uint32_t)(timer.it_value.tv_sec * MS_PER_SECOND + timer.it_value.tv_usec / US_PER_MS);
   if (timerisset(&timer.it_value) && left_ms <= ms) return left_ms;
-  timer.it_value = (struct timeval){.tv_sec = ms / MS_PER_S, .tv_usec = (long)(ms % MS_PER_S) * US_PER_MS};
+  timer.it_value = (struct timeval){.tv_sec = ms / MS_PER_SECOND, .tv_usec = (long)(ms % MS_PER_SECOND) * US_PER_MS};
   (void)setitimer(ITIMER_REAL, &timer, NULL);
   return ms;
 }

@@ -54,6 +54,7 @@
 #include <string.h>
 
 #include "base/prng.h"
+#include "base/time_units.h"
 #include "raft/storage/wal.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
@@ -64,7 +65,6 @@
 #define PRNG_TYPE "kvserver.sim.prng"
 
 enum {
-  US_PER_MS = 1000,
   SEGMENT_BYTES = 65536,
   SEGMENT_BYTES_MAX = 1 << 24,
   CACHE_BYTES = 16384,

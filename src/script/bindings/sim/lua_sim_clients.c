@@ -29,11 +29,10 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "base/time_units.h"
 #include "script/bindings/io/lua_httpclient.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/sim/lua_sim.h"
-
-enum { US_PER_MS = 1000 };
 
 static const char *const kind_names[] = {"get", "put", "cas", "delete", "expire", NULL}; /* by enum linear_kind */
 static const char *const outcome_names[] = {"ok", "fail", "unknown", NULL}; /* indexed by enum linear_outcome */

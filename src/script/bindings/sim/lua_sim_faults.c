@@ -63,12 +63,11 @@
 #include <lauxlib.h>
 #include <string.h>
 
+#include "base/time_units.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/sim/lua_sim.h"
 #include "sim/damage.h"
 #include "sim/trace.h"
-
-enum { US_PER_MS = 1000 };
 
 static int push_happened(lua_State *L, bool happened) {
   lua_pushboolean(L, happened);

@@ -1,0 +1,46 @@
+/* Forgets old client records (kvsm/replies.h) when the store needs their room. Nobody can delete a record, so without
+ * this, programs that use a new client_id for each write would fill the store for good.
+ *
+ * The leader writes an OP_FORGET for the oldest records while all of this holds:
+ *   - The store is near a limit (raft/flow/capacity.h), or a write needs more room than is left.
+ *   - Records take more than a quarter of the store.
+ *   - These records are older than the retry window, so no retry can need them.
+ *
+ * Ages are measured in cluster time (raft/clock/lease_clock.h), so an outage does not count. That time advances while
+ * records take more than a sixteenth of a limit, and some are young. Each node notes at which log indices it has
+ * applied which time. So a new leader knows the ages, and a node that restarts learns them again from its log. Records
+ * from a snapshot count as written at the next OP_TIME. */
+#ifndef KV_RAFT_CLOCK_FORGETTING_H
+#define KV_RAFT_CLOCK_FORGETTING_H
+
+#include "raft/clock/lease_clock.h"
+#include "raft/flow/capacity.h"
+
+enum { FORGETTING_MOMENTS_MAX = 128 }; /* they span two windows */
+
+struct forgetting {
+  struct raft_context *context;
+  const struct capacity *capacity;
+  struct lease_clock *clock;
+  struct forgetting_moment {
+    uint64_t index, time_ms;         /* an applied OP_TIME, and the cluster time that it has set */
+  } moments[FORGETTING_MOMENTS_MAX]; /* ring, oldest first */
+  uint32_t moments_first, moments_count;
+  uint64_t old_index; /* the records up to this log index are older than the window */
+  uint64_t term;      /* `term` and `index` are those of the last OP_FORGET that this node has written */
+  uint64_t index;
+  bool is_urgent;          /* a write waits for the next OP_FORGET */
+  struct data_size wanted; /* the growth by that write */
+};
+
+/* Call this after applying a command. */
+void forgetting_applied(struct forgetting *forgetting, enum op_type op);
+/* Returns true if a command that lacks room should wait, because old records are about to be forgotten. */
+bool forgetting_makes_room(struct forgetting *forgetting, struct bytes command);
+/* Returns whether an OP_FORGET of this leader is not applied yet. */
+bool forgetting_is_ahead(const struct forgetting *forgetting);
+/* Writes an OP_FORGET if one is due. Call this in each turn. `waited_ms` is the longest time for which a write has
+ * waited outside the log. It may be a retry that has arrived within the window, so this time does not count. */
+void forgetting_run(struct forgetting *forgetting, uint64_t waited_ms);
+
+#endif

@@ -1,0 +1,47 @@
+/* Tracks the work (kvsm/work.h) of the entries that are in the log, but not applied yet. Every new write and every
+ * linearizable read waits for this work. So a leader holds writes back while there is too much
+ * (raft/flow/held_writes.h).
+ *
+ * There are two measures. The leader adds up the estimates for the entries that it appends. And every node measures
+ * how long committed entries wait to be applied, which also covers the entries of earlier leaders and wrong
+ * estimates. */
+#ifndef KV_RAFT_FLOW_PENDING_WORK_H
+#define KV_RAFT_FLOW_PENDING_WORK_H
+
+#include "base/thresholds.h"
+#include "raft/base/context.h"
+
+/* A leader appends further writes while the pending work is below this limit. No command counts as more than this. */
+#define PENDING_WORK_MAX threshold(THRESHOLD_PENDING_WORK_MAX)
+
+enum {
+  PENDING_BATCHES_MAX = 256, /* further batches are merged with the newest one */
+  APPLY_LAG_MS_MAX = 500     /* from this lag on, a node is not ready, and a leader appends no writes */
+};
+
+struct pending_work {
+  const struct raft_context *context;
+  uint64_t term; /* the term in which this node has appended the batches */
+  uint64_t work; /* the sum for all batches */
+  struct pending_batch {
+    uint64_t last_index;
+    uint64_t work;
+  } batches[PENDING_BATCHES_MAX]; /* ring, sorted by index */
+  uint32_t batches_first;
+  uint32_t batches_count;
+  uint64_t lag_index;    /* the commit index at `lag_since_ms` */
+  uint64_t lag_since_ms; /* when the previous `lag_index` was found to be applied */
+};
+
+/* Records the work of the entries that this leader has just appended, up to the end of its log. */
+void pending_work_add(struct pending_work *pending, uint64_t work);
+/* Forgets the entries that are applied. Call this in each turn, after applying. */
+void pending_work_update(struct pending_work *pending);
+/* Returns a time for which a committed entry has waited to be applied; 0 if none waits. */
+uint64_t pending_work_lag_ms(const struct pending_work *pending);
+
+static inline bool pending_work_lags(const struct pending_work *pending) {
+  return pending_work_lag_ms(pending) >= APPLY_LAG_MS_MAX;
+}
+
+#endif

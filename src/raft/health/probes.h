@@ -1,0 +1,43 @@
+/* Finds out whether a follower can connect to its leader. Heartbeats do not show this, because they arrive on the
+ * leader's connections. But a follower needs its own connections for reads and forwarded writes, and clients use the
+ * same address.
+ *
+ * A follower without reads therefore sends a probe from time to time, which takes the place of a heartbeat. If the
+ * leader does not reply, the follower says so in its replies to heartbeats:
+ * - At first, that it misses the leader. If too many voters do, leases do not age (lease_clock.h).
+ * - After several probes, that it could replace the leader, provided that a majority of the voters replies to its
+ *   probes. If a majority says this, the leader hands over (core/succession.c). So followers whose own connections are
+ *   broken depose nobody. */
+#ifndef KV_RAFT_HEALTH_PROBES_H
+#define KV_RAFT_HEALTH_PROBES_H
+
+#include "raft/base/context.h"
+
+enum { PROBE_ID = 0 }; /* a probe is a request for a read index with this id; any node refuses it at once */
+
+struct probes {
+  const struct raft_context *context;
+  uint64_t leader;     /* the last known leader */
+  uint64_t due_ms;     /* when to send the next probe that counts */
+  uint64_t count;      /* the number of such probes since the last reply of `leader` */
+  uint64_t traffic_ms; /* when a probe was last sent to the leader, or a reply came */
+  uint64_t missed_ms;  /* when the oldest probe without a reply is overdue; 0: there is none */
+  uint64_t repliers;   /* a bit for each position in members.list that has replied since the last probe */
+  bool reaches_others; /* a majority of the voters had replied to the probe before */
+  uint64_t owed_ms;    /* leader: its heartbeats may still be late by this time in all, to make up for probes */
+};
+
+/* Sends the probes that are due. Needs no deadline, because each heartbeat causes a turn. */
+void probes_run(struct probes *probes);
+/* Handles a request for a read index, or a reply to one. */
+void probes_receive(struct probes *probes, const struct raft_message *message);
+void probes_link_down(struct probes *probes, uint64_t peer);
+/* Adds to an outgoing message what the leader must know. */
+void probes_fill(const struct probes *probes, struct raft_message *message);
+/* Returns whether the leader has not replied to the requests of this follower for several election timeouts. */
+bool probes_leader_is_unreachable(const struct probes *probes);
+/* Returns how long a leader without other work may sleep beyond its next heartbeat. */
+uint64_t probes_heartbeat_slack_ms(const struct probes *probes);
+void probes_note_late_heartbeat(struct probes *probes, uint64_t late_ms);
+
+#endif
