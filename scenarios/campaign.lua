@@ -88,9 +88,9 @@ local function has_life(seed)
   return seed % 3 == 1
 end
 
--- The first seeds find the known bugs, and keep the slow failover.
-local function has_fast_failover(seed)
-  return seed > 50 and seed % 7 >= 5
+-- Five seeds in seven use the default of real nodes.
+local function failover_of(seed)
+  return seed % 7 >= 2 and "fast" or "timeout"
 end
 
 -- Adds random storage options to `config`. With one seed in five, nodes take no snapshots. With the other seeds, they
@@ -126,7 +126,7 @@ local function draw_config(seed)
     nodes = nodes, founders = founders, down = true, seed = seed,
     -- With command level 1, a node behaves like an older version until it restarts.
     command_level = founders == nodes and seed % 3 == 0 and 1 or nil,
-    connections = connections, options = { failover = has_fast_failover(seed) and "fast" or nil },
+    connections = connections, options = { failover = failover_of(seed) },
     inflight_max = random(2) == 1 and random(4) or 16, turn_us = random(400),
     sync_us = random(100, 8000), net = net,
   }))
