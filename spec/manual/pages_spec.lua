@@ -1,6 +1,7 @@
--- Checks the form of all documents: their links and tables, and the contents page of the manual.
+-- Checks the form of all documents: their links and tables, the contents page of the manual, and the map of spec/.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
+local files = require "kvserver.base.files"
 local uv = require "luv"
 
 local function set_of_targets(paths)
@@ -45,6 +46,25 @@ describe("src/manual/contents.md", function()
         assert.is_true(targets[uv.fs_realpath(path)], path)
       end
     end
+  end)
+end)
+
+describe("spec/README.md", function()
+  it("names each folder of spec/ in its map, and only folders that exist", function()
+    local named <const>, existing <const> = {}, {}
+    for folders, content in examples.open("spec/README.md"):section("The map"):gmatch "\n| (`[^|]+)|([^\n]*)" do
+      for name in folders:gmatch "`([^`]+)/`" do named[name] = true end
+      for name in content:gmatch "`([^`]+)/`" do
+        local path <const> = ("spec/%s/%s"):format(folders:match "`([^`]+)/`", name)
+        assert(uv.fs_stat(path), path .. ": is in the map, but does not exist")
+      end
+    end
+    for _, path in ipairs(files.list "spec") do
+      local folder <const> = path:match "^([^/]+)/"
+      if folder then existing[folder] = true end
+    end
+    assert.is_true(existing.manual)
+    assert.same(existing, named)
   end)
 end)
 
