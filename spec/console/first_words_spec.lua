@@ -48,6 +48,7 @@ describe("a command of kvctl, etcdctl or redis-cli", function()
     { "keys user:*", 'kv.scan("user:")' }, { "ls", "kv.scan()" }, { "scan 0", "kv.scan()" },
     { "scan 0 match a*", 'kv.scan("a")' }, { "mget a b", 'kv.mget({ "a", "b" })' },
     { "mset a 1 end 2", 'kv.mput({ ["end"] = "2", a = "1" })' }, { "incrby n 5", 'kv.add("n", 5)' },
+    { "mdel x y", 'kv.mdelete({ "x", "y" })' },
     { "decr n", 'kv.add("n", -1)' }, { "setex t 10 v", 'kv.put("t", "v", { ttl = "10s" })' },
     { "setnx new v", 'kv.put("new", "v", { if_none_match = "*" })' }, { "del a", 'kv.delete("a")' },
     { "del a/ --prefix", 'kv.delete({ prefix = "a/" })' }, { "flushall", 'kv.delete({ prefix = "" })' },
@@ -107,13 +108,13 @@ describe("a command of kvctl, etcdctl or redis-cli", function()
   end)
 end)
 
-describe("kv.mget and kv.mput", function()
+describe("kv.mget, kv.mput and kv.mdelete", function()
   it("work on the admin socket and over HTTP, with any bytes and with missing keys", function()
     local w <close> = console.world()
     for _, target in ipairs { w.path, "127.0.0.1:" .. w.node:port() } do
-      assert.same({ 0, '{"a":"1","b":{"base64":"/w=="}}\n{}\n"1"\n', "" }, typed(target, {
+      assert.same({ 0, '{"a":"1","b":{"base64":"/w=="}}\n{}\n2\n"1"\n', "" }, typed(target, {
         "at = kv.mput { a = '1', b = '\\xff' }.index", "kv.mget { 'b', 'none', 'a' }", "kv.mget { 'none' }",
-        "_ = kv.delete { prefix = '' }", "kv.mget({ 'a' }, { at = at }).a",
+        "kv.mdelete { 'a', 'none', 'b' }.deleted", "kv.mget({ 'a' }, { at = at }).a",
       }, "-o", "json"))
     end
     assert.same({ 0, "(none)\n", "" }, typed(w.path, { "kv.mget { 'none' }" }, "-o", "table"))

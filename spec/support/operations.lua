@@ -65,7 +65,7 @@ M.SAMPLES = {
   },
   mdelete = {
     command = { keys = { "k", "l" } }, request = { "POST /kv/mdelete", '{"keys":["k"]}' },
-    no_kvctl = "del takes one key or a prefix",
+    no_kvctl = "del takes one key or a prefix; the console has kv.mdelete",
   },
   delete_prefix = { command = { prefix = "k", limit = 10 }, request = { "DELETE /kv?prefix=k" }, kvctl = "del" },
   txn = {

@@ -203,6 +203,20 @@ return {
     no_kvctl = "its entries are a table; kvctl import sets many keys",
   },
   {
+    name = "kv.mdelete", writes = true,
+    takes = { required("keys", { items = "string" }) },
+    summary = "Deletes several keys: either all of them, or none",
+    help = "Deleting a missing key is not an error.",
+    returns = "a record: deleted is the number of deleted keys; index is the position in the log",
+    example = "kv.mdelete { 'a', 'b' }",
+    columns = { "deleted", "index" },
+    in_console = function(node, keys)
+      local reply <const> = expect(node:http():mdelete(keys, SYNC))
+      return { deleted = reply.deleted, index = reply.index }
+    end,
+    no_kvctl = "its keys are a table; kvctl del --prefix and kvctl txn delete several keys",
+  },
+  {
     name = "kv.add", writes = true,
     takes = { KEY, optional("by", "integer"), with(signatures.ADD) },
     summary = "Adds a number to a counter",
