@@ -33,6 +33,14 @@ describe("a seed", function()
     end)
   end
 
+  it("sees the virtual clock outside the scenario too, but only in sim", function()
+    local code <const> = HEAD .. [[local began, year = os.time(), os.date "!%Y"
+      repeat until os.clock() > 0.01
+      kv.scenario("s", { nodes = 1 }, function() print(("in %s, after %d s"):format(year, os.time() - began)) end)]]
+    assert.matches("in 2000, after 0 s", run(code, "--seed", "1").stdout)
+    assert.not_matches("in 2000", run(code, "--world=inproc").stdout)
+  end)
+
   it("reaches kv.cluster, in a script and in a scenario", function()
     local script <const> = HEAD .. 'local c <close> = kv.cluster { nodes = 1 } print("is " .. kv.seed())\n'
     assert.equal("is 7\n", run(script, "--seed", "7").stdout)

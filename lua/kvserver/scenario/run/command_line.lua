@@ -25,7 +25,7 @@ M.is_undecided = false
 --- The arguments after the script, and whether its file declares scenarios.
 M.words, M.has_scenarios = {}, false
 
-local restore_pairs
+local leave_file
 
 --- Finds an option.
 -- @tparam string name without dashes
@@ -52,13 +52,14 @@ function M.begin(path, given)
   local seed <const> = math.tointeger(tonumber((M.find "seed"))) or arguments.process_seed
   M.seed, M.has_seed = seed or math.random(SEED_MAX), seed ~= nil
   math.randomseed(M.seed)
-  if M.has_scenarios then restore_pairs = require("kvserver.scenario.run.sandbox").order_pairs() end
+  if not M.has_scenarios then return end
+  leave_file = require("kvserver.scenario.run.sandbox").enter_file((M.find "world" or "sim") == "sim")
 end
 
 --- Ends the top level of the script.
 function M.finish()
-  if restore_pairs then restore_pairs() end
-  restore_pairs = nil
+  if leave_file then leave_file() end
+  leave_file = nil
 end
 
 --- Returns the exit code for --strict if a cluster of kv.cluster is undecided.

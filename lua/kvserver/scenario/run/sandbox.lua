@@ -382,18 +382,33 @@ function M.leave()
   current = nil
 end
 
---- Gives `pairs` its fixed order outside the sandbox, and replaces nothing else.
+--- Gives `pairs` its fixed order outside the sandbox, for the top level of a scenario file.
+-- @tparam boolean is_virtual true: os.time, os.clock and os.date also begin where they do in the sandbox. Each call
+-- takes a millisecond, so that a loop that waits for the clock ends
 -- @treturn function undoes this call
-function M.order_pairs()
-  local state <const>, before <const> = M.new { now_ms = clock, seed = 0 }, _G.pairs
-  local is_active = true
-  function _G.pairs(...)
-    if current or not is_active or type((...)) ~= "table" then return ordered_pairs(...) end
-    current = state
-    local _ <close> = setmetatable({}, { __close = function() current = nil end })
-    return ordered_pairs(...)
+function M.enter_file(is_virtual)
+  local calls, is_active = -1, true
+  local state <const> = M.new { seed = 0, now_ms = function()
+    calls = calls + 1
+    return calls
+  end }
+  local before <const> = {}
+  for _, entry in ipairs(REPLACED) do
+    local holder <const>, name <const>, replacement <const> = table.unpack(entry)
+    if name == "pairs" or is_virtual and holder == os then
+      before[entry] = holder[name]
+      holder[name] = function(...)
+        if current or not is_active or name == "pairs" and type((...)) ~= "table" then return replacement(...) end
+        current = state
+        local _ <close> = setmetatable({}, { __close = function() current = nil end })
+        return replacement(...)
+      end
+    end
   end
-  return function() _G.pairs, is_active = before, false end
+  return function()
+    is_active = false
+    for entry, original in next, before do entry[1][entry[2]] = original end
+  end
 end
 
 --- Calls a function with the original global functions. Restores the replacements when the function returns.
