@@ -11,6 +11,7 @@
 --
 -- `kvserver --script FILE` runs the scenarios of a file, after it has executed the whole file. busted makes each
 -- of them a test.
+local assertions = require "kvserver.scenario.run.assertions"
 local busted = require "kvserver.scenario.run.busted"
 local client = require "kvserver.scenario.verbs.client"
 local cluster = require "kvserver.scenario.verbs.cluster"
@@ -206,19 +207,20 @@ end
 -- @verb kv.eventually(name, within, f)
 -- @tparam string name a description of the condition, for error messages
 -- @tparam string within the longest time to wait, such as "5s"
--- @tparam function f returns whether the condition holds, or has only assertions; may wait. The result of a request
--- counts as true if it is `ok`
+-- @tparam function f returns whether the condition holds; may wait
 -- @return the result of f
 function M.eventually(name, within, f)
   local run <const> = expect_run(execution.nearest())
+  assertions.note()
   return conditions.await(conditions.new("eventually", name, f), run.cluster, within)
 end
 
 --- Declares a condition that must hold until the end of the scenario. The runner checks it every 10 to 50 ms.
 -- @verb kv.always(name, f)
 -- @tparam string name
--- @tparam function f returns true if the condition holds, otherwise false and the reason; or has only assertions
+-- @tparam function f returns true if the condition holds, otherwise false and the reason
 function M.always(name, f)
+  assertions.note()
   current():watch("always", name, f)
 end
 
@@ -227,6 +229,7 @@ end
 -- @tparam string name
 -- @tparam function f returns whether the event has happened
 function M.never(name, f)
+  assertions.note()
   current():watch("never", name, f)
 end
 

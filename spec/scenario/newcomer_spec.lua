@@ -164,6 +164,36 @@ local PAIRS <const> = {
       if not read.ok then return end
       assert.equal("v", read.value)
     end)]] },
+  { "an asserted HTTP request", "GET /ready: the result is 404, but the scenario has not read its `status`", [[
+    assert(c:node(1):http("GET", "{{/status|/ready}}"))]] },
+  { "an expected HTTP error", "has not read its `status`", [[
+    local response = assert(c:node(1):http("GET", "/ready"))
+    {{assert.equal(404, response.status)|}}]] },
+  { "a scenario that returns a reason", "returned nil: held", [[
+    local lock = c:client():lock "l"
+    {{assert.is_nil(lock:release())|}}
+    return c:client():lock("l", { wait = "100ms" })]] },
+  { "a scenario that returns a result", "cas k was refused", [[
+    return c:client():cas("k", "{{|0}}", "1")]] },
+  { "an invariant that only fetches a value", "has no `return`", [[
+    local function is_early(status) return status.term < 100 end
+    kv.always("the term is small", function()
+      local status = assert(c:node(1):status())
+      {{return|}} is_early(status)
+    end)]] },
+  { "an event with only assertions", "has no `return`", [[
+    kv.never("n1 is dead", function()
+      {{return c:node(1):state() == "dead"|assert.not_equal("dead", c:node(1):state())}}
+    end)]] },
+  { "a wait with an assertion and a result", "Expected objects to be equal", [[
+    kv.spawn(function() kv.sleep "100ms" c:client():put("k", "{{v|w}}") end)
+    kv.eventually("k is v", "{{10s|1s}}", function()
+      assert.equal("v", c:client():get("k").value)
+      return true
+    end)]] },
+  { "a condition beside a task with assertions", "before it reached an assertion", [[
+    kv.spawn(function() kv.sleep "1h" assert(c:leader()) end)
+    {{kv.eventually("a leader", "10s", function() return c:leader() end)|}}]] },
 }
 
 -- The scenario is a file, because the verdicts depend on its source code.

@@ -26,6 +26,8 @@ describe("a failed result that a response follows", function()
     'local function put(key) return client:put(key, "v") end\nassert(put "k")',
     'local function put(key)\nlocal result = client:put(key, "v")\nreturn result\nend\nassert(put "k")',
     'assert(client:add "k")',
+    'local ok = assert\nok(client:put("k", "v"))',
+    'local function must(result) assert.truthy(result) end\nmust(client:put("k", "v"))',
   })
   judges("pass", nil, STOP, START, {
     'client:put("k", "v") assert(true)',
@@ -33,8 +35,13 @@ describe("a failed result that a response follows", function()
     'local put = client:put("k", "v")\nput = true\nassert(put)',
     'kv.spawn(function() kv.sleep "1s" c:start() c:client():put("k", "v") end)\n'
       .. 'while client:get("k").value ~= "v" do end\nc:stop()',
+    'kv.spawn(function() kv.sleep "1s" c:start() c:client():put("k", "v") end)\n'
+      .. 'local function value() return client:get("k").value end\nrepeat kv.sleep "1ms" until value()\nc:stop()',
   })
-  judges("undecided", "has read its `value`", STOP, START, { 'while client:get("k").value ~= nil do end' })
+  judges("undecided", "has read its `value`", STOP, START, {
+    'while client:get("k").value ~= nil do end',
+    'for _, key in ipairs { "j", "k" } do assert.is_nil(c:client():get(key).value) c:start() end',
+  })
 end)
 
 describe("a refusal", function()
@@ -43,6 +50,10 @@ describe("a refusal", function()
     'assert.is_nil(assert(client:get "k").value)',
     'assert(client:put("j", "v")) client:get "k"',
     'local read = client:get "k"\nassert(read and not read.ok)',
+    'if c:node(1):http("GET", "/none") then kv.mark "n1 responds" end',
+    'c:node(1):http("GET", "/none")',
+    'local _ = c and client:get "k" or nil',
+    'assert(assert(c:node(1):http("GET", "/none")).headers)',
   })
 end)
 
@@ -51,15 +62,23 @@ describe("a condition", function()
     'kv.never("x", function() --[[ a comment ]] return false end)',
     'kv.never("x", function() local text = "\\"" return text == "" end)',
     'kv.never("x", function() local text = [[--]] return text == "" end)',
-    'kv.never("x", function()\nchecks.run()\nend)',
+    'kv.always("x", function() assert(true) end) kv.never("y", function() return false end)',
+    'kv.always("x", load "assert.is_true(1.5 < 1 << 40)")',
+    'kv.never("x", function() if not c:node(1) then error "no node" end end)',
+    'local ok = assert kv.always("x", function() ok(true, "return 1") end)',
+    'local fail = error kv.always("x", function() if not c:node(1) then fail "no node" end end)',
+    'local must = { be = function(x) if not x then error "no" end end } kv.always("x", function() must.be(c) end)',
+    'kv.always("x", function()\nlocal node = assert(c:node(1))\nassert.equal("n1", node.id)\nend)',
+    'local n = 0 kv.eventually("x", "1s", function() n = n + 1 assert(c) if n > 2 then return n end end) assert(n > 2)',
     'kv.always("x", function()\nchecks.run()\nend)',
     'kv.eventually("x", "1s", function()\nchecks.run()\nend)',
     'kv.always("x", function()\nif not c:leader() then return end\nassert(true)\nend)',
     'kv.always("x", function()\nassert(pcall(function() return 1 end))\nend)',
     'kv.always("x", function()\nif not c:node(1) then error "no node" end\nend)',
   })
-  judges("no pass", "has no `return`", "", "", {
+  judges("no pass", "has no `return`", "local checks = { run = function() assert(true) end }", "", {
     'kv.never("x", function() --[[\nreturn 1\n]] end)',
+    'kv.never("x", function()\nchecks.run()\nend)',
     'assert(kv.eventually("x", "1s", function() c:leader() end))',
     'kv.eventually("x", "1s", function() local _ = c:node(1):status().error end)',
   })
@@ -69,5 +88,20 @@ describe("a condition", function()
   judges("no pass", "put k has", "", 'kv.sleep "100ms" c:stop() kv.sleep "1s"', {
     'kv.always("x", function()\nassert(client:put("k", "v"))\nend)',
     'c:stop() kv.eventually("x", "1s", function() return client:put("k", "v") and true end)',
+  })
+end)
+
+describe("a cancelled task", function()
+  judges("pass", nil, "", "", {
+    'local function check() end kv.spawn(function() kv.sleep "1h" check() end)',
+    'kv.spawn(function() kv.sleep "1h" kv.mark "assert" --[[ assert(false) ]] end)',
+    'kv.spawn(function() kv.sleep "1h" end) local function unused() assert(false) end',
+    'kv.spawn(function() kv.sleep "1h" assert(false) end) if not c:leader() then error "no leader" end',
+    'kv.spawn(function() kv.sleep "1h" assert(false) end) kv.never("x", function() return false end)',
+    'kv.spawn(function() kv.sleep "1h" assert(false) end) return c:leader() ~= nil',
+  })
+  judges("undecided", "before it reached an assertion", "", "", {
+    'local ok = assert kv.spawn(function() kv.sleep "1h" ok(false) end)',
+    'local judge = require "kvserver.check" kv.spawn(function() kv.sleep "1h" judge.same_state(c) end)',
   })
 end)

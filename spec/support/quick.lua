@@ -23,14 +23,17 @@ local function are_same(a, b, depth)
   return true
 end
 
+-- The failed result of a scenario's request has a metatable, and the scenario must notice that it is asserted.
+local function is_plain(value)
+  return value and (type(value) ~= "table" or not debug.getmetatable(value))
+end
+
 -- Each function returns a true value only if the assertion is certainly true.
 local shortcuts <const> = {
   is_true = function(value) return value == true end,
   is_false = function(value) return value == false end,
   is_nil = function(value) return value == nil end,
-  is_not_nil = function(value) return value ~= nil end,
-  truthy = function(value) return value end,
-  is_truthy = function(value) return value end,
+  is_not_nil = is_plain, truthy = is_plain, is_truthy = is_plain,
   is_string = function(value) return type(value) == "string" end,
   equal = function(expected, ...) return select("#", ...) > 0 and expected == ... end,
   same = function(expected, value) return value ~= nil and are_same(expected, value, 1) end,

@@ -9,7 +9,6 @@ local failure = require "kvserver.world.failure"
 local gaps = require "kvserver.scenario.history.gaps"
 local results = require "kvserver.scenario.verbs.results"
 local sandbox = require "kvserver.scenario.run.sandbox"
-local source = require "kvserver.scenario.run.source"
 local texts = require "kvserver.base.texts"
 local verdict = require "kvserver.scenario.run.verdict"
 
@@ -216,10 +215,10 @@ local function finish_task(task, ...)
   return ...
 end
 
--- Returns a reason if the scenario has reached no assertion, and has cancelled a task that has some.
-local function doubt_of_tasks(self)
+-- Returns a reason if the only assertions of the scenario f were in a task that it has cancelled.
+local function doubt_of_tasks(self, f)
   for _, task in ipairs(self.has_judged and {} or self.unfinished) do
-    if task.f and source.calls(task.f, "assert check") then
+    if task.f and assertions.are_in(task.f) and not assertions.can_raise(f) then
       local info <const> = debug.getinfo(task.f, "S")
       return ("%s:%d: this task was cancelled before it reached an assertion, and the scenario has reached no other; "
         .. "wait for the task with :join()"):format(info.short_src, info.linedefined)
@@ -354,14 +353,20 @@ local function play(self, f)
   self:start_watcher()
   self.deadline = self.cluster.world:now() + texts.ms(self.options.timeout, TIMEOUT)
   self.cluster.world:spawn(end_in_time, self)
-  local _ <close> = assertions.on_next(function() self.has_judged = true end)
+  local _ <close> = assertions.on_next(function()
+    self.has_judged = true
+    return true
+  end)
   self.unfinished = {} -- the tasks of kv.spawn; each loses its field `f` when it returns
   local returned <const>, why <const> = f(self.cluster)
-  if returned == false then
-    failure.raise { failed = "the scenario returned false" .. (type(why) == "string" and ": " .. why or "") }
+  if returned == false or returned == nil and why ~= nil then
+    local reason <const> = why and ": " .. verdict.message(why) or ""
+    failure.raise { failed = ("the scenario returned %s%s"):format(returned, reason) }
   end
+  self.has_judged = self.has_judged or returned == true
+  results.note_asserted(returned)
   self:conclude { has_last_steps = true }
-  self:consider(function() return doubt_of_tasks(self) end)
+  self:consider(function() return doubt_of_tasks(self, f) end)
   local unfinished = 0
   for handle in next, self.spawned do unfinished = unfinished + (handle:is_running() and 1 or 0) end
   if unfinished > 0 then self:log("tasks of kv.spawn that are cancelled before their end: %d", unfinished) end

@@ -1,8 +1,7 @@
---- Reads from the source code of a scenario what Lua cannot tell at run time: whether a function returns a value, and
--- what becomes of the result of a call. Where the code is not available or ambiguous, the answers raise no doubt.
+--- Reads from the source code of a scenario what becomes of the result of a call, because Lua cannot notice at run time
+-- that `if` tests a value. Where the code is not available or ambiguous, the answers raise no doubt.
 --
---     source.lacks_return(function() print "hello" end)   --> true
-local mistake = require "kvserver.base.mistake"
+--     source.is_tested(mistake.trace(), "put")   --> true during `if client:put("k", "v") then`
 local script_file = require "kvserver.base.script_file"
 local uv = require "luv"
 
@@ -16,7 +15,7 @@ end
 
 local STRING <const> = '""' -- the token of every string
 local OPENS <const>, CLOSES <const> = set_of "( [ { function do if repeat", set_of ") ] } end until"
-local ENDS_BLOCK <const>, BEGINS_ARGUMENTS <const> = set_of "end else elseif until ;", set_of '( { ""'
+local BEGINS_ARGUMENTS <const> = set_of '( { ""'
 local TESTS_NEXT <const>, TESTS_PREVIOUS <const> = set_of "if elseif while until not", set_of "then and or"
 local KEYWORDS <const> = set_of [[and break do else elseif end false for function goto if in local nil not or repeat
   return then true until while]]
@@ -68,63 +67,6 @@ local function is_field(tokens, i)
   return tokens[i - 1] == "." or tokens[i - 1] == ":"
 end
 
--- ---- functions ----
-
--- Returns the tokens of the file of a user's function, and the positions of its word `function`. Several functions can
--- have the same lines.
-local function locate(f)
-  local info <const>, found <const> = debug.getinfo(f, "S"), {}
-  if not info.source:find "^@" or mistake.is_own(info.source) then return nil, found end
-  local tokens <const> = tokens_of(info.source:sub(2))
-  local i = tokens.first[info.linedefined]
-  while i and tokens.line[i] == info.linedefined do
-    if tokens[i] == "function" and tokens.line[tokens.partner[i]] == info.lastlinedefined then found[#found + 1] = i end
-    i = i + 1
-  end
-  return tokens, found
-end
-
---- Returns true if a function certainly returns no value.
--- @tparam function f
--- @treturn boolean
-function M.lacks_return(f)
-  local tokens <const>, found <const> = locate(f)
-  for _, start in ipairs(found) do
-    local i = start + 1
-    while i < tokens.partner[start] do
-      if tokens[i] == "return" and not ENDS_BLOCK[tokens[i + 1]] then return false end
-      i = (tokens[i] == "function" and tokens.partner[i] or i) + 1
-    end
-  end
-  return found[1] ~= nil
-end
-
-local function calls(f, names, seen)
-  if seen[f] then return false end
-  seen[f] = true
-  local tokens <const>, found <const> = locate(f)
-  if not found[1] then return false end
-  for i = found[#found], tokens.partner[found[#found]] do
-    local is_used <const> = BEGINS_ARGUMENTS[tokens[i + 1]] or tokens[i + 1] == "."
-    if names[tokens[i]] and is_used and not is_field(tokens, i) then return true end
-  end
-  for i = 1, debug.getinfo(f, "u").nups do
-    local _, value <const> = debug.getupvalue(f, i)
-    if type(value) == "function" and calls(value, names, seen) then return true end
-  end
-  return false
-end
-
---- Returns whether a function, or a local function that it uses, calls one of some functions or modules.
--- @tparam function f
--- @tparam string names such as "assert check"
--- @treturn boolean
-function M.calls(f, names)
-  return calls(f, set_of(names), {})
-end
-
--- ---- results ----
-
 -- Returns the last position of the expression that begins with a name, such as `c:client():get "k".value`, and the last
 -- position of its first call of the function `name`.
 local function span(tokens, i, name)
@@ -142,22 +84,13 @@ local function span(tokens, i, name)
   end
 end
 
-local function is_asserted(tokens, from)
-  local i = from - 2
-  while is_field(tokens, i) do i = i - 2 end
-  return tokens[from - 1] == "(" and tokens[i] == "assert"
-end
-
--- Returns what becomes of the value of the expression between two positions: "tested", "polled", "returned" or nil.
+-- Returns what becomes of the value of the expression between two positions: "tested", "returned" or nil.
 local function use_of(tokens, from, to)
   local before <const>, after <const> = tokens[from - 1], tokens[to + 1]
-  if after == "." then
-    local goes_on <const> = before == "while" and "~=" or (before == "until" or tokens[to + 6] == "break") and "=="
-    return tokens[to + 3] == goes_on and tokens[to + 4] ~= "nil" and "polled" or nil
-  end
   if after == "==" or after == "~=" then return tokens[to + 2] == "nil" and "tested" or nil end
-  if after == ":" or after == "[" then return nil end
-  if TESTS_NEXT[before] or TESTS_PREVIOUS[after] or is_asserted(tokens, from) then return "tested" end
+  if after == "." or after == ":" or after == "[" then return nil end
+  local has_default <const> = after == "or" and tokens[to + 2] ~= "error"
+  if TESTS_NEXT[before] or TESTS_PREVIOUS[after] and not has_default then return "tested" end
   if before == "return" then return "returned" end
   if before ~= "=" or not is_name(tokens[from - 2]) or is_field(tokens, from - 2) then return nil end
   local block_end = to + 1
@@ -178,7 +111,7 @@ end
 local function use_in(tokens, line, name)
   local named <const>, outermost <const>, i, covered = {}, {}, tokens.first[line], 0
   while i and tokens.line[i] == line do
-    if is_name(tokens[i]) and not is_field(tokens, i) and tokens[i] ~= "assert" and tokens[i - 1] ~= "function" then
+    if is_name(tokens[i]) and not is_field(tokens, i) and tokens[i - 1] ~= "function" then
       local last <const>, call_end <const> = span(tokens, i, name)
       if call_end then named[#named + 1] = use_of(tokens, i, call_end) or false end
       if i > covered and last > i and not is_name(tokens[last]) then
@@ -194,16 +127,29 @@ local function use_in(tokens, line, name)
   return uses[1] or nil
 end
 
---- Tells what the user's code does with the result of a call.
+--- Returns whether the user's code takes the result of a call for true or false.
 -- @tparam table trace the result of mistake.trace, during the call
 -- @tparam string name the name of the called function
--- @treturn ?string "tested": the code takes the result itself for true or false. "polled": a loop goes on until a field
--- of the result has a certain value
-function M.use_of_result(trace, name)
+-- @treturn boolean
+function M.is_tested(trace, name)
   for _, frame in ipairs(trace) do
     local use <const> = frame.path and use_in(tokens_of(frame.path), frame.line, name)
-    if use ~= "returned" then return use end
+    if use ~= "returned" then return use == "tested" end
   end
+  return false
+end
+
+--- Returns whether a line uses `assert` only to fetch a value, as in `local status = assert(n:status())`.
+-- @tparam ?table frame an item of the result of mistake.trace
+-- @treturn boolean
+function M.only_fetches(frame)
+  local tokens <const>, is_found = frame and frame.path and tokens_of(frame.path), false
+  local i = tokens and tokens.first[frame.line]
+  while i and tokens.line[i] == frame.line do
+    if tokens[i] == "assert" and (tokens[i - 1] ~= "=" or tokens[i + 1] ~= "(") then return false end
+    is_found, i = is_found or tokens[i] == "assert", i + 1
+  end
+  return is_found
 end
 
 return M

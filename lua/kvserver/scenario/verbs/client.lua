@@ -142,10 +142,10 @@ end
 
 -- Hands a result to the scenario, which must not take a failure for data (kvserver.scenario.verbs.results).
 local function deliver(self, request, result)
-  if result.outcome == "ok" then results.note_evidence(self.cluster) end
+  if result.outcome == "ok" then results.note_evidence(self.cluster, request) end
   if result.outcome == "ok" and result.ok or self.is_dedicated or self.is_of_check then return result end
-  return results.watch(self.cluster, result, request.op, not result.ok and ("%s%s %s (%s)"):format(request.op,
-    request.key and " " .. request.key or "", NO_SUCCESS[result.outcome], result.err_code) or nil)
+  return results.watch(self.cluster, result, not result.ok and ("%s%s %s (%s)"):format(request.op,
+    request.key and " " .. request.key or "", NO_SUCCESS[result.outcome], result.err_code) or nil, request)
 end
 
 -- Records that a node has accepted an asynchronous write, whose outcome is not known yet. Returns the result for the
@@ -393,7 +393,8 @@ end
 -- @tparam string options.ttl if the client fails, other clients can get the lock after this time
 -- @tparam string options.wait the longest time to wait if another client holds the lock (default: no limit)
 -- @tparam function options.on_lost called with the reason if the lock is lost
--- @return the lock: token (a number that increases with each new holder), `:is_held()`, `:release()`; or nil and "held"
+-- @return the lock: token (a number that increases with each new holder), `:is_held()`, `:release()` (returns nil, or
+-- why the lock was lost); or nil and "held"
 function Client:lock(name, options)
   return locks.acquire(dedicated_client(self), name, options)
 end

@@ -166,8 +166,9 @@ function Node:http(method, path, options)
   }
   local response <const>, kind, text = self.world:http(self.id, method, path, options)
   if entry then entry:finish(response or kind) end
-  if response then return response.status >= HTTP_ERROR_MIN and results.watch(self.cluster, response) or response end
-  return nil, kind, text
+  if not response then return nil, kind, text end
+  if response.status < HTTP_ERROR_MIN then return response end
+  return results.watch(self.cluster, response, ("%s %s: the result is %d"):format(method, path, response.status))
 end
 
 --- Returns the lines of the node's log that match a Lua pattern (not in inproc).

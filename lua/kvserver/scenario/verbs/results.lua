@@ -3,11 +3,11 @@
 -- A result is a table, so Lua counts it as true, and a failed read has no `value`, like a missing key. So this module
 -- hides the fields that tell a failure, until somebody reads one of them. A failure that nobody has read makes the run
 -- undecided. A scenario can also discard a result on purpose: in a background task, after c:fault, or if a later
--- response or a check tells what has become of the request. A refusal, such as that of a cas, counts as a failure only
--- if the scenario takes it for true and reads nothing of it.
+-- response or a check tells what has become of the request. A refusal, such as that of a cas or an HTTP error, counts
+-- as a failure only if the scenario takes it for true and reads nothing of it.
 --
---     local result = results.watch(cluster, { ok = false, outcome = "fail", err_code = "connect" }, "get",
---       "get k has failed")
+--     local result = results.watch(cluster, { ok = false, outcome = "fail", err_code = "connect" },
+--       "get k has failed", { op = "get", key = "k" })
 local mistake = require "kvserver.base.mistake"
 local source = require "kvserver.scenario.run.source"
 
@@ -18,15 +18,28 @@ local running <const> = coroutine.running
 
 local TELLING <const> = {
   ok = true, outcome = true, err_code = true, err_msg = true, status = true, attempts = true, body = true,
+  headers = true,
 }
 
 -- An unread result -> its note: `hidden` (the fields), `misread` (the name of an absent field that was read), and for a
--- failure `text`, `use` (see source.use_of_result), `number`, `is_refusal`, `is_expected` and `set` (the unread
--- failures that it belongs to).
+-- failure `text`, `request`, `cluster`, `place`, `number`, `is_refusal`, `is_tested` (it was taken for true),
+-- `is_expected` and `set` (the unread failures that it belongs to).
 local notes <const> = setmetatable({}, { __mode = "k" })
 -- A coroutine -> "load", "background", or the unread failures of the condition that it evaluates.
 local scopes <const> = setmetatable({}, { __mode = "k" })
+-- The name of a request -> the set of the notes of its failures that were taken for data.
+local misread <const> = {}
 local count = 0
+
+local function name_of(request)
+  return request.op .. " " .. (request.key or "")
+end
+
+local function place_of(trace)
+  local lines <const> = {}
+  for i, frame in ipairs(trace) do lines[i] = frame.file .. ":" .. frame.line end
+  return table.concat(lines, " ")
+end
 
 --- Counts a result as read, and gives it all its fields. Does nothing with other values.
 -- @param result
@@ -46,8 +59,14 @@ local Unread <const> = {}
 function Unread:__index(name)
   if not TELLING[name] then
     local note <const> = notes[self]
-    if note.use ~= "polled" then note.misread = name end
-    if note.is_refusal then note.set[note] = nil end
+    note.misread = name
+    if note.is_refusal then
+      note.set[note] = nil
+    elseif note.set then
+      local request <const> = name_of(note.request)
+      misread[request] = misread[request] or setmetatable({}, { __mode = "k" })
+      misread[request][note] = true
+    end
     return nil
   end
   M.reveal(self)
@@ -63,11 +82,12 @@ end
 local function describe(set, only_used)
   local first
   for note in next, set do
-    local is_wanted <const> = not only_used or note.misread or note.use == "tested"
+    local is_wanted <const> = not only_used or note.misread or note.is_tested
     if is_wanted and (not first or note.number < first.number) then first = note end
   end
-  return first and ("%s, but the scenario has %s its `ok` or `outcome`"):format(first.text,
-    first.misread and ("read its `%s` without"):format(first.misread) or "not read")
+  return first and ("%s, but the scenario has %s its %s"):format(first.text,
+    first.misread and ("read its `%s` without"):format(first.misread) or "not read",
+    first.request and "`ok` or `outcome`" or "`status`")
 end
 
 -- Returns the unread failures of a cluster. One doubt judges them all.
@@ -80,7 +100,7 @@ local function unread_of(cluster)
     local ignored <const> = {}
     for note in next, set do
       local is_judged <const> = note.is_expected or note.number <= (cluster.judged_results or 0)
-      if is_judged and not note.misread and note.use ~= "tested" then
+      if is_judged and not note.misread and not note.is_tested then
         set[note], ignored[note] = nil, not note.is_expected or nil
       end
     end
@@ -93,26 +113,35 @@ end
 --- Prepares the result of a request for the scenario.
 -- @tparam table cluster
 -- @tparam table result a result of a client, or a response of n:http
--- @tparam[opt] string verb the name of the client's function
--- @tparam[opt] string failure what has failed or was refused
+-- @tparam ?string failure what has failed or was refused
+-- @tparam[opt] table request `op` and `key` of a client's request
 -- @treturn table result
-function M.watch(cluster, result, verb, failure)
+function M.watch(cluster, result, failure, request)
   local scope <const> = scopes[running()]
   if scope == "load" then return result end
-  local note <const> = { hidden = {} }
+  local note <const> = { hidden = {}, request = request }
   for name in next, TELLING do note.hidden[name], result[name] = result[name], nil end
-  local trace <const>, is_answered <const> = failure and mistake.trace(), note.hidden.outcome == "ok"
-  note.use = failure and source.use_of_result(trace, verb)
-  if failure and (not is_answered or note.use == "tested") then
-    local frame <const> = trace[1]
-    count, note.is_refusal = count + 1, is_answered
-    note.text = (frame and ("%s:%d: "):format(frame.file, frame.line) or "") .. failure
+  if failure then
+    local trace <const> = mistake.trace()
+    note.text = (trace[1] and ("%s:%d: "):format(trace[1].file, trace[1].line) or "") .. failure
+    note.is_refusal = not request or note.hidden.outcome == "ok"
+    note.is_tested = request and source.is_tested(trace, request.op) -- `if n:http(...)` asks whether a node responds
+    count, note.cluster, note.place = count + 1, cluster, place_of(trace)
     note.set, note.number = type(scope) == "table" and scope or unread_of(cluster), count
-    note.set[note], note.is_expected = true, scope == "background"
-    for _, attempt in ipairs(note.hidden.attempts) do note.is_expected = note.is_expected or attempt.fault end
+    note.set[note], note.is_expected = note.is_tested or not note.is_refusal or nil, scope == "background"
+    for _, attempt in ipairs(note.hidden.attempts or {}) do note.is_expected = note.is_expected or attempt.fault end
   end
   notes[result] = note
   return setmetatable(result, Unread)
+end
+
+--- Notes that the scenario has asserted a value, or has returned it as its verdict.
+-- @param result
+function M.note_asserted(result)
+  local note <const> = notes[result]
+  if not note or not note.set then return end
+  note.is_tested = true
+  if not note.misread then note.set[note] = true end
 end
 
 --- Declares that the calling task expects failures.
@@ -122,19 +151,28 @@ function M.set_role(role)
 end
 
 --- Notes that a response or a check follows the requests of a cluster so far.
+-- A response also excuses the failures of the same request in the same line, because that line was polling.
 -- @tparam table cluster
-function M.note_evidence(cluster)
+-- @tparam[opt] table request the request of the response
+function M.note_evidence(cluster, request)
   cluster.judged_results = count
+  local polls <const> = request and next(misread) and misread[name_of(request)]
+  if not polls then return end
+  local place <const> = place_of(mistake.trace())
+  for note in next, polls do
+    if note.place == place and note.cluster == cluster then note.set[note], polls[note] = nil, nil end
+  end
+  if not next(polls) then misread[name_of(request)] = nil end
 end
 
 local function end_evaluation(set, ok, holds, why)
   local note <const> = ok and notes[holds]
   if note then
     M.reveal(holds)
-    holds, why = false, note.text or ("the result is %s"):format(holds.err_code or holds.outcome or holds.status)
+    holds, why = false, note.text or ("the result is %s"):format(holds.outcome)
   end
   local is_tested = false
-  for other in next, set do is_tested = is_tested or other.use == "tested" and not other.misread end
+  for other in next, set do is_tested = is_tested or other.is_tested and not other.misread end
   return describe(set, true), ok, holds, why, is_tested
 end
 
@@ -142,15 +180,15 @@ local Evaluation <const> = { __close = function(self) scopes[self.thread] = self
 
 --- Calls a condition. If it returns an unread result that is no success, this counts as false.
 -- @tparam function f the condition
--- @tparam function call calls f, and has the results of pcall
+-- @tparam function handler as for xpcall
 -- @treturn ?string the failure that the condition has taken for data; its results mean nothing then
--- @return the first three results of `call`
+-- @return the first three results of xpcall
 -- @treturn boolean whether the condition has taken a failure for true
-function M.evaluate(f, call)
+function M.evaluate(f, handler)
   local thread <const>, set <const> = running(), {}
   local _ <close> = setmetatable({ thread = thread, outer = scopes[thread] }, Evaluation)
   scopes[thread] = set
-  return end_evaluation(set, call(f))
+  return end_evaluation(set, xpcall(f, handler))
 end
 
 return M
