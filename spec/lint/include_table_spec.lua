@@ -29,8 +29,8 @@ describe("the include table", function()
     { "lets the Raft node include the Raft core and the storage", "raft/base/context.c",
       '#include "raft/core/raft.h"\n#include "raft/storage/storage.h"\n', "" },
     { "reports an #include of sockets in the Raft node", "raft/node.c", '#include "io/tcp.h"\n',
-      'raft/node.c:1: "io/tcp.h": raft may include only itself, base, types, kvsm, distributedkv/consensus.h, raft/core, '
-        .. "raft/base, raft/flow, raft/health, raft/clock\n" },
+      'raft/node.c:1: "io/tcp.h": raft may include only itself, base, types, kvsm, distributedkv/consensus.h, '
+        .. "raft/core, raft/base, raft/flow, raft/health, raft/clock\n" },
     { "keeps the parts of the Raft node below the node", "raft/members/a.c", '#include "raft/node/node.h"\n',
       'raft/members/a.c:1: "raft/node/node.h": raft/members may include only itself, base, raft/base, raft/health, '
         .. "raft\n" },
