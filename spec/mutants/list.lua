@@ -283,7 +283,7 @@ local mutants = {
     name = "acks-over-a-gap", seen = "oxia#1239",
     bug = "a node with an empty log acknowledges entries that do not begin at index 1",
     expect = { "acknowledgement" },
-    edits = { { CORE .. "follower.c", "  if (!prev_matches(raft, append, fields)) return;\n",
+    edits = { { CORE .. "follower.c", "  if (!prev_matches(raft, append, fields)) return; /* rule 2 */\n",
       [[
   if (raft->last_index == 0 && append->prev_index > 0) {
     fields->success = true;

@@ -83,9 +83,9 @@ void raft_campaign(struct raft *raft, struct raft_output *out, bool transfer) {
   ask_for_votes(raft, out, raft->hard_state.term, false, transfer);
 }
 
-/* Asks for pre-votes. They change no term, so a node that cannot win disturbs nobody. */
+/* Starts the timer again, and asks for pre-votes. They change no term, so a node that cannot win disturbs nobody. */
 void raft_election_timeout(struct raft *raft, struct raft_output *out) {
-  if (raft_lead_without_votes(raft, out)) return;
+  if (raft_lead_without_votes(raft, out)) return; /* only if this node belongs to every majority, or is fixed */
   raft_plan_next_attempt(raft);
   if (raft->role == RAFT_CANDIDATE) raft->earlier_votes = raft->votes;
   if (raft->role != RAFT_PRE_CANDIDATE || raft->leader != RAFT_NONE) out->leader_changed = true;
@@ -99,17 +99,20 @@ void raft_election_timeout(struct raft *raft, struct raft_output *out) {
   ask_for_votes(raft, out, raft->hard_state.term + 1, true, false);
 }
 
+/* A vote can arrive after its candidate has timed out. The election of this term is then still going on. */
+static void resume_candidacy(struct raft *raft, const struct raft_vote_reply *reply) {
+  if (reply->pre || !reply->granted || reply->vote_term != raft->hard_state.term || raft->earlier_votes == 0) return;
+  raft->role = RAFT_CANDIDATE;
+  raft->votes = raft->earlier_votes;
+  raft->earlier_votes = 0;
+}
+
 void raft_handle_vote_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_vote_reply *reply = &message->as.vote_reply;
   enum raft_role asking = reply->pre ? RAFT_PRE_CANDIDATE : RAFT_CANDIDATE;
   uint64_t asked_term = raft->hard_state.term + (reply->pre ? 1 : 0);
   int position = raft_position_of(&raft->members, message->from);
-  bool is_late = !reply->pre && reply->granted && reply->vote_term == asked_term && raft->earlier_votes != 0;
-  if (is_late) { /* the election of this term is still going on */
-    raft->role = RAFT_CANDIDATE;
-    raft->votes = raft->earlier_votes;
-    raft->earlier_votes = 0;
-  }
+  resume_candidacy(raft, reply);
   if (raft->role != asking || reply->vote_term != asked_term || !reply->granted || position < 0) return;
   raft->votes |= UINT64_C(1) << position;
   if (!raft_can_decide(raft, raft->votes)) return;

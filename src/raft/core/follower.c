@@ -1,5 +1,8 @@
 /* A follower handles entries (thesis 3.5) and snapshots (thesis 5.1). It refuses entries that do not continue its log,
- * removes only entries that conflict with the leader's log, and acknowledges only durable entries. */
+ * removes only entries that conflict with the leader's log, and acknowledges only durable entries.
+ *
+ * The log is known to equal the leader's up to verified_index, and is on the disk up to durable_index. A reply reports
+ * the first as received_index, and the lower of the two as match_index. */
 #include "raft/core/internal.h"
 
 #include "base/check.h"
@@ -123,7 +126,9 @@ static void append_rest(struct raft *raft, const struct raft_append *append, uin
   raft->last_term = append->terms[append->entries_count - 1];
 }
 
-/* Handles AppendEntries. Heartbeats can overtake entries, so the prev_index of a heartbeat is only the index of the
+/* Handles AppendEntries, by the rules in figure 2 of the Raft paper. Rule 1 is in adopt_term (raft.c).
+ *
+ * Heartbeats can overtake entries, so the prev_index of a heartbeat is only the index of the
  * last acknowledged entry. It can be lower than the prev_index of earlier messages. For this reason, the commit index
  * and the reply are based on all entries that were verified in this term, not only on this message. */
 void raft_handle_append(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
@@ -136,14 +141,14 @@ void raft_handle_append(struct raft *raft, const struct raft_message *message, s
   /* The reply is a refusal until `success` is set. */
   struct raft_message *reply = append_reply(raft, message, out);
   struct raft_append_reply *fields = &reply->as.append_reply;
-  if (!prev_matches(raft, append, fields)) return;
+  if (!prev_matches(raft, append, fields)) return; /* rule 2 */
 
   uint32_t present = entries_present(raft, append);
   bool has_new = present < append->entries_count;
   if (has_new && contradicts(raft, append, present)) return;
-  if (has_new) append_rest(raft, append, present, out);
+  if (has_new) append_rest(raft, append, present, out); /* rules 3 and 4 */
   raft->verified_index = raft_max(raft->verified_index, append->prev_index + append->entries_count);
-  raft_advance_commit(raft, raft_min(append->commit_index, raft->verified_index));
+  raft_advance_commit(raft, raft_min(append->commit_index, raft->verified_index)); /* rule 5 */
 
   fields->success = true;
   fields->received_index = raft->verified_index;

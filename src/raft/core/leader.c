@@ -77,6 +77,7 @@ void raft_become_leader(struct raft *raft, struct raft_output *out) {
   if (founds && raft->last_index > 0) raft_truncate(raft, 1, out);
   for (uint8_t i = 0; i < raft->members.count; i++)
     raft->peers[i] = raft_new_peer(raft);
+  /* The next flush sends this entry, which also serves as the first heartbeat. */
   raft_append_own(raft, founds ? RAFT_APPEND_FOUNDING : RAFT_APPEND_NOOP, 1, out);
   raft->term_first_index = founds ? 2 : raft->last_index;
 }
@@ -88,8 +89,8 @@ void raft_propose(struct raft *raft, uint32_t count, struct raft_output *out) {
 }
 
 /* Advances the commit index. A leader commits an entry of its own term when a majority has the entry. This also commits
- * all earlier entries (thesis 3.6.2). After a restart, a fixed leader leads again without an election, so it commits
- * only entries that are durable on its own disk. */
+ * all earlier entries (thesis 3.6.2). The entries of this term are those from term_first_index on. After a restart, a
+ * fixed leader leads again without an election, so it commits only entries that are durable on its own disk. */
 void raft_try_commit(struct raft *raft, struct raft_output *out) {
   if (raft_is_founding(raft)) {
     raft_complete_founding(raft, out);

@@ -28,6 +28,7 @@ enum raft_message_type {
   RAFT_IDENTITY /* the reply to RAFT_HELLO, and to requests that discovery_accepts refuses */
 };
 
+/* AppendEntries. Its term and leaderId are `term` and `from` of struct raft_message, as for all messages. */
 struct raft_append {
   uint64_t prev_index;
   uint64_t prev_term;

@@ -145,6 +145,7 @@ static bool adopt_term(struct raft *raft, const struct raft_message *message, st
     return message->type == RAFT_VOTE_REPLY && message->as.vote_reply.pre;
   }
   if (message->term == term) return true;
+  /* A member that was removed or cut off must not depose a leader that is alive (thesis 4.2.3). */
   bool ignored = message->type == RAFT_VOTE && !message->as.vote.transfer && raft_leader_is_alive(raft);
   if (ignored) return false;
   bool leads = message->type == RAFT_APPEND || message->type == RAFT_INSTALL;

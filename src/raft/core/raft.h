@@ -250,18 +250,23 @@ struct raft_peer {
   uint64_t inflight[RAFT_INFLIGHT_MAX];
 };
 
+/* The state of figure 2 in the Raft paper comes first. The owner has the rest of it: the log (config.log), and
+ * lastApplied (raft_context.last_applied). */
 struct raft {
+  enum raft_role role;
+  struct raft_hard_state hard_state; /* currentTerm and votedFor */
+  uint64_t last_index;
+  uint64_t last_term;
+  uint64_t commit_index;
+  /* Leader: nextIndex and matchIndex of each peer, in the order of members.list. The own element is unused. */
+  struct raft_peer peers[MEMBERS_MAX];
+
   struct raft_config config;
   uint64_t start;
   struct raft_members members;
   struct raft_members settled; /* the newest committed configuration before `members` */
-  enum raft_role role;
-  struct raft_hard_state hard_state;
-  uint64_t leader; /* leader of this term; RAFT_NONE: unknown */
-  uint64_t last_index;
-  uint64_t last_term;
-  uint64_t commit_index;
-  uint64_t verified_index; /* follower: index up to which the log is known to match the log of this term's leader */
+  uint64_t leader;             /* leader of this term; RAFT_NONE: unknown */
+  uint64_t verified_index;     /* follower: index up to which the log is known to match the log of this term's leader */
 
   uint64_t sync_next;
   uint64_t synced;        /* number of the newest complete sync */
@@ -297,8 +302,6 @@ struct raft {
   uint64_t transfer_deadline_ms;
   uint64_t now_ms;
   uint64_t random;
-  /* The state of each peer, in the order of members.list. The element for this node is unused. */
-  struct raft_peer peers[MEMBERS_MAX];
 };
 
 /* Initializes the core; copies `config` and `start`. Step RAFT_EVENT_TIMEOUT next, to get the first deadline. */

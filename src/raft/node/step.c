@@ -1,3 +1,5 @@
+/* Steps the core, and carries out its output: the changes go to the storage, and the messages to the outbox, which
+ * holds them until their sync is complete. raft_node_turn (node.c) starts that sync. */
 #include "raft/node/internal.h"
 
 #include "base/check.h"
@@ -35,6 +37,7 @@ static void keep_only(struct raft_context *context, uint64_t index) {
   if (index < context->kept_index) context->kept_index = index;
 }
 
+/* The order does not matter for a crash: a sync writes all changes as one batch, with one checksum. */
 static void carry_out_disk(struct raft_node *node, struct bytes entries) {
   const struct raft_output *out = &node->out;
   struct raft_storage *storage = node->context.storage;
