@@ -197,6 +197,7 @@ make test-proxies use a node through nginx and Varnish, and from a real browser
 make test-clients run Patroni, Vault, OpenTofu, Traefik and other clients of Consul and etcd while the leader is killed
 make test-releases   build the released commits; use their tools, scenarios, manuals and data with this version
 make test-openapi generate a TypeScript client from /openapi.json and run it; needs npm
+make test-optimized   run the specs with the program of the packages
 make test-package check the package with lintian; use it, and make install, on a bare Debian; needs root   MIRROR=URL
 make test-dist    use the archive on a bare Debian; needs root   DEBIAN_SUITE=trixie
 make test-kubernetes   apply the manifests to a real API server, and run the pods' configuration; needs micromamba
@@ -214,6 +215,7 @@ make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each
 make bench        compare kvserver with nginx, etcd, Consul and Redis in one table   BENCHES=summary ARGS=--help
 make deps         install the packages for run and test; also: deps-build, deps-lint, deps-fuzz, deps-bench, deps-ui
 make install      install the commands, manuals, bash completion, systemd unit and examples   PREFIX=/usr/local DESTDIR=
+make optimized    build the faster program of the packages, build/optimized/kvserver
 make deb          write the Debian package build/kvserver_VERSION_ARCH.deb
 make dist         write the archive build/kvserver-VERSION-linux-ARCH.tar.gz, whose program needs only glibc
 make compile_commands.json   write the compiler's flags for editors and clangd

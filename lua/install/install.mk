@@ -1,6 +1,7 @@
 # The part of the Makefile that installs and packages the program, and tests the results.
 
-.PHONY: all install deb deb-now dist dist-now test-package test-dist test-kubernetes test-alerts
+.PHONY: all install optimized deb deb-now dist dist-now
+.PHONY: test-optimized test-package test-dist test-kubernetes test-alerts
 
 PREFIX ?= /usr/local
 DEB_PACKAGES := dpkg-dev binutils
@@ -50,12 +51,35 @@ install: program $(DOCUMENTS)
 	install -D -m 644 $(BUILD)/kvctl.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/kvctl
 	install -D -m 644 $(BUILD)/kvserver.service $(DESTDIR)$(PREFIX)/lib/systemd/system/kvserver.service
 
+# ---- the program of the packages ----
+
+# It is built twice. The first build counts its branches and calls in train.lua. The second one is optimized for these
+# counts, and across files. Only gcc has these options; with another compiler, the packages get the usual program.
+OPTIMIZED := build/optimized
+IS_GCC = $(findstring Free Software Foundation,$(shell $(CC) --version))
+# The training has no counts for code that only real nodes run, and misleading ones for Lua and the simulator.
+COUNTING := -fprofile-generate -fprofile-exclude-files=^src/s[ci][rm]
+COUNTED := -fprofile-use -fprofile-partial-training -Wno-missing-profile -flto=auto
+# $(call again_with,FLAGS) calls make for the directory OPTIMIZED. The packages themselves go to OUT.
+again_with = $(AGAIN) BUILD=$(OPTIMIZED) CFLAGS='$(CFLAGS) $(1)' LDFLAGS='$(LDFLAGS) $(1)'
+PACKAGED = $(if $(IS_GCC),$(call again_with,$(COUNTED)),$(AGAIN)) OUT=$(BUILD)
+
+optimized: $(if $(IS_GCC),$(OPTIMIZED)/counts.stamp)
+	+@$(PACKAGED) program
+$(OPTIMIZED)/counts.stamp: lua/install/train.lua lua/install/install.mk Makefile $(shell find src -name '*.[ch]')
+	+@$(call again_with,$(COUNTING)) program
+	$(call show,train $(OPTIMIZED)/kvserver)
+	$(Q)find $(OPTIMIZED) -name '*.gcda' -delete
+	$(Q)$(OPTIMIZED)/kvserver $<
+	$(Q)touch $@
+
 # ---- the Debian package ----
 
 deb:
 	@$(call install,$(call packages_of,$(MISSING)) $(DEB_PACKAGES))
 	@rm -rf $(BUILD)/deb $(BUILD)/kvserver_*.deb
-	+@$(AGAIN) --silent install PREFIX=/usr DESTDIR=$(BUILD)/deb/debian/kvserver
+	+@$(AGAIN) optimized
+	+@$(PACKAGED) --silent install PREFIX=/usr DESTDIR=$(BUILD)/deb/debian/kvserver
 	+@$(AGAIN) deb-now
 # A second make finds the files of the packages that `deb` has installed.
 deb-now:
@@ -70,14 +94,15 @@ STATIC_PACKAGES = $(if $(filter -lzstd,$(STATIC_LIBS)),$(call unless,$(PKG_CONFI
 
 dist: deps-build
 	@rm -rf $(BUILD)/dist $(BUILD)/kvserver-*.tar.gz
-	+@$(AGAIN) --silent install PREFIX=/usr/local DESTDIR=$(BUILD)/dist
-	+@$(AGAIN) dist-now
+	+@$(AGAIN) optimized
+	+@$(PACKAGED) --silent install PREFIX=/usr/local DESTDIR=$(BUILD)/dist
+	+@$(PACKAGED) dist-now
 dist-now:
 	@$(call install,$(STATIC_PACKAGES))
-	$(Q)CC='$(CC)' lua/install/archive/link.sh $(LINK) -s -o $(BUILD)/dist/usr/local/bin/kvserver \
-	  $(OBJECTS) $(LLHTTP_OBJECTS) $(EMBEDDED) $(STATIC_LIBS) >$(BUILD)/dist/libraries
-	$(Q)lua/install/archive/build.sh $(BUILD)/dist/usr/local $(BUILD) $(ARGPARSE) $(LUASSERT) $(LLHTTP_SOURCES) \
-	  $$(cat $(BUILD)/dist/libraries)
+	$(Q)CC='$(CC)' lua/install/archive/link.sh $(LINK) -s -o $(OUT)/dist/usr/local/bin/kvserver \
+	  $(OBJECTS) $(LLHTTP_OBJECTS) $(EMBEDDED) $(STATIC_LIBS) >$(OUT)/dist/libraries
+	$(Q)lua/install/archive/build.sh $(OUT)/dist/usr/local $(OUT) $(ARGPARSE) $(LUASSERT) $(LLHTTP_SOURCES) \
+	  $$(cat $(OUT)/dist/libraries)
 
 # ---- checks of the installation, which need more programs than `make test` ----
 
@@ -89,6 +114,9 @@ KUBERNETES ?= build/kubernetes
 PROMTOOL_PACKAGE := promtool/prometheus
 PROMTOOL ?= $(or $(shell command -v promtool),build/promtool/usr/bin/promtool)
 
+test-optimized: deps
+	+@$(AGAIN) optimized
+	+@$(PACKAGED) test
 test-package: deb $(DEBIAN_ROOT)/etc/debian_version
 	@$(call install,lintian iproute2 git)
 	@spec/install/bare_debian.sh $(BUILD)/kvserver_*.deb $(DEBIAN_ROOT)
