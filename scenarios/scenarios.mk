@@ -22,9 +22,10 @@ endif
 # ---- benchmarks ----
 
 BENCHES ?=
+BENCH_PROGRAM ?= $(BUILD)/kvserver
 # A Debian 13 with etcd 3.5 and its Go client. It is created and used only if the installed versions are older.
 BENCH_ROOT ?= build/bench-debian
-BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client iproute2 debootstrap \
+BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client iproute2 debootstrap strace \
                  $(GO_CLIENT_PACKAGES) $(UI_PACKAGES)
 
 deps-bench: deps
@@ -32,5 +33,5 @@ deps-bench: deps
 
 bench: deps deps-bench
 	+@$(AGAIN) program
-	@scenarios/bench/with_etcd.sh $(BENCH_ROOT) $(BUILD)/kvserver --script scenarios/bench/run.lua \
+	@scenarios/bench/with_etcd.sh $(BENCH_ROOT) $(BENCH_PROGRAM) --script scenarios/bench/run.lua \
 	  --output $(BUILD)/bench $(addprefix --only ,$(BENCHES)) $(ARGS)

@@ -163,6 +163,40 @@ func keepalive() result {
 	return rate(len(leases), func(w, _ int) error { _, err := c.KeepAliveOnce(ctx, leases[w]); return err })
 }
 
+// besideLeases keeps 10,000 leases of 10 s alive in 100 streams, and returns the p99 of one caller's Puts meanwhile.
+func besideLeases() result {
+	const holders, leasesEach, ttl = 100, 100, 10
+	writer := connect(all...)
+	var group sync.WaitGroup
+	var lost atomic.Int64
+	for h := 0; h < holders; h++ {
+		holder := connect(all[h%len(all)])
+		group.Add(1)
+		go func() {
+			defer group.Done()
+			for i := 0; i < leasesEach; i++ {
+				go func(renewals <-chan *v3.LeaseKeepAliveResponse) {
+					for range renewals {
+					}
+					lost.Add(1)
+				}(must(holder.KeepAlive(ctx, must(holder.Grant(ctx, ttl)).ID)))
+			}
+		}()
+	}
+	group.Wait()
+	var times []float64
+	for begun := time.Now(); time.Since(begun) < (ttl+1)*time.Second; {
+		start := time.Now()
+		must(writer.Put(ctx, root+"beside", value))
+		times = append(times, time.Since(start).Seconds()*1000)
+	}
+	if lost.Load() > 0 {
+		log.Fatalf("%d leases were lost", lost.Load())
+	}
+	sort.Float64s(times)
+	return result{figure: times[len(times)*99/100]}
+}
+
 // update is the write of Kubernetes: compare the revision, then put 2 kB.
 func update() result {
 	c, revisions, object := connect(all...), make([]int64, 64), strings.Repeat(value, 8)
@@ -239,6 +273,7 @@ var workloads = map[string]func() result{
 	"keepalive_16":        keepalive,
 	"pages_50000":         pages,
 	"put_100kB":           func() result { return put(16, strings.Repeat(value, 400), all...) },
+	"beside_leases":       besideLeases,
 	"sigkill":             func() result { return failover(syscall.SIGKILL) },
 	"sigstop":             func() result { return failover(syscall.SIGSTOP) },
 }

@@ -152,6 +152,17 @@ local function started(self, start)
   error(why, 0)
 end
 
+-- Returns a program that runs `program` in the same process, and adds `sync_ms` to each of its syncs.
+local function with_slow_syncs(self, program, sync_ms)
+  if not sync_ms then return program end
+  local path <const> = self.directory .. "/slow"
+  local file <close> = assert(io.open(path, "w"))
+  assert(file:write(("#!/bin/sh\nexec strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync "
+    .. "-e inject=fsync,fdatasync:delay_exit=%d '%s' \"$@\"\n"):format(1000 * sync_ms, program:gsub("'", "'\\''"))))
+  assert(uv.fs_chmod(path, tonumber("700", 8)))
+  return path
+end
+
 -- Returns the body and the status of the response; nil if there is no response.
 local function ask(address, target, body)
   local connection <close> = fill.connect(address)
@@ -213,14 +224,16 @@ end
 -- @tparam table spec `size`, `founders`, `host`, `access` and `idle` as for kvserver.cluster, and these fields:
 -- @tparam table spec.build an item of the builds of a Bench (default: this program)
 -- @tparam boolean spec.durable true: the nodes use the disk
+-- @tparam ?integer spec.sync_ms the time that is added to each sync
 -- @tparam table|function spec.options further arguments of the nodes; or a function (id, directory) -> arguments
 -- @return a server with the further fields `cluster` and `address` (the HOST:PORT of the leader)
 function M.kvserver(spec)
   local self <const> = new_server("kvserver", Nodes, spec.durable)
   return started(self, function()
+    local program <const> = with_slow_syncs(self, spec.build and spec.build.program or process.self(), spec.sync_ms)
     self.cluster = cluster.start {
       size = spec.size, founders = spec.founders, host = spec.host, access = spec.access, idle = spec.idle,
-      data = spec.durable and self.directory or nil, program = spec.build and function() return spec.build.program end,
+      data = spec.durable and self.directory or nil, program = function() return program end,
       env = function() return { KVSERVER_PARENT_PID = ("%d"):format(uv.os_getpid()) } end, -- also for another build
       options = function(id)
         local more <const> = type(spec.options) == "function" and spec.options(id, self.directory) or spec.options or {}
@@ -282,6 +295,7 @@ end
 -- @tparam[opt] table spec
 -- @tparam integer spec.size (default: 3)
 -- @tparam boolean spec.durable false: the data is on a tmpfs
+-- @tparam ?integer spec.sync_ms the time that is added to each sync
 -- @return a server
 function M.etcd(spec)
   note_version("etcd", M.ETCD, "--version")
@@ -294,9 +308,10 @@ function M.etcd(spec)
     members[number] = ("e%d=%s"):format(number, url(2400 + number))
   end
   return started(self, function()
+    local program <const> = with_slow_syncs(self, M.ETCD, spec and spec.sync_ms)
     for number = 1, size do
       self.processes[number] = M.spawn {
-        M.ETCD, "--name", "e" .. number, "--data-dir", self.directory .. "/e" .. number, "--logger", "zap",
+        program, "--name", "e" .. number, "--data-dir", self.directory .. "/e" .. number, "--logger", "zap",
         "--log-level", "error", "--listen-client-urls", url(2300 + number), "--advertise-client-urls",
         url(2300 + number), "--listen-peer-urls", url(2400 + number), "--initial-advertise-peer-urls",
         url(2400 + number), "--initial-cluster", table.concat(members, ","),

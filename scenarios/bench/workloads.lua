@@ -4,47 +4,55 @@ local go_client = require "scenarios.bench.go_client"
 local peers = require "scenarios.bench.peers"
 local results = require "scenarios.bench.results"
 local task = require "kvserver.task"
+local usage = require "scenarios.bench.usage"
 
 local SETTLE_MS <const> = 1000
+local CLOUD_SYNC_MS <const>, LEAST_MIB <const> = 4, 48
 local LEAD_MIN <const>, MEAN_LEAD_MIN <const> = 1.3, 3
 
 local WORKLOADS <const> = {
   { "watch_at_leader", "ms", "from a Put to its event at the leader" },
-  { "watch_at_follower", "ms", "from a Put to its event at a follower" },
+  { "watch_at_follower", "ms", "from a Put to its event at a follower", waits_for_syncs = true },
   { "watch_1000", "ms", "from a Put to the last of 1,000 watchers" },
   { "lock_handover", "/s", "handovers of a lock among three programs" },
-  { "put_1", "/s", "Put, one caller" },
-  { "put_256", "/s", "Put, 256 callers" },
+  { "put_1", "/s", "Put, one caller", waits_for_syncs = true },
+  { "put_256", "/s", "Put, 256 callers", waits_for_syncs = true },
   { "put_256_at_leader", "/s", "Put, 256 callers at the leader" },
   { "put_256_at_follower", "/s", "Put, 256 callers at a follower" },
   { "put_2000", "/s", "Put, 2,000 callers" },
   { "get_1", "/s", "Get, one caller" },
   { "get_256", "/s", "Get, 256 callers" },
-  { "update_64", "/s", "compare and put 2 kB, 64 callers" },
-  { "keepalive_16", "/s", "lease renewals, 16 callers" },
+  { "update_64", "/s", "compare and put 2 kB, 64 callers", waits_for_syncs = true },
+  { "keepalive_16", "/s", "lease renewals, 16 callers", waits_for_syncs = true },
   { "pages_50000", "ms", "listing 50,000 keys in pages of 500" },
   { "put_100kB", "/s", "Put of 100 kB, 16 callers" },
 }
 
-local function runner(start)
+-- Returns the contestants for some workloads. `spec` has further fields for peers.kvserver and peers.etcd.
+local function contestants(chosen, spec)
   local names <const> = {}
-  for i, workload in ipairs(WORKLOADS) do names[i] = workload[1] end
-  return function(seconds, build)
-    peers.sync()
-    local server <close> = start { build = build, durable = true }
-    task.sleep(SETTLE_MS)
-    local got <const> = go_client.run(server, seconds, names)
-    server:check()
-    return got
+  for i, workload in ipairs(chosen) do names[i] = workload[1] end
+  local function runner(start)
+    return function(seconds, build)
+      peers.sync()
+      local server <close> = start { build = build, durable = true, sync_ms = spec.sync_ms, options = spec.options }
+      task.sleep(SETTLE_MS)
+      local got <const> = go_client.run(server, seconds, names)
+      server:check()
+      got.peak_mb = 0
+      for _, pid in ipairs(server:pids()) do got.peak_mb = math.max(got.peak_mb, (select(2, usage.memory_mb(pid)))) end
+      return got
+    end
   end
+  go_client.build()
+  return {
+    { "etcd", needs = { "etcd", spec.sync_ms and "strace" }, run = runner(peers.etcd) },
+    { "own", needs = { spec.sync_ms and "strace" }, per_build = true, run = runner(peers.kvserver) },
+  }
 end
 
 local function workloads(b)
-  go_client.build()
-  local got <const> = b:rounds {
-    { "etcd", needs = { "etcd" }, run = runner(peers.etcd) },
-    { "own", per_build = true, run = runner(peers.kvserver) },
-  }
+  local got <const> = b:rounds(contestants(WORKLOADS, {}))
   local rows <const> = {}
   for i, workload in ipairs(WORKLOADS) do
     local name <const>, unit <const>, figure <const> = table.unpack(workload)
@@ -58,4 +66,31 @@ local function workloads(b)
     at_least = MEAN_LEAD_MIN }
 end
 
-return { { "workloads", workloads } }
+local function cloud_disk(b)
+  local chosen <const> = {}
+  for _, workload in ipairs(WORKLOADS) do chosen[#chosen + 1] = workload.waits_for_syncs and workload or nil end
+  local got <const> = b:rounds(contestants(chosen, { sync_ms = CLOUD_SYNC_MS }))
+  for _, workload in ipairs(chosen) do
+    local name <const>, unit <const>, figure <const> = table.unpack(workload)
+    b:row { ("%d ms more per sync: %s"):format(CLOUD_SYNC_MS, figure), unit, got.own[name], "etcd", got.etcd[name] }
+  end
+end
+
+local function kept_leases(b)
+  local got <const> = b:rounds(contestants({ { "beside_leases" } }, {}))
+  b:row { "p99 of a Put, while 100 streams keep 10,000 leases alive", "ms", got.own.beside_leases, "etcd",
+    got.etcd.beside_leases }
+end
+
+local function least_memory(b)
+  local options <const> = { "--max-memory-bytes", LEAST_MIB .. "MiB" }
+  local got <const> = b:rounds(contestants({ { "put_256" } }, { options = options }))
+  b:row { ("with the least memory, %d MiB: Put, 256 callers"):format(LEAST_MIB), "/s", got.own.put_256,
+    "etcd, unlimited", got.etcd.put_256 }
+  b:row { "peak memory of a node during these Puts", "MB", got.own.peak_mb, "etcd, unlimited", got.etcd.peak_mb }
+end
+
+return {
+  { "calls", workloads }, { "cloud_disk", cloud_disk }, { "kept_leases", kept_leases },
+  { "least_memory", least_memory },
+}
