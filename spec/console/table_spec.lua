@@ -65,14 +65,13 @@ describe("the table of admin commands", function()
     assert.equal(#admin_commands.rows, count)
   end)
 
-  it("has a command for each write of kvserver.client, or a reason why not", function()
-    local reasons <const> = { mdelete = "kv.txn deletes several keys at once" }
+  it("has a command for each write of kvserver.client", function()
     local source, writes = "", 0
     for _, name in ipairs(files.names(FOLDER)) do source = source .. directory.read_file(FOLDER .. "/" .. name) end
     for name, parameters in pairs(client_signatures.methods) do
       if parameters[1] and (parameters[#parameters].kind.fields or {}).seq then
         local is_used <const> = source:find("node:http():" .. name .. "(", 1, true) ~= nil
-        assert(is_used == not reasons[name], name .. ": expected either a row that calls it, or a reason in this spec")
+        assert(is_used, name .. ": expected a row that calls it")
         writes = writes + 1
       end
     end
