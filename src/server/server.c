@@ -3,24 +3,14 @@
  *   2. the hook of the HTTP server, which sends the responses
  *   3. on_turn_end
  * server_serve adds these hooks. */
-#include "server/server.h"
+#include "server/internal.h"
 
 #include "base/check.h"
 #include "base/log.h"
 #include "base/machine.h"
 #include "base/thresholds.h"
-#include "http/server/server.h"
-#include "httpapi/httpapi.h"
 #include "io/tcp.h"
-#include "raft/node.h"
 #include "raft/transporthttp/transporthttp.h"
-#include "server/budget.h"
-#include "server/forwarder.h"
-#include "server/loopback.h"
-#include "server/metrics.h"
-#include "server/raft_host.h"
-#include "server/storage.h"
-#include "tls/tls.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -40,50 +30,6 @@ enum {
   SNAPSHOT_LOG_BYTES = BUDGET_LOG_BYTES,   /* log size that triggers a snapshot, whatever the number of entries */
   LOG_TAIL_DIVISOR = 10,                   /* log kept after a snapshot = snapshot threshold / this divisor */
   CATCH_UP_BYTES = 2 * SNAPSHOT_LOG_BYTES, /* bytes of log that a leader keeps for members that catch up */
-};
-
-struct server {
-  struct io_loop *loop;
-  struct config config;
-  struct server_probe *probe; /* NULL: a real node */
-  struct server_sizes sizes;
-  struct budget budget;
-  struct kvsm *sm;
-  struct storage *storage;
-  bool is_open; /* server_open has succeeded */
-  struct hook_metrics hooks;
-
-  /* server_serve sets the following fields. Until then, `raft` is NULL. */
-  struct tls *tls; /* NULL: not configured */
-  uint64_t tls_checked_ms;
-  struct raft_host host;
-  struct raft_node *raft; /* the node of `host` */
-  struct io_hook raft_hook;
-
-  struct distributedkv *dkv;
-  struct httpapi *api;
-  uint64_t starting_until_ms; /* see end_starting; 0: requests do not wait */
-  struct forwarder *forwarder;
-  struct http_limits limits; /* the limits for clients */
-  struct http_memory memory; /* memory for the requests and responses of clients */
-  struct http_usage usage;
-  struct http_limits member_limits;
-  struct http_memory member_memory;
-  struct http_usage member_usage; /* counts only the memory */
-  struct http_share unsynced;     /* in `member_memory`, so that a slow disk makes the leader's next entries wait */
-  struct http_server *http;       /* the HTTP server; NULL: the address could not be bound */
-  uint32_t fitted_members;        /* see fit_connections */
-  struct loopback_check loopback;
-  struct io_hook end_hook;
-
-  void (*failed)(void *context); /* callback for a failure of the node; NULL: not set, or already called */
-  void *failed_context;
-  void (*stopped)(void *context); /* called when the server has stopped; set only while it is stopping */
-  void *stopped_context;
-  uint64_t stop_deadline_ms; /* end of the grace period; then all connections are closed */
-  bool is_transferring;
-  uint64_t transfer_deadline_ms;
-  bool clean; /* the server has stopped cleanly, so server_destroy seals the log */
 };
 
 static uint64_t get_now_ms(void *context) {
@@ -205,96 +151,6 @@ void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void 
   io_loop_wake(server->loop);
 }
 
-/* ---- the budget of memory ---- */
-
-enum { MEMBER_FACTOR = 3 }; /* the entries of a leader are copied so much less often than the writes of a client */
-
-static uint64_t larger(uint64_t a, uint64_t b) {
-  return a > b ? a : b;
-}
-
-struct log_size {
-  uint64_t bytes;
-  uint64_t memory_bytes; /* without the cache */
-};
-
-static struct log_size measure_log(struct server *server) {
-  struct log_store *log = storage_base(server->storage)->log;
-  const uint64_t first = log->ops->first_index(log), last = log->ops->last_index(log);
-  const uint64_t bytes = log->ops->bytes(log, first, last);
-  return (struct log_size){bytes,
-                           (last + 1 - first) * LOG_ENTRY_MEMORY_BYTES + (server->budget.is_in_memory ? bytes : 0)};
-}
-
-/* Reports what the parts use. The HTTP API reports its own shares. */
-static void count_shares(struct server *server, struct data_size data) {
-  struct share *shares = server->budget.shares;
-  struct opcache_metrics results;
-  dkv_operations(server->dkv, &results);
-  http_memory_hold(&server->member_memory, &server->unsynced, storage_waiting_bytes(server->storage));
-  /* These four mostly count the same writes, in different places. */
-  shares[SHARE_TRAFFIC].used =
-      larger(larger(server->memory.used, forwarder_bytes(server->forwarder)),
-             larger(server->member_memory.used / MEMBER_FACTOR, raft_node_writes_bytes(server->raft)));
-  shares[SHARE_PARKED].used = server->memory.parked;
-  shares[SHARE_CONNECTIONS].used = server->usage.connections;
-  shares[SHARE_REQUESTS].used = server->usage.requests;
-  shares[SHARE_BACKUPS].used = larger(kvsm_snapshots_bytes(server->sm), data.memory_bytes) - data.memory_bytes;
-  shares[SHARE_RESULTS].used = results.bytes;
-  const uint64_t of_log =
-      measure_log(server).memory_bytes; /* the sizing rules count the excess as a part of the data */
-  shares[SHARE_LOG].used = of_log < shares[SHARE_LOG].max ? of_log : shares[SHARE_LOG].max;
-}
-
-/* Lowers the sizes of the log if entries like the current ones would need more memory than SHARE_LOG. Large entries on
- * a disk need next to none, so a member that catches up still finds as much of them. */
-static struct raft_node_snapshots fit_log_sizes(struct server *server) {
-  struct raft_node_snapshots sizes = server->sizes.snapshots;
-  const uint64_t share = server->budget.shares[SHARE_LOG].max;
-  if (share == BUDGET_LOG_BYTES) return sizes;
-  const struct log_size log = measure_log(server);
-  const double fitting = (double)share * (double)(log.bytes + 1) / (double)(log.memory_bytes + 1) / BUDGET_LOG_BYTES;
-  uint64_t *lowered[] = {&sizes.threshold_bytes, &sizes.tail_bytes, &sizes.catch_up_bytes};
-  for (size_t i = 0; fitting < 1 && i < sizeof lowered / sizeof *lowered; i++)
-    *lowered[i] = (uint64_t)((double)*lowered[i] * fitting);
-  return sizes;
-}
-
-/* Gives the parts their limits. This precedes the Raft node's part of a turn, so the caches shrink before the writes
- * that have arrived are copied. */
-static void share_memory(struct server *server, uint64_t now_ms) {
-  const struct config *config = &server->config;
-  const struct share *shares = server->budget.shares;
-  const struct data_size data = kvsm_data_size(server->sm);
-  count_shares(server, data);
-  budget_update(&server->budget, data, now_ms);
-  struct store_limits limits = {.bytes = {[STORE_QUOTA] = config->data_bytes_max,
-                                          [STORE_MEMORY] = budget_for_data(&server->budget, data),
-                                          [STORE_DISK] = storage_snapshot_bytes_max(server->storage)}};
-  raft_node_set_limits(server->raft, limits);
-  server->limits.body_bytes_max =
-      budget_body_bytes(&server->budget, limits.bytes[STORE_MEMORY], raft_node_memory_limit(server->raft));
-
-  const uint64_t traffic = shares[SHARE_TRAFFIC].max;
-  const uint64_t connections_bytes = config->is_given.connections_bytes ? config->connections_bytes : traffic;
-  server->memory.parked_max = config->is_given.connections_bytes ? 0 : shares[SHARE_PARKED].max;
-  /* HTTP/1.1 keeps a body until its response; HTTP/2 and asynchronous writes do not. */
-  const bool waits = !config->is_given.connections_bytes && raft_leads(raft_node_core(server->raft));
-  const uint64_t writes = waits ? raft_node_writes_bytes(server->raft) : 0;
-  server->memory.handed_on = larger(writes, server->memory.used) - server->memory.used;
-  http_memory_resize(&server->memory, connections_bytes);
-  http_memory_resize(&server->member_memory, MEMBER_FACTOR * traffic);
-  forwarder_resize(server->forwarder, connections_bytes);
-  http_server_afford(server->http, (uint32_t)shares[SHARE_CONNECTIONS].max);
-  server->usage.requests_withheld = HTTP_REQUESTS_MAX - shares[SHARE_REQUESTS].max;
-  dkv_limit_operations(server->dkv, shares[SHARE_RESULTS].max);
-
-  const struct raft_node_snapshots snapshots = fit_log_sizes(server);
-  raft_node_set_sizes(server->raft, 2 * traffic, &snapshots);
-  kvsm_keep_history(server->sm, shares[SHARE_HISTORY].max);
-  storage_resize_cache(server->storage, shares[SHARE_LOG_CACHE].max);
-}
-
 /* ---- the Raft node's part of a turn ---- */
 
 /* A node that will lead alone lets requests wait until it does, but for no longer than a request may take. */
@@ -307,7 +163,7 @@ static void end_starting(struct server *server, uint64_t now_ms) {
 static void on_raft_turn(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, raft_hook);
   uint64_t now_ms = io_loop_now_ms(server->loop);
-  share_memory(server, now_ms);
+  server_share_memory(server, now_ms);
   raft_host_turn(&server->host, now_ms);
   if (server->starting_until_ms != 0) end_starting(server, now_ms);
   httpapi_set_leader(server->api, raft_node_core(server->raft)->leader);
@@ -345,7 +201,7 @@ static void fit_connections(struct server *server) {
   if (members < FITTED_MEMBERS_MIN) members = FITTED_MEMBERS_MIN;
   if (server->http == NULL || members == server->fitted_members) return;
   server->fitted_members = members;
-  http_server_afford(server->http, UINT32_MAX); /* share_memory sets this again */
+  http_server_afford(server->http, UINT32_MAX); /* server_share_memory sets this again */
   http_server_fit(server->http, members, FORWARDER_LINKS + (members - 1) * (RAFT_LANES + 1));
   uint32_t connections_max = http_server_connections_max(server->http);
   if (connections_max < config->connections_max)
@@ -496,7 +352,7 @@ enum status server_serve(struct server *server, struct error *err) {
   if (server->tls != NULL) http_server_use_tls(server->http, server->tls, config->tls_required);
   fit_connections(server);
   config->listen_port = http_server_port(server->http);
-  share_memory(server, io_loop_now_ms(server->loop));
+  server_share_memory(server, io_loop_now_ms(server->loop));
   raft_node_set_port(server->raft, config->listen_port);
   server->starting_until_ms = io_loop_now_ms(server->loop) + config->request_timeout_ms;
   httpapi_set_starting(server->api, raft_node_will_lead(server->raft));

@@ -1,0 +1,88 @@
+/* Tells the budget (budget.h) what the parts of a node use, and tells the parts what they may use. */
+#include "server/internal.h"
+
+enum { MEMBER_FACTOR = 3 }; /* the entries of a leader are copied so much less often than the writes of a client */
+
+static uint64_t larger(uint64_t a, uint64_t b) {
+  return a > b ? a : b;
+}
+
+struct log_size {
+  uint64_t bytes;
+  uint64_t memory_bytes; /* without the cache */
+};
+
+static struct log_size measure_log(struct server *server) {
+  struct log_store *log = storage_base(server->storage)->log;
+  const uint64_t first = log->ops->first_index(log), last = log->ops->last_index(log);
+  const uint64_t bytes = log->ops->bytes(log, first, last);
+  return (struct log_size){bytes,
+                           (last + 1 - first) * LOG_ENTRY_MEMORY_BYTES + (server->budget.is_in_memory ? bytes : 0)};
+}
+
+/* Reports what the parts use. The HTTP API reports its own shares. */
+static void count_shares(struct server *server, struct data_size data) {
+  struct share *shares = server->budget.shares;
+  struct opcache_metrics results;
+  dkv_operations(server->dkv, &results);
+  http_memory_hold(&server->member_memory, &server->unsynced, storage_waiting_bytes(server->storage));
+  /* These four mostly count the same writes, in different places. */
+  shares[SHARE_TRAFFIC].used =
+      larger(larger(server->memory.used, forwarder_bytes(server->forwarder)),
+             larger(server->member_memory.used / MEMBER_FACTOR, raft_node_writes_bytes(server->raft)));
+  shares[SHARE_PARKED].used = server->memory.parked;
+  shares[SHARE_CONNECTIONS].used = server->usage.connections;
+  shares[SHARE_REQUESTS].used = server->usage.requests;
+  shares[SHARE_BACKUPS].used = larger(kvsm_snapshots_bytes(server->sm), data.memory_bytes) - data.memory_bytes;
+  shares[SHARE_RESULTS].used = results.bytes;
+  const uint64_t of_log =
+      measure_log(server).memory_bytes; /* the sizing rules count the excess as a part of the data */
+  shares[SHARE_LOG].used = of_log < shares[SHARE_LOG].max ? of_log : shares[SHARE_LOG].max;
+}
+
+/* Lowers the sizes of the log if entries like the current ones would need more memory than SHARE_LOG. Large entries on
+ * a disk need next to none, so a member that catches up still finds as much of them. */
+static struct raft_node_snapshots fit_log_sizes(struct server *server) {
+  struct raft_node_snapshots sizes = server->sizes.snapshots;
+  const uint64_t share = server->budget.shares[SHARE_LOG].max;
+  if (share == BUDGET_LOG_BYTES) return sizes;
+  const struct log_size log = measure_log(server);
+  const double fitting = (double)share * (double)(log.bytes + 1) / (double)(log.memory_bytes + 1) / BUDGET_LOG_BYTES;
+  uint64_t *lowered[] = {&sizes.threshold_bytes, &sizes.tail_bytes, &sizes.catch_up_bytes};
+  for (size_t i = 0; fitting < 1 && i < sizeof lowered / sizeof *lowered; i++)
+    *lowered[i] = (uint64_t)((double)*lowered[i] * fitting);
+  return sizes;
+}
+
+void server_share_memory(struct server *server, uint64_t now_ms) {
+  const struct config *config = &server->config;
+  const struct share *shares = server->budget.shares;
+  const struct data_size data = kvsm_data_size(server->sm);
+  count_shares(server, data);
+  budget_update(&server->budget, data, now_ms);
+  struct store_limits limits = {.bytes = {[STORE_QUOTA] = config->data_bytes_max,
+                                          [STORE_MEMORY] = budget_for_data(&server->budget, data),
+                                          [STORE_DISK] = storage_snapshot_bytes_max(server->storage)}};
+  raft_node_set_limits(server->raft, limits);
+  server->limits.body_bytes_max =
+      budget_body_bytes(&server->budget, limits.bytes[STORE_MEMORY], raft_node_memory_limit(server->raft));
+
+  const uint64_t traffic = shares[SHARE_TRAFFIC].max;
+  const uint64_t connections_bytes = config->is_given.connections_bytes ? config->connections_bytes : traffic;
+  server->memory.parked_max = config->is_given.connections_bytes ? 0 : shares[SHARE_PARKED].max;
+  /* HTTP/1.1 keeps a body until its response; HTTP/2 and asynchronous writes do not. */
+  const bool waits = !config->is_given.connections_bytes && raft_leads(raft_node_core(server->raft));
+  const uint64_t writes = waits ? raft_node_writes_bytes(server->raft) : 0;
+  server->memory.handed_on = larger(writes, server->memory.used) - server->memory.used;
+  http_memory_resize(&server->memory, connections_bytes);
+  http_memory_resize(&server->member_memory, MEMBER_FACTOR * traffic);
+  forwarder_resize(server->forwarder, connections_bytes);
+  http_server_afford(server->http, (uint32_t)shares[SHARE_CONNECTIONS].max);
+  server->usage.requests_withheld = HTTP_REQUESTS_MAX - shares[SHARE_REQUESTS].max;
+  dkv_limit_operations(server->dkv, shares[SHARE_RESULTS].max);
+
+  const struct raft_node_snapshots snapshots = fit_log_sizes(server);
+  raft_node_set_sizes(server->raft, 2 * traffic, &snapshots);
+  kvsm_keep_history(server->sm, shares[SHARE_HISTORY].max);
+  storage_resize_cache(server->storage, shares[SHARE_LOG_CACHE].max);
+}
