@@ -99,7 +99,7 @@ end
 function M.await(self, cluster, within)
   local last -- why the last evaluation did not count
   local function failure_text()
-    return ("%s: this did not happen%s"):format(self.name, last and (" (%s)"):format(last) or "")
+    return self.name .. ": this did not happen", last
   end
   local result <const> = cluster:await(within, failure_text, function()
     self.has_asserted = false

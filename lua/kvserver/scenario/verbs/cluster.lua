@@ -339,14 +339,17 @@ function Cluster:check_deaths()
 end
 
 -- Waits until a condition holds. Fails the scenario after a timeout, or if a node ends by itself. `failure_text`
--- returns the error message for a timeout.
+-- returns the error message for a timeout, and optionally details.
 function Cluster:await(within, failure_text, condition)
   local ms <const> = texts.ms(within) + self.slack_ms
   local function check()
     self:check_deaths()
     return condition()
   end
-  return self.world:wait_until(check, ms) or fail("%s within %s", failure_text(), within)
+  local result <const> = self.world:wait_until(check, ms)
+  if result then return result end
+  local text <const>, detail <const> = failure_text()
+  fail("%s within %s%s", text, within, detail and ": " .. detail or "")
 end
 
 --- Returns the leader and its term if it can commit: it does not hand over, and a majority of the voters are in its
