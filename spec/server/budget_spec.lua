@@ -145,7 +145,7 @@ describe("the limits for clients of a node with little memory", function()
   end)
 
   it("follow the weakest voter, which must take each entry", function()
-    local c <close> = etcd.cluster { byte_ns = 0 }
+    local c <close> = etcd.cluster { nodes = 3, byte_ns = 0 }
     c.world:set_memory(c.follower, 64 * MIB)
     c:run(1200)
     assert.equal(413, c:ask("POST /kv/mput", mput(6), { node = c.leader }).status)

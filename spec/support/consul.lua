@@ -26,8 +26,8 @@ function M.cluster(config)
   local leader <const> = sim_worlds.await_start(world)
   assert(world:run(200))
   return setmetatable({
-    world = world, leader = leader, follower = sim_worlds.other_than(world, leader), ended = {},
-    token = world:console_secret(leader),
+    world = world, leader = leader, ended = {}, token = world:console_secret(leader),
+    follower = config.nodes > 1 and sim_worlds.other_than(world, leader) or "a single node has no follower",
   }, Cluster)
 end
 
