@@ -1,7 +1,7 @@
 -- Tests what a node knows about the age of its state (raft/health/freshness.h).
 local nodes = require "spec.raft.node.nodes"
 
-local LIMIT_MS <const> = 4 * 600 -- NODE_LEADERLESS_TIMEOUTS election timeouts
+local LIMIT_MS <const> = 4 * 600 -- LEADERLESS_TIMEOUTS election timeouts
 
 local function put(key)
   return { op = "put", key = key, value = "v" }
@@ -41,6 +41,32 @@ describe("the freshness of a node", function()
     n.storage[3]:set_space(1 << 30, false)
     n:run(200)
     assert.same({ contact = "ok", is_whole = true, pending_index = 0 }, n[3]:freshness())
+  end)
+
+  it("reports no contact in time at a follower that gets a snapshot, but no later entries", function()
+    n:__close()
+    n = nodes.new(3, { snapshot_tail = 0, catch_up_bytes = 0 })
+    n:elect(1)
+    local function run(ms, gets_snapshots)
+      for _ = 1, ms // 50 do
+        n:run(50, function(message)
+          return message.to == 3 and (has_entries(message) or message.type == "install" and not gets_snapshots)
+        end)
+        while n[1]:work() or not n.down[3] and n[3]:work() do end
+      end
+    end
+    n.down[3] = true
+    write "covered"
+    run(1000)
+    assert(n[1]:create_snapshot())
+    run(100)
+    write "later"
+    n.down[3] = nil
+    run(LIMIT_MS // 2)
+    run(LIMIT_MS // 2 + 200, true)
+    assert.same({ "v", nil, "no_leader" }, { n[3]:get "covered", n[3]:get "later", n[3]:freshness().contact })
+    n:run(1000)
+    assert.equal("ok", n[3]:freshness().contact)
   end)
 
   it("keeps the contact of a follower with a full disk while nothing is written", function()

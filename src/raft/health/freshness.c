@@ -91,8 +91,9 @@ void freshness_update(struct freshness *freshness, bool has_queued) {
   if (core->leader != RAFT_NONE && leader_seen_ms > freshness->leader_seen_ms)
     freshness->leader_seen_ms = leader_seen_ms;
 
-  /* One large command can take many turns. */
-  bool is_applying = context->last_applied != freshness->applied || context->last_applied < core->commit_index;
+  /* One large command can take many turns. A received snapshot does not show that the later entries can arrive. */
+  bool has_applied = context->last_applied != freshness->applied && context->last_applied != context->snapshot.index;
+  bool is_applying = has_applied || context->last_applied < core->commit_index;
   if (is_applying || freshness_lag(freshness) == 0) freshness->followed_ms = context->now_ms;
   freshness->applied = context->last_applied;
 
