@@ -224,3 +224,18 @@ describe("with responses that exceed its memory, a follower", function()
     c:put("a", "v", at)
   end)
 end)
+
+describe("a follower whose leader returns", function()
+  it("does not use the connections of the earlier term, which may have fallen silent since", function()
+    start()
+    local _ <close> = c
+    c:call("kv/put", { key = "a", value = "1" }, at)
+    c.world:silence(c.follower, c.leader, "forwarding")
+    for _, move in ipairs { { c.leader, c.follower }, { c.follower, c.leader } } do
+      c.world:transfer(table.unpack(move))
+      c:run(500)
+      assert.equal(move[2], (c.world:leader()))
+    end
+    c:call("kv/put", { key = "a", value = "2" }, at)
+  end)
+end)

@@ -56,7 +56,6 @@ struct forwarder {
   size_t bytes_max;       /* for `bytes`, and again for the spools */
   struct spools spools;
   size_t spooling_links;
-  bool has_former; /* a target that does not lead may have write links */
   struct target targets[MEMBERS_MAX];
   struct sender senders[SENDERS];
   struct sender unordered[SENDERS]; /* for HTTP/2: by connection and route; they leave a link that is busy */
@@ -228,18 +227,15 @@ static void leave_replaced(struct forwarder *forwarder, const struct target *tar
     http_client_abort(link->client, why);
 }
 
-/* Closes the links to former leaders, because the node keeps descriptors for the links to only one. */
+/* Closes the links to former leaders. The node keeps descriptors for the links to only one, and would not notice if the
+ * idle ones fell silent. */
 static void leave_former(struct forwarder *forwarder, const char *leader) {
-  forwarder->has_former = false;
-  for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++) {
-    if (!target->has_write_links || strcmp(leader, target->at.id) == 0) continue;
-    if (target->inflight == 0) disconnect(target);
-    forwarder->has_former |= target->has_write_links;
-  }
+  for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++)
+    if (target->has_write_links && target->inflight == 0 && strcmp(leader, target->at.id) != 0) disconnect(target);
 }
 
 void forwarder_turn(struct forwarder *forwarder, const char *leader) {
-  if (forwarder->has_former && leader != NULL) leave_former(forwarder, leader);
+  if (leader != NULL) leave_former(forwarder, leader);
   if (forwarder->bytes == 0) return;
   uint64_t now_ms = io_loop_now_ms(forwarder->loop);
   for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++) {
@@ -314,7 +310,7 @@ static struct link *find_link(struct forwarder *forwarder, struct target *target
   if (sender != NULL && !keeps_link(sender, target, origin)) sender->place = choose_place(target, origin);
   struct link *link = &target->links[sender != NULL ? sender->place : 0];
   if (link->client != NULL) return link;
-  if (sender != NULL) target->has_write_links = forwarder->has_former = true;
+  if (sender != NULL) target->has_write_links = true;
   list_init(&link->requests);
   link->client = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);
   http_client_set_requests_max(link->client, LINK_REQUESTS_MAX);
