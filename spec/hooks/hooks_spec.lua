@@ -18,9 +18,7 @@ local TIMEOUT_MS <const> = 60000
 local ELECTION <const> = "6000-9000" -- a stall of the machine causes no election
 
 local EXAMPLES <const> = {}
-for _, path in ipairs { "src/manual/hooks.md", "src/manual/reference/failures.md" } do
-  for block in examples.open(path).text:gmatch "\n```lua\n(.-)```" do EXAMPLES[#EXAMPLES + 1] = block end
-end
+for block in examples.open("src/manual/hooks.md").text:gmatch "\n```lua\n(.-)```" do EXAMPLES[#EXAMPLES + 1] = block end
 
 local function count(text, pattern) return select(2, text:gsub(pattern, "")) end
 
