@@ -3,7 +3,7 @@
  *   - A block has no header, and its size is rounded up by only 3 bytes or 3 %.
  *   - Freed memory serves every thread. malloc would keep the memory of a restored state for the worker that built it.
  *   - Memory follows the data. A few blocks that stay cannot keep their slabs, because the owner moves them: see
- *     slabs_begin_draining. No general allocator can do that. src/manual/benchmarks.md compares mimalloc and jemalloc.
+ *     slabs_begin_draining. No general allocator can do that, so they keep more when the sizes of values shift.
  * Only one thread at a time may use an allocator. */
 #ifndef KV_KVSM_SLABS_H
 #define KV_KVSM_SLABS_H
