@@ -1,5 +1,5 @@
 --- Gives the compiler its counts for the program of the packages (see install.mk). It runs the frequent requests in a
--- simulated cluster without faults, so each build gets the same counts, and needs neither a network nor a client.
+-- simulated cluster without faults, so the build needs neither a network nor a client.
 local http2 = require "kvserver.http2"
 local sim = require "kvserver.sim"
 local wire = require "kvserver.etcdwire"
