@@ -56,7 +56,7 @@ install: program $(DOCUMENTS)
 # It is built twice. The first build counts its branches and calls in train.lua. The second one is optimized for these
 # counts, and across files. Only gcc has these options; with another compiler, the packages get the usual program.
 OPTIMIZED := build/optimized
-IS_GCC = $(findstring Free Software Foundation,$(shell $(CC) --version))
+IS_GCC = $(findstring Free Software Foundation,$(shell $(CC) --version 2>/dev/null))
 # The training has no counts for code that only real nodes run, and misleading ones for Lua and the simulator.
 COUNTING := -fprofile-generate -fprofile-exclude-files=^src/s[ci][rm]
 COUNTED := -fprofile-use -fprofile-partial-training -Wno-missing-profile -flto=auto
@@ -78,11 +78,10 @@ $(OPTIMIZED)/counts.stamp: lua/install/train.lua lua/install/install.mk Makefile
 deb:
 	@$(call install,$(call packages_of,$(MISSING)) $(DEB_PACKAGES))
 	@rm -rf $(BUILD)/deb $(BUILD)/kvserver_*.deb
-	+@$(AGAIN) optimized
-	+@$(PACKAGED) --silent install PREFIX=/usr DESTDIR=$(BUILD)/deb/debian/kvserver
 	+@$(AGAIN) deb-now
-# A second make finds the files of the packages that `deb` has installed.
-deb-now:
+# A second make finds the compiler and the files of the packages that `deb` has installed.
+deb-now: optimized
+	+@$(PACKAGED) --silent install PREFIX=/usr DESTDIR=$(BUILD)/deb/debian/kvserver
 	@lua/install/debian/build.sh $(BUILD)/deb $(BUILD) $(ARGPARSE) $(LUASSERT) $(LLHTTP_SOURCES) \
 	  $$($(CC) -print-file-name=liblua5.4-cjson.a)
 
