@@ -66,7 +66,7 @@ PACKAGED = $(if $(IS_GCC),$(call again_with,$(COUNTED)),$(AGAIN)) OUT=$(BUILD)
 
 optimized: $(if $(IS_GCC),$(OPTIMIZED)/counts.stamp)
 	+@$(PACKAGED) program
-$(OPTIMIZED)/counts.stamp: lua/install/train.lua lua/install/install.mk Makefile $(shell find src -name '*.[ch]')
+$(OPTIMIZED)/counts.stamp: lua/install/train.lua lua/install/install.mk $(BUILD)/compile.stamp $(shell find src -name '*.[ch]')
 	+@$(call again_with,$(COUNTING)) program
 	$(call show,train $(OPTIMIZED)/kvserver)
 	$(Q)find $(OPTIMIZED) -name '*.gcda' -delete

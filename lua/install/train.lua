@@ -112,7 +112,7 @@ end
 local function train_restarts()
   for node = 1, NODES do
     world:crash(node)
-    world:restart(node)
+    assert(world:restart(node))
     assert(world:run(TIMEOUT_MS))
   end
 end
