@@ -68,7 +68,7 @@ MISSING := $(strip \
   $(if $(wildcard $(ARGPARSE)),,lua-argparse:argparse.lua) $(if $(LUASSERT),,lua-luassert:luassert))
 MISSING_FOR_SPECS = $(strip $(call missing_programs,curl:curl lua-busted:busted jq:jq openssl:openssl \
                         python3:/usr/bin/python3) \
-                      $(call unless,python3 -c 'import requests',python3-requests:python3-requests))
+                      $(call unless,/usr/bin/python3 -I -c 'import requests',python3-requests:python3-requests))
 
 define MISSING_TEXT
 The build cannot find: $(call first_names_of,$(MISSING))
