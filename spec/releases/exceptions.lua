@@ -56,4 +56,5 @@ return {
       reason = "Some seeds demand that the small disk of one voter refuses the writes of all, a wrong result.",
     },
   },
+  bf8b7234 = {},
 }

@@ -44,6 +44,14 @@ local MANUALS <const> = {
       ["workshop/transcripts"] = "past.md",
     },
   },
+  bf8b7234 = {
+    http = "src/manual/http-api.md", kvctl = "src/manual/kvctl.md",
+    specs = {
+      ["manual/console"] = ".", ["manual/configuration"] = ".", ["manual/cluster"] = ".", ["ctl/watch"] = "kvctl.md",
+      ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
+      ["manual/transcripts"] = "past.md",
+    },
+  },
 }
 
 -- ---- comparing an output ----
