@@ -43,18 +43,18 @@ function M.ratios(own, other)
 end
 
 -- Returns how many times better kvserver is than the peer in each round: by a higher rate, or less of anything else.
-local function leads(row)
+local function factors(row)
   if row.unit and row.unit:find "/s$" then return M.ratios(row.own, row.peer) end
   return M.ratios(row.peer, row.own)
 end
 
---- Returns the geometric mean of the median leads of rows.
+--- Returns the geometric mean of the median factors of rows.
 -- @tparam {table,...} rows
 -- @treturn ?number nil if a peer was not measured
-function M.mean_lead(rows)
+function M.mean_factor(rows)
   local product = 1
   for _, row in ipairs(rows) do
-    local series <const> = leads(row)
+    local series <const> = factors(row)
     if not series then return nil end
     product = product * M.median(series)
   end
@@ -120,10 +120,10 @@ local function cells_of(row, is_summary)
   local goal <const>, before <const> = row.at_least or row.at_most, row.own and row.own.before
   local cells <const> = {
     figure = row.figure, kvserver = summary(row.own, row.unit), ["CPU per call"] = row.cpu_us and cpu_cell(row),
-    peer = row.peer and row.peer_name .. ": " .. summary(row.peer, row.unit) or "",
+    ["compared with"] = row.peer and row.peer_name .. ": " .. summary(row.peer, row.unit) or "",
   }
   if is_summary then
-    cells.lead, cells.result = summary(leads(row), "x"), row.broken and M.verdict(row)
+    cells.factor, cells.result = summary(factors(row), "x"), row.broken and M.verdict(row)
   else
     cells.ratio, cells.result = summary(M.ratios(row.own, row.peer), "x"), M.verdict(row)
     cells.goal = not goal and ""
@@ -137,13 +137,13 @@ local function cells_of(row, is_summary)
 end
 
 local HEADINGS <const> = {
-  "figure", "kvserver", "peer", "ratio", "lead", "CPU per call", "goal", "result", "before", "ratio before",
-  "kvserver to before",
+  "figure", "kvserver", "compared with", "ratio", "factor", "CPU per call", "goal", "result", "before",
+  "ratio before", "kvserver to before",
 }
 
 --- Writes the table as Markdown. The columns about CPU time and another build appear only if a row has such a series.
 -- @tparam {table,...} rows
--- @tparam[opt] boolean is_summary true: the form for the manual, with leads instead of ratios and goals
+-- @tparam[opt] boolean is_summary true: the form for the manual, with factors instead of ratios and goals
 -- @treturn string
 function M.markdown(rows, is_summary)
   local all <const>, is_used <const>, headings <const> = {}, { figure = true }, {}

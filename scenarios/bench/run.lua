@@ -114,8 +114,8 @@ local function text_of(rows)
   local versions <const> = {}
   for name, version in pairs(peers.versions) do versions[#versions + 1] = name .. " " .. version end
   table.sort(versions)
-  return ("%s\nRounds: %d, of %d s for a rate. Scale of the data: %g. Processors: %d.\n%s"):format(
-    results.markdown(rows, b.is_summary), b.count, b.seconds, b.scale, #uv.cpu_info(),
+  return ("%s\nRounds: %d, of %d s for a rate. Scale of the data: %g. Processors: %d, %s.\n%s"):format(
+    results.markdown(rows, b.is_summary), b.count, b.seconds, b.scale, #uv.cpu_info(), uv.cpu_info()[1].model,
     versions[1] and ("Versions: %s.\n"):format(table.concat(versions, ", ")) or "")
 end
 

@@ -62,7 +62,7 @@ local function workloads(b)
       at_least = unit == "/s" and LEAD_MIN or nil, at_most = unit == "ms" and 1 / LEAD_MIN or nil,
     }
   end
-  b:row { ("geometric mean of these %d leads"):format(#rows), "x", { results.mean_lead(rows) },
+  b:row { ("geometric mean of these %d factors"):format(#rows), "x", { results.mean_factor(rows) },
     at_least = MEAN_LEAD_MIN }
 end
 

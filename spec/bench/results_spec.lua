@@ -45,18 +45,18 @@ describe("the table of the benchmarks", function()
     assert.equal(0, results.exit_code { slow })
   end)
 
-  it("has leads and CPU times in the summary, where a higher rate and a shorter time are both a lead", function()
+  it("has factors and CPU times in the summary, where a higher rate and a shorter time are both better", function()
     local rows <const> = {
       { figure = "Put", unit = "/s", own = { 800 }, peer_name = "etcd", peer = { 100 }, at_least = 9,
         cpu_us = { 20 }, peer_cpu_us = { 150 } },
       { figure = "event", unit = "ms", own = { 1 }, peer_name = "etcd", peer = { 2 } },
     }
-    assert.equal("| figure | kvserver | peer | lead | CPU per call |\n|---|---|---|---|---|\n"
+    assert.equal("| figure | kvserver | compared with | factor | CPU per call |\n|---|---|---|---|---|\n"
       .. "| Put | 800/s | etcd: 100/s | 8.00x | 20.0 us; etcd: 150 us |\n"
       .. "| event | 1.00 ms | etcd: 2.00 ms | 2.00x |  |\n", results.markdown(rows, true))
-    assert.equal(4, results.mean_lead(rows))
+    assert.equal(4, results.mean_factor(rows))
     rows[2].peer = { absent = "etcd is not installed" }
-    assert.is_nil(results.mean_lead(rows))
+    assert.is_nil(results.mean_factor(rows))
   end)
 
   it("shows a broken run in the summary, too", function()

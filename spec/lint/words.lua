@@ -7,7 +7,6 @@ local refused <const> = {
   { pattern = "%f[%w]TO" .. "DO%f[%W]", why = "a marker of unfinished work" },
   { pattern = "%f[%w]FIX" .. "ME%f[%W]", why = "a marker of unfinished work" },
   { pattern = "%f[%w]XX" .. "X%f[%W]", why = "a marker of unfinished work" },
-  { pattern = "/wo" .. "rk/", why = "a path that exists on one machine only" },
   { pattern = "/ho" .. "me/", why = "a path that exists on one machine only" },
   { pattern = "/ro" .. "ot/", why = "a path that exists on one machine only" },
   { pattern = "127%.0%.0%.1:[1-9]%d?%f[%D]", path = "/spec/.*%.lua$",

@@ -14,7 +14,7 @@ describe("the lint for words", function()
   end)
 
   -- Each word is split here, so that the lint accepts this file.
-  for _, word in ipairs { "TO" .. "DO", "FIX" .. "ME", "XX" .. "X", "/ho" .. "me/me/kv", "/wo" .. "rk/kv" } do
+  for _, word in ipairs { "TO" .. "DO", "FIX" .. "ME", "XX" .. "X", "/ho" .. "me/me/kv", "/ro" .. "ot/kv" } do
     it(("reports %s with its file and line"):format(word), function()
       local output, code = lint("int a;\n// " .. word .. ": later\n")
       assert.matches("^a%.c:2: ", output)

@@ -1,4 +1,4 @@
---- Chooses the known bugs for a run of `make mutants`.
+--- Chooses the mutants for a run of `make mutants`.
 --
 --     local choice = require "spec.mutants.choice"
 --     local bugs = choice.tenth(choice.all(), "5b8ac32b")

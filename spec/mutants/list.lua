@@ -1,4 +1,4 @@
---- Known bugs of this and other Raft implementations. Each bug is written as a change to the source of kvserver.
+--- Mutants: mistakes that this or another Raft implementation once made, each as a change to the source of kvserver.
 -- `make mutants` applies one change at a time.
 --
 -- `bug` describes the bug. `seen` names the project in which this bug or a similar one has occurred, and the issue or

@@ -2,18 +2,33 @@ local choice = require "spec.mutants.choice"
 local directory = require "spec.support.directory"
 local detectors = require "spec.mutants.detectors"
 local edits = require "spec.mutants.edits"
+local files = require "kvserver.base.files"
 local mutants = require "spec.mutants.list"
 local scenarios = require "spec.mutants.scenarios"
 local syncs = require "spec.mutants.syncs"
 
 local all <const> = choice.all()
 
-describe("the known bugs", function()
+-- Returns the name of a mutant with the file that defines it. A computed name is in no file, so the folder stands in.
+local function name_and_file(mutant)
+  for _, name in ipairs(files.list "spec/mutants") do
+    local path <const> = "spec/mutants/" .. name
+    if name ~= "seeds.lua" and directory.read_file(path):find(('"%s"'):format(mutant.name), 1, true) then
+      return ("the mutant %s in %s"):format(mutant.name, path)
+    end
+  end
+  return ("the mutant %s in spec/mutants/"):format(mutant.name)
+end
+
+describe("the mutants", function()
   it("change only texts that occur exactly once in the source", function()
+    local outdated <const> = {}
     for _, mutant in ipairs(all) do
-      edits.apply_all(mutant.edits, directory.read_file)
+      local fits <const>, why <const> = pcall(edits.apply_all, mutant.edits, directory.read_file)
+      if not fits then outdated[#outdated + 1] = ("update %s: %s"):format(name_and_file(mutant), why) end
       for _, edit in ipairs(mutant.edits) do assert.is_not_equal(edit[2], edit[3], mutant.name) end
     end
+    assert(#outdated == 0, table.concat(outdated, "\n"))
   end)
 
   it("have unique names, and expect only existing detectors and spec titles", function()
@@ -26,7 +41,9 @@ describe("the known bugs", function()
       assert.is_true(mutant.torture or #mutant.expect > 0)
       for _, name in ipairs(mutant.expect or {}) do
         assert.is_true((mutant.spec or mutant.scenario) and mutant.expect[2] == nil or known[name], name)
-        if mutant.spec then assert.is_truthy(directory.read_file(mutant.spec):find(name, 1, true), name) end
+        if mutant.spec and not directory.read_file(mutant.spec):find(name, 1, true) then
+          error(("update %s: %s has no title with: %s"):format(name_and_file(mutant), mutant.spec, name))
+        end
       end
     end
     assert.is_true(#mutants >= 25)
@@ -106,7 +123,7 @@ describe("the detector of a failure", function()
   end)
 end)
 
-describe("the known bugs that scenarios must find", function()
+describe("the mutants that scenarios must find", function()
   it("include a bug for every check of kvserver.check", function()
     local found = {}
     for _, mutant in ipairs(scenarios) do found[mutant.name:match "^scenario%-([%a_]+)"] = true end

@@ -1,4 +1,4 @@
---- Builds a program for each known bug (mutant), and checks that the tests find the bug.
+--- Builds a program for each planted bug (mutant), and checks that the tests find the bug.
 --
 --     make mutants ARGS="[--only NAME,...] [--tenth COMMIT] [--seeds N] [--jobs N] [--record] [--no-clean-run]"
 --

@@ -1,4 +1,4 @@
---- Searches for a run that finds a known bug, and gives each bug its verdict.
+--- Searches for a run that finds a planted bug, and gives each bug its verdict.
 --
 --     search.run(bugs, { seeds = 1000, jobs = 2, recorded = { ["no-pre-vote"] = 7 }, open = open, report = print })
 --

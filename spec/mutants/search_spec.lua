@@ -1,7 +1,7 @@
 local search = require "spec.mutants.search"
 local trials = require "spec.mutants.trials"
 
-describe("the search for a known bug", function()
+describe("the search for a planted bug", function()
   local BUG <const> = { name = "bug", expect = { "votes" } }
   local SEEDS <const>, RECORDED <const> = 300, 77
 

@@ -1,4 +1,4 @@
---- Runs the test that must find a known bug, with a program that has the bug or with the unchanged one.
+--- Runs the test that must find a planted bug, with a program that has the bug or with the unchanged one.
 --
 --     local way = require("spec.mutants.trials").way_of(mutant)
 --     local finding = way.try({ program = "build/mutants/x/kvserver", timeout_ms = 60000 }, mutant, 1, 20)

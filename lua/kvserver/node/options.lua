@@ -306,8 +306,8 @@ M.rows = {
     help = "Quota for the data, counted as M in the sizing rules. Writes that would exceed the lowest quota of a voter "
       .. "get 507. With 0, only a lack of memory or disk refuses writes" },
   { name = "retry-window-ms", argument = "MS", parse = time(1, 0, 365 * 86400000), default = 300000,
-    help = "Time for which a retry with a client_id or an Idempotency-Key is safe. A nearly full store forgets older "
-      .. "records of clients" },
+    help = "Time for which a retry with a client_id or an Idempotency-Key is safe, unless a million other ids write "
+      .. "meanwhile. A nearly full store forgets older records of clients" },
   { name = "max-memory-bytes", argument = "SIZE", parse = values.size(0, math.maxinteger), default = 0,
     help = "Memory that the whole process may use. A lower limit of the machine, the cgroup or ulimit wins, and with 0 "
       .. "only these count. Where memory is short, the defaults of --connections-bytes, --watch-history-bytes, "

@@ -192,4 +192,7 @@ void api_append_limit(const struct httpapi *api, const struct store_usage *usage
     buffer_append_text(out, ", which has no room left");
   else
     buffer_append_format(out, ", which allows %" PRIu64 " bytes for data", usage->limit_bytes);
+  if (strcmp(usage->resource, "memory") == 0) /* STORE_MEMORY, if S is about M */
+    buffer_append_format(out, " and the copies that a snapshot needs, so about %" PRIu64 " bytes of data fit",
+                         usage->limit_bytes * 4 / 9);
 }
