@@ -14,6 +14,7 @@ local mistake = require "kvserver.base.mistake"
 local process = require "kvserver.process"
 local signature = require "kvserver.base.signature"
 local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
 local M = {}
@@ -124,7 +125,9 @@ end
 
 --- Returns the command line of a member.
 function Cluster:command(id)
-  return table.concat(arguments(self, id), " ")
+  local words <const> = arguments(self, id)
+  for i, word in ipairs(words) do words[i] = texts.shell_word(word) end
+  return table.concat(words, " ")
 end
 
 --- Returns the path of a member's log file. The cluster must have been started with `logs`.

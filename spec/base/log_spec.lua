@@ -12,7 +12,7 @@ local function run(source, shell)
   local dir <close> = directory.new()
   dir:write("script.lua", PREAMBLE .. source)
   local result = process.run {
-    args = { "/bin/bash", "--norc", "-c", shell or "exec $PROGRAM $SCRIPT" },
+    args = { "/bin/bash", "--norc", "-c", shell or 'exec "$PROGRAM" $SCRIPT' },
     env = { PROGRAM = process.self(), SCRIPT = dir.path .. "/script.lua", DIR = dir.path },
     timeout_ms = 20000,
   }
@@ -71,7 +71,7 @@ describe("log", function()
         log.configure("info", first % 0x200 == 0 and "logfmt" or "json")
         log.write("info", "m", "e" .. first, { v = piece })
         log.say(piece)
-      end]], "$PROGRAM $SCRIPT 2>$DIR/log; cat $DIR/log").stdout
+      end]], '"$PROGRAM" $SCRIPT 2>$DIR/log; cat $DIR/log').stdout
     assert.equal(256, select(2, text:gsub('event"?[=:]', "")))
     assert.is_true(text == texts.terminal(text, true))
   end)
@@ -122,7 +122,7 @@ describe("log", function()
       os.execute("dd if=$DIR/pipe of=$DIR/first bs=1M iflag=nonblock status=none 2>/dev/null")
       log.write("info", "m", "after")
       log.write("info", "m", "then")]],
-      "mkfifo $DIR/pipe; exec 3<>$DIR/pipe; $PROGRAM $SCRIPT 2>$DIR/pipe; code=$?;" ..
+      'mkfifo $DIR/pipe; exec 3<>$DIR/pipe; "$PROGRAM" $SCRIPT 2>$DIR/pipe; code=$?;' ..
       "dd if=$DIR/pipe of=$DIR/rest bs=1M iflag=nonblock status=none 2>/dev/null; cat $DIR/first $DIR/rest; exit $code")
     local written_lines = lines(result.stdout)
     -- The last line does not report the dropped lines again; only the line before it reports them.
@@ -142,7 +142,7 @@ describe("log", function()
         assert(os.execute("prlimit --fsize=100000 --pid $PPID"))
         log.say("words")
         log.write("info", "m", "after")]],
-        "trap '' XFSZ; (ulimit -S -f 1; exec $PROGRAM $SCRIPT) 2>>$DIR/log && cat $DIR/log")
+        "trap '' XFSZ; (ulimit -S -f 1; exec \"$PROGRAM\" $SCRIPT) 2>>$DIR/log && cat $DIR/log")
       local written_lines <const> = lines(result.stdout)
       local torn <const> = #written_lines - 2
       assert.matches("^ts=%S+ level=info module=m event=e padding=x*$", written_lines[torn])
@@ -159,7 +159,7 @@ describe("log", function()
       assert(#lines == 1000, #lines)
       for i, line in ipairs(lines) do
         assert(line:match("^ts=%S+ level=info module=m event=e%d+ i=(%d+)") == tostring(500 + i), line)
-      end]], "exec $PROGRAM $SCRIPT 2>/dev/full")
+      end]], 'exec "$PROGRAM" $SCRIPT 2>/dev/full')
   end)
 
   it("keeps at most 256 KiB of recent lines", function()
@@ -194,7 +194,7 @@ describe("log", function()
   end)
 
   it("does not set O_NONBLOCK on a stderr that other processes share", function()
-    run('log.write("info", "m", "e")', "mkfifo $DIR/pipe; exec 3<>$DIR/pipe; $PROGRAM $SCRIPT 2>&3 || exit 1;" ..
+    run('log.write("info", "m", "e")', 'mkfifo $DIR/pipe; exec 3<>$DIR/pipe; "$PROGRAM" $SCRIPT 2>&3 || exit 1;' ..
       "flags=$(awk '/flags/ {print $2}' /proc/$$/fdinfo/3); exit $((flags & 04000))")
   end)
 

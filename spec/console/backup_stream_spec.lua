@@ -6,6 +6,7 @@ local newer_backup = require "kvserver.admin.transfer.newer_backup"
 local process = require "kvserver.process"
 local remote = require "kvserver.tools.console.remote"
 local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
@@ -59,7 +60,7 @@ describe("a backup", function()
   setup(function()
     dir = directory.new()
     assert(uv.fs_symlink(process.self(), dir.path .. "/kvserver"))
-    dir:write("kvctl", ('#!/bin/bash\nexec -a kvctl %s "$@" --timeout 60\n'):format(process.self()))
+    dir:write("kvctl", ('#!/bin/bash\nexec -a kvctl %s "$@" --timeout 60\n'):format(texts.shell_word(process.self())))
     assert(uv.fs_chmod(dir.path .. "/kvctl", tonumber("700", 8)))
     node = child.node { "--data", dir.path .. "/n1" }
     address = "127.0.0.1:" .. node.port

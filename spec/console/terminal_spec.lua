@@ -5,6 +5,7 @@ local fake_node = require "spec.support.fake_node"
 local process = require "kvserver.process"
 local sanitizer = require "spec.support.sanitizer"
 local terminal = require "spec.support.terminal"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -273,7 +274,7 @@ describe("the console at a terminal", function()
   it("restores the terminal settings while it is suspended with Ctrl-Z", function()
     local t <close> = terminal.start({ "/bin/bash", "--norc", "-i" }, { HOME = home.path, PS1 = "shell> " })
     t:expect "shell> "
-    t:press(process.self() .. " --console " .. home.path .. "/data\r")
+    t:press(texts.shell_word(process.self()) .. " --console " .. home.path .. "/data\r")
     t:expect "n1 leader> "
     t:press("1 +" .. CTRL_Z)
     t:expect "Stopped"

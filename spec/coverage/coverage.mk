@@ -24,7 +24,7 @@ coverage-report:
 ifeq ($(BUILD),$(COVERAGE))
 COUNTERS := $(BUILD)/spec/coverage/counters.o
 $(OBJECTS): private COMPILE += --coverage -fdata-sections
-$(COUNTERS): private COMPILE += -DCOUNTERS_DIRECTORY='"$(abspath $(BUILD))/counters"'
+$(COUNTERS): private COMPILE += -DCOUNTERS_DIRECTORY=\""$$PWD/$(BUILD)/counters"\"
 $(OBJECTS) $(COUNTERS): spec/coverage/coverage.mk
 $(BUILD)/kvserver: private LINK += --coverage -Wl,--wrap=__gcov_exit,-T,spec/coverage/counters.ld
 $(BUILD)/kvserver: $(COUNTERS) spec/coverage/counters.ld

@@ -70,7 +70,7 @@ describe("a node's disk", function()
   end
 
   local function backup(keep)
-    local result <const> = shell("$KVCTL backup disk/backups -o json --timeout 1m --keep " .. keep)
+    local result <const> = shell('"$KVCTL" backup disk/backups -o json --timeout 1m --keep ' .. keep)
     assert.equal(0, result.code, result.stderr)
     return json.decode(result.stdout), result.stderr
   end
@@ -98,7 +98,7 @@ describe("a node's disk", function()
 
     -- Other files leave the node too little, even without the older backups.
     shell "cd disk/backups; rm $(ls | head -n -2); cat /dev/zero >../other"
-    assert.matches("needs the rest of this disk", shell("$KVCTL backup disk/backups --keep 24 --timeout 1m").stderr)
+    assert.matches("needs the rest of this disk", shell('"$KVCTL" backup disk/backups --keep 24 --timeout 1m').stderr)
     assert.equal(1, #home:names "disk/backups")
   end)
 
@@ -123,12 +123,12 @@ describe("a node's disk", function()
     "backup disk/$i", "backup disk/kvdata/$i && : >disk/$i", "backup - >disk/$i", "export >disk/$i",
   } do
     it(("refuses `kvctl %s` before the node refuses writes"):format(command), function()
-      local result <const> = shell(("for i in $(seq 15); do $KVCTL --timeout 1m %s || exit; done"):format(command))
+      local result <const> = shell(('for i in $(seq 15); do "$KVCTL" --timeout 1m %s || exit; done'):format(command))
       assert.equal(1, result.code)
       assert.matches("the node in " .. home.path .. "/disk/kvdata needs the rest of this disk", result.stderr, 1, true)
       assert.is_true(#home:names "disk" > 5)
       assert_node_has(3)
-      assert.equal(0, shell("$KVCTL backup elsewhere --timeout 1m").code)
+      assert.equal(0, shell('"$KVCTL" backup elsewhere --timeout 1m').code)
     end)
   end
 end)

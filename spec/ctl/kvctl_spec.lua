@@ -9,6 +9,7 @@ local manual = require "lua.install.manual"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
 local terminal = require "spec.support.terminal"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local verbs = require "kvserver.tools.ctl.verbs"
 
@@ -101,7 +102,7 @@ describe("kvctl", function()
   it("prints what src/manual/kvctl.md shows", function()
     local node <close>, address <const> = start_node()
     local dir <close> = directory.new()
-    dir:write("kvctl", ('#!/bin/sh\nexec %s --timeout 1m "$@"\n'):format(KVCTL))
+    dir:write("kvctl", ('#!/bin/sh\nexec %s --timeout 1m "$@"\n'):format(texts.shell_word(KVCTL)))
     assert(uv.fs_chmod(dir.path .. "/kvctl", tonumber("700", 8)))
     for _, step in ipairs(examples.open("src/manual/kvctl.md"):commands()) do
       local spec <const> = {

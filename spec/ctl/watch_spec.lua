@@ -8,6 +8,7 @@ local examples = require "spec.support.examples"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -19,7 +20,7 @@ local page <const> = examples.open "src/manual/kvctl.md"
 
 -- Starts a shell in a directory. Its kvctl has this --timeout.
 local function start_shell(script, dir, address, timeout)
-  dir:write("kvctl", ('#!/bin/sh\nexec %s --timeout %s "$@"\n'):format(KVCTL, timeout))
+  dir:write("kvctl", ('#!/bin/sh\nexec %s --timeout %s "$@"\n'):format(texts.shell_word(KVCTL), timeout))
   assert(uv.fs_chmod(dir.path .. "/kvctl", tonumber("700", 8)))
   return process.spawn {
     args = { "bash", "--norc", "-c", "exec 2>&1; " .. script }, cwd = dir.path, timeout_ms = TIMEOUT_MS,

@@ -5,6 +5,15 @@ local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local wait_until = require "spec.support.wait_until"
 
+describe("the command that make run prints to start a node again", function()
+  it("keeps a path in one word", function()
+    local path <const> = "/My Projects/ann's $0/kvserver"
+    local c <close> = cluster.start { idle = true, program = function() return path end }
+    local result <const> = process.run { args = { "sh", "-c", "printf '%s\\n' " .. c:command "n1" } }
+    assert.equal(path, result.stdout:match "[^\n]*")
+  end)
+end)
+
 describe("lua/install/cluster.lua", function()
   it("starts a cluster of three nodes, each with its own data directory", function()
     local home <close> = directory.new()

@@ -4,6 +4,7 @@ local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local process = require "kvserver.process"
 local terminal = require "spec.support.terminal"
+local texts = require "kvserver.base.texts"
 
 local TIMEOUT_MS <const> = 60000
 
@@ -11,7 +12,8 @@ local TIMEOUT_MS <const> = 60000
 local function world()
   local dir <const> = directory.new()
   local node <const> = child.node({}, { cwd = dir.path })
-  os.execute(("mkdir %s/build && ln -s %s %s/build/kvserver"):format(dir.path, process.self(), dir.path))
+  os.execute(("mkdir %s/build && ln -s %s %s/build/kvserver"):format(dir.path, texts.shell_word(process.self()),
+    dir.path))
   return setmetatable({ dir = dir, path = dir.path }, { __close = function()
     node:kill()
     node:wait(TIMEOUT_MS)

@@ -17,7 +17,7 @@ describe(TOUR, function()
     for _, step in ipairs(examples.open(TOUR):commands()) do
       if step.command:find "^build/kvctl " then
         local result <const> = process.run {
-          args = { "bash", "--norc", "-c", (step.command:gsub("^build", process.self():match "^(.*)/")) },
+          args = { "bash", "--norc", "-c", (step.command:gsub("^build", '"$0"')), process.self():match "^(.*)/" },
           env = { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }, timeout_ms = 60000,
         }
         local output <const> = result.stdout:gsub("\r", ""):gsub("\n$", "")

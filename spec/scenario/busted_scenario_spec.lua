@@ -46,7 +46,7 @@ end
 -- The name of each test begins with its expected result. The text after the colon is a pattern for its message.
 local USERS_SPEC <const> = HEAD .. [[
 kv.scenario("success: in the file", ONE, fine)
-kv.scenario("failure: ^my_spec.lua:3: .*sim, seed 7.*a mark.*report: .*run again: busted .*seed=7", ONE, wrong)
+kv.scenario("failure: ^my_spec.lua:3: .*sim, seed 7.*a mark.*report: .*run again: .*busted.*seed=7", ONE, wrong)
 describe("describe", function()
   kv.scenario("failure: to be equal", ONE, wrong)
   kv.scenario("failure: true: does not hold", ONE, function() kv.always("true", fine) end)
@@ -144,6 +144,12 @@ describe("a scenario under busted", function()
     assert.equal(assert(first:match "drew %d+"), again.stdout:match "drew %d+")
     local script <const> = run(dir, { uv.fs_realpath(process.self()), "my.lua", "--seed", first:match "seed=(%d+)" })
     assert.equal(first:match "drew %d+", script.stdout:match "drew %d+")
+  end)
+
+  it("prints such a command also for a file with a space in its name", function()
+    local dir <close> = project { ["my own.lua"] = HEAD .. 'kv.scenario("x", ONE, wrong)' }
+    local again <const> = run(dir, { "sh", "-c", busted(dir, "my own.lua").stdout:match "run again: ([^\n]*)" })
+    assert.same({ 1, "0", "1", "0", "0" }, summary(again), again.stderr)
   end)
 
   it("keeps the seed of kv.by_hand, unless the command line has one", function()

@@ -92,7 +92,7 @@ describe("the runner of scenarios", function()
     ]])
     local first = child.run { "--script", dir.path .. "/a file.lua", "--seed", "1" }
     local line = first.stdout:match "\n  run again: kvserver ([^\n]*)\n"
-    local again = process.run { args = { "bash", "--norc", "-c", process.self() .. " " .. line }, timeout_ms = 20000 }
+    local again = process.run { args = { "bash", "--norc", "-c", '"$0" ' .. line, process.self() }, timeout_ms = 20000 }
     assert.equal("", again.stderr)
     has(again.stdout, "FAIL: n1's end (50%)")
     has(again.stdout, "\n0 passed, 1 failed, 0 undecided, 0 skipped\n")

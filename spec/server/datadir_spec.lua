@@ -5,6 +5,7 @@ local process = require "kvserver.process"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local sanitizer = require "spec.support.sanitizer"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -242,7 +243,8 @@ describe("kvserver with a data directory that cannot be used", function()
 
   setup(function()
     home = directory.new()
-    os.execute(("cp '%s' '%s/kvserver' && chmod -R a+rwX '%s'"):format(process.self(), home.path, home.path))
+    os.execute(("cp %s '%s/kvserver' && chmod -R a+rwX '%s'"):format(texts.shell_word(process.self()), home.path,
+      home.path))
   end)
   teardown(function() home:remove() end)
 

@@ -11,6 +11,7 @@ local kvsm = require "native.kvsm"
 local own_address = require "spec.support.own_address"
 local past = require "native.past"
 local process = require "kvserver.process"
+local texts = require "kvserver.base.texts"
 local wait_until = require "spec.support.wait_until"
 
 local TIMEOUT_MS <const> = 60000
@@ -72,7 +73,7 @@ describe("a data directory of format 1", function()
     local refused <const> = child.run(arguments)
     assert.equal(4, refused.code)
     local command <const> = assert(refused.stderr:match "has format 1.*: kvserver (%-%-restore [^\n]*)\n$")
-    local result <const> = shell(dir, ("'%s' %s"):format(process.self(), command))
+    local result <const> = shell(dir, texts.shell_word(process.self()) .. " " .. command)
     assert(result.code == 0, result.stderr)
     return result.stdout
   end

@@ -4,6 +4,7 @@ local cluster = require "kvserver.cluster"
 local examples = require "spec.support.examples"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
 local TIMEOUT_MS <const> = 60000
@@ -54,7 +55,9 @@ end
 
 describe("src/manual/upgrade.md", function()
   it("has commands that make one cluster from a directory of format 1", function()
-    local lines <const> = { ("tar -xzf '%s/spec/server/formats/1.tar.gz'; mv killed kvdata-n1"):format(uv.cwd()) }
+    local lines <const> = {
+      ("tar -xzf %s/spec/server/formats/1.tar.gz; mv killed kvdata-n1"):format(texts.shell_word(uv.cwd())),
+    }
     table.move(commands("src/manual/upgrade.md", "From format 1"), 1, 9, 2, lines)
     lines[#lines + 1] = "echo; curl -sf --retry 30 --retry-delay 1 http://127.0.0.1:7003/kv/b/x"
     assert.equal("2", json.decode(run(lines):match "[^\n]*$").value)

@@ -11,6 +11,7 @@ local files = require "kvserver.base.files"
 local luassert = require "luassert"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
 local M = {}
@@ -202,7 +203,7 @@ function M.home()
   assert(uv.fs_mkdir(home.path .. "/build", 448))
   assert(uv.fs_symlink(process.self(), home.path .. "/kvctl"))
   for name, command in pairs {
-    kvserver = ("setpriv --pdeathsig KILL '%s'"):format(process.self()),
+    kvserver = "setpriv --pdeathsig KILL " .. texts.shell_word(process.self()),
     kvctl = ("'%s/kvctl' --timeout 1m"):format(home.path),
   } do
     home:write("build/" .. name, ('#!/bin/sh\nexec %s "$@"\n'):format(command))

@@ -56,7 +56,7 @@ describe("kvserver --test", function()
 
     local command <const> = done.stdout:match "run again: kvserver( %-%-test %-%-fault [^\n]*)\n  report:"
     local again <const> = process.run {
-      args = { "sh", "-c", process.self() .. command:gsub("%-%-test", "%0 --report r", 1) }, cwd = dir.path,
+      args = { "sh", "-c", '"$0"' .. command:gsub("%-%-test", "%0 --report r", 1), process.self() }, cwd = dir.path,
       timeout_ms = TIMEOUT_MS,
     }
     assert.equal(1, again.code)

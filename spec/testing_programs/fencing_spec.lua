@@ -3,6 +3,7 @@
 local directory = require "spec.support.directory"
 local effort = require "spec.support.effort"
 local process = require "kvserver.process"
+local texts = require "kvserver.base.texts"
 
 local TIMEOUT_MS <const> = 600000
 local CHECK <const> = '[ "$(curl -s "$KVSERVER_URL/kv/n?raw")" = $(wc -l <$TMPDIR/added) ]'
@@ -15,7 +16,8 @@ local LOST <const> = "left only after the holder of the lock had been paused unt
   .. "what the next holder had written; then check exited with 1"
 
 local function contenders(api, mode, form)
-  local run <const> = ("%s --script spec/support/contenders.lua %s %s 30"):format(process.self(), api, mode)
+  local run <const> = ("%s --script spec/support/contenders.lua %s %s 30")
+    :format(texts.shell_word(process.self()), api, mode)
   if form == "one" then return run end
   return form == "threads" and run .. " a b" or ("%s a & %s b; wait"):format(run, run)
 end

@@ -10,6 +10,7 @@ local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
+local texts = require "kvserver.base.texts"
 local tls = require "kvserver.tls"
 local uv = require "luv"
 
@@ -159,7 +160,8 @@ local function issue_members(directory, members)
     local own <const> = directory .. "/" .. member.id
     write_certificate(own, member.made)
     if not member.trusts then write_file(own .. "/ca.pem", trusted, PUBLIC) end
-    print(("%s: --tls-cert %s/cert.pem --tls-key %s/key.pem --tls-ca %s/ca.pem"):format(member.id, own, own, own))
+    local word <const> = texts.shell_word(own)
+    print(("%s: --tls-cert %s/cert.pem --tls-key %s/key.pem --tls-ca %s/ca.pem"):format(member.id, word, word, word))
   end
 end
 
@@ -174,7 +176,8 @@ local function issue_clients(directory, names)
     refuse_link(own)
     local made <const>, _, why = tls.certificate(authority, name)
     write_certificate(own, made or fail(("client:%s: %s"):format(name, why), EXIT.USAGE))
-    print(("client:%s: %s/cert.pem and %s/key.pem, for nodes with --tls-client-ca %s.pem"):format(name, own, own, stem))
+    print(("client:%s: %s/cert.pem and %s/key.pem, for nodes with --tls-client-ca %s"):format(name, own, own,
+      texts.shell_word(stem .. ".pem")))
   end
 end
 

@@ -57,6 +57,16 @@ local function given_seed()
   return loader and loader.has_seed and math.tointeger(core.randomseed) or nil
 end
 
+-- Returns the start of a command that runs busted on this file. With --lua, busted would split a path at its spaces, so
+-- for such a path, this program runs the script of busted directly.
+local function busted_command(path)
+  local loader <const> = package.loaded["kvserver.scenario.run.busted_loader"]
+  local word <const> = texts.shell_word(program())
+  local is_plain <const> = word == program() and texts.shell_word(path) == path
+  if is_plain or not loader then return "busted --lua=" .. word end
+  return ("%s %s --ignore-lua"):format(word, texts.shell_word(loader.script))
+end
+
 -- Returns the full name of a block, and the command that runs only this block.
 local function identify(element, seed)
   local names <const>, is_test <const> = {}, element.descriptor == "it"
@@ -68,7 +78,7 @@ local function identify(element, seed)
   local name <const> = names[1] and table.concat(names, " ") or element.name
   -- With --lua, busted passes its arguments to a shell without quoting them.
   local pattern <const> = "^" .. name:gsub("%W", ".") .. (is_test and "$" or "")
-  return name, ("busted --lua=%s%s%s %s"):format(texts.shell_word(program()), seed and " --seed=" .. seed or "",
+  return name, ("%s%s%s %s"):format(busted_command(element.name), seed and " --seed=" .. seed or "",
     names[1] and " --filter=" .. texts.shell_word(pattern) or "", texts.shell_word(element.name))
 end
 

@@ -13,6 +13,9 @@ local M = {}
 --- Whether the command line of busted has the option --seed.
 M.has_seed = false
 
+--- The path of the Lua script that has started busted.
+M.script = nil
+
 local function is_excluded(path, patterns)
   for _, pattern in ipairs(patterns) do
     if pattern ~= "" and path:match("[^/]*$"):find(pattern) then return true end
@@ -43,6 +46,7 @@ end
 -- @treturn function the value of the module
 function M.load(name)
   local new_loader <const> = dofile(assert(package.searchpath(name, package.path)))
+  M.script = arg[0]
   for _, word in ipairs(arg) do M.has_seed = M.has_seed or word == "--seed" or word:find "^%-%-seed=" ~= nil end
   return function(core, ...)
     local load_files <const>, load_file <const>, find_files <const> = new_loader(core, ...)

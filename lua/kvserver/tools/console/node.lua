@@ -176,7 +176,7 @@ local function find_node()
     local path <const> = found[1].path
     if not client.default_token() or (uv.fs_stat(path) or {}).uid == uv.getuid() then return path end
     return nil, ("the only running node belongs to another user, who would get your KVSERVER_TOKEN; if you trust this "
-      .. "node, run: kvserver --console %s"):format(texts.terminal(path)), EXIT.USAGE
+      .. "node, run: kvserver --console %s"):format(texts.terminal(texts.shell_word(path))), EXIT.USAGE
   end
   if #found == 0 then
     return nil, "found no running node that this user can access; start a node, or give its data directory or URL as "
@@ -184,7 +184,8 @@ local function find_node()
   end
   local lines <const> = { "several nodes run on this machine; choose one of these targets:" }
   for i, node in ipairs(found) do
-    lines[i + 1] = ("  kvserver --console %s   (%s)"):format(texts.terminal(node.path), texts.terminal(node.id))
+    lines[i + 1] = ("  kvserver --console %s   (%s)"):format(texts.terminal(texts.shell_word(node.path)),
+      texts.terminal(node.id))
   end
   return nil, table.concat(lines, "\n"), EXIT.USAGE
 end
