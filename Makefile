@@ -3,7 +3,7 @@
 # program. The tests, the linters and the installation are in the *.mk files that it includes near its end.
 
 SHELL := /bin/bash
-.SHELLFLAGS := -eu -o pipefail -c
+.SHELLFLAGS := --norc -eu -o pipefail -c
 .DELETE_ON_ERROR:
 .SECONDARY:
 MAKEFLAGS += --no-builtin-rules
@@ -198,6 +198,7 @@ make test-clients run Patroni, Vault, OpenTofu, Traefik and other clients of Con
 make test-releases   build the released commits; use their tools, scenarios, manuals and data with this version
 make test-openapi generate a TypeScript client from /openapi.json and run it; needs npm
 make test-optimized   run the specs with the program of the packages
+make test-fresh   run make run and make test on a bare Debian with unusual settings; needs root   DEBIAN_SUITE=trixie
 make test-package check the package with lintian; use it, and make install, on a bare Debian; needs root   MIRROR=URL
 make test-dist    use the archive on a bare Debian; needs root   DEBIAN_SUITE=trixie
 make test-kubernetes   apply the manifests to a real API server, and run the pods' configuration; needs micromamba
@@ -206,7 +207,7 @@ make ui-pictures  take the pictures of the web pages for the documents
 make lint         check the warnings, the format and the include rules, run the linters and tsc
 make check        make lint, make test and make test-long, then make test with SAN=address and with SAN=thread
 make coverage     print the line coverage of the specs by folder; write build/coverage/report   ARGS="spec/kvsm ..."
-make mutants      add known bugs to the program, one at a time; the tests must find each   ARGS="--only NAME"
+make mutants      plant bugs in copies of the program, one in each; the tests must find them   ARGS="--only NAME"
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
 make soak         run real nodes with 1 GB through 30 minutes of changing workloads and restarts   ARGS="--for 8h"
 make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"

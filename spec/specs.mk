@@ -1,4 +1,4 @@
-# The part of the Makefile that runs the specs, the known bugs and the fuzzers.
+# The part of the Makefile that runs the specs, the mutants and the fuzzers.
 
 .PHONY: deps-fuzz deps-proxies deps-python-client deps-etcdctl deps-go-client deps-clients deps-ui all native test specs
 .PHONY: test-long test-ui test-proxies test-clients test-python-client test-etcdctl test-go-client test-releases
@@ -72,7 +72,7 @@ test: deps
 specs:
 	@command -v busted >/dev/null || { echo "The specs need busted. On Debian, make deps installs it." >&2; exit 1; }
 	@rm -f $(REPORT); code=0; \
-	KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" \
+	KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" spec/support/environment.sh run \
 	  timeout --foreground --kill-after=10 $(TEST_TIMEOUT) $(BUILD)/kvserver spec/support/run.lua \
 	  $(REPORT) $(ARGS) || code=$$?; \
 	if [ ! -s $(REPORT) ]; then \
@@ -162,7 +162,8 @@ mutants-now: export MUTANTS_COMPILE = $(CC) $(COMMON) -Og $(SANITIZE) -Werror=im
 mutants-now: export MUTANTS_LINK = $(LINK) $(if $(shell command -v ld.gold),-fuse-ld=gold) -Wl,--strip-debug \
                                    $(OBJECTS) $(LLHTTP_OBJECTS) $(EMBEDDED) $(LIBS)
 mutants-now:
-	@KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" $(BUILD)/kvserver --script spec/mutants/run.lua $(ARGS)
+	@KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" spec/support/environment.sh run \
+	  $(BUILD)/kvserver --script spec/mutants/run.lua $(ARGS)
 
 reference: program
 	@$(BUILD)/kvserver --script spec/manual/reference/write.lua

@@ -1,9 +1,13 @@
-# Runs .ci/run on Debian 12, whose version of clang-format defines the format of the sources.
+# Runs .ci/run on Debian 12, whose version of clang-format defines the format of the sources. Once a week, it also
+# runs the checks that take too long for each change.
 name: CI
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
 permissions:
   contents: read
 jobs:
@@ -24,3 +28,26 @@ jobs:
         with:
           name: logs
           path: build/ci
+  weekly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - make test-fresh DEBIAN_SUITE=bookworm
+          - make test-fresh DEBIAN_SUITE=trixie
+          - make test-releases
+          - make fuzz
+          - make test-optimized
+    container:
+      image: debian:12
+      options: --init --privileged # test-fresh mounts file systems, and creates namespaces
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # test-releases builds earlier commits
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: ${{ matrix.command }}

@@ -1,7 +1,7 @@
 # The part of the Makefile that installs and packages the program, and tests the results.
 
 .PHONY: all install optimized deb deb-now dist dist-now
-.PHONY: test-optimized test-package test-dist test-kubernetes test-alerts
+.PHONY: test-fresh test-optimized test-package test-dist test-kubernetes test-alerts
 
 PREFIX ?= /usr/local
 DEB_PACKAGES := dpkg-dev binutils
@@ -28,7 +28,9 @@ $(BUILD)/kvserver.service: lua/install/kvserver.service.in $(BUILD)/prefix.stamp
 	$(call show,unit $@)
 	$(Q)sed 's#@PREFIX@#$(PREFIX)#' $< >$@
 
-DOC = $(DESTDIR)$(PREFIX)/share/doc/kvserver
+# The quotes keep a path with spaces in one word. They would also keep the shell from expanding a tilde.
+DESTINATION = "$(patsubst ~/%,$(HOME)/%,$(DESTDIR)$(PREFIX))"
+DOC = $(DESTINATION)/share/doc/kvserver
 # The scenarios that are left out need the source tree.
 EXAMPLE_SCENARIOS := $(filter-out %/torture.lua %/soak.lua %/kubernetes.lua,$(wildcard scenarios/*.lua))
 
@@ -43,13 +45,13 @@ install: program $(DOCUMENTS)
 	install -D -m 644 -t $(DOC)/examples/scenarios/consul scenarios/consul/*.lua
 	install -D -m 644 -t $(DOC)/examples/scenarios/etcd scenarios/etcd/*.lua
 	install -D -m 644 -t $(DOC) lua/install/cluster.lua lua/install/backup-hooks.lua
-	install -D -m 755 $(BUILD)/kvserver $(DESTDIR)$(PREFIX)/bin/kvserver
-	install -D -m 644 $(BUILD)/kvserver.1 $(DESTDIR)$(PREFIX)/share/man/man1/kvserver.1
-	install -D -m 644 $(BUILD)/kvserver.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/kvserver
-	ln -sf kvserver $(DESTDIR)$(PREFIX)/bin/kvctl
-	install -D -m 644 $(BUILD)/kvctl.1 $(DESTDIR)$(PREFIX)/share/man/man1/kvctl.1
-	install -D -m 644 $(BUILD)/kvctl.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/kvctl
-	install -D -m 644 $(BUILD)/kvserver.service $(DESTDIR)$(PREFIX)/lib/systemd/system/kvserver.service
+	install -D -m 755 $(BUILD)/kvserver $(DESTINATION)/bin/kvserver
+	install -D -m 644 $(BUILD)/kvserver.1 $(DESTINATION)/share/man/man1/kvserver.1
+	install -D -m 644 $(BUILD)/kvserver.bash $(DESTINATION)/share/bash-completion/completions/kvserver
+	ln -sf kvserver $(DESTINATION)/bin/kvctl
+	install -D -m 644 $(BUILD)/kvctl.1 $(DESTINATION)/share/man/man1/kvctl.1
+	install -D -m 644 $(BUILD)/kvctl.bash $(DESTINATION)/share/bash-completion/completions/kvctl
+	install -D -m 644 $(BUILD)/kvserver.service $(DESTINATION)/lib/systemd/system/kvserver.service
 
 # ---- the program of the packages ----
 
@@ -108,6 +110,7 @@ dist-now:
 # A package fits only the release on which it was built, so that release is the default for the bare Debian.
 DEBIAN_SUITE ?= $(shell sed -n 's/^VERSION_CODENAME=\([a-z]*\).*/\1/p' /etc/os-release 2>/dev/null || true)
 DEBIAN_ROOT ?= build/debian-$(DEBIAN_SUITE)
+COMMIT ?= HEAD
 KUBERNETES ?= build/kubernetes
 # Some systems offer promtool only in the package of the Prometheus server.
 PROMTOOL_PACKAGE := promtool/prometheus
@@ -116,6 +119,10 @@ PROMTOOL ?= $(or $(shell command -v promtool),build/promtool/usr/bin/promtool)
 test-optimized: deps
 	+@$(AGAIN) optimized
 	+@$(PACKAGED) test
+test-fresh: $(DEBIAN_ROOT)/etc/debian_version
+	@$(call install,iproute2 git)
+	@mkdir -p $(BUILD); git archive --output $(BUILD)/source.tar $(COMMIT)
+	@spec/install/bare_debian.sh $(BUILD)/source.tar $(DEBIAN_ROOT) "$(ARGS)"
 test-package: deb $(DEBIAN_ROOT)/etc/debian_version
 	@$(call install,lintian iproute2 git)
 	@spec/install/bare_debian.sh $(BUILD)/kvserver_*.deb $(DEBIAN_ROOT)
@@ -132,7 +139,7 @@ test-kubernetes: deps $(KUBERNETES)/bin/kube-apiserver
 	@spec/install/kubernetes.sh $(BUILD)/kvserver $(KUBERNETES)/bin
 	@$(BUILD)/kvserver --script scenarios/kubernetes.lua
 $(KUBERNETES)/bin/kube-apiserver:
-	micromamba create --yes --quiet --prefix $(abspath $(KUBERNETES)) -c conda-forge \
+	micromamba create --yes --quiet --prefix "$(abspath $(KUBERNETES))" -c conda-forge \
 	  kubernetes-server kubernetes-client etcd
 
 test-alerts: $(PROMTOOL)

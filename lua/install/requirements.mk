@@ -66,9 +66,7 @@ MISSING := $(strip \
   $(if $(filter libllhttp,$(FOUND))$(LLHTTP_LIBS)$(word 3,$(LLHTTP_SOURCES)),,$(LLHTTP_PACKAGE):libllhttp) \
   $(if $(LUAC),,lua5.4:luac5.4) \
   $(if $(wildcard $(ARGPARSE)),,lua-argparse:argparse.lua) $(if $(LUASSERT),,lua-luassert:luassert))
-MISSING_FOR_SPECS = $(strip $(call missing_programs,curl:curl lua-busted:busted jq:jq openssl:openssl \
-                        python3:/usr/bin/python3) \
-                      $(call unless,/usr/bin/python3 -I -c 'import requests',python3-requests:python3-requests))
+MISSING_FOR_SPECS = $(if $(wildcard spec),$(shell spec/support/environment.sh missing))
 
 define MISSING_TEXT
 The build cannot find: $(call first_names_of,$(MISSING))

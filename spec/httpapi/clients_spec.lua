@@ -20,7 +20,7 @@ end
 -- Runs Python code. The code can use the variable `url`, and a session of the requests library in the variable `s`.
 local function python(url, code)
   local start <const> = "import requests, sys\nurl = sys.argv[1]\ns = requests.Session()\ns.trust_env = False\n"
-  return run("/usr/bin/python3", "-c", start .. code, url)
+  return run("python3", "-c", start .. code, url)
 end
 
 describe("curl and Python's requests library", function()

@@ -2,7 +2,8 @@
 # bare_debian.sh FILE ROOT: follows src/manual/installation.md in copies of ROOT, a bare Debian from debootstrap. Needs
 # root. For `make test-dist`, FILE is the archive, which must work without any further package. For `make test-package`,
 # FILE is the package. One copy gets the package and no source tree. Another copy gets a clone of the last commit, and
-# `make install`. Both must have the same files, and run the same commands.
+# `make install`. Both must have the same files, and run the same commands. For `make test-fresh`, FILE is a tar
+# file of the source, with which fresh.sh follows the README; a third argument is the ARGS of `make test`.
 #
 # systemd does not run in these copies, so systemctl.sh starts the command of the unit.
 set -euo pipefail
@@ -53,6 +54,16 @@ use() {
   grep -q '^hello' "$work/output"
   grep -q '^1 passed, 0 failed' "$work/output"
 }
+
+if [[ $package = *.tar ]]; then
+  copy fresh
+  install -m 644 "$package" "$work/fresh/tmp/source.tar"
+  install spec/install/{systemctl,fresh}.sh "$work/fresh/tmp"
+  inside fresh "./fresh.sh install"
+  inside fresh "setpriv --reuid ann --regid ann --init-groups ./fresh.sh use $(printf %q "${3:-}")" --net
+  echo "make run and make test work on Debian $(cat "$bare/etc/debian_version")."
+  exit
+fi
 
 if [[ $package = *.tar.gz ]]; then
   copy archive

@@ -34,7 +34,7 @@ for _, kind in ipairs { "pipe", "socket" } do
   describe("a non-blocking " .. kind, function()
     local function run(name, input, ...)
       local result <const> = process.run {
-        args = { "/usr/bin/python3", "-I", "-c", PARENT, name, kind, ... }, stdin = input, timeout_ms = 120000,
+        args = { "python3", "-I", "-c", PARENT, name, kind, ... }, stdin = input, timeout_ms = 120000,
       }
       assert.equal(0, result.code, result.stderr:sub(-300))
       return result

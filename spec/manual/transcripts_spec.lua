@@ -44,10 +44,6 @@ local PREPARE <const> = {
     assert(uv.fs_chmod(dir.path .. "/build/nc", 448))
     return node_with_greeting(dir, "kvdata")
   end,
-  ["src/manual/testing-programs.md"] = function(dir) -- only Debian's Python is sure to have the module requests
-    assert(uv.fs_mkdir(dir.path .. "/build", 448))
-    assert(uv.fs_symlink("/usr/bin/python3", dir.path .. "/build/python3"))
-  end,
   ["src/manual/data-directory.md"] = function(dir)
     -- On a busy machine, the alarm that limits a stop could end the node before it has sealed its log.
     local node <const> = node_with_greeting(dir, "kvdata", "exec env --block-signal=ALRM")

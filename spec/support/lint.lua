@@ -4,6 +4,7 @@
 --     local output, code = lint.run("spec/lint/words.lua", { ["a.c"] = "int a;\n" })
 local directory = require "spec.support.directory"
 local program = require "kvserver.program"
+local texts = require "kvserver.base.texts"
 
 local M = {}
 
@@ -18,7 +19,7 @@ function M.run(script, files)
     os.execute(("mkdir -p '%s'"):format((dir.path .. "/" .. path):match "^(.*)/"))
     dir:write(path, text)
   end
-  local run <close> = assert(io.popen(("'%s' '%s' '%s' 2>&1"):format(program.path(), script, dir.path)))
+  local run <close> = assert(io.popen(("%s '%s' '%s' 2>&1"):format(texts.shell_word(program.path()), script, dir.path)))
   local output <const> = run:read "a"
   local _, _, code = run:close()
   return (output:gsub(dir.path:gsub("%p", "%%%0") .. "/", "")), code
