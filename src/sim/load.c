@@ -10,6 +10,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/time_units.h"
 #include "sim/load_http.h"
 #include "sim/recorder.h"
 
@@ -73,6 +74,7 @@ struct sim_client {
   uint64_t request;                              /* sim_request_hash of the last write */
   uint64_t sent_acked_index, sent_applied_index; /* these members of struct sim_check when the attempt was sent */
   char op_id[OP_ID_BYTES_MAX + 1];               /* while `asking`: id of the asynchronous write */
+  uint64_t asks_until_us;                        /* while `asking`: then the outcome counts as unknown */
   uint64_t called_us, call_order;
   uint64_t lease;                  /* 0: none */
   uint64_t seen[SIM_KEYS_MAX];     /* for each key, the newest value that the client has seen */
@@ -333,8 +335,15 @@ static uint8_t node_named(struct bytes text) {
   return text.len < 2 ? SIM_NO_NODE : (uint8_t)(text.data[1] - '1');
 }
 
-/* Asks again later for the result of an asynchronous write. */
+/* Asks again later for the result of an asynchronous write. A former leader that is cut off keeps the write pending for
+ * ASYNC_WAIT_MS. Without a deadline, all clients could wait there, while a healthy majority has nothing to do. */
 static void poll_result(struct sim_client *client, const struct http_message *response) {
+  const uint64_t now_us = client->world->now_us;
+  if (!client->asking) client->asks_until_us = now_us + (uint64_t)client->world->load->options.timeout_ms * US_PER_MS;
+  if (now_us >= client->asks_until_us) {
+    end_unknown(client);
+    return;
+  }
   struct bytes op_id = sim_http_field(response, "op_id");
   snprintf(client->op_id, sizeof client->op_id, "%.*s", (int)op_id.len, (const char *)op_id.data);
   client->asking = true;

@@ -6,7 +6,7 @@
  * - If the outcome is unknown, the client retries a read. A client with an id also retries a write, with the same seq.
  *   A client without an id gives up a write, and the history records an unknown outcome.
  * - After an asynchronous write, the client requests the result from the node that accepted the write. If this node
- *   does not have the result, the outcome is unknown. */
+ *   does not have the result within `timeout_ms`, the outcome is unknown. */
 #ifndef KV_SIM_LOAD_H
 #define KV_SIM_LOAD_H
 
