@@ -379,6 +379,19 @@ describe("the load of a simulated world", function()
     assert.same({ get = true, put = true, cas = true, delete = true }, kinds)
   end)
 
+  it("does not wait for ever at a leader that was cut off with its asynchronous writes", function()
+    local world <close> = sim.world { nodes = 3, seed = 5 }
+    world:load { clients = 8, nameless = 0, think_ms = 10, async = 1, timeout_ms = 500, mix = { put = 1 } }
+    assert(world:run(2000))
+    sim_worlds.isolate(world, await_leader(world))
+    assert(world:run(200))
+    world:stop_load()
+    assert(world:run(3000))
+    local history <const> = world:history()
+    assert.is_true(#history > 8)
+    for _, op in ipairs(history) do assert.equal("ok", op.outcome) end
+  end)
+
   it("requests the results of its asynchronous writes, even after crashes", function()
     local world <close> = sim.world { nodes = 3, seed = 5 }
     world:load { clients = 12, nameless = 6, keys = 4, think_ms = 20, async = 0.5 }
