@@ -18,7 +18,8 @@
  *
  * Backpressure: parsing stops while a request must wait, while HTTP_PIPELINE_MAX requests are in flight, or while
  * THRESHOLD_OUTPUT_BYTES_MAX bytes are unsent. Then http_connection_wants_input returns false, and the owner must stop
- * reading. A connection holds at most this many bytes of output and two further responses. */
+ * reading. A connection holds at most this many bytes of output and two further responses. Urgent requests do not
+ * count toward HTTP_PIPELINE_MAX. */
 #ifndef KV_HTTP_CONNECTION_H
 #define KV_HTTP_CONNECTION_H
 
@@ -80,6 +81,7 @@ struct http_plan {
   uint32_t route;          /* see http_exchange_route; default: 0 */
   enum http_effect effect; /* default: HTTP_EFFECT_READ */
   enum http_input input;   /* default: HTTP_INPUT_WHOLE */
+  bool is_urgent;          /* a small write that must not queue, such as a renewal; see http_usage_add_urgent */
   /* The last two fields count only if the body has not arrived. */
   uint32_t client; /* the client whose quota pays for the body; default: the address; see http_exchange_set_token */
   /* `handle` is called at once without the body. The connection closes after the response (RFC 9110, section

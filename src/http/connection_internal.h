@@ -55,6 +55,8 @@ struct http_exchange {
   struct piecewise *pieces; /* state of a response in pieces, owned; NULL: the response is sent as a whole */
   http_step *step;          /* reads the next part of the request; see http_exchange_yield; NULL: none */
   void *step_context;
+  struct list step_link;          /* element of h2_stream.steps */
+  bool is_urgent;                 /* http_usage_add_urgent has counted it */
   bool is_held;                   /* `step` waits for http_exchange_continue */
   bool is_in_doubt;               /* see http_exchange_set_in_doubt */
   bool lacks_body;                /* the handler was called before the body was read */

@@ -19,6 +19,7 @@ struct http_exchange *exchange_create(struct http_connection *connection, enum h
   connection->inflight[effect]++;
   exchange->account = http_usage_add_request(&connection->usage);
   list_init(&exchange->space_link);
+  list_init(&exchange->step_link);
   const struct http_handler *handler = connection->handler;
   if (handler->answered != NULL) exchange->started_us = handler->clock_us(handler->context);
   return exchange;
@@ -36,6 +37,7 @@ void exchange_uncount(const struct http_exchange *exchange) {
 
 void exchange_destroy(struct http_exchange *exchange) {
   if (!exchange->answered) exchange_uncount(exchange);
+  if (exchange->is_urgent) http_usage_remove_urgent(&exchange->account);
   if (exchange->pieces != NULL) {
     exchange->pieces->source->end(exchange->pieces->context);
     buffer_deinit(&exchange->pieces->extra);

@@ -16,6 +16,7 @@ struct h1 {
   struct http_parser *parser;
   struct list exchanges; /* exchanges whose responses are not in `output` yet, oldest first */
   size_t exchanges_count;
+  size_t urgent_count;           /* those with `is_urgent` */
   size_t held_bytes;             /* bytes in http_exchange.held of all exchanges */
   struct list space_queue;       /* exchanges whose response needs space in `output`, oldest first */
   struct buffer backlog;         /* input that cannot be parsed yet */

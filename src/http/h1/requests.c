@@ -22,11 +22,10 @@
 /* Returns whether another request can be handled. A connection can always have one request in flight. */
 static bool may_have_more_requests(const struct http_connection *connection) {
   if (connection->h1->exchanges_count == 0) return true;
-  if (!connection->request_limits->is_member &&
-      !http_usage_may_pipeline(&connection->usage, connection->h1->exchanges_count))
-    return false;
+  const size_t pipelined = connection->h1->exchanges_count - connection->h1->urgent_count;
+  if (!connection->request_limits->is_member && !http_usage_may_pipeline(&connection->usage, pipelined)) return false;
   const struct http_exchange *last = (const struct http_exchange *)connection->h1->exchanges.prev;
-  return connection->h1->exchanges_count < HTTP_PIPELINE_MAX &&
+  return pipelined < HTTP_PIPELINE_MAX &&
          !last->http_1_0; /* the response to an HTTP/1.0 request can end the connection */
 }
 
@@ -113,6 +112,8 @@ static void call_handler(struct http_connection *connection, enum http_effect ef
   exchange->http_1_0 = request->http_1_0;
   exchange->lacks_body = lacks_body;
   exchange->is_grpc = grpc_is_request(request);
+  exchange->is_urgent = connection->h1->plan.is_urgent && http_usage_add_urgent(&exchange->account);
+  connection->h1->urgent_count += exchange->is_urgent;
   exchange_handle(exchange, request, connection->h1->plan.route);
 }
 

@@ -57,6 +57,7 @@ static void retire(struct http_connection *connection) {
   for (;;) {
     struct http_exchange *first = (struct http_exchange *)list_pop_front(&connection->h1->exchanges);
     connection->h1->exchanges_count--;
+    connection->h1->urgent_count -= first->is_urgent;
     exchange_destroy(first);
     http_responses_send_farewell(connection);
     if (list_empty(&connection->h1->exchanges)) return;

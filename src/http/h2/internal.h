@@ -40,7 +40,10 @@ struct h2_stream {
   bool is_closed;        /* nghttp2 no longer knows the stream */
   struct list exchanges; /* oldest first; several only with HTTP_INPUT_EACH */
   size_t exchanges_count;
-  size_t counted_bytes; /* its part of h2.bytes */
+  size_t urgent_count;   /* those with `is_urgent` */
+  size_t messages_bytes; /* the memory of their messages */
+  struct list steps;     /* those that were woken while they had a step */
+  size_t counted_bytes;  /* its part of h2.bytes */
   uint64_t begun_ms;
   uint64_t call_until_ms; /* the end of its grpc-timeout; 0: none */
 

@@ -3,7 +3,10 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-enum { GRANTED_DIVISOR = 4 }; /* a connection claims no further body while it has this fraction of the memory */
+enum {
+  GRANTED_DIVISOR = 4,  /* a connection claims no further body while it has this fraction of the memory */
+  URGENT_BYTES_MAX = 64 /* thousands of urgent messages can be in memory, so a padded one is not urgent */
+};
 
 static struct http_exchange *add_exchange(struct h2_stream *stream) {
   struct http_exchange *exchange = exchange_create(stream->connection, stream->plan.effect);
@@ -179,7 +182,7 @@ bool http_exchange_receive(struct http_exchange *exchange, struct buffer *out) {
 }
 
 static bool can_take_message(const struct h2_stream *stream) {
-  return stream->response < RESPONSE_COMPLETE && stream->exchanges_count < HTTP_PIPELINE_MAX &&
+  return stream->response < RESPONSE_COMPLETE && stream->exchanges_count - stream->urgent_count < HTTP_PIPELINE_MAX &&
          h2_unsent(stream) < HTTP_SMALL_BYTES && !stream->connection->closing;
 }
 
@@ -188,6 +191,10 @@ static void take_each(struct h2_stream *stream) {
   for (int i = 0; i < HTTP_PIPELINE_MAX && can_take_message(stream) && take_message(stream, &rest, &message); i++) {
     struct http_exchange *exchange = add_exchange(stream);
     buffer_append_bytes(&exchange->message, message);
+    stream->messages_bytes += exchange->message.capacity;
+    exchange->is_urgent =
+        stream->plan.is_urgent && message.len <= URGENT_BYTES_MAX && http_usage_add_urgent(&exchange->account);
+    stream->urgent_count += exchange->is_urgent;
     call_handler(exchange);
   }
   consume(stream, rest);

@@ -164,14 +164,22 @@ static struct http_exchange *first_exchange(const struct h2_stream *stream) {
   return list_empty(&stream->exchanges) ? NULL : (struct http_exchange *)stream->exchanges.next;
 }
 
-static void retire_first(struct h2_stream *stream) {
+static struct http_exchange *take_first(struct h2_stream *stream) {
+  struct http_exchange *exchange = (struct http_exchange *)list_pop_front(&stream->exchanges);
+  list_remove(&exchange->step_link);
   stream->exchanges_count--;
-  exchange_destroy((struct http_exchange *)list_pop_front(&stream->exchanges));
+  stream->urgent_count -= exchange->is_urgent;
+  stream->messages_bytes -= exchange->message.capacity;
+  return exchange;
+}
+
+static void retire_first(struct h2_stream *stream) {
+  exchange_destroy(take_first(stream));
 }
 
 static void abandon_exchanges(struct h2_stream *stream) {
-  for (; stream->exchanges_count > 0; stream->exchanges_count--)
-    exchange_abandon(first_exchange(stream));
+  while (stream->exchanges_count > 0)
+    exchange_abandon(take_first(stream));
   h2_drop_body(stream);
 }
 
@@ -282,16 +290,16 @@ static void make_piece(struct h2_stream *stream, struct http_exchange *exchange)
     h2_make_ready(stream);
 }
 
-static struct http_exchange *find_step(const struct h2_stream *stream) {
-  for (struct list *link = stream->exchanges.next; link != &stream->exchanges; link = link->next) {
-    struct http_exchange *exchange = (struct http_exchange *)link;
+static struct http_exchange *take_step(struct h2_stream *stream) {
+  for (struct list *link; (link = list_pop_front(&stream->steps)) != NULL;) {
+    struct http_exchange *exchange = CONTAINER_OF(link, struct http_exchange, step_link);
     if (exchange->step != NULL && !exchange->is_held) return exchange;
   }
   return NULL;
 }
 
 void h2_make_response(struct h2_stream *stream) {
-  struct http_exchange *stepping = find_step(stream), *first = first_exchange(stream);
+  struct http_exchange *stepping = take_step(stream), *first = first_exchange(stream);
   if (first == NULL || stream->response >= RESPONSE_COMPLETE) {
     /* There is nothing to make. */
   } else if (stepping != NULL) {

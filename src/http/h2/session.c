@@ -59,8 +59,7 @@ void h2_update(struct h2_stream *stream) {
   struct h2 *h2 = stream->connection->h2;
   size_t bytes = sizeof *stream + LIBRARY_STREAM_BYTES + stream->head.text.capacity + stream->head.headers.capacity +
                  stream->unsent.capacity + (stream->granted_bytes == 0 ? stream->body.capacity : 0);
-  for (struct list *link = stream->exchanges.next; link != &stream->exchanges; link = link->next)
-    bytes += ((struct http_exchange *)link)->message.capacity;
+  bytes += stream->messages_bytes;
   h2->bytes += bytes - stream->counted_bytes;
   stream->counted_bytes = bytes;
   h2_note_deadlines(stream);
@@ -175,6 +174,7 @@ static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame
   list_init(&stream->blocked_link);
   list_init(&stream->claim_link);
   list_init(&stream->exchanges);
+  list_init(&stream->steps);
   connection->h2->in_head = stream;
   /* Incremental streams take turns, frame by frame (RFC 9218). Otherwise the oldest one would send all that it has. */
   nghttp2_extpri priority = {.urgency = NGHTTP2_EXTPRI_DEFAULT_URGENCY, .inc = 1};
@@ -461,6 +461,8 @@ static size_t counted_memory(const struct http_connection *connection) {
 }
 
 static void wake(struct http_exchange *exchange) {
+  if (exchange->step != NULL && list_empty(&exchange->step_link))
+    list_push_back(&exchange->h2->steps, &exchange->step_link);
   h2_make_ready(exchange->h2);
 }
 

@@ -1,6 +1,9 @@
 #include "http/quota/usage.h"
 
-enum { SLOTS_DIVISOR = 512 }; /* one connection can use 1/SLOTS_DIVISOR of the free request slots */
+enum {
+  SLOTS_DIVISOR = 512, /* one connection can use 1/SLOTS_DIVISOR of the free request slots */
+  URGENT_MAX = 3072    /* a follower can forward so many requests of one client without refusing any */
+};
 
 static size_t requests_max(const struct http_usage *totals) {
   return HTTP_REQUESTS_MAX - totals->requests_withheld;
@@ -66,6 +69,18 @@ bool http_usage_set_token(struct http_account *request, uint32_t token) {
   if (request->token != 0) totals->clients[request->token].token_requests--; /* a held request is handled again */
   request->token = token;
   return !exceeds_share(++totals->clients[token].token_requests, totals->requests, requests_max(totals));
+}
+
+/* A quarter of the slots stays free, so that these requests make no client exceed its share. */
+bool http_usage_add_urgent(const struct http_account *request) {
+  struct http_usage *totals = request->totals;
+  if (totals == NULL || totals->urgent == URGENT_MAX || totals->requests >= requests_max(totals) / 4 * 3) return false;
+  totals->urgent++;
+  return true;
+}
+
+void http_usage_remove_urgent(const struct http_account *request) {
+  request->totals->urgent--;
 }
 
 /* ---- throttling ---- */

@@ -34,6 +34,7 @@ struct http_client_usage {
 /* The totals of all connections of a server. Initialize with zeros; the server sets `connections_max`. */
 struct http_usage {
   size_t requests;    /* number of requests in flight */
+  size_t urgent;      /* see http_usage_add_urgent */
   size_t connections; /* number of open connections, not counting those reserved for members */
   size_t connections_max;
   size_t requests_withheld; /* the part of HTTP_REQUESTS_MAX for which the memory is lacking */
@@ -81,6 +82,12 @@ void http_usage_remove_request(const struct http_account *request);
 bool http_usage_address_exceeds(const struct http_account *request);
 /* Counts a request for its token, too. Returns false if the token has too many requests in flight. */
 bool http_usage_set_token(struct http_account *request, uint32_t token);
+
+/* Returns true if an urgent request may be in flight beside the pipeline of its connection. A pipeline advances by only
+ * HTTP_PIPELINE_MAX writes per sync, so a client with thousands of leases would lose some while their renewals wait.
+ * After true, call http_usage_remove_urgent when the request is freed. */
+bool http_usage_add_urgent(const struct http_account *request);
+void http_usage_remove_urgent(const struct http_account *request);
 
 /* ---- throttling ---- */
 
