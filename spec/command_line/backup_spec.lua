@@ -95,6 +95,13 @@ Then start the others, each with an empty data directory:
     assert.matches(":PORT --tokens --tls-cert FILE --tls-key FILE --tls-ca FILE --data", result.stdout, 1, true)
   end)
 
+  it("repeats a given limit that equals its default, because only the default shrinks", function()
+    local dir <close> = with_backup()
+    local result <const> = child.run { "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/new", "--listen",
+      "127.0.0.1:7009", "--max-connections", "10000" }
+    assert.matches(":7009 --max-connections 10000 --data", result.stdout, 1, true)
+  end)
+
   it("warns about the other nodes in the configuration, and prints commands that make one cluster", function()
     local dir <close> = with_backup()
     dir:write("config.lua", [[return { max_key_bytes = 99, nodes = { n2 = { listen = "0.0.0.0:7002" } },

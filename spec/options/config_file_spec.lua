@@ -275,11 +275,13 @@ describe("a complete configuration that was written to a file", function()
   it("has the same options when it is read again", function()
     local given <const> = {
       { peers = { n1 = "a:1", ["2"] = "b:2" }, data = "a\n\"b\\" }, { memory = true, seed = 1, admin_socket = "s" },
-      { fixed_leader = "n1", enable_faults = true },
+      { fixed_leader = "n1", enable_faults = true }, { max_connections = 10000, watch_history_bytes = 8192 },
     }
     for _, flags in ipairs(given) do
       local complete <const> = assert(config.complete(flags))
-      assert.same(complete, config.complete(assert(load(config_file.text(complete)))))
+      local again <const> = config.complete(assert(load(config_file.text(complete))))
+      assert.same(complete, again)
+      assert.same(config.of_node(complete), config.of_node(again))
     end
   end)
 end)

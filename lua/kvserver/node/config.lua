@@ -214,14 +214,22 @@ function M.check_memory(config, system_bytes, least_bytes)
     (bytes * 10 >> 20) / 10, is_given and "--max-memory-bytes" or "the limit of the container, the cgroup or ulimit")
 end
 
---- Returns the subset of the options that kvserver.server accepts. Leaves out the defaults that give way, because a
--- given option does not.
+--- Returns whether an option has a default that shrinks when memory is short. The same value would be fixed if it were
+-- given, so whatever passes a configuration on must leave this option out.
+-- @tparam table config the result of M.complete
+-- @tparam table row of kvserver.node.options
+-- @treturn boolean
+function M.may_shrink(config, row)
+  return row.gives_way == true and (sources[config] or config)[row.key] == nil
+end
+
+--- Returns the subset of the options that kvserver.server accepts, without those that may shrink.
 -- @tparam table config the result of M.complete
 -- @treturn table key -> value
 function M.of_node(config)
-  local chosen, given <const> = {}, sources[config] or config
+  local chosen = {}
   for key, row in pairs(options.of_node) do
-    if not row.gives_way or given[key] ~= nil then chosen[key] = config[key] end
+    if not M.may_shrink(config, row) then chosen[key] = config[key] end
   end
   return chosen
 end

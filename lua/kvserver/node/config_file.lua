@@ -420,14 +420,15 @@ local function literal(value)
   return ("{ %s }"):format(table.concat(items, ", "))
 end
 
---- Returns the text of a configuration file with all options.
+--- Returns the text of a configuration file with all options. Defaults that may shrink are comments.
 -- @tparam table complete the options, as kvserver.node.config.complete returns them
 -- @treturn string
 function M.text(complete)
   local lines <const> = { "return {" }
   for _, row in ipairs(options.rows) do
     local value <const> = complete[row.key]
-    if not row.flag_only and value ~= nil then lines[#lines + 1] = ("  %s = %s,"):format(row.key, literal(value)) end
+    local form <const> = config.may_shrink(complete, row) and "  -- %s = %s, -- less if memory is short" or "  %s = %s,"
+    if not row.flag_only and value ~= nil then lines[#lines + 1] = form:format(row.key, literal(value)) end
   end
   lines[#lines + 1] = "}\n"
   return table.concat(lines, "\n")

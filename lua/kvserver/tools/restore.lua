@@ -30,13 +30,15 @@ local OF_ONE_NODE <const> = { admin_socket = true, seed = true }
 local SECURITY <const> = { "tokens", "insecure", "tls_required", "tls_cert", "tls_key", "tls_ca", "tls_client_ca" }
 
 -- Returns the options that differ from their defaults, as flags. A printed command repeats them, also those from a
--- configuration file, and does not name this file, because the file may have `peers` or `join`.
-local function repeated_flags(complete, is_for_others)
+-- configuration file, and does not name this file, because the file may have `peers` or `join`. `omitted` is the key of
+-- a further option to leave out.
+local function repeated_flags(complete, is_for_others, omitted)
   local flags, seen = {}, {}
   local function add(row)
     local value <const> = complete[row.key]
     local default <const> = row.key == "admin_socket" and complete.data .. "/admin.sock" or row.default
-    if seen[row] or row.flag_only or NOT_REPEATED[row.key] or value == nil or value == default then return end
+    if seen[row] or row.flag_only or NOT_REPEATED[row.key] or row.key == omitted or value == nil then return end
+    if config.may_shrink(complete, row) or value == default and not row.gives_way then return end
     if is_for_others and OF_ONE_NODE[row.key] then return end
     local text <const> = is_for_others and row.argument == "FILE" and "FILE" or shell_word(value)
     seen[row], flags[#flags + 1] = true, " " .. row.flag .. (row.argument and " " .. text or "")
@@ -178,7 +180,7 @@ local function conversion_command(complete, target)
     for i, id in ipairs(values.sorted_keys(complete.peers)) do peers[i] = id .. "=" .. complete.peers[id] end
     flags = flags .. " --peers " .. shell_word(table.concat(peers, ","))
   end
-  local repeated <const> = repeated_flags(others[1] and copy_with(complete, { fixed_leader = false }) or complete)
+  local repeated <const> = repeated_flags(complete, false, others[1] and "fixed_leader")
   return ("kvserver --restore %s --data %s %s%s"):format(shell_word(complete.data), shell_word(target), flags, repeated)
 end
 
