@@ -244,3 +244,47 @@ describe("a disk without room for another snapshot", function()
     for i = 1, 100 do accepts(c, "PUT /kv/more/" .. i .. "?raw", VALUE) end
   end)
 end)
+
+describe("a new member", function()
+  -- Replaces the follower with an empty node. `prepare` runs before its start.
+  local function replace_follower(c, prepare)
+    c.world:kill(c.follower)
+    assert(c.world:wipe(c.follower))
+    prepare()
+    assert(c.world:restart(c.follower))
+    c:run(5000)
+  end
+
+  for _, case in ipairs {
+    { "memory", function(c) c.world:set_memory(c.follower, 3 * QUOTA) end },
+    { "quota", function(c) c.world:configure { options = { max_data_bytes = QUOTA // 2 } } end },
+    { "disk", function(c) c.world:set_free_space(c.follower, 2 * QUOTA) end },
+  } do
+    local limit <const>, lower <const> = table.unpack(case)
+    it(("whose %s is too small says so, limits nobody, and votes once the data fits"):format(limit), function()
+      local c <close> = etcd.cluster { nodes = 3, segment_bytes = 4096 }
+      for i = 1, 100 do c:put("junk/" .. i, VALUE) end
+      replace_follower(c, function() lower(c) end)
+      assert.equal("learner", c.world:membership(c.follower))
+      accepts(c, "PUT /kv/new?raw", VALUE)
+      assert.matches(limit, c:ask("GET /readyz", nil, { node = c.follower }).json.err_msg)
+      for _, node in ipairs { c.leader, c.follower } do
+        assert.equal(1, select(2, c.world:log(node):gsub("learner_too_small member=n%d limit=" .. limit, "")))
+      end
+      accepts(c, "DELETE /kv?prefix=junk/")
+      c:run(5000)
+      assert.equal("voter", c.world:membership(c.follower))
+    end)
+  end
+
+  it("votes if it is as large as the others, although the data exceeds them all", function()
+    local c <close> = etcd.cluster { nodes = 3 }
+    for i = 1, 100 do c:put("junk/" .. i, VALUE) end
+    replace_follower(c, function()
+      for node = 1, 3 do c.world:set_memory(node, 3 * QUOTA) end
+      c:run(2000)
+    end)
+    refuses(c, "PUT /kv/new?raw", VALUE)
+    assert.equal("voter", c.world:membership(c.follower))
+  end)
+end)

@@ -150,6 +150,33 @@ double capacity_share(const struct capacity *capacity, int resource, struct data
   return (double)need_of(resource, size) / (double)capacity_limit(capacity, resource);
 }
 
+/* ---- learners ---- */
+
+bool capacity_can_judge(const struct capacity *capacity, uint64_t member) {
+  const struct raft *core = &capacity->context->core;
+  int at = find_report(capacity, member);
+  return at >= 0 && capacity->reports[at].term == core->hard_state.term &&
+         capacity->context->last_applied >= core->term_first_index;
+}
+
+int capacity_lack(const struct capacity *capacity, uint64_t member) {
+  const struct data_size size = kvsm_data_size(capacity->context->sm);
+  for (int resource = 0; resource < STORE_RESOURCES; resource++) {
+    const uint64_t bytes = reported_bytes(capacity, member, resource);
+    if (bytes == STORE_UNLIMITED || bytes >= need_of(resource, size)) continue;
+    if (!raft_leads(&capacity->context->core)) return resource;
+    /* The data can exceed the limit of the voters, too. A member of their size must still be able to replace one. */
+    const uint64_t of_voters = capacity_limit(capacity, resource);
+    if (bytes < of_voters - of_voters / RISE_SHARE) return resource;
+  }
+  return -1;
+}
+
+void capacity_log_lack(const struct member *member, int resource) {
+  LOG_WARN("raft", "learner_too_small", LOG_STR("member", member->at.id), LOG_STR("limit", resource_names[resource]),
+           LOG_STR("effect", "this member cannot hold the data, and does not vote; raise its limit, or delete keys"));
+}
+
 /* ---- the full store ---- */
 
 static uint32_t thousandths_of(uint64_t used, struct limit limit) {

@@ -12,6 +12,8 @@
  * contact can hold, so the same majority can always commit a deletion. A smaller disk is left behind, and its member is
  * not ready until it has room again. If this member leads, it hands over before its disk runs out.
  *
+ * A learner that cannot hold the data gets no vote, because its limits would make the store full for everybody.
+ *
  * A disk is OVERFULL if it has no room for further snapshots of the data. If the majority needs such a disk, only
  * deletions and other upkeep may use the rest of its log. */
 #ifndef KV_RAFT_FLOW_CAPACITY_H
@@ -54,6 +56,12 @@ void capacity_set_own(struct capacity *capacity, struct store_limits limits);
 void capacity_fill(const struct capacity *capacity, struct raft_message *message);
 void capacity_receive(struct capacity *capacity, const struct raft_message *message);
 uint64_t capacity_limit(const struct capacity *capacity, int resource); /* the one in force; UINT64_MAX: none */
+/* Returns whether this leader knows the limits of a member, and the size of the data. */
+bool capacity_can_judge(const struct capacity *capacity, uint64_t member);
+/* Returns the resource of which a learner has too little for the data, or -1. A leader can ask about any member, other
+ * nodes only about themselves. */
+int capacity_lack(const struct capacity *capacity, uint64_t member);
+void capacity_log_lack(const struct member *member, int resource);
 /* Returns which share of the limit for a resource data of this size would take; 1: all of it. */
 double capacity_share(const struct capacity *capacity, int resource, struct data_size size);
 /* Notices that a full store has room again. Call this in each turn, after applying. */

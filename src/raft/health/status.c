@@ -43,6 +43,13 @@ static const struct raft_unready founding = {"founding", "the node is new, and b
 static const struct raft_unready learner = {
     "learner", "the node is still receiving the data, and does not vote yet",
     "wait; if this persists, check that the leader and this node can reach each other"};
+static const struct raft_unready too_small[STORE_RESOURCES] = {
+    [STORE_QUOTA] = {"learner", "the node does not vote, because the data exceeds its quota",
+                     "restart it with a higher --max-data-bytes, or delete keys"},
+    [STORE_MEMORY] = {"learner", "the node does not vote, because it has too little memory for the data",
+                      "raise --max-memory-bytes or the limit of its container, or delete keys"},
+    [STORE_DISK] = {"learner", "the node does not vote, because its disk has too little room for the data",
+                    "free some space, or delete keys"}};
 static const struct raft_unready removed = {"removed", "the node is not a member of the cluster any more",
                                             "stop it, or add it again (POST /cluster/members)"};
 static const struct raft_unready catching_up = {"catching_up", "the node is catching up", "no action is necessary"};
@@ -90,7 +97,10 @@ static const struct raft_unready *why_unready(const struct readiness *readiness,
   if (core->role != RAFT_LEADER && (readiness->is_crowded || readiness->lacks_space)) return &crowded;
   if (core->role == RAFT_LEADER && core->commit_index < core->term_first_index) return &not_committed;
   /* A new member is missing from its own configuration until it has received the entry that adds it. */
-  if (position < 0 || core->members.list[position].role == MEMBER_LEARNER) return &learner;
+  if (position < 0 || core->members.list[position].role == MEMBER_LEARNER) {
+    int resource = capacity_lack(readiness->capacity, core->config.self);
+    return resource >= 0 ? &too_small[resource] : &learner;
+  }
   if (!readiness->caught_up || context->lacks_keys) return &catching_up;
   if (core->role != RAFT_LEADER && pending_work_lags(readiness->pending)) return &applying_lags;
   if (core->role == RAFT_LEADER) return why_blocked(readiness, context);

@@ -9,12 +9,14 @@
 #ifndef KV_RAFT_HEALTH_STATUS_H
 #define KV_RAFT_HEALTH_STATUS_H
 
+#include "raft/flow/capacity.h"
 #include "raft/flow/pending_work.h"
 #include "raft/health/freshness.h"
 #include "raft/health/probes.h"
 #include "raft/health/stalls.h"
 
 struct readiness {
+  const struct capacity *capacity;
   const struct freshness *freshness;
   const struct pending_work *pending;
   const struct probes *probes;

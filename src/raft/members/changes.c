@@ -82,7 +82,7 @@ static bool has_caught_up(struct changes *changes, uint8_t position) {
  * due in these cases:
  * - The node has reported a later start or its version.
  * - The node has lost its directory.
- * - The node is a learner that has caught up. */
+ * - The node is a learner that has caught up, and can hold the data. */
 static bool make_due_change(struct changes *changes, uint8_t position, struct member *member) {
   const struct raft_context *context = changes->context;
   bool is_self = member->number == context->options.number;
@@ -99,7 +99,9 @@ static bool make_due_change(struct changes *changes, uint8_t position, struct me
   }
   if (is_self) return false;
   if (replace_lost_directory(changes, position, member)) return true;
-  if (member->role != MEMBER_LEARNER || !has_caught_up(changes, position)) return false;
+  const struct capacity *capacity = &changes->proposals->capacity;
+  if (member->role != MEMBER_LEARNER || capacity_lack(capacity, member->number) >= 0) return false;
+  if (!has_caught_up(changes, position) || !capacity_can_judge(capacity, member->number)) return false;
   LOG_INFO("raft", "learner_votes", LOG_STR("member", member->at.id));
   member->role = MEMBER_VOTER;
   return true;
@@ -151,7 +153,22 @@ static void take_back(struct changes *changes) {
   proposals_give_up(changes->proposals, index);
 }
 
+/* Both the leader and the learner itself log once why it gets no vote. */
+static void report_small_learners(struct changes *changes) {
+  const struct raft_context *context = changes->context;
+  for (uint8_t i = 0; i < context->members.count; i++) {
+    const struct member *member = &context->members.list[i];
+    if (member->role != MEMBER_LEARNER || changes->too_small[i] == member->number) continue;
+    if (!raft_leads(&context->core) && member->number != context->options.number) continue;
+    int resource = capacity_lack(&changes->proposals->capacity, member->number);
+    if (resource < 0) continue;
+    changes->too_small[i] = member->number;
+    capacity_log_lack(member, resource);
+  }
+}
+
 void changes_run(struct changes *changes) {
+  report_small_learners(changes);
   make_next_change(changes);
   take_back(changes);
 }

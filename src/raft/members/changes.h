@@ -4,7 +4,8 @@
  *   old directory has been silent for an election timeout, the leader replaces it: one entry removes the old directory,
  *   and adds the new directory as a learner. A RAFT_HELLO alone is not enough: it can come from a node with the same id
  *   in another cluster.
- * - A LEARNER becomes a voter when it has all entries that were committed a short time ago (struct catch_up).
+ * - A LEARNER becomes a voter when it has all entries that were committed a short time ago (struct catch_up), and
+ *   can hold the data (raft/flow/capacity.h).
  * - A NEW START of a member is stored in the configuration, with the address that the node has reported since then.
  * - A NEW VERSION of the program understands more commands. When all members understand them, the leader enables them
  *   by writing the command OP_LEVEL, if possible in the first entry of its term.
@@ -31,6 +32,7 @@ struct changes {
   struct discovery *discovery;
   struct proposals *proposals;
   struct catch_up learners[MEMBERS_MAX]; /* progress of the learners, in the order of the configuration */
+  uint64_t too_small[MEMBERS_MAX];       /* in the same order: the number of a learner whose limit was logged */
 };
 
 /* Returns whether the leader can change the configuration. It must have committed both the last change and an entry of

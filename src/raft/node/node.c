@@ -353,6 +353,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   node->space_wanted = NODE_SPACE_MIN;
   deadlines_init(&context->deadlines, now_ms);
   freshness_init(&node->freshness, context);
+  node->readiness.capacity = &node->proposals.capacity;
   node->readiness.freshness = &node->freshness;
   node->readiness.pending = &node->pending;
   node->readiness.probes = &node->probes;
