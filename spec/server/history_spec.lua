@@ -4,6 +4,7 @@ local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local etcd = require "spec.support.etcd"
 local http = require "spec.support.http"
+local process = require "kvserver.process"
 local wait_until = require "spec.support.wait_until"
 local seeded = require "spec.support.seeded"
 
@@ -97,6 +98,18 @@ describe("after a clean restart, a node", function()
     assert.equal(("019"):rep(300), c:call("kv/range", { key = "b", revision = last - 2 }).kvs[1].value)
   end)
 
+  it("keeps the history that fitted its memory, although it finds a long log", function()
+    c:__close()
+    c = etcd.cluster { byte_ns = 0, nodes = 3, snapshot_threshold = 0, options = { max_memory_bytes = 64 << 20 } }
+    for i = 1, 110 do
+      assert.equal(200, c:ask("PUT /kv/b?raw", ("x"):rep(100000)).status)
+      if i == 35 then snapshot(c, c.follower) end
+    end
+    stop(c, c.follower)
+    start(c, c.follower)
+    assert.equal(1, first_index(c, c.follower))
+  end)
+
   it("has left the space of a crowded disk to the next snapshot", function()
     for _ = 1, 20 do c:put("b", ("x"):rep(10000)) end
     snapshot(c, 1)
@@ -147,6 +160,18 @@ describe("the saved history of a real node", function()
     local other <close> = http.node()
     assert.is_false(pcall(http.node, { data = options.data, listen = other.host .. ":" .. other.server:port() }))
     assert.equal(200, watch())
+  end)
+
+  it("is given up, and not left incomplete, if the exit of the process is near", function()
+    dir:write("stop.lua", [[
+      local node <close> = assert(require("kvserver.server").start { data = ..., listen = "127.0.0.1:0" })
+      node:stop()
+      require("kvserver.program").end_within(1)]])
+    local result <const> = process.run { -- without the signal, the process ends only by itself
+      args = { "env", "--block-signal=ALRM", process.self(), "--script", dir.path .. "/stop.lua", options.data },
+    }
+    assert.matches("history_not_saved .*too short", result.stderr)
+    assert.is_nil((io.open(options.data .. "/" .. FILE)))
   end)
 
   it("is not taken for that of a restored cluster", function()

@@ -4,9 +4,14 @@
 #define KV_BASE_ENDING_H
 
 #include <stdbool.h>
+#include <stdint.h>
 
 void ending_begin(void);
 /* Returns whether memory may be left to the kernel. Always false if a sanitizer looks for leaks. */
 bool ending_leaves_memory(void);
+
+/* The time of machine_clock_us at which the process exits, whatever it is doing; UINT64_MAX: none is set. */
+void ending_set_deadline_us(uint64_t at_us);
+uint64_t ending_deadline_us(void);
 
 #endif

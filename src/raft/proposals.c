@@ -70,12 +70,14 @@ enum status proposals_not_leading(const struct raft_context *context) {
   return known ? STATUS_NOT_LEADER : STATUS_NO_LEADER;
 }
 
-/* Returns the size of the queue, and of the entries that are not both committed and durable. */
+/* Returns the size of the queue, and of the entries that are not both committed and durable. The entries from before
+ * the start do not count: they are only on the disk, and seem uncommitted until the node learns the commit index. */
 static uint64_t unfinished_bytes(const struct proposals *proposals) {
   const struct raft *core = &proposals->context->core;
   struct log_store *log = proposals->context->storage->log;
   uint64_t done = core->commit_index < core->durable_index ? core->commit_index : core->durable_index;
   if (done < proposals->context->snapshot.index) done = proposals->context->snapshot.index;
+  if (done < proposals->context->kept_index) done = proposals->context->kept_index;
   uint64_t entries = core->last_index - done + proposals->queued_count;
   return log->ops->bytes(log, done + 1, core->last_index) + proposals->entries.len + entries * NODE_ENTRY_BYTES;
 }
@@ -388,6 +390,13 @@ void proposals_measure_commits(struct proposals *proposals) {
     proposals->batches_first = (proposals->batches_first + 1) % NODE_TIMED_BATCHES_MAX;
     proposals->batches_count--;
   }
+}
+
+/* Returns whether only this node's own computing lies between a write and its result. Deleting millions of keys can take
+ * longer than the timeout, and "the outcome is unknown" would then be false. */
+static bool is_being_applied(const struct raft_context *context, const struct raft_wait *wait) {
+  return wait->index > context->last_applied && wait->index <= context->core.commit_index &&
+         raft_leads(&context->core) && !context->failed && !context->lacks_keys;
 }
 
 void proposals_end_late(struct proposals *proposals, struct raft_wait *wait) {

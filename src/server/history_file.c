@@ -3,6 +3,7 @@
  * checksum is the seed of the next one, so no block of another file passes. */
 #include "server/history_file.h"
 
+#include "base/ending.h"
 #include "base/log.h"
 #include "base/machine.h"
 #include "base/thresholds.h"
@@ -14,7 +15,8 @@ enum {
   LENGTH_BYTES = 4,
   NUMBER_BYTES = 8,
   HEAD_BYTES = 4 * NUMBER_BYTES,
-  SAVE_US_MAX = 2000000 /* a stop takes at most this much longer, plus one write */
+  SAVE_US_MAX = 2000000, /* a stop takes at most this much longer, plus one write */
+  GIVE_UP_US = 50000     /* the time before the exit that is kept for reporting and removing an incomplete file */
 };
 #define BLOCK_BYTES_MAX threshold(THRESHOLD_LOAD_PIECE_BYTES)
 
@@ -27,6 +29,7 @@ struct blocks {
   struct error why;
 
   uint64_t bytes_max, deadline_us; /* for writing */
+  uint64_t slowest_us;             /* for writing: the longest time that a block has taken */
   struct bytes unread;             /* for reading: the rest of `block` */
 };
 
@@ -54,10 +57,13 @@ static enum status write_block(struct blocks *blocks) {
   buffer_append_le(block, blocks->checksum, NUMBER_BYTES);
   if (blocks->offset + block->len > blocks->bytes_max)
     return error_set(&blocks->why, STATUS_DISK_FULL, "the disk needs its free space for the next snapshot");
-  if (machine_clock_us() > blocks->deadline_us)
-    return error_set(&blocks->why, STATUS_TIMEOUT, "writing takes more than 2 s");
+  const uint64_t start_us = machine_clock_us();
+  if (start_us > blocks->deadline_us || start_us + blocks->slowest_us + GIVE_UP_US > ending_deadline_us())
+    return error_set(&blocks->why, STATUS_TIMEOUT, "the 2 s of a stop are too short for writing it");
   enum status status =
       blocks->disk->ops->write(blocks->disk, blocks->file, blocks->offset, buffer_view(block), &blocks->why);
+  const uint64_t took_us = machine_clock_us() - start_us;
+  if (took_us > blocks->slowest_us) blocks->slowest_us = took_us;
   blocks->offset += block->len;
   block->len = LENGTH_BYTES;
   return status;
@@ -94,8 +100,8 @@ void history_file_save(struct disk *disk, struct kvsm *sm, struct snapshot_mark 
     LOG_INFO("server", "history_saved", LOG_U64("bytes", blocks.offset));
     return;
   }
-  (void)disk->ops->remove(disk, HISTORY_FILE_NAME, NULL);
   LOG_WARN("server", "history_not_saved", LOG_STR("why", blocks.why.text));
+  (void)disk->ops->remove(disk, HISTORY_FILE_NAME, NULL);
 }
 
 /* ---- loading ---- */

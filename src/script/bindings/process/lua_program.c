@@ -37,6 +37,8 @@
 
 #include "base/ending.h"
 #include "base/file_kind.h"
+#include "base/machine.h"
+#include "base/time_units.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/process/lua_program.h"
@@ -108,7 +110,9 @@ static uint32_t check_limit(lua_State *L) {
 static int end_within(lua_State *L) {
   lua_Integer code = luaL_optinteger(L, 2, 0);
   luaL_argcheck(L, code >= 0 && code <= UINT8_MAX, 2, "expected an exit code");
-  lua_pushinteger(L, signals_end_within(check_limit(L), (int)code));
+  const uint64_t left_ms = signals_end_within(check_limit(L), (int)code);
+  ending_set_deadline_us(machine_clock_us() + left_ms * US_PER_MS);
+  lua_pushinteger(L, (lua_Integer)left_ms);
   return 1;
 }
 
