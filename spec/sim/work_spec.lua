@@ -1,4 +1,5 @@
 -- Tests the thresholds of simulated nodes, the time that their work takes, and the checks of this work.
+local etcd = require "spec.support.etcd"
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
 
@@ -92,5 +93,19 @@ describe("the memory of a simulated node", function()
     stream:write(("DELETE /kv?prefix=k HTTP/1.1\r\nHost: kv\r\n\r\n"):rep(20))
     assert(world:run(100))
     assert.equal(before, world:status(1).memory_bytes)
+  end)
+end)
+
+describe("a committed deletion that takes longer than the request timeout", function()
+  it("gets its result, and so does a committed write behind it", function()
+    local c <close> = etcd.cluster {
+      nodes = 3, key_ns = 500000, part_items = 8, pending_work_max = 64, options = { request_timeout_ms = 300 },
+    }
+    for i = 1, 40 do c:fill("tree/" .. i .. "/", 50) end
+    local start_ms <const>, deletion <const> = c.world:now(), c:send "DELETE /v1/kv/tree/?recurse"
+    c:run(50)
+    local put <const> = c:send("PUT /v1/kv/a", "1")
+    assert.same({ "true", "true" }, { c:await(deletion).body, c:await(put).body })
+    assert.is_true(c.world:now() - start_ms > 600)
   end)
 end)

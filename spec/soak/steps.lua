@@ -81,10 +81,15 @@ end
 local function import_again(cluster, data)
   local connection <close> = cluster:connect()
   if data.round % 2 == 1 then
-    connection:write("DELETE", "/v1/kv/import/?recurse")
+    -- All other clients wait for such a call, so it takes as many keys as the manual allows: a million.
+    for first = 0, data.imported.count - 1, 1000000 do
+      connection:write("DELETE", ("/v1/kv/import/%s?recurse"):format(fill.key(first):sub(1, -7)))
+    end
   else
     delete_prefix(cluster, "import/")
   end
+  local left <const> = connection:read(cluster.leader, "/kv?prefix=import/&limit=1").entries[1]
+  if left then nodes.fail("%s has survived its deletion", left.key) end
   delete_prefix(cluster, "job/")
   return M.import(cluster, data)
 end

@@ -406,6 +406,12 @@ void proposals_end_late(struct proposals *proposals, struct raft_wait *wait) {
     proposals_end(proposals, wait, STATUS_OVERLOADED, NULL);
     return;
   }
+  if (is_being_applied(proposals->context, wait)) {
+    list_remove(&wait->due);
+    wait->deadline_ms = proposals->context->now_ms + DEADLINE_TICK_MS;
+    deadlines_add(&proposals->context->deadlines, wait);
+    return;
+  }
   bool waits_for_space = wait->index == 0 && storage->ops->full(storage);
   if (wait->index == 0) proposals->has_ended = true;
   proposals_end(proposals, wait, waits_for_space ? STATUS_DISK_FULL : STATUS_TIMEOUT, NULL);

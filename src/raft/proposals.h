@@ -101,7 +101,7 @@ void proposals_applied(struct proposals *proposals, uint64_t index, uint64_t ter
 /* Ends the writes up to `index` with STATUS_TIMEOUT, because a snapshot has replaced their entries and results. Ends
  * the later writes from before `term`, the term of the snapshot's last entry, with STATUS_NOT_LEADER. */
 void proposals_skip(struct proposals *proposals, uint64_t index, uint64_t term);
-/* Ends a write whose deadline has passed. */
+/* Ends a write whose deadline has passed. A leader keeps a committed write waiting for its result. */
 void proposals_end_late(struct proposals *proposals, struct raft_wait *wait);
 /* Forgets a write without calling its `done`. */
 void proposals_cancel(struct proposals *proposals, struct raft_wait *wait);
