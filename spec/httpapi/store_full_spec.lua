@@ -277,6 +277,16 @@ describe("a new member", function()
     end)
   end
 
+  it("says that it is far too small before it has loaded a whole snapshot, which it may not survive", function()
+    local c <close> = etcd.cluster { nodes = 3, snapshot_tail = 1, snapshot_tail_bytes = 1, catch_up_bytes = 1 }
+    for i = 1, 100 do c:put("junk/" .. i, VALUE:rep(5)) end
+    accepts(c, "POST /snapshot")
+    c:run(2000)
+    replace_follower(c, function() c.world:set_memory(c.follower, 3 * QUOTA) end)
+    assert.matches("learner_too_small member=n%d limit=memory.*snapshot_installed", c.world:log(c.follower))
+    assert.equal("learner", c.world:membership(c.follower))
+  end)
+
   it("votes if it is as large as the others, although the data exceeds them all", function()
     local c <close> = etcd.cluster { nodes = 3 }
     for i = 1, 100 do c:put("junk/" .. i, VALUE) end

@@ -160,11 +160,16 @@ bool capacity_can_judge(const struct capacity *capacity, uint64_t member) {
 }
 
 int capacity_lack(const struct capacity *capacity, uint64_t member) {
-  const struct data_size size = kvsm_data_size(capacity->context->sm);
+  const bool leads = raft_leads(&capacity->context->core);
+  struct data_size size = kvsm_data_size(capacity->context->sm);
+  /* A node that is far too small must say so before the kernel ends it. Data needs at least about half as much memory
+   * as its snapshot has bytes. */
+  if (!leads && capacity->arrived_bytes > size.snapshot_bytes)
+    size = (struct data_size){.memory_bytes = capacity->arrived_bytes / 2, .snapshot_bytes = capacity->arrived_bytes};
   for (int resource = 0; resource < STORE_RESOURCES; resource++) {
     const uint64_t bytes = reported_bytes(capacity, member, resource);
     if (bytes == STORE_UNLIMITED || bytes >= need_of(resource, size)) continue;
-    if (!raft_leads(&capacity->context->core)) return resource;
+    if (!leads) return resource;
     /* The data can exceed the limit of the voters, too. A member of their size must still be able to replace one. */
     const uint64_t of_voters = capacity_limit(capacity, resource);
     if (bytes < of_voters - of_voters / RISE_SHARE) return resource;
@@ -172,8 +177,8 @@ int capacity_lack(const struct capacity *capacity, uint64_t member) {
   return -1;
 }
 
-void capacity_log_lack(const struct member *member, int resource) {
-  LOG_WARN("raft", "learner_too_small", LOG_STR("member", member->at.id), LOG_STR("limit", resource_names[resource]),
+void capacity_log_lack(const char *id, int resource) {
+  LOG_WARN("raft", "learner_too_small", LOG_STR("member", id), LOG_STR("limit", resource_names[resource]),
            LOG_STR("effect", "this member cannot hold the data, and does not vote; raise its limit, or delete keys"));
 }
 

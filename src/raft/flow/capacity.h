@@ -43,6 +43,7 @@ struct capacity {
   bool doubts_disk_limit; /* the last judged write does not fit the disks that are known so far */
   uint64_t disk_bytes;    /* the limit for disks in the previous turn */
   uint64_t hand_over_ms;  /* the earliest time for the next result of capacity_successor */
+  uint64_t arrived_bytes; /* of the snapshot that this node is receiving; raft/node/node.c sets this */
 };
 
 /* The writes of clients that are queued or in the log, but not applied. */
@@ -61,7 +62,7 @@ bool capacity_can_judge(const struct capacity *capacity, uint64_t member);
 /* Returns the resource of which a learner has too little for the data, or -1. A leader can ask about any member, other
  * nodes only about themselves. */
 int capacity_lack(const struct capacity *capacity, uint64_t member);
-void capacity_log_lack(const struct member *member, int resource);
+void capacity_log_lack(const char *id, int resource);
 /* Returns which share of the limit for a resource data of this size would take; 1: all of it. */
 double capacity_share(const struct capacity *capacity, int resource, struct data_size size);
 /* Notices that a full store has room again. Call this in each turn, after applying. */

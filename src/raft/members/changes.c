@@ -156,14 +156,24 @@ static void take_back(struct changes *changes) {
 /* Both the leader and the learner itself log once why it gets no vote. */
 static void report_small_learners(struct changes *changes) {
   const struct raft_context *context = changes->context;
+  const struct capacity *capacity = &changes->proposals->capacity;
+  if (!raft_leads(&context->core)) {
+    const struct member *own = members_find_number(&context->members, context->options.number);
+    bool is_new = own == NULL || !context->core.members.is_founded || own->role == MEMBER_LEARNER;
+    int resource = is_new && !changes->has_logged_own_limit ? capacity_lack(capacity, context->options.number) : -1;
+    if (resource < 0) return;
+    const struct seen_node self = discovery_self(changes->discovery);
+    changes->has_logged_own_limit = true;
+    capacity_log_lack(self.at.id, resource);
+    return;
+  }
   for (uint8_t i = 0; i < context->members.count; i++) {
     const struct member *member = &context->members.list[i];
     if (member->role != MEMBER_LEARNER || changes->too_small[i] == member->number) continue;
-    if (!raft_leads(&context->core) && member->number != context->options.number) continue;
-    int resource = capacity_lack(&changes->proposals->capacity, member->number);
+    int resource = capacity_lack(capacity, member->number);
     if (resource < 0) continue;
     changes->too_small[i] = member->number;
-    capacity_log_lack(member, resource);
+    capacity_log_lack(member->at.id, resource);
   }
 }
 

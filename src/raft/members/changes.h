@@ -33,6 +33,7 @@ struct changes {
   struct proposals *proposals;
   struct catch_up learners[MEMBERS_MAX]; /* progress of the learners, in the order of the configuration */
   uint64_t too_small[MEMBERS_MAX];       /* in the same order: the number of a learner whose limit was logged */
+  bool has_logged_own_limit;
 };
 
 /* Returns whether the leader can change the configuration. It must have committed both the last change and an entry of

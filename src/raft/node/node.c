@@ -277,6 +277,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
     proposals_measure_commits(&node->proposals);
     applier_run(&node->applier);
     pending_work_update(&node->pending);
+    node->proposals.capacity.arrived_bytes = node->receiver.processed_bytes;
     capacity_update(&node->proposals.capacity);
     lease_clock_observe(&node->lease_clock);
     node->readiness.lacks_space = node->receiver.lacks_space && context->core.commit_index < node->receiver.mark.index;
