@@ -32,14 +32,13 @@ local sim = require "kvserver.sim"
 local execution = require "kvserver.scenario.run.execution"
 local types = require "kvserver.types"
 
-local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "campaign/"
-local operator <const> = dofile(PARTS .. "operator.lua")
-local visitor <const> = assert(loadfile(PARTS .. "visitor.lua"))(operator)
-local life <const> = dofile(PARTS .. "life.lua")
-local traders <const> = dofile(PARTS .. "traders.lua")
-local damage <const> = dofile(PARTS .. "damage.lua")
-local slow_phase <const> = dofile(PARTS .. "slow_disks.lua")
-local witnesses <const> = dofile(PARTS .. "witness.lua")
+local operator = require "campaign.operator"
+local visitor = require "campaign.visitor"
+local life = require "campaign.life"
+local traders = require "campaign.traders"
+local damage = require "campaign.damage"
+local slow_phase = require "campaign.slow_disks"
+local witnesses = require "campaign.witness"
 
 local FAULTS_END_MS <const> = 38000
 local LOAD_ENDS_MS <const> = 54000

@@ -8,8 +8,7 @@ local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
 local sim = require "kvserver.sim"
 
-local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "consul/"
-local rules <const> = dofile(PARTS .. "rules.lua")
+local rules = require "consul.rules"
 
 local TTL_MS <const> = 10000 -- the shortest TTL that Consul allows
 local LOCKS <const> = { "lock/1", "lock/2" }

@@ -13,15 +13,14 @@
 local kv = require "kvserver.scenario"
 local sim = require "kvserver.sim"
 
-local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "etcd/"
-local channels <const> = dofile(PARTS .. "channel.lua")
-local clients <const> = dofile(PARTS .. "client.lua")
-local gateway <const> = dofile(PARTS .. "gateway.lua")
-local grpc <const> = dofile(PARTS .. "grpc.lua")
-local locks <const> = dofile(PARTS .. "lock.lua")
-local model <const> = dofile(PARTS .. "model.lua")
-local rules <const> = assert(loadfile(PARTS .. "rules.lua"))(model)
-local workload <const> = assert(loadfile(PARTS .. "workload.lua"))(model)
+local channels = require "etcd.channel"
+local clients = require "etcd.client"
+local gateway = require "etcd.gateway"
+local grpc = require "etcd.grpc"
+local locks = require "etcd.lock"
+local model = require "etcd.model"
+local rules = require "etcd.rules"
+local workload = require "etcd.workload"
 
 local WORKERS <const>, CONTENDERS <const>, WATCHERS <const> = 3, 3, 2
 local FAULTS_MS <const>, CALM_MS <const> = 7000, 600

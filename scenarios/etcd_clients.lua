@@ -11,14 +11,12 @@
 local kv = require "kvserver.scenario"
 local sim = require "kvserver.sim"
 
-local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "etcd/"
-local function load_part(name, ...) return assert(loadfile(PARTS .. name .. ".lua"))(...) end
-local concurrency <const> = load_part "go_concurrency"
-local go_clients <const> = load_part("go_client", load_part "channel", load_part "grpc")
-local go_watchers <const> = load_part "go_watcher"
-local model <const> = load_part "model"
-local ledgers <const> = load_part("ledger", model)
-local rules <const> = load_part("rules", model)
+local concurrency = require "etcd.go_concurrency"
+local go_clients = require "etcd.go_client"
+local go_watchers = require "etcd.go_watcher"
+local model = require "etcd.model"
+local ledgers = require "etcd.ledger"
+local rules = require "etcd.rules"
 
 local PROGRAMS <const>, FAULTS_COUNT <const> = 3, 2
 local BEAT_MS <const> = 125 -- each program begins one call in this time

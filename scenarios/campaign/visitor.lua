@@ -1,6 +1,6 @@
 --- What programs send to a healthy cluster, well-behaved or not. Each function of `M.tasks` takes a run of
--- scenarios/campaign.lua and a witness (witness.lua). The argument of this file is the module operator.lua.
-local operator <const> = ...
+-- scenarios/campaign.lua and a witness (witness.lua).
+local operator = require "campaign.operator"
 
 local M = { tasks = {} }
 

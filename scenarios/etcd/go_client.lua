@@ -5,7 +5,8 @@
 --     local response, op = client:call("Put", { key = "a", value = "1" }, { timeout_ms = 1000 })
 local kv = require "kvserver.scenario"
 
-local channels <const>, grpc <const> = ...
+local channels = require "etcd.channel"
+local grpc = require "etcd.grpc"
 
 local M = {}
 

@@ -9,7 +9,7 @@
 --     ledger:finish(client:call("Range", ledgers.ALL, {}))
 local kv = require "kvserver.scenario"
 
-local model <const> = ...
+local model = require "etcd.model"
 
 local M = {}
 

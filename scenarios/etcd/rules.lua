@@ -12,7 +12,7 @@
 --     judge:finish { "key/1" }
 local check = require "kvserver.check"
 
-local model <const> = ...
+local model = require "etcd.model"
 
 local M = {}
 

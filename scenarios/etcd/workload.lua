@@ -3,7 +3,7 @@
 --
 --     workload.act(client)
 --     client:watch({ { create_request = workload.draw_watch(client) } }, is_done)
-local model <const> = ...
+local model = require "etcd.model"
 
 local M = {}
 

@@ -32,6 +32,11 @@ describe("require", function()
     assert.matches("1 passed", result.stdout)
   end)
 
+  it("finds the modules beside a scenario that another file runs with dofile", function()
+    local dir <close> = project()
+    assert.matches("1 passed", child.run_script(("dofile %q"):format(dir.path .. "/a?;b/main.lua")).stdout)
+  end)
+
   it("names the folder of the script if a module is missing, and loads a module again for a new run", function()
     local dir <close> = project()
     finally(function() script_file.search_beside(arg[0]) end)

@@ -6,6 +6,7 @@
 local EXIT = require "kvserver.base.exit_codes"
 local lookalikes = require "kvserver.base.lookalikes"
 local program = require "kvserver.program"
+local mistake = require "kvserver.base.mistake"
 local uv = require "luv"
 
 local M = {}
@@ -105,10 +106,10 @@ local function is_required_by_program()
   end
 end
 
--- Works like package.searchpath in `folders`, whose names can contain "?" and ";".
-local function search_beside(name)
+-- Works like package.searchpath in some folders, whose names can contain "?" and ";".
+local function search_beside(name, searched)
   local tried <const> = {}
-  for _, folder in ipairs(is_required_by_program() and {} or folders) do
+  for _, folder in ipairs(is_required_by_program() and {} or searched) do
     for _, ending in ipairs { ".lua", "/init.lua" } do
       local path <const> = folder .. "/" .. name:gsub("%.", "/") .. ending
       local real <const> = uv.fs_realpath(path)
@@ -122,10 +123,18 @@ local function search_beside(name)
   return nil, table.concat(tried)
 end
 
+-- A scenario also needs its modules if another file runs it with `dofile`, as a shrunk.lua does.
+local function folders_of_callers()
+  local list <const> = {}
+  for _, frame in ipairs(mistake.trace()) do list[#list + 1] = frame.path and frame.path:match "^(.*)/" end
+  return list
+end
+
 local function search_file(name)
-  local path, tried_beside = search_beside(name)
+  local path, tried_beside = search_beside(name, folders)
   local tried
   if not path then path, tried = package.searchpath(name, package.path) end
+  path = path or search_beside(name, folders_of_callers())
   if not path then return tried_beside .. tried end
   local chunk <const>, why = load_file(path)
   if not chunk then error(("error loading module '%s' from file '%s':\n\t%s"):format(name, path, why), 0) end
