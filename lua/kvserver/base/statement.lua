@@ -72,20 +72,25 @@ end
 -- @tparam string name the chunk name for error messages, as in load
 -- @tparam integer line the number of the first line of the code
 -- @tparam table environment
+-- @param[opt] kept the local variables that statements share (kvserver.base.locals)
 -- @treturn ?function a function that runs the code and returns the results; or nil and an error message
-function M.compile(code, name, line, environment)
+function M.compile(code, name, line, environment, kept)
+  local function load_chunk(text)
+    local chunk <const>, why = lookalikes.load(text, name, "t", environment)
+    if chunk and kept then return kept:load(text, name, environment) end
+    return chunk, why
+  end
   code = ("\n"):rep(line - 1) .. code:gsub("^%s*=", "", 1)
   if load("return " .. code, name, "t", environment) then
     -- Compiles the expression as the argument of a call. A plain `return f()` would be a tail call, so errors in f
     -- would not report the position of the statement.
     -- A newline before the closing bracket can make errors report the wrong line. So the newline is added only if the
     -- expression ends in a comment.
-    local chunk <const> = load("return (...)(" .. code .. ")", name, "t", environment)
-      or load("return (...)(" .. code .. "\n)", name, "t", environment)
+    local chunk <const> = load_chunk("return (...)(" .. code .. ")") or load_chunk("return (...)(" .. code .. "\n)")
     if chunk then return function() return chunk(pass) end end
-    return load("return " .. code, name, "t", environment)
+    return load_chunk("return " .. code)
   end
-  local chunk <const>, why = lookalikes.load(code, name, "t", environment)
+  local chunk <const>, why = load_chunk(code)
   if chunk then return chunk end
   -- As a statement, `1 + x` fails at once. Only as an expression does it reach a typographic character.
   local why_expression <const> = select(2, lookalikes.load("return " .. code, name, "t"))
@@ -99,6 +104,7 @@ local function traceback()
   for _, frame in ipairs { "%[C%]: in [^\n]*", "[^\n]*lua/kvserver/[^\n]*", "%(%.%.%.tail calls%.%.%.%)" } do
     text = text:gsub("\n\t" .. frame, "")
   end
+  text = text:gsub("in function <[^\n]*:1>$", "in main chunk") -- kvserver.base.locals puts a statement into a function
   local _, lines <const> = text:gsub("\n", "")
   return lines > 2 and text:sub(2) or nil
 end

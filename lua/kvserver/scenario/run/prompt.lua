@@ -4,6 +4,7 @@
 --   step(n)     runs n events (default: 1) and prints them
 --   trace(n)    prints the last n events (default: 20)
 --   quit        ends the prompt and the scenario, as Ctrl-D does
+local locals = require "kvserver.base.locals"
 local mistake = require "kvserver.base.mistake"
 local script_file = require "kvserver.base.script_file"
 local statement = require "kvserver.base.statement"
@@ -74,13 +75,15 @@ end
 -- @tparam table cluster
 function M.run(cluster)
   print "The simulation has stopped. Try c:status(), c:node(1):raft_log(1), step(n) or trace(n). Ctrl-D ends the run."
-  local env <const> = environment(cluster)
+  local env <const>, kept <const> = environment(cluster), locals.new()
   local is_terminal <const> = uv.guess_handle(0) == "tty"
   while true do
     local text <const> = read_statement(is_terminal)
     if not text or text == "quit" then return print() end
-    local chunk <const>, why = statement.compile(text, "=prompt", 1, env)
+    local chunk <const>, why = statement.compile(text, "=prompt", 1, env, kept)
     if chunk then evaluate(chunk) else print(why) end
+    local warning <const> = kept:take_warning()
+    if warning then print(warning) end
   end
 end
 

@@ -83,19 +83,18 @@ local function names(text, session)
   -- A field of an expression such as `f().x` cannot be completed, because the value of the expression is unknown.
   if text:sub(1, #text - #typed):find "[%w_)%]\"'][.:]$" then return {}, 1 end
   local path <const>, separator, word = typed:match "^(.*)([.:])([%w_]*)$"
-  local subject = session.environment
-  for name in (path or ""):gmatch "[^.:]+" do
-    local field = type(subject) == "table" and rawget(subject, name)
-    if field == nil and subject == session.environment then field = rawget(_G, name) end
-    subject = field
+  local subject = session.locals and session.locals:values() or {}
+  for _, scope in ipairs { session.environment, _G } do
+    for name, value in next, scope do
+      if subject[name] == nil then subject[name] = value end
+    end
   end
+  for name in (path or ""):gmatch "[^.:]+" do subject = type(subject) == "table" and rawget(subject, name) end
   if type(subject) == "string" and separator == ":" then subject = string end
   local found <const> = {}
-  for _, fields in ipairs { subject, subject == session.environment and _G or nil } do
-    for name, value in next, type(fields) == "table" and fields or {} do
-      local fits <const> = type(name) == "string" and name:find "^[%a_][%w_]*$"
-      if fits and (separator ~= ":" or type(value) == "function") then found[#found + 1] = name end
-    end
+  for name, value in next, type(subject) == "table" and subject or {} do
+    local fits <const> = type(name) == "string" and name:find "^[%a_][%w_]*$"
+    if fits and (separator ~= ":" or type(value) == "function") then found[#found + 1] = name end
   end
   if not path and typed ~= "" then
     for keyword in KEYWORDS:gmatch "%a+" do found[#found + 1] = keyword end

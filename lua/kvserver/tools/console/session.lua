@@ -15,6 +15,7 @@ local EXIT = require "kvserver.base.exit_codes"
 local groups = require "kvserver.tools.console.groups"
 local hints = require "kvserver.tools.console.hints"
 local json = require "kvserver.json"
+local locals = require "kvserver.base.locals"
 local loop = require "kvserver.loop"
 local mistake = require "kvserver.base.mistake"
 local program = require "kvserver.program"
@@ -198,7 +199,7 @@ end
 -- Returns the statement that a bare name stands for: a command runs, and a group of commands shows its help.
 local function completed(self, code)
   local name <const> = statement.bare_name(code)
-  local value = name and self.environment
+  local value = name and not self.locals.cells[name:match "^[^.]+"] and self.environment
   for part in (name or ""):gmatch "[^.]+" do value = type(value) == "table" and rawget(value, part) or nil end
   if not value then return code end
   if commands.is_command(value) or value == self.nodes then return name .. "()" end
@@ -213,6 +214,11 @@ function Session:state(text)
   return hints.is_foreign(self, text) and "complete" or statement.state(text)
 end
 
+local function warn_of_lost_locals(self)
+  local message <const> = self.locals:take_warning()
+  if message then self:complain { message = message } end
+end
+
 --- Runs a statement and prints its results.
 -- @tparam string code
 -- @tparam string name the chunk name for error messages, as in load
@@ -220,14 +226,20 @@ end
 -- @treturn string "done", "failed", "cancelled", or "disconnected" (the statement failed, and the connection to the
 -- node is lost)
 function Session:evaluate(code, name, line)
+  warn_of_lost_locals(self) -- without a prompt, the warning matters only if a statement follows
   code = completed(self, code)
-  local chunk, why = statement.compile(code, name, line, self.environment)
+  local chunk, why = statement.compile(code, name, line, self.environment, self.locals)
   if hints.is_foreign(self, code) then
     chunk, why = nil, ("%s:%d: %s: unknown name; the console runs Lua"):format(name:sub(2), line, code:match "[%w_]+")
   end
-  if chunk then return run(self, code, chunk) end
-  self:complain { kind = "syntax", message = why, hint = hints.for_syntax(self, why, code) }
-  return "failed"
+  if not chunk then
+    self:complain { kind = "syntax", message = why, hint = hints.for_syntax(self, why, code) }
+    return "failed"
+  end
+  local outcome <const> = run(self, code, chunk)
+  for variable in pairs(self.locals.cells) do self.assigned[variable] = true end
+  if self.prompting then warn_of_lost_locals(self) end
+  return outcome
 end
 
 --- Runs the start-up file, which counts as a script.
@@ -331,13 +343,15 @@ function M.new(node, settings)
     stderr_terminal = settings.stderr_terminal or false, timing = false, prompting = false, waited_ms = 0,
     cuts = {}, ca = settings.ca,
     groups = {}, -- name -> table, such as `kv`
-    assigned = {}, -- the names of the user's global variables -> true
+    assigned = {}, -- the names of the user's variables -> true
     style = {
       format = settings.format or "auto", terminal = settings.terminal or false, colour = settings.colour or false,
       columns = settings.columns, thousands = settings.terminal or false,
     },
   }, Session)
   self.environment = make_environment(self, settings.words or {})
+  -- A script on standard input can have `local status = status()` in one line, and call the command in the next.
+  self.locals = locals.new(function(name) return self.prompting or self.environment[name] == nil end)
   return self
 end
 

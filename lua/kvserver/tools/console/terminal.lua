@@ -54,6 +54,14 @@ local function read_line(self, prompt)
   return line, why
 end
 
+-- Only the last statement of a pasted text can need more lines. As one chunk, a text that ends in an expression would
+-- look like the beginning of an assignment.
+local function is_incomplete(session, text)
+  if session:state(text) ~= "incomplete" then return false end
+  local statements <const> = statement.split(text)
+  return session:state(statements[#statements]) == "incomplete"
+end
+
 -- Reads the next statement. A blank line or `;;` ends an incomplete statement. After Ctrl-C or at the end of the input,
 -- returns nil and a reason, as read_line does.
 local function read_statement(self)
@@ -67,7 +75,7 @@ local function read_statement(self)
     local is_blank <const> = text ~= nil and line:find "^%s*$" ~= nil
     text = text and text .. "\n" .. line or line
     local forced <const> = text:match "^(.*);;%s*$"
-    if forced or is_blank or self.session:state(text) ~= "incomplete" then return forced or text end
+    if forced or is_blank or not is_incomplete(self.session, text) then return forced or text end
   end
 end
 
