@@ -202,6 +202,7 @@ local ENVIRONMENT <const> = {
   { "NOTIFY_SOCKET", "The socket of the service manager that started the node. The node sends READY=1 when it is "
     .. "ready to serve, and STOPPING=1 when it stops." },
   { "KVSERVER_LUA", "A directory with Lua modules, which are used instead of the built-in ones." },
+  { "KVSERVER_STRICT", "With 1, an undecided scenario fails under busted." },
 }
 
 for _, row in ipairs(console_options.rows) do

@@ -351,10 +351,8 @@ function Client:mget(keys, options)
   return result
 end
 
---- Sets several keys. Either all of them are set, or none.
--- @tparam table entries a list {{key=, value=, ttl_ms=, lease=}, ...}, which is written in list order; or a table
--- {key = value, ...}, which is written in byte order of the keys
-function Client:mput(entries, options)
+-- Returns the argument of mput as a list. The clients of scenarios use this function, too.
+function M.entries(entries)
   local list = {}
   for i, entry in ipairs(entries) do
     list[i] = { key = entry.key, value = entry.value, ttl_ms = entry.ttl_ms, lease = entry.lease }
@@ -363,7 +361,14 @@ function Client:mput(entries, options)
     for key, value in pairs(entries) do list[#list + 1] = { key = key, value = value } end
     table.sort(list, function(a, b) return a.key < b.key end)
   end
-  return write(self, "POST", "/kv/mput", { entries = json.array(list) }, options)
+  return list
+end
+
+--- Sets several keys. Either all of them are set, or none.
+-- @tparam table entries a list {{key=, value=, ttl_ms=, lease=}, ...}, which is written in list order; or a table
+-- {key = value, ...}, which is written in byte order of the keys
+function Client:mput(entries, options)
+  return write(self, "POST", "/kv/mput", { entries = json.array(M.entries(entries)) }, options)
 end
 
 --- Deletes the first `limit` keys that have a prefix. `deleted` is the number of deleted keys. If `more` is true, call

@@ -24,6 +24,7 @@ local mistake = require "kvserver.base.mistake"
 local nemesis = require "kvserver.scenario.verbs.nemesis"
 local execution = require "kvserver.scenario.run.execution"
 local program = require "kvserver.scenario.program"
+local raw_readers = require "kvserver.scenario.run.raw_readers"
 local signature = require "kvserver.base.signature"
 local standalone = require "kvserver.scenario.run.standalone"
 local task = require "kvserver.task"
@@ -37,6 +38,7 @@ M.list = declarations.list -- the declared scenarios: {{name=, options=, f=}, ..
 -- Scenarios use the assertions of luassert, as specs do. The program contains this library.
 _G.assert = require "luassert"
 formatter.install()
+raw_readers.install()
 
 local Cluster = cluster.Cluster
 Cluster.client, Cluster.load, Cluster.nemesis, Cluster.calm = client.new, load.start, nemesis.start, nemesis.calm

@@ -4,7 +4,7 @@
 -- Every world has the following functions, unless it does not support the corresponding feature:
 --
 --   time     now (milliseconds since the world was opened), spawn, sleep, wait_until, run, fail (ends the main task)
---   nodes    state, status, ready, raft_log, members, pending
+--   nodes    state, status, full_status, ready, raft_log, members, pending
 --   faults   start, stop, kill, cut, disk and the other rows of kvserver.world.faults
 --   outside  dial (opens a TCP connection to a node), post, signal, follow_wall_clock: for real programs
 --   others   operate (sends a client request), http (sends any HTTP request), can (whether the world supports a

@@ -8,7 +8,8 @@ These nodes are simulated, and run the real code of kvserver. You can run them, 
 go back.
 
 Choose a node in the diagram to kill it, to cut its power, or to start it again. Drag from one node to another to cut
-their link. Everything that you do can be saved as a scenario.
+their link. Everything that you do can be saved as a scenario. There you can add lines such as
+c.kv.put("a", "1") and assert.equal("1", c.kv.get "a").
 
 The lessons explain how the nodes agree.]],
 }, function()

@@ -17,17 +17,19 @@ end
 describe("a failed result that a response follows", function()
   local STOP <const>, START <const> = "c:stop()", 'c:start() c:client():get "k"'
   judges("undecided", "has not read its `ok`", STOP, START, {
-    'assert(\nclient:put("k", "v")\n)',
     'if client:put("k", "v") then kv.mark "done" end',
     'while not client:put("k", "v") do end',
     'repeat local put = client:put("k", "v") until put',
+    'local function must(result) assert.truthy(result) end\nmust(client:put("k", "v"))',
+  })
+  judges("fail", "has asserted it", STOP, START, {
+    'assert(\nclient:put("k", "v")\n)',
     'local put = client:put("k", "v")\nkv.sleep "1ms"\nassert(put)',
     'local function put(key) assert(client:put(key, "v")) end\nput "k"',
     'local function put(key) return client:put(key, "v") end\nassert(put "k")',
     'local function put(key)\nlocal result = client:put(key, "v")\nreturn result\nend\nassert(put "k")',
     'assert(client:add "k")',
     'local ok = assert\nok(client:put("k", "v"))',
-    'local function must(result) assert.truthy(result) end\nmust(client:put("k", "v"))',
   })
   judges("pass", nil, STOP, START, {
     'client:put("k", "v") assert(true)',

@@ -10,6 +10,7 @@
 #include "httpapi/calls/leader.h"
 #include "httpapi/input/input.h"
 #include "httpapi/internal.h"
+#include "httpapi/routes/routes.h"
 #include "httpapi/watch/watchers.h"
 
 #include <stdlib.h>
@@ -122,6 +123,10 @@ void httpapi_destroy(struct httpapi *api) {
 
 const struct http_handler *httpapi_handler(struct httpapi *api) {
   return &api->handler;
+}
+
+void httpapi_append_status(struct httpapi *api, uint64_t now_ms, struct buffer *out) {
+  route_append_status(api, now_ms, true, out);
 }
 
 const char *httpapi_console_secret(const struct httpapi *api) {

@@ -46,6 +46,8 @@ bool httpapi_wake_watchers(struct httpapi *api);
 void httpapi_set_leader(struct httpapi *api, uint64_t leader);
 /* Returns whether a client waits for a change: with a watch, with a blocking read, or for a lock. */
 bool httpapi_has_watchers(const struct httpapi *api);
+/* Appends the body of GET /status, as a client with all rights gets it. Reads no clock, and changes nothing. */
+void httpapi_append_status(struct httpapi *api, uint64_t now_ms, struct buffer *out);
 /* Returns the secret that gives the console of this node all rights; "" without --tokens. Borrowed from `api`. */
 const char *httpapi_console_secret(const struct httpapi *api);
 

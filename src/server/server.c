@@ -398,6 +398,10 @@ struct kvsm *server_kvsm(struct server *server) {
   return server->sm;
 }
 
+void server_append_status(struct server *server, uint64_t now_ms, struct buffer *out) {
+  httpapi_append_status(server->api, now_ms, out);
+}
+
 const char *server_console_secret(const struct server *server) {
   return httpapi_console_secret(server->api);
 }

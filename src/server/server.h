@@ -63,6 +63,7 @@ struct kvsm *server_kvsm(struct server *server);
 /* Returns the secret that gives the console of this node all rights (httpapi/access/access.h); "" without --tokens.
  * Borrowed. Call this only after server_serve has succeeded. */
 const char *server_console_secret(const struct server *server);
+void server_append_status(struct server *server, uint64_t now_ms, struct buffer *out); /* see httpapi_append_status */
 /* Returns the key-value store, borrowed. Call this function and all functions below only after server_serve has
  * succeeded. */
 struct distributedkv *server_dkv(struct server *server);

@@ -176,6 +176,11 @@ struct bytes sim_world_node_log(const struct sim_world *world, uint8_t number) {
   return buffer_view(&world->nodes[number].log);
 }
 
+void sim_world_append_status(struct sim_world *world, uint8_t number, struct buffer *out) {
+  struct sim_node *node = &world->nodes[number];
+  if (node->up) server_append_status(node->server, sim_node_now_ms(node), out);
+}
+
 const char *sim_world_console_secret(const struct sim_world *world, uint8_t number) {
   return world->nodes[number].up ? server_console_secret(world->nodes[number].server) : NULL;
 }

@@ -109,6 +109,8 @@ uint8_t sim_world_nodes_count(const struct sim_world *world);
 const struct node_address *sim_world_address(const struct sim_world *world, uint8_t number);
 /* Returns the newest lines of a node's log, borrowed until the next run. */
 struct bytes sim_world_node_log(const struct sim_world *world, uint8_t number);
+/* Appends the body of GET /status without a request, so the run stays the same. Appends nothing if the node is down. */
+void sim_world_append_status(struct sim_world *world, uint8_t number, struct buffer *out);
 /* Returns the secret with which the console of a running node uses its API; NULL if the node has no --tokens. */
 const char *sim_world_console_secret(const struct sim_world *world, uint8_t number);
 uint64_t sim_world_now_us(const struct sim_world *world);

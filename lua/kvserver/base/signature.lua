@@ -33,7 +33,6 @@ local M = {}
 local next <const>, select <const>, type <const> = next, select, type
 
 local DELAY_MS_MAX <const> = 60000
-local SHAPES_AFTER_CALLS <const> = 3 -- most functions are called less often than this, and need no shapes
 local NAMES_LISTED_MAX <const> = 16 -- if no option is similar, the message lists the options unless there are more
 
 local function is_integer(value)
@@ -207,50 +206,6 @@ function M.problem(parameters, ...)
   return nil
 end
 
--- ---- shapes ----
-
--- A scenario checks several calls for each request. So a call first meets the shapes of its parameters, which C
--- compares (src/script/bindings/parts/lua_types_shapes.c). A shape stands for a part of the values of a kind.
--- M.problem judges all other values.
-
-local bits <const>, have_shapes <const> = types.type_bits, types.have_shapes
-
-local SIMPLE_BITS <const> = {
-  boolean = bits(true, false), string = bits "", table = bits {}, ["function"] = bits(bits), number = bits(1, -1, 0.5),
-  integer = bits(1, -1), word = bits("", 1, -1, 0.5), count = bits(1), index = bits(1), any = bits("", 1, true, {}),
-}
-
-local shape_of
-
--- Adds the values of a kind to a shape, as far as a shape can describe them.
-local function widen(shape, kind)
-  if SIMPLE[kind] then
-    shape.bits = shape.bits | (SIMPLE_BITS[kind] or 0)
-  elseif kind.choices then
-    shape.choices = {}
-    for _, choice in ipairs(kind.choices) do shape.choices[choice] = true end
-  elseif kind.any_of then
-    for _, other in ipairs(kind.any_of) do widen(shape, other) end
-  elseif kind.fields and not kind.custom then
-    shape.fields, shape.needs = {}, kind.needs
-    for name, field in next, kind.fields do shape.fields[name] = shape_of(field, true) end
-  elseif kind.items and not kind.fields then
-    shape.items = shape_of(kind.items)
-  end
-end
-
-function shape_of(kind, is_optional)
-  local shape <const> = { bits = is_optional and bits(nil, false) or 0 }
-  widen(shape, kind)
-  return { shape.bits, shape.choices, shape.fields, shape.needs, shape.items }
-end
-
-local function shapes_of(parameters)
-  local shapes <const> = {}
-  for i, parameter in ipairs(parameters) do shapes[i] = shape_of(parameter.kind, parameter.is_optional) end
-  return shapes
-end
-
 -- ---- declaring ----
 
 --- Declares a parameter that each call must have.
@@ -280,6 +235,20 @@ function M.options(...)
   return M.optional("options", { fields = fields })
 end
 
+--- Declares that a function does something, and raises an error if it cannot. If such a function returns nothing, its
+-- caller gets true, so that `assert` accepts the call.
+-- @tparam table parameters a signature, which gets the field `is_action`
+-- @treturn table parameters
+function M.action(parameters)
+  parameters.is_action = true
+  return parameters
+end
+
+local function true_if_none(...)
+  if select("#", ...) == 0 then return true end
+  return ...
+end
+
 --- The signatures of the loaded modules: the name in messages, such as "n:kill" -> signature.
 M.declared = {}
 
@@ -289,11 +258,7 @@ M.declared = {}
 -- @treturn function
 function M.checker(name, parameters)
   M.declared[name] = parameters
-  local calls, shapes = 0, nil
   return function(...)
-    if shapes and have_shapes(shapes, ...) then return end
-    calls = calls + 1
-    if calls == SHAPES_AFTER_CALLS then shapes = shapes_of(parameters) end
     local problem <const> = M.problem(parameters, ...)
     if problem then mistake.raise(name .. ": " .. problem) end
   end
@@ -308,6 +273,7 @@ function M.functions(module, prefix, signatures)
     local f <const>, check <const> = assert(module[name], name), M.checker(prefix .. name, parameters)
     module[name] = function(...)
       check(...)
+      if parameters.is_action then return true_if_none(f(...)) end
       return f(...)
     end
   end
@@ -326,6 +292,7 @@ function M.methods(class, prefix, signatures)
         mistake.raise(("%s%s: expected a colon before %s, not a dot"):format(prefix, name, name))
       end
       if has_parameters or select("#", ...) > 0 then check(...) end -- scenarios poll methods such as n:state()
+      if parameters.is_action then return true_if_none(f(self, ...)) end
       return f(self, ...)
     end
   end

@@ -145,6 +145,8 @@ function World:status(id)
   return status
 end
 
+World.full_status = World.status
+
 --- Returns what `pending` of kvserver.world.sim returns; nothing if that is unknown.
 function World:pending(from, to, kind)
   local link <const> = self:state(from) == "up" and ((self:faults_of(from) or {}).links or {})[to]

@@ -84,6 +84,11 @@ function verbs.mget(c, op, options)
   return c:mget(op.keys, options)
 end
 
+function verbs.scan(c, op, options)
+  options.prefix, options.after, options.limit, options.keys_only = op.prefix, op.after, op.limit, op.keys_only
+  return c:scan(options)
+end
+
 function verbs.mput(c, op, options)
   return c:mput(op.entries, options)
 end
@@ -158,6 +163,7 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 --     function returns)
 --   * create_token: body
 --   * increment (POST /kv/add): key, by, min, max, ttl_ms
+--   * scan: prefix, after, limit, keys_only
 --   * delete_prefix: prefix, limit
 --   * lease (creates a lease): ttl_ms
 --   * renew, release: lease

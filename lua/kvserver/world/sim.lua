@@ -19,6 +19,8 @@ local M = {}
 local World = setmetatable({}, { __index = worlds.World })
 World.__index = World
 
+local next <const> = next -- the sandbox has a slower one
+
 local NODES_MAX <const> = 7
 local POLL_MS <const>, WALL_CLOCK_POLL_MS <const> = 1, 5
 local SLOW_BYTES_MAX <const> = 4096 -- the values of a scenario can be really large; see sim_config in src/sim/world.h
@@ -214,6 +216,15 @@ function World:status(id)
   if self.inner:state(self.numbers[id]) ~= "up" then return nil end
   local status = self.inner:status(self.numbers[id])
   status.id, status.starts = id, self.starts[id]
+  return status
+end
+
+--- Returns `status` with all other fields of GET /status. Waits poll `status`, which costs much less.
+function World:full_status(id)
+  local own <const> = self:status(id)
+  if not own then return nil end
+  local status <const> = json.decode(self.inner:status_json(self.numbers[id]))
+  for name, value in next, own do status[name] = value end
   return status
 end
 

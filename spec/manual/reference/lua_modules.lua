@@ -30,7 +30,8 @@ contains `cjson` (lua-cjson), `luv` (libuv, on the same event loop) and `luasser
 -- `internal` has the public names that only the program itself needs; the page leaves them out. `unlisted` has such
 -- names that the manual of a release has listed, so they must keep working.
 M.MODULES = {
-  { name = "client", owners = { M = "client.", Client = "c:" }, unlisted = { "default_token", "ttl_ms" } },
+  { name = "client", owners = { M = "client.", Client = "c:" }, internal = { "entries" },
+    unlisted = { "default_token", "ttl_ms" } },
   { name = "lock", owners = { Lock = "lock:", M = "lock." }, unlisted = { "OPTIONS" } },
   { name = "watch", owners = { Watch = "watch:", M = "watch." }, unlisted = { "FIELDS", "open", "next_before" } },
   { name = "errors", owners = { M = "errors." } },

@@ -6,8 +6,10 @@
 --
 -- A verb is a function whose comment has a `@verb` line. This line shows how to call the function. `make reference`
 -- writes the page.
+local commands = require "kvserver.admin.commands"
 local doc_comments = require "spec.support.doc_comments"
 local faults = require "kvserver.world.faults"
+local keys = require "kvserver.scenario.verbs.keys"
 
 local wrapped <const> = doc_comments.wrapped
 
@@ -30,7 +32,14 @@ These are the functions that a [scenario](../scenarios.md) can call. The page us
 
 Options in braces may be omitted. The text after `=` is the default value. An unknown option, a wrong value or a
 surplus argument fails the scenario. Scenarios can use the assertions of luassert, such as `assert.equal`; the program
-contains this library.
+contains this library. A verb that acts or waits, and has no other result, returns true.
+]]
+
+local KEYS <const> = [[
+`c.kv` has the [console's](../console.md) commands for keys. They find the leader, enter `c.history` (except reads with
+`at`), and work from several tasks at once. They retry for 5 s without applying a write twice, and then raise an error.
+A transaction that an earlier attempt has applied has no results. A [client](#client) returns its errors instead.
+
 ]]
 
 -- The files that contain verbs, in the order of the reference.
@@ -43,7 +52,7 @@ local FILES <const> = {
 -- GROUPS lists the sections of the reference in order. RULES has name patterns for each section. A verb belongs to the
 -- section of the first pattern that matches the verb's name.
 local GROUPS <const> = {
-  "Scenario", "Cluster", "Node", "Wait", "Network", "Disk", "Clock", "Client", "Program",
+  "Scenario", "Cluster", "Keys", "Node", "Wait", "Network", "Disk", "Clock", "Client", "Program",
   "Faults of requests", "Load", "Nemesis", "Checks", "Properties",
 }
 local RULES <const> = {
@@ -115,7 +124,14 @@ end
 --- Returns the text of the page.
 -- @treturn string
 function M.text()
-  local by_group = {}
+  local by_group = { Keys = { KEYS } }
+  for _, name in ipairs(keys.NAMES) do
+    local row <const> = commands.by_name["kv." .. name]
+    table.insert(by_group.Keys, shown {
+      text = ("c.%s(%s)"):format(row.name, row.arguments), comment = row.summary .. ". " .. row.help, given = {},
+      returns = { row.returns },
+    })
+  end
   for _, verb in ipairs(M.verbs()) do
     by_group[verb.group] = by_group[verb.group] or {}
     table.insert(by_group[verb.group], shown(verb))

@@ -122,9 +122,9 @@ static void append_digest(struct buffer *out, const char *field, struct hash128 
 
 /* Appends the fields about the state machine. All these fields describe the same moment. The difference between two
  * digests is the hash of a write, so it would let a client guess short values of keys that it may not read. */
-static void append_state(struct buffer *out, const struct kvsm_stats *stats, const struct token *token) {
+static void append_state(struct buffer *out, const struct kvsm_stats *stats, bool has_digests) {
   append_number_field(out, ",\"last_applied\":", stats->last_applied);
-  if (token != NULL && token_allows(token, RIGHT_READ, bytes_of(""))) {
+  if (has_digests) {
     append_digest(out, ",\"state_digest\":", stats->digest);
     append_digest(out, ",\"keys_digest\":", stats->keys_digest);
   }
@@ -144,28 +144,32 @@ static void append_watches_and_leases(struct buffer *out, struct httpapi *api) {
   append_number_field(out, ",\"watch_first_index\":", history_start(history) + 1);
 }
 
-void route_status(struct request *request) {
-  struct httpapi *api = request->api;
+void route_append_status(struct httpapi *api, uint64_t now_ms, bool has_digests, struct buffer *out) {
   struct raft_status raft;
   struct kvsm_stats stats;
   struct leader_hint hint;
-  struct buffer *out = &api->reply;
   dkv_status(api->dkv, &raft, &stats);
   dkv_leader_hint(api->dkv, &hint);
-  buffer_clear(out);
   append_text_field(out, "{\"id\":", api->config->id);
   append_raft(out, &raft, &hint);
-  append_state(out, &stats, request->token);
+  append_state(out, &stats, has_digests);
   buffer_append_format(out, ",\"store_used_ratio\":%u.%03u,\"store_limited_by\":\"%s\"",
                        raft.store.thousandths / STORE_USED_WHOLE, raft.store.thousandths % STORE_USED_WHOLE,
                        raft.store.resource);
   append_watches_and_leases(out, api);
   append_peers(out, &raft);
   append_text_field(out, ",\"read_policy\":", read_policy_name(api->config->read_policy));
-  append_number_field(out, ",\"uptime_ms\":", api->options.now_ms(api->options.context) - api->started_ms);
+  append_number_field(out, ",\"uptime_ms\":", now_ms > api->started_ms ? now_ms - api->started_ms : 0);
   append_text_field(out, ",\"version\":", api->config->version);
   buffer_append_byte(out, '}');
-  api_write_json(api, request->exchange, 200, 0, "", buffer_view(out));
+}
+
+void route_status(struct request *request) {
+  struct httpapi *api = request->api;
+  bool may_read_all = request->token != NULL && token_allows(request->token, RIGHT_READ, bytes_of(""));
+  buffer_clear(&api->reply);
+  route_append_status(api, api->options.now_ms(api->options.context), may_read_all, &api->reply);
+  api_write_json(api, request->exchange, 200, 0, "", buffer_view(&api->reply));
 }
 
 void route_metrics(struct request *request) {

@@ -4,6 +4,9 @@
 --
 --     local ops, see = operations.of { op = "get", key = "k" }   --> { { kind = "get", key = "k" } }
 --     see { ok = true, value = "v", modified = 7 }               -- sets `saw` and `modified` of the operation
+local json = require "kvserver.json"
+local types = require "kvserver.types"
+
 local M = {}
 
 -- Each function takes a request, and returns the results of M.of.
@@ -17,12 +20,20 @@ end
 local function condition_of(request)
   if request.if_none_match then return { exists = false } end
   if request.if_match == "*" then return { exists = true } end
-  return request.if_match and { modified = request.if_match }
+  return request.if_match and { modified = tonumber(request.if_match) }
 end
 
 function convert.get(request)
   local op <const> = { kind = "get", key = request.key }
   return { op }, function(response) op.saw, op.modified = response.value, response.modified end
+end
+
+function convert.scan(request)
+  local op <const> = { kind = "get", key = request.prefix or "", is_prefix = true, after = request.after }
+  return { op }, function(response)
+    op.entries, op.last = json.array {}, response.next ~= "" and response.next or nil
+    for i, entry in ipairs(response.entries) do op.entries[i] = { key = entry.key, value = entry.value } end
+  end
 end
 
 function convert.put(request)
@@ -106,8 +117,9 @@ end
 local function branch_of(items, conditions)
   local ops <const> = {}
   for i, item in ipairs(items or {}) do
-    local kind <const> = M.kind_of(item)
-    ops[i] = { kind = kind, key = item[kind], value = item.value, expires = expires(item), ttl_ms = item.ttl_ms }
+    local kind <const> = M.kind_of(item) or "request" -- the node refuses such an item
+    local value <const> = item.value_base64 and types.base64_decode(item.value_base64) or item.value
+    ops[i] = { kind = kind, key = item[kind], value = value, expires = expires(item), ttl_ms = item.ttl_ms }
     for _, condition in ipairs(kind ~= "get" and conditions or {}) do
       if condition.key == item[kind] then ops[i].condition = condition end
     end
@@ -139,8 +151,8 @@ function convert.txn(request)
 end
 
 --- Returns the operations for which a request stands. They are not in a history yet.
--- @tparam table request `op` ("get", "put", "cas", "increment", "delete", "delete_prefix", "mput", "mget", "mdelete" or
--- "txn") and its arguments, as for `operate` of a world
+-- @tparam table request `op` ("get", "put", "cas", "increment", "delete", "delete_prefix", "mput", "mget", "mdelete",
+-- "scan" or "txn") and its arguments, as for `operate` of a world
 -- @treturn table the operations
 -- @treturn function records the result in the operations. It takes the response of a request that the cluster has
 -- executed, as kvserver.client returns it

@@ -1,7 +1,7 @@
 --- Notices when a scenario reaches an assertion or a check.
 --
 --     local _ <close> = assertions.on_next(function() print "an assertion" end)
-local functions = require "kvserver.scenario.run.functions"
+local functions = require "kvserver.scenario.inspect_code.functions"
 local luassert = require "luassert"
 local mistake = require "kvserver.base.mistake"
 local namespaces = require "luassert.namespaces"
@@ -13,6 +13,7 @@ local next <const> = next -- the sandbox has a slower one
 local metatable <const> = getmetatable(luassert)
 local plain_call <const> = metatable.__call
 -- These functions leave no sign if they hold. Lua's own `assert` is one, if a file has stored it early.
+local OWN_ASSERT <const> = { [assert] = assert ~= luassert }
 local SILENT <const> = { [error] = true, [assert] = assert ~= luassert }
 
 function metatable.__call(self, ...)
@@ -23,7 +24,7 @@ end
 for _, name in ipairs { "truthy", "falsy", "nil" } do -- as in assert.is_not_nil(result)
   local callback <const> = namespaces.assertion[name].callback
   namespaces.assertion[name].callback = function(state, arguments, level)
-    results.note_asserted(arguments[1])
+    results.note_tested(arguments[1])
     return callback(state, arguments, level)
   end
 end
@@ -51,6 +52,13 @@ end
 -- @treturn boolean
 function M.can_raise(f)
   return functions.uses(f, SILENT)
+end
+
+--- Returns whether a function has assertions that `on_next` cannot notice.
+-- @tparam function f
+-- @treturn boolean
+function M.are_hidden_in(f)
+  return functions.uses(f, OWN_ASSERT)
 end
 
 --- Returns whether a function has assertions or checks.

@@ -3,11 +3,12 @@
 --   * A scenario in a file or in `describe` becomes a test. In a test or a hook, it runs at once.
 --   * A test fails if a condition or a task has failed, even if the test does not wait again or close its cluster.
 --   * The message of a failed test has the seed, the last lines of the output and the path of a report.
---   * A missing feature or an undecided check makes the test pending.
+--   * A missing feature or an undecided check makes the test pending. With KVSERVER_STRICT=1, an undecided test fails.
 --   * A cluster ends with the block that has created it. Conditions and tasks end with the test that has started them.
 --
 -- The events of busted cannot change the result of a test, and there is no event after `after_each`. So this module
 -- wraps three functions of busted's core, from the first cluster or scenario of a file to the end of the file.
+local environment = require "kvserver.environment"
 local execution = require "kvserver.scenario.run.execution"
 local exit_guard = require "kvserver.scenario.run.exit_guard"
 local failure = require "kvserver.world.failure"
@@ -26,6 +27,7 @@ local HAS_TESTS <const> = { describe = true, file = true }
 local core -- the core of busted, while its functions are wrapped
 local originals <const> = {}
 local doubt -- why the current test is pending, unless it fails
+local strict_doubt -- why the current test or block fails at its end, with KVSERVER_STRICT
 local has_ended = false -- whether a test has ended, so that only its after_each can follow
 
 -- Returns the core of the running busted, or nil. Only the metatable of the module `busted` refers to it.
@@ -65,6 +67,20 @@ local function busted_command(path)
   local is_plain <const> = word == program() and texts.shell_word(path) == path
   if is_plain or not loader then return "busted --lua=" .. word end
   return ("%s %s --ignore-lua"):format(word, texts.shell_word(loader.script))
+end
+
+local function is_strict()
+  local value <const> = environment.get "KVSERVER_STRICT" or "0"
+  if value ~= "0" and value ~= "1" then mistake.raise("KVSERVER_STRICT: expected 0 or 1, got " .. value) end
+  return value == "1"
+end
+
+local function note_undecided(why)
+  if is_strict() then
+    strict_doubt = strict_doubt or "undecided: " .. why
+  else
+    doubt = doubt or "undecided: " .. why
+  end
 end
 
 -- Returns the full name of a block, and the command that runs only this block.
@@ -148,6 +164,9 @@ local function conclude(of)
   for _, run in ipairs(execution.runs()) do
     if not run.error then run:conclude { has_last_steps = run.owner == of, owner = of } end
   end
+  local why <const> = strict_doubt
+  strict_doubt = nil
+  if why then failure.raise { failed = why } end
 end
 
 local function conclude_test()
@@ -165,7 +184,7 @@ end
 
 local function safe(descriptor, f, element)
   if has_ended and descriptor ~= "after_each" and descriptor ~= "before_each" then
-    has_ended, doubt = false, nil
+    has_ended, doubt, strict_doubt = false, nil, nil
     originals.safe("after_each", function() clean_up(TEST) end, core.context.get())
   end
   if descriptor == "finally" then -- it may destroy the cluster, which would skip the last steps
@@ -219,7 +238,7 @@ function M.attach()
       originals[name], core[name] = core[name], f
     end
     failure.convert = convert
-    execution.host = { owner = owner, undecided = function(why) doubt = doubt or "undecided: " .. why end }
+    execution.host = { owner = owner, undecided = note_undecided }
   end
   local name <const>, replay <const> = identify(core.context.get(), given_seed())
   return { name = name, replay = replay, owner = owner(), seed = given_seed() }
@@ -269,6 +288,7 @@ local function run_scenario(scenario)
       .. report.ending(result)
   end
   if result.verdict == "fail" then failure.raise { failed = why } end
+  if result.verdict == "undecided" and is_strict() then failure.raise { failed = "undecided: " .. why } end
   if element.descriptor == "it" or element.descriptor == "before_each" then
     doubt = doubt or ("%s: %s"):format(result.verdict, why)
   else

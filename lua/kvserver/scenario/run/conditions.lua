@@ -6,10 +6,10 @@
 -- In kv.eventually and kv.always, a failed assertion counts as false, and assertions can replace `return`. An
 -- evaluation that has taken a failed result for data (kvserver.scenario.verbs.results) proves nothing.
 local assertions = require "kvserver.scenario.run.assertions"
-local functions = require "kvserver.scenario.run.functions"
+local functions = require "kvserver.scenario.inspect_code.functions"
 local mistake = require "kvserver.base.mistake"
 local results = require "kvserver.scenario.verbs.results"
-local source = require "kvserver.scenario.run.source"
+local source = require "kvserver.scenario.inspect_code.source"
 local verdict = require "kvserver.scenario.run.verdict"
 
 local M = {}
@@ -18,6 +18,9 @@ local UNCALLED <const> = "expected true or false, but the condition returned a f
   .. "condition"
 local NO_RETURN <const> = "its function has no `return`"
 local NOT_REACHED <const> = NO_RETURN .. ", and has reached no assertion"
+local NO_VALUE <const> = "its function has ended without returning a value"
+local UNPROVEN <const> = NO_RETURN .. ", and has neither reached an assertion nor raised an error; return whether the "
+  .. "condition holds"
 
 local function with_trace(why)
   return { why = mistake.recognize(why, coroutine.running()) or why, trace = mistake.trace() }
@@ -38,6 +41,11 @@ function M.new(kind, name, f)
   return self
 end
 
+local function note_results(self, ...)
+  self.has_no_value = select("#", ...) == 0
+  return ...
+end
+
 -- Like results.evaluate. Sets `has_asserted` if assertions have replaced the `return` of the function.
 local function evaluate(self)
   self.has_asserted = self.has_asserted or self.can_raise
@@ -45,7 +53,7 @@ local function evaluate(self)
     self.only_asserts, self.has_asserted = true, not source.only_fetches(mistake.trace()[1])
     return self.has_asserted
   end, coroutine.running())
-  return results.evaluate(self.f, with_trace)
+  return results.evaluate(function() return note_results(self, self.f()) end, with_trace)
 end
 
 -- Returns the error for a condition that has failed. The other arguments are the results of its xpcall.
@@ -55,7 +63,8 @@ local function failure_of(self, ok, holds, why)
     trace = holds.trace[1] and holds.trace or trace
     text = ("%s: %s"):format(self.name, verdict.message(holds.why, trace))
   elseif self.kind == "always" then
-    text = ("%s: %s"):format(self.name, why or "does not hold" .. (self.no_answer and "; " .. NO_RETURN or ""))
+    local remark <const> = self.has_no_value and "; " .. (self.no_answer and NO_RETURN or NO_VALUE)
+    text = ("%s: %s"):format(self.name, why or "does not hold" .. (remark or ""))
   end
   local details <const> = not ok and type(holds.why) == "table" and holds.why or {}
   return { -- without the coroutine of the trace, because busted can write an error as JSON
@@ -101,17 +110,26 @@ function M.await(self, cluster, within)
   local function failure_text()
     return self.name .. ": this did not happen", last
   end
+  -- A function that relies on `error` ends in the same way whether its test has held or was skipped.
+  local is_unproven = self.can_raise and not assertions.are_hidden_in(self.f)
+  local function note_proof()
+    is_unproven = false
+    return true
+  end
   local result <const> = cluster:await(within, failure_text, function()
     self.has_asserted = false
+    local _ <close> = is_unproven and assertions.on_next(note_proof, coroutine.running())
     local misread <const>, ok <const>, holds <const>, why <const> = evaluate(self)
     if not ok and (mistake.text_of(holds.why) or type(holds.why) == "table" and holds.why.skipped) then
       error(holds.why, 0)
     end
+    if not ok then note_proof() end
     last = misread or not ok and verdict.message(holds.why, holds.trace) or type(why) == "string" and why
-      or self.no_answer
+      or self.no_answer or self.has_no_value and NO_VALUE
     return ok and not misread and (holds or self.has_asserted)
   end)
   if type(result) == "function" then mistake.raise(("%s: %s"):format(self.name, UNCALLED)) end
+  if is_unproven then cluster:add_doubt(function() return ("%s: %s"):format(self.name, UNPROVEN) end) end
   return result
 end
 

@@ -271,10 +271,14 @@ function Run:conclude(options)
   self.cluster:log_deaths()
   self.cluster:check_deaths()
   local doubts <const>, is_last <const> = self.cluster.doubts, options.has_last_steps or options.is_destroyed
+  local function is_due(doubt) return is_last or options.owner and doubt.owner == options.owner end
+  for _, doubt in ipairs(self.by_hand and {} or doubts) do
+    local found <const> = doubt.find_failure and is_due(doubt) and doubt.find_failure()
+    if found then failure.raise(found) end
+  end
   self.cluster.doubts = {}
   for _, doubt in ipairs(doubts) do
-    local is_due <const> = is_last or options.owner and doubt.owner == options.owner
-    if is_due then self:consider(doubt.f) else table.insert(self.cluster.doubts, doubt) end
+    if is_due(doubt) then self:consider(doubt.f) else table.insert(self.cluster.doubts, doubt) end
   end
 end
 
@@ -364,7 +368,7 @@ local function play(self, f)
     failure.raise { failed = ("the scenario returned %s%s"):format(returned, reason) }
   end
   self.has_judged = self.has_judged or returned == true
-  results.note_asserted(returned)
+  results.note_tested(returned)
   self:conclude { has_last_steps = true }
   self:consider(function() return doubt_of_tasks(self, f) end)
   local unfinished = 0

@@ -21,6 +21,7 @@
 --
 -- Code that has stored the original functions in local variables is not affected. If code has stored the replacements,
 -- then after `leave` they behave like the original functions.
+local reveal = require("kvserver.scenario.verbs.results").reveal
 local sim = require "kvserver.sim"
 
 local M = {}
@@ -264,6 +265,7 @@ end
 
 local function ordered_next(...)
   local walked <const>, key <const> = ...
+  if key == nil then reveal(walked) end
   if not current or type(walked) ~= "table" then return guarded("next", next, ...) end
   if key == nil then return first_of(walked) end
   local walk <const>, last_position <const> = walk_after(walked, key)

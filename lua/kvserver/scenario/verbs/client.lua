@@ -1,5 +1,6 @@
 --- The clients of a scenario. A client finds the leader, retries requests, and records its operations in the history of
 -- the cluster.
+local entries_of = require("kvserver.client").entries
 local errors = require "kvserver.errors"
 local fault = require "kvserver.scenario.verbs.fault"
 local locks = require "kvserver.lock"
@@ -140,10 +141,25 @@ local function result_of(asked)
   return result
 end
 
+-- Returns a result that is no success in the form of kvserver.client. The last attempt may have been refused although
+-- an earlier one was applied, so the error of an unknown outcome is that of the earlier attempt.
+local function as_response(result)
+  if result.outcome ~= "unknown" then
+    if result.status then return result end
+    return nil, result.err_code, "no node has answered"
+  end
+  local kind = result.err_code
+  for _, attempt in ipairs(result.attempts) do
+    if attempt.response == "timeout" or attempt.response == "closed" then kind = attempt.response end
+  end
+  return nil, kind, "the cluster has not answered; the write may or may not be applied"
+end
+
 -- Hands a result to the scenario, which must not take a failure for data (kvserver.scenario.verbs.results).
 local function deliver(self, request, result)
   if result.outcome == "ok" then results.note_evidence(self.cluster, request) end
   if result.outcome == "ok" and result.ok or self.is_dedicated or self.is_of_check then return result end
+  if self.is_for_commands then return as_response(result) end
   return results.watch(self.cluster, result, not result.ok and ("%s%s %s (%s)"):format(request.op,
     request.key and " " .. request.key or "", NO_SUCCESS[result.outcome], result.err_code) or nil, request)
 end
@@ -212,17 +228,17 @@ local function write(self, fields, options)
   request.mode = mode
   request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
   request.timeout_ms_max = options and options.timeout_ms_max
-  local result <const> = run(self, request, ops, see)
-  request.mode = nil -- a retry by client:again must be synchronous
-  return result
+  return run(self, request, ops, see)
 end
 
-local function read_request(self, fields, options)
+local function read(self, fields, options)
   fields.is_read = true
   fields.retry_ms, fields.timeout_ms = options and options.retry_ms, options and options.timeout_ms
   fields.read = options and options.read or self.read
-  fields.min_index = options and options.min_index
-  return fields
+  fields.min_index, fields.at = options and options.min_index, options and options.at
+  -- The checks judge neither a lock's look at its key, nor a read of the past.
+  if self.is_dedicated or fields.at then return ask_unrecorded(self, fields, options) end
+  return run(self, fields, begin(self, fields))
 end
 
 --- Reads a key. `value` is nil if the key does not exist.
@@ -232,9 +248,7 @@ end
 -- `attempts` has a table {node=, at=, response=} for each HTTP request, where response is "ok", an err_code, "connect",
 -- "closed" or "timeout"
 function Client:get(key, options)
-  local request <const> = read_request(self, { op = "get", key = key }, options)
-  if self.is_dedicated then return ask_unrecorded(self, request, options) end -- a lock checks its key
-  return run(self, request, begin(self, request))
+  return read(self, { op = "get", key = key }, options)
 end
 
 --- Writes a key. With {mode="async"}, a write returns as soon as the leader has accepted it. Call client:outcome to get
@@ -298,8 +312,7 @@ end
 --- Reads several keys. `values` maps the keys that exist to their values.
 -- @verb client:mget({key, ...}, {read=})
 function Client:mget(keys, options)
-  local request <const> = read_request(self, { op = "mget", keys = keys }, options)
-  return run(self, request, begin(self, request))
+  return read(self, { op = "mget", keys = keys }, options)
 end
 
 --- Deletes several keys. `deleted` is the number of keys that existed.
@@ -460,6 +473,7 @@ end
 function Client:again(seq)
   local sent <const> = self.sent[seq or self.seq]
     or mistake.raise "client:again: expected the seq of an earlier write"
+  sent.request.mode = nil -- this retry must be synchronous
   local asked <const> = ask(self, sent.request)
   local is_its_response <const> = asked.outcome == "ok" and asked.response.replay ~= "older"
   if sent.ops[1].outcome ~= "ok" and (is_its_response or asked.outcome == "unknown") then
@@ -467,6 +481,35 @@ function Client:again(seq)
     finish(self, sent.ops, asked.outcome, asked.node, asked.attempts)
   end
   return deliver(self, sent.request, result_of(asked))
+end
+
+-- ---- the client of c.kv ----
+
+-- The admin commands have checked the arguments, so these methods are taken before they get their own checks.
+local ForCommands <const> = {
+  get = Client.get, put = Client.put, delete = Client.delete, delete_prefix = Client.delete_prefix, cas = Client.cas,
+  add = Client.add, mget = Client.mget, mdelete = Client.mdelete, txn = Client.txn,
+}
+ForCommands.__index = ForCommands
+
+function ForCommands:mput(entries, options)
+  return write(self, { op = "mput", entries = entries_of(entries) }, options)
+end
+
+function ForCommands:scan(options)
+  return read(self, {
+    op = "scan", prefix = options.prefix and tostring(options.prefix),
+    after = options.after and tostring(options.after), limit = options.limit, keys_only = options.keys_only,
+  }, options)
+end
+
+--- Creates a client for the admin commands on keys. Its methods have the arguments and results of kvserver.client.
+-- @tparam table cluster
+-- @return the client
+function M.for_commands(cluster)
+  local self <const> = M.new(cluster)
+  self.is_for_commands, self.timeout_ms = true, self.timeout_ms + cluster.slack_ms
+  return setmetatable(self, ForCommands)
 end
 
 signature.methods(Client, "client:", verbs.client)

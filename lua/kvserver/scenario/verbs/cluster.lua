@@ -2,6 +2,7 @@
 local effects = require "kvserver.scenario.verbs.effects"
 local failure = require "kvserver.world.failure"
 local history = require "kvserver.scenario.history"
+local keys = require "kvserver.scenario.verbs.keys"
 local mistake = require "kvserver.base.mistake"
 local net = require "kvserver.scenario.verbs.net"
 local node = require "kvserver.scenario.verbs.node"
@@ -46,7 +47,7 @@ function M.new(spec)
     new.is_member, new.is_voter, new.is_spare = is_founder, is_founder, not is_founder and not world.config.down
     self.list[i], self.by_id[id] = new, new
   end
-  self.net = net.new(self)
+  self.net, self.kv = net.new(self), keys.new(self)
   if spec.first_program and self.config.failover then
     self.log "config.failover has no effect until a node restarts, because an older program may not know this option"
   end
@@ -77,7 +78,7 @@ end
 local function describe(self)
   local parts = {}
   for _, member in ipairs(self.list) do
-    local status <const> = member:status()
+    local status <const> = self.world:status(member.id)
     parts[#parts + 1] = status and ("%s %s, term %d, applied %d"):format(member.id, status.role, status.term,
       status.last_applied) or ("%s %s"):format(member.id, (member:state()))
   end
@@ -131,8 +132,9 @@ end
 --- Adds a function that is called when the cluster ends without a failure. If it returns a reason, the run is
 -- undecided. Loads and faults use this to report that they have had no effect.
 -- @tparam function f returns nil, or the arguments of `undecided` in kvserver.scenario.run.execution
-function Cluster:add_doubt(f)
-  table.insert(self.doubts, { f = f, owner = self.run and self.run:current_owner() })
+-- @tparam[opt] function find_failure is called before f; returns nil, or an error with which the run fails
+function Cluster:add_doubt(f, find_failure)
+  table.insert(self.doubts, { f = f, find_failure = find_failure, owner = self.run and self.run:current_owner() })
 end
 
 --- Notes a call of a fault's verb, with the arguments of `expect` in kvserver.scenario.verbs.effects.
@@ -285,7 +287,7 @@ function Cluster:leader()
   end
   local leader, term = nil, -1
   for _, member in ipairs(self.list) do
-    local status = member:status()
+    local status = self.world:status(member.id)
     if status and status.role == "leader" and status.term > term then leader, term = member, status.term end
   end
   return noted(leader, leader and term)
@@ -356,12 +358,12 @@ end
 -- term and in contact with it. A leader notices a cut only after an election timeout, so its role proves nothing.
 function Cluster:working_leader()
   local leader <const>, term <const> = self:leader()
-  local now <const>, own <const> = self.world:now(), leader and leader:status()
+  local now <const>, own <const> = self.world:now(), leader and self.world:status(leader.id)
   if not own or own.role ~= "leader" then return nil end
   if leader.transfer_term == term and now < leader.transfer_end_ms then return nil end
   local followers, voters = 0, 0
   for _, member in ipairs(self:member_nodes(leader)) do
-    local status <const> = member.is_voter and (member == leader and own or member:status())
+    local status <const> = member.is_voter and (member == leader and own or self.world:status(member.id))
     local is_in_contact <const> = status and (member == leader or self.net:has_contact(leader, member, own, now))
     if is_in_contact and status.term == term then followers = followers + 1 end
     if member.is_voter then voters = voters + 1 end
@@ -427,7 +429,7 @@ function Cluster:wait_applied(options)
       local members <const>, has_any = self:member_nodes(), false
       for _, member in ipairs(on or members) do
         if member.is_member and (on or member:state() == "up") then
-          local status <const> = member:status()
+          local status <const> = self.world:status(member.id)
           if not status or status.last_applied < index then return false end
           has_any = true
         end
@@ -438,7 +440,7 @@ end
 
 local function have_applied(self, leader, term, index)
   for _, member in ipairs(self:member_nodes(leader)) do
-    local status <const> = member:status()
+    local status <const> = self.world:status(member.id)
     local there <const> = status and status.term == term and status.last_applied >= index
     if member:state() == "up" and not there then return false end
   end

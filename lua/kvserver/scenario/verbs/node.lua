@@ -146,7 +146,7 @@ end
 -- @verb n:status()
 -- @treturn ?table the response to `GET /status`
 function Node:status()
-  return self.world:status(self.id)
+  return self.world:full_status(self.id)
 end
 
 --- Sends an HTTP request to the node, and returns the response. A request that reads or writes keys, in any API, enters

@@ -4,12 +4,13 @@
 -- hides the fields that tell a failure, until somebody reads one of them. A failure that nobody has read makes the run
 -- undecided. A scenario can also discard a result on purpose: in a background task, after c:fault, or if a later
 -- response or a check tells what has become of the request. A refusal, such as that of a cas or an HTTP error, counts
--- as a failure only if the scenario takes it for true and reads nothing of it.
+-- as a failure only if the scenario takes it for true and reads nothing of it. An unread failure that was given to
+-- `assert` fails the run. This happens only at its end, because the scenario may still read the outcome.
 --
 --     local result = results.watch(cluster, { ok = false, outcome = "fail", err_code = "connect" },
 --       "get k has failed", { op = "get", key = "k" })
 local mistake = require "kvserver.base.mistake"
-local source = require "kvserver.scenario.run.source"
+local source = require "kvserver.scenario.inspect_code.source"
 
 local M = {}
 
@@ -23,7 +24,7 @@ local TELLING <const> = {
 
 -- An unread result -> its note: `hidden` (the fields), `misread` (the name of an absent field that was read), and for a
 -- failure `text`, `request`, `cluster`, `place`, `number`, `is_refusal`, `is_tested` (it was taken for true),
--- `is_expected` and `set` (the unread failures that it belongs to).
+-- `asserted_at` (a trace), `is_expected` and `set` (the unread failures that it belongs to).
 local notes <const> = setmetatable({}, { __mode = "k" })
 -- A coroutine -> "load", "background", or the unread failures of the condition that it evaluates.
 local scopes <const> = setmetatable({}, { __mode = "k" })
@@ -52,6 +53,19 @@ function M.reveal(result)
   end
   notes[result] = nil
   if note.set then note.set[note] = nil end
+end
+
+local function reveal_below(value, seen)
+  if type(value) ~= "table" or seen[value] then return end
+  seen[value] = true
+  M.reveal(value)
+  for _, item in next, value do reveal_below(item, seen) end
+end
+
+--- Calls `reveal` for a value and for all tables in it.
+-- @param value
+function M.reveal_all(value)
+  if next(notes) then reveal_below(value, {}) end
 end
 
 local Unread <const> = {}
@@ -90,6 +104,18 @@ local function describe(set, only_used)
     first.request and "`ok` or `outcome`" or "`status`")
 end
 
+-- Returns the error for the earliest of some unread failures that the scenario has asserted.
+local function asserted_failure(set)
+  local first
+  for note in next, set do
+    if note.asserted_at and (not first or note.number < first.number) then first = note end
+  end
+  return first and {
+    failed = first.text .. ", but the scenario has asserted it, and has not read its `ok` or `outcome`",
+    trace = first.asserted_at,
+  }
+end
+
 -- Returns the unread failures of a cluster. One doubt judges them all.
 local function unread_of(cluster)
   if cluster.unread then return cluster.unread end
@@ -106,7 +132,7 @@ local function unread_of(cluster)
     end
     if next(ignored) then cluster.log("%s", describe(ignored)) end
     return describe(set)
-  end)
+  end, function() return asserted_failure(set) end)
   return set
 end
 
@@ -135,13 +161,23 @@ function M.watch(cluster, result, failure, request)
   return setmetatable(result, Unread)
 end
 
---- Notes that the scenario has asserted a value, or has returned it as its verdict.
+--- Notes that the scenario has taken a value for true, or has returned it as its verdict.
 -- @param result
-function M.note_asserted(result)
+function M.note_tested(result)
   local note <const> = notes[result]
   if not note or not note.set then return end
   note.is_tested = true
   if not note.misread then note.set[note] = true end
+end
+
+--- Notes that the scenario has called `assert` with a value.
+-- @param result
+function M.note_asserted(result)
+  local note <const> = notes[result]
+  if not note then return end
+  M.note_tested(result)
+  -- The copy lacks the coroutine, because busted can write an error as JSON.
+  if not note.is_refusal then note.asserted_at = { table.unpack(mistake.trace()) } end
 end
 
 --- Declares that the calling task expects failures.

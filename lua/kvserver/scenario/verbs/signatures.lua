@@ -10,6 +10,7 @@ local values = require "kvserver.base.values"
 local watches = require "kvserver.watch"
 local worlds = require "kvserver.world"
 
+local action <const> = signature.action
 local optional <const>, options <const>, required <const> = signature.optional, signature.options, signature.required
 
 local M = {}
@@ -29,7 +30,7 @@ function M.add_faults(class, prefix)
         if row.feature then self.world:need(row.feature) end
         return row.run(self, ...)
       end
-      signature.methods(class, prefix, { [name] = row.takes })
+      signature.methods(class, prefix, { [name] = action(row.takes) })
     end
   end
 end
@@ -65,14 +66,14 @@ M.kv = {
     world = WORLD, seed = "integer", directory = "string", record = "boolean", sim = "table", log = "function",
     report = "string",
   }) },
-  mark = { required("text", "string"), more = true },
-  seed = {}, now = {}, wait_by_hand = {},
-  sleep = { required("time", "duration") },
-  at = { required("event", "count"), optional("time", "duration") },
+  mark = action { required("text", "string"), more = true },
+  seed = {}, now = {}, wait_by_hand = action {},
+  sleep = action { required("time", "duration") },
+  at = action { required("event", "count"), optional("time", "duration") },
   duration = { required("default", "duration") },
   spawn = { F, more = true },
   eventually = { NAME, required("within", "duration"), F },
-  always = { NAME, F }, never = { NAME, F }, sometimes = { NAME, F },
+  always = action { NAME, F }, never = action { NAME, F }, sometimes = action { NAME, F },
 }
 
 -- ---- the cluster ----
@@ -90,16 +91,17 @@ local function fault(fields)
 end
 
 M.cluster = {
-  can = { required("feature", FEATURE) }, need = { required("feature", FEATURE) },
-  start = { options(WITHIN, { wait = "boolean" }) },
-  stop = {}, destroy = {}, nodes = {}, members = {}, status = {}, leader = {}, followers = {},
+  can = { required("feature", FEATURE) }, need = action { required("feature", FEATURE) },
+  start = action { options(WITHIN, { wait = "boolean" }) },
+  stop = action {}, destroy = action {}, nodes = {}, members = {}, status = {}, leader = {}, followers = {},
   node = { required("id", "word") },
   others = { more = true },
   create_token = { required("token", options(client.TOKEN, { id = "string" }).kind) },
   wait_leader = { options(WITHIN, { among = NODES }) },
-  wait_applied = { options(WITHIN, { index = "count", on = NODES }) },
-  wait_ready = { options(WITHIN) }, wait_no_leader = { options(WITHIN) }, wait_converged = { options(WITHIN) },
-  calm = { options(WITHIN) },
+  wait_applied = action { options(WITHIN, { index = "count", on = NODES }) },
+  wait_ready = action { options(WITHIN) }, wait_no_leader = action { options(WITHIN) },
+  wait_converged = action { options(WITHIN) },
+  calm = action { options(WITHIN) },
   client = { options(CLIENT, { id = "string", via = "node", record = "boolean", token = "string" }) },
   load = { options(CLIENT, {
     clients = "count", keys = POSITIVE, mix = MIX, async = "fraction", watchers = "count", think = "duration",
@@ -124,35 +126,35 @@ M.cluster = {
 }
 
 M.program = {
-  wait = { options(WITHIN) }, stop = { options(WITHIN) }, is_running = {}, output = {}, pause = {}, resume = {},
-  kill = {},
+  wait = { options(WITHIN) }, stop = { options(WITHIN) }, is_running = {}, output = {},
+  pause = action {}, resume = action {}, kill = action {},
 }
-M.fault = { wait = { options(WITHIN) }, stop = {} }
-M.load = { stop = {}, stats = {} }
-M.nemesis = { stop = {} }
+M.fault = { wait = action { options(WITHIN) }, stop = action {} }
+M.load = { stop = action {}, stats = {} }
+M.nemesis = { stop = action {} }
 
 -- ---- nodes ----
 
 M.node = {
-  state = {}, start = {}, try_start = {}, restart = {}, status = {}, expect_death = {},
-  join = { options(WITHIN, { role = one_of("voter", "reader") }) },
-  leave = { options(WITHIN) },
+  state = {}, start = action {}, try_start = {}, restart = action {}, status = {}, expect_death = action {},
+  join = action { options(WITHIN, { role = one_of("voter", "reader") }) },
+  leave = action { options(WITHIN) },
   http = client.methods.http,
   log = { required("pattern", "pattern") },
   raft_log = { optional("from", { min = 1, max = math.maxinteger }), optional("to", "count") },
-  wait_role = { required("role", one_of("leader", "follower", "candidate")), options(WITHIN) },
+  wait_role = action { required("role", one_of("leader", "follower", "candidate")), options(WITHIN) },
   wait_snapshot = { options(WITHIN, { after = "count" }) },
   wait_death = { options(WITHIN) },
 }
 
-M.clock = { drift = { required("ppm", "number") } }
+M.clock = { drift = action { required("ppm", "number") } }
 
 -- ---- the network ----
 
 M.net = {
-  partition = { required("groups", { items = NODES }) },
-  isolate = { required("node", "node"), TERM },
-  heal = {},
+  partition = action { required("groups", { items = NODES }) },
+  isolate = action { required("node", "node"), TERM },
+  heal = action {},
 }
 
 -- ---- clients ----

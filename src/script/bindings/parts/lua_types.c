@@ -125,6 +125,5 @@ int luaopen_kvserver_types(lua_State *L) {
   lua_set_integer(L, "command_level", COMMAND_LEVEL);
   lua_types_add_commands(L);
   lua_types_add_json(L);
-  lua_types_add_shapes(L);
   return 1;
 }

@@ -24,6 +24,7 @@
  *   world:leader() -> number, term; or nil  world:state(n) -> "up", "down", "paused" or "failed"
  *   world:membership(n) -> "voter", "learner", "reader", "lost", or nil
  *   world:status(n) -> {up =, role =, ...}  world:stats() -> {events =, ...}
+ *   world:status_json(n) -> the body of GET /status; "" if the node is down
  *   world:position(n) -> role, term, first_index, last_index, last_term, as in the status; nothing unless "up"
  *   world:address(n) -> HOST:PORT           world:log(n) -> the newest lines of the node's log
  *   world:console_secret(n) -> the token of the node's console; nil without the option `tokens`
@@ -417,6 +418,15 @@ static int world_status(lua_State *L) {
   return 1;
 }
 
+static int world_status_json(lua_State *L) {
+  struct sim_world *world = lua_sim_check(L);
+  uint8_t node = lua_sim_check_node(L, 2);
+  struct buffer *out = lua_buffer_push(L);
+  sim_world_append_status(world, node, out);
+  lua_push_bytes(L, buffer_view(out));
+  return 1;
+}
+
 static int world_membership(lua_State *L) {
   static const char *const names[] = {NULL, "voter", "learner", "reader", "lost"}; /* indexed by enum sim_membership */
   struct sim_world *world = lua_sim_check(L);
@@ -668,6 +678,7 @@ static const luaL_Reg world_methods[] = {{"run", world_run},
                                          {"membership", world_membership},
                                          {"address", world_address},
                                          {"log", world_log},
+                                         {"status_json", world_status_json},
                                          {"console_secret", world_console_secret},
                                          {"entry_bytes", world_entry_bytes},
                                          {"raft_log", world_raft_log},

@@ -96,12 +96,10 @@ local function mget(_, body)
 end
 
 local function list(request)
-  local query <const> = request.query
-  local op <const> = { kind = "get", key = query.prefix or "", is_prefix = true, after = query.after }
-  return { ops = { op }, see = function(reply)
-    op.entries, op.last = json.array {}, reply.next ~= "" and reply.next or nil
-    for i, entry in ipairs(reply.entries) do op.entries[i] = { key = entry.key, value = bytes_of(entry, "value") } end
-  end }
+  local ops <const>, see <const> = operations.of {
+    op = "scan", prefix = request.query.prefix, after = request.query.after,
+  }
+  return { ops = ops, see = function(reply) see(json.restore_bytes(reply)) end }
 end
 
 local function watch(request)

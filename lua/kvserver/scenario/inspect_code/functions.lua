@@ -68,10 +68,11 @@ function M.uses(f, wanted)
     if mistake.is_own(info.source) then return false end
     local _, names <const> = inspect(value)
     for i = 1, info.nups do
-      local _, upvalue <const> = debug.getupvalue(value, i)
+      local variable <const>, upvalue <const> = debug.getupvalue(value, i)
       if visit(upvalue) then return true end
       for name in next, type(upvalue) == "table" and names or {} do
-        if visit(rawget(upvalue, name)) then return true end
+        local _, global <const> = pcall(function() return variable == "_ENV" and upvalue[name] end) -- busted's __index
+        if visit(global or rawget(upvalue, name)) then return true end
       end
     end
     return false

@@ -1,0 +1,49 @@
+--- `c.kv`: the console's commands for keys, in a scenario. The rows of kvserver.admin.commands check the arguments and
+-- convert the responses. A client of the scenario sends the requests, so they are retried and enter the history.
+--
+--     c.kv.put("greeting", "hello")
+--     assert.equal("hello", c.kv.get "greeting")
+local clients = require "kvserver.scenario.verbs.client"
+local errors = require "kvserver.errors"
+local mistake = require "kvserver.base.mistake"
+local signature = require "kvserver.base.signature"
+
+local M = {}
+
+--- The names of the functions. The command "kv.NAME" describes each of them.
+M.NAMES = { "get", "put", "delete", "cas", "add", "mget", "mput", "mdelete", "scan", "txn" }
+
+-- Raises the error of a command as the console does: as a string with the position in the user's code.
+local function raise(row, why)
+  if errors.kind_of(why) then
+    local frame <const> = mistake.trace()[1]
+    local position <const> = frame and ("%s:%d: "):format(frame.file, frame.line) or ""
+    error(("%s%s: %s"):format(position, row.name, why.message), 0)
+  end
+  if type(why) ~= "string" then error(why, 0) end -- the verdict of the run
+  mistake.raise(("%s: %s"):format(row.name, mistake.text_of(why) or why))
+end
+
+--- Creates the functions for a cluster.
+-- @tparam table cluster
+-- @treturn {[string]=function,...}
+function M.new(cluster)
+  local functions <const> = {}
+  local idle <const> = {} -- a client_id allows one write at a time, so each concurrent call takes its own client
+  for _, name in ipairs(M.NAMES) do
+    functions[name] = function(...)
+      if ... == functions then mistake.raise(("c.kv.%s: expected a dot before %s, not a colon"):format(name, name)) end
+      local row <const> = require("kvserver.admin.commands").by_name["kv." .. name] -- many runs never need this table
+      local problem <const> = signature.problem(row.takes, ...)
+      if problem then mistake.raise(("%s: %s"):format(row.name, problem)) end
+      local client <const> = table.remove(idle) or clients.for_commands(cluster)
+      local results <const> = table.pack(pcall(row.in_console, { http = function() return client end }, ...))
+      table.insert(idle, client)
+      if not results[1] then raise(row, results[2]) end
+      return table.unpack(results, 2, results.n)
+    end
+  end
+  return functions
+end
+
+return M
