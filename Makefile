@@ -203,6 +203,7 @@ make test-package check the package with lintian; use it, and make install, on a
 make test-dist    use the archive on a bare Debian; needs root   DEBIAN_SUITE=trixie
 make test-kubernetes   apply the manifests to a real API server, and run the pods' configuration; needs micromamba
 make test-alerts  check the alert rules with promtool
+make test-editor  try lua/definitions with lua-language-server
 make ui-pictures  take the pictures of the web pages for the documents
 make lint         check the warnings, the format and the include rules, run the linters and tsc
 make check        make lint, make test and make test-long, then make test with SAN=address and with SAN=thread

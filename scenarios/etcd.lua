@@ -18,7 +18,6 @@ local clients = require "etcd.client"
 local gateway = require "etcd.gateway"
 local grpc = require "etcd.grpc"
 local locks = require "etcd.lock"
-local model = require "etcd.model"
 local rules = require "etcd.rules"
 local workload = require "etcd.workload"
 

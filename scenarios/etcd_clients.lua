@@ -14,7 +14,6 @@ local sim = require "kvserver.sim"
 local concurrency = require "etcd.go_concurrency"
 local go_clients = require "etcd.go_client"
 local go_watchers = require "etcd.go_watcher"
-local model = require "etcd.model"
 local ledgers = require "etcd.ledger"
 local rules = require "etcd.rules"
 

@@ -19,4 +19,5 @@ for id in pairs(peers) do
   nodes[id] = { data = ("%s/kvdata-%s"):format(directory, id) }
 end
 
+---@type kvserver.Config
 return { peers = peers, nodes = nodes, read_policy = "readindex", election_ms = "300-600" }

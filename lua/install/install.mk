@@ -1,7 +1,7 @@
 # The part of the Makefile that installs and packages the program, and tests the results.
 
 .PHONY: all install optimized deb deb-now dist dist-now
-.PHONY: test-fresh test-optimized test-package test-dist test-kubernetes test-alerts
+.PHONY: test-fresh test-optimized test-package test-dist test-kubernetes test-alerts test-editor
 
 PREFIX ?= /usr/local
 DEB_PACKAGES := dpkg-dev binutils
@@ -45,6 +45,7 @@ install: program $(DOCUMENTS)
 	install -D -m 644 -t $(DOC)/examples/scenarios/consul scenarios/consul/*.lua
 	install -D -m 644 -t $(DOC)/examples/scenarios/etcd scenarios/etcd/*.lua
 	install -D -m 644 -t $(DOC) lua/install/cluster.lua lua/install/backup-hooks.lua
+	install -D -m 644 -t $(DESTINATION)/share/kvserver/definitions lua/definitions/*.lua
 	install -D -m 755 $(BUILD)/kvserver $(DESTINATION)/bin/kvserver
 	install -D -m 644 $(BUILD)/kvserver.1 $(DESTINATION)/share/man/man1/kvserver.1
 	install -D -m 644 $(BUILD)/kvserver.bash $(DESTINATION)/share/bash-completion/completions/kvserver
@@ -112,6 +113,7 @@ DEBIAN_SUITE ?= $(shell sed -n 's/^VERSION_CODENAME=\([a-z]*\).*/\1/p' /etc/os-r
 DEBIAN_ROOT ?= build/debian-$(DEBIAN_SUITE)
 COMMIT ?= HEAD
 KUBERNETES ?= build/kubernetes
+LUALS ?= $(or $(shell command -v lua-language-server),build/luals/bin/lua-language-server)
 # Some systems offer promtool only in the package of the Prometheus server.
 PROMTOOL_PACKAGE := promtool/prometheus
 PROMTOOL ?= $(or $(shell command -v promtool),build/promtool/usr/bin/promtool)
@@ -141,6 +143,12 @@ test-kubernetes: deps $(KUBERNETES)/bin/kube-apiserver
 $(KUBERNETES)/bin/kube-apiserver:
 	micromamba create --yes --quiet --prefix "$(abspath $(KUBERNETES))" -c conda-forge \
 	  kubernetes-server kubernetes-client etcd
+
+test-editor: $(LUALS)
+	+@$(AGAIN) all
+	@KVSERVER_SPEC_LUALS='$(LUALS)' busted --lua=$(BUILD)/kvserver spec/install/editor.lua
+build/luals/bin/lua-language-server:
+	micromamba create --yes --quiet --prefix '$(CURDIR)/build/luals' -c conda-forge lua-language-server
 
 test-alerts: $(PROMTOOL)
 	@spec/install/alerts.sh $(PROMTOOL)

@@ -31,11 +31,12 @@ describe("make install", function()
     return home:read(PREFIX:sub(2) .. path)
   end
 
-  -- Returns the installed files that are not in the folders manual and examples.
+  -- Returns the installed files that are not in the folders manual, examples and definitions.
   local function main_files()
     local list <const> = {}
     for _, name in ipairs(files.list(home.path .. PREFIX)) do
-      if not name:find "^share/doc/kvserver/%l+/" then list[#list + 1] = name end
+      local is_in_folder <const> = name:find "^share/doc/kvserver/%l+/" or name:find "^share/kvserver/definitions/"
+      if not is_in_folder then list[#list + 1] = name end
     end
     return list
   end
@@ -47,6 +48,10 @@ describe("make install", function()
       "share/man/man1/kvctl.1", "share/man/man1/kvserver.1",
     }, main_files())
     assert.equal("kvserver", require("luv").fs_readlink(home.path .. PREFIX .. "/bin/kvctl"))
+  end)
+
+  it("installs the definitions for editors", function()
+    assert.same(files.list "lua/definitions", files.list(home.path .. PREFIX .. "/share/kvserver/definitions"))
   end)
 
   it("installs a program that runs", function()

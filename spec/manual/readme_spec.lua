@@ -61,6 +61,13 @@ describe("README.md, with the cluster of `make run`,", function()
       t:expect((typed or line) .. "\n")
     end
     t:expect "# "
+    local pasted <const> = {}
+    for typed in session:gmatch "\nn1 leader# ([^\n]+)" do pasted[#pasted + 1] = typed end
+    t:press("\27[200~" .. table.concat(pasted, "\n") .. "\27[201~")
+    t:expect(pasted[#pasted])
+    t:press "\r"
+    t:expect "\n9\nn1\n"
+    t:expect "# "
     t:press "\4"
     assert.equal(0, t:wait())
   end)
@@ -79,6 +86,12 @@ describe("README.md", function()
 
   it("quotes enough of them for a scenario that passes", function()
     local file <close> = child.file(excerpt)
+    assert.matches("\n1 passed, 0 failed, 0 undecided", child.run { "--script", file.path, "--seed", "1" }.stdout)
+  end)
+
+  it("shows usual verbs that pass", function()
+    local lines <const> = page.text:match "the usual ones:\n\n```lua\n(.-)```"
+    local file <close> = child.file(lines)
     assert.matches("\n1 passed, 0 failed, 0 undecided", child.run { "--script", file.path, "--seed", "1" }.stdout)
   end)
 

@@ -1,0 +1,258 @@
+---@meta
+-- `make reference` generates this file.
+
+---@class kvserver.Options
+--- Path of the Unix socket for the console and for scripts (default: admin.sock in the data directory; none with
+--- --memory). Access to this socket gives full control of the node
+---@field admin_socket? string
+--- Address to which the other members connect (default: the address of this node in --peers, otherwise --listen). To
+--- change the address, restart the node, which then sends the new address to the cluster
+---@field advertise? string|number
+--- Time for which the node keeps the result of an asynchronous write
+---@field async_result_ttl? string|number
+--- Behave like an older version, which only understands commands up to this level. Use this option only to test
+--- upgrades, and only with --enable-faults
+---@field command_level? string|number
+--- Memory limit for the requests and responses of all clients together. At this limit, new requests wait
+---@field connections_bytes? string|number
+--- Data directory. If it does not exist, the node creates it; its parent directory must exist
+---@field data? string
+--- Name of the datacenter in Consul's API (default: dc1). Give all members the same name
+---@field datacenter? string|number
+--- Range of the election timeout, which is chosen at random. A follower that gets no message from the leader for this
+--- time starts an election
+---@field election_ms? string|number
+--- Allow clients of the admin socket to simulate failures of the network and the disk of this node
+---@field enable_faults? boolean
+--- fast: an election begins at once if the leader's connections end and its port refuses new ones. timeout: only after
+--- --election-ms (default: fast; in scenarios and tests: timeout)
+---@field failover? "fast"|"timeout"
+--- Turn elections off. The member with this id is always the leader, and begins a new term at each start
+---@field fixed_leader? string|number
+--- As a follower, forward writes to the leader and return its response, instead of redirecting the client. A request
+--- can override this with ?forward=true or ?forward=false
+---@field forward_writes? boolean
+--- Time between two heartbeats of the leader
+---@field heartbeat_ms? string|number
+--- Run this admin script in a child process for as long as the node runs. With `on` and `every`, the script reacts to a
+--- new leader, to changes of keys and to the clock. SIGHUP loads the file again
+---@field hooks? string
+--- Additional host names of this node. The node refuses a request if the name in the Host header contains a dot and is
+--- unknown
+---@field host_names? string|table
+--- Id of the node (1 to 63 characters: a-z A-Z 0-9 . _ -)
+---@field id? string|number
+--- Close a connection after this time without a request, or if the client does not read a response in this time
+---@field idle_timeout_ms? string|number
+--- Serve other machines without requiring encryption or tokens. Unless --listen is a loopback address, a node needs
+--- either this option or both --tls-required and --tokens
+---@field insecure? boolean
+--- Join a running cluster through the members at these addresses. Has no effect if the node already belongs to a
+--- cluster with other members. A node that is alone in its cluster stops if these members belong to another cluster.
+--- Cannot be used together with --peers
+---@field join? string|table
+--- Address on which the node accepts clients and other members. With port 0, the system chooses a free port. With
+--- --peers, the default is the address of this node in --peers
+---@field listen? string|number
+--- Format of the log on stderr: logfmt or json
+---@field log_format? "logfmt"|"json"
+--- Minimum level of logged messages: debug, info, warn or error
+---@field log_level? "debug"|"info"|"warn"|"error"
+--- Maximum size of a request body
+---@field max_body_bytes? string|number
+--- Maximum number of client connections. At this limit, the node makes room for a new connection by closing an idle
+--- one. The idle connection must belong to a client with more connections than the new client. If there is none, the
+--- new connection gets status 503
+---@field max_connections? string|number
+--- Quota for the data, counted as M in the sizing rules. Writes that would exceed the lowest quota of a voter get 507.
+--- With 0, only a lack of memory or disk refuses writes
+---@field max_data_bytes? string|number
+--- Maximum length of a key
+---@field max_key_bytes? string|number
+--- Memory that the whole process may use. A lower limit of the machine, the cgroup or ulimit wins, and with 0 only
+--- these count. Where memory is short, the defaults of --connections-bytes, --watch-history-bytes, --max-connections
+--- and --max-body-bytes shrink
+---@field max_memory_bytes? string|number
+--- Maximum number of compares, and of operations in a branch, in a transaction of etcd's API
+---@field max_txn_ops? string|number
+--- Maximum size of a value
+---@field max_value_bytes? string|number
+--- Keep everything in memory and write nothing to disk
+---@field memory? boolean
+--- The initial members of a new cluster, including this node, in any order (default: only this node). To create the
+--- cluster, start all of these members
+---@field peers? string|table
+--- Over TLS, use HTTP/1.1 with a client that offers both protocols, such as curl. Clients that offer only HTTP/2, such
+--- as gRPC clients, still get it. Requires TLS
+---@field prefer_http1? boolean
+--- How the node answers reads: readindex (linearizable) or stale (faster, but may return old data). A request can
+--- override this with ?read=
+---@field read_policy? "readindex"|"stale"
+--- Timeout for receiving a request, and separately for responding to it. A large body gets more time as long as it
+--- arrives at 16 kB/s or faster
+---@field request_timeout_ms? string|number
+--- Time for which a retry with a client_id or an Idempotency-Key is safe, unless a million other ids write meanwhile. A
+--- nearly full store forgets older records of clients
+---@field retry_window_ms? string|number
+--- Memory limit for Lua. A script that needs more fails with an error. 0: no limit, except 256 MiB for --hooks
+---@field script_memory_bytes? string|number
+--- Seed of all random choices of this process (default: from the operating system)
+---@field seed? string|number
+--- Size of one segment of the write-ahead log
+---@field segment_bytes? string|number
+--- Log a request that takes this long as slow_request, with its key and its client; 0: never
+---@field slow_request_ms? string|number
+--- Take a snapshot after this many new log entries, or after 64 MiB of new entries. The node postpones the snapshot
+--- while the new entries are smaller in total than the last snapshot. 0: take no snapshots
+---@field snapshot_threshold? string|number
+--- PEM file with the certificate authorities that sign the certificates of members
+---@field tls_ca? string
+--- PEM file with the certificate of this node. With --tls-cert, --tls-key and --tls-ca, clients can use https, and
+--- connections to members are encrypted. `kvserver --pki` creates these files
+---@field tls_cert? string
+--- PEM file with the certificate authorities that sign the certificates of clients. Such a certificate has the rights
+--- of the token whose name is its common name. Requires TLS and --tokens
+---@field tls_client_ca? string
+--- PEM file with the private key for the certificate in --tls-cert
+---@field tls_key? string
+--- Refuse connections without TLS. Each member must have a certificate that contains the id of the member
+---@field tls_required? boolean
+--- Refuse requests without an access token. Create the first token in the console: token.create('ops', { admin = true
+--- })
+---@field tokens? boolean
+--- Memory for the latest changes of keys. After an interruption, a client of GET /watch gets the missed changes from
+--- this memory. The values that these changes have replaced get the same amount again, for reads at an earlier index
+---@field watch_history_bytes? string|number
+--- How the node answers writes: sync (after the write is applied) or async (at once, with an id for GET /ops/{id}). A
+--- request can override this with ?mode=
+---@field write_mode? "sync"|"async"
+---@field [string] kvserver.unknown_option
+
+---@class kvserver.Config
+--- Path of the Unix socket for the console and for scripts (default: admin.sock in the data directory; none with
+--- --memory). Access to this socket gives full control of the node
+---@field admin_socket? string
+--- Address to which the other members connect (default: the address of this node in --peers, otherwise --listen). To
+--- change the address, restart the node, which then sends the new address to the cluster
+---@field advertise? string|number
+--- Time for which the node keeps the result of an asynchronous write
+---@field async_result_ttl? string|number
+--- Behave like an older version, which only understands commands up to this level. Use this option only to test
+--- upgrades, and only with --enable-faults
+---@field command_level? string|number
+--- Memory limit for the requests and responses of all clients together. At this limit, new requests wait
+---@field connections_bytes? string|number
+--- Data directory. If it does not exist, the node creates it; its parent directory must exist
+---@field data? string
+--- Name of the datacenter in Consul's API (default: dc1). Give all members the same name
+---@field datacenter? string|number
+--- Range of the election timeout, which is chosen at random. A follower that gets no message from the leader for this
+--- time starts an election
+---@field election_ms? string|number
+--- Allow clients of the admin socket to simulate failures of the network and the disk of this node
+---@field enable_faults? boolean
+--- fast: an election begins at once if the leader's connections end and its port refuses new ones. timeout: only after
+--- --election-ms (default: fast; in scenarios and tests: timeout)
+---@field failover? "fast"|"timeout"
+--- Turn elections off. The member with this id is always the leader, and begins a new term at each start
+---@field fixed_leader? string|number
+--- As a follower, forward writes to the leader and return its response, instead of redirecting the client. A request
+--- can override this with ?forward=true or ?forward=false
+---@field forward_writes? boolean
+--- Time between two heartbeats of the leader
+---@field heartbeat_ms? string|number
+--- Run this admin script in a child process for as long as the node runs. With `on` and `every`, the script reacts to a
+--- new leader, to changes of keys and to the clock. SIGHUP loads the file again
+---@field hooks? string
+--- Additional host names of this node. The node refuses a request if the name in the Host header contains a dot and is
+--- unknown
+---@field host_names? string|table
+--- Id of the node (1 to 63 characters: a-z A-Z 0-9 . _ -)
+---@field id? string|number
+--- Close a connection after this time without a request, or if the client does not read a response in this time
+---@field idle_timeout_ms? string|number
+--- Serve other machines without requiring encryption or tokens. Unless --listen is a loopback address, a node needs
+--- either this option or both --tls-required and --tokens
+---@field insecure? boolean
+--- Join a running cluster through the members at these addresses. Has no effect if the node already belongs to a
+--- cluster with other members. A node that is alone in its cluster stops if these members belong to another cluster.
+--- Cannot be used together with --peers
+---@field join? string|table
+--- Address on which the node accepts clients and other members. With port 0, the system chooses a free port. With
+--- --peers, the default is the address of this node in --peers
+---@field listen? string|number
+--- Format of the log on stderr: logfmt or json
+---@field log_format? "logfmt"|"json"
+--- Minimum level of logged messages: debug, info, warn or error
+---@field log_level? "debug"|"info"|"warn"|"error"
+--- Maximum size of a request body
+---@field max_body_bytes? string|number
+--- Maximum number of client connections. At this limit, the node makes room for a new connection by closing an idle
+--- one. The idle connection must belong to a client with more connections than the new client. If there is none, the
+--- new connection gets status 503
+---@field max_connections? string|number
+--- Quota for the data, counted as M in the sizing rules. Writes that would exceed the lowest quota of a voter get 507.
+--- With 0, only a lack of memory or disk refuses writes
+---@field max_data_bytes? string|number
+--- Maximum length of a key
+---@field max_key_bytes? string|number
+--- Memory that the whole process may use. A lower limit of the machine, the cgroup or ulimit wins, and with 0 only
+--- these count. Where memory is short, the defaults of --connections-bytes, --watch-history-bytes, --max-connections
+--- and --max-body-bytes shrink
+---@field max_memory_bytes? string|number
+--- Maximum number of compares, and of operations in a branch, in a transaction of etcd's API
+---@field max_txn_ops? string|number
+--- Maximum size of a value
+---@field max_value_bytes? string|number
+--- Keep everything in memory and write nothing to disk
+---@field memory? boolean
+--- The options of each node, by its id
+---@field nodes? table<string, kvserver.Options>
+--- The initial members of a new cluster, including this node, in any order (default: only this node). To create the
+--- cluster, start all of these members
+---@field peers? string|table
+--- Over TLS, use HTTP/1.1 with a client that offers both protocols, such as curl. Clients that offer only HTTP/2, such
+--- as gRPC clients, still get it. Requires TLS
+---@field prefer_http1? boolean
+--- How the node answers reads: readindex (linearizable) or stale (faster, but may return old data). A request can
+--- override this with ?read=
+---@field read_policy? "readindex"|"stale"
+--- Timeout for receiving a request, and separately for responding to it. A large body gets more time as long as it
+--- arrives at 16 kB/s or faster
+---@field request_timeout_ms? string|number
+--- Time for which a retry with a client_id or an Idempotency-Key is safe, unless a million other ids write meanwhile. A
+--- nearly full store forgets older records of clients
+---@field retry_window_ms? string|number
+--- Memory limit for Lua. A script that needs more fails with an error. 0: no limit, except 256 MiB for --hooks
+---@field script_memory_bytes? string|number
+--- Seed of all random choices of this process (default: from the operating system)
+---@field seed? string|number
+--- Size of one segment of the write-ahead log
+---@field segment_bytes? string|number
+--- Log a request that takes this long as slow_request, with its key and its client; 0: never
+---@field slow_request_ms? string|number
+--- Take a snapshot after this many new log entries, or after 64 MiB of new entries. The node postpones the snapshot
+--- while the new entries are smaller in total than the last snapshot. 0: take no snapshots
+---@field snapshot_threshold? string|number
+--- PEM file with the certificate authorities that sign the certificates of members
+---@field tls_ca? string
+--- PEM file with the certificate of this node. With --tls-cert, --tls-key and --tls-ca, clients can use https, and
+--- connections to members are encrypted. `kvserver --pki` creates these files
+---@field tls_cert? string
+--- PEM file with the certificate authorities that sign the certificates of clients. Such a certificate has the rights
+--- of the token whose name is its common name. Requires TLS and --tokens
+---@field tls_client_ca? string
+--- PEM file with the private key for the certificate in --tls-cert
+---@field tls_key? string
+--- Refuse connections without TLS. Each member must have a certificate that contains the id of the member
+---@field tls_required? boolean
+--- Refuse requests without an access token. Create the first token in the console: token.create('ops', { admin = true
+--- })
+---@field tokens? boolean
+--- Memory for the latest changes of keys. After an interruption, a client of GET /watch gets the missed changes from
+--- this memory. The values that these changes have replaced get the same amount again, for reads at an earlier index
+---@field watch_history_bytes? string|number
+--- How the node answers writes: sync (after the write is applied) or async (at once, with an id for GET /ops/{id}). A
+--- request can override this with ?mode=
+---@field write_mode? "sync"|"async"
+---@field [string] kvserver.unknown_option

@@ -1,0 +1,217 @@
+--- Generates the files in lua/definitions, with which lua-language-server completes and checks the Lua of users. They
+-- come from the signatures and texts of the verbs, the admin commands and the options.
+--
+--     for path, text in pairs(definitions.files()) do print(path, #text) end
+local annotations = require "spec.manual.reference.annotations"
+local commands = require "kvserver.admin.commands"
+local events = require "kvserver.node.hooks.events"
+local keys = require "kvserver.scenario.verbs.keys"
+local kv = require "kvserver.scenario"
+local options = require "kvserver.node.options"
+local scenario_verbs = require "spec.manual.reference.scenario_verbs"
+local signature = require "kvserver.base.signature"
+local sorted_keys = require("kvserver.base.values").sorted_keys
+
+local M = {}
+
+-- ---- what the signatures do not say; lua/definitions/objects.lua declares the classes ----
+
+local OF_CLUSTER <const> = "fun(c: kvserver.Cluster): ..."
+local OPERATION <const> = "fun(client: kvserver.Client, worker: table): ..."
+
+local PARAMETERS <const> = {
+  ["kv.scenario.f"] = OF_CLUSTER, ["kv.by_hand.f"] = OF_CLUSTER,
+  ["kv.scenario.options.config"] = "kvserver.Options", ["kv.cluster.options.config"] = "kvserver.Options",
+  ["check.raft.c"] = "kvserver.Cluster", ["check.same_state.c"] = "kvserver.Cluster",
+  ["observer.watch.c"] = "kvserver.Cluster", ["client.outcome.written"] = "kvserver.Result",
+  ["c.client.options.id"] = "string|false", ["c.client.options.token"] = "string|false",
+  ["c.load.options.mix.custom"] = "kvserver.operation|{ weight: number?, run: kvserver.operation }",
+}
+
+-- The results of a verb, or of all other verbs of an object. An action returns a boolean.
+local RESULTS <const> = {
+  ["kv.scenario"] = "nil", ["kv.by_hand"] = "nil", ["kv.with_faults"] = "nil", ["kv.cluster"] = "kvserver.Cluster",
+  ["kv.seed"] = "integer", ["kv.now"] = "number", ["kv.duration"] = "kvserver.duration", ["kv.spawn"] = "kvserver.Task",
+  ["kv.eventually"] = "any",
+  ["c.can"] = "boolean, string?", ["c.node"] = "kvserver.Node", ["c.nodes"] = "kvserver.Node[]",
+  ["c.others"] = "kvserver.Node[]", ["c.followers"] = "kvserver.Node[]", ["c.leader"] = "kvserver.Node?, integer?",
+  ["c.wait_leader"] = "kvserver.Node", ["c.create_token"] = "string", ["c.members"] = "table<string, string>?",
+  ["c.status"] = "table<string, kvserver.Status>", ["c.client"] = "kvserver.Client", ["c.endpoints"] = "string[]",
+  ["c.program"] = "kvserver.Program", ["c.fault"] = "kvserver.Fault", ["c.load"] = "kvserver.Load",
+  ["c.nemesis"] = "kvserver.Nemesis",
+  ["n.state"] = '"up"|"paused"|"down"|"dead", string?', ["n.try_start"] = "boolean, string?",
+  ["n.status"] = "kvserver.Status?", ["n.http"] = "kvserver.Response?, string?, string?", ["n.log"] = "string[]",
+  ["n.raft_log"] = "table[]", ["n.wait_snapshot"] = "integer", ["n.wait_death"] = "string", ["n.disk.flip"] = "string",
+  client = "kvserver.Result", ["client.watch"] = "kvserver.Watch", ["client.lock"] = "kvserver.Lock?, string?",
+  ["program.wait"] = "integer", ["program.stop"] = "integer", ["program.is_running"] = "boolean",
+  ["program.output"] = "string", ["load.stats"] = "table",
+  check = "boolean", ["check.availability"] = "number", ["check.raft"] = "function",
+  ["observer.watch"] = "table<string, function>", ["observer.retried"] = "boolean",
+  ["observer.outcomes"] = "table<string, boolean>",
+}
+
+local DELETED <const> = "{ deleted: integer, index: integer }"
+
+-- The results of the other admin commands follow from their `columns`.
+local COMMAND_RESULTS <const> = {
+  ["kv.get"] = "string?", ["kv.put"] = "{ index: integer, lease: integer? }", ["kv.delete"] = DELETED,
+  ["kv.mget"] = "table<string, string>", ["kv.mput"] = "{ index: integer }", ["kv.mdelete"] = DELETED,
+  ["kv.add"] = "integer", ["kv.cas"] = "boolean", ["kv.scan"] = "kvserver.Entry[], string?", ["kv.count"] = "integer",
+  ["kv.txn"] = "boolean, kvserver.OperationResult[]",
+  status = "kvserver.status.record|kvserver.status.record[]",
+}
+
+-- The fields of a record beside its `columns`. The records of other commands can have any further field.
+local OTHER_FIELDS <const> = { status = { "trails_leader_by", "response" } }
+
+-- ---- admin commands ----
+
+local function results_of(row)
+  if COMMAND_RESULTS[row.name] then return COMMAND_RESULTS[row.name] end
+  if not row.columns then return "any" end
+  return (row.returns:find "^a record" and "kvserver.%s.record" or "kvserver.%s.record[], any"):format(row.name)
+end
+
+local function add_command(file, row, code, name)
+  file:add_function {
+    code = code, name = name, takes = row.takes, returns = results_of(row),
+    texts = { ("%s. %s"):format(row.summary, row.help), "returns " .. row.returns, ("`%s`"):format(row.example) },
+  }
+end
+
+local function console()
+  local file <const>, globals <const> = annotations.new(nil, PARAMETERS), {}
+  file:add("\n---@alias kvserver.event_name %s", file:type_of({ choices = events.NAMES }, ""))
+  for _, row in ipairs(commands.rows) do
+    local global <const> = row.name:match "^[^.]+"
+    if global ~= row.name and not globals[global] then
+      file:add("\n---@class kvserver.commands.%s\n%s = {}", global, global)
+    end
+    globals[global] = true
+    if results_of(row):find "%.record" then
+      file:add("\n---@class kvserver.%s.record", row.name)
+      for _, column in ipairs(row.columns) do file:add("---@field %s any", column) end
+      for _, field in ipairs(OTHER_FIELDS[row.name] or { "[string]" }) do file:add("---@field %s any", field) end
+    end
+    add_command(file, row, row.name, row.name)
+  end
+  file:add "\n---@class kvserver.Commands\nlocal commands = {}"
+  for _, global in ipairs(sorted_keys(globals)) do file:add("commands.%s = %s", global, global) end
+  return file
+end
+
+-- ---- scenarios ----
+
+local CLASSES <const> = {
+  c = "Cluster", n = "Node", ["c.net"] = "Net", ["n.disk"] = "Disk", ["n.clock"] = "Clock", client = "Client",
+  program = "Program", fault = "Fault", load = "Load", nemesis = "Nemesis",
+}
+
+local function add_verb(file, verb, code)
+  local name <const>, takes <const> = verb.owner .. "." .. verb.name, signature.declared[verb.text:match "^[%l.:_]+"]
+  local texts <const>, meanings <const> = { ("`%s`: %s"):format(verb.text, verb.comment) }, {}
+  for _, text in ipairs(verb.given) do
+    local option <const>, meaning <const> = text:match "^`%l+%.([%l_]+)`: (.*)"
+    if option then meanings[option] = meaning else texts[#texts + 1] = text end
+  end
+  for _, text in ipairs(verb.returns) do texts[#texts + 1] = "returns " .. text end
+  local returns <const> = RESULTS[name] or RESULTS[verb.owner]
+  assert(returns or takes.is_action, name .. ": expected signature.action, or its type in RESULTS of definitions.lua")
+  file:add_function {
+    code = code, name = name, takes = takes, texts = texts, meanings = meanings, returns = returns or "boolean",
+  }
+end
+
+local function module(name, owner)
+  require(name) -- declares the signatures
+  local file <const> = annotations.new(name, PARAMETERS)
+  file:add("\n---@class %s\nlocal %s = {}", name, owner)
+  for _, verb in ipairs(scenario_verbs.verbs()) do
+    if verb.owner == owner then add_verb(file, verb, owner .. "." .. verb.name) end
+  end
+  file:add("\nreturn %s", owner)
+  return file
+end
+
+local function add_status(file)
+  local c <close> = kv.cluster { nodes = 1 }
+  local status <const> = c:wait_leader():status()
+  file:add "\n---@class kvserver.Status"
+  for _, name in ipairs(sorted_keys(status)) do file:add("---@field %s %s", name, type(status[name])) end
+end
+
+local function cluster()
+  local file <const> = annotations.new(nil, PARAMETERS)
+  file:add("\n---@alias kvserver.operation %s", OPERATION)
+  add_status(file)
+  for _, owner in ipairs(sorted_keys(CLASSES)) do
+    file:add("\n---@class kvserver.%s\nlocal %s = {}", CLASSES[owner], CLASSES[owner])
+  end
+  file:add "\n---@class kvserver.Keys\nlocal Keys = {}"
+  for _, name in ipairs(keys.NAMES) do
+    add_command(file, commands.by_name["kv." .. name], "Keys." .. name, "c.kv." .. name)
+  end
+  for _, verb in ipairs(scenario_verbs.verbs()) do
+    if CLASSES[verb.owner] then add_verb(file, verb, CLASSES[verb.owner] .. ":" .. verb.name) end
+  end
+  return file
+end
+
+-- luassert joins any modifiers to an assertion with `_`. These are the usual forms. They are not read from the library,
+-- because the files must not depend on its version.
+local ASSERTIONS <const> = [[boolean equal equals error error_match error_matches errors false falsy function match
+  match_error matches matches_error near nil number same string table thread true truthy unique userdata]]
+local MODIFIERS <const> = { "", "is_", "is_not_", "not_", "are_", "are_not_", "has_", "has_no_" }
+local OF_TWO <const> = { equal = true, equals = true, same = true, match = true, matches = true, near = true }
+
+local function luassert()
+  local file <const> = annotations.new("luassert", {})
+  file:add "\n---@class luassert"
+  for name in ("is are has does no is_not are_not has_no does_not"):gmatch "%S+" do
+    file:add("---@field %s luassert", name)
+  end
+  for name in ("message spy stub array True False Nil"):gmatch "%S+" do file:add("---@field %s function", name) end
+  for name in ASSERTIONS:gmatch "%S+" do
+    local parameters <const> = OF_TWO[name] and "expected: unknown, actual: unknown, " or ""
+    for _, modifier in ipairs(MODIFIERS) do file:add("---@field %s%s fun(%s...): ...", modifier, name, parameters) end
+  end
+  file:add "assert = {}\n\nreturn assert"
+  return file
+end
+
+-- ---- the configuration ----
+
+local function kind_of_option(row)
+  if row.choices then return { choices = row.choices } end
+  if not row.argument then return "boolean" end
+  if row.is_list then return { any_of = { "string", "table" } } end
+  return row.completes and "string" or "word"
+end
+
+local function config()
+  local file <const> = annotations.new(nil, { ["Config.nodes"] = "table<string, kvserver.Options>" })
+  local fields <const>, meanings <const> = {}, { nodes = "The options of each node, by its id" }
+  for _, row in ipairs(options.rows) do
+    if not row.flag_only then fields[row.key], meanings[row.key] = kind_of_option(row), row.help end
+  end
+  file:type_of({ fields = fields }, "Options", meanings)
+  fields.nodes = "table"
+  file:type_of({ fields = fields }, "Config", meanings)
+  return file
+end
+
+--- Returns the generated files.
+-- @treturn {[string]=string,...} path -> text
+function M.files()
+  local texts <const> = {}
+  for name, file in pairs {
+    scenario = module("kvserver.scenario", "kv"), check = module("kvserver.check", "check"),
+    observer = module("kvserver.observer", "observer"), cluster = cluster(), luassert = luassert(), console = console(),
+    config = config(),
+  } do
+    texts[("lua/definitions/%s.lua"):format(name)] = file:text()
+  end
+  return texts
+end
+
+return M
