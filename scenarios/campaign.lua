@@ -136,7 +136,7 @@ end
 local function draw_load(random)
   return {
     clients = random(CLIENTS_MIN, 16), nameless = random(0, 2), keys = random(4, 16), think_ms = random(20, 200),
-    timeout_ms = random(500, 4000), value_bytes_max = random(4) == 1 and 4096 or 256,
+    timeout_ms = random(500, 4000), value_bytes_max = random(4) == 1 and 4096 or 256, binary_keys = true,
     mix = {
       put = random(10, 40), get = random(10, 40), cas = random(5, 30), delete = random(0, 15), mget = random(0, 15),
     },

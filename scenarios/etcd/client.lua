@@ -185,6 +185,23 @@ local function send(self, method, target, body, step)
   return is_ok and json.decode(response.body), op, response
 end
 
+-- The next functions follow the manual's rule for binary keys, and share no code with the node.
+
+local function escape(byte)
+  return ("%%%02X"):format(byte:byte())
+end
+
+local function in_url(key)
+  local text <const>, rest <const> = key:match "^([\1-\127]*)(.*)$" -- the text of these keys is ASCII
+  return rest == "" and key or text .. "%00" .. rest:gsub(".", escape):gsub("%%", escape)
+end
+
+local function bytes_of(spelling)
+  return (spelling:gsub("\0(.*)", function(rest)
+    return (rest:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end))
+  end))
+end
+
 local function key_value(key, entry)
   if entry == json.null then return nil end
   return { key = key, value = entry.value, create_revision = entry.created, mod_revision = entry.modified }
@@ -197,7 +214,7 @@ end
 function Client:write(api, key, value)
   local is_native <const> = api == "native"
   local body <const>, op <const>, response <const> = send(self, value and "PUT" or "DELETE",
-    (is_native and "/kv/%s?forward=true" or "/v1/kv/%s"):format(key),
+    (is_native and "/kv/%s?forward=true" or "/v1/kv/%s"):format(in_url(key)),
     value and is_native and json.encode { value = value } or value,
     { [value and "request_put" or "request_delete_range"] = { key = key, value = value } })
   if body and is_native and value then self.judge:answered(op, tonumber(response.headers.etag:match "%d+"), true) end
@@ -207,11 +224,11 @@ end
 -- @tparam table request a RangeRequest for a key or a prefix, with `revision`, and for a prefix with `limit`
 function Client:read_natively(request)
   local target <const> = request.range_end and "/kv?prefix=%s&at=%d&limit=%d" or "/kv/%s?at=%d"
-  local body <const>, op <const> = send(self, "GET", target:format(request.key, request.revision, request.limit), nil,
-    { request_range = request })
+  local body <const>, op <const> = send(self, "GET",
+    target:format(in_url(request.key), request.revision, request.limit), nil, { request_range = request })
   if not body then return end
   local kvs <const> = { body.value and key_value(request.key, body) }
-  for i, entry in ipairs(body.entries or {}) do kvs[i] = key_value(entry.key, entry) end
+  for i, entry in ipairs(body.entries or {}) do kvs[i] = key_value(bytes_of(entry.key), entry) end
   request.is_native = true
   op.result = { succeeded = true, responses = { { response_range = { kvs = kvs, more = (body.next or "") ~= "" } } } }
 end
@@ -230,8 +247,8 @@ function Client:watch_natively(request, after)
     for i, change in ipairs(command.changes) do
       change.modified = change.modified or command.index
       events[i] = {
-        type = change.op == "delete" and "DELETE" or nil, kv = key_value(change.key, change),
-        prev_kv = key_value(change.key, change.previous),
+        type = change.op == "delete" and "DELETE" or nil, kv = key_value(bytes_of(change.key), change),
+        prev_kv = key_value(bytes_of(change.key), change.previous),
       }
     end
     self.judge:notified(watch, events)

@@ -7,8 +7,8 @@ local model = require "etcd.model"
 
 local M = {}
 
---- The keys that all three APIs write.
-M.KEYS = { "key/1", "key/2", "key/2/a", "key/3", "key/4", "key/5" }
+--- The keys that all three APIs write. Consul's API writes only the text keys.
+M.KEYS = { "key/1", "key/2", "key/2\0", "key/2/a", "key/\xc3", "key/\xff", "\xff" }
 
 local KEYS <const> = M.KEYS
 local FILTERS <const> = { "min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision" }
@@ -123,7 +123,7 @@ end
 
 local function delete(client)
   local request <const> = draw_interval()
-  if request.range_end == "\0" then request.range_end = "key0" end -- spares the keys of the lock
+  if request.range_end and model.covers(request, "l") then request.range_end = "key0" end -- spares the keys of the lock
   request.prev_kv = one_in(2)
   client:call("DeleteRange", request)
 end
@@ -210,7 +210,9 @@ local function compact(client)
 end
 
 local function write_otherwise(client)
-  client:write(draw { "native", "consul" }, draw(KEYS), not one_in(4) and new_value(client) or nil)
+  local key <const> = draw(KEYS)
+  local api <const> = key:find "^[%w/]+$" and draw { "native", "consul" } or "native"
+  client:write(api, key, not one_in(4) and new_value(client) or nil)
 end
 
 local function read_natively(client)

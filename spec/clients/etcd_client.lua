@@ -57,7 +57,7 @@ describe("moving from etcd", function()
     local site <close> = clients.site()
     local etcd <const> = site:start_etcd()
     site.env.PATH = uv.exepath():match "^(.*)/" .. ":" .. site.env.PATH
-    for key, value in pairs { ["/app/colour"] = "red", bytes = "\255\n\1", ["é"] = "" } do
+    for key, value in pairs { ["/app/colour"] = "red", bytes = "\255\n\1", ["é"] = "", ["\xff%\xc3"] = "1" } do
       site:run { "etcdctl", "--endpoints", etcd, "put", key, value }
     end
     site:run { "sh", "-ec", site:configuration("Moving from etcd", "etcd") }

@@ -14,7 +14,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum step { STEP_BYTES, STEP_TXN, STEP_SESSION, STEP_NATIVE, STEP_TIME, STEP_ADD, STEP_ETCD, STEP_COMPACT, STEPS };
 
-static const char *const keys[] = {"a", "a/b", "a/c", "b"};
+static const char *const keys[] = {"a", "a/b", "a/\xff", "\xff"};
 static const char *const sessions[] = {"01000000-0000-0000-0000-000000000000", "02000000-0000-0000-0000-000000000000",
                                        "", "x"};
 
@@ -28,7 +28,9 @@ static unsigned choose(struct bytes *in, unsigned count) {
 static void apply(struct kvsm *sm, const struct command *command) {
   struct kvsm_stats before, after;
   kvsm_stats(sm, &before);
-  bool is_ok = kvsm_apply(sm, before.last_applied + 1, command).ok;
+  struct command marked = *command;
+  marked.binary_keys |= command_needs_binary_keys(command);
+  bool is_ok = kvsm_apply(sm, before.last_applied + 1, &marked).ok;
   kvsm_stats(sm, &after);
   CHECK(hash128_equal(before.keys_digest, after.keys_digest) || kvsm_revisions(sm).last_change == after.last_applied);
   CHECK(is_ok || (command->op != OP_CONSUL_TXN && command->op != OP_ETCD_TXN) ||
@@ -75,6 +77,7 @@ static void append_etcd(struct bytes *in, unsigned depth, struct buffer *out) {
       item.number = choose(in, 16);
       item.key = bytes_of(keys[choose(in, 4)]);
       item.operand = bytes_of(choose(in, 2) == 0 ? "" : keys[choose(in, 4)]);
+      if (choose(in, 8) == 1) item.operand = KEY_RANGE_NO_END;
       if (depth > 0 && part == TXN_IF && choose(in, 2) == 0) item.end = bytes_of(keys[choose(in, 4)]);
       if (item.kind != ETCD_TXN)
         etcd_append_item(out, &item);

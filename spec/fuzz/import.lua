@@ -36,7 +36,9 @@ end
 local function check_exports(entries)
   local valid <const> = {}
   for _, entry in ipairs(entries) do
-    valid[#valid + 1] = entry[1]:find "^[^\0]+$" and types.utf8_valid(entry[1]) and entry or nil
+    local key <const> = types.unspell_key(entry[1]) or entry[1]
+    assert(types.unspell_key(types.spell_key(key)) == key, "a spelling changes its key")
+    if key ~= "" then valid[#valid + 1] = { types.spell_key(key), entry[2], entry[3] } end
   end
   for _, name in ipairs(valid[1] and WRITTEN or {}) do
     local ok <const>, text <const> = pcall(import_files.write, name, valid)

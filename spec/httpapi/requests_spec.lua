@@ -7,6 +7,10 @@ local http = require "spec.support.http"
 
 local function bad(message) return http.error_body("bad_request", message) end
 local function large(message) return http.error_body("too_large", message) end
+local function misspelled(name)
+  return bad(name .. ": must not contain NUL, except in a binary key: its longest text prefix, NUL, and each further "
+    .. "byte as %XX")
+end
 
 local OK <const> = '{"ok":true}'
 local HEALTH <const> = '{"ok":true,"id":"n1","role":"leader","term":1,"leader_id":"n1"}'
@@ -101,7 +105,7 @@ groups["node routes"] = {
   { "a body of a GET is ignored", "GET /healthz", "{nonsense", 200, HEALTH },
   { "HEAD healthz", "HEAD /healthz", false, 200, "", { ["content-length"] = tostring(#HEALTH) } },
   { "HEAD readyz", "HEAD /readyz", false, 200, "", { ["content-length"] = tostring(#HEALTH) } },
-  { "status", "GET /status", false, 200, '^{"id":"n1","role":"leader",.*"version":"[%d.]+"}$' },
+  { "status", "GET /status", false, 200, '^{"id":"n1","role":"leader",.*"version":"[%d.]+","command_level":9}$' },
   { "HEAD status", "HEAD /status", false, 200, "" },
 }
 
@@ -154,8 +158,8 @@ groups["keys"] = {
   { "an empty key", "GET /kv/", false, 400, bad "key: must not be empty" },
   { "PUT with an empty key", "PUT /kv/", '{"value":"1"}', 400, bad "key: must not be empty" },
   { "DELETE with an empty key", "DELETE /kv/", false, 400, bad "key: must not be empty" },
-  { "NUL in the key", "GET /kv/a%00", false, 400, bad "key: must not contain NUL" },
-  { "PUT with NUL in the key", "PUT /kv/%00", '{"value":"1"}', 400, bad "key: must not contain NUL" },
+  { "NUL in the key", "GET /kv/a%00", false, 400, misspelled "key" },
+  { "PUT with NUL in the key", "PUT /kv/%00", '{"value":"1"}', 400, misspelled "key" },
   { "a key that is not UTF-8", "GET /kv/%ff", false, 400, bad "key: not valid UTF-8" },
   { "PUT with a key that is not UTF-8", "PUT /kv/%C3", '{"value":"1"}', 400, bad "key: not valid UTF-8" },
   { "a key with a surrogate", "GET /kv/%ED%A0%80", false, 400, bad "key: not valid UTF-8" },
@@ -684,8 +688,8 @@ groups["GET /kv"] = {
   { "an empty limit", "GET /kv?limit=", false, 400, bad(BAD_LIMIT) },
   { "a malformed escape in prefix", "GET /kv?prefix=%zz", false, 400, bad("prefix: " .. BAD_ESCAPE) },
   { "a malformed escape in after", "GET /kv?after=%", false, 400, bad("after: " .. BAD_ESCAPE) },
-  { "a prefix that is not UTF-8", "GET /kv?prefix=%ff", false, 400, bad "prefix: expected UTF-8 without NUL" },
-  { "NUL in after", "GET /kv?prefix=a&after=%00", false, 400, bad "after: expected UTF-8 without NUL" },
+  { "a prefix that is not UTF-8", "GET /kv?prefix=%ff", false, 400, bad "prefix: not valid UTF-8" },
+  { "NUL in after", "GET /kv?prefix=a&after=%00", false, 400, misspelled "after" },
   { "a stale read", "GET /kv?read=stale&prefix=c", false, 200, entries(C), { ["x-raft-index"] = "3" }, given = ABC },
   { "an unknown read policy", "GET /kv?read=x", false, 400, bad 'read: expected "readindex" or "stale"' },
 }
@@ -713,7 +717,7 @@ groups["POST /kv/cas"] = {
     bad "expected_base64: expected and expected_base64 are mutually exclusive" },
   { "an empty key", "POST /kv/cas", '{"key":"","expected":"","value":""}', 400, bad "key: must not be empty" },
   { "a key with NUL", "POST /kv/cas", [[{"key":"\u0000","expected":"","value":""}]], 400,
-    bad "key: must not contain NUL" },
+    misspelled "key" },
   { "a key that is not a string", "POST /kv/cas", '{"key":["a"],"expected":"","value":""}', 400,
     bad "key: expected a string, got an array" },
   { "a key that is too long", "POST /kv/cas", ('{"key":"%s","expected":"","value":""}'):format(K17), 413,
@@ -781,7 +785,7 @@ groups["POST /kv/mput"] = {
   { "an empty key", "POST /kv/mput", '{"entries":[{"key":"","value":"1"}]}', 400,
     bad "entries[0].key: must not be empty" },
   { "a key with NUL", "POST /kv/mput", [[{"entries":[{"key":"\u0000","value":"1"}]}]], 400,
-    bad "entries[0].key: must not contain NUL" },
+    misspelled "entries[0].key" },
   { "a key that is too long", "POST /kv/mput",
     ('{"entries":[{"key":"a","value":"1"},{"key":"%s","value":"1"}]}'):format(K17), 413,
     large "entries[1].key: 17 bytes exceed the limit of 16 (--max-key-bytes)" },

@@ -63,6 +63,21 @@ end
 for _, row in ipairs { { "a restart", restart }, { "many writes", overflow } } do
   local cause <const>, forget <const> = table.unpack(row)
   describe("a watch from before " .. cause, function()
+    it("tells a deletion of the key 0xff from the trace of a key that has changed twice", function()
+      local c <close> = cluster()
+      local function is_compacted(after)
+        local watch <const> = c:watch { key = "x", range_end = "\0", start_revision = after + 1 }
+        return (watch:read()[1] or {}).compact_revision ~= nil
+      end
+      local after <const> = c:put "\xff"
+      assert.equal(200, c:ask("POST /kv/mput", '{"entries":[{"key":"a","value":""},{"key":"a","value":""}]}').status)
+      forget(c)
+      assert.is_false(is_compacted(after))
+      delete(c, "\xff")
+      forget(c)
+      assert.is_true(is_compacted(after))
+    end)
+
     it("continues if the history has all changes of its keys", function()
       local c <close> = cluster()
       c:fill("many/", 300)

@@ -149,7 +149,7 @@ describe("GET /watch", function()
       [""] = "key: expected either key= or prefix= (an empty prefix= means all keys)",
       ["key=a&prefix=a"] = "key: expected either key= or prefix= (an empty prefix= means all keys)",
       ["key="] = "key: must not be empty",
-      ["key=%ff"] = "key: expected UTF-8 without NUL",
+      ["key=%ff"] = "key: not valid UTF-8",
       ["key=a&after=-1"] = "after: expected an integer from 0 to 18446744073709551615",
       ["key=a&wait=11m"] = "wait: expected a time such as 500ms, 30s or 2m, at most 10m",
       ["key=a&wait=5"] = "wait: expected a time such as 500ms, 30s or 2m, at most 10m",

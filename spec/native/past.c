@@ -69,7 +69,7 @@ static int past_previous(lua_State *L) {
 
 /* The bounds borrow from the table. */
 static struct key_range range_of(lua_State *L, int table) {
-  struct key_range range = {bytes_of(""), bytes_of(KEY_RANGE_TOP)};
+  struct key_range range = {bytes_of(""), KEY_RANGE_NO_END};
   if (lua_getfield(L, table, "first") != LUA_TNIL) range.first = lua_check_bytes(L, -1);
   if (lua_getfield(L, table, "before") != LUA_TNIL) range.end = lua_check_bytes(L, -1);
   lua_pop(L, 2);

@@ -184,7 +184,8 @@ describe("decode_command", function()
     local bytes = types.encode_command(commands["a put"])
     for byte = 0, 255 do
       if byte ~= 1 then refuses(string.char(byte) .. bytes:sub(2), "version " .. byte) end
-      if byte < 1 or byte > 5 then refuses(bytes:sub(1, 1) .. string.char(byte) .. bytes:sub(3), "op " .. byte) end
+      local op <const> = byte & 127 -- without the flag for binary keys
+      if op < 1 or op > 5 then refuses(bytes:sub(1, 1) .. string.char(byte) .. bytes:sub(3), "op " .. byte) end
     end
   end)
 

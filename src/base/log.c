@@ -280,7 +280,7 @@ static void add_field(struct line *line, const struct log_field *field) {
     snprintf(number, sizeof number, "%llu", (unsigned long long)field->number);
     put_text(line, number);
   } else {
-    struct bytes text = bytes_of(field->text);
+    struct bytes text = field->text_bytes > 0 ? bytes_make(field->text, field->text_bytes) : bytes_of(field->text);
     if (text.len > VALUE_BYTES_MAX) {
       text.len = VALUE_BYTES_MAX;
       while (text.len > 0 && (text.data[text.len] & 0xC0) == 0x80) /* avoids truncating inside a UTF-8 character */

@@ -33,12 +33,16 @@ enum log_level {
 enum log_format { LOG_FORMAT_LOGFMT, LOG_FORMAT_JSON };
 
 struct log_field {
-  const char *key;  /* static, [a-z_]+ */
-  const char *text; /* a C string, or NULL when the value is a number */
+  const char *key;   /* static, [a-z_]+ */
+  const char *text;  /* a C string, or NULL when the value is a number */
+  size_t text_bytes; /* unless 0, the length of a text that can contain NUL, and need not end with one */
   uint64_t number;
 };
 #define LOG_STR(k, v) ((struct log_field){.key = (k), .text = (v)})
 #define LOG_U64(k, v) ((struct log_field){.key = (k), .number = (uint64_t)(v)})
+static inline struct log_field log_field_of_bytes(const char *key, struct bytes text) {
+  return (struct log_field){.key = key, .text = text.len > 0 ? (const char *)text.data : "", .text_bytes = text.len};
+}
 
 void log_configure(enum log_level level, enum log_format format);
 void log_write(enum log_level level, const char *module, const char *event, const struct log_field *fields,

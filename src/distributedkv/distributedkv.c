@@ -11,6 +11,7 @@
 #include "base/check.h"
 #include "base/time_units.h"
 #include "distributedkv/internal.h"
+#include "types/etcd.h"
 
 enum {
   ENCODED_KEEP_BYTES = 1 << 20, /* size to which the buffer shrinks after a large command */
@@ -63,19 +64,32 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
   return failure(ERR_INTERNAL, status_name(status));
 }
 
-/* Encodes a command, and proposes it. While some members do not understand fingerprints, the command goes without its
- * fingerprint, so that writes continue during an upgrade. In the same way, a lease gets an ordinary number. */
-static enum status propose(struct distributedkv *dkv, const struct command *command, struct raft_wait *wait) {
+static enum status propose_as_it_is(struct distributedkv *dkv, const struct command *command, struct raft_wait *wait) {
   buffer_clear(&dkv->encoded);
   command_encode(command, &dkv->encoded);
-  enum status status = dkv->node->ops->propose(dkv->node, buffer_view(&dkv->encoded), wait);
+  return dkv->node->ops->propose(dkv->node, buffer_view(&dkv->encoded), wait);
+}
+
+/* Encodes a command, and proposes it. While some members do not understand fingerprints, the command goes without its
+ * fingerprint, so that writes continue during an upgrade. In the same way, a lease gets an ordinary number, and an
+ * interval without an end gets one. */
+static enum status propose(struct distributedkv *dkv, const struct command *command, struct raft_wait *wait) {
+  enum status status = propose_as_it_is(dkv, command, wait);
   if (status == STATUS_UNSUPPORTED && (command->fingerprint.hash != 0 || command->op == OP_UNIQUE_LEASE)) {
     struct command plain = *command;
     plain.fingerprint = (struct fingerprint){0};
     if (plain.op == OP_UNIQUE_LEASE) plain.op = OP_LEASE;
-    buffer_clear(&dkv->encoded);
-    command_encode(&plain, &dkv->encoded);
-    status = dkv->node->ops->propose(dkv->node, buffer_view(&dkv->encoded), wait);
+    status = propose_as_it_is(dkv, &plain, wait);
+  }
+  if (status == STATUS_UNSUPPORTED && command->op == OP_ETCD_TXN && command->binary_keys) {
+    struct buffer items = {0};
+    struct command bounded = *command;
+    buffer_append_bytes(&items, command->value);
+    etcd_items_end_after_text(&items);
+    bounded.value = buffer_view(&items);
+    bounded.binary_keys = command_needs_binary_keys(&bounded);
+    status = propose_as_it_is(dkv, &bounded, wait);
+    buffer_deinit(&items);
   }
   buffer_shrink(&dkv->encoded, ENCODED_KEEP_BYTES);
   return status;
@@ -240,7 +254,9 @@ static void on_applied(struct raft_wait *wait, enum status status, const struct 
 
 enum status dkv_write(struct distributedkv *dkv, struct dkv_request *request, const struct command *command,
                       const char **why) {
-  const char *fault = command->items_count > 0 ? command_validate_head(command) : command_validate(command);
+  struct command marked = *command;
+  marked.binary_keys = command_needs_binary_keys(command);
+  const char *fault = marked.items_count > 0 ? command_validate_head(&marked) : command_validate(&marked);
   if (fault != NULL) {
     *why = fault;
     return STATUS_INVALID;
@@ -250,8 +266,8 @@ enum status dkv_write(struct distributedkv *dkv, struct dkv_request *request, co
   request->held_async = NULL;
   request->wait.index = 0;
   request->wait.done = on_applied;
-  return request->mode == WRITE_MODE_ASYNC ? propose_async(dkv, request, command, why)
-                                           : propose(dkv, command, &request->wait);
+  return request->mode == WRITE_MODE_ASYNC ? propose_async(dkv, request, &marked, why)
+                                           : propose(dkv, &marked, &request->wait);
 }
 
 static void on_readable(struct raft_wait *wait, enum status status, const struct apply_result *result) {

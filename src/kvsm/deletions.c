@@ -133,7 +133,7 @@ static void join_ranges(struct sessions *sessions) {
 
 /* ---- recording and asking ---- */
 
-void deletions_add(struct sessions *sessions, struct bytes key, uint64_t index) {
+static void add_key(struct sessions *sessions, struct bytes key, uint64_t index) {
   const struct kvmap *map = sessions->maps[SESSIONS_DELETIONS];
   struct kvmap_cursor cursor;
   struct deletion range;
@@ -145,6 +145,17 @@ void deletions_add(struct sessions *sessions, struct bytes key, uint64_t index) 
   range.index = index;
   deletions_put(sessions, &range);
   if (kvmap_count(map) > DELETIONS_MAX) join_ranges(sessions);
+}
+
+void deletions_add(struct sessions *sessions, struct bytes key, uint64_t index) {
+  if (bytes_equal(key, DELETIONS_REPEAT))
+    deletions_add_range(sessions, key, key, index);
+  else
+    add_key(sessions, key, index);
+}
+
+void deletions_add_repeat(struct sessions *sessions, uint64_t index) {
+  add_key(sessions, DELETIONS_REPEAT, index);
 }
 
 uint64_t deletions_find(const struct kvmap *ranges, struct bytes key) {
@@ -165,6 +176,7 @@ void deletions_add_range(struct sessions *sessions, struct bytes first, struct b
   struct deletion range = {shorten(first), shorten(last), index}, other;
   struct kvmap_cursor cursor;
   if (sessions->since == 0) return;
+  if (bytes_equal(last, DELETIONS_REPEAT)) range.last = bytes_make("\xff\0", 2);
   for (;;) {
     kvmap_seek(map, range.first, &cursor);
     if (!deletions_next(&cursor, &other) || bytes_compare(other.first, range.last) > 0) break;

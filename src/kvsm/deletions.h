@@ -8,7 +8,8 @@
  * joined where they are crowded, so a queue that deletes millions of keys does not disturb the prefixes beside it.
  *
  * From REPEATS_LEVEL on, the record also has the last command that has changed one key twice, as a deletion of the
- * impossible key KEY_RANGE_TOP. The state shows only the second change, so kvsm/gap.h cannot rebuild such a command.
+ * key DELETIONS_REPEAT. The state shows only the second change, so kvsm/gap.h cannot rebuild such a command. A real
+ * deletion of this key is recorded as a range that also has the next possible key, so the two are never confused.
  *
  * Only the first DELETION_KEY_BYTES of a key count. Only the files of kvsm use this header. */
 #ifndef KV_KVSM_DELETIONS_H
@@ -21,6 +22,7 @@
 #define DELETIONS_MAX  ((uint32_t)threshold(THRESHOLD_DELETIONS_MAX))
 #define DELETIONS_KEPT (DELETIONS_MAX / 2)
 enum { DELETION_KEY_BYTES = 256 };
+#define DELETIONS_REPEAT bytes_of("\xff")
 
 struct deletion {
   struct bytes first;
@@ -32,6 +34,8 @@ struct deletion {
 void deletions_add(struct sessions *sessions, struct bytes key, uint64_t index);
 /* The same for keys from `first` to `last`. One range takes the place of all ranges that overlap these keys. */
 void deletions_add_range(struct sessions *sessions, struct bytes first, struct bytes last, uint64_t index);
+/* Records that the command at `index` has changed a key twice. */
+void deletions_add_repeat(struct sessions *sessions, uint64_t index);
 /* Returns the index of the range that has this key; 0: there is none. */
 uint64_t deletions_find(const struct kvmap *ranges, struct bytes key);
 /* Stores a range, or replaces the range that has the same last key. The range must not overlap another one. */

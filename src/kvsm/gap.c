@@ -168,6 +168,7 @@ static bool read_deletions(struct gap *gap, const struct kvsm_view *view, size_t
     *work_bytes += CHANGE_WORK_BYTES;
     if (range.index <= gap->after) continue;
     bool is_exact = bytes_equal(range.first, range.last) && range.last.len < DELETION_KEY_BYTES;
+    if (is_exact && bytes_equal(range.last, DELETIONS_REPEAT)) continue;
     if (is_exact && is_rebuilt(gap, range.index)) {
       if (!keep_change(gap, &(struct entry){.key = range.last})) return false;
     } else if (is_exact ? range.index > gap->start : is_one_key(gap)) {
@@ -213,7 +214,7 @@ static bool has_later_changes(const struct gap *gap, const struct kvsm_view *vie
 static bool can_rebuild(const struct gap *gap, const struct kvsm_state *state) {
   const struct kvmap *ranges = history_deletions_at_start(state->history);
   if (ranges == NULL) ranges = state->sessions.maps[SESSIONS_DELETIONS];
-  return state->level >= REVISIONS_LEVEL && deletions_find(ranges, bytes_of(KEY_RANGE_TOP)) <= gap->after;
+  return state->level >= REVISIONS_LEVEL && deletions_find(ranges, DELETIONS_REPEAT) <= gap->after;
 }
 
 enum gap_verdict gap_step(struct gap *gap, const struct kvsm_view *view, size_t *work_bytes) {

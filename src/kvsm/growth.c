@@ -151,7 +151,7 @@ struct key_shape {
 static struct data_size size_of(const struct key_shape *shape, size_t scanned_max) {
   const struct data_size copies = {2 * shape->key.len, 0};
   size_t value_bytes = shape->value.len <= scanned_max ? json_value_bytes(shape->value) : shape->value.len;
-  struct data_size size = {shape->key.len + shape->value.len, json_text_bytes(shape->key) + value_bytes};
+  struct data_size size = {shape->key.len + shape->value.len, json_key_bytes(shape->key) + value_bytes};
   if (shape->lease != 0) size = plus(size, plus(of_leased_key, copies));
   if (shape->lease >= LEASE_NEW) size = plus(size, of_lease);
   if (shape->has_marks) size = plus(size, plus(of_marks, copies));

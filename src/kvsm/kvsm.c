@@ -235,6 +235,13 @@ bool kvsm_scan_next(struct kvsm_scan *scan, struct bytes *key, struct bytes *val
   return true;
 }
 
+void kvsm_scan_skip(struct kvsm_scan *scan, struct bytes prefix) {
+  struct buffer end = {0};
+  kvmap_snapshot_seek_end(scan->view->entries, key_range_of_prefix(prefix, &end), &scan->cursor);
+  buffer_deinit(&end);
+  find_next(scan, no_bytes);
+}
+
 /* ---- reads of the current state; between the parts of a command, they read the state before the command ---- */
 
 static struct kvsm_lease_stats current_lease_stats(const struct kvsm *sm) {
@@ -432,6 +439,7 @@ struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm) {
       .members_index = state->members_index,
       .tokens_index = state->tokens_index,
       .level = state->level,
+      .has_binary_keys = state->binary_keys > 0,
       .revisions = state->revisions,
       .index = state->last_applied,
   };

@@ -1,6 +1,6 @@
 /* The replicated state machine. It holds the keys with their values and versions, the leases, the sessions, the last
  * request of each client, the cluster members, the access tokens, and the command level. Values are arbitrary bytes;
- * keys are UTF-8 without NUL.
+ * so are keys, from BINARY_KEYS_LEVEL on.
  *
  * It is deterministic: the same commands at the same indices give the same state, digest and snapshot bytes on every
  * node. So it must not depend on time, random numbers, I/O, hash order or pointer order. A mutex protects it, so any
@@ -116,6 +116,8 @@ struct kvsm_scan {
 void kvsm_scan_begin(struct kvsm_scan *scan, const struct kvsm_view *view, struct bytes prefix, struct bytes after,
                      size_t limit, size_t bytes_max);
 bool kvsm_scan_next(struct kvsm_scan *scan, struct bytes *key, struct bytes *value, struct key_versions *versions);
+/* Continues after all keys that begin with `prefix`, as the last returned key does. */
+void kvsm_scan_skip(struct kvsm_scan *scan, struct bytes prefix);
 
 /* Returns the flags, the lock counter and the holder of a key in a view. */
 struct key_marks kvsm_view_marks(const struct kvsm_view *view, struct bytes key);

@@ -6,6 +6,7 @@
 #include "base/ending.h"
 #include "kvsm/rights.h"
 #include "kvsm/snapshot_size.h"
+#include "types/key.h"
 
 struct bytes client_key_encode(struct bytes client_id, uint64_t token, uint8_t out[CLIENT_KEY_BYTES_MAX]) {
   if (token == 0 || client_id.len == 0) return client_id;
@@ -104,14 +105,17 @@ static struct hash128 *table_digest(struct kvsm_state *state, enum state_table t
 
 /* These two functions keep the digest and the sizes up to date. `stored` is a value in the map. */
 static void count_added(struct kvsm_state *state, enum state_table table, size_t key_bytes, struct bytes stored) {
+  const struct bytes key = bytes_make(stored.data - key_bytes, key_bytes);
   hash128_add(table_digest(state, table), content_hash(table, key_bytes, stored));
   if (table == STATE_ENTRIES && has_writes(stored)) state->counted_keys++;
-  state->string_bytes[table] += snapshot_size_of_strings(table, bytes_make(stored.data - key_bytes, key_bytes), stored);
+  if (table == STATE_ENTRIES && !key_is_text(key)) state->binary_keys++;
+  state->string_bytes[table] += snapshot_size_of_strings(table, key, stored);
 }
 
 void kvsm_state_count_removed(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes stored) {
   hash128_sub(table_digest(state, table), content_hash(table, key.len, stored));
   if (table == STATE_ENTRIES && has_writes(stored)) state->counted_keys--;
+  if (table == STATE_ENTRIES && !key_is_text(key)) state->binary_keys--;
   state->string_bytes[table] -= snapshot_size_of_strings(table, key, stored);
 }
 
@@ -164,10 +168,10 @@ void kvsm_state_set_level(struct kvsm_state *state, uint32_t level) {
   hash128_add(&state->rest_digest, level_hash(level));
 }
 
-/* Level 8 has added commands, but nothing to the state. */
+/* Level 8 has added commands, but nothing to the state. Level 9 has added only binary keys. */
 void kvsm_snapshot_lower_level(struct kvsm_snapshot *snapshot) {
-  _Static_assert(COMMAND_LEVEL == 8, "decide which content needs the new level");
-  if (snapshot->level <= REVISIONS_LEVEL) return;
+  _Static_assert(COMMAND_LEVEL == 9, "decide which content needs the new level");
+  if (snapshot->level <= REVISIONS_LEVEL || snapshot->has_binary_keys) return;
   hash128_sub(&snapshot->digest, level_hash(snapshot->level));
   snapshot->level = REVISIONS_LEVEL;
   hash128_add(&snapshot->digest, level_hash(snapshot->level));

@@ -166,12 +166,17 @@ void key_walk_begin(struct key_walk *walk, const struct kvsm_view *view, const s
   walk->hidden = buffer_view(&overlay->hidden);
   walk->range = range;
   walk->is_descending = is_descending && range.end.len > 0;
-  struct bytes start = walk->is_descending ? range.end : range.first;
-  kvmap_snapshot_seek(view->entries, start, &walk->of_view.cursor);
+  if (walk->is_descending)
+    kvmap_snapshot_seek_end(view->entries, range, &walk->of_view.cursor);
+  else
+    kvmap_snapshot_seek(view->entries, range.first, &walk->of_view.cursor);
   advance(walk, &walk->of_view);
   walk->of_overlay.has_next = false;
   if (overlay->entries == NULL) return;
-  kvmap_seek(overlay->entries, start, &walk->of_overlay.cursor);
+  if (walk->is_descending)
+    kvmap_seek_end(overlay->entries, range, &walk->of_overlay.cursor);
+  else
+    kvmap_seek(overlay->entries, range.first, &walk->of_overlay.cursor);
   advance(walk, &walk->of_overlay);
 }
 
@@ -201,8 +206,10 @@ enum key_walk_step key_walk_next(struct key_walk *walk, struct entry *out) {
 bool key_walk_count(struct key_walk *walk, uint64_t *count) {
   struct entry entry;
   if (next_side(walk) < 0 && walk->hidden.len == 0) {
-    struct bytes end = walk->of_overlay.has_next ? walk->of_overlay.key : walk->range.end;
-    *count += 1 + kvmap_skip_leaf(&walk->of_view.cursor, end);
+    struct key_range run = walk->range;
+    if (walk->of_overlay.has_next)
+      run.end = walk->of_overlay.key; /* after a key of the view, so not KEY_RANGE_NO_END */
+    *count += 1 + kvmap_skip_leaf(&walk->of_view.cursor, run);
     advance(walk, &walk->of_view);
     return true;
   }

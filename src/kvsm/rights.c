@@ -39,7 +39,7 @@ struct holding {
   uint64_t owner;
 };
 
-/* Finds the first key that is not less than `from`, which begins with the id. */
+/* Finds the first key that is not less than `from`, a key of the map. */
 static bool find_key(const struct holding *holding, struct bytes from, struct bytes *key) {
   struct kvmap_cursor cursor;
   struct bytes id, nothing;
@@ -50,17 +50,18 @@ static bool find_key(const struct holding *holding, struct bytes from, struct by
 /* Checks all keys from the first one, `key`. Skips the keys of a grant at once, so the work does not grow with the
  * number of keys. */
 static bool writes_all_keys(const struct token *token, const struct holding *holding, struct bytes key) {
-  struct buffer after = {0};
+  struct buffer granted = {0}, end = {0};
   struct bytes prefix;
   bool allowed;
   while ((allowed = token_find_grant(token, RIGHT_WRITE, key, &prefix))) {
-    buffer_clear(&after);
-    buffer_append_bytes(&after, holding->id);
-    buffer_append_bytes(&after, prefix);
-    buffer_append_byte(&after, 0xff); /* UTF-8 has only smaller bytes */
-    if (!find_key(holding, buffer_view(&after), &key)) break;
+    buffer_clear(&granted);
+    buffer_append_bytes(&granted, holding->id);
+    buffer_append_bytes(&granted, prefix);
+    struct key_range range = key_range_of_prefix(buffer_view(&granted), &end);
+    if (key_range_is_endless(range) || !find_key(holding, range.end, &key)) break;
   }
-  buffer_deinit(&after);
+  buffer_deinit(&granted);
+  buffer_deinit(&end);
   return allowed;
 }
 

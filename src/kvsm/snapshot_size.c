@@ -22,7 +22,7 @@ enum {
 uint64_t snapshot_size_of_strings(enum state_table table, struct bytes key, struct bytes stored) {
   uint64_t token;
   if (table == STATE_CLIENTS) return json_text_bytes(client_key_decode(key, &token));
-  return json_text_bytes(key) + json_value_bytes(key_versions_split(stored, NULL));
+  return json_key_bytes(key) + json_value_bytes(key_versions_split(stored, NULL));
 }
 
 static uint64_t digits(uint64_t number) {

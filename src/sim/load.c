@@ -447,9 +447,17 @@ static void make_txn(struct command *command, struct buffer *items) {
                               .items_count = 2};
 }
 
+/* Clients never read these keys, and do without them while a member is too old. */
+static struct name expiring_name(const struct sim_load *load, char kind, uint32_t number) {
+  struct name name = name_of(kind, number);
+  if (load->options.binary_keys && number % 2 == 1)
+    snprintf(name.text, sizeof name.text, number % 4 == 1 ? "\xff%c%u" : "%c%u\xc3", kind, number);
+  return name;
+}
+
 /* Turns a put into an mput of two keys, the second of which expires. */
 static void add_expiring_key(struct sim_load *load, const struct sim_operation *operation, struct command *command) {
-  struct name name = name_of('e', (uint32_t)(operation->value % EXPIRING_KEYS));
+  struct name name = expiring_name(load, 'e', (uint32_t)(operation->value % EXPIRING_KEYS));
   buffer_clear(&load->items);
   command_append_leased_item(&load->items, 0, command->key, command->value);
   command_append_leased_item(&load->items, LEASE_NEW + operation->ttl_ms, bytes_of(name.text), bytes_of("expires"));
@@ -476,7 +484,7 @@ static struct sim_request make_write(struct sim_client *client) {
   static const char *const queries[] = {"mode=sync", "mode=async", "mode=sync&forward=true", "mode=async&forward=true"};
   struct sim_load *load = client->world->load;
   const struct sim_operation *operation = &client->operation;
-  struct name client_id = name_of('c', client->number), leased = name_of('l', client->number);
+  struct name client_id = name_of('c', client->number), leased = expiring_name(load, 'l', client->number);
   struct name key = name_of('k', operation->keys[0]);
   enum op_type op = operation->kind == LINEAR_PUT ? OP_PUT : operation->kind == LINEAR_CAS ? OP_CAS : OP_DELETE;
   struct command command = {.op = operation->by_prefix ? OP_DELETE_PREFIX : op,

@@ -5,6 +5,8 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "types/json.h"
+#include "types/key.h"
 
 #define TEXT(view) (int)(view).len, (view).len > 0 ? (const char *)(view).data : ""
 
@@ -27,10 +29,22 @@ static struct sim_request finish(struct sim_text *text, const char *method) {
                               0};
 }
 
+static void write_path(struct buffer *target, struct bytes key) {
+  struct buffer scratch = {0};
+  struct bytes spelling = key_spell(key, &scratch);
+  buffer_append_text(target, "/kv/");
+  for (size_t i = 0; i < spelling.len; i++) {
+    uint8_t byte = spelling.data[i];
+    buffer_append_format(target, byte == '\0' || byte == '%' ? "%%%02X" : "%c", byte);
+  }
+  buffer_append_byte(target, '?');
+  buffer_deinit(&scratch);
+}
+
 /* Writes a put: as a raw value if it is plain, and otherwise as JSON. */
 static void write_put(struct sim_text *text, const struct command *command) {
   const struct condition *condition = &command->condition;
-  buffer_append_format(&text->target, "/kv/%.*s?", TEXT(command->key));
+  write_path(&text->target, command->key);
   if (condition->type == CONDITION_MODIFIED && condition->index == 0)
     buffer_append_text(&text->headers, "If-None-Match: *\r\n");
   else if (condition->type == CONDITION_MODIFIED)
@@ -65,7 +79,9 @@ static void write_mput(struct sim_text *text, const struct command *command) {
   while (rest.len > 0) {
     uint64_t lease = command_item_lease(command->op, rest);
     CHECK(command_next_item(command->op, &rest, &key, &value));
-    buffer_append_format(&text->body, "{\"key\":\"%.*s\",\"value\":\"%.*s\"", TEXT(key), TEXT(value));
+    buffer_append_text(&text->body, "{\"key\":");
+    json_write_key(&text->body, key);
+    buffer_append_format(&text->body, ",\"value\":\"%.*s\"", TEXT(value));
     if (lease != 0) buffer_append_format(&text->body, ",\"ttl_ms\":%" PRIu64, lease - LEASE_NEW);
     buffer_append_text(&text->body, rest.len > 0 ? "}," : "}]}");
   }
@@ -93,7 +109,7 @@ struct sim_request sim_http_write(struct sim_text *text, const struct command *c
   } else {
     method = "DELETE";
     if (command->op == OP_RELEASE) buffer_append_format(&text->target, "/leases/%" PRIu64 "?", command->lease);
-    if (command->op == OP_DELETE) buffer_append_format(&text->target, "/kv/%.*s?", TEXT(command->key));
+    if (command->op == OP_DELETE) write_path(&text->target, command->key);
     if (command->op == OP_DELETE_PREFIX)
       buffer_append_format(&text->target, "/kv?prefix=%.*s&limit=%" PRIu64 "&", TEXT(command->key), command->limit);
   }

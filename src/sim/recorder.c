@@ -9,6 +9,7 @@
 #include "types/consul.h"
 #include "types/etcd.h"
 #include "types/json.h"
+#include "types/key.h"
 
 /* The recording consists of two parts. When the newer one is full, it replaces the older one. */
 enum { PART_BYTES_MAX = 24 << 20, VALUE_CHARS_MAX = 24, SESSION_CHARS_MAX = 8, OPS_SHOWN_MAX = 3 };
@@ -211,6 +212,19 @@ static void append_short(struct buffer *out, struct bytes value) {
   if (len < value.len) buffer_append_text(out, "...");
 }
 
+static void append_key(struct buffer *out, struct bytes key) {
+  struct buffer scratch = {0};
+  append_short(out, key_spell(key, &scratch));
+  buffer_deinit(&scratch);
+}
+
+static void append_range(struct buffer *out, struct key_range range) {
+  append_key(out, range.first);
+  if (range.end.len == 0) return;
+  buffer_append_text(out, " up to ");
+  append_key(out, key_range_is_endless(range) ? bytes_of("the end") : range.end);
+}
+
 /* Appends the beginning of a UUID, which is enough to tell the sessions of a run apart. */
 static void append_session(struct buffer *out, struct session_id id) {
   size_t start = out->len;
@@ -226,7 +240,7 @@ static void append_consul_ops(struct buffer *out, struct bytes ops) {
   while (consul_next_op(&ops, &op)) {
     if (++count > OPS_SHOWN_MAX) continue;
     buffer_append_format(out, "%s%s ", count > 1 ? "; " : "", consul_verb_name(op.verb));
-    append_short(out, op.key);
+    append_key(out, op.key);
     if (op.value.len > 0) buffer_append_text(out, " = ");
     append_short(out, op.value);
     if (!session_id_parse(op.session, &id)) continue;
@@ -247,13 +261,12 @@ static void append_etcd_items(struct buffer *out, struct bytes items) {
     if (item.kind >= ETCD_READ || ++count > OPS_SHOWN_MAX) continue;
     buffer_append_format(out, "%s%s%s ", count > 1 ? "; " : "", item.part == TXN_ELSE ? "else " : "",
                          item.part == TXN_IF ? "if" : kinds[item.kind]);
-    append_short(out, item.key);
-    if (item.end.len > 0) buffer_append_text(out, " up to ");
-    append_short(out, item.end);
+    append_range(out, etcd_item_range(&item));
+    if (item.kind == ETCD_DELETE) continue;
     if (item.part == TXN_IF)
       buffer_append_format(out, " %s %s ", kinds[item.kind], relations[item.flags]);
     else if (item.operand.len > 0)
-      buffer_append_text(out, item.kind == ETCD_PUT ? " = " : " up to ");
+      buffer_append_text(out, " = ");
     if (item.part == TXN_IF && item.kind != ETCD_IF_VALUE)
       buffer_append_format(out, "%lld", (long long)item.number);
     else
@@ -280,7 +293,7 @@ static void append_command(struct buffer *out, const struct command *command) {
   buffer_append_text(out, op_type_name(command->op));
   if (op_has_operand(command->op, OPERAND_MARK)) buffer_append_format(out, " %llu", (unsigned long long)command->mark);
   if (command->key.len > 0 || has_session || has_session_id) buffer_append_byte(out, ' ');
-  append_short(out, command->key);
+  append_key(out, command->key);
   if (op_has_operand(command->op, OPERAND_VALUE)) {
     buffer_append_text(out, " = ");
     append_short(out, command->value);

@@ -7,6 +7,7 @@
 #include "base/encoding.h"
 #include "base/hash.h"
 #include "types/etcd.h"
+#include "types/key.h"
 #include "types/members.h"
 #include "types/tokens.h"
 
@@ -20,6 +21,7 @@ enum {
   OP_CONDITIONAL = 8,      /* op code of a command with a condition; the real op follows the condition */
   OP_PUT_LEASED = 15,      /* op code of a put with a lease */
   OP_BATCH_PUT_TTLS = 18,  /* op code of an mput in which an entry has its own TTL */
+  HAS_BINARY_KEYS = 128,   /* flag in the op code of the head */
   CONDITION_BYTES = 10,    /* total size of: condition type, condition index, op */
   LEASED_BYTES = 25,       /* total size of: condition type, condition index, lease, ttl_ms */
   HAS_ELSE = 1,            /* flags of a transaction */
@@ -63,7 +65,7 @@ static void append_head(struct buffer *out, const struct command *command) {
   uint64_t version = command->token != 0 ? VERSION_WITH_TOKEN : COMMAND_VERSION;
   if (command->fingerprint.hash != 0) version = VERSION_WITH_FINGERPRINT;
   to = le_store(to, version, 1);
-  to = le_store(to, op, 1);
+  to = le_store(to, op | (command->binary_keys ? HAS_BINARY_KEYS : 0), 1);
   to = le_store(to, command->client_id.len, 2);
   le_store(to, command->seq, 8);
   out->len += COMMAND_HEAD_BYTES;
@@ -268,10 +270,12 @@ static inline bool take_operand(struct bytes *cursor, struct command *command, e
 static enum status split(struct bytes encoded, struct command *command) {
   *command = (struct command){0};
   if (!take_head(&encoded, command)) return STATUS_INVALID;
+  command->binary_keys = ((int)command->op & HAS_BINARY_KEYS) != 0;
+  command->op = (enum op_type)((int)command->op & ~HAS_BINARY_KEYS);
   if ((int)command->op == OP_CONDITIONAL && !take_condition(&encoded, command)) return STATUS_INVALID;
   if ((int)command->op == OP_PUT_LEASED && !take_leased(&encoded, command)) return STATUS_INVALID;
   if ((int)command->op == OP_BATCH_PUT_TTLS) command->op = OP_BATCH_PUT_LEASED;
-  if (!op_is_known(command->op)) return STATUS_UNSUPPORTED;
+  if (!op_is_known(command->op) || (command->binary_keys && !op_has_keys(command->op))) return STATUS_UNSUPPORTED;
   for (const enum operand *operand = command_row(command)->operands; *operand != OPERAND_NONE; operand++)
     if (!take_operand(&encoded, command, *operand)) return STATUS_INVALID;
   return encoded.len == 0 ? STATUS_OK : STATUS_INVALID;
@@ -368,17 +372,17 @@ static uint64_t operand_level(const struct command *command, enum operand operan
 
 enum key_fault { KEY_FINE, KEY_EMPTY, KEY_TOO_LONG, KEY_NOT_UTF8, KEY_HOLDS_NUL };
 
-static enum key_fault key_fault(struct bytes key) {
+static enum key_fault key_fault(struct bytes key, bool may_be_binary) {
   if (key.len == 0) return KEY_EMPTY;
   if (key.len > KEY_BYTES_CAP) return KEY_TOO_LONG;
-  if (memchr(key.data, 0, key.len) != NULL) return KEY_HOLDS_NUL;
-  return utf8_valid(key) ? KEY_FINE : KEY_NOT_UTF8;
+  if (may_be_binary || key_is_text(key)) return KEY_FINE;
+  return memchr(key.data, 0, key.len) != NULL ? KEY_HOLDS_NUL : KEY_NOT_UTF8;
 }
 
 /* The request field that contains the key. The error message begins with the name of this field. */
 enum key_place { IN_KEY, IN_ENTRIES, IN_KEYS, IN_TXN };
 
-static const char *key_message(struct bytes key, enum key_place place) {
+static const char *key_message(struct bytes key, bool may_be_binary, enum key_place place) {
   static const char *const messages[][5] = {
       [IN_KEY] = {NULL, "key: must not be empty", "key: longer than 65535 bytes", "key: not valid UTF-8",
                   "key: must not contain NUL"},
@@ -389,7 +393,7 @@ static const char *key_message(struct bytes key, enum key_place place) {
       [IN_TXN] = {NULL, "txn: a key must not be empty", "txn: a key is longer than 65535 bytes",
                   "txn: a key is not valid UTF-8", "txn: a key must not contain NUL"},
   };
-  return messages[place][key_fault(key)];
+  return messages[place][key_fault(key, may_be_binary)];
 }
 
 static const char *items_count_fault(const struct command *command) {
@@ -428,9 +432,9 @@ static const char *operand_fault(const struct command *command, enum operand ope
   struct session session;
   switch (operand) {
   case OPERAND_KEY:
-    return key_validate(command->key);
+    return key_validate(command->key, command->binary_keys);
   case OPERAND_PREFIX:
-    if (command->key.len == 0 || key_fault(command->key) == KEY_FINE) return NULL;
+    if (command->key.len == 0 || key_fault(command->key, command->binary_keys) == KEY_FINE) return NULL;
     return "prefix: expected at most 65535 bytes of UTF-8 without NUL";
   case OPERAND_VALUE:
     return command->value.len <= VALUE_BYTES_CAP ? NULL : "value: longer than 16777215 bytes";
@@ -454,9 +458,9 @@ static const char *operand_fault(const struct command *command, enum operand ope
   case OPERAND_ADDITION:
     return command->value.len == ADDITION_BYTES ? NULL : "value: expected an encoded addition";
   case OPERAND_CONSUL_OPS:
-    return consul_ops_validate(command->value);
+    return consul_ops_validate(command->value, command->binary_keys);
   case OPERAND_ETCD_ITEMS:
-    return etcd_items_validate(command->value);
+    return etcd_items_validate(command->value, command->binary_keys);
   case OPERAND_SESSION:
     return session_decode(command->value, &session) ? session_validate(&session) : "value: expected an encoded session";
   case OPERAND_SESSION_ID:
@@ -500,6 +504,14 @@ uint64_t command_hash(const struct command *command) {
   return hash >> 1 | 1;
 }
 
+bool command_needs_binary_keys(const struct command *command) {
+  if (command->op == OP_ETCD_TXN) return etcd_items_need_binary_keys(command->value);
+  if (command->op == OP_CONSUL_TXN) return consul_ops_need_binary_keys(command->value);
+  for (struct bytes rest = command->items, key, value; command_next_item(command->op, &rest, &key, &value);)
+    if (!key_is_text(key)) return true;
+  return !key_is_text(command->key);
+}
+
 void command_encode(const struct command *command, struct buffer *out) {
   append_head(out, command);
   for (const enum operand *operand = command_row(command)->operands; *operand != OPERAND_NONE; operand++)
@@ -531,7 +543,7 @@ enum status command_decode(struct bytes encoded, struct command *out) {
   if (status != STATUS_OK) return status;
   for (const enum operand *operand = command_row(&command)->operands; *operand != OPERAND_NONE; operand++)
     if (!operand_is_wellformed(&command, *operand)) return STATUS_INVALID;
-  if ((encoded.data[1] == OP_BATCH_PUT_TTLS) != has_entry_ttl(&command)) return STATUS_INVALID;
+  if (((encoded.data[1] & ~HAS_BINARY_KEYS) == OP_BATCH_PUT_TTLS) != has_entry_ttl(&command)) return STATUS_INVALID;
   if (command.level > COMMAND_LEVEL) return STATUS_UNSUPPORTED;
   *out = command;
   return STATUS_OK;
@@ -547,6 +559,7 @@ uint64_t command_leases_max(struct bytes encoded) {
 /* Returns the level that the version and the op code in the head of a command need. */
 static uint64_t head_level(struct bytes encoded) {
   uint8_t version = encoded.data[0], code = encoded.data[1];
+  if ((code & HAS_BINARY_KEYS) != 0) return BINARY_KEYS_LEVEL;
   if (version == VERSION_WITH_FINGERPRINT) return FINGERPRINT_LEVEL;
   if (version == VERSION_WITH_TOKEN || code == OP_BATCH_PUT_TTLS) return 3;
   return code == OP_CONDITIONAL || code == OP_PUT_LEASED ? 2 : 1;
@@ -626,14 +639,15 @@ const char *command_validate_head(const struct command *command) {
   return fault;
 }
 
-const char *command_validate_items(enum op_type op, struct bytes *rest, uint32_t items_max) {
+const char *command_validate_items(const struct command *command, struct bytes *rest, uint32_t items_max) {
+  const enum op_type op = command->op;
   enum key_place place = op == OP_TXN ? IN_TXN : op == OP_BATCH_DELETE ? IN_KEYS : IN_ENTRIES;
   struct bytes key;
   struct bytes value = {0};
   for (uint32_t i = 0; i < items_max; i++) {
     uint64_t lease = command_item_lease(op, *rest);
     if (!command_next_item(op, rest, &key, &value)) break;
-    const char *fault = key_message(key, place);
+    const char *fault = key_message(key, command->binary_keys, place);
     if (fault != NULL) return fault;
     if (lease != 0 && key.len > LEASED_KEY_BYTES_MAX)
       return op == OP_TXN ? "txn: a key with a lease is longer than 65527 bytes"
@@ -652,11 +666,11 @@ const char *command_validate_items(enum op_type op, struct bytes *rest, uint32_t
 const char *command_validate(const struct command *command) {
   const char *fault = command_validate_head(command);
   struct bytes rest = command->items;
-  return fault != NULL || command->items_count == 0 ? fault : command_validate_items(command->op, &rest, UINT32_MAX);
+  return fault != NULL || command->items_count == 0 ? fault : command_validate_items(command, &rest, UINT32_MAX);
 }
 
-const char *key_validate(struct bytes key) {
-  return key_message(key, IN_KEY);
+const char *key_validate(struct bytes key, bool may_be_binary) {
+  return key_message(key, may_be_binary, IN_KEY);
 }
 
 bool condition_is_true(struct condition condition, struct bytes expected, uint64_t created, uint64_t modified,

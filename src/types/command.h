@@ -8,6 +8,7 @@
  *   - 15 (level 2): a put with a lease. These fields come before its operands, where condition 0 means none:
  *       u8 condition   u64 index   u64 lease   u64 ttl_ms
  *   - 18 (level 3): an mput_leased in which an entry has its own TTL.
+ * A command with `binary_keys` needs level 9, and adds 128 to the op code in its head.
  * A command with a token needs level 3. It has version = 2, and these fields between client_id and the rest:
  *   u64 token   u8 is_admin
  * A command with a fingerprint needs level 4. It has version = 3, and these fields between client_id and the rest:
@@ -93,6 +94,7 @@ struct command {
   bool is_admin;                  /* the token is an admin token; see command_lease_owner */
   struct fingerprint fingerprint; /* optional; only with a client_id and a seq */
   enum op_type op;
+  bool binary_keys;           /* allows binary keys and intervals without an end; see command_needs_binary_keys */
   struct condition condition; /* put, delete: optional; tokens: CONDITION_MODIFIED with the current list's index */
   struct bytes key;           /* put, delete, cas, add: the key; delete_prefix: the prefix, which can be empty */
   struct bytes value; /* put, cas: the new value; or an operand with an encoding of its own, such as an addition */
@@ -123,6 +125,10 @@ uint64_t command_hash(const struct command *command);
 static inline const struct op_row *command_row(const struct command *command) {
   return &op_rows[command->op];
 }
+
+/* Returns whether the command is valid only with `binary_keys`. The head has this flag so that the level of a command
+ * is known without a look at its keys. */
+bool command_needs_binary_keys(const struct command *command);
 
 /* Appends the encoding of `command`. The items of a batch must already be encoded in command->items. */
 void command_encode(const struct command *command, struct buffer *out);
@@ -169,8 +175,8 @@ const char *command_validate(const struct command *command);
  * but the content of the items. command_validate_items checks the next `items_max` items; `rest` starts as
  * command->items. */
 const char *command_validate_head(const struct command *command);
-const char *command_validate_items(enum op_type op, struct bytes *rest, uint32_t items_max);
-const char *key_validate(struct bytes key);
+const char *command_validate_items(const struct command *command, struct bytes *rest, uint32_t items_max);
+const char *key_validate(struct bytes key, bool may_be_binary);
 
 /* ---- transactions ----
  *

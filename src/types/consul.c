@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "types/command.h"
+#include "types/key.h"
 
 static void append_counted(struct buffer *out, struct bytes view) {
   CHECK(view.len <= UINT32_MAX);
@@ -160,11 +161,19 @@ bool consul_ops_decode(struct bytes ops) {
   return consul_ops_count(ops) > 0;
 }
 
-const char *consul_ops_validate(struct bytes ops) {
+bool consul_ops_need_binary_keys(struct bytes ops) {
+  for (struct consul_op op; consul_next_op(&ops, &op);)
+    if (!key_is_text(op.key)) return true;
+  return false;
+}
+
+const char *consul_ops_validate(struct bytes ops, bool binary_keys) {
   struct consul_op op;
   if (!consul_ops_decode(ops)) return "value: expected 1 to 128 encoded operations";
   while (consul_next_op(&ops, &op)) {
-    const char *fault = op.key.len == 0 && consul_verb_takes_prefix(op.verb) ? NULL : key_validate(op.key);
+    bool may_be_binary = binary_keys && !consul_verb_writes(op.verb);
+    const char *fault =
+        op.key.len == 0 && consul_verb_takes_prefix(op.verb) ? NULL : key_validate(op.key, may_be_binary);
     if (fault != NULL) return fault;
     if (op.verb == VERB_LOCK && op.key.len > LOCKED_KEY_BYTES_MAX) return "key: a lock is longer than 65519 bytes";
     if (op.value.len > VALUE_BYTES_CAP) return "value: longer than 16777215 bytes";

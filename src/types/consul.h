@@ -147,7 +147,9 @@ uint32_t consul_ops_count(struct bytes ops);
 /* Returns whether `ops` consists of 1 to CONSUL_OPS_MAX well-formed operations. */
 bool consul_ops_decode(struct bytes ops);
 /* Returns NULL if all operations are valid, otherwise a static message that names the field. */
-const char *consul_ops_validate(struct bytes ops);
+const char *consul_ops_validate(struct bytes ops, bool binary_keys);
+/* Returns whether an operation names a binary key. Only an operation that does not write may do that. */
+bool consul_ops_need_binary_keys(struct bytes ops);
 
 enum consul_outcome {
   OUTCOME_OK,

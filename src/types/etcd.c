@@ -2,6 +2,8 @@
 
 #include <stdlib.h>
 
+#include "types/key.h"
+
 enum { ITEM_HEAD_BYTES = 3, FLAGS_MAX = 3, HAS_END = 4, SKIP_BYTES = 4 };
 #define NO_BRANCH UINT32_MAX
 
@@ -166,9 +168,10 @@ static void list_bounds(struct bytes items, struct buffer *bounds, struct buffer
     if (item.kind == ETCD_TXN) buffer_append(txns, &(struct sweep_txn){.parent = branch}, sizeof(struct sweep_txn));
     if (item.kind == ETCD_PUT) add_bound(bounds, item.key, KEY_IS_PUT, branch);
     if (item.kind == ETCD_DELETE && item.operand.len == 0) add_bound(bounds, item.key, KEY_IS_DELETED, branch);
-    if (item.kind != ETCD_DELETE || bytes_compare(item.key, item.operand) >= 0) continue;
+    const struct key_range range = etcd_item_range(&item);
+    if (item.kind != ETCD_DELETE || range.end.len == 0 || key_range_ends_before(range, range.first)) continue;
     add_bound(bounds, item.key, INTERVAL_BEGINS, branch);
-    add_bound(bounds, item.operand, INTERVAL_ENDS, branch);
+    if (!key_range_is_endless(range)) add_bound(bounds, range.end, INTERVAL_ENDS, branch);
   }
 }
 
@@ -209,12 +212,27 @@ bool etcd_items_overlap(struct bytes items) {
 
 /* ---- rules ---- */
 
-const char *etcd_items_validate(struct bytes items) {
+bool etcd_items_need_binary_keys(struct bytes items) {
+  for (struct etcd_item item; etcd_next_item(&items, &item);)
+    if (item.kind == ETCD_PUT ? !key_is_text(item.key) : key_range_is_endless(etcd_item_range(&item))) return true;
+  return false;
+}
+
+void etcd_items_end_after_text(struct buffer *items) {
+  struct bytes rest = buffer_view(items);
+  for (struct etcd_item item; etcd_next_item(&rest, &item);) {
+    struct key_range range = etcd_item_range(&item);
+    if (key_range_is_endless(range)) items->data[range.end.data - items->data] = 0xff;
+  }
+}
+
+const char *etcd_items_validate(struct bytes items, bool binary_keys) {
   if (!etcd_items_decode(items)) return "value: expected a list or a tree of encoded items";
   if (!etcd_is_tree(items) && etcd_items_overlap(items)) return "key: is written twice";
   for (struct etcd_item item; etcd_next_item(&items, &item);) {
+    if (!binary_keys && key_range_is_endless(etcd_item_range(&item))) return "value: an interval has no end";
     if (item.kind != ETCD_PUT) continue;
-    const char *fault = key_validate(item.key);
+    const char *fault = key_validate(item.key, binary_keys);
     if (fault != NULL) return fault;
     if (item.number != 0 && item.key.len > LEASED_KEY_BYTES_MAX)
       return "key: a key with a lease is longer than 65527 bytes";

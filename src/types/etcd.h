@@ -48,9 +48,9 @@ enum etcd_put_flag { ETCD_KEEPS_VALUE = 1, ETCD_KEEPS_LEASE = 2 }; /* with eithe
 struct etcd_item {
   enum txn_part part;
   enum etcd_kind kind;
-  uint8_t flags;        /* a comparison: enum etcd_relation; a put: enum etcd_put_flag */
-  uint64_t number;      /* a comparison: its right side, as an int64_t; a put: the lease, or 0 */
-  struct bytes key;     /* any bytes, except in a put */
+  uint8_t flags;   /* a comparison: enum etcd_relation; a put: enum etcd_put_flag */
+  uint64_t number; /* a comparison: its right side, as an int64_t; a put: the lease, or 0 */
+  struct bytes key;
   struct bytes operand; /* a value; for a deletion, key_range.end */
   struct bytes end;     /* a comparison: key_range.end */
 };
@@ -73,7 +73,11 @@ bool etcd_next_item(struct bytes *items, struct etcd_item *out);
 /* Returns whether all items are well-formed and in order, and no part has too many. */
 bool etcd_items_decode(struct bytes items);
 /* Returns NULL if all items are valid, otherwise a static message that names the field. */
-const char *etcd_items_validate(struct bytes items);
+const char *etcd_items_validate(struct bytes items, bool binary_keys);
+/* Returns whether an item puts a binary key, or has an interval without an end. Other bounds need no new level. */
+bool etcd_items_need_binary_keys(struct bytes items);
+/* Gives each interval without an end the end 0xff, which is after all keys below BINARY_KEYS_LEVEL. */
+void etcd_items_end_after_text(struct buffer *items);
 /* Returns whether well-formed items can put a key twice, or put a key that they also delete. Only a list is invalid
  * then, because this takes too long for a large tree. */
 bool etcd_items_overlap(struct bytes items);

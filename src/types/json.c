@@ -14,6 +14,7 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "base/hash.h"
+#include "types/key.h"
 #include "types/limits.h"
 
 enum {
@@ -599,6 +600,12 @@ void json_write_string(struct buffer *out, struct bytes value) {
   buffer_append_byte(out, '"');
 }
 
+void json_write_key(struct buffer *out, struct bytes key) {
+  struct buffer scratch = {0};
+  json_write_string(out, key_spell(key, &scratch));
+  buffer_deinit(&scratch);
+}
+
 void json_write_bytes_field(struct buffer *out, const char *name, struct bytes value) {
   buffer_append_byte(out, '"');
   buffer_append_text(out, name);
@@ -662,6 +669,12 @@ static size_t escaped_bytes(struct bytes text) {
 
 size_t json_text_bytes(struct bytes text) {
   return is_plain_ascii(text) ? text.len : escaped_bytes(text);
+}
+
+size_t json_key_bytes(struct bytes key) {
+  if (is_plain_ascii(key)) return key.len;
+  size_t text_bytes = key_text_bytes(key), bytes = escaped_bytes(bytes_make(key.data, text_bytes));
+  return text_bytes == key.len ? bytes : bytes + ESCAPE_CHARS_MAX + KEY_ESCAPE_CHARS * (key.len - text_bytes);
 }
 
 size_t json_value_bytes(struct bytes value) {

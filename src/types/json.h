@@ -60,6 +60,9 @@ size_t json_plain_bytes(struct bytes text);
 void json_write_string(struct buffer *out, struct bytes value);
 /* Appends a part of a string, escaped as by json_write_string, but without quotes. */
 void json_write_text(struct buffer *out, struct bytes part);
+/* Appends the spelling of a key (types/key.h) as a string. json_key_bytes returns its size, without the quotes. */
+void json_write_key(struct buffer *out, struct bytes key);
+size_t json_key_bytes(struct bytes key);
 /* Appends `"name":"value"` or, when the value is not UTF-8, `"name_base64":"..."`. `name` needs no escapes. */
 void json_write_bytes_field(struct buffer *out, const char *name, struct bytes value);
 /* Returns how many bytes json_write_text appends. */

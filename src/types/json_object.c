@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/encoding.h"
+#include "types/key.h"
 
 /* ---- messages ---- */
 
@@ -93,6 +94,8 @@ static const char *take_string(struct json_object *object, struct bytes text) {
     buffer_append_bytes(object->text, text);
   else if (base64_decode(text, object->text) != STATUS_OK)
     return json_object_refuse(object, object->name, "expected base64 (RFC 4648, padded)");
+  const char *fault = field->is_key ? key_unspell(object->text, start) : NULL;
+  if (fault != NULL) return json_object_refuse(object, object->name, "%s", fault);
   text = bytes_make(object->text->data + start, object->text->len - start);
   memcpy((char *)object->target + field->offset, &text, sizeof text);
   return field->check != NULL ? field->check(object, object->name, text) : NULL;
@@ -118,7 +121,15 @@ static const char *take_item(struct json_object *object, enum json_kind kind, st
   struct json_level *level = innermost(object);
   if (level->field->inside != NULL) return refuse_kind(object, NULL, json_kind_name(JSON_OBJECT), kind);
   if (kind != JSON_STRING) return refuse_kind(object, NULL, json_kind_name(JSON_STRING), kind);
+  const size_t start = object->text->len;
+  if (level->field->is_key && !key_is_text(text)) {
+    buffer_append_bytes(object->text, text);
+    const char *fault = key_unspell(object->text, start);
+    if (fault != NULL) return json_object_refuse(object, NULL, "%s", fault);
+    text = bytes_make(object->text->data + start, object->text->len - start);
+  }
   const char *message = level->field->check(object, NULL, text);
+  object->text->len = start;
   level->items++;
   return message;
 }

@@ -37,6 +37,7 @@ struct json_field {
   const char *base64_name;
   const struct json_shape *inside; /* fields of an object, or of the objects in an array; NULL: an array of strings */
   bool nullable;                   /* null is accepted; an array that is null counts as absent */
+  bool is_key;                     /* each string is the spelling of a key (types/key.h), and is converted */
   bool is_signed;                  /* JSON_NUMBER: the member is an int64_t, and `max` is not used */
   const char *expected;            /* describes the value in the message about a wrong type; NULL: the name of `kind` */
 };

@@ -55,6 +55,12 @@ bool op_has_operand(enum op_type op, enum operand operand) {
   return false;
 }
 
+bool op_has_keys(enum op_type op) {
+  return op_rows[op].rights == RIGHTS_OF_ITEMS || op_has_operand(op, OPERAND_ETCD_ITEMS) ||
+         op_has_operand(op, OPERAND_KEY) || op_has_operand(op, OPERAND_PREFIX) ||
+         op_has_operand(op, OPERAND_CONSUL_OPS);
+}
+
 const char *op_type_name(enum op_type op) {
   return op_is_known(op) ? op_rows[op].name : "unknown";
 }

@@ -44,8 +44,9 @@ enum op_type {
  * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
  * with an error message. The encoding and the effect of a command never change after its level was released
  * (spec/kvsm/level_*_spec.lua). */
-enum { COMMAND_LEVEL = 8 };
+enum { COMMAND_LEVEL = 9 };
 enum {
+  BINARY_KEYS_LEVEL = 9,   /* the command level for binary keys (types/key.h), and for intervals without an end */
   UNIQUE_LEASE_LEVEL = 8,  /* the command level that OP_UNIQUE_LEASE needs */
   TXN_TREE_LEVEL = 8,      /* the command level for nested and large transactions of etcd's API (types/etcd.h) */
   REPEATS_LEVEL = 8,       /* the command level from which a key that changes twice leaves a trace (kvsm/deletions.h) */
@@ -135,11 +136,12 @@ extern const struct op_row op_rows[]; /* has OP_TYPES rows */
 static inline bool op_is_known(enum op_type op) {
   return op < OP_TYPES && op_rows[op].name != NULL;
 }
-/* These two functions need an op below OP_TYPES. */
+/* These three functions need an op below OP_TYPES. */
 static inline bool op_has_flag(enum op_type op, enum op_flag flag) {
   return (op_rows[op].flags & (uint32_t)flag) != 0;
 }
 bool op_has_operand(enum op_type op, enum operand operand);
+bool op_has_keys(enum op_type op); /* whether its operands name keys */
 
 const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; "unknown" for an invalid op */
 enum op_type op_type_parse(struct bytes name); /* 0: there is none */

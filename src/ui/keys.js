@@ -2,11 +2,11 @@
 // GET /watch.
 import { get, may, put, session } from "./api.js";
 import { ask, field, h, setText } from "./dom.js";
-import { closeValue, followValue, showValue } from "./value.js";
+import { closeValue, followValue, keyLabel, showValue } from "./value.js";
 
 const PAGE_ITEMS = 100;
 const REQUEST_KEYS = 500;
-const LAST_CHARACTER = "\u{10ffff}";
+const LAST_BYTES = "\0%FF%FF%FF%FF";
 const RETRY_MS = 2000;
 const FLASH_MS = 1500;
 const CHECK_MS = 200; // after this time, the page checks once whether a folder has become empty
@@ -25,14 +25,20 @@ let opened = 0; // grows when the list is opened or closed
 let isOpen = false;
 let openKey = null;
 
-// Returns a sort key for a UTF-16 code unit. Surrogates sort last, as in the order of code points.
-const rank = unit => unit >= 0xe000 ? unit - 0x800 : unit >= 0xd800 ? unit + 0x2000 : unit;
+const encoder = new TextEncoder();
 
-// Compares keys as the cluster does: by their UTF-8 bytes. This gives the same order as comparing code points.
-function compare(a, b) {
+// Returns the bytes of a key. In a binary key, the bytes after the NUL are written as %XX.
+function bytesOf(key) {
+  const [text, rest = ""] = key.split("\0");
+  return [...encoder.encode(text), ...rest.split("%").slice(1).map(hex => parseInt(hex, 16))];
+}
+
+// Compares keys as the cluster does: by their bytes.
+function compare(first, second) {
+  const a = bytesOf(first), b = bytesOf(second);
   const length = Math.min(a.length, b.length);
   for (let i = 0; i < length; i++) {
-    if (a.charCodeAt(i) !== b.charCodeAt(i)) return rank(a.charCodeAt(i)) - rank(b.charCodeAt(i));
+    if (a[i] !== b[i]) return a[i] - b[i];
   }
   return a.length - b.length;
 }
@@ -82,16 +88,16 @@ class Folder {
           }
           this.add(item, null);
         }
-        this.after = this.isFolder(item) ? item + LAST_CHARACTER : key;
+        this.after = this.isFolder(item) ? item + LAST_BYTES : key;
       }
-      if (compare(this.after, start) <= 0) this.after = page.next; // keys in a folder can begin with LAST_CHARACTER
+      if (compare(this.after, start) <= 0) this.after = page.next; // keys in a folder can begin with LAST_BYTES
     }
     this.more.hidden = this.isComplete;
     return index;
   }
 
   add(item, before) {
-    const label = item.slice(this.shownFrom) || item;
+    const label = keyLabel(item.slice(this.shownFrom) || item);
     const button = this.isFolder(item)
       ? h("button", { className: "item folder", "aria-expanded": "false", onclick: () => this.toggle(item) }, label)
       : h("a", { className: "item", href: "#key=" + encodeURIComponent(item) }, label);

@@ -140,6 +140,15 @@ function showMissing() {
   body.replaceChildren(h("p", { className: "notice" }, "This key does not exist."));
 }
 
+/**
+ * Makes the NUL of a binary key visible. Otherwise the key would look like a text key.
+ * @param {string} name
+ * @returns {string}
+ */
+export function keyLabel(name) {
+  return name.replace("\0", "␀");
+}
+
 // Loads a key and shows its value, or a notice that the key does not exist.
 export async function showValue(wanted) {
   if (key === wanted && entry) return;
@@ -150,7 +159,7 @@ export async function showValue(wanted) {
   clearFacts();
   const back = h("a", { className: "back", href: "#data" }, "← All keys");
   changes = createChanges(key);
-  root.replaceChildren(back, h("h2", { className: "mono" }, key), facts, marks, message, body, changes.element);
+  root.replaceChildren(back, h("h2", { className: "mono" }, keyLabel(key)), facts, marks, message, body, changes.element);
   await load().catch(error => error.status !== 401 && showMessage("bad", error.message));
 }
 
@@ -260,7 +269,7 @@ function askDelete() {
   ask({
     title: "Delete this key",
     explanation: [
-      h("p", { className: "mono" }, key),
+      h("p", { className: "mono" }, keyLabel(key)),
       "The key and its value are removed from all members. This page cannot undo that.",
     ],
     button: "Delete",

@@ -37,7 +37,7 @@ local WORLD <const> = {
 for _, row in ipairs(sim.thresholds()) do WORLD[row.name] = "integer" end
 local LOAD <const> = {
   clients = "integer", nameless = "integer", keys = "integer", think_ms = "integer", timeout_ms = "integer",
-  async = "number", forward = "number", value_bytes_max = "integer",
+  async = "number", forward = "number", value_bytes_max = "integer", binary_keys = "boolean",
   mix = { fields = { put = "integer", get = "integer", cas = "integer", delete = "integer", mget = "integer" } },
 }
 

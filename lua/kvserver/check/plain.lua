@@ -2,6 +2,7 @@
 --
 --     for _, op in ipairs(plain.of(load.history)) do print(op.kind, op.key) end
 local execution = require "kvserver.scenario.run.execution"
+local spelling = require "kvserver.base.spelling"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -79,8 +80,11 @@ local function add_expanded(list, keys, op)
   if op.kind == "get" and not op.entries then return end
   local found <const> = {}
   for _, entry in ipairs(op.entries or {}) do found[entry.key] = entry end
+  local prefix <const>, after <const> = spelling.bytes(op.key), spelling.bytes(op.after or "")
+  local last <const> = op.last and spelling.bytes(op.last)
   for _, key in ipairs(keys) do
-    local is_covered <const> = key:sub(1, #op.key) == op.key and key > (op.after or "") and key <= (op.last or key)
+    local bytes <const> = spelling.bytes(key)
+    local is_covered <const> = bytes:sub(1, #prefix) == prefix and bytes > after and bytes <= (last or bytes)
     if is_covered and (not found[key] or found[key].value) then
       local one <const> = changed(op, op.kind, nil, found[key] and found[key].value)
       one.key, one.is_prefix, one.entries = key, nil, nil
@@ -95,7 +99,7 @@ end
 -- Returns whether a client with record = false has written a key.
 local function is_omitted(history, key)
   for prefix in next, history.omitted_prefixes or {} do
-    if key:sub(1, #prefix) == prefix then return true end
+    if spelling.has_prefix(key, prefix) then return true end
   end
   return history.omitted_keys and history.omitted_keys[key]
 end
@@ -125,7 +129,7 @@ local function keys_of(history, is_quiet)
   for _, key in ipairs(keys) do
     counters[#counters + 1] = left_out[key] and key or nil
     if is_omitted(history, key) then omitted[#omitted + 1], left_out[key] = key, true end
-    if next(unchecked_prefixes) and unchecked_prefixes[key:match "^.*/"] then
+    if next(unchecked_prefixes) and unchecked_prefixes[spelling.bytes(key):match "^.*/"] then
       chosen[#chosen + 1], left_out[key] = key, true
     end
     if unchecked then left_out[key] = true end

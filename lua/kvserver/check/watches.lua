@@ -2,13 +2,14 @@
 --
 --     local compared, why, op = watches.compare(history, history.watches[1])
 local histories = require "kvserver.scenario.history"
+local spelling = require "kvserver.base.spelling"
 local place = require("kvserver.check.plain").place
 
 local M = {}
 
 -- Returns the index at which an operation has certainly changed a key with this prefix, or nil.
 local function index_of(op, prefix)
-  if op.outcome ~= "ok" or not op.key or op.skipped or op.key:sub(1, #prefix) ~= prefix then return nil end
+  if op.outcome ~= "ok" or not op.key or op.skipped or not spelling.has_prefix(op.key, prefix) then return nil end
   if op.kind == "delete" then return op.saw and op.index end
   return op.value and op.saw ~= false and op.modified
 end

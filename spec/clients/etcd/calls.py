@@ -3,8 +3,10 @@ import base64
 import random
 
 # etcd's sort is stable only for up to 12 keys.
-KEYS = [key.encode() for key in ("/", "/a", "/a/", "/a/b", "/a/c", "/a0", "a", "a b%2F?", "ab", "b\n\"", "é", "😀")]
-BOUNDS = KEYS + [b"\0", b"\0\0", b"/a\0", b"/a/\xff", b"/b", b"0", b"a\0", b"b", b"\xc3", b"\xc4", b"\xff", b"\xff\xff"]
+KEYS = [b"\0", b"/a", b"/a/", b"/a/b", b"/a/\xff", b"/a0", b"a b%2F?\n\"", b"/a\0", b"\xc3", "é".encode(), b"\xff",
+        b"\xff\xff\0"]
+BOUNDS = KEYS + [b"\0\0", b"/", b"/a/\xff\0", b"/b", b"0", b"a\0", b"b", b"\xc4", b"\xfe", b"\xff\0", b"\xff\xff",
+                 b"\xff" * 50]
 VALUES = [b"", b"1", b"10", b"2", b"\0", b"\xff\xfe", b'{"a": 1}', "é".encode(), bytes(range(256)) * 4]
 FUTURE = 2**62  # neither a revision nor a lease
 
@@ -15,6 +17,11 @@ def encode(data):
 
 def decode(message, field):
     return base64.b64decode(message.get(field, ""))
+
+
+def prefix_end(key):
+    stem = key.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\0"
 
 
 def contains(interval, key):
@@ -40,7 +47,7 @@ class Calls(random.Random):
         return self.choice(self.choice(list(enumerate(names.split()))))
 
     def key(self):
-        return encode(self.choice([b"", b"", b"a\0", b"\xff"] if self.chance(2) else KEYS))
+        return encode(b"" if self.chance(1) else self.choice(KEYS))
 
     def lease(self):
         return self.choice(self.leases if self.leases and self.chance(90) else [0, -1, FUTURE, self.revoked])
@@ -55,7 +62,7 @@ class Calls(random.Random):
             return {"key": self.key()}
         key = self.choice(KEYS)
         start, end = self.choice([
-            (b"\0", b"\0"), (key, key[:-1] + bytes([key[-1] + 1])), (self.choice(BOUNDS), b"\0"),
+            (b"\0", b"\0"), (key, prefix_end(key)), (self.choice(BOUNDS), b"\0"),
             sorted(self.sample(BOUNDS, 2)), self.choices(BOUNDS + [b""], k=2),
         ])
         return {"key": encode(start), "range_end": encode(end)}
@@ -134,7 +141,7 @@ class Calls(random.Random):
             (30, "Range", self.range), (24, "Put", self.put), (5, "DeleteRange", self.delete), (28, "Txn", self.txn),
             (4, "Watch", self.stream), (0.7, "Compact", lambda: {"revision": self.some_revision(), "physical": True}),
             (3 if len(self.leases) < 4 else 0, "LeaseGrant", lambda: {
-                "TTL": self.choice([36000, "72000", 315360000] * 3 + [315360001, 9000000001]),
+                "TTL": self.choice([36000, "72000", 315360000] * 3 + [315360001, 9000000000, 9000000001]),
                 **self.some(5, ID=FUTURE),
             }),
             (2, "LeaseRevoke", lambda: {"ID": self.lease()}), (1, "LeaseKeepAlive", lambda: {"ID": self.lease()}),

@@ -36,13 +36,8 @@ class Parts:
                         yield delete, i < j and bool(putting.txns and deleting.txns)
 
 
-def is_binary(key):
-    return b"\0" in key or key.decode(errors="ignore").encode() != key
-
-
 # Name, kvserver's error code, and the requests concerned. These go only to kvserver, which must refuse them.
 REFUSED = [
-    ("a binary key", INVALID_ARGUMENT, lambda r: any(is_binary(decode(put, "key")) for put in r.puts)),
     ("a revision in a writing transaction", UNIMPLEMENTED,
      lambda r: (r.puts or r.deletes) and any(read.get("revision", 0) > 0 for read in r.ranges)),
     ("a put in a deleted interval without end", INVALID_ARGUMENT,
@@ -50,7 +45,6 @@ REFUSED = [
     ("a put that a later nested transaction deletes", INVALID_ARGUMENT,
      lambda r: any(is_later for _, is_later in r.deleted_puts())),
     ("a chosen lease id", UNIMPLEMENTED, lambda r: r.grant.get("ID")),
-    ("a TTL of more than ten years", OUT_OF_RANGE, lambda r: 315360000 < int(r.grant.get("TTL", 0)) <= 9000000000),
 ]
 
 
@@ -67,6 +61,9 @@ def is_invalid(response):
 def for_etcd(etcd, method, request):
     """Returns the request that makes etcd give the response that kvserver must give."""
     request = copy.deepcopy(request)
+    # kvserver keeps a lease for at most ten years.
+    if method == "LeaseGrant" and 315360000 < int(request["TTL"]) <= 9000000000:
+        request["TTL"] = 315360000
     # If both are missing, etcd's Put reports the lease, and its Txn the key. kvserver always reports the key.
     if method == "Put" and "ignore_value" in request and "ignore_lease" not in request:
         if "kvs" not in etcd.call("Range", {"key": request["key"]}):

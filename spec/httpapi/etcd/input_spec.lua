@@ -54,7 +54,7 @@ describe("etcd's API", function()
     })
   end)
 
-  it("refuses malformed JSON, wrong types, misspelled fields and binary keys", function()
+  it("refuses malformed JSON, wrong types and misspelled fields", function()
     assert_refused(400, 3, {
       { "kv/put", '{"key":"YQ=="', "the text ends" }, { "kv/put", "[]", "expected a JSON object" },
       { "kv/put", '{"key":"YQ==","value":"a b!"}', "value: expected a Base64 string" },
@@ -63,7 +63,6 @@ describe("etcd's API", function()
       { "kv/put", { key = "a", prev_kv = "true" }, "prev_kv: expected true or false" },
       { "kv/put", { key = "a", prev_kv = true, prevKv = false }, "two spellings" },
       { "kv/put", { key = "a", valu = "" }, "did you mean value?" }, { "kv/put", { key = "a", ttl = 5 }, "ttl: " },
-      { "kv/put", { key = "a\0" }, "UTF-8 without NUL" }, { "kv/put", { key = "\xFF" }, "UTF-8 without NUL" },
       { "kv/txn", { success = PUT }, "success: expected a list" },
       { "kv/txn", '{"compare":[{"key":"YQ==","target":-1}]}', "unknown target" },
       { "kv/txn", { success = { { request_put = { key = "a" }, request_range = { key = "a" } } } }, "exactly one" },

@@ -32,10 +32,10 @@ describe("a lease of etcd's API", function()
 
   it("has a TTL from 2 s to 10 years", function()
     local c <close>, most <const> = etcd.cluster(), 3650 * 86400
-    for asked, granted in pairs { [-1] = 2, [0] = 2, [1] = 2, [most] = most } do
+    for asked, granted in pairs { [-1] = 2, [0] = 2, [1] = 2, [most] = most, [9000000000] = most } do
       assert.equal(granted, c:call("lease/grant", { TTL = asked }).TTL)
     end
-    for _, asked in ipairs { most + 7 * 86400, math.maxinteger } do
+    for _, asked in ipairs { 9000000001, math.maxinteger } do
       assert.equal("11 etcdserver: too large lease TTL", c:try("lease/grant", { TTL = asked }))
     end
   end)

@@ -67,7 +67,7 @@ return {
     { H2 .. "responses.c", "if (is_first || status != 200)", "if (true)" }),
 
   bug("lock-lease-is-short", { "two holders" }, "a lease lasts for a quarter of its TTL",
-    { API .. "leases.c", ".ttl_ms = seconds * MS_PER_SECOND", ".ttl_ms = seconds * MS_PER_SECOND / 4" }),
+    { API .. "leases.c", ".ttl_ms = ttl_ms", ".ttl_ms = ttl_ms / 4" }),
   bug("lock-overlooks-holder", { "two holders", "linearizability", "old revision" },
     "max_create_revision is exclusive, which can hide the holder of a lock",
     { API .. "selection.c", "(int64_t)revision <= max", "(int64_t)revision < max" }),

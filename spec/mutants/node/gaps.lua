@@ -18,7 +18,11 @@ return {
   bug("gap-hides-deletion", "a watch misses a deletion if the key is deleted again after the gap", MISSES,
     { GAP, "gap->doubts++;", "continue;" }),
   bug("gap-rebuilds-half", "a rebuilt record has only the last change of each key", "has changed a key twice",
-    { GAP, "bytes_of(KEY_RANGE_TOP)) <= gap->after", "bytes_of(KEY_RANGE_TOP)) <= state->last_applied" }),
+    { GAP, "DELETIONS_REPEAT) <= gap->after", "DELETIONS_REPEAT) <= state->last_applied" }),
+  bug("gap-0xff-is-deleted", "a key that has changed twice looks like a deletion of the key 0xff", "the key 0xff",
+    { GAP, "if (is_exact && bytes_equal(range.last, DELETIONS_REPEAT)) continue;", "" }),
+  bug("gap-0xff-is-kept", "a watch misses the deletion of the key 0xff", "the key 0xff",
+    { "src/kvsm/deletions.c", "if (bytes_equal(key, DELETIONS_REPEAT))", "if (key.len == 0)" }),
   {
     name = "history-of-other-snapshot", seen = "this project", bug = "a start loads a history that ends too early",
     spec = "spec/server/history_spec.lua", expect = { "ignores the file of an earlier snapshot" },

@@ -7,6 +7,8 @@
 #include "base/hash.h"
 #include "httpapi/access/audit.h"
 #include "httpapi/access/trace.h"
+#include "types/json.h"
+#include "types/key.h"
 
 enum {
   KNOWN_MAX = 256,          /* maximum number of cached secrets */
@@ -404,11 +406,20 @@ bool access_check_route(const struct request *request) {
 
 static bool forbid(const struct request *request, const struct token *token, enum token_right right, struct bytes key) {
   char id[NODE_ID_BYTES_MAX + 1];
+  struct buffer scratch = {0}, name = {0};
   audit_set_key(request->exchange, key);
-  return request_refuse(request, ERR_FORBIDDEN,
-                        "token: \"%s\" has no right to %s \"%.*s\"; it needs a grant \"%s\" for a prefix of this key",
-                        token_name(token, id), right == RIGHT_READ ? "read" : "write", shown(key),
-                        key.len > 0 ? (const char *)key.data : "", right == RIGHT_READ ? "r" : "w");
+  if (!key_is_text(key)) { /* a message cannot contain the NUL of the spelling */
+    json_write_text(&name, key_spell(key_shorten(key, KEY_SHOWN_BYTES_MAX), &scratch));
+    key = buffer_view(&name);
+  }
+  key = key_shorten(key, KEY_SHOWN_BYTES_MAX);
+  request_refuse(request, ERR_FORBIDDEN,
+                 "token: \"%s\" has no right to %s \"%.*s\"; it needs a grant \"%s\" for a prefix of this key",
+                 token_name(token, id), right == RIGHT_READ ? "read" : "write", (int)key.len,
+                 key.len > 0 ? (const char *)key.data : "", right == RIGHT_READ ? "r" : "w");
+  buffer_deinit(&scratch);
+  buffer_deinit(&name);
+  return false;
 }
 
 /* ---- rights to keys ---- */

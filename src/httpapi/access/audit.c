@@ -2,6 +2,7 @@
 
 #include "base/log.h"
 #include "httpapi/access/trace.h"
+#include "types/key.h"
 
 #define USER_HEADER "X-Console-User"
 
@@ -27,7 +28,8 @@ struct record {
   char member[NODE_ID_BYTES_MAX + 1];
   char certificate[NODE_ID_BYTES_MAX + 1];
   char user[USER_BYTES_MAX + 1];
-  char key[TEXT_BYTES_MAX + 1];
+  uint8_t key_bytes;
+  uint8_t key[TEXT_BYTES_MAX];
   char target[NODE_ID_BYTES_MAX + 1];
 };
 
@@ -75,7 +77,9 @@ void audit_set_certificate(struct http_exchange *exchange, struct bytes name) {
 
 void audit_set_key(struct http_exchange *exchange, struct bytes key) {
   struct record *record = record_of(exchange);
-  if (record != NULL) copy_text(record->key, sizeof record->key, key);
+  if (record == NULL) return;
+  record->key_bytes = (uint8_t)key_shorten(key, sizeof record->key).len;
+  if (key.len > 0) memcpy(record->key, key.data, record->key_bytes);
 }
 
 void audit_set_administrative(struct http_exchange *exchange) {
@@ -109,7 +113,9 @@ static void end_record(const void *note, int status) {
       LOG_STR("token", record->token), LOG_STR("address", is_forwarded ? record->forwarded_for : peer),
       LOG_STR("method", record->method), LOG_STR("route", record->path), LOG_U64("status", status)};
   size_t count = 5;
-  if (record->key[0] != '\0') fields[count++] = LOG_STR("key", record->key);
+  struct buffer scratch = {0};
+  struct bytes key = key_spell(bytes_make(record->key, record->key_bytes), &scratch);
+  if (key.len > 0) fields[count++] = log_field_of_bytes("key", key);
   if (record->target[0] != '\0') fields[count++] = LOG_STR("target", record->target);
   if (record->options != NULL) fields[count++] = LOG_STR("options", record->options);
   if (record->user[0] != '\0') fields[count++] = LOG_STR("user", record->user);
@@ -120,6 +126,7 @@ static void end_record(const void *note, int status) {
     log_audit(LOG_AUDIT_REFUSAL, refusal, fields, count);
   else
     log_audit(LOG_AUDIT_ACT, "admin", fields, count);
+  buffer_deinit(&scratch);
 }
 
 void audit_refusal(struct http_exchange *exchange, int status) {

@@ -1,12 +1,12 @@
 #include "httpapi/access/trace.h"
 
 #include "base/check.h"
-#include "base/encoding.h"
 #include "base/log.h"
 
 #include <stdlib.h>
 
 #include "base/time_units.h"
+#include "types/key.h"
 
 enum { SLOW_WINDOW_MS = 1000, SLOW_WINDOW_LINES = 3, SLOW_FIELDS_MAX = 11 };
 
@@ -78,7 +78,7 @@ void trace_set_key(const struct request *request, struct bytes key) {
   struct trace *trace = http_exchange_note(request->exchange);
   if (trace->has_key) return;
   trace->has_key = true;
-  trace->key_bytes = (uint8_t)(key.len < sizeof trace->key ? key.len : sizeof trace->key);
+  trace->key_bytes = (uint8_t)key_shorten(key, sizeof trace->key).len;
   if (key.len > 0) memcpy(trace->key, key.data, trace->key_bytes);
 }
 
@@ -101,14 +101,14 @@ static void log_slow(const struct trace *trace, const struct http_outcome *outco
     return;
   }
   const struct httpapi_route_metrics *route = &trace->api->metrics.routes[outcome->route];
-  char key[TRACE_KEY_BYTES_MAX + 1] = "";
-  memcpy(key, trace->key, utf8_valid_prefix(bytes_make(trace->key, trace->key_bytes)));
+  struct buffer scratch = {0};
+  struct bytes key = key_spell(bytes_make(trace->key, trace->key_bytes), &scratch);
   struct log_field fields[SLOW_FIELDS_MAX];
   size_t count = 0;
   fields[count++] = LOG_U64("ms", took_us / US_PER_MS);
   fields[count++] = LOG_STR("method", route->method);
   fields[count++] = LOG_STR("route", route->route);
-  if (trace->has_key) fields[count++] = LOG_STR("key", key);
+  if (trace->has_key) fields[count++] = log_field_of_bytes("key", key);
   fields[count++] = LOG_STR("token", trace->client->token);
   fields[count++] = LOG_STR("address", trace->client->address);
   fields[count++] = LOG_U64("status", outcome->status);
@@ -117,6 +117,7 @@ static void log_slow(const struct trace *trace, const struct http_outcome *outco
   if (trace->is_forwarded) fields[count++] = LOG_STR("forwarded", "true");
   if (window->skipped > 0) fields[count++] = LOG_U64("skipped", window->skipped);
   log_write(LOG_LEVEL_WARN, "http", "slow_request", fields, count);
+  buffer_deinit(&scratch);
   window->lines++;
   window->skipped = 0;
   if (took_us > window->longest_us) window->longest_us = took_us;

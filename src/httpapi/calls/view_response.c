@@ -15,7 +15,9 @@ struct call *view_response_admit(const struct request *request, const struct com
     return NULL;
   }
   if (!trust_admit(&read) || !access_check_command(request, command)) return NULL;
-  const char *fault = command->items_count > 0 ? command_validate_head(command) : command_validate(command);
+  struct command checked = *command;
+  checked.binary_keys = true; /* a read does not enter the log, so it needs no level */
+  const char *fault = checked.items_count > 0 ? command_validate_head(&checked) : command_validate(&checked);
   if (fault != NULL) {
     request_refuse(request, ERR_BAD_REQUEST, "%s", fault);
     return NULL;

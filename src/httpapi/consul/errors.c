@@ -41,10 +41,10 @@ void consul_refuse_path(struct httpapi *api, struct http_exchange *exchange) {
           "checks or ACL API."));
 }
 
-/* Appends `before`, the quoted text, and `after`. */
+/* Appends `before`, the quoted key or session, and `after`. */
 static void append_quoted(struct buffer *out, const char *before, struct bytes text, const char *after) {
   buffer_append_text(out, before);
-  json_write_string(out, text);
+  json_write_key(out, text);
   buffer_append_text(out, after);
 }
 

@@ -16,7 +16,8 @@ static void append_string(struct buffer *out, const char *text_before, struct by
 
 void consul_begin_entry(struct buffer *out, const struct consul_entry *entry) {
   append_number(out, "{\"LockIndex\":", entry->marks.lock_index);
-  append_string(out, ",\"Key\":", entry->key);
+  buffer_append_text(out, ",\"Key\":");
+  json_write_key(out, entry->key);
   append_number(out, ",\"Flags\":", entry->marks.flags);
   buffer_append_text(out, entry->value.len > 0 ? ",\"Value\":\"" : ",\"Value\":null");
 }

@@ -203,11 +203,12 @@ bool consul_check_value_size(const struct request *request, size_t bytes) {
 }
 
 bool consul_read_key(struct request *request, bool is_prefix) {
-  if (!consul_read_path(request) || !consul_check_key_size(request, request->params.key)) return false;
-  if (request->params.key.len == 0) return is_prefix || request_refuse(request, ERR_BAD_REQUEST, "Missing key name");
-  /* DistributedKV validates the key of a write. */
-  const char *fault = route_writes(request->route) ? NULL : key_validate(request->params.key);
-  return fault == NULL || request_refuse(request, ERR_BAD_REQUEST, "%s", fault);
+  struct bytes *key = &request->params.key;
+  if (!consul_read_path(request)) return false;
+  /* A write takes only a text key, which DistributedKV validates. */
+  if (!route_writes(request->route) && !params_unspell_key(request, "key", &request->api->key, key)) return false;
+  if (key->len == 0) return is_prefix || request_refuse(request, ERR_BAD_REQUEST, "Missing key name");
+  return consul_check_key_size(request, *key);
 }
 
 bool consul_read_session_id(struct request *request, struct session_id *out) {

@@ -102,13 +102,8 @@ static void write_name(struct reader *reader, struct bytes key, struct buffer *o
   const uint8_t *found =
       separator.len > 0 ? memmem(key.data + start, key.len - start, separator.data, separator.len) : NULL;
   if (found != NULL) key.len = (size_t)(found - key.data) + separator.len;
-  json_write_string(out, key);
-  if (found == NULL) return;
-  struct buffer *after = &reader->api->after;
-  buffer_clear(after);
-  buffer_append_bytes(after, key);
-  buffer_append_byte(after, 0xff); /* UTF-8 has only smaller bytes */
-  kvsm_scan_begin(&reader->scan, reader->shown.view, reader->key, buffer_view(after), SIZE_MAX, SIZE_MAX);
+  json_write_key(out, key);
+  if (found != NULL) kvsm_scan_skip(&reader->scan, key);
 }
 
 /* The two functions below write the next item, or its beginning. They return false after the last item. */
@@ -453,7 +448,7 @@ static bool has_empty_segment(const struct request *request) {
 /* ---- starting ---- */
 
 static void finish_read(struct call *call, struct gate_state *state) {
-  static const uint8_t no_key[] = {0}; /* keys contain no NUL, so no write wakes a read of sessions */
+  const struct bytes no_key = bytes_of(""); /* no key is empty, so no write wakes a read of sessions */
   struct httpapi *api = call->api;
   const struct read_params *params = CALL_DATA(call, struct read_params);
   struct reader *reader = xcalloc(1, sizeof *reader);
@@ -473,7 +468,7 @@ static void finish_read(struct call *call, struct gate_state *state) {
   list_init(&reader->held_link);
   if (params->index > 0) {
     bool of_sessions = reads_sessions(params->subject);
-    reader->watcher = watch_begin(call, of_sessions ? bytes_make(no_key, sizeof no_key) : reader->key,
+    reader->watcher = watch_begin(call, of_sessions ? no_key : reader->key,
                                   !of_sessions && !reads_one_key(params->subject), params->index, params->wait_ms);
     if (of_sessions) list_push_back(&consul_of(api)->session_readers, &reader->session_link);
   }

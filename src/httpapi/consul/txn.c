@@ -121,6 +121,8 @@ static bool add_op(struct txn_reader *reader) {
                          buffer_view(&reader->session),
                          buffer_view(&reader->key),
                          buffer_view(&reader->value)};
+  bool reads = op.verb != 0 && !consul_verb_writes(op.verb);
+  if (reads && !params_unspell_key(&reader->request, "key", &reader->key, &op.key)) return false;
   if (!consul_check_key_size(&reader->request, op.key) || !consul_check_value_size(&reader->request, op.value.len))
     return false;
   if (op.verb != 0 && consul_verb_writes(op.verb)) reader->writes = true;

@@ -16,13 +16,6 @@ void etcd_read(const struct request *request, struct pb_fields *out) {
   pb_read(call->request, etcd_of(request->api)->message, out);
 }
 
-struct key_range etcd_range(struct bytes key, struct bytes range_end) {
-  bool is_endless = range_end.len == 1 && range_end.data[0] == 0;
-  /* A range without an end must begin before its `end`. No key begins with either of these bytes. */
-  if (is_endless && key.len > 0 && key.data[0] == 0xff) key = bytes_of("\xfe");
-  return (struct key_range){key, is_endless ? bytes_of(KEY_RANGE_TOP) : range_end};
-}
-
 /* ---- JSON ---- */
 
 struct json_input {

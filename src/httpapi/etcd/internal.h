@@ -60,8 +60,6 @@ static inline bool etcd_has_served(const struct httpapi *api) {
 }
 /* Reads the fields of the request's message. */
 void etcd_read(const struct request *request, struct pb_fields *out);
-/* Returns the range that a key and a range_end stand for. */
-struct key_range etcd_range(struct bytes key, struct bytes range_end);
 
 /* ---- output.c ---- */
 

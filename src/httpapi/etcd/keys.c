@@ -18,8 +18,8 @@ void keys_read_op(enum keys_kind kind, struct bytes message, struct keys_op *out
   if (kind == KEYS_INVALID || kind == KEYS_TXN) return;
   pb_read(field_rows[MESSAGE_OP][kind].inside, message, fields);
   /* The three operations have the same numbers for the key and for the end. */
-  out->range = etcd_range(pb_bytes(fields, F_RANGE_KEY),
-                          kind == KEYS_PUT ? bytes_make(NULL, 0) : pb_bytes(fields, F_RANGE_RANGE_END));
+  out->range = (struct key_range){pb_bytes(fields, F_RANGE_KEY),
+                                  kind == KEYS_PUT ? bytes_make(NULL, 0) : pb_bytes(fields, F_RANGE_RANGE_END)};
   out->reads = kind == KEYS_RANGE || pb_bool(fields, kind == KEYS_PUT ? F_PUT_PREV_KV : F_DELETE_PREV_KV);
 }
 
@@ -39,7 +39,7 @@ bool keys_next_op(struct keys_branch *branch, struct keys_op *out) {
 }
 
 struct etcd_item keys_comparison(const struct pb_fields *fields) {
-  struct key_range range = etcd_range(pb_bytes(fields, F_COMPARE_KEY), pb_bytes(fields, F_COMPARE_RANGE_END));
+  struct key_range range = {pb_bytes(fields, F_COMPARE_KEY), pb_bytes(fields, F_COMPARE_RANGE_END)};
   struct etcd_item item = {.part = TXN_IF,
                            .kind = (enum etcd_kind)pb_int(fields, F_COMPARE_TARGET),
                            .flags = (uint8_t)pb_int(fields, F_COMPARE_RESULT),
@@ -118,10 +118,6 @@ bool keys_check_put(const struct request *request, struct bytes key, struct byte
   if (value.len > config->value_bytes_max)
     return request_refuse(request, ERR_TOO_LARGE, "value: longer than --max-value-bytes %" PRIu64,
                           config->value_bytes_max);
-  if (key_validate(key) != NULL)
-    return request_refuse(request, ERR_BAD_REQUEST,
-                          "key: expected UTF-8 without NUL, because all APIs of kvserver share the keys; encode a "
-                          "binary key, for example in hex");
   return true;
 }
 

@@ -8,6 +8,8 @@
 #include "base/time_units.h"
 
 enum { TTL_SECONDS_MIN = 2 /* etcd raises a shorter TTL to this one */ };
+/* The maximum of etcd. Programs ask for such a TTL to mean "for ever", and get LEASE_TTL_MS_MAX. */
+#define TTL_SECONDS_MAX UINT64_C(9000000000)
 
 /* Rounds up, because clients take a TTL of 0 for the end of the lease. */
 static uint64_t ttl_seconds(uint64_t ttl_ms) {
@@ -46,13 +48,14 @@ void route_etcd_grant(struct request *request) {
   etcd_read(request, &fields);
   uint64_t seconds =
       pb_int(&fields, F_GRANT_TTL) < TTL_SECONDS_MIN ? TTL_SECONDS_MIN : (uint64_t)pb_int(&fields, F_GRANT_TTL);
-  if (seconds > LEASE_TTL_MS_MAX / MS_PER_SECOND)
+  uint64_t ttl_ms = seconds < LEASE_TTL_MS_MAX / MS_PER_SECOND ? seconds * MS_PER_SECOND : LEASE_TTL_MS_MAX;
+  if (seconds > TTL_SECONDS_MAX)
     request_refuse(request, ERR_OUT_OF_RANGE, ETCD_TEXT "too large lease TTL");
   else if (pb_int(&fields, F_GRANT_ID) != 0)
     request_refuse(request, ERR_UNSUPPORTED,
                    "kvserver does not support a chosen lease ID; send 0, and use the ID of the response");
   else
-    write_lease(request, (struct command){.op = OP_UNIQUE_LEASE, .ttl_ms = seconds * MS_PER_SECOND});
+    write_lease(request, (struct command){.op = OP_UNIQUE_LEASE, .ttl_ms = ttl_ms});
 }
 
 void route_etcd_keep_alive(struct request *request) {

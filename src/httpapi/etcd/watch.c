@@ -227,7 +227,7 @@ static void create_watch(struct stream *stream, struct bytes request, struct buf
   struct pb_fields fields;
   pb_read(MESSAGE_CREATE, request, &fields);
   struct bytes key = pb_bytes(&fields, F_CREATE_KEY);
-  struct key_range range = etcd_range(key.len > 0 ? key : bytes_make("", 1), pb_bytes(&fields, F_CREATE_RANGE_END));
+  struct key_range range = {key.len > 0 ? key : bytes_make("", 1), pb_bytes(&fields, F_CREATE_RANGE_END)};
   int64_t id = pb_int(&fields, F_CREATE_WATCH_ID), start = pb_int(&fields, F_CREATE_START_REVISION);
   const char *refusal = find_refusal(stream, id, range);
   /* This may be a running watch, whose node has stopped, or whose old connection still counts. */

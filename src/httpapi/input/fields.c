@@ -25,7 +25,7 @@ static const char *check_key(struct json_object *object, const char *name, struc
 static const char *check_batch_key(struct json_object *object, const char *name, struct bytes key) {
   static const char prefix[] = "key: ";
   const char *message = check_key(object, name, key);
-  const char *fault = message == NULL ? key_validate(key) : NULL;
+  const char *fault = message == NULL ? key_validate(key, true) : NULL;
   if (fault == NULL) return message;
   bool has_prefix = strncmp(fault, prefix, sizeof prefix - 1) == 0;
   return json_object_refuse(object, name, "%s", fault + (has_prefix ? sizeof prefix - 1 : 0));
@@ -225,7 +225,7 @@ static const struct json_field grant_fields[] = {{NULL, JSON_STRING, AT(entry_va
 static const struct json_shape grants_shape = {grant_fields, 1, .required = 0};
 
 static const struct json_field condition_fields[IF_FIELDS] = {
-    [IF_KEY] = {"key", JSON_STRING, AT(entry_key), check_batch_key},
+    [IF_KEY] = {"key", JSON_STRING, AT(entry_key), check_batch_key, .is_key = true},
     [IF_VALUE] = {"value", JSON_STRING, AT(entry_value), check_value, .base64_name = "value_base64"},
     [IF_EXISTS] = {"exists", JSON_BOOLEAN, AT(entry_exists)},
     [IF_MODIFIED] = {"modified", JSON_NUMBER, AT(entry_condition.index), .max = INT64_MAX},
@@ -243,10 +243,10 @@ const struct json_shape body_condition_shape = {condition_fields, IF_FIELDS, JSO
   { #name, JSON_NUMBER, AT(addition.name), .is_signed = true }
 
 static const struct json_field operation_fields[DO_FIELDS] = {
-    [DO_PUT] = {"put", JSON_STRING, AT(entry_key), check_batch_key},
-    [DO_DELETE] = {"delete", JSON_STRING, AT(entry_key), check_batch_key},
-    [DO_GET] = {"get", JSON_STRING, AT(entry_key), check_batch_key},
-    [DO_ADD] = {"add", JSON_STRING, AT(entry_key), check_batch_key},
+    [DO_PUT] = {"put", JSON_STRING, AT(entry_key), check_batch_key, .is_key = true},
+    [DO_DELETE] = {"delete", JSON_STRING, AT(entry_key), check_batch_key, .is_key = true},
+    [DO_GET] = {"get", JSON_STRING, AT(entry_key), check_batch_key, .is_key = true},
+    [DO_ADD] = {"add", JSON_STRING, AT(entry_key), check_batch_key, .is_key = true},
     [DO_BY] = ADDITION_FIELD(by),
     [DO_MIN] = ADDITION_FIELD(min),
     [DO_MAX] = ADDITION_FIELD(max),
@@ -258,7 +258,7 @@ static const struct json_shape else_shape = {operation_fields, DO_FIELDS, .end =
 /* ---- the table ---- */
 
 static const struct json_field entry_fields[] = {
-    [ITEM_KEY] = {"key", JSON_STRING, AT(entry_key), check_batch_key},
+    [ITEM_KEY] = {"key", JSON_STRING, AT(entry_key), check_batch_key, .is_key = true},
     ITEM_VALUE_AND_EXPIRY,
 };
 static const struct json_shape entry_shape = {entry_fields, ITEM_FIELDS,
@@ -267,10 +267,10 @@ static const struct json_shape entry_shape = {entry_fields, ITEM_FIELDS,
 static const struct json_field fields[BODY_FIELDS] = {
     [BODY_CLIENT_ID] = {"client_id", JSON_STRING, AT(client_id)},
     [BODY_SEQ] = {"seq", JSON_NUMBER, AT(seq), .max = INT64_MAX},
-    [BODY_KEY] = {"key", JSON_STRING, AT(key), check_key},
+    [BODY_KEY] = {"key", JSON_STRING, AT(key), check_key, .is_key = true},
     [BODY_VALUE] = {"value", JSON_STRING, AT(value), check_value, .base64_name = "value_base64"},
     [BODY_EXPECTED] = {"expected", JSON_STRING, AT(expected), check_value, .base64_name = "expected_base64"},
-    [BODY_KEYS] = {"keys", JSON_ARRAY, .check = add_key},
+    [BODY_KEYS] = {"keys", JSON_ARRAY, .check = add_key, .is_key = true},
     [BODY_ENTRIES] = {"entries", JSON_ARRAY, .inside = &entry_shape},
     [BODY_IF] = {"if", JSON_ARRAY, .inside = &body_condition_shape},
     [BODY_THEN] = {"then", JSON_ARRAY, .inside = &then_shape},

@@ -53,6 +53,9 @@ static inline bool params_read(struct request *request, uint64_t wanted) {
 }
 /* Sets *raw to whether the body is the value itself, without JSON. Can refuse the request, like params_read. */
 bool params_body_is_raw(struct request *request, bool *raw);
+/* Converts the spelling in `text` to its key (types/key.h), and makes *key a view of it. Returns false if it has
+ * refused the request; `name` is for this message. */
+bool params_unspell_key(const struct request *request, const char *name, struct buffer *text, struct bytes *key);
 /* Appends the lists of ETags in all headers with this name. */
 void params_etags(const struct http_message *request, const char *name, struct buffer *out);
 /* Returns whether a list of ETags contains the ETag of this version, or is "*". `accepts_weak` selects the weak

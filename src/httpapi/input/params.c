@@ -1,10 +1,10 @@
 /* Decodes the input outside of the body: the query, the headers, and the parameter in the path. */
-#include "base/encoding.h"
 #include "base/words.h"
 #include "http/negotiation.h"
 #include "httpapi/input/input.h"
 #include "httpapi/request/events.h"
 #include "types/json.h"
+#include "types/key.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -43,17 +43,21 @@ static bool read_number(struct request *request, enum param param, uint64_t min,
   return !find(request, param, &raw) || parse_number(request, param, raw, min, max, value);
 }
 
-/* Decodes the text into `out`, and makes `value` a view of it. */
-static bool read_text(struct request *request, enum param param, struct buffer *out, struct bytes *value) {
+bool params_unspell_key(const struct request *request, const char *name, struct buffer *text, struct bytes *key) {
+  const char *fault = key_unspell(text, 0);
+  *key = buffer_view(text);
+  return fault == NULL || request_refuse(request, ERR_BAD_REQUEST, "%s: %s", name, fault);
+}
+
+/* Decodes a key or a prefix into `out`, and makes `value` a view of it. */
+static bool read_key(struct request *request, enum param param, struct buffer *out, struct bytes *value) {
   struct bytes raw;
   if (!find(request, param, &raw)) return true;
   buffer_clear(out);
   if (!http_query_decode(raw, out))
     return request_refuse(request, ERR_BAD_REQUEST, "%s: malformed percent-encoding, expected %% and two hex digits",
                           param_rows[param].name);
-  *value = buffer_view(out);
-  return out->len == 0 || (utf8_valid(*value) && memchr(out->data, '\0', out->len) == NULL) ||
-         expected(request, param, "UTF-8 without NUL");
+  return params_unspell_key(request, param_rows[param].name, out, value);
 }
 
 /* A duration can be percent-encoded, because of the unit µs. */
@@ -73,7 +77,7 @@ static bool find_single(const struct request *request, const char *name, struct 
 /* ---- keys and leases ---- */
 
 static bool check_key(const struct request *request) {
-  const char *message = key_validate(request->params.key);
+  const char *message = key_validate(request->params.key, true);
   return message == NULL || request_refuse(request, ERR_BAD_REQUEST, "%s", message);
 }
 
@@ -91,7 +95,7 @@ static bool read_path_key(struct request *request) {
   buffer_clear(key);
   if (!http_percent_decode(request->params.path, key))
     return request_refuse(request, ERR_BAD_REQUEST, "key: malformed percent-encoding, expected %% and two hex digits");
-  request->params.key = buffer_view(key);
+  if (!params_unspell_key(request, "key", key, &request->params.key)) return false;
   return check_key_size(request, "key") && (route_writes(request->route) || check_key(request));
 }
 
@@ -102,7 +106,7 @@ static bool read_path_lease(struct request *request) {
 }
 
 static bool read_prefix(struct request *request) {
-  return read_text(request, PARAM_PREFIX, &request->api->key, &request->params.key);
+  return read_key(request, PARAM_PREFIX, &request->api->key, &request->params.key);
 }
 
 static bool read_deleted_prefix(struct request *request) {
@@ -116,7 +120,7 @@ static bool read_deleted_prefix(struct request *request) {
 enum { WATCH_MS_MAX = 600000 };
 
 static bool read_after(struct request *request) {
-  return read_text(request, PARAM_AFTER, &request->api->after, &request->params.after);
+  return read_key(request, PARAM_AFTER, &request->api->after, &request->params.after);
 }
 
 static bool read_limit(struct request *request) {
@@ -159,7 +163,7 @@ static bool read_watched(struct request *request) {
   enum param param = is_prefix ? PARAM_WATCHED_PREFIX : PARAM_WATCHED_KEY;
   if (is_prefix == find(request, PARAM_WATCHED_KEY, &raw))
     return expected(request, PARAM_WATCHED_KEY, "either key= or prefix= (an empty prefix= means all keys)");
-  return read_text(request, param, &request->api->key, &request->params.key) && (is_prefix || check_key(request)) &&
+  return read_key(request, param, &request->api->key, &request->params.key) && (is_prefix || check_key(request)) &&
          check_key_size(request, param_rows[param].name);
 }
 

@@ -51,7 +51,7 @@ static bool append_key(void *context, struct bytes key) {
   if (list->is_forbidden) return false;
   if (list->count++ > 0) buffer_append_byte(list->out, ',');
   list->last_at = list->out->len;
-  json_write_string(list->out, key);
+  json_write_key(list->out, key);
   return true;
 }
 

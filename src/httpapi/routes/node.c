@@ -161,6 +161,7 @@ void route_append_status(struct httpapi *api, uint64_t now_ms, bool has_digests,
   append_text_field(out, ",\"read_policy\":", read_policy_name(api->config->read_policy));
   append_number_field(out, ",\"uptime_ms\":", now_ms > api->started_ms ? now_ms - api->started_ms : 0);
   append_text_field(out, ",\"version\":", api->config->version);
+  append_number_field(out, ",\"command_level\":", stats.level);
   buffer_append_byte(out, '}');
 }
 

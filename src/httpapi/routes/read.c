@@ -401,12 +401,12 @@ static enum http_next next_entry(struct pieces *pieces, struct buffer *out) {
   if (step == WALK_END || !page_add(&pieces->read.page, &entry)) {
     bool more = pieces->held.view == NULL || step == WALK_FOUND;
     buffer_append_text(out, "],\"next\":");
-    json_write_string(out, more ? buffer_view(&pieces->last_key) : bytes_make(NULL, 0));
+    json_write_key(out, more ? buffer_view(&pieces->last_key) : bytes_make(NULL, 0));
     buffer_append_byte(out, '}');
     return HTTP_NEXT_LAST;
   }
   buffer_append_text(out, pieces->written++ == 0 ? "{\"key\":" : ",{\"key\":");
-  json_write_string(out, entry.key);
+  json_write_key(out, entry.key);
   pieces->versions = entry.versions;
   if (pieces->read.page.keys_only) {
     pieces->work_bytes += KEY_WORK_BYTES;
@@ -445,7 +445,7 @@ void route_kv_scan(struct request *request) {
   size_t end_bytes = key_range_of_prefix(params->key, kept).end.len;
   bool continues = bytes_compare(params->after, params->key) >= 0;
   buffer_append_bytes(kept, continues ? params->after : params->key);
-  if (continues) buffer_append_byte(kept, '\0'); /* the least text that is greater than `after` */
+  if (continues) buffer_append_byte(kept, '\0'); /* the least key that is greater than `after` */
   *CALL_DATA(call, struct read_call) = (struct read_call){
       .range = {bytes_make(kept->data + end_bytes, kept->len - end_bytes), bytes_make(kept->data, end_bytes)},
       .page = {.limit = (size_t)params->limit, .keys_only = params->keys_only}};
@@ -492,7 +492,7 @@ static bool next_key(struct pieces *pieces, struct bytes *out) {
 
 static void write_found(struct pieces *pieces, struct bytes key, struct bytes value, struct buffer *out) {
   if (pieces->written++ > 0) buffer_append_byte(out, ',');
-  json_write_string(out, key);
+  json_write_key(out, key);
   buffer_append_text(out, ":\"");
   begin_value(pieces, value, !pieces->in_binary);
 }
@@ -558,6 +558,6 @@ void route_kv_mget(struct request *request) {
   struct buffer keys = request->body->items; /* swaps the buffers, because the keys can have many megabytes */
   request->body->items = call->kept;
   call->kept = keys;
-  *CALL_DATA(call, struct read_call) = (struct read_call){.range = {bytes_of(""), bytes_of(KEY_RANGE_TOP)}};
+  *CALL_DATA(call, struct read_call) = (struct read_call){.range = {bytes_of(""), KEY_RANGE_NO_END}};
   read_keys(call, request);
 }

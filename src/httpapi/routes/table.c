@@ -152,7 +152,7 @@ const struct api_schema api_schemas[] = {
                "snapshot_index# snapshot_term# last_applied# ~state_digest ~keys_digest digest_version# keys# clients# "
                "store_used_ratio% store_limited_by=quota,memory,disk "
                "leases# leases_late_ms# watchers# watch_events# watch_first_index# peers:Peer{} read_policy uptime_ms# "
-               "version"},
+               "version ~command_level#"},
     {"Peer", "match_index# next_index# inflight# last_contact_ms#"},
     {"Member", "id address role=voter,learner,reader number version match_index#| last_contact_ms#| reachable?|"},
     {"Token", "id grants=r,w,rw{} admin? ~expires_in_ms# ~old_secret_expires_in_ms#"},

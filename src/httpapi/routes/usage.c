@@ -153,7 +153,7 @@ static enum http_next write_folders(struct usage *usage, struct buffer *out) {
   while (usage->written < usage->count) {
     const struct folder *folder = &heap_of(usage)[usage->written];
     buffer_append_text(out, usage->written++ == 0 ? "{\"folder\":" : ",{\"folder\":");
-    json_write_string(out, buffer_view(&folder->name));
+    json_write_key(out, buffer_view(&folder->name));
     buffer_append_format(out, ",\"keys\":%" PRIu64 ",\"bytes\":%" PRIu64 "}", folder->keys, folder->bytes);
     if (out->len >= API_STEP_BYTES) return HTTP_NEXT_MORE;
   }

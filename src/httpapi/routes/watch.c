@@ -18,6 +18,7 @@
 #include "httpapi/routes/routes.h"
 #include "httpapi/watch/watchers.h"
 #include "types/json.h"
+#include "types/key.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -74,10 +75,12 @@ static void write_text(const struct watch *watch, struct bytes text, struct buff
 }
 
 static void write_key(const struct watch *watch, const char *before, struct bytes key, struct buffer *out) {
+  struct buffer scratch = {0};
   buffer_append_text(out, before);
   buffer_append_text(out, "\"key\":\"");
-  write_text(watch, key, out);
+  write_text(watch, key_spell(key, &scratch), out);
   buffer_append_byte(out, '"');
+  buffer_deinit(&scratch);
 }
 
 /* Writes the next part of the field with a value. Returns true when the field is complete. */

@@ -101,11 +101,16 @@ struct filter *filters_use(struct filters *filters, struct bytes text, bool is_p
   struct filter *filter = find(filters, text, is_prefix);
   if (filter == NULL) {
     if (filters->count == filters->buckets_count) grow(filters);
-    filter = xmalloc(sizeof *filter + text.len + 1);
-    *filter =
-        (struct filter){.hash = hash_of(filters, text, is_prefix), .is_prefix = is_prefix, .text_bytes = text.len};
+    struct buffer end = {0};
+    if (is_prefix) key_range_of_prefix(text, &end);
+    filter = xmalloc(sizeof *filter + text.len + end.len);
+    *filter = (struct filter){.hash = hash_of(filters, text, is_prefix),
+                              .is_prefix = is_prefix,
+                              .end_bytes = (uint32_t)end.len,
+                              .text_bytes = text.len};
     if (text.len > 0) memcpy(filter->text, text.data, text.len);
-    filter->text[text.len] = (uint8_t)KEY_RANGE_TOP[0];
+    if (end.len > 0) memcpy(filter->text + text.len, end.data, end.len);
+    buffer_deinit(&end);
     list_init(&filter->waiting);
     struct filter **bucket = bucket_of(filters, filter->hash);
     filter->next = *bucket;

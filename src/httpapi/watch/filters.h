@@ -16,8 +16,9 @@ struct filter {
   size_t users;
   struct list waiting; /* the watchers that wait for changes; the caller manages this list */
   bool is_prefix;
+  uint32_t end_bytes;
   size_t text_bytes;
-  uint8_t text[]; /* followed by KEY_RANGE_TOP */
+  uint8_t text[]; /* followed by the end of its range */
 };
 
 struct filters *filters_create(uint64_t seed);
@@ -34,7 +35,7 @@ static inline bool filter_matches(const struct filter *filter, struct bytes key)
 
 static inline struct key_range filter_range(const struct filter *filter) {
   return (struct key_range){bytes_make(filter->text, filter->text_bytes),
-                            bytes_make(filter->text, filter->is_prefix ? filter->text_bytes + 1 : 0)};
+                            bytes_make(filter->text + filter->text_bytes, filter->end_bytes)};
 }
 
 /* Calls `found` for each filter that matches the key. */

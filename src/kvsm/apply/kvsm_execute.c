@@ -38,8 +38,7 @@ void kvsm_record_change(struct kvsm_state *state, const struct change *change, c
   uint64_t changed = previous != NULL ? previous->versions.modified : 0;
   if (previous == NULL && state->last_deletion == index)
     changed = deletions_find(state->sessions.maps[SESSIONS_DELETIONS], change->key);
-  if (changed == index && state->level >= REPEATS_LEVEL)
-    deletions_add(&state->sessions, bytes_of(KEY_RANGE_TOP), index);
+  if (changed == index && state->level >= REPEATS_LEVEL) deletions_add_repeat(&state->sessions, index);
   if (change->kind != CHANGE_PUT) state->last_deletion = index;
   state->revisions.last_change = index;
   if (state->history != NULL) history_add(state->history, change, previous);

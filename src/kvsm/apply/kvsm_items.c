@@ -31,7 +31,7 @@ bool kvsm_validate_part(struct parts *parts, const struct kvsm_state *state, con
   *fault = parts->index == 0 ? command_validate_head(command) : NULL;
   if (*fault == NULL && (command->op == OP_BATCH_PUT_LEASED || command->op == OP_TXN))
     check_item_leases(parts, state, command, rest);
-  if (*fault == NULL && rest.len > 0) *fault = command_validate_items(command->op, &rest, PART_ITEMS);
+  if (*fault == NULL && rest.len > 0) *fault = command_validate_items(command, &rest, PART_ITEMS);
   parts->validated_bytes = command->items.len - rest.len;
   return *fault != NULL || rest.len == 0;
 }

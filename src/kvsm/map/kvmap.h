@@ -82,8 +82,12 @@ void kvmap_snapshot_seek(const struct kvmap_snapshot *snapshot, struct bytes key
 bool kvmap_next(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *value);
 /* Moves the cursor back, and returns the entry that it has passed. Returns false at the beginning. */
 bool kvmap_previous(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *value);
-/* Passes the rest of the cursor's leaf if all its keys are less than `end`. Returns the number of passed entries. */
-uint64_t kvmap_skip_leaf(struct kvmap_cursor *cursor, struct bytes end);
+/* Passes the rest of the cursor's leaf unless the range ends in it. Returns the number of passed entries. */
+uint64_t kvmap_skip_leaf(struct kvmap_cursor *cursor, struct key_range range);
+/* These two functions move the cursor behind all keys of a range, whose `end` must not be empty. */
+void kvmap_seek_end(const struct kvmap *map, struct key_range range, struct kvmap_cursor *cursor);
+void kvmap_snapshot_seek_end(const struct kvmap_snapshot *snapshot, struct key_range range,
+                             struct kvmap_cursor *cursor);
 
 /* The following functions let a caller read and then change a value with only one search. kvmap_find moves the cursor
  * to `key`, or to the position where `key` belongs, and returns whether the key exists. Pass this cursor to

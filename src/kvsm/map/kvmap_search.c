@@ -74,17 +74,21 @@ static bool tree_find(const struct kvmap_node *root, struct bytes key, struct kv
   return true;
 }
 
-void kvmap_find_end(const struct kvmap *map, struct kvmap_cursor *cursor) {
+static void tree_find_end(const struct kvmap_node *root, struct kvmap_cursor *cursor) {
   cursor->depth = 0;
   cursor->found = false;
-  if (map->root == NULL) return;
-  const struct kvmap_node *node = map->root;
+  if (root == NULL) return;
+  const struct kvmap_node *node = root;
   for (; node->level > 0; node = node_child(node, node->count - 1u)) {
     cursor->node[cursor->depth] = node;
     cursor->slot[cursor->depth++] = node->count - 1u;
   }
   cursor->node[cursor->depth] = node;
   cursor->slot[cursor->depth++] = node->count;
+}
+
+void kvmap_find_end(const struct kvmap *map, struct kvmap_cursor *cursor) {
+  tree_find_end(map->root, cursor);
 }
 
 static bool cursor_next_leaf(struct kvmap_cursor *cursor) {
@@ -112,6 +116,23 @@ void kvmap_seek(const struct kvmap *map, struct bytes key, struct kvmap_cursor *
 void kvmap_snapshot_seek(const struct kvmap_snapshot *snapshot, struct bytes key, struct kvmap_cursor *cursor) {
   struct bytes value;
   tree_find(snapshot->root, key, cursor, &value);
+}
+
+static void tree_seek_end(const struct kvmap_node *root, struct key_range range, struct kvmap_cursor *cursor) {
+  struct bytes value;
+  if (key_range_is_endless(range))
+    tree_find_end(root, cursor);
+  else
+    tree_find(root, range.end, cursor, &value);
+}
+
+void kvmap_seek_end(const struct kvmap *map, struct key_range range, struct kvmap_cursor *cursor) {
+  tree_seek_end(map->root, range, cursor);
+}
+
+void kvmap_snapshot_seek_end(const struct kvmap_snapshot *snapshot, struct key_range range,
+                             struct kvmap_cursor *cursor) {
+  tree_seek_end(snapshot->root, range, cursor);
 }
 
 bool kvmap_snapshot_get(const struct kvmap_snapshot *snapshot, struct bytes key, struct bytes *value) {
@@ -145,10 +166,10 @@ bool kvmap_previous(struct kvmap_cursor *cursor, struct bytes *key, struct bytes
   return true;
 }
 
-uint64_t kvmap_skip_leaf(struct kvmap_cursor *cursor, struct bytes end) {
+uint64_t kvmap_skip_leaf(struct kvmap_cursor *cursor, struct key_range range) {
   if (cursor->depth == 0) return 0;
   const struct kvmap_node *leaf = cursor_node(cursor, cursor->depth - 1);
-  if (bytes_compare(entry_key(leaf->entry[leaf->count - 1]), end) >= 0) return 0;
+  if (key_range_ends_before(range, entry_key(leaf->entry[leaf->count - 1]))) return 0;
   uint32_t count = leaf->count - cursor->slot[cursor->depth - 1];
   cursor->slot[cursor->depth - 1] = leaf->count;
   return count;

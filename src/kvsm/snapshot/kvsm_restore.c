@@ -9,6 +9,7 @@
 #include "kvsm/snapshot/line.h"
 #include "kvsm/snapshot/packed_leases.h"
 #include "kvsm/snapshot/snapshot_format.h"
+#include "types/key.h"
 #include "types/tokens.h"
 
 /* Lines are read directly from a chunk. Only a line that continues in the next chunk is copied to `partial`. */
@@ -16,7 +17,7 @@
 enum {
   SNAPSHOT_VERSION = 2,
   ESCAPED_BYTES_MAX = 6,  /* \u0000 */
-  LINE_FRAME_BYTES = 352, /* upper limit for the size of the JSON around the key and the value */
+  LINE_FRAME_BYTES = 360, /* upper limit for the size of the JSON around the key and the value */
   LINE_BYTES_MAX = ESCAPED_BYTES_MAX * (KEY_BYTES_CAP + VALUE_BYTES_CAP) + LINE_FRAME_BYTES,
   KEEP_BYTES = 1048576, /* maximum capacity that a scratch buffer keeps after a long line */
 };
@@ -320,8 +321,8 @@ static const char *read_delay(struct kvsm_restore *restore, struct line *line) {
   uint64_t until_ms;
   if (restore->phase > PHASE_DELAYS) return "delayed: expected all lock delays before the first key";
   restore->phase = PHASE_DELAYS;
-  if (!line_take_string(line, &restore->key, &key) || key_validate(key) != NULL || key.len > LOCKED_KEY_BYTES_MAX ||
-      !is_next(state->sessions.maps[SESSIONS_DELAYS], key))
+  if (!line_take_string(line, &restore->key, &key) || key_validate(key, false) != NULL ||
+      key.len > LOCKED_KEY_BYTES_MAX || !is_next(state->sessions.maps[SESSIONS_DELAYS], key))
     return "delayed: expected a key of at most 65519 bytes that is greater than in the previous line";
   if (!line_take_text(line, ",\"until_ms\":") ||
       !line_take_number(line, state->leases.time_ms + SESSION_DELAY_MS_MAX, &until_ms) || until_ms == 0)
@@ -427,7 +428,12 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   if (restore->phase > PHASE_ENTRIES) return "key: expected all keys before the first client";
   restore->phase = PHASE_ENTRIES;
   if (!line_take_string(line, &restore->key, &key)) return "key: expected a string with only the necessary escapes";
-  const char *fault = key_validate(key);
+  const bool may_be_binary = restore->state->level >= BINARY_KEYS_LEVEL;
+  if (may_be_binary && key.data == restore->key.data) { /* only a string with escapes can have a NUL */
+    if (key_unspell(&restore->key, 0) != NULL) return "key: expected the spelling of a key";
+    key = buffer_view(&restore->key);
+  }
+  const char *fault = key_validate(key, may_be_binary);
   if (fault != NULL) return fault;
   if (bytes_compare(restore->last_key, key) >= 0) return "key: expected a greater key than in the previous line";
   fault = read_value(restore, line, &value);

@@ -141,7 +141,7 @@ static void append_entry(struct kvsm_writer *writer, struct buffer *out, struct 
   writer->is_guest = writer->versions.lease != 0 && leases_snapshot_is_guest(&writer->snapshot->leases, key);
   writer->marks = sessions_snapshot_marks(&writer->snapshot->sessions, key);
   buffer_append_text(out, "{\"key\":");
-  json_write_string(out, key);
+  json_write_key(out, key);
   buffer_append_byte(out, ',');
   if (value.len <= VALUE_STEP_BYTES) {
     json_write_bytes_field(out, "value", value);

@@ -24,6 +24,7 @@
  *   - From level 6 on, the header ends with "since":N,"sessions_index":N (struct sessions).
  *   - From level 7 on, "last_change":N,"mark":N follow (struct revisions). If the versions of a key do not imply the
  *     number of its writes (kvsm_state.h), "writes":N follows `modified`.
+ *   - From level 9 on, "key" can be the spelling of a binary key (types/key.h). The order is that of the real bytes.
  *   - "deletion" is the last key of a range (kvsm/deletions.h), and "from" its first key, unless that is the same.
  *   - A session without a TTL has 0 as deadline_ms and ttl_ms.
  *   - If a client has an access token, "token":N follows its client_id.

@@ -57,7 +57,7 @@ static const char *end_item(struct json_object *object, uint64_t present) {
 }
 
 static const struct json_field item_fields[] = {
-    {"key", JSON_STRING, AT(item_key)},
+    {"key", JSON_STRING, AT(item_key), .is_key = true},
     {"value", JSON_STRING, AT(item_value), .base64_name = "value_base64"},
 };
 static const struct json_shape item_shape = {item_fields, 2, .required = JSON_BIT(0) | JSON_BIT(1), .end = end_item};
@@ -71,7 +71,7 @@ static const char *end_leased_item(struct json_object *object, uint64_t present)
 }
 
 static const struct json_field leased_item_fields[] = {
-    {"key", JSON_STRING, AT(item_key)},
+    {"key", JSON_STRING, AT(item_key), .is_key = true},
     {"value", JSON_STRING, AT(item_value), .base64_name = "value_base64"},
     {"lease", JSON_NUMBER, AT(item_lease), .max = UINT64_MAX},
 };
@@ -101,6 +101,7 @@ enum {
   IS_ADMIN,
   FINGERPRINT,
   IS_IDEMPOTENCY_KEY,
+  BINARY_KEYS,
   COMMAND_FIELDS
 };
 #define LISTS (JSON_BIT(ITEMS) | JSON_BIT(KEYS) | JSON_BIT(LEASED_ITEMS))
@@ -109,11 +110,11 @@ static const struct json_field command_fields[COMMAND_FIELDS] = {
     [CLIENT_ID] = {"client_id", JSON_STRING, AT(command.client_id)},
     [SEQ] = {"seq", JSON_NUMBER, AT(command.seq), .max = DTO_NUMBER_MAX},
     [OP] = {"op", JSON_STRING, AT(op)},
-    [KEY] = {"key", JSON_STRING, AT(command.key)},
+    [KEY] = {"key", JSON_STRING, AT(command.key), .is_key = true},
     [VALUE] = {"value", JSON_STRING, AT(command.value), .base64_name = "value_base64"},
     [EXPECTED] = {"expected", JSON_STRING, AT(command.expected), .base64_name = "expected_base64"},
     [ITEMS] = {"entries", JSON_ARRAY, .inside = &item_shape, .nullable = true},
-    [KEYS] = {"keys", JSON_ARRAY, .check = add_key, .nullable = true},
+    [KEYS] = {"keys", JSON_ARRAY, .check = add_key, .nullable = true, .is_key = true},
     [LEVEL] = {"level", JSON_NUMBER, AT(command.level), .max = UINT32_MAX},
     [IF_MODIFIED] = {"if_modified", JSON_NUMBER, AT(command.condition.index), .max = DTO_NUMBER_MAX},
     [IF_EXISTS] = {"if_exists", JSON_BOOLEAN, AT(if_exists)},
@@ -128,6 +129,7 @@ static const struct json_field command_fields[COMMAND_FIELDS] = {
     [IS_ADMIN] = {"is_admin", JSON_BOOLEAN, AT(command.is_admin)},
     [FINGERPRINT] = {"fingerprint", JSON_NUMBER, AT(command.fingerprint.hash), .max = INT64_MAX},
     [IS_IDEMPOTENCY_KEY] = {"is_idempotency_key", JSON_BOOLEAN, AT(command.fingerprint.is_idempotency_key)},
+    [BINARY_KEYS] = {"binary_keys", JSON_BOOLEAN, AT(command.binary_keys)},
 };
 
 static const char *end_command(struct json_object *object, uint64_t present);
@@ -406,6 +408,11 @@ static void write_text(struct buffer *out, const char *name, struct bytes value)
   json_write_string(out, value);
 }
 
+static void write_key(struct buffer *out, struct bytes key) {
+  begin_field(out, "key");
+  json_write_key(out, key);
+}
+
 static void write_bytes(struct buffer *out, const char *name, struct bytes value) {
   buffer_append_byte(out, ',');
   json_write_bytes_field(out, name, value);
@@ -423,11 +430,11 @@ static void write_items(struct buffer *out, const struct command *command) {
     CHECK(command_next_item(command->op, &cursor, &key, &value));
     if (!first) buffer_append_byte(out, ',');
     if (!put) {
-      json_write_string(out, key);
+      json_write_key(out, key);
       continue;
     }
     buffer_append_byte(out, '{');
-    write_text(out, "key", key);
+    write_key(out, key);
     write_bytes(out, "value", value);
     if (command->op == OP_BATCH_PUT_LEASED) write_number(out, "lease", lease);
     buffer_append_byte(out, '}');
@@ -451,10 +458,11 @@ static void write_command(struct buffer *out, const struct command *command) {
   write_client(out, command);
   write_text(out, "op", bytes_of(op_type_name(command->op)));
   if (command->lease != 0 || (fields & JSON_BIT(LEASE)) != 0) write_number(out, "lease", command->lease);
+  if (command->binary_keys) write_flag(out, "binary_keys", true);
   if (command->ttl_ms != 0) write_number(out, "ttl_ms", command->ttl_ms);
   if ((fields & JSON_BIT(ELAPSED_MS)) != 0) write_number(out, "elapsed_ms", command->elapsed_ms);
   if ((fields & JSON_BIT(LEVEL)) != 0) write_number(out, "level", command->level);
-  if ((fields & JSON_BIT(KEY)) != 0) write_text(out, "key", command->key);
+  if ((fields & JSON_BIT(KEY)) != 0) write_key(out, command->key);
   if ((fields & JSON_BIT(MARK)) != 0) write_number(out, "mark", command->mark);
   if ((fields & JSON_BIT(LIMIT)) != 0) write_number(out, "limit", command->limit);
   if (command->condition.type == CONDITION_MODIFIED) write_number(out, "if_modified", command->condition.index);

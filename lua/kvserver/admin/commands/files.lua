@@ -3,6 +3,7 @@
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local signature = require "kvserver.base.signature"
+local spelling = require "kvserver.base.spelling"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
 
@@ -84,7 +85,9 @@ return {
         if shell.format then return shell:show(result) end
         for _, change in ipairs(CHANGES) do
           local word <const> = call.options.dry_run and "would " .. change[2] or change[1]
-          for _, key in ipairs(result[change[1]] or {}) do shell:print(("%s %s"):format(word, texts.terminal(key))) end
+          for _, key in ipairs(result[change[1]] or {}) do
+            shell:print(("%s %s"):format(word, texts.terminal(spelling.to_word(key))))
+          end
         end
         shell:print(("%s %s (%s)"):format(call.options.dry_run and "would import" or "imported", keys_text(result.keys),
           result.format))

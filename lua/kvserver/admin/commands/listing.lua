@@ -8,6 +8,7 @@ local json_stream = require "kvserver.admin.transfer.json_stream"
 local link = require "kvserver.admin.transfer.link"
 local rights = require "kvserver.admin.transfer.rights"
 local source = require "kvserver.admin.transfer.source"
+local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
@@ -19,11 +20,11 @@ local PAGE_KEYS <const>, PAGE_BYTES <const> = 10000, 4 << 20
 local ENTRY_COLUMNS <const> = { "key", "value", "created", "modified" }
 
 local function key_line(entry)
-  return entry.key:find "[\r\n]" and json.encode(entry.key) or entry.key
+  return entry.key:find "[\r\n]" and json.encode(entry.key) or spelling.to_word(entry.key)
 end
 
 local function value_line(entry)
-  return texts.terminal(entry.key .. " = " .. entry.value)
+  return texts.terminal(spelling.to_word(entry.key) .. " = " .. entry.value)
 end
 
 local KEYS <const> = { columns = { "key" }, line = key_line }
@@ -132,9 +133,10 @@ end
 function M.ls(shell, call)
   local options <const> = call.options
   if call.given.folders and options.at then
-    local last
+    local start <const>, last = #spelling.bytes(options.prefix or "") + 1, nil
     return print_past(shell, options, KEYS, function(entry)
-      local name <const> = entry.key:sub(1, entry.key:find("/", #(options.prefix or "") + 1, true) or -1)
+      local key <const> = spelling.bytes(entry.key)
+      local name <const> = spelling.of(key:sub(1, key:find("/", start, true) or -1))
       if name == last then return nil end
       last = name
       return { key = name }

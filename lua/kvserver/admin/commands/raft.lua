@@ -4,6 +4,7 @@ local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 local public = require "kvserver.admin.commands.public"
 local signature = require "kvserver.base.signature"
+local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 
 local checked <const>, expect <const> = common.checked, common.expect
@@ -40,6 +41,19 @@ local function wait_status(node, what, timeout_ms, condition)
     task.sleep(pause_ms)
   until task.now_ms() >= deadline_ms
   error(errors.failure("timeout", ("%s after %g s"):format(what, timeout_ms / 1000)))
+end
+
+local KEY_FIELDS <const> = { key = true, prefix = true, put = true, delete = true, get = true, add = true }
+
+-- Replaces the bytes of each key in a decoded command with its spelling. The strings of a list are keys, too.
+local function spell_keys(command)
+  for name, value in pairs(command) do
+    if type(value) == "table" then
+      spell_keys(value)
+    elseif KEY_FIELDS[name] or math.type(name) then
+      command[name] = spelling.of(value)
+    end
+  end
 end
 
 return {
@@ -95,6 +109,7 @@ return {
       local entries <const>, why = context.node:raft_log(from or math.max(1, (to or last) - LAST_ENTRIES + 1), to)
       if not entries then error(why, 0) end
       for _, entry in ipairs(entries) do
+        if entry.binary_keys then spell_keys(entry) end
         entry.seq = unsigned(entry.seq)
         for _, op in ipairs(entry.ops or {}) do op.flags, op.index = unsigned(op.flags), unsigned(op.index) end
       end

@@ -20,11 +20,11 @@ local NEARLY_FULL <const> = 0.8
 local STATUS_COLUMNS <const> = {
   "id", "role", "term", "leader_id", "ready", "applied", "commit", "last", "lag", "snapshot_index", "keys", "clients",
   "leases", "leases_late_ms", "watchers", "watch_events", "watch_first_index", "disk_bytes", "fsync_p99_us",
-  "uptime_ms", "version",
+  "uptime_ms", "version", "command_level",
 }
 local ALL_COLUMNS <const> = {
   "id", "role", "term", "leader_id", "applied", "commit", "last", "trails_leader_by", "snapshot_index", "keys",
-  "uptime_ms", "version", "response",
+  "uptime_ms", "version", "response", "command_level",
 }
 
 local function ask_member(node, member)
@@ -44,7 +44,8 @@ local function ask_member(node, member)
   return {
     id = member.id, role = now.role, term = now.term, leader_id = now.leader_hint and now.leader_hint.leader_id,
     applied = now.last_applied, commit = now.commit_index, last = now.last_index, snapshot_index = now.snapshot_index,
-    keys = now.keys, uptime_ms = now.uptime_ms, version = now.version, response = "ok",
+    keys = now.keys, uptime_ms = now.uptime_ms, version = now.version, command_level = now.command_level,
+    response = "ok",
   }, now
 end
 
@@ -91,7 +92,7 @@ return {
         watchers = stats.watchers, watch_events = stats.watch_events, watch_first_index = stats.watch_first_index,
         disk_bytes = data and files.tree_bytes(data),
         fsync_p99_us = fsync.count > 0 and fsync.p99_us or nil, uptime_ms = task.now_ms() - context.start_ms,
-        version = version,
+        version = version, command_level = stats.command_level,
       }
       return context.connection.console and result or released.status(result, now, stats)
     end,
@@ -104,7 +105,7 @@ return {
         last = now.last_index, lag = now.commit_index - now.last_applied, snapshot_index = now.snapshot_index,
         keys = now.keys, clients = now.clients, leases = now.leases, leases_late_ms = now.leases_late_ms,
         watchers = now.watchers, watch_events = now.watch_events, watch_first_index = now.watch_first_index,
-        uptime_ms = now.uptime_ms, version = now.version,
+        uptime_ms = now.uptime_ms, version = now.version, command_level = now.command_level,
       }
     end,
     in_console = function(node, which)
@@ -145,7 +146,7 @@ return {
       for i, member in ipairs(cluster.members) do ids[i] = member.id end
       return {
         id = now.id, role = now.role, term = now.term, leader_id = now.leader_id, cluster = table.concat(ids, ","),
-        members = #ids, address = node.path, version = now.version,
+        members = #ids, address = node.path, version = now.version, command_level = now.command_level,
       }
     end,
     kvctl = { summary = "Shows the id and the role of the first node that responds" },

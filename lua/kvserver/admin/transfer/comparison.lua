@@ -6,8 +6,10 @@
 --     for key, change, position in keys:each(input) do print(change, key) end   --> added a
 --
 -- Each key of either side becomes a record with a hash of its content. Sorting brings the records of a key together.
+-- All keys and prefixes of this module are real bytes, and not spellings.
 local listing = require "kvserver.admin.transfer.listing"
 local sorter = require "kvserver.admin.transfer.sorter"
+local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
@@ -17,6 +19,7 @@ local M = {}
 local RECORD <const> = ">zBi8i8i8" -- the key, its origin, the line, the hash, and the position
 local IN_FILE <const>, STORED <const>, EXPIRES <const> = 1, 2, 3
 local PREFIXES_MAX <const> = 128 -- each costs a request; a token has at most 100 grants
+local PREFIX_BYTES_MAX <const> = 1024 -- a prefix must fit into a URL
 
 local Comparison = {}
 Comparison.__index = Comparison
@@ -29,6 +32,17 @@ end
 
 function Comparison:__close()
   local _ <close> = self.records
+end
+
+-- A NUL ends the key of a record. These escapes keep the order of the keys.
+local ESCAPED <const>, UNESCAPED <const> = { ["\0"] = "\1\1", ["\1"] = "\1\2" }, { ["\1\1"] = "\0", ["\1\2"] = "\1" }
+
+local function pack(key, ...)
+  return RECORD:pack(types.has_any(key, "\1") and key:gsub("[\0\1]", ESCAPED) or key, ...)
+end
+
+local function unescape(key, ...)
+  return key:find("\1", 1, true) and key:gsub("\1.", UNESCAPED) or key, ...
 end
 
 -- A key with a TTL never equals a stored key, because the import starts its TTL again.
@@ -45,7 +59,7 @@ end
 -- @tparam integer line
 -- @tparam integer position any number, which `each` returns
 function Comparison:add_from_file(key, value, flags, ttl_ms, line, position)
-  self.records:add(RECORD:pack(key, IN_FILE, line, hash_of(value, flags, ttl_ms), position))
+  self.records:add(pack(key, IN_FILE, line, hash_of(value, flags, ttl_ms), position))
 end
 
 --- Adds the keys that the cluster has below a prefix.
@@ -54,14 +68,16 @@ end
 -- @tparam string prefix
 function Comparison:add_from_cluster(node, to, prefix)
   local file <close> = spool.open()
-  listing.download(node, prefix, file)
+  listing.download(node, spelling.of(prefix), file)
   local has_keys = false
   for key, value, flags in listing.entries(file) do
     has_keys = true
-    self.records:add(RECORD:pack(key, STORED, 0, hash_of(value, flags), 0))
+    self.records:add(pack(spelling.bytes(key), STORED, 0, hash_of(value, flags), 0))
   end
   if not has_keys then return end
-  for key in listing.expiring_keys(to, prefix) do self.records:add(RECORD:pack(key, EXPIRES, 0, 0, 0)) end
+  for key in listing.expiring_keys(to, spelling.of(prefix)) do
+    self.records:add(pack(spelling.bytes(key), EXPIRES, 0, 0, 0))
+  end
 end
 
 --- Walks through the keys of both sides in byte order. Raises an error if the file has a key twice with different
@@ -73,7 +89,7 @@ function Comparison:each(input)
   local next_record <const> = self.records:each()
   local function next_fields()
     local record <const> = next_record()
-    if record then return RECORD:unpack(record) end
+    if record then return unescape(RECORD:unpack(record)) end
   end
   local following, origin, line, hash, position = next_fields()
   return function()
@@ -98,10 +114,12 @@ end
 -- @treturn function function(key, bytes_min) adds a key, whose prefix has at least this length
 -- @treturn function returns the list of the prefixes
 function M.covering_prefixes()
-  local prefixes, count, bytes_max = {}, 0, math.maxinteger -- prefix -> its least length
+  local prefixes, count, bytes_max = {}, 0, PREFIX_BYTES_MAX -- prefix -> its least length
   local function put(key, bytes_min)
     local bytes <const> = math.max(bytes_max, bytes_min)
-    local prefix <const> = #key > bytes and key:sub(1, utf8.offset(key, 0, bytes + 1) - 1) or key
+    local prefix = key:sub(1, bytes)
+    -- The prefix of a text stays text, because older nodes take no other.
+    if #key > bytes and types.utf8_valid(key) then prefix = key:sub(1, utf8.offset(key, 0, bytes + 1) - 1) end
     if not prefixes[prefix] then prefixes[prefix], count = bytes_min, count + 1 end
   end
   local function add(key, bytes_min)

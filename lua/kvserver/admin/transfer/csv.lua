@@ -214,19 +214,28 @@ local function cell_text(text)
   return (needs_quotes or first == SPACE or first == HASH) and '"' .. text:gsub('"', '""') .. '"' or text
 end
 
+local HAS_NUL <const> = "a binary key has a NUL in this export, which a spreadsheet may drop"
+
+-- Returns the cell of a key, and a warning.
+local function key_cell(key)
+  local cell <const> = cell_text(key)
+  if cell then return cell end
+  return '"' .. M.as_text(key):gsub('"', '""') .. '"', HAS_NUL
+end
+
 M.first = "key,value\n"
 
 function M.entry(key, value)
-  local cell <const> = cell_text(value)
-  return cell and cell_text(key) .. "," .. cell .. "\n"
+  local cell <const>, name <const>, warning <const> = cell_text(value), key_cell(key)
+  return cell and name .. "," .. cell .. "\n", warning
 end
 
 --- The format that replaces this one if `entry` refuses a value.
 M.fallback = { first = "key,value,value_base64\n" }
 
 function M.fallback.entry(key, value)
-  local cell <const> = cell_text(value)
-  return cell_text(key) .. (cell and "," .. cell .. ",\n" or ",," .. cell_text(types.base64_encode(value)) .. "\n")
+  local cell <const>, name <const>, warning <const> = cell_text(value), key_cell(key)
+  return name .. (cell and "," .. cell .. ",\n" or ",," .. cell_text(types.base64_encode(value)) .. "\n"), warning
 end
 
 return M

@@ -11,6 +11,7 @@ local link = require "kvserver.admin.transfer.link"
 local listing = require "kvserver.admin.transfer.listing"
 local progress = require "kvserver.base.progress"
 local space = require "kvserver.admin.transfer.space"
+local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
@@ -25,7 +26,8 @@ local function convert(file, format, skipped_bytes, out)
   out:write(format.first or "")
   local function on_block(share) line:show("converted %.0f%%", 100 * share) end
   for stored_key, value, flags in listing.entries(file, on_block) do
-    local key <const> = skipped_bytes > 0 and stored_key:sub(skipped_bytes + 1) or stored_key
+    local key <const> = skipped_bytes > 0 and spelling.of(spelling.bytes(stored_key):sub(skipped_bytes + 1))
+      or stored_key
     if key == "" then error(stored_key .. ": this key would be empty without the prefix", 0) end
     count, flagged = count + 1, flags and flagged + 1 or flagged
     local text <const>, warning <const> = text_of(key, value, flags, count)
@@ -60,7 +62,8 @@ function M.run(connection, path, options)
   room:guard(file)
   local had_leases <const> = options.at and listing.download_past(node, prefix, file, options.at)
   local index <const> = options.at or listing.download(node, prefix, file)
-  local format <const>, skipped_bytes <const> = formats.by_name[name], options.strip_prefix and #prefix or 0
+  local format <const> = formats.by_name[name]
+  local skipped_bytes <const> = options.strip_prefix and #spelling.bytes(prefix) or 0
   local done = convert(file, format, skipped_bytes, out)
   if not done then
     out:clear()

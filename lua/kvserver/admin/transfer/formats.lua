@@ -3,7 +3,7 @@
 --     local name <const> = formats.recognize(input)   --> "csv"
 --     formats.by_name[name].read(input, function(line, key, value) print(line, key, value) end)
 --
--- A format is a table with these fields. Only `read` is required:
+-- A format is a table with these fields. Only `read` is required. Keys are spellings (kvserver.base.spelling).
 --
 --     read       function(input, emit): reads a source (kvserver.admin.transfer.source), and calls emit(line, key,
 --                value, flags, ttl_ms) for each key. The last two are strings, or nil. Raises an error that names the

@@ -20,6 +20,7 @@ local link = require "kvserver.admin.transfer.link"
 local progress = require "kvserver.base.progress"
 local rights = require "kvserver.admin.transfer.rights"
 local source = require "kvserver.admin.transfer.source"
+local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 local types = require "kvserver.types"
@@ -54,28 +55,34 @@ local function item_of(input, line, key, value, flags, ttl_ms)
   return "{" .. json_formats.key_and_value(key, value, true) .. "}\n"
 end
 
--- Returns the function that takes each key of the file.
+-- Returns the function that takes each key of the file. `name` is the spelling of `key`.
 local function collector(plan, input)
   local largest <const>, prefix <const>, previous = plan.largest, plan.prefix, ""
-  return function(line, key, value, flags, ttl_ms)
-    if key == "" then input:fail(line, "the key is empty") end
+  return function(line, name, value, flags, ttl_ms)
+    if name == "" then input:fail(line, "the key is empty") end
+    local key, why = types.unspell_key(name)
+    if not key then input:fail(line, "the key %s: %s", values.quote(name), why) end
     plan.repeats_prefix = plan.repeats_prefix and key:sub(1, #prefix) == prefix
     key = prefix .. key
-    if key:find("\0", 1, true) or not types.utf8_valid(key) or #key > KEY_BYTES_MAX then
-      input:fail(line, "%s: expected a key of up to %d bytes in UTF-8, without NUL", values.quote(key), KEY_BYTES_MAX)
+    name = spelling.of(key)
+    if #key > KEY_BYTES_MAX then
+      input:fail(line, "%s: expected a key of up to %d bytes", values.quote(key), KEY_BYTES_MAX)
     elseif not plan.may_write(key) then
       input:fail(line, "forbidden: the token may not write the key %s", values.quote(key))
+    elseif name ~= key then
+      if flags then input:fail(line, "%s: a binary key cannot have flags", values.quote(key)) end
+      plan.first_binary = plan.first_binary or plan.count + 1
     end
-    local item <const> = item_of(input, line, key, value, flags, ttl_ms)
+    local item <const> = item_of(input, line, name, value, flags, ttl_ms)
     plan.items:write(item)
     plan.count, plan.has_flags = plan.count + 1, plan.has_flags or flags ~= nil
     plan.keys:add_from_file(key, value, flags, ttl_ms, line, plan.count)
     local grant <const> = plan.cover and plan.may_read(key)
     if grant then plan.cover(key, #grant) end
     plan.is_sorted, previous = plan.is_sorted and previous < key, key
-    if #key > largest.key.bytes then largest.key = { bytes = #key, line = line, key = key, value = "" } end
-    if #value > largest.value.bytes then largest.value = { bytes = #value, line = line, key = key, value = value } end
-    if #item > largest.item.bytes then largest.item = { bytes = #item, line = line, key = key, value = value } end
+    if #key > largest.key.bytes then largest.key = { bytes = #key, line = line, key = name, value = "" } end
+    if #value > largest.value.bytes then largest.value = { bytes = #value, line = line, key = name, value = value } end
+    if #item > largest.item.bytes then largest.item = { bytes = #item, line = line, key = name, value = value } end
   end
 end
 
@@ -115,13 +122,13 @@ local function find_changes(plan, input, prunes, result)
     if change == "added" and not plan.may_read(key) then change, unreadable = "changed", unreadable + 1 end
     if change ~= "removed" then result.keys = result.keys + 1 end
     if change == "added" or change == "changed" then
-      table.insert(result[change], key)
+      table.insert(result[change], spelling.of(key))
       needed[position] = prunes
     elseif change == "removed" and prunes then
       if not plan.may_write(key) then
         errors.raise("forbidden", "the token may not remove the key " .. values.quote(key))
       end
-      table.insert(result.removed, key)
+      table.insert(result.removed, spelling.of(key))
     end
   end
   if unreadable > 0 then
@@ -134,7 +141,7 @@ end
 local function key_in_other_folder(prefix, removed)
   if not prefix:find "[%w\x80-\xff]$" then return nil end
   for _, key in ipairs(removed) do
-    if key:find("/", #prefix + 1, true) then return key end
+    if spelling.bytes(key):find("/", #prefix + 1, true) then return key end
   end
 end
 
@@ -179,14 +186,19 @@ local function next_batch(next_item, items_max)
   return items[1] and items
 end
 
--- Returns an iterator over the items with flags, or over the others. `needed` is the set of their positions, or nil.
-local function items_of(plan, has_flags, needed)
+local function kind_of(plan, item, position)
+  if position == plan.first_binary then return "first binary" end
+  return item:find '^{"KV"' and "flagged" or "other"
+end
+
+-- Returns an iterator over the items of one kind. `needed` is the set of their positions, or nil.
+local function items_of(plan, kind, needed)
   local stream <const>, position = plan.items:rewind(), 0
   local function next_line() return stream:read "l" end
   return function()
     for item in next_line do
       position = position + 1
-      if (not needed or needed[position]) and (item:find '^{"KV"' ~= nil) == has_flags then return item end
+      if (not needed or needed[position]) and kind_of(plan, item, position) == kind then return item end
     end
   end
 end
@@ -245,9 +257,12 @@ local function write(plan, to, line, needed, result)
     line:show("wrote %d of %d keys", sent, total)
   end
   local ok <const>, why = pcall(function()
-    -- A cluster that is being upgraded refuses flags. Then the import must fail before it has written other keys.
-    if plan.has_flags then send_flagged(to, items_of(plan, true, needed), on_sent) end
-    send_native(to, "/kv/mput", "entries", items_of(plan, false, needed), on_sent)
+    -- A cluster that is being upgraded refuses binary keys or flags. Then the import must fail before it writes others.
+    if plan.first_binary then
+      send_native(to, "/kv/mput", "entries", items_of(plan, "first binary", needed), on_sent)
+    end
+    if plan.has_flags then send_flagged(to, items_of(plan, "flagged", needed), on_sent) end
+    send_native(to, "/kv/mput", "entries", items_of(plan, "other", needed), on_sent)
     send_native(to, "/kv/mdelete", "keys", removals_of(result.removed or {}), on_sent)
   end)
   if ok then return end
@@ -263,7 +278,8 @@ end
 --   `added`, `changed` and `removed`
 function M.run(node, path, options)
   options = options or {}
-  local prefix <const>, prunes <const> = options.prefix or "", options.prune or nil
+  local prunes <const>, prefix <const>, why <const> = options.prune or nil, types.unspell_key(options.prefix or "")
+  if not prefix then error("prefix: " .. why, 0) end
   if prunes and prefix == "" then error("prune: expected a prefix that is not empty", 0) end
   local input <close> = source.open(path)
   local result <const> = { format = formats.recognize(input, options.format) }

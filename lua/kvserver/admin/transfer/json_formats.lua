@@ -144,7 +144,8 @@ local function read_etcd_keys(input, stream, emit)
   for line in stream:items() do
     local record <const> = read_record(input, stream)
     if not record.key then input:fail(line, "expected the field key") end
-    emit(line, decode(input, line, "key", record.key), decode(input, line, "value", record.value or ""))
+    local key <const> = types.spell_key(decode(input, line, "key", record.key))
+    emit(line, key, decode(input, line, "value", record.value or ""))
   end
 end
 
@@ -213,7 +214,7 @@ end
 -- ---- writing ----
 
 --- Returns the fields `key` and `value` or `value_base64` of a JSON object, as the HTTP API takes them.
--- @tparam string key UTF-8
+-- @tparam string key its spelling
 -- @tparam string value
 -- @tparam[opt] boolean is_short true: a text is in base64, too, if its escapes need more room
 -- @treturn string

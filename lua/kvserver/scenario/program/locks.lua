@@ -8,6 +8,8 @@
 -- A *claim* is a key with a lease. It asks for a lock if it was written with a condition, or if it is in a folder that
 -- the programs list. Such a folder is a queue, whose oldest claim holds the lock. So the *name* of a lock is a key or a
 -- folder. No request tells when a lease expires; it counts as alive for its full time after its last use.
+local spelling = require "kvserver.base.spelling"
+
 local M = {}
 
 local Locks = {}
@@ -55,7 +57,7 @@ local function observe_write(self, op, meaning, lease)
     if asker then asker.wants = op.key end
   elseif op.kind == "delete" and op.saw ~= false or op.lock == "release" then
     for key in pairs(op.is_prefix and self.claims or {}) do
-      if key:sub(1, #op.key) == op.key then self.claims[key] = nil end
+      if spelling.has_prefix(key, op.key) then self.claims[key] = nil end
     end
     self.claims[op.key] = nil
   elseif asks and lease and not (old and old.lease == lease) then
@@ -124,7 +126,7 @@ end
 -- @treturn boolean
 function Locks:is_of_holder(request, held)
   local meaning <const> = request.meaning
-  local claim <const> = meaning.contender and self.claims[meaning.contender.key]
+  local claim <const> = meaning.contender and self.claims[spelling.of(meaning.contender.key)]
   local path <const> = claim and claim.lease.path or not meaning.overwrites and meaning.uses_lease
   local is_work = next(held) ~= nil and not path and meaning.keys[1] ~= nil
   for name, holder in pairs(held) do

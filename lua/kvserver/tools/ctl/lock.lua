@@ -26,6 +26,7 @@ local errors = require "kvserver.errors"
 local EXIT = require "kvserver.base.exit_codes"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
+local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
@@ -157,7 +158,7 @@ function M.run(c, name, command, given)
     return nil, kind
   end
 
-  uv.os_setenv("KVSERVER_LOCK_NAME", name)
+  uv.os_setenv("KVSERVER_LOCK_NAME", spelling.to_word(name))
   uv.os_setenv("KVSERVER_LOCK_TOKEN", tostring(lock.token))
   local supervisor <const>, problem = program.supervise(command, limits())
   if not supervisor then

@@ -30,6 +30,7 @@ local EXIT = require "kvserver.base.exit_codes"
 local lock = require "kvserver.tools.ctl.lock"
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
+local spelling = require "kvserver.base.spelling"
 local values = require "kvserver.base.values"
 local watch = require "kvserver.tools.ctl.watch"
 
@@ -77,6 +78,7 @@ M.COMMON = {
 
 local NUMBERS <const> = { integer = true, count = true, index = true }
 local ARGUMENTS <const> = { duration = "DURATION", endpoint = "HOST:PORT" }
+local KEYS <const> = { key = true, prefix = true } -- the parameters that can name a binary key
 
 local function is_number(kind)
   return NUMBERS[kind] or kind.min or kind.any_of and is_number(kind.any_of[1])
@@ -146,7 +148,7 @@ end
 
 -- The only verb without an admin command: it takes over the signals and the exit code of the process.
 local LOCK <const> = {
-  name = "lock", words = "NAME -- COMMAND", parameters = { required("name", "string") }, flags = lock.FLAGS,
+  name = "lock", words = "NAME -- COMMAND", parameters = { required("key", "string") }, flags = lock.FLAGS,
   summary = "Runs a command while holding a lock", takes_command = true, connects_itself = true,
   help = lock.HELP .. " The exit code is that of the command, or 1 if the lock was not free in time. If the "
     .. "lock is lost, the exit code is never 0.",
@@ -227,6 +229,7 @@ function M.complete(call)
   for _, flag in ipairs(verb.flags) do
     if flag.option then call.options[flag.option] = call.given[flag.key] end
   end
+  call.options.prefix = call.options.prefix and spelling.from_word(call.options.prefix)
   if verb.takes_command then
     -- In `watch -- -key`, the first word after -- is the key.
     local own <const> = math.max(call.plain, call.options.prefix and 0 or 1)
@@ -241,7 +244,7 @@ function M.complete(call)
     if words[i] then
       local value <const>, why = values.check({ parse = parser_of(parameter.kind) }, words[i], parameter.name:upper())
       if value == nil then return why end
-      call.values[i] = value
+      call.values[i] = KEYS[parameter.name] and spelling.from_word(value) or value
     end
   end
   if call.options.ttl and call.options.ttl_ms then return "--ttl and --ttl-ms: expected only one of them" end

@@ -10,6 +10,7 @@ local json = require "kvserver.json"
 local lock = require "kvserver.tools.ctl.lock"
 local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
+local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
@@ -37,7 +38,7 @@ local function run_for(change, command)
   local input <close> = spool.open()
   input:write(change.value or "")
   input:rewind()
-  uv.os_setenv("KVSERVER_KEY", change.key)
+  uv.os_setenv("KVSERVER_KEY", spelling.to_word(change.key))
   uv.os_setenv("KVSERVER_OP", change.op)
   uv.os_setenv("KVSERVER_INDEX", tostring(change.index))
   set_variable("KVSERVER_VALUE", change.value)
@@ -57,7 +58,7 @@ local function run_for(change, command)
   if ending.exit_code == 0 then return end
   local how <const> = ending.was_signalled and "ended by signal " .. ending.exit_code - EXIT.SIGNALS
     or "exit code " .. ending.exit_code
-  arguments.warn(("%s: %s, for the key %s"):format(command[1], how, texts.terminal(change.key)))
+  arguments.warn(("%s: %s, for the key %s"):format(command[1], how, texts.terminal(spelling.to_word(change.key))))
 end
 
 -- ---- the output ----
@@ -80,6 +81,7 @@ function Output:emit(change)
     shell:write(shell:piece({ change }, layout, not self.has_header))
     self.has_header = true
   else
+    change.key = spelling.to_word(change.key)
     shell:print(texts.terminal(change.index .. " " .. common.change_text(change)))
   end
 end

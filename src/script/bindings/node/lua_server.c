@@ -249,8 +249,8 @@ static int get_port(lua_State *L) {
 }
 
 /* stats() -> {keys, clients, bytes, last_applied, digest, keys_digest, leases, leases_late_ms, watchers, watch_events,
- * watch_first_index}. The configuration of the cluster is part of `digest`, but not of `keys_digest`. See GET /status
- * for leases and watchers. */
+ * watch_first_index, command_level}. The configuration of the cluster is part of `digest`, but not of `keys_digest`.
+ * See GET /status for leases and watchers. */
 static int get_stats(lua_State *L) {
   struct kvsm_stats stats;
   struct kvsm_lease_stats leases;
@@ -273,6 +273,7 @@ static int get_stats(lua_State *L) {
   lua_set_string(L, "digest", digest);
   hash128_hex(stats.keys_digest, digest);
   lua_set_string(L, "keys_digest", digest);
+  lua_set_integer(L, "command_level", stats.level);
   return 1;
 }
 

@@ -395,7 +395,9 @@ struct bytes lua_command_push(lua_State *L, int index, struct command *out) {
   if (command.fingerprint.hash > INT64_MAX) luaL_error(L, "fingerprint: expected a non-negative integer");
   lua_getfield(L, table, "is_idempotency_key");
   command.fingerprint.is_idempotency_key = lua_toboolean(L, -1);
-  lua_pop(L, 1);
+  lua_getfield(L, table, "binary_keys");
+  command.binary_keys = lua_toboolean(L, -1);
+  lua_pop(L, 2);
   push_operands(L, table, &command);
   command_encode(&command, encoded);
   lua_settop(L, result);
@@ -478,6 +480,7 @@ void lua_command_push_table(lua_State *L, const struct command *command) {
   if (command->condition.type == CONDITION_EXISTS) lua_set_boolean(L, "if_exists", true);
   if (command->lease != 0) lua_set_integer(L, "lease", command->lease);
   if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
+  if (command->binary_keys) lua_set_boolean(L, "binary_keys", true);
   for (const enum operand *operand = command_row(command)->operands; *operand != OPERAND_NONE; operand++)
     set_operand(L, command, *operand);
 }

@@ -11,6 +11,7 @@
 #include "script/bindings/lua_values.h"
 #include "types/command.h"
 #include "types/json.h"
+#include "types/key.h"
 
 enum { SCRATCH_BYTES_KEPT = 65536 };
 
@@ -57,6 +58,27 @@ static int write_json_string(lua_State *L) {
   if (!utf8_valid(text)) return fail(L, "expected UTF-8");
   struct buffer *out = scratch(L);
   json_write_string(out, text);
+  lua_buffer_push_string(L, out);
+  return 1;
+}
+
+/* spell_key(bytes) -> the spelling of this key (types/key.h). */
+static int spell_key(lua_State *L) {
+  struct bytes key = lua_check_bytes(L, 1);
+  lua_settop(L, 1);
+  if (!key_is_text(key)) lua_push_bytes(L, key_spell(key, scratch(L)));
+  return 1;
+}
+
+/* unspell_key(spelling) -> the bytes of the key, or nil and a message. */
+static int unspell_key(lua_State *L) {
+  struct bytes spelling = lua_check_bytes(L, 1);
+  lua_settop(L, 1);
+  if (key_is_text(spelling)) return 1;
+  struct buffer *out = scratch(L);
+  buffer_append_bytes(out, spelling);
+  const char *fault = key_unspell(out, 0);
+  if (fault != NULL) return fail(L, fault);
   lua_buffer_push_string(L, out);
   return 1;
 }
@@ -113,6 +135,8 @@ int luaopen_kvserver_types(lua_State *L) {
                                        {"base64_decode", decode_base64},
                                        {"utf8_valid", is_utf8_valid},
                                        {"json_string", write_json_string},
+                                       {"spell_key", spell_key},
+                                       {"unspell_key", unspell_key},
                                        {"has_any", has_any},
                                        {"hash", hash},
                                        {"duration_ms", parse_duration},

@@ -50,9 +50,9 @@ static int validate_command(lua_State *L) {
   return valid_or_fail(L, command_validate(&command));
 }
 
-/* validate_key(key) -> true, or nil and a message. */
+/* validate_key(key) -> true for a text key, or nil and a message. */
 static int validate_key(lua_State *L) {
-  return valid_or_fail(L, key_validate(lua_check_bytes(L, 1)));
+  return valid_or_fail(L, key_validate(lua_check_bytes(L, 1), false));
 }
 
 static int push_hex(lua_State *L, struct hash128 hash) {

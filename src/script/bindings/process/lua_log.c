@@ -35,7 +35,8 @@ static int configure(lua_State *L) {
 static struct log_field check_field(lua_State *L) {
   if (lua_type(L, -2) != LUA_TSTRING) luaL_error(L, "log fields: keys must be strings");
   const char *key = lua_tostring(L, -2);
-  if (lua_type(L, -1) == LUA_TSTRING) return LOG_STR(key, lua_tostring(L, -1));
+  if (lua_type(L, -1) == LUA_TSTRING)
+    return log_field_of_bytes(key, bytes_make(lua_tostring(L, -1), lua_rawlen(L, -1)));
   if (!lua_isinteger(L, -1) || lua_tointeger(L, -1) < 0) {
     luaL_error(L, "log field %s: expected a string or a non-negative integer, got %s", key,
                luaL_tolstring(L, -1, NULL));

@@ -3,7 +3,8 @@
  *   world:load{clients =, nameless =, keys =, think_ms =, timeout_ms =, async =, forward =, value_bytes_max =, mix =}
  *                                        starts clients that send random requests. `nameless` is the number of clients
  *                                        without a client_id; `async` and `forward` are fractions of the writes;
- *                                        `mix` has the relative frequency of each kind of request
+ *                                        `mix` has the relative frequency of each kind of request. With
+ *                                        `binary_keys`, half of the keys that expire are binary
  *   world:stop_load()
  *   world:history() -> {{client =, key =, kind =, outcome =, ...}, ...}
  *                                        the operations of these clients. `kind` is get, put, cas or delete. `value`,
@@ -71,6 +72,9 @@ static int world_load(lua_State *L) {
   options.timeout_ms = lua_sim_field_u32(L, 2, "timeout_ms", options.timeout_ms);
   options.async_ppm = lua_sim_field_ppm(L, 2, "async", options.async_ppm);
   options.forward_ppm = lua_sim_field_ppm(L, 2, "forward", options.forward_ppm);
+  lua_getfield(L, 2, "binary_keys");
+  options.binary_keys = lua_toboolean(L, -1);
+  lua_pop(L, 1);
   options.value_bytes_max = lua_sim_field_u32(L, 2, "value_bytes_max", options.value_bytes_max);
   if (lua_getfield(L, 2, "mix") != LUA_TNIL) read_mix(L, lua_gettop(L), &options.mix);
   check_load(L, &options);

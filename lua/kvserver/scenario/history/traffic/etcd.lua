@@ -4,6 +4,7 @@ local http = require "kvserver.scenario.history.traffic.http"
 local json = require "kvserver.json"
 local messages = require "kvserver.scenario.history.traffic.etcd_messages"
 local queues = require "kvserver.scenario.history.traffic.etcd_queues"
+local spelling = require "kvserver.base.spelling"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -64,7 +65,7 @@ function convert.range(request)
     if op.skipped then return end
     local entries <const> = json.array {}
     for i, kv in ipairs(found) do
-      entries[i] = { key = kv.key, value = not request.keys_only and (kv.value or "") or nil }
+      entries[i] = { key = spelling.of(kv.key), value = not request.keys_only and (kv.value or "") or nil }
     end
     if is_prefix then
       op.entries = entries
@@ -268,6 +269,7 @@ function M.describe(request, known)
   action.etcd, action.waits = call, action.waits or call.has_events
   if message then action.contender, action.has_turn = queues.describe(call.name, message, known.contenders) end
   request.line = http.with_key(request.line, (action.keys or {})[1] or ((action.ops or {})[1] or {}).key)
+  for _, op in ipairs(action.ops or {}) do op.key = op.key and spelling.of(op.key) end -- as in the other APIs
   return action
 end
 
