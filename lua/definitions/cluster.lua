@@ -5,6 +5,7 @@
 
 ---@class kvserver.Status
 ---@field clients number
+---@field command_level number
 ---@field commit_index number
 ---@field digest_version number
 ---@field disk_bytes number

@@ -45,6 +45,7 @@ function apropos(word) end
 ---@field fsync_p99_us any
 ---@field uptime_ms any
 ---@field version any
+---@field command_level any
 ---@field trails_leader_by any
 ---@field response any
 
