@@ -178,7 +178,7 @@ static void retire_first(struct h2_stream *stream) {
 }
 
 static void abandon_exchanges(struct h2_stream *stream) {
-  while (stream->exchanges_count > 0)
+  while (first_exchange(stream) != NULL)
     exchange_abandon(take_first(stream));
   h2_drop_body(stream);
 }
