@@ -108,6 +108,7 @@ describe("c.kv", function()
     expect("fail", "kv.get: connect: no node has answered", function(c)
       for _, n in ipairs(c:followers()) do n:kill() end
       assert.error_matches(function() c.kv.put("a", "1") end, "kv.put: timeout: .* may or may not be applied")
+      assert.error_matches(function() c.kv.get "a" end, "kv.get: no_leader")
       c:stop()
       c.kv.get "a"
     end)
@@ -119,6 +120,13 @@ describe("c.kv", function()
       kv.spawn(function() kv.sleep "6s" c:start() end)
       kv.eventually("a write works", "20s", function() return c.kv.put("a", "1") end)
       kv.eventually("a read works", "1h", function() return c.kv:get "a" end)
+    end)
+  end)
+
+  it("does not extend the time limit of kv.eventually with its retries", function()
+    expect("fail", "has got its answer only after", function(c)
+      c:wait_leader():kill()
+      kv.eventually("a write works", "50ms", function() return c.kv.put("a", "1") end)
     end)
   end)
 

@@ -10,6 +10,7 @@ local functions = require "kvserver.scenario.inspect_code.functions"
 local mistake = require "kvserver.base.mistake"
 local results = require "kvserver.scenario.verbs.results"
 local source = require "kvserver.scenario.inspect_code.source"
+local texts = require "kvserver.base.texts"
 local verdict = require "kvserver.scenario.run.verdict"
 
 local M = {}
@@ -116,6 +117,7 @@ function M.await(self, cluster, within)
     is_unproven = false
     return true
   end
+  local start_ms <const>, limit_ms <const> = cluster.world:now(), texts.ms(within) + cluster.slack_ms
   local result <const> = cluster:await(within, failure_text, function()
     self.has_asserted = false
     local _ <close> = is_unproven and assertions.on_next(note_proof, coroutine.running())
@@ -126,7 +128,12 @@ function M.await(self, cluster, within)
     if not ok then note_proof() end
     last = misread or not ok and verdict.message(holds.why, holds.trace) or type(why) == "string" and why
       or self.no_answer or self.has_no_value and NO_VALUE
-    return ok and not misread and (holds or self.has_asserted)
+    if not ok or misread or not (holds or self.has_asserted) then return false end
+    -- c.kv retries, so one evaluation can outlast `within`. A late answer does not show that the limit was kept.
+    local answered_ms <const> = (cluster.kv_answered_ms[coroutine.running()] or start_ms) - start_ms
+    if answered_ms <= limit_ms then return holds or true end
+    last = "c.kv has got its answer only after " .. texts.duration(answered_ms)
+    return false
   end)
   if type(result) == "function" then mistake.raise(("%s: %s"):format(self.name, UNCALLED)) end
   if is_unproven then cluster:add_doubt(function() return ("%s: %s"):format(self.name, UNPROVEN) end) end

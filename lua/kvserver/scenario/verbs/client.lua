@@ -116,6 +116,8 @@ local function ask(self, request)
   local attempts <const> = {}
   local asked <const> = retry.run(self.world, transport_of(self, request, attempts, end_ms), rules)
   asked.attempts = attempts
+  -- An error such as no_leader says more than the failed connection to the next node.
+  if self.is_for_commands and asked.refusal then asked.response = asked.refusal.response end
   if asked.outcome == "ok" then
     asked.node = attempts[#attempts].node
     self.target = not self.via and asked.node or nil

@@ -40,6 +40,7 @@ function M.new(cluster)
       local results <const> = table.pack(pcall(row.in_console, { http = function() return client end }, ...))
       table.insert(idle, client)
       if not results[1] then raise(row, results[2]) end
+      cluster.kv_answered_ms[coroutine.running()] = cluster.world:now()
       return table.unpack(results, 2, results.n)
     end
   end
