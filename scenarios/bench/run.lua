@@ -15,7 +15,7 @@ local uv = require "luv"
 -- Each benchmark is a file that returns a list of parts (see rounds.lua).
 local BENCHMARKS <const> = {
   "workloads", "failover", "followers", "durable", "http", "restart", "members", "sizing", "cluster", "leases", "watch",
-  "catchup", "report", "tls", "streams", "consul", "transfer", "simulator", "search",
+  "crowd", "catchup", "report", "tls", "streams", "consul", "transfer", "simulator", "search",
 }
 local SETS <const> = {
   main = { "durable", "restart", "members", "sizing" },

@@ -165,7 +165,7 @@ describe("a node whose stderr is a full pipe", function()
   -- refusal.
   local function connect_one_too_many(port)
     local connection <close> = http.connect(port)
-    connection:send(http.request "GET /livez")
+    connection:send(http.request "GET /status")
     assert.matches("^HTTP/1.1 503 ", connection:rest())
   end
 

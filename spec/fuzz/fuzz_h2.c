@@ -494,6 +494,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     buffer_deinit(&client->wire);
   }
   CHECK(list_empty(&world.jobs) && usage.requests == 0 && usage.connections == 0);
+  CHECK(world.memory.unread == 0 && world.memory.unread_large == 0);
   CHECK(world.memory.used == 0 && !http_memory_is_short(&world.memory) && list_empty(&world.memory.over_quota));
   CHECK(usage.clients[0].memory_bytes == 0 && usage.clients[1].memory_bytes == 0);
   return 0;

@@ -1506,7 +1506,7 @@ describe("the memory limit over all connections", function()
   end)
 
   it("limits the memory for responses that clients do not read", function()
-    local memory = http.shared(1000000)
+    local memory = http.shared(450000) -- unread output may use as much again
     local made = 0
     local many = {}
     for i = 1, 30 do

@@ -272,7 +272,7 @@ describe("the memory of HTTP/2", function()
   it("is taken from a client that opens either window too slowly while another one waits", function()
     for _, case in ipairs { { 0, 1, INTERNAL_ERROR }, { 1, 1, INTERNAL_ERROR }, { 0, 20000 }, { 1, 20000 } } do
       local shared <const>, id <const> = http.shared(MIB), case[1]
-      local slow <close> = open { shared = shared, handle = replies_with(500 * KIB) }
+      local slow <close> = open { shared = shared, handle = replies_with(1524 * KIB) } -- 1 MiB delays nobody
       slow:send(get(1) .. frames.window(1 - id, MIB))
       local _ <close> = open { shared = shared, client = 1 }:send(put(1, 500 * KIB))
       for second = 1, 7 do slow:at(1000 * second):send(frames.window(id, case[2])) end

@@ -83,7 +83,7 @@ describe("the audit log", function()
       line_of("forbidden", "GET /backup", 403, { token = "a" }),
       line_of("unauthorized", "GET /kv/a", 401),
       line_of("forbidden", "GET /kv/a", 403),
-      line_of("too_many_requests", "GET /livez", 429),
+      line_of("too_many_requests", "GET /openapi.json", 429),
     }, { table.unpack(audit_of [[
       local node <close>, console = start { max_connections = 70, request_timeout_ms = 60000 }
       local app <const> = { "X-Token: " .. console:create_token({ id = "a", grants = { a = "r" } }).secret }
@@ -94,7 +94,7 @@ describe("the audit log", function()
       local open <const> = {}
       repeat
         open[#open + 1] = node:connect()
-        open[#open]:send(http.request "GET /livez")
+        open[#open]:send(http.request "GET /openapi.json")
       until open[#open]:receive().status ~= 200]], 2) })
   end)
 
@@ -108,11 +108,11 @@ describe("the audit log", function()
   end)
 
   it("has a line for a refused request whose head is not valid", function()
-    assert.same({ line_of("too_many_requests", "GET /livez", 429) }, audit_of [[
+    assert.same({ line_of("too_many_requests", "GET /status", 429) }, audit_of [[
       local node <close> = start { max_connections = 70, request_timeout_ms = 60000 }
       local open <const> = {}
       for i = 1, 70 do open[i] = node:connect() end
-      open[70]:send "GET /livez HTTP/1.1\r\n\r\n" -- the header Host is missing
+      open[70]:send "GET /status HTTP/1.1\r\n\r\n" -- the header Host is missing
       open[70]:receive()]])
   end)
 

@@ -295,7 +295,7 @@ describe("clients that take all connections of all nodes", function()
       c:connect(id)
     end
     local client = c:connect(c:wait_leader())
-    client:send(http.request "GET /healthz")
+    client:send(http.request "GET /status")
     local response = client:receive()
     assert.equal(503, response.status)
     assert.matches('"err_code":"overloaded"', response.body)

@@ -1,4 +1,5 @@
 local child = require "spec.support.child"
+local frames = require "spec.support.h2_frames"
 local heap = require "native.heap"
 local http = require "spec.support.http"
 local httpclient = require "kvserver.httpclient"
@@ -16,6 +17,7 @@ local rawsocket = require "native.rawsocket"
 local sanitizer = require "spec.support.sanitizer"
 
 local GET <const> = "GET /healthz HTTP/1.1\r\nHost: h\r\n\r\n"
+local NO_PROBE <const> = http.request "GET /status"
 
 local function start(options)
   options = options or {}
@@ -229,30 +231,6 @@ describe("HTTP server", function()
     assert.is_true(task.now_ms() - start_ms >= 300)
   end)
 
-  it("disconnects clients that read no responses when other clients need the memory", function()
-    local node <close> = start { connections_bytes = 1 << 20, request_timeout_ms = 500, idle_timeout_ms = 60000 }
-    local function put(key, size)
-      local c <close> = http.connect_from("127.0.0.2", node:port()) -- each address has its own part of the memory
-      c:send(http.request("PUT /kv/" .. key, json.encode { value = ("v"):rep(size) }))
-      return c:receive().status
-    end
-    assert.equal(200, put("big", 900000))
-    local greedy = {}
-    for i = 1, 3 do
-      greedy[i] = connect(node)
-      greedy[i]:send(("GET /kv/big HTTP/1.1\r\nHost: h\r\n\r\n"):rep(30)) -- more than the kernel can buffer
-    end
-    assert.equal("200", ask(node, GET))
-    local cut = task.wait_until(function()
-      assert.equal(200, put("other", 900000)) -- needs the memory that the unread responses hold
-      for _, s in ipairs(greedy) do
-        if is_disconnected(s) then return true end
-      end
-    end, 30000)
-    assert.is_true(cut, "still connected")
-    for _, s in ipairs(greedy) do s:close() end
-  end)
-
   it("serves all clients and uses little memory, even if many clients request long listings and never read", function()
     local node <close> = child.node { "--memory" }
     local port <const> = node.port
@@ -318,7 +296,7 @@ describe("HTTP server", function()
     local refused
     for i = 1, 200 do
       sockets[i] = connect(node)
-      sockets[i]:send(GET)
+      sockets[i]:send(NO_PROBE)
       local head <const>, body = receive(sockets[i])
       refused = not head:find "^HTTP/1%.1 200 " and { i, head, body }
       if refused then break end
@@ -332,7 +310,7 @@ describe("HTTP server", function()
     assert(other:bind("127.0.0.2", 0))
     other:connect("127.0.0.1", node:port(), function(problem)
       assert(not problem, problem)
-      other:write(GET)
+      other:write(NO_PROBE)
       other:read_start(function(_, data) answer = answer .. (data or "") end)
     end)
     assert(task.wait_until(function() return answer:find "^HTTP/1%.1 200 " end, 60000))
@@ -348,7 +326,7 @@ describe("HTTP server", function()
       assert.equal("200", status(s))
     end
     local outside <close> = connect(node)
-    outside:send(GET)
+    outside:send(NO_PROBE)
     local head, body = receive(outside)
     assert.matches("^HTTP/1%.1 503 ", head)
     assert.matches("\r\nRetry%-After: 1\r\n", head)
@@ -361,12 +339,31 @@ describe("HTTP server", function()
     local answered
     repeat
       local again <close> = connect(node)
-      again:send(GET)
+      again:send(NO_PROBE)
       answered = status(again)
     until answered == "200" or task.now_ms() > deadline_ms
     assert.equal("200", answered)
     inside[2]:close()
     inside[3]:close()
+  end)
+
+  it("answers one probe on a connection above the limit, and nothing behind it", function()
+    local node <close> = http.node { max_connections = 1 }
+    local inside <close> = node:connect()
+    inside:start(http.request "GET /watch?key=k&wait=1m")
+    for _, path in ipairs { "/livez", "/readyz", "/metrics", "/healthz", "/health" } do
+      local outside <close> = node:connect()
+      outside:send(http.request("GET " .. path) .. NO_PROBE)
+      assert.equal(200, outside:receive().status, path)
+      assert.same({ "", "end" }, { outside:rest() })
+    end
+    local outside <close>, bodies <const>, host <const> = node:connect(), {}, { ":authority", "localhost" }
+    outside:send(frames.HELLO .. frames.head(1, "GET /livez", host) .. frames.head(3, "GET /status", host))
+    frames.split(outside:rest(), function(kind, _, id, payload)
+      if kind == frames.DATA then bodies[id] = json.decode(payload) end
+    end)
+    assert.equal("leader", bodies[1].role)
+    assert.equal("overloaded", bodies[3].err_code)
   end)
 
   it("does not leak memory over thousands of connections", function()

@@ -1,5 +1,6 @@
 -- Tests how a node divides its memory. The sizes that the specs expect are those of src/manual/sizing.md.
 local etcd = require "spec.support.etcd"
+local frames = require "spec.support.h2_frames"
 local grpc = require "spec.support.grpc"
 local http = require "spec.support.http"
 local metrics = require "spec.support.metrics"
@@ -163,7 +164,8 @@ describe("the limits for clients of a node with little memory", function()
   it("allow fewer connections, but more than a thousand, unless the user has set the number", function()
     local node <close> = start { max_memory_bytes = 64 * MIB }
     node:add(100)
-    assert.equal(1280, node:metric "http_connections_max")
+    local most <const> = node:metric "http_connections_max"
+    assert.is_true(most >= 1280 and most <= 12 * 1024 // 5, most)
     local told <close> = start { max_memory_bytes = 64 * MIB, max_connections = 9000 }
     assert.equal(9000, told:metric "http_connections_max")
     assert.is_true(told:has_logged "options_exceed_memory option=%-%-max%-connections")
@@ -193,6 +195,51 @@ describe("the limits for clients of a node with little memory", function()
       node.world:run(200)
       assert.matches("^HTTP/1.1 200", (upload:read()))
     end
+  end)
+end)
+
+describe("the connections of a node with 64 MiB", function()
+  -- Opens all connections before any sends a byte, so the node cannot know their kind when it accepts them.
+  local function crowd(node, count, request)
+    local sockets <const> = {}
+    for i = 1, count do
+      sockets[i] = node.world:connect(1)
+      if i % 100 == 0 then node.world:run(5) end
+    end
+    for _, socket in ipairs(sockets) do socket:write(request) end
+    node.world:run(100)
+    return sockets
+  end
+  local WATCH <const> = "GET /watch?key=k&wait=1m"
+  local IN_HTTP2 <const> = frames.HELLO .. frames.head(1, WATCH, { ":authority", "localhost" })
+
+  it("are admitted by what they cost, and take it from the history", function()
+    local node <close> = start { max_memory_bytes = 64 * MIB }
+    node:overwrite(16e6)
+    local sockets <const> = crowd(node, 1800, IN_HTTP2)
+    local admitted <const> = node:metric "watch_watchers"
+    assert.is_true(admitted >= 1000 and admitted < 1600, admitted)
+    assert.is_true(node:metric "watch_history_bytes" < 5 * MIB)
+    assert.is_false(node:has_logged "connections_exceed_memory")
+    for _, socket in ipairs(sockets) do socket:control "close" end
+    node.world:run(100)
+    local plain <const> = crowd(node, 1800, http.request(WATCH))
+    assert.equal(#plain, node:metric "watch_watchers")
+  end)
+
+  it("are closed as far as the data needs their memory #long", function()
+    local node <close> = start { max_memory_bytes = 64 * MIB }
+    local writer <const> = node.world:connect(1)
+    local sockets <const> = crowd(node, 1000, IN_HTTP2)
+    assert.equal(#sockets, node:metric "watch_watchers")
+    for i = 1, 130 do
+      writer:write(http.request(("PUT /kv/%d?raw"):format(i), VALUE:sub(1, 100000)))
+      node.world:run(50)
+      assert.matches("^HTTP/1.1 200", (writer:read()))
+    end
+    local kept <const> = node:metric "watch_watchers"
+    assert.is_true(kept > 500 and kept < 750, kept)
+    assert.is_true(node:has_logged "connections_exceed_memory")
   end)
 end)
 

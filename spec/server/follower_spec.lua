@@ -209,7 +209,7 @@ describe("with responses that exceed its memory, a follower", function()
       idler:control "pause"
       c:run(3000)
       local other <const> = send '{"success":[{"request_put":{"key":"Yg=="}}]}'
-      c:run(10000) -- the request timeout, and the time for the rest of one response
+      c:run(2000) -- the time for the rest of one response, and less than the request timeout
       assert.matches("^HTTP/1.1 200", (other:read()))
     end
   end)

@@ -16,7 +16,29 @@ enum { ARREARS_MS = 500 }; /* a slow sender must make up for this much before it
 /* ---- memory ---- */
 
 size_t http_connection_memory(const struct http_connection *connection) {
-  return connection->output.capacity + connection->framing->memory(connection);
+  return http_connection_unread(connection) + connection->framing->memory(connection);
+}
+
+size_t http_connection_own_memory(const struct http_connection *connection) {
+  return sizeof *connection + connection->framing->state_memory(connection) + connection->small_bytes +
+         (connection->output.len == 0 ? connection->output.capacity : 0);
+}
+
+size_t http_connection_unread(const struct http_connection *connection) {
+  return (connection->output.len > 0 ? connection->output.capacity : 0) + connection->socket_bytes +
+         connection->framing->unread_memory(connection);
+}
+
+void connection_count_unread(struct http_connection *connection) {
+  const size_t bytes = http_connection_unread(connection);
+  if (connection->memory != NULL && bytes != connection->memory_share.unread)
+    http_memory_hold_unread(connection->memory, &connection->memory_share, bytes);
+}
+
+void http_connection_set_socket(struct http_connection *connection, size_t bytes, bool is_backed_up) {
+  connection->socket_bytes = bytes;
+  connection->is_backed_up = is_backed_up;
+  connection_count_unread(connection);
 }
 
 size_t http_connection_client_memory(const struct http_connection *connection) {
@@ -27,8 +49,10 @@ size_t http_connection_client_memory(const struct http_connection *connection) {
  * was granted for the next response also counts until that response is produced. */
 static void count_memory(struct http_connection *connection) {
   if (connection->memory == NULL) return;
-  size_t bytes = connection->output.capacity + connection->framing->counted_memory(connection);
-  bytes = bytes > HTTP_SMALL_BYTES ? bytes - HTTP_SMALL_BYTES : 0;
+  connection_count_unread(connection);
+  size_t bytes = connection->framing->counted_memory(connection);
+  connection->small_bytes = bytes < HTTP_SMALL_BYTES ? bytes : HTTP_SMALL_BYTES;
+  bytes -= connection->small_bytes;
   const size_t unclaimed = bytes > 0 ? connection->framing->memory(connection) : 0;
   bytes -= http_memory_park(connection->memory, &connection->memory_share, unclaimed < bytes ? unclaimed : bytes);
   if (connection->response_granted) bytes += HTTP_STEP_BYTES;
@@ -40,6 +64,7 @@ void connection_leave_memory(struct http_connection *connection) {
   http_memory_withdraw(connection->memory, &connection->body_claim);
   http_memory_withdraw(connection->memory, &connection->response_claim);
   http_memory_park(connection->memory, &connection->memory_share, 0);
+  http_memory_hold_unread(connection->memory, &connection->memory_share, 0);
   http_memory_hold(connection->memory, &connection->memory_share, 0);
   connection->response_granted = false;
 }
@@ -53,7 +78,8 @@ void connection_charge(struct http_connection *connection, uint32_t client) {
 /* Returns whether there is memory for the next response. A connection that holds no counted memory can always
  * respond, because each response is either small or sent in pieces. */
 bool connection_has_memory(const struct http_connection *connection) {
-  return connection->memory == NULL || connection->memory_share.bytes == 0 ||
+  return connection->memory == NULL ||
+         (connection->memory_share.bytes == 0 && connection->memory_share.unread <= HTTP_SMALL_BYTES) ||
          http_memory_has(connection->memory, HTTP_STEP_BYTES);
 }
 
@@ -136,6 +162,12 @@ struct http_connection *http_connection_create(const struct http_handler *handle
   connection->framing = &http_framing_1;
   connection->framing->open(connection);
   return connection;
+}
+
+void http_connection_refuse(struct http_connection *connection, int refusal) {
+  CHECK(connection->refusal == 0);
+  connection->refusal = refusal;
+  http_usage_reserve_connection(&connection->usage);
 }
 
 void http_connection_destroy(struct http_connection *connection) {
@@ -242,14 +274,17 @@ void http_connection_sent(struct http_connection *connection, size_t len) {
   CHECK(len <= unsent_bytes(connection));
   connection->output_sent += len;
   if (unsent_bytes(connection) == 0) {
-    buffer_shrink(&connection->output, KEEP_BYTES);
+    buffer_shrink(&connection->output, connection->watches > 0 ? 0 : KEEP_BYTES); /* a watcher mostly waits */
     connection->output_sent = 0;
   } else if (connection->output_sent > connection->output.len / 2) {
     /* Compacting is cheap now, because fewer bytes remain than were sent. */
     buffer_consume(&connection->output, connection->output_sent);
     connection->output_sent = 0;
   }
-  if (connection->memory_share.bytes > 0) count_memory(connection);
+  if (connection->memory_share.bytes > 0)
+    count_memory(connection);
+  else
+    connection_count_unread(connection);
 }
 
 bool http_connection_failed(const struct http_connection *connection) {
@@ -258,6 +293,10 @@ bool http_connection_failed(const struct http_connection *connection) {
 
 bool http_connection_is_member(const struct http_connection *connection) {
   return connection->request_limits->is_member;
+}
+
+bool http_connection_is_from_node(const struct http_connection *connection) {
+  return connection->request_limits->is_member || connection->usage.sender == HTTP_SENDER_FORWARDER;
 }
 
 bool http_connection_is_throttled(const struct http_connection *connection, uint64_t now_ms) {

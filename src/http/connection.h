@@ -111,6 +111,9 @@ struct http_handler {
    * the connection. Without this function, the limits of the connection apply to all paths. The limits must stay
    * valid until the connection is destroyed. `member` is the id of the sender (see http_exchange_member). */
   const struct http_limits *(*limits_of)(void *context, struct bytes path, const char *member);
+  /* Optional. Returns whether this path belongs to a health check or to the metrics. Such a probe is answered even if
+   * the node has too many connections or requests, because its failure would get a working node restarted. */
+  bool (*is_probe)(struct bytes path);
   /* `clock_us` and `answered` measure the requests; set both or neither. `answered` runs when a response, or its
    * first piece, is ready, but not if the connection is closed. `route` is the result of http_exchange_route; 0 if
    * the connection itself has refused the request. */
@@ -140,10 +143,12 @@ struct http_limits {
  *   - 0: the connection is accepted;
  *   - 503: the node has too many connections;
  *   - 429: the client has too many connections.
- * If `refusal` is not 0, only cluster members can use the connection, and the first request must arrive within the
- * request timeout. A request from any other client is refused with this status before its body is read. */
+ * If `refusal` is not 0, the connection serves only cluster members, or one probe. The first request must arrive within
+ * the request timeout. Any other request is refused with this status before its body is read. */
 struct http_connection *http_connection_create(const struct http_handler *handler, const struct http_limits *limits,
                                                int refusal, uint64_t now_ms);
+/* Sets the `refusal` of an accepted connection, before its first bytes. */
+void http_connection_refuse(struct http_connection *connection, int refusal);
 /* Destroys the connection. The handler must still reply to exchanges in flight; these responses are dropped. */
 void http_connection_destroy(struct http_connection *connection);
 
@@ -174,6 +179,10 @@ void http_connection_drain(struct http_connection *connection);
 /* Returns the output that was not sent yet. Report the number of sent bytes with http_connection_sent. */
 struct bytes http_connection_output(const struct http_connection *connection);
 void http_connection_sent(struct http_connection *connection, size_t len);
+/* Reports how much memory the socket needs for sent output. While `is_backed_up`, no further response is begun. */
+void http_connection_set_socket(struct http_connection *connection, size_t bytes, bool is_backed_up);
+/* Returns the memory for the output that the client has not read, including that of the socket. */
+size_t http_connection_unread(const struct http_connection *connection);
 bool http_connection_wants_input(const struct http_connection *connection);
 /* Returns the number of bytes to read at once; never 0. While memory is short, the number is small, unless memory for
  * the body is reserved already. */
@@ -189,6 +198,8 @@ bool http_connection_failed(const struct http_connection *connection);
 bool http_connection_finished(const struct http_connection *connection);
 /* Returns whether the limits for cluster members (http_limits.is_member) applied to the last request. */
 bool http_connection_is_member(const struct http_connection *connection);
+/* Returns whether a member uses the connection, for itself or to forward the requests of many clients. */
+bool http_connection_is_from_node(const struct http_connection *connection);
 /* Returns whether the owner should throttle the connection. Cluster members are never throttled, even if they
  * forward the requests of clients. Other connections are throttled in these cases:
  *   - The address or the token of the connection got a 429 in HTTP/1.1, and the time in Retry-After has not passed.
@@ -199,6 +210,8 @@ bool http_connection_is_throttled(const struct http_connection *connection, uint
 uint32_t http_connection_client(const struct http_connection *connection);
 /* Returns the number of bytes that the connection holds in memory, without the body of the current request. */
 size_t http_connection_memory(const struct http_connection *connection);
+/* Returns the memory of the connection that http_limits.memory does not count: its state, and its small buffers. */
+size_t http_connection_own_memory(const struct http_connection *connection);
 /* Returns the counted memory of all connections of the same client (a token or an address). */
 size_t http_connection_client_memory(const struct http_connection *connection);
 size_t http_connection_inflight(const struct http_connection *connection);
@@ -290,6 +303,8 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
 bool http_exchange_wait_for_space(struct http_exchange *exchange, void (*answer)(void *context), void *context);
 /* Returns whether most of the memory for all connections is free, so that a piece of a few MiB delays nobody. */
 bool http_exchange_has_spare_memory(const struct http_exchange *exchange);
+/* Returns how large a response, or its next piece, should be at most; up to THRESHOLD_STEP_BYTES. */
+size_t http_exchange_piece_bytes(const struct http_exchange *exchange);
 /* Returns whether the client is still connected. If not, stop the work for its request. */
 bool http_exchange_alive(const struct http_exchange *exchange);
 
@@ -317,9 +332,9 @@ enum http_next {
 
 /* Produces the body of a response in pieces. */
 struct http_source {
-  /* Appends the next piece to `out`, which is empty. A piece should have about HTTP_STEP_BYTES, or less if it is slow
-   * to produce. This callback runs when all earlier responses are complete and the client has read most of the
-   * output. */
+  /* Appends the next piece to `out`, which is empty. A piece should have about http_exchange_piece_bytes, or less if
+   * it is slow to produce. This callback runs when all earlier responses are complete and the client has read most of
+   * the output. */
   enum http_next (*next)(void *context, struct buffer *out);
   /* Runs exactly once, when the body is complete or the connection is closed. */
   void (*end)(void *context);

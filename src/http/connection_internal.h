@@ -80,8 +80,10 @@ struct http_framing {
   bool (*is_done)(const struct http_connection *connection); /* all responses are in `output` */
   bool (*is_idle)(const struct http_connection *connection);
   size_t (*read_bytes)(const struct http_connection *connection);
-  size_t (*memory)(const struct http_connection *connection);         /* without `output` */
-  size_t (*counted_memory)(const struct http_connection *connection); /* the same for the budget: with the bodies */
+  size_t (*memory)(const struct http_connection *connection);         /* without `output` and the next two */
+  size_t (*unread_memory)(const struct http_connection *connection);  /* responses that wait for the client's window */
+  size_t (*state_memory)(const struct http_connection *connection);   /* what the framing needs without requests */
+  size_t (*counted_memory)(const struct http_connection *connection); /* `memory` for the budget: with the bodies */
 
   void (*reply)(struct http_exchange *exchange, int status, const char *content_type, struct bytes extra,
                 struct bytes body);
@@ -126,9 +128,12 @@ struct http_connection {
   struct http_claim body_claim;     /* memory for the current body */
   struct http_claim response_claim; /* claim of HTTP_STEP_BYTES for responses; no response is made while it waits */
   bool response_granted;
+  size_t small_bytes; /* what `memory` does not count; up to HTTP_SMALL_BYTES */
 
   struct buffer output;
   size_t output_sent;
+  size_t socket_bytes; /* for these two, see http_connection_set_socket */
+  bool is_backed_up;
 
   bool closing;     /* no more requests are parsed; the pending ones are still answered */
   bool failed;      /* the rest of a partly sent response cannot be produced */
@@ -160,6 +165,17 @@ static inline size_t unsent_bytes(const struct http_connection *connection) {
   return connection->output.len - connection->output_sent;
 }
 
+/* Returns whether the memory for unread output allows a further response or piece behind `waiting_bytes`. */
+static inline bool connection_may_add_output(const struct http_connection *connection, size_t waiting_bytes) {
+  if (connection->is_backed_up) return false;
+  return http_memory_unread(connection->memory) < HTTP_UNREAD_HALF ||
+         waiting_bytes < http_memory_piece_bytes(connection->memory);
+}
+
+static inline bool connection_is_probe(const struct http_connection *connection, struct bytes path) {
+  return connection->handler->is_probe != NULL && connection->handler->is_probe(path);
+}
+
 /* Tells the owner that there is new output or work. Does nothing while a call from the owner is in progress. */
 static inline void wake_owner(const struct http_connection *connection) {
   if (!connection->entered && connection->ready != NULL) connection->ready(connection->ready_context);
@@ -167,6 +183,7 @@ static inline void wake_owner(const struct http_connection *connection) {
 
 /* ---- connection.c ---- */
 
+void connection_count_unread(struct http_connection *connection);
 void connection_leave_memory(struct http_connection *connection);
 /* Counts the memory of the connection for this client. Its `body_claim` must not wait. */
 void connection_charge(struct http_connection *connection, uint32_t client);

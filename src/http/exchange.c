@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/machine.h"
+#include "base/thresholds.h"
 #include "http/blocks.h"
 
 enum { RETRY_AFTER_MS = 1000 }; /* the time in HTTP_RETRY_AFTER */
@@ -108,7 +109,8 @@ void exchange_handle(struct http_exchange *exchange, const struct http_message *
   const struct http_connection *connection = exchange->connection;
   exchange->head_only = request->method == HTTP_METHOD_HEAD;
   exchange_report_request(exchange, request);
-  if (!connection->request_limits->is_member && http_usage_address_exceeds(&exchange->account)) {
+  if (!connection->request_limits->is_member && http_usage_address_exceeds(&exchange->account) &&
+      !(http_connection_inflight(connection) == 1 && connection_is_probe(connection, request->path))) {
     exchange_refuse(exchange, request, 429,
                     "your address has too many requests in flight; nothing was done, try again later");
     return;
@@ -267,7 +269,14 @@ bool http_exchange_alive(const struct http_exchange *exchange) {
 
 bool http_exchange_has_spare_memory(const struct http_exchange *exchange) {
   const struct http_memory *memory = exchange->connection->memory;
-  return memory == NULL || memory->used < memory->bytes_max / 4;
+  return memory == NULL || (memory->used < memory->bytes_max / 4 && http_memory_unread(memory) < HTTP_UNREAD_HALF);
+}
+
+size_t http_exchange_piece_bytes(const struct http_exchange *exchange) {
+  const size_t usual = threshold(THRESHOLD_STEP_BYTES);
+  if (exchange->connection == NULL || exchange->connection->memory == NULL) return usual;
+  const size_t fitting = http_memory_piece_bytes(exchange->connection->memory);
+  return fitting < usual ? fitting : usual;
 }
 
 bool http_exchange_is_grpc(const struct http_exchange *exchange) {
@@ -294,6 +303,8 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
     extra = buffer_view(&exchange->headers);
   }
   connection->framing->reply(exchange, status, content_type, extra, body);
+  /* One turn can answer thousands of reads before their connections are served. */
+  if (body.len > HTTP_PIECE_BYTES_MIN) connection_count_unread(connection);
 }
 
 bool http_exchange_wait_for_space(struct http_exchange *exchange, void (*answer)(void *context), void *context) {

@@ -270,6 +270,14 @@ static const struct http_limits *limits_of(void *context, struct bytes path, con
   return api->config->tls_required && member[0] == '\0' ? &api->stranger_limits : api->options.member_limits;
 }
 
+static bool is_probe(struct bytes path) {
+  static const char *const paths[] = {"/livez",  "/readyz",  "/healthz",
+                                      "/health", "/metrics", "/grpc.health.v1.Health/Check"};
+  for (size_t i = 0; i < sizeof paths / sizeof *paths; i++)
+    if (bytes_equal(path, bytes_of(paths[i]))) return true;
+  return false;
+}
+
 void admission_init(struct httpapi *api) {
   const struct http_limits *member_limits = api->options.member_limits;
   set_cluster(api, 0);
@@ -282,6 +290,7 @@ void admission_init(struct httpapi *api) {
   api->handler.resolve = resolve;
   api->handler.handle = handle;
   api->handler.refuse = refuse;
+  api->handler.is_probe = is_probe;
   api->handler.common_headers = cluster_line;
   api->handler.limits_of = member_limits != NULL ? limits_of : NULL;
 }

@@ -6,6 +6,7 @@
 
 #include "base/bytes.h"
 #include "io/loop.h"
+#include "io/tcp.h"
 #include "io/workers.h"
 
 #include <sys/socket.h>
@@ -93,7 +94,11 @@ struct io_backend {
   ssize_t (*send)(struct io_socket *socket, struct bytes data);
   int (*error)(struct io_socket *socket); /* returns the errno of the socket's failure; 0: none */
   size_t (*unacknowledged)(const struct io_socket *socket);
-  void (*limit_input)(struct io_socket *socket, int bytes); /* NULL: the back end has no buffers that grow */
+  /* The next four are NULL if the back end has no buffers that grow. */
+  struct io_buffers (*buffers)(const struct io_socket *socket);
+  bool (*has_unsent)(const struct io_socket *socket);
+  void (*limit_unsent)(struct io_socket *socket, int bytes); /* the socket is writable only with fewer unsent bytes */
+  void (*limit_input)(struct io_socket *socket, int bytes);
   /* Sends a FIN. If `is_final` is true, the socket no longer keeps the loop alive. */
   void (*shutdown)(struct io_socket *socket, bool is_final);
   /* Closes the socket, with a reset or a FIN. Frees `owner` (may be NULL) when the running callbacks have returned. */

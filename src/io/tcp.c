@@ -22,6 +22,9 @@ enum {
   UNREAD_BYTES_MAX = 1 << 18   /* maximum number of encrypted bytes queued for a peer that does not read */
 };
 
+/* Neither the kernel nor OpenSSL reports the size of its objects, so these sizes are estimates. */
+enum { SOCKET_BYTES = 3 << 10, SESSION_BYTES = 16 << 10, CERTIFICATE_BYTES = 6 << 10, HANDSHAKE_BYTES = 48 << 10 };
+
 enum tcp_state { TCP_CONNECTING, TCP_OPEN, TCP_FAILED, TCP_LINGERING, TCP_CLOSED };
 
 struct io_tcp {
@@ -37,6 +40,7 @@ struct io_tcp {
   bool read_paused; /* on_readable has returned 0; reading pauses until io_tcp_receive */
   bool ended;
   bool short_write;      /* the kernel's buffer is full; on_writable runs when there is space */
+  bool awaits_sent;      /* see io_tcp_await_sent */
   struct io_hook failed; /* hook that calls on_closed; deferred after a failure */
   const char *why;       /* TCP_FAILED: the error message */
   /* Computes the handshake of an accepted connection. NULL: TLS is not offered, the peer's first byte did not start
@@ -79,7 +83,8 @@ static void update_interest(struct io_tcp *tcp) {
   if (tcp->state == TCP_CONNECTING) wanted = IO_WRITABLE;
   if (tcp->state == TCP_LINGERING) wanted = IO_READABLE;
   if (tcp->state == TCP_OPEN)
-    wanted = (may_read(tcp) && !tcp->read_paused ? IO_READABLE : 0) | (tcp->short_write ? IO_WRITABLE : 0);
+    wanted = (may_read(tcp) && !tcp->read_paused ? IO_READABLE : 0) |
+             (tcp->short_write || tcp->awaits_sent ? IO_WRITABLE : 0);
   if (wanted == tcp->interest) return;
   tcp->interest = wanted;
   tcp->backend->watch(tcp->socket, wanted);
@@ -221,6 +226,10 @@ void io_tcp_start_tls(struct io_tcp *tcp, struct tls *tls, const char *host, con
   tcp->handshaking = true;
 }
 
+static void report_handshake(const struct io_tcp *tcp) {
+  if (tcp->state == TCP_OPEN && tcp->events->on_handshake != NULL) tcp->events->on_handshake(tcp->context);
+}
+
 static void on_step_done(void *context, struct tls_session *session, struct bytes rest) {
   struct io_tcp *tcp = context;
   tcp->step = NULL;
@@ -229,13 +238,16 @@ static void on_step_done(void *context, struct tls_session *session, struct byte
   update_interest(tcp);
   review_session(tcp); /* the handshake may have begun before a reload */
   deliver_decrypted(tcp, rest);
+  if (tcp->handshakes == NULL) report_handshake(tcp);
 }
 
 /* Passes received bytes and the session to the handshake thread. */
 static void start_step(struct io_tcp *tcp, struct bytes data) {
+  const bool is_first = tcp->tls == NULL;
   tcp->step = io_handshake_step(tcp->handshakes, tcp->client, tcp->tls, data, on_step_done, tcp);
   tcp->tls = NULL;
   update_interest(tcp);
+  if (is_first) report_handshake(tcp);
 }
 
 void io_tcp_offer_tls(struct io_tcp *tcp, struct io_handshakes *handshakes, uint32_t client) {
@@ -331,7 +343,8 @@ static void on_open_event(struct io_tcp *tcp, bool has_error, int events) {
     if (!tcp->read_paused) read_once(tcp, bytes_max);
   }
   if (tcp->state == TCP_OPEN && (events & IO_WRITABLE) != 0) {
-    tcp->short_write = false;
+    if (tcp->awaits_sent) tcp->backend->limit_unsent(tcp->socket, ACCEPTED_UNSENT_BYTES);
+    tcp->short_write = tcp->awaits_sent = false;
     if (tcp->tls == NULL || (flush_tls(tcp) && !tcp->handshaking)) tcp->events->on_writable(tcp->context);
   }
   if (tcp->state == TCP_OPEN) update_interest(tcp);
@@ -367,6 +380,30 @@ size_t io_tcp_write(struct io_tcp *tcp, struct bytes data) {
 
 size_t io_tcp_unacknowledged(const struct io_tcp *tcp) {
   return tcp->socket != NULL ? tcp->backend->unacknowledged(tcp->socket) : 0;
+}
+
+struct io_buffers io_tcp_buffers(const struct io_tcp *tcp) {
+  struct io_buffers buffers = {0};
+  if (tcp->socket != NULL && tcp->backend->buffers != NULL) buffers = tcp->backend->buffers(tcp->socket);
+  if (tcp->tls != NULL) buffers.output_bytes += tls_output_memory(tcp->tls);
+  return buffers;
+}
+
+size_t io_tcp_memory(const struct io_tcp *tcp) {
+  if (!io_tcp_is_encrypted(tcp)) return SOCKET_BYTES;
+  if (tcp->handshakes != NULL) return SOCKET_BYTES + HANDSHAKE_BYTES;
+  const bool has_certificate = io_tcp_member(tcp)[0] != '\0' || io_tcp_client_name(tcp)[0] != '\0';
+  return SOCKET_BYTES + SESSION_BYTES + (has_certificate ? CERTIFICATE_BYTES : 0);
+}
+
+bool io_tcp_await_sent(struct io_tcp *tcp) {
+  if (tcp->awaits_sent) return true;
+  if (tcp->state != TCP_OPEN || tcp->backend->has_unsent == NULL || !tcp->backend->has_unsent(tcp->socket))
+    return false;
+  tcp->backend->limit_unsent(tcp->socket, 1);
+  tcp->awaits_sent = true;
+  update_interest(tcp);
+  return true;
 }
 
 void io_tcp_limit_input(struct io_tcp *tcp, int bytes) {

@@ -31,6 +31,14 @@ struct io_tcp_events {
    * `distrust` is not NULL, the peer's certificate is no longer accepted, and the owner must close the connection soon;
    * the text is static. This callback must not close or open a connection. */
   void (*on_outdated)(void *context, const char *distrust);
+  /* Optional, with io_tcp_offer_tls. Runs when a handshake has begun, and when it is complete. */
+  void (*on_handshake)(void *context);
+};
+
+/* The memory for the bytes that are on their way. Most of it is in the kernel, but a container pays for that, too. */
+struct io_buffers {
+  size_t output_bytes; /* written, but not acknowledged by the peer */
+  size_t input_bytes;  /* arrived, but not read */
 };
 
 enum {
@@ -90,6 +98,12 @@ void io_tcp_receive(struct io_tcp *tcp, size_t bytes_max);
  * After an error, on_closed runs later. */
 size_t io_tcp_write(struct io_tcp *tcp, struct bytes data);
 size_t io_tcp_unacknowledged(const struct io_tcp *tcp);
+struct io_buffers io_tcp_buffers(const struct io_tcp *tcp); /* makes a system call */
+/* Returns about how much memory the connection needs besides these buffers. */
+size_t io_tcp_memory(const struct io_tcp *tcp);
+/* Returns whether the kernel has bytes of this accepted connection that it could not send yet. If so, on_writable runs
+ * when it has sent them all. */
+bool io_tcp_await_sent(struct io_tcp *tcp);
 /* Keeps the kernel's buffer for unread bytes at about this size. Otherwise it can grow to several MiB. */
 void io_tcp_limit_input(struct io_tcp *tcp, int bytes);
 /* Sends a FIN after the written bytes. The connection can still receive. */

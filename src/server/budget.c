@@ -3,6 +3,7 @@
 #include "base/log.h"
 #include "base/memory_limit.h"
 #include "base/thresholds.h"
+#include "http/server/server.h"
 #include "types/store_limits.h"
 
 enum {
@@ -17,7 +18,6 @@ enum {
   /* A body is copied many times on its way to the logs and the state, beside the base and the data of a small node. */
   BODY_COPIES = 10,
   BODY_BASE_BYTES = 40 * MIB,
-  TLS_SESSION_BYTES = 16 << 10,
   MEMORY_PER_MESSAGE = 32 * MIB, /* a message in flight has up to 1 MiB, for each member */
   MESSAGES_MIN = 5,              /* with fewer, a member that lags is hardly faster than the writers */
   READ_PAUSE_MS = 1000,
@@ -32,7 +32,8 @@ static const struct row {
     /* A write is in its request, in the queue, in the log, and in a message to each of two followers. */
     [SHARE_TRAFFIC] = {128 << 20, 2 << 20, 5},
     [SHARE_PARKED] = {128 << 20, 6 << 20, 1},
-    [SHARE_CONNECTIONS] = {0, 1280, 6 << 10},
+    [SHARE_UNREAD] = {128 << 20, 2 << 20, 1},
+    [SHARE_CONNECTIONS] = {UINT64_MAX, 12 << 20, 1},
     [SHARE_REQUESTS] = {HTTP_REQUESTS_MAX, 4096, 1 << 10},
     [SHARE_WATCHES] = {1 << 17, 2048, 640},
     [SHARE_READS] = {0, 2 << 20, 1},
@@ -53,14 +54,16 @@ static uint64_t left_of(uint64_t bytes, uint64_t used) {
 }
 
 static uint64_t full_size(const struct config *config, int name) {
-  if (name == SHARE_CONNECTIONS) return config->connections_max;
   if (name == SHARE_READS) return (uint64_t)64 * MIB + 2 * config->watch_history_bytes;
   if (name == SHARE_HISTORY) return config->watch_history_bytes;
   return name == SHARE_LOG_CACHE ? threshold(THRESHOLD_CACHE_BYTES) : rows[name].full;
 }
 
-static uint64_t unit_bytes(const struct config *config, int name) {
-  return rows[name].unit_bytes + (name == SHARE_CONNECTIONS && config->tls_cert[0] != '\0' ? TLS_SESSION_BYTES : 0);
+/* Returns what a share may take of the memory that the others leave. A refused client is worse off than one that gets
+ * its output in smaller pieces. */
+static uint64_t part_of(int name, uint64_t bytes) {
+  if (name == SHARE_CONNECTIONS) return bytes / 4 * 3;
+  return bytes / (name == SHARE_UNREAD ? 4 : 2);
 }
 
 /* ---- the data ---- */
@@ -90,8 +93,7 @@ uint64_t budget_for_data(const struct budget *budget, struct data_size data) {
 /* ---- the shares ---- */
 
 static void set_max(struct budget *budget, int name, uint64_t bytes) {
-  const uint64_t unit = unit_bytes(budget->config, name), units = bytes / unit;
-  const uint64_t least = rows[name].least / (unit > rows[name].unit_bytes ? 2 : 1); /* fewer connections with TLS */
+  const uint64_t units = bytes / rows[name].unit_bytes, least = rows[name].least;
   budget->shares[name].max = smaller(full_size(budget->config, name), units > least ? units : least);
 }
 
@@ -101,10 +103,12 @@ static void divide(struct budget *budget, uint64_t spare) {
   const uint64_t history_unit = rows[SHARE_HISTORY].unit_bytes;
   uint64_t used = config->is_given.watch_history_bytes ? history_unit * config->watch_history_bytes : 0;
   for (int name = 0; name < SHARES_FIRST_CACHE; name++)
-    used += shares[name].used * unit_bytes(budget->config, name);
+    used += shares[name].used * rows[name].unit_bytes;
   for (int name = 0; name < SHARES_FIRST_CACHE; name++)
-    set_max(budget, name, left_of(spare, used - shares[name].used * unit_bytes(budget->config, name)) / 2);
-  if (config->is_given.connections_max) shares[SHARE_CONNECTIONS].max = config->connections_max;
+    set_max(budget, name, part_of(name, left_of(spare, used - shares[name].used * rows[name].unit_bytes)));
+  const uint64_t alone = part_of(SHARE_CONNECTIONS, spare), least = rows[SHARE_CONNECTIONS].least;
+  budget->connections_kept_bytes = (alone > least ? alone : least) / 6 * 7; /* connections grow a little with use */
+  if (config->is_given.connections_max) shares[SHARE_CONNECTIONS].max = budget->connections_kept_bytes = UINT64_MAX;
 
   uint64_t rest = left_of(spare, used);
   if (config->is_given.watch_history_bytes) {
@@ -128,7 +132,7 @@ static void check_options(struct budget *budget, uint64_t spare) {
        config->watch_history_bytes * rows[SHARE_HISTORY].unit_bytes},
       {"--connections-bytes", config->is_given.connections_bytes, smaller(config->connections_bytes, INT64_MAX / 2)},
       {"--max-connections", config->is_given.connections_max,
-       config->connections_max * unit_bytes(config, SHARE_CONNECTIONS)},
+       (uint64_t)config->connections_max * HTTP_CONNECTION_BYTES},
       {"--max-value-bytes", config->value_bytes_max > MIB, config->value_bytes_max * BODY_COPIES},
       {"--max-body-bytes", config->is_given.body_bytes_max, config->body_bytes_max * rows[SHARE_TRAFFIC].unit_bytes},
   };

@@ -1,7 +1,7 @@
 /* Divides the memory of a node, so that the process stays within its limit. One thread at a time may use a budget.
  *
  * The data comes first: it may have all memory but a reserve (budget_for_data). Whatever it does not need at the moment
- * is spare. Each share (types/shares.h) may use half of the spare memory that the other shares leave, up to its full
+ * is spare. Each share (types/shares.h) may use about half of the spare memory that the others leave, up to its full
  * size. The caches fill most of the rest, and shrink as soon as the data or another share grows. So a node with much
  * memory or little data has all shares at their full sizes.
  *
@@ -20,6 +20,8 @@ struct budget {
   bool is_in_memory;     /* the log and the snapshots are in memory, too */
   uint64_t memory_bytes; /* what the process may use; UINT64_MAX: there is no limit */
   struct share shares[SHARES];
+  /* Open connections are closed above this size. Only the data lowers it, so no burst of other clients does. */
+  uint64_t connections_kept_bytes;
 
   /* Only this module uses the following fields. */
   uint64_t system_bytes; /* the limit of the system, which can change while the node runs */

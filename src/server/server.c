@@ -201,7 +201,7 @@ static void fit_connections(struct server *server) {
   if (members < FITTED_MEMBERS_MIN) members = FITTED_MEMBERS_MIN;
   if (server->http == NULL || members == server->fitted_members) return;
   server->fitted_members = members;
-  http_server_afford(server->http, UINT32_MAX); /* server_share_memory sets this again */
+  http_server_afford(server->http, SIZE_MAX, SIZE_MAX); /* server_share_memory sets this again */
   http_server_fit(server->http, members, FORWARDER_LINKS + (members - 1) * (RAFT_LANES + 1));
   uint32_t connections_max = http_server_connections_max(server->http);
   if (connections_max < config->connections_max)

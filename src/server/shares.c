@@ -31,7 +31,8 @@ static void count_shares(struct server *server, struct data_size data) {
       larger(larger(server->memory.used, forwarder_bytes(server->forwarder)),
              larger(server->member_memory.used / MEMBER_FACTOR, raft_node_writes_bytes(server->raft)));
   shares[SHARE_PARKED].used = server->memory.parked;
-  shares[SHARE_CONNECTIONS].used = server->usage.connections;
+  shares[SHARE_UNREAD].used = server->memory.unread + http_server_waiting_input(server->http);
+  shares[SHARE_CONNECTIONS].used = http_server_memory(server->http);
   shares[SHARE_REQUESTS].used = server->usage.requests;
   shares[SHARE_BACKUPS].used = larger(kvsm_snapshots_bytes(server->sm), data.memory_bytes) - data.memory_bytes;
   shares[SHARE_RESULTS].used = results.bytes;
@@ -75,9 +76,13 @@ void server_share_memory(struct server *server, uint64_t now_ms) {
   const uint64_t writes = waits ? raft_node_writes_bytes(server->raft) : 0;
   server->memory.handed_on = larger(writes, server->memory.used) - server->memory.used;
   http_memory_resize(&server->memory, connections_bytes);
+  const uint64_t unread = shares[SHARE_UNREAD].max;
+  http_memory_limit_unread(&server->memory, config->is_given.connections_bytes ? connections_bytes : unread);
   http_memory_resize(&server->member_memory, MEMBER_FACTOR * traffic);
   forwarder_resize(server->forwarder, connections_bytes);
-  http_server_afford(server->http, (uint32_t)shares[SHARE_CONNECTIONS].max);
+  server->memory.is_relay_full =
+      forwarder_bytes(server->forwarder) >= connections_bytes / 4; /* its links pause there */
+  http_server_afford(server->http, shares[SHARE_CONNECTIONS].max, server->budget.connections_kept_bytes);
   server->usage.requests_withheld = HTTP_REQUESTS_MAX - shares[SHARE_REQUESTS].max;
   dkv_limit_operations(server->dkv, shares[SHARE_RESULTS].max);
 

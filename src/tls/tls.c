@@ -15,7 +15,7 @@
 #include "tls/credentials.h"
 #include "tls/pem.h"
 
-enum { OUTPUT_KEEP_BYTES = 4096 }; /* an idle session shrinks its output buffer to this capacity */
+enum { OUTPUT_KEEP_BYTES = 512 }; /* an idle session frees a larger output buffer */
 
 struct tls_session {
   SSL *ssl;
@@ -335,11 +335,15 @@ struct bytes tls_output(const struct tls_session *session) {
   return bytes_make(session->output.data + session->output_sent, session->output.len - session->output_sent);
 }
 
+size_t tls_output_memory(const struct tls_session *session) {
+  return session->output.len > 0 ? session->output.capacity : 0;
+}
+
 void tls_sent(struct tls_session *session, size_t len) {
   session->output_sent += len;
   /* Compacts the buffer only if this moves fewer bytes than were sent. */
   if (session->output_sent <= session->output.len / 2) return;
   buffer_consume(&session->output, session->output_sent);
   session->output_sent = 0;
-  if (session->output.len == 0) buffer_shrink(&session->output, OUTPUT_KEEP_BYTES);
+  if (session->output.len == 0 && session->output.capacity > OUTPUT_KEEP_BYTES) buffer_shrink(&session->output, 0);
 }

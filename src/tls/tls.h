@@ -107,5 +107,6 @@ void tls_end(struct tls_session *session);
 /* Returns the bytes to send. Report the number of sent bytes with tls_sent. */
 struct bytes tls_output(const struct tls_session *session);
 void tls_sent(struct tls_session *session, size_t len);
+size_t tls_output_memory(const struct tls_session *session); /* 0 if all output is sent */
 
 #endif

@@ -7,9 +7,10 @@
 #include <stdint.h>
 
 enum share_name {
-  SHARE_TRAFFIC,     /* bytes of bodies and unsent responses; also those of writes that are not stored and committed */
+  SHARE_TRAFFIC, /* bytes of bodies, and of responses in the making; also those of writes that are not stored and committed */
   SHARE_PARKED,      /* bytes of requests that wait before they have claimed memory (http/quota/memory.h) */
-  SHARE_CONNECTIONS, /* connections of clients */
+  SHARE_UNREAD,      /* bytes of responses that clients have not read, and of other buffers of sockets */
+  SHARE_CONNECTIONS, /* bytes that the connections of clients need themselves */
   SHARE_REQUESTS,    /* requests in flight */
   SHARE_WATCHES,     /* the weight of the watches of etcd's API */
   SHARE_READS,       /* bytes that reads copy (struct read_memory in kvsm/overlay.h) */

@@ -12,7 +12,7 @@ enum awaited {
 };
 
 struct h1 {
-  bool must_refuse; /* `refusal` is set, and the current request does not come from a member */
+  bool must_refuse; /* `refusal` is set, and the current request is neither a probe nor from a member */
   struct http_parser *parser;
   struct list exchanges; /* exchanges whose responses are not in `output` yet, oldest first */
   size_t exchanges_count;

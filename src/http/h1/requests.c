@@ -19,6 +19,8 @@
 
 #include <stdlib.h>
 
+enum { PARSER_BYTES = 640 }; /* about the size of a parser, without its buffers */
+
 /* Returns whether another request can be handled. A connection can always have one request in flight. */
 static bool may_have_more_requests(const struct http_connection *connection) {
   if (connection->h1->exchanges_count == 0) return true;
@@ -31,11 +33,15 @@ static bool may_have_more_requests(const struct http_connection *connection) {
 
 static bool can_take_requests(const struct http_connection *connection) {
   return !connection->closing && !connection->h1->has_pending_request && connection->h1->yielded == NULL &&
-         list_empty(&connection->body_claim.link) && may_have_more_requests(connection) &&
+         list_empty(&connection->body_claim.link) && may_have_more_requests(connection) && !connection->is_backed_up &&
          unsent_bytes(connection) + connection->h1->held_bytes < threshold(THRESHOLD_OUTPUT_BYTES_MAX);
 }
 
 /* ---- requests ---- */
+
+static bool is_beyond_limit(const struct http_connection *connection) {
+  return connection->refusal != 0 && !connection->request_limits->is_member;
+}
 
 /* Answers the current request with an error and closes the connection. Earlier requests are answered first. */
 static void refuse(struct http_connection *connection, int status, const char *text) {
@@ -55,6 +61,15 @@ static void refuse(struct http_connection *connection, int status, const char *t
 static size_t memory(const struct http_connection *connection) {
   return http_parser_head_memory(connection->h1->parser) + connection->h1->backlog.capacity +
          connection->h1->held_bytes;
+}
+
+static size_t unread_memory(const struct http_connection *connection) {
+  (void)connection;
+  return 0; /* HTTP/1.1 has no windows */
+}
+
+static size_t state_memory(const struct http_connection *connection) {
+  return sizeof *connection->h1 + PARSER_BYTES;
 }
 
 static size_t counted_memory(const struct http_connection *connection) {
@@ -91,7 +106,7 @@ static uint64_t on_path(void *context, struct bytes path) {
     connection_leave_memory(connection);
     connection->memory = connection->request_limits->memory;
   }
-  connection->h1->must_refuse = connection->refusal != 0 && !connection->request_limits->is_member;
+  connection->h1->must_refuse = is_beyond_limit(connection) && !connection_is_probe(connection, path);
   return connection->request_limits->body_bytes_max;
 }
 
@@ -107,7 +122,7 @@ static bool has_step(const struct http_connection *connection) {
 
 static void call_handler(struct http_connection *connection, enum http_effect effect, bool lacks_body) {
   const struct http_message *request = http_parser_message(connection->h1->parser);
-  if (!request->keep_alive) connection->closing = true;
+  if (!request->keep_alive || is_beyond_limit(connection)) connection->closing = true;
   struct http_exchange *exchange = http_responses_add(connection, effect);
   exchange->http_1_0 = request->http_1_0;
   exchange->lacks_body = lacks_body;
@@ -266,9 +281,8 @@ static uint64_t input_deadline_ms(const struct http_connection *connection) {
     return connection_request_deadline_ms(connection, connection->h1->awaited_since_ms,
                                           http_parser_body_bytes(connection->h1->parser));
   const struct http_limits *limits = connection->request_limits;
-  bool awaits_member = connection->refusal != 0 && !limits->is_member;
   return connection->h1->awaited_since_ms +
-         (awaits_member ? connection->limits->request_timeout_ms : limits->idle_timeout_ms);
+         (is_beyond_limit(connection) ? connection->limits->request_timeout_ms : limits->idle_timeout_ms);
 }
 
 static uint64_t deadline_ms(const struct http_connection *connection) {
@@ -353,6 +367,8 @@ const struct http_framing http_framing_1 = {
     .is_idle = is_idle,
     .read_bytes = read_bytes,
     .memory = memory,
+    .unread_memory = unread_memory,
+    .state_memory = state_memory,
     .counted_memory = counted_memory,
     .reply = http_responses_reply,
     .wait_for_space = http_responses_wait_for_space,

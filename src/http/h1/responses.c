@@ -23,7 +23,8 @@ static struct http_exchange *exchange_of_space_link(struct list *link) {
 static bool may_respond(const struct http_exchange *exchange) {
   const struct http_connection *connection = exchange->connection;
   size_t held = is_first(exchange) ? 0 : connection->h1->held_bytes;
-  return unsent_bytes(connection) + held < threshold(THRESHOLD_OUTPUT_BYTES_MAX);
+  return unsent_bytes(connection) + held < threshold(THRESHOLD_OUTPUT_BYTES_MAX) &&
+         connection_may_add_output(connection, unsent_bytes(connection) + held);
 }
 
 struct http_exchange *http_responses_add(struct http_connection *connection, enum http_effect effect) {
@@ -130,6 +131,7 @@ static struct http_exchange *next_to_stream(const struct http_connection *connec
     return NULL;
   struct http_exchange *first = (struct http_exchange *)connection->h1->exchanges.next;
   if (first->pieces == NULL || first->pieces->is_paused || unsent_bytes(connection) >= HTTP_STEP_BYTES) return NULL;
+  if (connection->is_backed_up) return NULL;
   /* Without spare memory, a client that does not read gets to keep only one piece. A granted claim must be used. */
   bool can_go_on =
       unsent_bytes(connection) == 0 || connection->response_granted || http_exchange_has_spare_memory(first);
@@ -216,7 +218,7 @@ static bool make_response(struct http_connection *connection) {
 /* ---- functions for requests.c ---- */
 
 bool http_responses_can_make(const struct http_connection *connection) {
-  return next_with_space(connection) != NULL || next_to_stream(connection) != NULL;
+  return connection->response_granted || next_with_space(connection) != NULL || next_to_stream(connection) != NULL;
 }
 
 void http_responses_make(struct http_connection *connection) {

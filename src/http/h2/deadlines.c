@@ -125,7 +125,8 @@ static void tick_stream(struct h2_stream *stream, bool is_urgent) {
 
 void h2_tick_streams(struct http_connection *connection) {
   struct h2 *h2 = connection->h2;
-  bool is_urgent = (h2_is_congested(connection) && !list_empty(&h2->blocked)) || connection_is_memory_short(connection);
+  bool is_urgent = (h2_is_congested(connection) && !list_empty(&h2->blocked)) ||
+                   connection_is_memory_short(connection) || http_memory_unread(connection->memory) >= HTTP_UNREAD_MOST;
   if (!http_connection_wants_input(connection)) /* a request is not late while the node does not read */
     connection->receiving_until_ms = connection->entered_ms + connection->limits->request_timeout_ms;
   h2->due_ms = UINT64_MAX;

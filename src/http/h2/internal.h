@@ -44,6 +44,7 @@ struct h2_stream {
   size_t messages_bytes; /* the memory of their messages */
   struct list steps;     /* those that were woken while they had a step */
   size_t counted_bytes;  /* its part of h2.bytes */
+  size_t counted_unsent; /* its part of h2.unsent_memory */
   uint64_t begun_ms;
   uint64_t call_until_ms; /* the end of its grpc-timeout; 0: none */
 
@@ -79,12 +80,14 @@ struct h2_stream {
 
 struct h2 {
   nghttp2_session *session;
+  size_t session_bytes; /* its memory, without streams and tables of header fields */
   struct list streams;
   struct list ready;         /* streams that may have work */
   struct list blocked;       /* streams whose response needs space in the connection */
   struct list claimants;     /* streams whose body needs memory; connection->body_claim is for the first one */
   struct h2_stream *in_head; /* the stream whose head is arriving; NULL: none */
-  size_t bytes;              /* the memory of all streams, without granted bodies */
+  size_t bytes;              /* the memory of all streams, without granted bodies and `unsent` */
+  size_t unsent_memory;
   size_t granted_bytes;
   size_t unsent_bytes;         /* of all streams */
   size_t made_bytes;           /* of responses, since the frames were last written */
@@ -137,6 +140,9 @@ void h2_drop_body(struct h2_stream *stream);
 
 /* ---- responses.c ---- */
 
+/* The callback by which nghttp2 has a frame of a body written. */
+int h2_write_data(nghttp2_session *session, nghttp2_frame *frame, const uint8_t *head, size_t bytes,
+                  nghttp2_data_source *source, void *context);
 void h2_reply(struct http_exchange *exchange, int status, const char *content_type, struct bytes extra,
               struct bytes body);
 bool h2_wait_for_space(struct http_exchange *exchange);

@@ -233,8 +233,10 @@ static void take_head(struct h2_stream *stream) {
   }
   const struct http_limits *limits =
       handler->limits_of != NULL ? handler->limits_of(handler->context, head->message.path, connection->member) : NULL;
-  if (connection->refusal != 0) {
-    connection->closing = true;
+  const bool is_refused =
+      connection->refusal != 0 && (connection->closing || !connection_is_probe(connection, head->message.path));
+  if (connection->refusal != 0) connection->closing = true;
+  if (is_refused) {
     h2_refuse(stream, connection->refusal,
               connection->refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS);
   } else if (limits != NULL && limits->refusal != NULL) {

@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 enum { CONGESTED_DIVISOR = 8 }; /* the unsent bytes of a connection can have this fraction of the memory */
-enum { REST_DIVISOR = 4 };
+enum { REST_DIVISOR = 4, FRAME_HEAD_BYTES = 9 };
 
 static const struct bytes no_bytes;
 
@@ -53,6 +53,11 @@ static void submit_trailers(nghttp2_session *session, const struct h2_stream *st
   buffer_deinit(&fields);
 }
 
+static void count_unsent(struct h2_stream *stream) {
+  stream->connection->h2->unsent_memory += stream->unsent.capacity - stream->counted_unsent;
+  stream->counted_unsent = stream->unsent.capacity;
+}
+
 /* The limits count the unsent bytes, so a small rest must not keep a large buffer. */
 static void remove_unsent(struct h2_stream *stream, size_t bytes) {
   stream->unsent_at += bytes;
@@ -62,29 +67,38 @@ static void remove_unsent(struct h2_stream *stream, size_t bytes) {
   if (h2_unsent(stream) > 0) buffer_append(&rest, stream->unsent.data + stream->unsent_at, h2_unsent(stream));
   http_block_release(&stream->unsent);
   stream->unsent = rest;
+  count_unsent(stream);
   stream->unsent_at = 0;
 }
 
+/* NOLINTNEXTLINE(readability-non-const-parameter): the type of a callback of nghttp2 */
 static ssize_t read_body(nghttp2_session *session, int32_t id, uint8_t *out, size_t size, uint32_t *flags,
                          nghttp2_data_source *source, void *context) {
   struct h2_stream *stream = source->ptr;
   size_t bytes = h2_unsent(stream) < size ? h2_unsent(stream) : size;
-  (void)id, (void)context;
+  (void)id, (void)out, (void)context;
   stream->is_deferred = bytes == 0 && stream->response != RESPONSE_COMPLETE;
   if (stream->is_deferred) return NGHTTP2_ERR_DEFERRED;
-  if (bytes > 0) memcpy(out, stream->unsent.data + stream->unsent_at, bytes);
-  remove_unsent(stream, bytes);
-  h2_note_reading(stream, bytes);
-  if (h2_unsent(stream) > 0 && stream->unsent_at == 0) h2_update(stream); /* its buffer has shrunk */
-  if (h2_unsent(stream) > 0) return (ssize_t)bytes;
-  if (stream->response == RESPONSE_COMPLETE) {
+  *flags |= NGHTTP2_DATA_FLAG_NO_COPY; /* h2_write_data follows at once */
+  if (bytes == h2_unsent(stream) && stream->response == RESPONSE_COMPLETE) {
     stream->response = RESPONSE_ENDED;
     *flags |= NGHTTP2_DATA_FLAG_EOF | (stream->head.is_grpc ? NGHTTP2_DATA_FLAG_NO_END_STREAM : 0);
     if (stream->head.is_grpc) submit_trailers(session, stream);
-  } else {
-    h2_make_ready(stream);
   }
   return (ssize_t)bytes;
+}
+
+int h2_write_data(nghttp2_session *session, nghttp2_frame *frame, const uint8_t *head, size_t bytes,
+                  nghttp2_data_source *source, void *context) {
+  struct http_connection *connection = context;
+  struct h2_stream *stream = source->ptr;
+  (void)session, (void)frame;
+  buffer_append(&connection->output, head, FRAME_HEAD_BYTES);
+  if (bytes > 0) buffer_append(&connection->output, stream->unsent.data + stream->unsent_at, bytes);
+  remove_unsent(stream, bytes);
+  h2_note_reading(stream, bytes);
+  if (h2_unsent(stream) == 0 && stream->response != RESPONSE_ENDED) h2_make_ready(stream);
+  return unsent_bytes(connection) < H2_OUTPUT_BYTES ? 0 : NGHTTP2_ERR_PAUSE;
 }
 
 static void submit_head(struct h2_stream *stream, const nghttp2_nv *fields, size_t count, bool has_body) {
@@ -126,6 +140,7 @@ static void send_body(struct h2_stream *stream, struct bytes part, bool is_last)
   stream->unsent_at = 0;
   http_block_reserve(&stream->unsent, part.len);
   buffer_append_bytes(&stream->unsent, part);
+  count_unsent(stream);
   h2->unsent_bytes += part.len;
   h2->made_bytes += part.len;
   if (is_last) stream->response = RESPONSE_COMPLETE;
@@ -239,8 +254,9 @@ bool h2_is_congested(const struct http_connection *connection) {
 }
 
 bool h2_has_space(const struct http_connection *connection) {
-  return unsent_bytes(connection) + connection->h2->made_bytes < H2_OUTPUT_BYTES && !h2_is_congested(connection) &&
-         list_empty(&connection->response_claim.link);
+  const size_t waiting_bytes = unsent_bytes(connection) + connection->h2->made_bytes;
+  return waiting_bytes < H2_OUTPUT_BYTES && connection_may_add_output(connection, waiting_bytes) &&
+         !h2_is_congested(connection) && list_empty(&connection->response_claim.link);
 }
 
 bool h2_wait_for_space(struct http_exchange *exchange) {
@@ -308,7 +324,8 @@ void h2_make_response(struct h2_stream *stream) {
   } else if (first->answer != NULL) {
     if (find_space(stream)) exchange_run_answer(first);
   } else if (first->pieces != NULL && !first->pieces->is_paused) {
-    if (h2_unsent(stream) < H2_WINDOW_BYTES && find_space(stream)) make_piece(stream, first);
+    const bool runs_ahead = http_memory_unread(stream->connection->memory) < HTTP_UNREAD_HALF;
+    if (h2_unsent(stream) < (runs_ahead ? H2_WINDOW_BYTES : 1) && find_space(stream)) make_piece(stream, first);
   }
   if (stream->response >= RESPONSE_COMPLETE) abandon_exchanges(stream);
   /* The handler only borrows a request, unless it has asked for a step. */

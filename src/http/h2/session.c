@@ -1,4 +1,6 @@
 #include "base/check.h"
+#include "base/machine.h"
+#include "base/memory_limit.h"
 #include "http/h2/internal.h"
 
 #include <stdlib.h>
@@ -9,7 +11,10 @@ enum {
   THROTTLED_READ_BYTES = 1024,
   QUEUED_FRAMES_MAX = 16,     /* in nghttp2, behind a full `output`; nobody counts their memory, so reading pauses */
   LIBRARY_STREAM_BYTES = 512, /* about what nghttp2 and the exchange need for a stream */
-  SERVED_MAX = 512,           /* streams in one call */
+  LIBRARY_SESSION_BYTES = 14 << 10, /* about what nghttp2 uses of its memory for a connection */
+  FRAME_BUFFER_BYTES = 16384,
+  TABLE_FACTOR = 3, /* a table of header fields needs this many times its nominal size */
+  SERVED_MAX = 512, /* streams in one call */
   SERVED_PER_CLOCK = 8,
   SERVING_US = 1000,
   LINGER_MS = 2000, /* for how long the rest of an answered request is dropped */
@@ -58,7 +63,7 @@ static void free_stream(struct h2 *h2, struct h2_stream *stream) {
 void h2_update(struct h2_stream *stream) {
   struct h2 *h2 = stream->connection->h2;
   size_t bytes = sizeof *stream + LIBRARY_STREAM_BYTES + stream->head.text.capacity + stream->head.headers.capacity +
-                 stream->unsent.capacity + (stream->granted_bytes == 0 ? stream->body.capacity : 0);
+                 (stream->granted_bytes == 0 ? stream->body.capacity : 0);
   bytes += stream->messages_bytes;
   h2->bytes += bytes - stream->counted_bytes;
   stream->counted_bytes = bytes;
@@ -148,7 +153,10 @@ static void *on_calloc(size_t count, size_t bytes, void *context) {
 
 static void *on_realloc(void *block, size_t bytes, void *context) {
   (void)context;
-  return xrealloc(block, bytes);
+  void *result = xrealloc(block, bytes);
+  /* Bodies bypass the session's buffer for frames (h2_write_data), so most of its pages are never needed. */
+  if (block == NULL && bytes >= FRAME_BUFFER_BYTES) memory_discard(result, bytes);
+  return result;
 }
 
 static int on_begin_frame(nghttp2_session *session, const nghttp2_frame_hd *frame, void *context) {
@@ -304,6 +312,8 @@ static void open_framing(struct http_connection *connection) {
   list_init(&h2->ready);
   list_init(&h2->blocked);
   list_init(&h2->claimants);
+  h2->session_bytes = sizeof *h2 + LIBRARY_SESSION_BYTES;
+  if (machine_current() == NULL && memory_limit_counts_mappings()) h2->session_bytes += FRAME_BUFFER_BYTES;
   h2->due_ms = h2->last_goaway_ms = UINT64_MAX;
   h2->active_ms = connection->entered_ms;
   flood_init(&h2->flood, connection->entered_ms);
@@ -317,6 +327,7 @@ static void open_framing(struct http_connection *connection) {
   nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, on_frame_sent);
   nghttp2_session_callbacks_set_on_frame_not_send_callback(callbacks, on_frame_not_sent);
   nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, on_stream_close);
+  nghttp2_session_callbacks_set_send_data_callback(callbacks, h2_write_data);
   nghttp2_option_set_no_http_messaging(options, 1); /* see head.h */
   nghttp2_option_set_no_auto_ping_ack(options, 1);
   nghttp2_option_set_no_closed_streams(options, 1);
@@ -395,7 +406,7 @@ static void write_frames(struct http_connection *connection) {
     ssize_t bytes = nghttp2_session_mem_send(h2->session, &frame);
     if (bytes > 0) buffer_append(&connection->output, frame, (size_t)bytes);
     if (bytes < 0) connection->failed = true;
-    if (bytes <= 0) h2->needs_writing = false;
+    if (bytes <= 0 && unsent_bytes(connection) < H2_OUTPUT_BYTES) h2->needs_writing = false;
   }
 }
 
@@ -452,6 +463,16 @@ static size_t memory(const struct http_connection *connection) {
   return connection->h2->bytes;
 }
 
+static size_t unread_memory(const struct http_connection *connection) {
+  return connection->h2->unsent_memory;
+}
+
+static size_t state_memory(const struct http_connection *connection) {
+  const struct h2 *h2 = connection->h2;
+  return h2->session_bytes + TABLE_FACTOR * (nghttp2_session_get_hd_inflate_dynamic_table_size(h2->session) +
+                                             nghttp2_session_get_hd_deflate_dynamic_table_size(h2->session));
+}
+
 static size_t counted_memory(const struct http_connection *connection) {
   const struct h2 *h2 = connection->h2;
   size_t bytes = h2->bytes + http_memory_counted(connection->memory, h2->granted_bytes);
@@ -482,6 +503,8 @@ const struct http_framing http_framing_2 = {
     .is_idle = is_idle,
     .read_bytes = read_bytes,
     .memory = memory,
+    .unread_memory = unread_memory,
+    .state_memory = state_memory,
     .counted_memory = counted_memory,
     .reply = h2_reply,
     .wait_for_space = h2_wait_for_space,

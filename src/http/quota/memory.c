@@ -5,8 +5,13 @@
 enum {
   RESERVE_DIVISOR = 8, /* 1/RESERVE_DIVISOR of the memory is reserved for small claims */
   SPARED_DIVISOR = 4,  /* the largest claim leaves 1/SPARED_DIVISOR of the memory, including the reserve */
+  PIECE_DIVISOR = 16,  /* a piece takes 1/PIECE_DIVISOR of the room for unread output */
   QUOTA_DIVISOR = 2    /* one client can use 1/QUOTA_DIVISOR of the memory */
 };
+
+static size_t beyond(size_t bytes, size_t limit) {
+  return bytes > limit ? bytes - limit : 0;
+}
 
 static bool is_small(size_t bytes) {
   return bytes <= HTTP_STEP_BYTES;
@@ -19,7 +24,8 @@ static size_t bytes_max_of(const struct http_memory *memory, size_t bytes) {
 
 static bool has_space(const struct http_memory *memory, size_t bytes) {
   size_t bytes_max = bytes_max_of(memory, bytes);
-  size_t used = memory->used + (is_small(bytes) ? 0 : memory->handed_on);
+  size_t used =
+      memory->used + beyond(memory->unread_large, memory->unread_max) + (is_small(bytes) ? 0 : memory->handed_on);
   return used <= bytes_max && bytes <= bytes_max - used;
 }
 
@@ -80,7 +86,8 @@ static void grant_after_release(struct http_memory *memory, uint32_t client) {
 }
 
 void http_memory_init(struct http_memory *memory, size_t bytes_max, struct http_usage *usage) {
-  *memory = (struct http_memory){.bytes_max = bytes_max, .tolerated_bytes = bytes_max, .clients = usage->clients};
+  *memory = (struct http_memory){
+      .bytes_max = bytes_max, .tolerated_bytes = bytes_max, .unread_max = bytes_max, .clients = usage->clients};
   list_init(&memory->small);
   list_init(&memory->large);
   list_init(&memory->over_quota);
@@ -110,6 +117,26 @@ size_t http_memory_park(struct http_memory *memory, struct http_share *share, si
   share->parked = bytes < most ? bytes : most;
   memory->parked += share->parked;
   return share->parked;
+}
+
+void http_memory_limit_unread(struct http_memory *memory, size_t bytes_max) {
+  if (memory->unread < memory->unread_max) memory->unread_max = memory->unread;
+  if (bytes_max > memory->unread_max) memory->unread_max = bytes_max;
+  grant_all(memory);
+}
+
+void http_memory_hold_unread(struct http_memory *memory, struct http_share *share, size_t bytes) {
+  const bool frees_excess = bytes < share->unread && memory->unread_large > memory->unread_max;
+  memory->unread += bytes - share->unread;
+  memory->unread_large += beyond(bytes, HTTP_SMALL_BYTES) - beyond(share->unread, HTTP_SMALL_BYTES);
+  share->unread = bytes;
+  if (frees_excess) grant_all(memory);
+}
+
+size_t http_memory_piece_bytes(const struct http_memory *memory) {
+  const size_t bytes = beyond(memory->unread_max, memory->unread) / PIECE_DIVISOR;
+  if (bytes > HTTP_STEP_BYTES) return HTTP_STEP_BYTES;
+  return bytes > HTTP_PIECE_BYTES_MIN ? bytes : HTTP_PIECE_BYTES_MIN;
 }
 
 void http_memory_move(struct http_memory *memory, struct http_share *share, uint32_t client) {
@@ -153,5 +180,7 @@ bool http_memory_is_short(const struct http_memory *memory) {
 }
 
 bool http_memory_exceeded(const struct http_memory *memory) {
-  return memory->used > memory->tolerated_bytes;
+  /* A piece can need more than its claim. The margin keeps that from costing an honest client its connection. */
+  return memory->used + beyond(beyond(memory->unread_large, memory->unread_max), memory->unread_max) >
+         memory->tolerated_bytes;
 }

@@ -14,7 +14,10 @@
  *
  * Large heads, pipelined requests and the streams of HTTP/2 use memory without a claim. Up to `parked_max`, this memory
  * is PARKED, so that waiting requests do not take the memory that they wait for. The rest is counted. When the total
- * exceeds the limit, http_memory_exceeded returns true, and the server disconnects clients. */
+ * exceeds the limit, http_memory_exceeded returns true, and the server disconnects clients.
+ *
+ * UNREAD output, in the process and in the kernel, has a limit of its own, so that clients that do not read take nothing
+ * from the others. enum http_unread has the steps by which the connections keep to it. */
 #ifndef KV_HTTP_QUOTA_MEMORY_H
 #define KV_HTTP_QUOTA_MEMORY_H
 
@@ -24,14 +27,26 @@
 #include <stdint.h>
 
 enum {
-  HTTP_SMALL_BYTES = 8192, /* number of bytes that each connection can use without being counted */
-  HTTP_STEP_BYTES = 65536  /* the usual size of one step of a request, or of one piece of a response */
+  HTTP_PIECE_BYTES_MIN = 2400, /* with its framing, such a piece costs the kernel one page */
+  HTTP_SMALL_BYTES = 8192,     /* number of bytes that each connection can use without being counted */
+  HTTP_STEP_BYTES = 65536      /* the usual size of one step of a request, or of one piece of a response */
+};
+
+/* How much of `unread_max` is in use. Each step includes the earlier ones. */
+enum http_unread {
+  HTTP_UNREAD_LITTLE,
+  HTTP_UNREAD_HALF,  /* a client gets the next piece only when its last one has left the node */
+  HTTP_UNREAD_MOST,  /* clients that have read nothing for the request timeout are disconnected */
+  HTTP_UNREAD_EXCESS /* some responses could not be divided, and take the memory for claims */
 };
 
 struct http_memory {
   size_t bytes_max;
   size_t tolerated_bytes;    /* bytes_max, or more until the claims of a higher limit have ended */
   size_t parked, parked_max; /* the owner may set the limit at any time; at first, it is 0 */
+  size_t unread, unread_max;
+  size_t unread_large; /* the part of `unread` beyond HTTP_SMALL_BYTES per connection */
+  bool is_relay_full;  /* set by the owner: the responses of another node wait for the clients of this one */
   size_t handed_on;  /* set by the owner: bodies that are kept elsewhere by now, and for which large claims wait, too */
   size_t used;       /* bytes that all connections hold, including granted claims */
   struct list small; /* struct http_claim: waiting claims of up to HTTP_STEP_BYTES, oldest first */
@@ -44,6 +59,7 @@ struct http_memory {
 struct http_share {
   size_t bytes;
   size_t parked;   /* in addition */
+  size_t unread;   /* in addition */
   uint32_t client; /* the hash of the client's token or address; see http_memory_move */
 };
 
@@ -64,6 +80,18 @@ void http_memory_resize(struct http_memory *memory, size_t bytes_max);
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes);
 /* Parks as many as possible of the `bytes` that a connection uses without a claim, and returns their number. */
 size_t http_memory_park(struct http_memory *memory, struct http_share *share, size_t bytes);
+/* Changes `unread_max`, which is `bytes_max` at first. It falls no faster than the clients read. */
+void http_memory_limit_unread(struct http_memory *memory, size_t bytes_max);
+/* Like http_memory_hold, for the unread output of a connection. */
+void http_memory_hold_unread(struct http_memory *memory, struct http_share *share, size_t bytes);
+static inline enum http_unread http_memory_unread(const struct http_memory *memory) { /* NULL is allowed */
+  if (memory == NULL || memory->unread <= memory->unread_max / 2) return HTTP_UNREAD_LITTLE;
+  if (memory->unread <= memory->unread_max / 4 * 3) return HTTP_UNREAD_HALF;
+  return memory->unread_large <= memory->unread_max ? HTTP_UNREAD_MOST : HTTP_UNREAD_EXCESS;
+}
+/* Returns the size for the next piece of a response. Near `unread_max`, pieces get so small that each connection can
+ * have one without waiting. */
+size_t http_memory_piece_bytes(const struct http_memory *memory);
 /* Counts the bytes of a connection for another client. The connection must have no waiting claim. */
 void http_memory_move(struct http_memory *memory, struct http_share *share, uint32_t client);
 /* Returns how much of a body counts: at most three quarters of the memory. If a larger body counted in full, it would

@@ -16,6 +16,11 @@ void http_usage_add_connection(struct http_connection_usage *connection, struct 
   if (totals != NULL && !is_reserved) totals->connections++;
 }
 
+void http_usage_reserve_connection(struct http_connection_usage *connection) {
+  if (connection->account.totals != NULL) connection->account.totals->connections--;
+  connection->is_reserved = true;
+}
+
 void http_usage_remove_connection(const struct http_connection_usage *connection) {
   struct http_usage *totals = connection->account.totals;
   if (totals == NULL) return;

@@ -64,6 +64,8 @@ static inline uint32_t http_account_client(const struct http_account *account) {
 
 /* Starts to count a connection. Keeps `totals`. */
 void http_usage_add_connection(struct http_connection_usage *connection, struct http_usage *totals, bool is_reserved);
+/* Counts an ordinary connection as a reserved one from now on. */
+void http_usage_reserve_connection(struct http_connection_usage *connection);
 void http_usage_remove_connection(const struct http_connection_usage *connection);
 /* Counts the connection for this token, instead of its earlier token. Returns false if the token has too many
  * connections. */

@@ -8,7 +8,34 @@
 
 enum { CANDIDATES = 64 }; /* number of connections that are compared to find one to disconnect */
 
+void http_admission_count(struct connection *connection) {
+  size_t bytes = sizeof *connection + io_tcp_memory(connection->tcp) + http_connection_own_memory(connection->http);
+  if (bytes < HTTP_CONNECTION_BYTES) bytes = HTTP_CONNECTION_BYTES;
+  if (connection->refusal != 0) bytes = 0; /* the reserve has its own limit */
+  connection->server->own_bytes += bytes - connection->own_bytes;
+  connection->own_bytes = bytes;
+}
+
+/* Returns how many connections like the open ones fit into the memory; at most `limit`. */
+static size_t count_affordable(const struct http_server *server, size_t limit) {
+  const size_t count = server->connections_count - server->reserved_count;
+  const size_t fitting = server->admitted_bytes / (count > 0 ? server->own_bytes / count : HTTP_CONNECTION_BYTES);
+  return fitting < limit ? fitting : limit;
+}
+
+uint32_t http_server_connections_max(const struct http_server *server) {
+  return (uint32_t)count_affordable(server, server->connections_max);
+}
+
+void http_server_afford(struct http_server *server, size_t admitted_bytes, size_t kept_bytes) {
+  server->admitted_bytes = admitted_bytes;
+  server->kept_bytes = kept_bytes;
+  server->usage->connections_max = count_affordable(server, server->connections_shared);
+}
+
 void http_admission_free(struct connection *connection) {
+  http_buffers_forget(connection);
+  connection->server->own_bytes -= connection->own_bytes;
   list_remove(&connection->link);
   list_remove(&connection->ready);
   list_remove(&connection->arrived);
@@ -23,6 +50,11 @@ void http_admission_free(struct connection *connection) {
 
 void http_admission_cut(struct connection *connection) {
   io_tcp_close(connection->tcp);
+  http_admission_free(connection);
+}
+
+void http_admission_drop(struct connection *connection) {
+  (http_connection_unread(connection->http) > 0 ? io_tcp_reset : io_tcp_close)(connection->tcp);
   http_admission_free(connection);
 }
 
@@ -63,8 +95,28 @@ static size_t weigh_memory(const struct connection *connection) {
   return bytes > HTTP_SMALL_BYTES ? bytes + http_connection_client_memory(connection->http) : 0;
 }
 
+/* An idle client loses no request with its connection, and a watcher can resume. */
+static size_t weigh_own_memory(const struct connection *connection) {
+  if (http_connection_is_from_node(connection->http)) return 0;
+  const bool loses_little = http_connection_is_idle(connection->http) || http_connection_only_watches(connection->http);
+  return (loses_little ? 16 : 1) * connection->own_bytes;
+}
+
+/* Closes connections whose memory the data has taken since they were admitted. */
+static void cut_unaffordable(struct http_server *server) {
+  uint64_t cuts = 0;
+  for (; cuts < CANDIDATES && server->own_bytes > server->kept_bytes; cuts++) {
+    struct connection *heaviest = find_heaviest(server, weigh_own_memory);
+    if (heaviest == NULL) break;
+    http_admission_drop(heaviest);
+  }
+  if (cuts > 0)
+    LOG_WARN("http", "connections_exceed_memory", LOG_U64("disconnected", cuts), LOG_U64("limit", server->kept_bytes));
+}
+
 void http_admission_free_memory(struct http_server *server) {
   const struct http_memory *memory = server->limits->memory;
+  cut_unaffordable(server);
   if (memory == NULL || !http_memory_exceeded(memory)) {
     server->memory_logged = false;
     return;
@@ -74,7 +126,7 @@ void http_admission_free_memory(struct http_server *server) {
   for (size_t cuts = 0; cuts < CANDIDATES && http_memory_exceeded(memory); cuts++) {
     struct connection *heaviest = find_heaviest(server, weigh_memory);
     if (heaviest == NULL) return;
-    http_admission_cut(heaviest);
+    http_admission_drop(heaviest);
   }
 }
 
@@ -142,6 +194,33 @@ static bool free_reserved_for(struct http_server *server, uint32_t client) {
   return true;
 }
 
+static void log_refusal(struct http_server *server, uint32_t client, int refusal) {
+  if (refusal != 0 && !server->overload_logged)
+    LOG_WARN("http", "too_many_connections", LOG_U64("limit", http_server_connections_max(server)),
+             LOG_U64("of_client", server->usage->clients[client].address_connections));
+  server->overload_logged = refusal != 0;
+}
+
+bool http_admission_confirm(struct connection *connection) {
+  struct http_server *server = connection->server;
+  if (connection->refusal != 0 || server->own_bytes - connection->own_bytes <= server->admitted_bytes) return true;
+  log_refusal(server, connection->client, 503);
+  server->usage->clients[connection->client].address_connections--; /* it competes like a new connection */
+  const bool is_reserved = free_reserved_for(server, connection->client);
+  server->usage->clients[connection->client].address_connections++;
+  if (!is_reserved) {
+    refuse(server, connection->tcp, 503);
+    http_admission_free(connection);
+    return false;
+  }
+  connection->refusal = 503;
+  http_connection_refuse(connection->http, 503);
+  list_push_back(&server->reserved, &connection->reserved);
+  server->reserved_count++;
+  http_admission_count(connection);
+  return true;
+}
+
 void http_admission_accept(void *context, struct io_tcp *tcp) {
   struct http_server *server = context;
   /* The last byte is added after hashing, so that two addresses of one small network never get the same number. */
@@ -149,10 +228,7 @@ void http_admission_accept(void *context, struct io_tcp *tcp) {
   uint64_t network = hash64_of(bytes_make(peer.data, peer.len - 1), server->seed);
   uint32_t client = (uint32_t)((network + peer.data[peer.len - 1]) % CLIENT_HASHES);
   int refusal = find_refusal(server, client);
-  if (refusal != 0 && !server->overload_logged)
-    LOG_WARN("http", "too_many_connections", LOG_U64("limit", http_server_connections_max(server)),
-             LOG_U64("of_client", server->usage->clients[client].address_connections));
-  server->overload_logged = refusal != 0;
+  log_refusal(server, client, refusal);
   if (refusal != 0 && !free_reserved_for(server, client)) {
     refuse(server, tcp, refusal);
     return;
@@ -176,6 +252,8 @@ void http_admission_accept(void *context, struct io_tcp *tcp) {
   list_init(&connection->arrived);
   list_push_back(&server->connections, &connection->link);
   server->connections_count++;
+  list_init(&connection->buffers.link);
+  http_admission_count(connection);
   http_connection_on_ready(connection->http, http_server_on_response, connection);
   if (server->handshakes != NULL) io_tcp_offer_tls(tcp, server->handshakes, client);
   io_tcp_set_events(tcp, &http_server_events, connection);

@@ -31,18 +31,22 @@ struct http_server {
   uint64_t reading_since_us;       /* when this turn began to read from clients; 0: not yet */
   size_t connections_count;
   size_t connections_wanted;
-  size_t connections_max;        /* connections_wanted, or less if descriptors are scarce */
-  size_t connections_shared;     /* what the share of one client is measured against */
-  size_t connections_affordable; /* see http_server_afford */
-  size_t member_connections;     /* number of additional connections that only cluster members can use */
-  struct list reserved;          /* struct connection by `reserved`: the reserved connections, oldest first */
-  size_t reserved_count;         /* number of open connections that are reserved for members */
-  struct http_usage *usage;      /* limits->usage; if that is NULL, the server owns this one */
+  size_t connections_max;            /* connections_wanted, or less if descriptors are scarce */
+  size_t connections_shared;         /* what the share of one client is measured against */
+  size_t own_bytes;                  /* see http_server_memory */
+  size_t admitted_bytes, kept_bytes; /* see http_server_afford */
+  size_t member_connections;         /* number of additional connections that only cluster members can use */
+  struct list reserved;              /* struct connection by `reserved`: the reserved connections, oldest first */
+  size_t reserved_count;             /* number of open connections that are reserved for members */
+  struct http_usage *usage;          /* limits->usage; if that is NULL, the server owns this one */
   uint64_t seed;
   uint64_t accepted;
   uint64_t refused;
   bool overload_logged;
   bool memory_logged;
+  struct list buffered;           /* struct connection by `buffers.link`, least recently measured first */
+  struct io_timer *buffers_timer; /* owned; armed while `buffered` is not empty */
+  size_t input_bytes;             /* see http_server_waiting_input */
   struct io_timer *scan_timer;
   bool scan_is_due;
   uint64_t scan_at_ms; /* the time for which scan_timer is armed; UINT64_MAX: none */
@@ -53,6 +57,16 @@ struct http_server {
   bool closes_members;            /* no client is left, so the connections of members are drained, too */
   void (*drained)(void *context); /* callback for the end of the drain; NULL before a drain and after the callback */
   void *drained_context;
+};
+
+/* What buffers.c knows about the socket of a connection. */
+struct socket_buffers {
+  struct list link; /* in server->buffered while the connection may have unread output or waiting input */
+  struct io_buffers measured;
+  size_t added_bytes;  /* written since then */
+  bool is_backed_up;   /* io_tcp_await_sent has returned true, and on_writable has not run yet */
+  int64_t acked_bytes; /* grows when the client reads */
+  uint64_t read_ms;    /* when it was last seen to grow */
 };
 
 struct connection {
@@ -69,6 +83,8 @@ struct connection {
   int refusal;                 /* HTTP status from find_refusal; unless 0, only a member can use the connection */
   uint64_t handshake_until_ms; /* the deadline of a TLS handshake; UINT64_MAX: already checked, or no data yet */
   uint32_t client;
+  size_t own_bytes; /* its part of server->own_bytes */
+  struct socket_buffers buffers;
   struct http_server *server;
   struct io_tcp *tcp;
   struct http_connection *http;
@@ -89,6 +105,11 @@ void http_server_on_response(void *context);
 /* ---- admission.c ---- */
 
 void http_admission_accept(void *context, struct io_tcp *tcp);
+/* Counts the memory that the connection needs itself. */
+void http_admission_count(struct connection *connection);
+/* Checks the memory again at the first bytes, because only these show what a connection will cost. Returns false if it
+ * has freed the connection. */
+bool http_admission_confirm(struct connection *connection);
 /* Responds to a client that cannot be served, and closes the socket. */
 void http_admission_refuse(struct http_server *server, struct io_tcp *tcp, int status, const char *extra,
                            const char *text, bool head_only);
@@ -96,11 +117,22 @@ void http_admission_refuse(struct http_server *server, struct io_tcp *tcp, int s
 void http_admission_free(struct connection *connection);
 /* Closes the socket at once, and frees the connection. */
 void http_admission_cut(struct connection *connection);
+/* Like http_admission_cut, but also discards the unread output in the kernel. */
+void http_admission_drop(struct connection *connection);
 /* Disconnects the clients that use the most memory, until the total is within the memory limit. Such clients usually
  * pipeline many requests, or do not read their responses. */
 void http_admission_free_memory(struct http_server *server);
 /* Disconnects the clients beyond `connections_max`, preferably idle ones. */
 void http_admission_cut_excess(struct http_server *server);
+
+/* ---- buffers.c ---- */
+
+/* Sends the output of a connection, and counts what remains of it in the socket. */
+void http_buffers_send(struct connection *connection, uint64_t now);
+void http_buffers_on_writable(struct connection *connection);
+void http_buffers_forget(struct connection *connection);
+/* The callback of `buffers_timer`. */
+void http_buffers_sweep(void *context);
 
 /* ---- deadlines.c ---- */
 

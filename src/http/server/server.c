@@ -156,10 +156,18 @@ static void on_data(void *context, struct bytes data) {
   if (!connection->was_read && io_tcp_is_encrypted(connection->tcp))
     http_connection_set_encrypted(connection->http, io_tcp_member(connection->tcp),
                                   io_tcp_client_name(connection->tcp));
+  const bool is_first = !connection->was_read;
+  if (is_first && !io_tcp_is_encrypted(connection->tcp) && !http_admission_confirm(connection)) return;
   connection->was_read = true;
   connection->handshake_until_ms = UINT64_MAX;
   http_connection_feed(connection->http, data, io_loop_now_ms(connection->server->loop));
+  if (is_first) http_admission_count(connection);
   http_server_mark_ready(connection);
+}
+
+static void on_handshake(void *context) {
+  struct connection *connection = context;
+  if (!io_tcp_in_handshake(connection->tcp) || http_admission_confirm(connection)) http_admission_count(connection);
 }
 
 static void on_end(void *context) {
@@ -174,6 +182,7 @@ static void on_closed(void *context, const char *why) {
 }
 
 static void on_writable(void *context) {
+  http_buffers_on_writable(context);
   http_server_mark_ready(context);
 }
 
@@ -186,18 +195,6 @@ void http_server_on_response(void *context) {
 }
 
 /* ---- the end of a turn ---- */
-
-static void send_output(struct connection *connection, uint64_t now) {
-  struct bytes output = http_connection_output(connection->http);
-  if (output.len == 0) return;
-  size_t sent = io_tcp_write(connection->tcp, output);
-  if (sent > 0) http_connection_sent(connection->http, sent);
-  connection->written_bytes += sent;
-  if (sent == output.len)
-    connection->unsent_since_ms = UINT64_MAX;
-  else if (connection->unsent_since_ms == UINT64_MAX)
-    http_deadlines_watch(connection, now);
-}
 
 /* The bodies that wait for memory fill the buffers of their sockets, and a cgroup counts these, too. */
 static void narrow_if_short(struct connection *connection) {
@@ -221,7 +218,7 @@ static void serve(struct connection *connection, uint64_t now) {
     return;
   }
   uint64_t written_bytes = connection->written_bytes;
-  send_output(connection, now);
+  http_buffers_send(connection, now);
   if (may_be_long || connection->written_bytes - written_bytes > SEND_BYTES_MAX ||
       ++server->send_steps == SEND_STEPS_MAX) {
     uint64_t now_us = clock_us(server);
@@ -230,11 +227,12 @@ static void serve(struct connection *connection, uint64_t now) {
     server->send_steps = 0;
   }
   connection->served_turn = server->turn;
-  if (http_connection_finished(connection->http)) {
+  if (http_connection_finished(connection->http) && (!connection->buffers.is_backed_up || server->is_closing)) {
     io_tcp_close_lingering(connection->tcp);
     http_admission_free(connection);
     return;
   }
+  http_admission_count(connection);
   narrow_if_short(connection);
   if (http_connection_wants_resume(connection->http) && !throttle(connection)) http_server_mark_ready(connection);
   io_tcp_read(connection->tcp, http_connection_wants_input(connection->http));
@@ -335,7 +333,8 @@ const struct io_tcp_events http_server_events = {.on_readable = on_readable,
                                                  .on_data = on_data,
                                                  .on_end = on_end,
                                                  .on_closed = on_closed,
-                                                 .on_writable = on_writable};
+                                                 .on_writable = on_writable,
+                                                 .on_handshake = on_handshake};
 
 enum status http_server_open(struct io_loop *loop, const char *host, uint16_t port, uint32_t connections_max,
                              const struct http_handler *handler, const struct http_limits *limits,
@@ -346,7 +345,8 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
     free(server);
     return status;
   }
-  server->connections_wanted = server->connections_affordable = connections_max;
+  server->connections_wanted = connections_max;
+  server->admitted_bytes = server->kept_bytes = SIZE_MAX;
   server->loop = loop;
   server->port = io_listener_port(server->listener);
   server->seed = machine_clock_ns(); /* prevents clients from choosing addresses with equal hashes */
@@ -363,6 +363,8 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
   list_init(&server->read_arrived.link);
   server->read_arrived.run = read_arrived;
   server->throttle_timer = io_timer_create(loop, serve_throttled, server);
+  list_init(&server->buffered);
+  server->buffers_timer = io_timer_create(loop, http_buffers_sweep, server);
   server->scan_timer = io_timer_create(loop, on_scan_due, server);
   server->end_of_turn.run = end_of_turn;
   server->end_of_turn.name = "responses";
@@ -382,7 +384,7 @@ void http_server_fit(struct http_server *server, uint32_t members, uint32_t outg
   /* One address or token may take nearly all of a lowered limit, as it could of the limit that the operator chose. */
   size_t shared = for_clients + for_clients / (CLIENT_SHARE + 1);
   server->connections_shared = shared < wanted ? shared : wanted;
-  http_server_afford(server, (uint32_t)server->connections_affordable);
+  http_server_afford(server, server->admitted_bytes, server->kept_bytes);
   http_admission_cut_excess(server);
 }
 
@@ -399,14 +401,12 @@ size_t http_server_connections(const struct http_server *server) {
   return server->connections_count;
 }
 
-uint32_t http_server_connections_max(const struct http_server *server) {
-  const size_t affordable = server->connections_affordable;
-  return (uint32_t)(affordable < server->connections_max ? affordable : server->connections_max);
+size_t http_server_memory(const struct http_server *server) {
+  return server->own_bytes;
 }
 
-void http_server_afford(struct http_server *server, uint32_t connections) {
-  server->connections_affordable = connections;
-  server->usage->connections_max = connections < server->connections_shared ? connections : server->connections_shared;
+size_t http_server_waiting_input(const struct http_server *server) {
+  return server->input_bytes;
 }
 
 uint64_t http_server_accepted(const struct http_server *server) {
@@ -445,6 +445,7 @@ void http_server_close(struct http_server *server) {
   if (server->listener != NULL) io_listener_close(server->listener);
   if (server->drain_timer != NULL) io_timer_destroy(server->drain_timer);
   io_timer_destroy(server->scan_timer);
+  io_timer_destroy(server->buffers_timer);
   io_timer_destroy(server->throttle_timer);
   if (server->usage != server->limits->usage) free(server->usage);
   http_common_headers_deinit(&server->common_headers);

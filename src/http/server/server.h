@@ -10,6 +10,8 @@
  *   - The client reads nothing of its response until the idle timeout expires.
  *   - Other clients wait for memory (http/quota/memory.h), and this client reads more slowly than
  *     HTTP_BYTES_PER_MS_MIN, averaged over one request timeout.
+ *   - The memory for unread output runs out, and this client has stopped reading (buffers.c).
+ *   - The connections themselves no longer fit (http_server_afford).
  *   - All clients together use too much memory, and this client is among those that use the most. */
 #ifndef KV_HTTP_SERVER_SERVER_H
 #define KV_HTTP_SERVER_SERVER_H
@@ -24,6 +26,7 @@ enum {
   /* Another member can have three connections, one per lane (raft/core/message.h), and three broken connections that
    * are not closed yet. */
   HTTP_CONNECTIONS_PER_MEMBER = 6,
+  HTTP_CONNECTION_BYTES = 5 << 10, /* the least memory for a connection: in HTTP/1.1, without TLS */
   HTTP_TURN_US = 3000,
   HTTP_THROTTLED_US = 100
 };
@@ -36,7 +39,7 @@ enum {
  *     connections than the new connection's client. If there is none, the new connection gets a 503 and is closed.
  *   - A new connection gets a 429 if its client already has too many connections (exceeds_share).
  *   - If `handler->limits_of` is set, additional connections are reserved for MEMBERS_MAX cluster members, so clients
- *     cannot keep members out.
+ *     cannot keep members out. A probe (http_handler.is_probe) can use one for its request.
  * If possible, this call raises the process's limit on open files to allow all these connections: see http_server_fit.
  *
  * This call adds a hook that sends the responses. Hooks that complete requests must be added before this call. */
@@ -53,8 +56,12 @@ void http_server_use_tls(struct http_server *server, struct tls *tls, bool requi
 uint16_t http_server_port(const struct http_server *server);
 size_t http_server_connections(const struct http_server *server);
 uint32_t http_server_connections_max(const struct http_server *server); /* the limit in force */
-/* Sets for how many connections of clients the memory suffices. Open connections stay. */
-void http_server_afford(struct http_server *server, uint32_t connections);
+/* Returns the memory that the connections of clients need themselves, without what http_limits.memory counts. */
+size_t http_server_memory(const struct http_server *server);
+/* Limits this memory. At `admitted_bytes`, new connections are refused. Above `kept_bytes`, open ones are closed. */
+void http_server_afford(struct http_server *server, size_t admitted_bytes, size_t kept_bytes);
+/* Returns the memory that the kernel needs for the input of connections whose requests must wait. */
+size_t http_server_waiting_input(const struct http_server *server);
 uint64_t http_server_accepted(const struct http_server *server);
 uint64_t http_server_refused(const struct http_server *server);
 /* Stops listening, and closes each connection after its requests were answered. At `deadline_ms` (loop time), closes

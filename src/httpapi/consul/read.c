@@ -150,7 +150,9 @@ static bool next_session(struct reader *reader, struct buffer *out) {
 
 static enum http_next write_items(struct reader *reader, struct buffer *out) {
   enum subject subject = reader->params.subject;
-  for (size_t work_bytes = 0; out->len + work_bytes < API_STEP_BYTES; work_bytes += ITEM_WORK_BYTES) {
+  const size_t piece_bytes = http_exchange_piece_bytes(reader->exchange);
+  for (size_t work_bytes = 0; out->len < piece_bytes && out->len + work_bytes < API_STEP_BYTES;
+       work_bytes += ITEM_WORK_BYTES) {
     if (reader->value.len > 0) {
       write_value_part(reader, out);
     } else if (!(reads_sessions(subject) ? next_session(reader, out) : next_key(reader, out))) {

@@ -310,7 +310,8 @@ static void write_entry(struct response *response, const struct answer *answer, 
   if (step == WALK_FOUND && response->entry_at == 0)
     step = selection_next(selection, &response->entry, &response->work_bytes);
   if (step == WALK_FOUND)
-    etcd_append_entry(message, numbers[answer->kind], &response->entry, &response->entry_at, API_STEP_BYTES);
+    etcd_append_entry(message, numbers[answer->kind], &response->entry, &response->entry_at,
+                      http_exchange_piece_bytes(response->base.exchange));
   if (step != WALK_END) return;
   if (selection != NULL && answer->kind == KEYS_RANGE) {
     pb_append_number(message, F_RANGE_REPLY_MORE, selection->more);
@@ -360,11 +361,11 @@ static void take_step(struct response *response, struct buffer *message, struct 
 /* Returns true after the last piece. Appends nothing if it sets response->failure. */
 static bool make_piece(struct response *response, struct buffer *out) {
   struct buffer *message = etcd_scratch(response->base.api);
-  const size_t step_bytes = API_STEP_BYTES;
+  const size_t step_bytes = API_STEP_BYTES, piece_bytes = http_exchange_piece_bytes(response->base.exchange);
   response->work_bytes = 0;
   if (response->write_index == 0) response->revision = kvsm_view_revisions(response->base.held.view).last_change;
   while (response->failure.code == ERR_NONE && response->phase != WRITTEN && response->work_bytes < step_bytes &&
-         message->len < step_bytes)
+         message->len < piece_bytes)
     take_step(response, message, out);
   if (response->failure.code != ERR_NONE) return false;
   etcd_output_write(&response->output, buffer_view(message), out);
@@ -394,9 +395,10 @@ static void release(struct view_response *base) {
 
 static struct response *create_response(struct call *call) {
   struct response *response = xmalloc(sizeof *response);
-  *response = (struct response){.base = {.write = write_piece, .release = release, .api = call->api},
-                                .kind = *CALL_DATA(call, enum keys_kind),
-                                .compares = buffer_view(&call->kept)};
+  *response = (struct response){
+      .base = {.write = write_piece, .release = release, .api = call->api, .exchange = call->exchange},
+      .kind = *CALL_DATA(call, enum keys_kind),
+      .compares = buffer_view(&call->kept)};
   response->branches[0] = (struct keys_branch){response->kind, TXN_THEN, response->compares};
   etcd_output_init(&response->output, call->api, call->exchange);
   response->base.content_type = response->output.content_type;

@@ -39,8 +39,8 @@ static struct entry entry_of(const struct observer *observer) {
 static enum http_next continue_entry(struct observer *observer, struct buffer *out) {
   struct buffer *part = etcd_scratch(observer->api);
   struct entry entry = entry_of(observer);
-  bool is_complete =
-      etcd_append_entry(part, F_ELECTION_REPLY_KV, &entry, &observer->value_at, watch_piece_bytes(observer->watcher));
+  bool is_complete = etcd_append_entry(part, F_ELECTION_REPLY_KV, &entry, &observer->value_at,
+                                       http_exchange_piece_bytes(observer->watcher->exchange));
   etcd_output_write(&observer->output, buffer_view(part), out);
   if (!is_complete) return HTTP_NEXT_MORE;
   read_memory_release(&observer->api->read_memory, &observer->held_bytes);

@@ -333,7 +333,7 @@ static enum http_next continue_batch(struct stream *stream, struct buffer *out) 
   struct batch *batch = &stream->batch;
   struct watch *watch = stream->current;
   bool is_new = stream->output.left == 0;
-  size_t piece_bytes = watch_piece_bytes(watch->watcher);
+  size_t piece_bytes = http_exchange_piece_bytes(stream->exchange);
   enum batch_progress progress = is_new ? batch_measure(batch, piece_bytes, &stream->work_bytes) : BATCH_DONE;
   if (watch->is_compacted) progress = BATCH_COMPACTED;
   if (progress == BATCH_MORE) return HTTP_NEXT_MORE;

@@ -6,7 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-enum { VALUE_PART_BYTES = 12288 }; /* size of one part of a long value; a multiple of 3, for Base64 */
+enum { VALUE_PART_BYTES = HTTP_PIECE_BYTES_MIN / 3 * 3 }; /* of a long value; Base64 needs a multiple of 3 */
 
 bool request_refuse(const struct request *request, enum err_code code, const char *format, ...) {
   va_list arguments;

@@ -1,6 +1,6 @@
 /* The routes that read keys: GET /kv/{key}, GET /kv and POST /kv/mget.
  *
- * A response of up to API_STEP_BYTES is built at once. A larger one is built in pieces while the client reads it. All
+ * A response of up to one piece is built at once. A larger one is built in pieces while the client reads it. All
  * pieces come from one view of the state, so the whole response shows the state at one moment.
  *
  * A response can lose its view (calls/held_views.h):
@@ -152,7 +152,8 @@ static enum http_next make_piece(struct pieces *pieces, struct buffer *out) {
   pieces->work_bytes = 0;
   if (pieces->start != NULL) buffer_append_text(out, pieces->start);
   pieces->start = NULL;
-  while (next == HTTP_NEXT_MORE && out->len < API_STEP_BYTES && pieces->work_bytes < API_STEP_BYTES) {
+  const size_t piece_bytes = http_exchange_piece_bytes(pieces->exchange);
+  while (next == HTTP_NEXT_MORE && out->len < piece_bytes && pieces->work_bytes < API_STEP_BYTES) {
     if (pieces->in_value)
       write_value(pieces, out);
     else
@@ -356,7 +357,7 @@ static void finish_get(struct call *call, struct gate_state *state) {
   struct bytes value = buffer_view(&api->value);
   if (status == 304) {
     http_exchange_reply(call->exchange, 304, NULL, headers, bytes_make(NULL, 0));
-  } else if (value.len >= API_STEP_BYTES) {
+  } else if (value.len >= http_exchange_piece_bytes(call->exchange)) {
     struct pieces pieces = pieces_of_one(call, state);
     CHECK(find_value(&pieces, get->range.first, &value)); /* only its beginning was copied */
     http_exchange_stream(call->exchange, 200, get->is_raw ? API_RAW : API_JSON, headers,

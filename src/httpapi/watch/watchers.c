@@ -7,7 +7,6 @@
 #include <stdlib.h>
 
 enum {
-  SMALL_PIECE_DIVISOR = 16,
   LOADING_POLL_MS = 50,
   REFERRAL_MS = 2000 /* see watchers_refer_to_others */
 };
@@ -237,10 +236,6 @@ uint64_t watch_resume(struct watcher *watcher) {
   return watcher->seen;
 }
 
-size_t watch_piece_bytes(const struct watcher *watcher) {
-  return http_exchange_has_spare_memory(watcher->exchange) ? API_STEP_BYTES : API_STEP_BYTES / SMALL_PIECE_DIVISOR;
-}
-
 bool watch_walk_begin(struct watch_walk *walk, struct watcher *watcher) {
   const struct history *history = gate_history(watcher->api->dkv);
   if (watch_has_gap(watcher)) return false;
@@ -260,7 +255,7 @@ enum watch_news watch_walk_find(struct watch_walk *walk, size_t piece_bytes, str
   struct bytes changes = walk->record.changes;
   while (watcher->at < changes.len) {
     if (piece_bytes + walk->work_bytes >= API_STEP_BYTES) return WATCH_UNDECIDED;
-    if (piece_bytes > 0 && piece_bytes >= watch_piece_bytes(watcher)) return WATCH_UNDECIDED;
+    if (piece_bytes > 0 && piece_bytes >= http_exchange_piece_bytes(watcher->exchange)) return WATCH_UNDECIDED;
     struct history_cursor cursor = history_seek_change(walk->history, walk->next_number - 1, watcher->at);
     CHECK(history_next(walk->history, &cursor, UINT64_MAX, out));
     walk->work_bytes += CHANGE_WORK_BYTES;

@@ -94,10 +94,6 @@ bool watch_has_gap(struct watcher *watcher);
 bool watch_pass_gap(struct watcher *watcher, const struct gap_query *query, size_t *work_bytes,
                     enum gap_verdict *verdict, struct gap **rebuilt);
 
-/* Returns the size at which a piece of the response ends. One write makes a piece for each of thousands of watchers,
- * which may not read. So the pieces are small unless the connections have spare memory. */
-size_t watch_piece_bytes(const struct watcher *watcher);
-
 /* Moves a watcher through the history, during one piece of its response. */
 struct watch_walk {
   struct watcher *watcher;

@@ -9,6 +9,8 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/sock_diag.h>
+#include <linux/sockios.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stdlib.h>
@@ -22,8 +24,9 @@ enum {
   KEEPALIVE_IDLE_SECONDS = 15,
   KEEPALIVE_INTERVAL_SECONDS = 5,
   KEEPALIVE_PROBES = 6,
-  RESERVED_FDS = 18,  /* reserved for files; outgoing connections may use half of them */
-  RESERVE_DIVISOR = 3 /* at most 1/RESERVE_DIVISOR of all descriptors are reserved */
+  CHARGED_BYTES = 4096, /* the kernel charges a socket for whole pages */
+  RESERVED_FDS = 18,    /* reserved for files; outgoing connections may use half of them */
+  RESERVE_DIVISOR = 3   /* at most 1/RESERVE_DIVISOR of all descriptors are reserved */
 };
 
 struct real_socket {
@@ -190,6 +193,25 @@ static size_t unacknowledged(const struct io_socket *socket) {
   return ioctl(fd_of(socket), TIOCOUTQ, &bytes) == 0 && bytes > 0 ? (size_t)bytes : 0;
 }
 
+static struct io_buffers buffers(const struct io_socket *socket) {
+  uint32_t bytes[SK_MEMINFO_VARS] = {0};
+  socklen_t size = sizeof bytes;
+  if (getsockopt(fd_of(socket), SOL_SOCKET, SO_MEMINFO, bytes, &size) != 0) /* a sandbox may lack this option */
+    return (struct io_buffers){.output_bytes = unacknowledged(socket)};
+  const size_t queued = bytes[SK_MEMINFO_WMEM_QUEUED];
+  return (struct io_buffers){.output_bytes = (queued + CHARGED_BYTES - 1) / CHARGED_BYTES * CHARGED_BYTES,
+                             .input_bytes = bytes[SK_MEMINFO_RMEM_ALLOC]};
+}
+
+static bool has_unsent(const struct io_socket *socket) {
+  int bytes = 0;
+  return ioctl(fd_of(socket), SIOCOUTQNSD, &bytes) == 0 && bytes > 0;
+}
+
+static void limit_unsent(struct io_socket *socket, int bytes) {
+  set_option(fd_of(socket), IPPROTO_TCP, TCP_NOTSENT_LOWAT, bytes);
+}
+
 static void send_fin(struct io_socket *socket, bool is_final) {
   shutdown(fd_of(socket), SHUT_WR);
   if (is_final) uv_unref((uv_handle_t *)&real(socket)->poll);
@@ -220,6 +242,9 @@ void io_uv_add_sockets(struct io_backend *backend) {
   backend->send = send_bytes;
   backend->error = error_of;
   backend->unacknowledged = unacknowledged;
+  backend->buffers = buffers;
+  backend->has_unsent = has_unsent;
+  backend->limit_unsent = limit_unsent;
   backend->limit_input = limit_input;
   backend->shutdown = send_fin;
   backend->close = close_socket;
