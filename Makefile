@@ -191,7 +191,7 @@ define HELP
 make              build the program and what the specs need; afterwards, you can also run `busted`
 make run          build the program and run three nodes on 127.0.0.1:7001 to 7003   ARGS="--log-level warn ..."
 make test         build the program, run the specs, and write build/specs.xml   ARGS="spec/kvsm ..."
-make test-long    run the specs that need many seeds
+make test-long    run what make test leaves out: more seeds, large sizes, and costly variants
 make test-ui      click on the web pages in a real browser   ARGS="spec/ui/cluster_browser.lua ..."
 make test-proxies use a node through nginx and Varnish, and from a real browser
 make test-clients run Patroni, Vault, OpenTofu, Traefik and other clients of Consul and etcd while the leader is killed

@@ -81,12 +81,10 @@ specs:
 	fi; \
 	exit $$code
 
-# The specs with many seeds are called *_long.lua, so that `make test` skips them. Of the files that use
-# spec/support/effort.lua, it runs only a part.
-LONG_SPECS = $(wildcard spec/*/*_long.lua) $(shell grep -rl --include='*_spec.lua' support.effort spec)
+# Runs the files *_long.lua, and what `make test` leaves out of the other files: see spec/support/effort.lua.
 test-long: deps
 	+@$(AGAIN) all
-	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-long.xml ARGS="$(or $(ARGS),$(LONG_SPECS))"
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-long.xml ARGS="$(or $(ARGS),--long)"
 
 # The specs that click on the web pages need a browser. They are called *_browser.lua, so that `make test` skips them.
 test-ui: deps-ui

@@ -147,7 +147,7 @@ describe("a backup", function()
     assert.equal(#whole, backup.run(to, "/dev/null").bytes)
   end)
 
-  it("changes no file, and leaves a text that is refused, if the download is damaged or incomplete", function()
+  it("changes no file, and leaves a text that is refused, if the download is damaged or incomplete #long", function()
     for _, body in ipairs { whole:gsub("xx", "xy", 1), (whole:gsub('{"keys".*', "")) } do
       local server <close> = serve(function(socket) socket:write(HEAD:format(#body) .. body) end)
       assert.equal(0, shell("./kvctl backup kept --keep 1").code)
@@ -171,7 +171,7 @@ describe("a backup", function()
     return (whole:gsub('"' .. field .. '":%d+', "%00", 1):gsub("\n", '\n{"novel":1}\n', 1):gsub("}\n", ',"more":1}\n'))
   end
 
-  it("of a newer version is kept and rotated, with a warning that says what is not verified", function()
+  it("of a newer version is kept and rotated, with a warning that says what is not verified #long", function()
     for field, novelty in pairs { level = "command level 70", version = "format 20" } do
       local body <const> = newer(field)
       local server <close> = serve(function(socket) socket:write(HEAD:format(#body) .. body) end)

@@ -156,7 +156,7 @@ describe("lock.lua", function()
     wait_until(function() return not uv.fs_stat("/proc/" .. orphan) end)
   end)
 
-  it("exits soon after the command if the cluster is gone, even with a long TTL", function()
+  it("exits soon after the command if the cluster is gone, even with a long TTL #long", function()
     local other <close> = cluster.start { size = 1 }
     local holder <close> = spawn(other.addresses.n1, "--ttl", "1h", "a", "--", "sh", "-c", "echo $$; exec sleep 60")
     local command <const> = holder:wait_line "^(%d+)\n"
@@ -255,7 +255,7 @@ describe("lock.lua", function()
 end)
 
 describe("lock.lua with a node that requires TLS", function()
-  it("trusts the certificate authority in the file given with --ca", function()
+  it("trusts the certificate authority in the file given with --ca #long", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tls_required = true })))
     local at <const> = "127.0.0.1:" .. node:port()

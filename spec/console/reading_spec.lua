@@ -96,7 +96,7 @@ describe("the history of the console", function()
     assert.same({ "entry 502", "newest" }, { again[1], again[#again] })
   end)
 
-  it("loses no entry if several consoles write at once", function()
+  it("loses no entry if several consoles write at once #long", function()
     local dir <close> = directory.new()
     local path <const> = dir.path .. "/history"
     local source <const> = [[

@@ -52,7 +52,7 @@ describe("a rolling restart", function()
     assert.same({}, again:scan({ prefix = "rolling_restart/" }).entries)
   end)
 
-  it("does not begin while a member is down", function()
+  it("does not begin while a member is down #long", function()
     local home <close> = directory.new()
     local c <close> = steady_cluster { size = 3, data = home.path }
     local leader <const> = c:wait_leader()
@@ -63,7 +63,7 @@ describe("a rolling restart", function()
     assert.matches("cannot find " .. victim, json.decode(result.stderr).message, 1, true)
   end)
 
-  it("is aborted if a node fails to restart, and does not restart the remaining nodes", function()
+  it("is aborted if a node fails to restart, and does not restart the remaining nodes #long", function()
     local home <close> = directory.new()
     local c <close> = steady_cluster { size = 3, data = home.path }
     local leader <const> = c:wait_leader()
@@ -80,7 +80,7 @@ describe("a rolling restart", function()
     assert.equal(leader, (c:wait_leader()))
   end)
 
-  it("restarts a given node, and refuses a node of another cluster", function()
+  it("restarts a given node, and refuses a node of another cluster #long", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { size = 1, data = home.path .. "/a" }
     local other <close> = cluster.start { size = 1, data = home.path .. "/b" }
@@ -94,7 +94,7 @@ describe("a rolling restart", function()
     assert.is_not_nil(uptime_ms(c, "n1"))
   end)
 
-  it("is not blocked by a node of another cluster that stops responding", function()
+  it("is not blocked by a node of another cluster that stops responding #long", function()
     local home <close> = directory.new()
     local _ <close> = cluster.start { size = 1, data = home.path }
     local silent <close> = fake_node.listen(nil, { id = "n1" })

@@ -188,7 +188,7 @@ describe("the console at a terminal", function()
     t:expect "\npasted\t1\npasted\t2\nn1 leader> "
   end)
 
-  it("accepts keystrokes after a paste of more than a million characters", function()
+  it("accepts keystrokes after a paste of more than a million characters #long", function()
     local t <close> = at_prompt()
     t:expect_raw "\27[?2004h"
     t:press("\27[200~" .. ("x"):rep(1 << 20) .. "y\27[201~")

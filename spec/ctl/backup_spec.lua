@@ -2,6 +2,7 @@
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
@@ -75,7 +76,7 @@ describe("a node's disk", function()
     return json.decode(result.stdout), result.stderr
   end
 
-  it("holds as many backups as leave the node its space", function()
+  it("holds as many backups as leave the node its space #long", function()
     for _ = 1, 3 do assert.equal("", select(2, backup(3))) end
     assert.equal(3, #home:names "disk/backups")
     local last, warning
@@ -87,7 +88,7 @@ describe("a node's disk", function()
     assert.matches("only 4 of the older backups stay", warning)
   end)
 
-  it("gets its space back from the backups that have filled it, but keeps the newest", function()
+  it("gets its space back from the backups that have filled it, but keeps the newest #long", function()
     local first <const> = backup(24).path
     local copy <const> = first:gsub("kvserver%-%d%d%d%d", "kvserver-19${i}")
     shell(("for i in $(seq 10 30); do cp %s %s || { rm %s; break; }; done"):format(first, copy, copy))
@@ -102,7 +103,7 @@ describe("a node's disk", function()
     assert.equal(1, #home:names "disk/backups")
   end)
 
-  it("gets space from old backups without a new one when the data has grown, but keeps the newest", function()
+  it("gets space from old backups without a new one when the data has grown, but keeps the newest #long", function()
     local function prune()
       local result <const> = child.run {
         "--console", home.path .. "/disk/kvdata", "-e", ("prune_backups(%q)"):format(home.path .. "/disk/backups"),
@@ -119,10 +120,10 @@ describe("a node's disk", function()
     assert.same({ newest:match "[^/]*$" }, prune())
   end)
 
-  for _, command in ipairs {
+  for i, command in ipairs {
     "backup disk/$i", "backup disk/kvdata/$i && : >disk/$i", "backup - >disk/$i", "export >disk/$i",
   } do
-    it(("refuses `kvctl %s` before the node refuses writes"):format(command), function()
+    it(("refuses `kvctl %s` before the node refuses writes"):format(command) .. effort.long_if(i > 1), function()
       local result <const> = shell(('for i in $(seq 15); do "$KVCTL" --timeout 1m %s || exit; done'):format(command))
       assert.equal(1, result.code)
       assert.matches("the node in " .. home.path .. "/disk/kvdata needs the rest of this disk", result.stderr, 1, true)

@@ -85,7 +85,7 @@ describe("each verb of kvctl", function()
     walk(cluster.own_host() .. ":7000", {})
   end)
 
-  it("exits with 3 within --timeout if the node is silent, or responds only to /healthz", function()
+  it("exits with 3 within --timeout if the node is silent, or responds only to /healthz #long", function()
     local c <close> = nodes.cluster { heartbeat_ms = 500, election_ms = "2000-4000" }
     local leader <const> = c:wait_leader()
     for _, pattern in ipairs { "^$", "^GET /healthz" } do
@@ -96,7 +96,7 @@ describe("each verb of kvctl", function()
     end
   end)
 
-  it("exits with 3 within --timeout if the cluster has no leader", function()
+  it("exits with 3 within --timeout if the cluster has no leader #long", function()
     local c <close> = nodes.cluster()
     local leader <const>, others <const> = c:wait_leader()
     c:crash(leader)
@@ -130,7 +130,7 @@ describe("kvctl", function()
     assert.is_true(elapsed_ms() >= 7000 and elapsed_ms() < 8000)
   end)
 
-  it("exits with 1 if the leader needs more than a second for each refusal", function()
+  it("exits with 1 if the leader needs more than a second for each refusal #long", function()
     local c <close> = nodes.cluster { election_ms = "400-700" }
     local leader <const>, others <const> = c:wait_leader()
     c:crash(others[1])
@@ -159,7 +159,7 @@ describe("kvctl", function()
     assert.same({ 0, "a = 1\n" }, { kvctl(endpoints, "get --prefix a") })
   end)
 
-  it("lets an attempt last as long as data flows, in both directions", function()
+  it("lets an attempt last as long as data flows, in both directions #long", function()
     local _ <close> = virtual_time.start()
     local node <close> = assert(server.start { listen = "127.0.0.1:0" })
     local dir <close> = directory.new()
@@ -224,7 +224,7 @@ describe("kvctl", function()
     end)
   end
 
-  it("reports an outage, and no held lock, if the cluster fails while it waits for a lock", function()
+  it("reports an outage, and no held lock, if the cluster fails while it waits for a lock #long", function()
     for _, limit in ipairs { "--timeout 2s", "--wait 9s" } do
       local c <close> = nodes.cluster()
       local leader <const>, others <const> = c:wait_leader()
@@ -272,7 +272,7 @@ describe("a lock", function()
 end)
 
 describe("the dry run of a membership change", function()
-  it("fails exactly where the change fails, with the same message, and changes nothing", function()
+  it("fails exactly where the change fails, with the same message, and changes nothing #long", function()
     local c <close> = nodes.cluster()
     local leader <const>, others <const> = c:wait_leader()
     local running <const>, down <const> = table.unpack(others)
@@ -336,7 +336,7 @@ describe("the process of kvctl", function()
     assert.same({ "0\n141\n141\n1", "" }, { result.stdout, result.stderr })
   end)
 
-  it("never exits with 0 after it has lost its lock, even if the command does", function()
+  it("never exits with 0 after it has lost its lock, even if the command does #long", function()
     for _, case in ipairs {
       { [[trap "exit 0" TERM; "$0" del l; while :; do sleep 0.1; done]], 1 }, { [[trap "" TERM; "$0" del l]], 1 },
       { [[trap "" TERM; "$0" put m other]], 1, "m" }, { [[trap "" TERM; "$0" del l; exit 7]], 7 },

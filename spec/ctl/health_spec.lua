@@ -36,7 +36,7 @@ describe("kvctl health", function()
     assert.same({ 1, "n1 ready, n2 ready, n3 other_node" }, (health { endpoints = c.addresses.n1 }))
   end)
 
-  it("exits with 1 and names the endpoints if they belong to different clusters", function()
+  it("exits with 1 and names the endpoints if they belong to different clusters #long", function()
     local a <close> = assert(server.start { listen = "127.0.0.1:0" })
     local other <close> = assert(server.start { id = "x", listen = "127.0.0.1:0" })
     local b <const> = "127.0.0.1:" .. other:port()

@@ -132,7 +132,7 @@ describe("kvctl", function()
     assert.matches("kvctl: no connection to " .. address, result.stderr, 1, true)
   end)
 
-  it("lists and deletes more keys than one request can, and shows the members", function()
+  it("lists and deletes more keys than one request can, and shows the members #long", function()
     local _ <close>, address <const> = start_node()
     local keys <const> = {}
     for i = 1, 10001 do keys[i] = ("k%05d"):format(i) end

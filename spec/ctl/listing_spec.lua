@@ -81,7 +81,7 @@ describe("kvctl get --prefix", function()
     assert.equal("a?b %# = 3\n", w:output("get", "--prefix", "a?b %", "--read", "stale"))
   end)
 
-  it("prints more keys than one page has", function()
+  it("prints more keys than one page has #long", function()
     local entries <const> = {}
     for i = 1, 10000 do entries[("k%05d"):format(i)] = "v" end
     local w <close> = world(entries)
@@ -131,7 +131,7 @@ describe("kvctl del --dry-run", function()
     assert.equal(last, w.node.server:status().last_index)
   end)
 
-  it("fails where the deletion fails", function()
+  it("fails where the deletion fails #long", function()
     local w <close> = world({ ["a/b/1"] = "" }, { tokens = true })
     w:use_token("app", { [""] = "r", ["a/b/"] = "rw" })
     for _, case in ipairs {

@@ -45,7 +45,7 @@ describe("kvctl", function()
     end
   end)
 
-  it("exports several pages of the past, and warns of the TTLs that the keys had", function()
+  it("exports several pages of the past, and warns of the TTLs that the keys had #long", function()
     local entries <const> = { { key = "ttl", value = "", ttl_ms = 3600000 } }
     for i = 2, 10001 do entries[i] = { key = "k" .. i, value = "" } end
     local index <const>, before <const> = c:mput(entries).index, output "export"

@@ -1,4 +1,5 @@
 -- Tests with random keys and values that files come back as they went out, and that the work is linear in their size.
+local effort = require "spec.support.effort"
 local import_files = require "spec.support.import_files"
 local seeded = require "spec.support.seeded"
 local sorter = require "kvserver.admin.transfer.sorter"
@@ -54,8 +55,8 @@ end
 describe("random keys and values", function()
   for _, name in ipairs(FORMATS) do
     it(("come back from a file in the format %s, which is recognized"):format(name), seeded.run(function(random)
-      local accepted = 0
-      for _ = 1, 2000 do
+      local rounds <const>, accepted = effort.choose(400, 2000), 0
+      for _ = 1, rounds do
         local entries <const> = entries_of(random, random.int(1, 3))
         local ok <const>, text <const> = pcall(import_files.write, name, entries)
         if ok then
@@ -65,11 +66,11 @@ describe("random keys and values", function()
           assert_names_key(name, entries, text)
         end
       end
-      assert.is_true(accepted > 800)
+      assert.is_true(accepted > 0.4 * rounds)
     end))
   end
 
-  it("survive an export from a cluster and an import in each format", seeded.run(function(random)
+  it("survive an export from a cluster and an import in each format #long", seeded.run(function(random)
     local w <close> = transfer_world.open()
     sorter.RUN_BYTES = 1000
     for round = 1, 12 do
@@ -127,7 +128,7 @@ describe("the work of the readers and writers", function()
     return thousands, kilobytes
   end
 
-  it("is linear in the size of a value, and in the number of keys", function()
+  it("is linear in the size of a value, and in the number of keys #long", function()
     local yield <const> = task.yield
     finally(function() task.yield = yield end)
     function task.yield() end

@@ -59,7 +59,7 @@ describe("import and export", function()
 end)
 
 describe("a put", function()
-  it("fits a large value of control characters into the body that the smallest node takes", function()
+  it("fits a large value of control characters into the body that the smallest node takes #long", function()
     local w <close> = world { max_body_bytes = 2 << 20 }
     local value <const>, c <const> = ("\0"):rep(1 << 20), w.node:http()
     assert.is_nil(c:put("k", value).err_msg)
@@ -102,7 +102,7 @@ describe("an import", function()
     assert.equal(escaped, w:export { prefix = "z" })
   end)
 
-  it("names the refusal of the leader, whichever node has got the last attempt", function()
+  it("names the refusal of the leader, whichever node has got the last attempt #long", function()
     local w <close> = world { max_data_bytes = 1000 }
     for retry_ms = 200, 300, 10 do
       w.node.access.retry_ms = retry_ms
@@ -233,7 +233,7 @@ describe("pruning", function()
 end)
 
 describe("an export", function()
-  it("shows one moment while a client writes", function()
+  it("shows one moment while a client writes #long", function()
     local w <close> = world()
     w:import(lines(10001)) -- more than one page of a listing
     local c <const>, writes = w.cluster:client(w.leader), 0

@@ -49,7 +49,7 @@ describe("the loop of src/manual/kvctl.md", function()
 end)
 
 describe("kvctl watch --for", function()
-  it("exits with 3 if its time ends while the cluster cannot answer", function()
+  it("exits with 3 if its time ends while the cluster cannot answer #long", function()
     local dir <close> = directory.new()
     local nodes <close> = cluster.start { size = 2, data = dir.path .. "/data" }
     local c <close> = nodes:client("n1", { timeout_ms = TIMEOUT_MS })

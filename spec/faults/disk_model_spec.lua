@@ -1,9 +1,10 @@
 -- Makes random disk calls, then cuts the power, and compares the files with a model.
 local disk = require "native.disk"
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local sim = require "kvserver.sim"
 
-local SEEDS <const> = 100
+local SEEDS <const> = effort.choose(20, 100)
 local CALLS_MAX <const> = 60
 local POWER_CUTS_PER_DIRECTORY <const> = 3
 local NAMES <const> = { "a", "b", "c", "d/a", "d/b", "e/a" }

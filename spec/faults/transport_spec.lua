@@ -229,7 +229,7 @@ describe("messages", function()
 end)
 
 describe("the queue of messages that are held back", function()
-  it("keeps at most 1024 messages", function()
+  it("keeps at most 1024 messages #long", function()
     local c <close>, leader, followers = faulty_cluster { heartbeat_ms = 1, fixed_leader = "n1" }
     local node <const>, to <const> = c.servers[leader], followers[1]
     node:fault_hold(to)

@@ -277,7 +277,7 @@ describe("--hooks", function()
     assert.equal(0, metric(c, "errors"))
   end)
 
-  it("takes a backup that is larger than the memory for Lua", function()
+  it("takes a backup that is larger than the memory for Lua #long", function()
     start('on("change", "go", function() print("keys " .. backup("kv.backup").keys) end)',
       { "--memory", "--script-memory-bytes", "8000000" })
     for i = 1, 32 do assert(c:put("k" .. i, ("v"):rep(500000)).ok) end
@@ -319,7 +319,7 @@ describe("--hooks", function()
     for _, id in ipairs(nodes.ids) do assert.equal(term, nodes:status(id).term) end
   end)
 
-  it("runs a timer with leader_only at the leader alone, and reports the new roles after a transfer", function()
+  it("runs a timer with leader_only at the leader alone, and reports the new roles after a transfer #long", function()
     dir:write("hooks.lua", [[
       for _, name in ipairs { "leader", "follower" } do on(name, function() print("is " .. name) end) end
       local function printer(text, times)

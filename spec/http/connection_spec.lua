@@ -427,7 +427,7 @@ describe("a response that waits for space in the output buffer", function()
     assert.are.equal(0, connection:inflight())
   end)
 
-  it("is not produced while the output buffer is full, unless all other responses must wait for it", function()
+  it("is not produced while the output buffer is full, unless all other responses must wait for it #long", function()
     local large <const>, MANY <const> = MIB:rep(OUTPUT_BYTES_MAX // #MIB), 16
     local connection, world = open_waiting(large)
     feed(connection, MANY)

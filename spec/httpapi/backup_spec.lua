@@ -41,7 +41,7 @@ describe("GET /backup", function()
     assert.equal(200, node:ask("HEAD /backup").status)
   end)
 
-  it("returns the state at a single point in time, even if keys change during the download", function()
+  it("returns the state at a single point in time, even if keys change during the download #long", function()
     local node <close> = http.node()
     for i = 1, 20 do node:put("k" .. i, ("a"):rep(MIB)) end
     local digest <const> = node.server:stats().digest
@@ -62,7 +62,7 @@ describe("GET /backup", function()
     assert.equal(digest, digest_of(table.concat(body)))
   end)
 
-  it("returns either all keys of a large batch, or none of them", function()
+  it("returns either all keys of a large batch, or none of them #long", function()
     local node <close> = http.node { request_timeout_ms = 600000 }
     local entries = {}
     for i = 1, 100000 do entries[i] = ('{"key":"k%06d","value":"1"}'):format(i) end
@@ -89,7 +89,7 @@ describe("GET /backup", function()
     assert.equal(1, inspect(c:ask(others[1], "GET /backup?read=stale").body).keys)
   end)
 
-  it("is aborted if its client reads too slowly, so that the node does not keep too many old values", function()
+  it("is aborted if its client reads too slowly, so that the node does not keep too many old values #long", function()
     local node <close> = http.node { max_body_bytes = 8 * MIB, max_value_bytes = 8 * MIB }
     for i = 1, 10 do node:put("k" .. i, ("a"):rep(8 * MIB - 1)) end
     local reader <close> = node:connect()

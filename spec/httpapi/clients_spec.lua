@@ -34,7 +34,7 @@ r = s.post(url + "/kv/mput", json={"entries": [{"key": "b", "value": "2"}]})
 print(r.status_code, s.get(url + "/kv/a").json()["value"])]]))
   end)
 
-  it("send a space in a query as + and a plus as %2B, and the node decodes both", function()
+  it("send a space in a query as + and a plus as %2B, and the node decodes both #long", function()
     local node <close> = http.node()
     for i, key in ipairs { "a b", "a+b", "a%2Bb" } do -- in a path, + is not decoded to a space
       curl("-X", "PUT", node:url("/kv/" .. key:gsub(" ", "%%20")), "-d", ('{"value":"%d"}'):format(i))
@@ -50,7 +50,7 @@ for prefix in "a b", "a+b": print(s.get(url + "/kv", params={"prefix": prefix}).
 end)
 
 describe("Python's requests library", function()
-  it("can stream a body to a follower that forwards writes", function()
+  it("can stream a body to a follower that forwards writes #long", function()
     local c <close> = nodes.cluster { forward_writes = true, fixed_leader = "n1" }
     c:wait_leader()
     assert.equal("200 1000000\n", python("http://" .. c.peers.n2, [[

@@ -26,7 +26,7 @@ local function begin(node, line, body)
 end
 
 describe("a slow reader", function()
-  it("does not pay for values that only short requests have kept", function()
+  it("does not pay for values that only short requests have kept #long", function()
     local node <close>, readers <const>, expected <const> = filled_node(), {}, {}
     for i, read in ipairs(READS) do
       expected[i], readers[i] = node:ask(table.unpack(read)).body, begin(node, table.unpack(read))
@@ -42,7 +42,7 @@ describe("a slow reader", function()
     end
   end)
 
-  it("does not pay for values that only a later backup keeps", function()
+  it("does not pay for values that only a later backup keeps #long", function()
     local node <close> = filled_node()
     local expected <const> = node:ask(READS[1][1]).body
     local listing <close> = begin(node, READS[1][1])

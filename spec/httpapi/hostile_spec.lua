@@ -189,7 +189,8 @@ local function run_all(port, count)
 end
 
 describe("a node that receives hostile requests", function()
-  it("answers each request with an expected status, keeps working, and does not leak memory", seeded.run(function()
+  it("answers each request with an expected status, keeps working, and does not leak memory #long",
+  seeded.run(function()
     local node <close> = child.node { "--memory", "--request-timeout-ms", tostring(REQUEST_TIMEOUT_MS) }
     assert.are.same({}, run_all(node.port, REQUESTS // 4))
     local settled_kib <const> = resident_kib(node.pid)

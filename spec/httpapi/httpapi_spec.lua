@@ -180,7 +180,7 @@ describe("the HTTP API", function()
     assert.matches('"key":"k6","created":8,"modified":8}%],"next":""}$', node:ask("GET /kv?keys_only=true").body)
   end)
 
-  it("answers an mget whose values are 40 MiB in total", function()
+  it("answers an mget whose values are 40 MiB in total #long", function()
     local node <close> = http.node()
     local keys, values = {}, {}
     for i = 1, 40 do
@@ -462,7 +462,8 @@ describe("a large response", function()
     end
   end)
 
-  it("keeps at most 64 MiB of overwritten values; above that, a listing ends early and an mget is aborted", function()
+  it("keeps at most 64 MiB of overwritten values; above that, a listing ends early and an mget is aborted #long",
+  function()
     local node <close> = http.node { max_value_bytes = 16777215, max_body_bytes = 16777215 }
     local _, entries, keys = fill(node, "a")
     local value <const> = ("v"):rep(1000000)

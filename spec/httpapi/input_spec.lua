@@ -147,7 +147,7 @@ describe("every name of the API, in every place of every route,", function()
     return response.status == 400 and message_of(response):find(name, 1, true) ~= nil
   end
 
-  it("takes effect, is refused, or is listed in X-Ignored", function()
+  it("takes effect, is refused, or is listed in X-Ignored #long", function()
     reset()
     local names <const>, headers = { dry_run = true, if_match = true, note = true }, {}
     for _, operation in ipairs(api.operations) do

@@ -186,7 +186,7 @@ describe("the lock of src/manual/recipes.md, after the cluster was replaced,", f
   end)
 end)
 
-describe("a recipe of src/manual/recipes.md, while the Raft leader is killed,", function()
+describe("a recipe of src/manual/recipes.md, while the Raft leader is killed, #long", function()
   local w
   local checks <const> = {}
 

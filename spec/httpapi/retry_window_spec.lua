@@ -59,7 +59,7 @@ end
 
 describe("a store with many client records", function()
   for _, nodes in ipairs { 1, 3 } do
-    it(("refuses nothing, and warns of nothing, if those of one window fit: %d nodes"):format(nodes), function()
+    it(("refuses nothing, and warns of nothing, if those of one window fit: %d nodes #long"):format(nodes), function()
       local c <close> = start { nodes = nodes, window_ms = 2000 }
       for number = 1, 4 * RECORDS_MAX do
         assert.equal(200, count(c, number).status)
@@ -154,7 +154,7 @@ describe("a store with many client records", function()
     assert.equal(200, put(c, "new", 1))
   end)
 
-  it("heals although its leader is killed every few seconds", function()
+  it("heals although its leader is killed every few seconds #long", function()
     local c <close> = start { nodes = 3 }
     local start_ms <const> = c.world:now()
     fill(c)

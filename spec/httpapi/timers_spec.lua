@@ -1,4 +1,5 @@
 -- Tests that nothing for which a client waits has to wait for a timer. Heartbeats are rare here, and messages are fast.
+local effort = require "spec.support.effort"
 local etcd = require "spec.support.etcd"
 local grpc = require "spec.support.grpc"
 
@@ -136,14 +137,15 @@ describe("no timer delays", function()
   after_each(function() c:__close() end)
 
   for _, role in ipairs { "follower", "reader" } do
+    local tag <const> = effort.long_if(role == "reader")
     for name, watch in pairs(WATCHERS) do
-      it(("%s at a %s: it takes at most 1.5 times as long as the write"):format(name, role), function()
+      it(("%s at a %s: it takes at most 1.5 times as long as the write"):format(name, role) .. tag, function()
         start(role)
         local has_event <const> = waiting(watch(put "old"))
         assert_within(select(2, c:ask("PUT /kv/k?raw", "new")) / 2, has_event)
       end)
 
-      it(("%s that comes to a %s just after the write"):format(name, role), function()
+      it(("%s that comes to a %s just after the write"):format(name, role) .. tag, function()
         start(role)
         local index <const> = put "old"
         ask("GET /kv/k?read=stale", nil, at) -- confirms the token, which would otherwise fetch the commit index
@@ -153,7 +155,7 @@ describe("no timer delays", function()
     end
 
     for name, cause in pairs(WAITS) do
-      it(("%s at a %s"):format(name, role), function()
+      it(("%s at a %s"):format(name, role) .. tag, function()
         start(role)
         assert_within(PROMPT_MS, cause())
       end)

@@ -43,7 +43,7 @@ describe("GET /usage", function()
     end
   end)
 
-  it("lets other clients write meanwhile, and counts each key once even if it loses its view", function()
+  it("lets other clients write meanwhile, and counts each key once even if it loses its view #long", function()
     local _ <close> = virtual_time.start()
     local node <close>, large <const> = http.node(), ("x"):rep(1 << 20)
     for part = 1, 10 do
@@ -110,7 +110,7 @@ describe("GET /clients", function()
     assert.is_nil(counts())
   end)
 
-  it("drops the oldest of too many clients without a connection", function()
+  it("drops the oldest of too many clients without a connection #long", function()
     local _ <close> = virtual_time.start()
     local node <close> = http.node()
     local staying <close> = http.connect_from("127.0.0.8", node.server:port())

@@ -209,7 +209,7 @@ describe("a watch", function()
     end
   end)
 
-  it("gets exactly its changes, or ends, after random writes and gaps", seeded.run(function(random)
+  it("gets exactly its changes, or ends, after random writes and gaps #long", seeded.run(function(random)
     local c <close>, log <const>, exists <const>, gaps_passed = cluster(), {}, {}, 0
     local function some_key() return ("%d/%d"):format(random.int(7), random.int(3)) end
     for round = 1, 400 do

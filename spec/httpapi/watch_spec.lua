@@ -206,7 +206,7 @@ describe("GET /watch", function()
     assert.equal("quiet", keys_of(json.decode(watcher:receive().body)))
   end)
 
-  it("splits many changes across several responses, but keeps the changes of one command together", function()
+  it("splits many changes across several responses, but keeps the changes of one command together #long", function()
     local node <close> = http.node { max_value_bytes = 2 * MIB }
     for i = 1, 3 do node:put("k" .. i, ("x"):rep(2 * MIB)) end
     local entries <const> = {}
@@ -316,7 +316,7 @@ describe("GET /watch", function()
       end
     end)
 
-    it("reports missing changes and ends the stream if the client reads too slowly", function()
+    it("reports missing changes and ends the stream if the client reads too slowly #long", function()
       local node <close> = http.node { watch_history_bytes = MIB }
       local connection <close> = node:connect()
       local stream <const> = open_stream(connection, "prefix=")

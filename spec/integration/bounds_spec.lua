@@ -47,7 +47,7 @@ describe("a node", function()
     node:kill()
   end)
 
-  it("compacts its log when one large value is overwritten many times", function()
+  it("compacts its log when one large value is overwritten many times #long", function()
     local dir <close> = directory.new()
     local node <close> = child.node { "--data", dir.path .. "/data", "--segment-bytes", "4194304" }
     write(node, 80, 1000000)
@@ -56,7 +56,7 @@ describe("a node", function()
     stop(node)
   end)
 
-  it("starts even if the number of its log segments exceeds the limit on open files", function()
+  it("starts even if the number of its log segments exceeds the limit on open files #long", function()
     local dir <close> = directory.new()
     local options <const> = { "--data", dir.path .. "/data", "--segment-bytes", "16384", "--snapshot-threshold", "0" }
     local node <close> = child.node(options, { host = own_address.HOST })

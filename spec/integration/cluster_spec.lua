@@ -39,7 +39,7 @@ describe("a cluster with a fixed leader", function()
     end)
   end)
 
-  it("has no leader when the fixed leader has lost its data", function()
+  it("has no leader when the fixed leader has lost its data #long", function()
     local c <close> = nodes.cluster { fixed_leader = "n2" }
     c:wait_leader()
     c:wait_applied("n1", c:client("n2"):put("a", "1").index)
@@ -243,7 +243,7 @@ describe("a request in progress when its leader loses the followers", function()
     return c, connection, leader, followers
   end
 
-  it("is answered once, with its real result, when the leader is elected again", function()
+  it("is answered once, with its real result, when the leader is elected again #long", function()
     local dir <close> = directory.new()
     -- With this election timeout, the leader appends the writes before it steps down, even on a busy machine.
     local options <const> = { request_timeout_ms = 60000, election_ms = "1000-1500" }
@@ -260,7 +260,7 @@ describe("a request in progress when its leader loses the followers", function()
     assert.matches('"role":"leader"', connection:receive().body)
   end)
 
-  it("is answered once, with an error, when no leader is elected in time", function()
+  it("is answered once, with an error, when no leader is elected in time #long", function()
     local dir <close> = directory.new()
     local _ <close>, connection = cut_off_leader(dir, { request_timeout_ms = 1000 })
     for i = 1, PIPELINED do

@@ -110,7 +110,8 @@ describe("a full disk", function()
     c:close()
   end)
 
-  it("makes the cluster reject writes at once, without repeated elections, if all other disks are full, too", function()
+  it("makes the cluster reject writes at once, without repeated elections, if all other disks are full, too #long",
+  function()
     local home <close> = directory.new()
     local _ <close> = mount(home.path .. "/n1", "3m")
     local _ <close> = mount(home.path .. "/n2", "3m")

@@ -11,7 +11,7 @@ local task = require "kvserver.task"
 local START_MS <const> = 20000
 
 describe("a node with a data directory", function()
-  it("starts from its newest snapshot, and keeps its log and its directory small", function()
+  it("starts from its newest snapshot, and keeps its log and its directory small #long", function()
     local home <close> = directory.new()
     local data <const> = home.path .. "/n1"
     local options <const> = { "--data", data, "--snapshot-threshold", "200", "--segment-bytes", "16384" }

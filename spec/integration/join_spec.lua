@@ -41,7 +41,7 @@ describe("a node with --join", function()
     assert.same({ n1 = "voter", n2 = "voter" }, roles(c, "n1"))
   end)
 
-  it("joins the cluster again after it has lost its data", function()
+  it("joins the cluster again after it has lost its data #long", function()
     local dir <close> = directory.new()
     local c <close> = cluster.start { size = 3, founders = 2, data = dir.path .. "/data" }
     c:wait_leader()
@@ -54,7 +54,7 @@ describe("a node with --join", function()
     assert.same({ n1 = "voter", n2 = "voter", n3 = "voter" }, roles(c, "n3"))
   end)
 
-  it("waits until a member of the cluster responds", function()
+  it("waits until a member of the cluster responds #long", function()
     local host <const> = cluster.own_host()
     local node <close> = process.spawn {
       args = { process.self(), "--memory", "--id", "n2", "--listen", host .. ":7002", "--join", host .. ":7001" },

@@ -231,7 +231,8 @@ describe("HTTP server", function()
     assert.is_true(task.now_ms() - start_ms >= 300)
   end)
 
-  it("serves all clients and uses little memory, even if many clients request long listings and never read", function()
+  it("serves all clients and uses little memory, even if many clients request long listings and never read #long",
+  function()
     local node <close> = child.node { "--memory" }
     local port <const> = node.port
     local honest <close> = httpclient.open { port = port }
@@ -366,7 +367,7 @@ describe("HTTP server", function()
     assert.equal("overloaded", bodies[3].err_code)
   end)
 
-  it("does not leak memory over thousands of connections", function()
+  it("does not leak memory over thousands of connections #long", function()
     local node <close> = start()
     local function visit(count)
       for _ = 1, count do
@@ -381,7 +382,7 @@ describe("HTTP server", function()
     assert_grown_less(100, before_kib) -- the smallest allocation takes 32 bytes
   end)
 
-  it("serves a thousand connections at once, and releases their memory", function()
+  it("serves a thousand connections at once, and releases their memory #long", function()
     local node <close> = start()
     local function crowd()
       local sockets = {}

@@ -71,7 +71,7 @@ describe("a node with few descriptors", function()
     local _ <close> = watch(node, 890)
   end)
 
-  it("takes descriptors from its clients when the cluster grows", function()
+  it("takes descriptors from its clients when the cluster grows #long", function()
     local host <const> = own_host()
     local node <close> = child.node(OPTIONS, { prefix = "ulimit -n 256; exec", host = host })
     local _ <close> = watch(node, 140)

@@ -227,7 +227,7 @@ describe("kvmap", function()
       end
     end
 
-    it("gives their memory back, also if the size of the values shifts", function()
+    it("gives their memory back, also if the size of the values shifts #long", function()
       local map <close>, model <const> = kvsm.map(), {}
       for value_bytes = 400, 1600, 200 do
         churn(map, model, value_bytes)
@@ -248,7 +248,7 @@ describe("kvmap", function()
       assert.is_true(before == 0 or calls > 10 and map:memory() < 3 * MIB)
     end)
 
-    it("moves them while snapshots come and go, and leaves the snapshots unchanged", function()
+    it("moves them while snapshots come and go, and leaves the snapshots unchanged #long", function()
       local map <close>, model <const> = kvsm.map(), {}
       for value_bytes = 400, 800, 200 do churn(map, model, value_bytes) end
       local older = map:snapshot()
@@ -354,7 +354,7 @@ describe("kvmap", function()
       assert_equals_model({}, map)
     end))
 
-    it("has the same content while billions of snapshots pass", seeded.run(function(random)
+    it("has the same content while billions of snapshots pass #long", seeded.run(function(random)
       local map <close> = kvsm.map()
       local model, held = {}, {}
       for round = 1, 24 do

@@ -269,7 +269,7 @@ describe("kvsm", function()
       assert.same({}, sm:mget { "a", "b", "c" })
     end)
 
-    it("become visible all at once, even if they are applied in many steps", function()
+    it("become visible all at once, even if they are applied in many steps #long", function()
       local entries, keys, conditions, operations = {}, {}, {}, {}
       for i = 1, 5000 do
         keys[i] = ("k%04d"):format(i % 4000)

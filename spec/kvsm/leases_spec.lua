@@ -410,7 +410,7 @@ describe("a lease", function()
     end
   end)
 
-  it("accepts no further keys when it has 100000 keys", function()
+  it("accepts no further keys when it has 100000 keys #long", function()
     local sm <close>, apply = machine()
     apply { op = "lease", ttl_ms = 500 }
     apply { op = "mput_leased", entries = entries(100000, { lease = 1 }) }

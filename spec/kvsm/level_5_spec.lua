@@ -87,7 +87,7 @@ describe("level 5", function()
     assert.not_matches("delayed", restored:snapshot())
   end)
 
-  it("refuses a snapshot in which any byte after the header is changed", function()
+  it("refuses a snapshot in which any byte after the header is changed #long", function()
     local sm <close> = kvsm.new()
     for at = SNAPSHOT:find "\n", #SNAPSHOT do
       for _, bit in ipairs { 1, 32 } do

@@ -258,7 +258,7 @@ describe("snapshot", function()
       one.view:release()
     end
 
-    it("is byte-identical, even if the machines are restored at different times", seeded.run(function(random)
+    it("is byte-identical, even if the machines are restored at different times #long", seeded.run(function(random)
       local options <const> = { clients_max = state_machine.CLIENTS_MAX }
       local a, b = kvsm.new(options), kvsm.new(options)
       local model, held = state_machine.new_model(), {}

@@ -1,4 +1,5 @@
 -- Solves the tasks in the laboratory's lessons. The specs send the same commands as a reader who uses the page.
+local effort = require "spec.support.effort"
 local laboratory = require "kvserver.scenario.lab"
 local saved_scenario = require "spec.support.saved_scenario"
 
@@ -133,7 +134,7 @@ describe("the lesson", function()
   for number, name in ipairs(laboratory.lessons) do
     if number > 1 then
       it(name .. " can be solved, and its saved run passes", function()
-        for seed = 1, 5 do
+        for seed = 1, effort.choose(1, 5) do
           local reader <const> = open(name, seed)
           SOLUTIONS[name](reader)
           reader:run_until("the end", function() return reader.state.verdict end)

@@ -19,7 +19,7 @@ describe("--script-memory-bytes", function()
       child.run_script(GREEDY, "--script-memory-bytes", "16000000").stdout)
   end)
 
-  it("is a key of the configuration file, and means no limit if it is 0", function()
+  it("is a key of the configuration file, and means no limit if it is 0 #long", function()
     local file <close> = child.file "return { script_memory_bytes = 0 }"
     assert.equal("true\n1048576\n", child.run_script(GREEDY, "--config", file.path).stdout)
   end)
@@ -40,7 +40,7 @@ describe("the former Lua modules", function()
     assert.equal("function\n", child.run_script('print(type(require("kvserver.power_cut").undo))').stdout)
   end)
 
-  it("include the campaign of the first release, with its options", function()
+  it("include the campaign of the first release, with its options #long", function()
     local file <close> = child.file 'require("kvserver.sim.campaign").main(...)'
     local result <const> = child.run { "--script", file.path, "--seeds", "1..2", "--trace", "60", "--jobs", "1" }
     assert.equal(0, result.code, result.stdout .. result.stderr)

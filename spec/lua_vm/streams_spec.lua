@@ -46,7 +46,7 @@ for _, kind in ipairs { "pipe", "socket" } do
       assert.equal(#TEXT, #run("stderr", script, process.self(), "-").stderr)
     end)
 
-    it("carries a whole value to kvctl, and a whole backup from kvctl and to --inspect", function()
+    it("carries a whole value to kvctl, and a whole backup from kvctl and to --inspect #long", function()
       local node <close> = child.node { "--memory" }
       local endpoints <const> = "--endpoints=127.0.0.1:" .. node.port
       run("stdin", TEXT, kvctl.PATH, endpoints, "--timeout=1m", "put", "a", "-")

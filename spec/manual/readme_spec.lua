@@ -84,7 +84,7 @@ describe("README.md", function()
     end
   end)
 
-  it("quotes enough of them for a scenario that passes", function()
+  it("quotes enough of them for a scenario that passes #long", function()
     local file <close> = child.file(excerpt)
     assert.matches("\n1 passed, 0 failed, 0 undecided", child.run { "--script", file.path, "--seed", "1" }.stdout)
   end)

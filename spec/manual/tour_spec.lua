@@ -28,7 +28,7 @@ describe(TOUR, function()
     assert.equal(5, count)
   end)
 
-  it("shows the actual output of its scenario", function()
+  it("shows the actual output of its scenario #long", function()
     assert.is_true(examples.open(TOUR):check_transcripts { only = "^build/kvserver " } >= 1)
   end)
 end)

@@ -2,6 +2,7 @@
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local examples = require "spec.support.examples"
 local http = require "spec.support.http"
 local uv = require "luv"
@@ -16,6 +17,9 @@ local ELSEWHERE <const> = {
   ["src/manual/http-api.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- spec/manual/http_api_spec.lua
   ["src/manual/reference/http.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- the same
 }
+
+-- The commands of these documents try hundreds of seeds or faults.
+local HAS_MANY_RUNS <const> = { ["src/manual/scenarios.md"] = true, ["src/manual/testing-programs.md"] = true }
 
 -- Stands in for `nc -NU SOCKET`, so that the specs do not need netcat.
 local NC <const> = [[
@@ -80,7 +84,7 @@ describe("the transcripts", function()
         for _, step in ipairs(commands) do assert.is_true(is_elsewhere(path, step.command), step.command) end
       end)
     elseif commands[1] then
-      it(("of %s show the actual output"):format(path), function()
+      it(("of %s show the actual output"):format(path) .. effort.long_if(HAS_MANY_RUNS[path]), function()
         local dir <close> = directory.new()
         local _ <close>, env <const> = (PREPARE[path] or function() end)(dir)
         assert.equal(#commands, page:check_transcripts { dir = dir, env = env })

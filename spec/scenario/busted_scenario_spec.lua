@@ -160,7 +160,7 @@ describe("a scenario under busted", function()
     assert.matches("seed\t4\n", busted(dir, "--seed", "4", "my.lua").stdout)
   end)
 
-  it("runs once for each repetition, with and without insulation, and obeys --filter and --list", function()
+  it("runs once for each repetition, with and without insulation, and obeys --filter and --list #long", function()
     local dir <close> = project {
       ["a.lua"] = HEAD .. 'kv.scenario("first", ONE, fine)', ["b.lua"] = HEAD .. 'kv.scenario("second", ONE, wrong)',
     }

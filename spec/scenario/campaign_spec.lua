@@ -44,7 +44,7 @@ describe("a run of many seeds", function()
     assert.equal(once, again())
   end)
 
-  it("passes when no seed fails, and prints totals", function()
+  it("passes when no seed fails, and prints totals #long", function()
     local result = run_seeds("kv.seed() == 103", "--seeds", "101..160")
     assert.equal(0, result.code, result.stdout)
     assert.matches("\n60 seeds in [%d.]+ s, [%d.]+/s; %d+ s of virtual time\n", result.stdout)
@@ -54,13 +54,13 @@ describe("a run of many seeds", function()
     assert.matches("\n1 passed, 0 failed, 0 undecided, 0 skipped\n$", result.stdout)
   end)
 
-  it("fails when no seed satisfies a kv.sometimes condition", function()
+  it("fails when no seed satisfies a kv.sometimes condition #long", function()
     local result = run_seeds("false", "--seeds", "101..160")
     assert.equal(1, result.code)
     assert.matches("FAIL: it fails with some seeds\n  this did not happen with any seed: a rare event\n", result.stdout)
   end)
 
-  it("passes with fewer than 50 seeds even if no seed satisfies a kv.sometimes condition", function()
+  it("passes with fewer than 50 seeds even if no seed satisfies a kv.sometimes condition #long", function()
     local result = run_seeds("false", "--seeds", "201..216")
     assert.equal(0, result.code)
     assert.matches("\n  sometimes a rare event: in 0 seeds\n", result.stdout)
@@ -75,7 +75,7 @@ describe("a run of many seeds", function()
     return child.run { "--script", file.path, "--seeds", seeds, "--jobs", "1", "--no-report" }
   end
 
-  it("is undecided if some seeds are undecided or skipped, and names the first of each", function()
+  it("is undecided if some seeds are undecided or skipped, and names the first of each #long", function()
     local result <const> = run_body([[
       if kv.seed() % 5 == 3 then c:need "swap_disk" elseif kv.seed() > 10 then execution.undecided "no idea" end
     ]], "1..12")
@@ -85,19 +85,19 @@ describe("a run of many seeds", function()
     assert.not_matches("PASS", result.stdout)
   end)
 
-  it("passes if the nemesis has caused faults with most seeds, and is undecided otherwise", function()
+  it("passes if the nemesis has caused faults with most seeds, and is undecided otherwise #long", function()
     local body <const> = 'c:nemesis { mixed = { every = kv.seed() < 3 and "1h" or "10ms" } } kv.sleep "200ms"'
     assert.matches("\n  a nemesis caused no fault: in 2 seeds\nPASS: mine\n", run_body(body, "1..5").stdout)
     assert.matches("\nUNDECIDED: mine\n  2 of 3 seeds are idle; seed 1: the nemesis has caused no fault",
       run_body(body, "1..3").stdout)
   end)
 
-  it("goes on after a skipped seed", function()
+  it("goes on after a skipped seed #long", function()
     local result <const> = run_body('if kv.seed() == 1 then c:need "swap_disk" end assert(kv.seed() < 12)', "1..12")
     assert.matches("\nFAIL: mine\n  seed 12: ", result.stdout)
   end)
 
-  it("ends early if each seed is skipped", function()
+  it("ends early if each seed is skipped #long", function()
     local result <const> = run_body('c:need "swap_disk"', "1..1000")
     assert.matches("\n10 seeds in .*\nSKIPPED: mine\n.*\nno result: .*\n0 passed, 0 failed, 0 undecided, 1 skipped\n$",
       result.stdout)
@@ -113,7 +113,7 @@ describe("a run of many seeds", function()
     assert.matches("\nPASS: mine\n.*\nFAIL: mine %(2%)\n[^\n]*second", result.stdout)
   end)
 
-  it("reports a seed whose process exited, even if a larger seed failed earlier", function()
+  it("reports a seed whose process exited, even if a larger seed failed earlier #long", function()
     local dir <close> = directory.new()
     dir:write("scenario.lua", ([[
       local kv = require "kvserver.scenario"
@@ -146,7 +146,7 @@ describe("a run of many seeds", function()
     assert.is_nil(result.stdout:find('"verdict"', 1, true))
   end)
 
-  it("reports the exit code of a child process that exited before it had run all its seeds", function()
+  it("reports the exit code of a child process that exited before it had run all its seeds #long", function()
     local file <close> = child.file [[
       local kv = require "kvserver.scenario"
       kv.scenario("it ends the program", { nodes = 1 }, function()

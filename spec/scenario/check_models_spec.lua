@@ -7,7 +7,7 @@ local json = require "kvserver.json"
 local random_histories = require "spec.support.random_histories"
 local seeded = require "spec.support.seeded"
 
-local COUNT <const> = math.tointeger(os.getenv "KVSERVER_SPEC_HISTORIES") or effort.choose(1000, 5000)
+local COUNT <const> = math.tointeger(os.getenv "KVSERVER_SPEC_HISTORIES") or effort.choose(400, 5000)
 
 local function select_all(list, is_wanted)
   local selected <const> = {}
@@ -193,7 +193,8 @@ describe("the checks of histories", function()
       end)
     end))
 
-    it(("check.%s lets equal times overlap in a history without an order"):format(name), seeded.run(function(random)
+    it(("check.%s lets equal times overlap in a history without an order #long"):format(name),
+    seeded.run(function(random)
       compare(name, function()
         local history <const>, calls <const> = random_histories.new(random)
         for i, call in ipairs(calls) do

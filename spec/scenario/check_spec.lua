@@ -71,7 +71,7 @@ describe("check.linearizable", function()
     has(why, "get k by c2, 20.0 to 30.0 ms: saw \\xff at n1", ("put k = %s..."):format(("ä"):rep(10)))
   end)
 
-  it("leaves the scenario undecided when the search takes too long", function()
+  it("leaves the scenario undecided when the search takes too long #long", function()
     local list = {}
     for i = 1, 24 do list[i] = op("c" .. i, "put", "k", 0, 1000, { value = "v" .. i }) end
     list[25] = op("r", "get", "k", 1001, 1002, { saw = "ghost" })

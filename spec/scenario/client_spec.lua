@@ -375,7 +375,7 @@ describe("conditional writes, transactions and keys that expire", function()
 end)
 
 describe("the load of a scenario", function()
-  it("can include locks, which appear in the history as conditional writes", function()
+  it("can include locks, which appear in the history as conditional writes #long", function()
     in_cluster(function(c)
       local load <const> = c:load { mix = { get = 1, lock = 1 }, keys = 2, watchers = 1 }
       kv.sleep "5s"
@@ -392,7 +392,7 @@ describe("the load of a scenario", function()
     end)
   end)
 
-  it("can include conditional writes, transactions and keys that expire", function()
+  it("can include conditional writes, transactions and keys that expire #long", function()
     in_cluster(function(c)
       local load <const> = c:load { mix = { get = 1, update = 1, txn = 1, expire = 1 }, keys = 4 }
       kv.sleep "3s"
@@ -503,7 +503,7 @@ describe("a lock in a scenario", function()
     end
   end
 
-  it("is acquired, kept and refused to others if commits are slow", function()
+  it("is acquired, kept and refused to others if commits are slow #long", function()
     for ttl, commit_ms in pairs { ["3s"] = 700, ["10s"] = 2200, ["60s"] = 4500 } do
       in_cluster(function(c)
         delay_writes(c.world, commit_ms)

@@ -45,7 +45,7 @@ describe("a folder of scenarios", function()
     has(dir:read "r/b-same-sim-5/verdict.json", '"verdict":"pass"')
   end)
 
-  it("passes the options on to each file", function()
+  it("passes the options on to each file #long", function()
     local dir <close> = folder { a = scenario "one" .. scenario "two", b = scenario("three", "error 'no'") }
     for _, case in ipairs {
       { "two (sim, seeds 3 to 4)", "--script", "s", "--seeds", "3..4", "--jobs", "1" },

@@ -95,7 +95,7 @@ describe("mixed faults", function()
     assert.equal(digests[1], digests[2])
   end)
 
-  it("are undone when the nemesis stops, so that the cluster works again", function()
+  it("are undone when the nemesis stops, so that the cluster works again #long", function()
     for seed = 1, 20 do
       run(seed, 3, function(c)
         local nemesis = c:nemesis { mixed = { every = "600ms" } }

@@ -121,7 +121,7 @@ describe("a program", function()
     end, { nodes = 1 })
   end)
 
-  it("is paused until its lock has expired", function()
+  it("is paused until its lock has expired #long", function()
     run(function(c)
       c:fault { kind = "pause", method = "GET" }
       assert.matches("not_found", output_of(c, [[
@@ -130,7 +130,7 @@ describe("a program", function()
     end, { nodes = 1 })
   end)
 
-  it("makes the simulation follow the wall clock while it runs, and not while it is paused or over", function()
+  it("makes the simulation follow the wall clock while it runs, and not while it is paused or over #long", function()
     run(function(c)
       local function wall_ms_of(time)
         local began <const> = uv.hrtime()

@@ -139,7 +139,7 @@ describe("a world of real nodes", function()
     assert.same({ run = true, node = true, mark = true, operation = true, violation = true }, kinds)
   end)
 
-  it("saves the files of a passed run only with --report", function()
+  it("saves the files of a passed run only with --report #long", function()
     assert.is_nil(run(false, "--world", "inproc").stdout:find "report: ")
     local dir <close> = directory.new()
     run(false, "--world", "inproc", "--report", dir.path)

@@ -34,7 +34,7 @@ describe("the shipped scenarios", function()
     end
   end)
 
-  it("pass in the simulator", function()
+  it("pass in the simulator #long", function()
     local done <const> = process.run {
       args = { process.self(), "--script", "scenarios/all.lua", "--world", "sim", "--seeds", SEEDS, "--only", "" },
       timeout_ms = TIMEOUT_MS,

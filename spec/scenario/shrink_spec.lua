@@ -172,7 +172,7 @@ return
     assert.equal(0, kvserver(other.path, { IS_FIXED = "1" }, "kept.lua").code)
   end)
 
-  it("shrinks a crash that needs no fault, and loads a scenario with several files by its path", function()
+  it("shrinks a crash that needs no fault, and loads a scenario with several files by its path #long", function()
     local dir <close> = directory.new()
     dir:write("part.lua", "os.exit(7)")
     dir:write("mine.lua", scenario 'dofile(debug.getinfo(1, "S").source:match "^@(.-)mine.lua" .. "part.lua")')
@@ -182,7 +182,7 @@ return
     assert.equal(7, kvserver("/", nil, dir.path .. "/out/latest/shrunk.lua", "--report", dir.path .. "/out").code)
   end)
 
-  it("writes the smallest failure so far after Ctrl-C", function()
+  it("writes the smallest failure so far after Ctrl-C #long", function()
     local dir <close> = directory.new()
     dir:write("mine.lua", scenario(ASSERTION .. ' io.open("hangs", "w"):close() require("luv").sleep(600000)'))
     local running <close> = process.spawn {

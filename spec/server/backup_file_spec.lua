@@ -58,7 +58,7 @@ describe("a backup file", function()
     for _, prefix in ipairs { "", MARK } do assert.same(expected, look(prefix .. crlf(long))) end
   end)
 
-  it("is reported as cut wherever it is cut", function()
+  it("is reported as cut wherever it is cut #long", function()
     for length = 0, #whole - 2 do
       assert.matches("ends before its last line is complete", look(whole:sub(1, length)).reason, 1, true)
     end

@@ -90,7 +90,7 @@ describe("the history of a node with little memory", function()
     assert.is_true(node:metric "watch_history_bytes" > 10e6)
   end)
 
-  it("keeps its whole size in 256 MiB beside 10 MB of data", function()
+  it("keeps its whole size in 256 MiB beside 10 MB of data #long", function()
     local node <close> = start { max_memory_bytes = 256 * MIB }
     node:add(20)
     node:overwrite(60e6)
@@ -269,11 +269,11 @@ describe("a connection of gRPC to a node with little memory", function()
     return statuses
   end
 
-  it("takes 200 large writes at once, one after the other", function()
+  it("takes 200 large writes at once, one after the other #long", function()
     assert.same({ ["0"] = 200 }, put_together(200, 100000))
   end)
 
-  it("stays open if the first windows of its writes do not fit, and the excess is refused", function()
+  it("stays open if the first windows of its writes do not fit, and the excess is refused #long", function()
     local statuses <const> = put_together(1000, 20000)
     assert.is_true(statuses["0"] > 200, statuses["0"]) -- what 6 MiB hold beside the heads of all streams
     assert.equal(1000, statuses["0"] + statuses["14"] + statuses["8"]) -- no memory for the body, or a full queue

@@ -1,6 +1,7 @@
 -- Damages each file of a data directory in each way, while the node runs or not (recovery.md, "Damage").
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local http = require "spec.support.http"
 local inspect = require "kvserver.tools.inspect"
 local json = require "kvserver.json"
@@ -118,7 +119,8 @@ describe("a stopped node with a damaged file", function()
   local HARMLESS <const> = { ["FORMAT.tmp"] = true, LOCK = true, LOG_END = true, spare = true }
 
   for _, ending in ipairs { "kill", "clean stop" } do
-    it(("has all keys or refuses to start after a %s, and --inspect and --restore agree"):format(ending), function()
+    it(("has all keys or refuses to start after a %s, and --inspect and --restore agree"):format(ending)
+      .. effort.long_if(ending ~= "kill"), function()
       local dir <close> = directory.new()
       do
         local node <close> = filled(dir)
@@ -167,7 +169,8 @@ describe("a running node", function()
   for role, ways in pairs(NOTICED) do
     for _, way in ipairs(ways) do
       for _, more in ipairs { 0, 8 } do
-        it(("repairs its directory (%s, %s), with %d more writes"):format(role, way, more), function()
+        it(("repairs its directory (%s, %s), with %d more writes"):format(role, way, more)
+          .. effort.long_if(more == 0), function()
           local dir <close> = directory.new()
           do
             local node <close> = filled(dir)

@@ -195,7 +195,7 @@ describe("with responses that exceed its memory, a follower", function()
     assert.equal(CALLS, read(1))
   end)
 
-  it("serves others while clients that do not read have responses on all links", function()
+  it("serves others while clients that do not read have responses on all links #long", function()
     start_with(8 * MIB)
     c:put("a", ("v"):rep(1000000))
     local function send(txn)

@@ -34,7 +34,7 @@ end)
 
 if not sanitizer.name() then -- a sanitizer maps more memory than any limit allows
   describe("a node that may map 64 MiB", function()
-    it("holds 10 MB, and survives 32 writers of large values in its full store", function()
+    it("holds 10 MB, and survives 32 writers of large values in its full store #long", function()
       local root <close> = directory.new()
       local node <close> = child.node({ "--data", root.path .. "/n1", "--request-timeout-ms", "600000",
         "--segment-bytes", "4MiB" }, { prefix = "ulimit -d 65536; exec" })

@@ -45,7 +45,7 @@ describe("a member that starts with an older copy of its data directory", functi
     assert.matches("event=format_not_written why=[^\n]*FORMAT", world:log(member))
   end)
 
-  it("exits with 4 and a message that says what to do, and works again with an empty directory", function()
+  it("exits with 4 and a message that says what to do, and works again with an empty directory #long", function()
     local dir <close> = directory.new()
     local c <close> = steady_cluster { size = 3, data = dir.path .. "/data" } -- a new leader would not notice the copy
     local n3 <const> = c.data .. "/n3"

@@ -54,7 +54,7 @@ local function recover(title, loss, voters)
 end
 
 describe("src/manual/upgrade.md", function()
-  it("has commands that make one cluster from a directory of format 1", function()
+  it("has commands that make one cluster from a directory of format 1 #long", function()
     local lines <const> = {
       ("tar -xzf %s/spec/server/formats/1.tar.gz; mv killed kvdata-n1"):format(texts.shell_word(uv.cwd())),
     }
@@ -69,11 +69,11 @@ describe("src/manual/recovery.md", function()
     recover("One disk is lost", "crash kvdata-n3/LOCK; echo damaged >kvdata-n3/FORMAT", { "n1", "n2", "n3" })
   end)
 
-  it("has commands that work after the loss of a machine", function()
+  it("has commands that work after the loss of a machine #long", function()
     recover("A machine is lost", "crash kvdata-n3/LOCK; rm -r kvdata-n3", { "n1", "n2", "n4" })
   end)
 
-  it("has commands that work after the loss of the quorum", function()
+  it("has commands that work after the loss of the quorum #long", function()
     recover("The quorum is lost", "crash kvdata-n[23]/LOCK; rm -r kvdata-n[23]", { "n1", "n2", "n3" })
   end)
 

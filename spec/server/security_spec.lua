@@ -93,7 +93,7 @@ describe("src/manual/security.md", function()
     assert.equal("", search "-F -f secrets")
   end)
 
-  it("has commands that replace all certificates without a failed request", function()
+  it("has commands that replace all certificates without a failed request #long", function()
     local load <const> = {
       host = shell.host, ca = shell.home.path .. "/certs/ca.pem", token = shell:run "echo $TOKEN", failures = {},
       answered = 0,

@@ -2,11 +2,12 @@
 -- faults.
 local child = require "spec.support.child"
 local consul = require "spec.support.consul"
+local effort = require "spec.support.effort"
 local process = require "kvserver.process"
 local sanitizer = require "spec.support.sanitizer"
 
 -- A build with a sanitizer runs this campaign nowhere else, so it gets more seeds. spec/README.md lists who has which.
-local SEEDS <const> = sanitizer.name() and "43..52" or "41..42"
+local SEEDS <const> = sanitizer.name() and "43..52" or effort.choose("41..41", "41..42")
 local TIMEOUT_MS <const> = sanitizer.name() and 1200000 or 300000 -- a seed takes five times as long with a sanitizer
 
 local function campaign(...)
@@ -22,7 +23,7 @@ describe("the campaign of random faults", function()
     assert.matches("\n%d+ seeds in", done.stdout)
   end)
 
-  it("prints the same results for two runs with the same seed", function()
+  it("prints the same results for two runs with the same seed #long", function()
     local function run()
       return child.repeatable(campaign("--seed", "11").stdout)
     end

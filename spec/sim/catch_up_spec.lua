@@ -54,7 +54,7 @@ describe("a member with a network delay of 40 ms", function()
     error("the slow member did not become up to date", 2)
   end
 
-  it("catches up under load with a single snapshot, and then the leader's log becomes short again", function()
+  it("catches up under load with a single snapshot, and then the leader's log becomes short again #long", function()
     for seed = 1, 3 do
       local world <close>, leader, far = busy_world(seed)
       assert_catches_up(world, leader, far, 3000)
@@ -66,7 +66,8 @@ describe("a member with a network delay of 40 ms", function()
     end
   end)
 
-  it("does not make the leader's log grow without a limit while the network delays the member's snapshot", function()
+  it("does not make the leader's log grow without a limit while the network delays the member's snapshot #long",
+  function()
     local world <close>, leader, far = busy_world(1, { catch_up_bytes = 1 << 17 })
     world:hold(leader, far, "install")
     run(world, 1000)
@@ -78,7 +79,7 @@ describe("a member with a network delay of 40 ms", function()
     assert_catches_up(world, leader, far, 5000)
   end)
 
-  it("catches up after the clients stop, if it was too slow to catch up while they wrote", function()
+  it("catches up after the clients stop, if it was too slow to catch up while they wrote #long", function()
     local world <close>, leader, far = busy_world(1, { install_window = 512, catch_up_bytes = 0 })
     run(world, 5000)
     assert.equal(0, world:stats().snapshots.installed)

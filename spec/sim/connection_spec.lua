@@ -65,7 +65,7 @@ describe("a connection between simulated nodes", function()
     assert.is_true(previous > 50 and decreases <= heartbeats, decreases)
   end)
 
-  it("delays a response while an earlier response waits for a disk", function()
+  it("delays a response while an earlier response waits for a disk #long", function()
     local world <close>, leader, follower = make_world { message_bytes_max = 1 }
     world:slow_disk(follower, 2000)
     put(world, leader, "a")

@@ -412,7 +412,7 @@ describe("the expiry", function()
     return function() return client:ask("GET /status").keys <= 1 end
   end
 
-  it("of 100,000 keys at once delays writes by a few milliseconds, and is complete within 2 s", function()
+  it("of 100,000 keys at once delays writes by a few milliseconds, and is complete within 2 s #long", function()
     local world <close>, client = start { part_items = 512, pending_work_max = 16384, key_ns = 200 }
     local deadline_ms <const> = world:now() + 3000
     for part = 1, 10 do

@@ -103,7 +103,7 @@ describe("a flipped bit in a simulated file", function()
     end))
   end)
 
-  it("never causes a violation of the simulator's checks", function()
+  it("never causes a violation of the simulator's checks #long", function()
     for seed = 1, 30 do
       local world <close>, node = world_with_one_down(seed)
       for _ = 1, 3 do world:flip(node) end

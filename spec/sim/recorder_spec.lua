@@ -153,7 +153,7 @@ describe("the recording of a simulated world", function()
     }, texts)
   end)
 
-  it("accepts records while the world is being destroyed, even if they need a new block of memory", function()
+  it("accepts records while the world is being destroyed, even if they need a new block of memory #long", function()
     local world <close> = troubled_world(true)
     world:pause(3)
     world:run(200) -- messages to node 3 wait, and are lost when the world is destroyed

@@ -59,7 +59,7 @@ describe("a simulated node", function()
     assert.matches("leadership_handed_over", world:log(leader))
   end)
 
-  it("never takes damage to its last write for a torn write, after a clean stop or a kill", function()
+  it("never takes damage to its last write for a torn write, after a clean stop or a kill #long", function()
     local function count_silent_losses(how)
       local losses = 0
       for seed = 1, 20 do

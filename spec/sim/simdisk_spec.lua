@@ -67,7 +67,8 @@ describe("a file after a crash", function()
     return d, versions
   end
 
-  it("has one of its previous sizes, and each sector contains only data that was written to that sector", function()
+  it("has one of its previous sizes, and each sector contains only data that was written to that sector #long",
+  function()
     local seen = { old = 0, new = 0, mixed = 0 }
     for seed = 1, 400 do
       local d <close>, versions = written(seed)

@@ -1,4 +1,5 @@
 -- Tests nodes whose disks are too small for the whole log. Such nodes must take snapshots early and remove old entries.
+local effort = require "spec.support.effort"
 local json = require "kvserver.json"
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
@@ -33,7 +34,7 @@ describe("a node whose disk is too small for the whole log", function()
 
   it("keeps accepting writes", function() fill_five_times(1) end)
 
-  it("keeps accepting writes as a member of a cluster", function() fill_five_times(3) end)
+  it("keeps accepting writes as a member of a cluster #long", function() fill_five_times(3) end)
 
   it("accepts a write that is larger than a log segment, but not a write that is larger than the disk", function()
     local world <close> = world_of(1, 1, 400000)
@@ -115,7 +116,8 @@ describe("a node whose disk is too small for the whole log", function()
     end)
 
     for seed = 1, 4 do
-      it("accepts overwrites while it gives up a snapshot that it was sending, seed " .. seed, function()
+      it("accepts overwrites while it gives up a snapshot that it was sending, seed " .. seed
+        .. effort.long_if(seed > 1), function()
         local world <close>, leader <const>, follower <const> = sending_world(seed, 435000)
         replace_snapshot(world, leader)
         for number = 1, 20 do

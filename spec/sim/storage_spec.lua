@@ -149,7 +149,7 @@ describe("a node on a simulated disk", function()
       { call = "sync" }, ["one sync of a directory"] = { call = "sync_directory", once = true },
     ["one read"] = { call = "read", once = true },
   } do
-    it(("loses no acknowledged write when %s fails"):format(what), function()
+    it(("loses no acknowledged write when %s fails"):format(what) .. effort.long_if(not fault.call), function()
       local after, struck, stopped = 0, true, 0
       while struck do
         local world <close> = small_world(after + 1)
@@ -173,7 +173,7 @@ describe("a node on a simulated disk", function()
     end)
   end
 
-  it("accepts writes again without a restart, whichever disk write fails with disk_full", function()
+  it("accepts writes again without a restart, whichever disk write fails with disk_full #long", function()
     local refused = 0
     for _, threshold in ipairs { 8, 0 } do -- without snapshots, the log cannot reuse segments, and needs new ones
       local struck, after = true, 0
@@ -321,7 +321,7 @@ describe("a cluster on simulated disks", function()
     end))
   end)
 
-  it("never accepts entries that no node has written, even if bits on a disk are flipped", function()
+  it("never accepts entries that no node has written, even if bits on a disk are flipped #long", function()
     local found, harmless = 0, 0
     for seed = 1, 40 do
       local world <close> = small_cluster(seed)

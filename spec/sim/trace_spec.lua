@@ -96,7 +96,7 @@ describe("the leaders of a simulated world", function()
     assert.is_true(last.at_ms <= world:now() and last.at_ms > world:now() - 1000)
   end)
 
-  it("are listed only for the last 1000 elections", function()
+  it("are listed only for the last 1000 elections #long", function()
     local world <close> = sim.world { nodes = 1, seed = 1, segment_bytes = 4096, snapshot_threshold = 1,
       snapshot_tail = 1 }
     for _ = 1, 1010 do

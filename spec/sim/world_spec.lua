@@ -310,7 +310,7 @@ describe("a simulated world", function()
     end
   end)
 
-  it("has a linearizable history with a fixed leader, whichever node crashes", function()
+  it("has a linearizable history with a fixed leader, whichever node crashes #long", function()
     for seed = 1, effort.choose(1, 5) do
       local world <close> = sim.world { nodes = 3, seed = seed, fixed_leader = 2, net = { loss = 0.02, reorder = 0.5 } }
       assert.equal(2, await_start(world))
@@ -392,7 +392,7 @@ describe("the load of a simulated world", function()
     for _, op in ipairs(history) do assert.equal("ok", op.outcome) end
   end)
 
-  it("requests the results of its asynchronous writes, even after crashes", function()
+  it("requests the results of its asynchronous writes, even after crashes #long", function()
     local world <close> = sim.world { nodes = 3, seed = 5 }
     world:load { clients = 12, nameless = 6, keys = 4, think_ms = 20, async = 0.5 }
     for _ = 1, 10 do
@@ -450,7 +450,7 @@ describe("the load of a simulated world", function()
     assert.equal("fail", (sim.linear(history)))
   end)
 
-  it("retries writes with the same seq after a leader crash, and no write is applied twice", function()
+  it("retries writes with the same seq after a leader crash, and no write is applied twice #long", function()
     local world <close> = sim.world { nodes = 3, seed = 12 }
     world:load { clients = 16, nameless = 0, keys = 4, think_ms = 10, mix = { put = 1, cas = 1 } }
     for _ = 1, 5 do
@@ -494,14 +494,14 @@ end
 
 describe("a simulated world with a seed", function()
   it("has the same digest and trace in every process", function()
-    for _, seed in ipairs { 1, 2, 77 } do
+    for _, seed in ipairs(effort.choose({ 1 }, { 1, 2, 77 })) do
       local first, second = run_program(seed), run_program(seed)
       assert.is_true(#first > 10000)
       assert.is_true(first == second, "two runs differ with the seed " .. seed)
     end
   end)
 
-  it("has a different digest than a world with a different seed", function()
+  it("has a different digest than a world with a different seed #long", function()
     assert.is_not_equal(run_program(1):match("^%x+"), run_program(2):match("^%x+"))
   end)
 end)

@@ -1,5 +1,6 @@
 -- `make soak` is only worth its time if its checks can fail.
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local nodes = require "spec.soak.nodes"
 local sizing = require "spec.soak.sizing"
 
@@ -25,13 +26,13 @@ describe("a soak run", function()
     assert.matches("^PUT /kv/b%?raw was refused: 413", why)
   end)
 
-  it("fails on an election that it has not caused", function()
+  it("fails on an election that it has not caused #long", function()
     local why = failure_after({}, function(cluster) cluster.processes:pause(cluster.leader) end)
     assert.matches("has seen an election", why)
   end)
 
   for _, what in ipairs { "memory", "disk" } do
-    it("fails if a node uses more " .. what .. " than the rule allows", function()
+    it("fails if a node uses more " .. what .. " than the rule allows" .. effort.long_if(what == "disk"), function()
       local rule = sizing[what .. "_bytes"]
       finally(function() sizing[what .. "_bytes"] = rule end)
       sizing[what .. "_bytes"] = function() return 1 end

@@ -39,6 +39,10 @@ M.WITH_THREADS = {
   "server/restore", "server/server", "server/slow", "world/disk", "world/messages", "world/network", "world/nodes",
 }
 
+--- Files that compute much in Lua, and need no preemption of their tasks. They run without the hook that counts
+-- instructions for it, which saves about an eighth of their time.
+M.WITHOUT_PREEMPTION = { "http/", "httpapi/", "kvsm/", "raft/", "sim/", "types/", "scenario/check_models" }
+
 --- Returns the path that a name in one of the lists stands for.
 -- @tparam string name
 -- @treturn string
@@ -60,6 +64,13 @@ end
 function M.runs_in(sanitizer, file)
   if sanitizer == "tsan" then return is_in(M.WITH_THREADS, file) end
   return sanitizer == nil or not is_in(M.WITHOUT_OWN_C, file)
+end
+
+--- Returns whether the process of a file must preempt its tasks.
+-- @tparam string file
+-- @treturn boolean
+function M.needs_preemption(file)
+  return not is_in(M.WITHOUT_PREEMPTION, file)
 end
 
 return M

@@ -1,18 +1,19 @@
 --- Runs the spec files in parallel, each in its own process. Files that mostly wait run beside the others, so that they
 -- leave no processor idle. The slowest files start first, so that all processors are busy until the end:
 --
---     kvserver spec/support/run.lua REPORT [FILE | FOLDER | OPTION of busted ...]
+--     kvserver spec/support/run.lua REPORT [--long] [FILE | FOLDER | OPTION of busted ...]
 --
 -- REPORT is the path of the combined JUnit report. The output has a line for each file, the failures in full,
 -- and the totals as the last line. (spec/support/report.lua prints the same for one process.)
 -- Exits with 1 if a spec failed. A file whose process ends without totals counts as a failure.
 -- Without a FILE or FOLDER, spec/support/plan.lua chooses the files for this build, and a build without a
--- sanitizer does a quick run (spec/support/effort.lua).
+-- sanitizer does a quick run (spec/support/effort.lua). With --long, it runs what a quick run leaves out.
 local effort = require "spec.support.effort"
 local plan = require "spec.support.plan"
 local process = require "kvserver.process"
 local sanitizer = require "spec.support.sanitizer"
 local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
 local BUSTED <const> = uv.fs_realpath "spec/support/run_busted.lua" -- specs run it in other directories, as arg[0]
@@ -20,16 +21,20 @@ local ENDLESS_MS <const> = 1000000000 -- a timeout that never expires; the calle
 local WAITING_AT_A_TIME <const> = 5 -- each needs about a sixth of a processor
 local HELPERS <const> = 2 -- so many of their workers go on with the other files, whose waits would leave gaps
 
+local is_long <const> = arg[2] == "--long" and table.remove(arg, 2)
+
 -- ---- the files to run ----
 
 local function find(folder)
-  local list <close> = assert(io.popen(("find '%s' -name '*_spec.lua' -type f | sort"):format(folder)))
+  local list <close> = assert(io.popen(("find %s -name '*.lua' -type f | sort"):format(texts.shell_word(folder))))
   local files = {}
-  for path in list:lines() do files[#files + 1] = path end
+  for path in list:lines() do
+    if path:find "_spec%.lua$" or is_long and path:find "_long%.lua$" then files[#files + 1] = path end
+  end
   return files
 end
 
--- Returns two queues with the numbers of the files: the files in WAITING, and all others, beginning with those in BUSY.
+-- Returns two queues with the numbers of the files: the files in WAITING, and all others, beginning with the slow ones.
 local function make_queues(files)
   local numbers <const> = {}
   for number, file in ipairs(files) do numbers[file] = number end
@@ -39,6 +44,9 @@ local function make_queues(files)
     numbers[file] = nil
   end
   for _, name in ipairs(plan.WAITING) do take(plan.path(name), waiting) end
+  for _, file in ipairs(files) do
+    if file:find "_long%.lua$" then take(file, others) end
+  end
   for _, name in ipairs(plan.BUSY) do take(plan.path(name), others) end
   for _, file in ipairs(files) do take(file, others) end
   return waiting, others
@@ -67,11 +75,14 @@ local function split(arguments)
       if plan.runs_in(sanitizer.name(), file) then files[#files + 1] = file end
     end
     if sanitizer.name() == "tsan" then options[#options + 1] = "--exclude-tags=one_thread" end
-    if not sanitizer.name() then uv.os_setenv(effort.VARIABLE, "1") end
+    if not sanitizer.name() and not is_long then
+      uv.os_setenv(effort.VARIABLE, "1")
+      options[#options + 1] = "--exclude-tags=long"
+    end
   end
   local seen, distinct = {}, {}
   for _, file in ipairs(files) do
-    if not seen[file] then distinct[#distinct + 1] = file end
+    if not seen[file] and (not is_long or effort.long_part(file)) then distinct[#distinct + 1] = file end
     seen[file] = true
   end
   return distinct, options
@@ -91,6 +102,8 @@ end
 local function run_file(options, file, report)
   local args = { process.self(), BUSTED, "--ignore-lua", "--output=spec/support/report.lua", "-Xoutput", report }
   table.move(options, 1, #options, #args + 1, args)
+  if is_long and effort.long_part(file) == "tagged" then args[#args + 1] = "--tags=long" end
+  if not plan.needs_preemption(file) then table.move({ "-e", "debug.sethook()" }, 1, 2, #args + 1, args) end
   args[#args + 1] = file
   local child <close> = process.spawn { args = args, stderr = "inherit" }
   local result = child:wait(ENDLESS_MS)

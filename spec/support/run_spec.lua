@@ -71,6 +71,18 @@ describe("the runner of the specs", function()
     assert.equal(1, code)
   end)
 
+  it("runs with --long what a quick run leaves out", function()
+    local dir <close> = directory.new()
+    dir:write("plain_spec.lua", failing)
+    dir:write("tag_spec.lua", failing .. ' it("is large #' .. 'long", function() end)')
+    dir:write("loop_spec.lua", passing .. 'require("spec.support.effort").' .. "choose(1, 2)")
+    dir:write("seeds_long.lua", passing)
+    local result <const> = process.run {
+      args = { process.self(), "spec/support/run.lua", dir.path .. "/report.xml", "--long", dir.path },
+    }
+    assert.matches("\n5 passed, 0 failed\n$", result.stdout)
+  end)
+
   it("passes options on to busted", function()
     local output, code = run({ a = passing, b = failing }, "--filter=second")
     assert.matches("\n1 passed, 0 failed\n$", output)
@@ -80,7 +92,7 @@ end)
 
 describe("the plan of the specs", function()
   it("names only files and folders that exist", function()
-    for _, list in ipairs { plan.WAITING, plan.BUSY, plan.WITHOUT_OWN_C, plan.WITH_THREADS } do
+    for _, list in ipairs { plan.WAITING, plan.BUSY, plan.WITHOUT_OWN_C, plan.WITH_THREADS, plan.WITHOUT_PREEMPTION } do
       for _, name in ipairs(list) do assert(uv.fs_stat(plan.path(name)), name .. " is in spec/support/plan.lua") end
     end
   end)

@@ -11,11 +11,13 @@ local waiting_in <const> = setmetatable({}, { __mode = "k" }) -- world -> number
 --- Waits until the cluster has a leader and each node knows that it is a voter.
 -- @treturn integer the leader
 function M.await_start(world)
+  local nodes <const> = world:stats().nodes
   assert(world:run(5000, function()
-    for node = 1, world:stats().nodes do
+    if not world:leader() then return false end -- this runs after each event, and a status costs much more
+    for node = 1, nodes do
       if not world:status(node).votes then return false end
     end
-    return world:leader() ~= nil
+    return true
   end), "5 s after its start, the cluster has no leader, or a node is not a voter")
   return world:leader()
 end

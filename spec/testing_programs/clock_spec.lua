@@ -23,7 +23,7 @@ describe("a pause", function()
     assert.equal(0, done.code, done.stdout)
   end)
 
-  it("is reported as it has happened in real time", function()
+  it("is reported as it has happened in real time #long", function()
     local done <const> = test(TAKE .. "[ $age -lt 1000 ] || echo $((6 * 7)); exit 1", "--fault", "pause:1:GET")
     assert.equal(1, done.code, done.stdout)
     assert.matches("had been paused until its lease had ended; then your program exited with 1\n  | 42\n", done.stdout,

@@ -35,7 +35,7 @@ describe("kvserver --test", function()
   before_each(function() dir = directory.new() end)
   after_each(function() dir:remove() end)
 
-  it("ends only the process of a leader with --fast-failover, and repeats this option", function()
+  it("ends only the process of a leader with --fast-failover, and repeats this option #long", function()
     local options <const> = { "--fast-failover", "--fault", "kill_after_commit:1", "--timeout", "5m", "--report", "r" }
     assert.matches("--fast-failover", test(dir, options, ADD_ONCE).stdout, 1, true)
     local trace <close> = assert(io.open(dir.path .. "/r/your-program-with-kill-after-commit-1-sim-1/trace.jsonl"))
@@ -63,7 +63,7 @@ describe("kvserver --test", function()
     assert.matches(headline, again.stdout, 1, true)
   end)
 
-  it("passes a program that survives all faults, also if its path differs in each run", function()
+  it("passes a program that survives all faults, also if its path differs in each run #long", function()
     local done = test(dir, with(), "until curl -sfo /dev/null $KVSERVER_URL/kv/mget -d '{\"keys\":[]}' "
       .. "|| curl -s $KVSERVER_URL/kv/$$ | grep -q not_found; do sleep 0.05; done")
     assert.equal(0, done.code, done.stdout)
@@ -80,7 +80,7 @@ describe("kvserver --test", function()
     assert.matches("the time ran out with %d+ faults left", done.stdout)
   end)
 
-  it("reports a program that fails without a fault, and one that sends no request", function()
+  it("reports a program that fails without a fault, and one that sends no request #long", function()
     local done = test(dir, { "--report", "r" }, "exit 2")
     assert.equal(1, done.code)
     assert.matches("exited with 2\n  this was the run without faults\n  run again: kvserver --test --fault none",
@@ -93,7 +93,7 @@ describe("kvserver --test", function()
       test(dir, { "--fault", "none", "--report", "r" }, "true").stdout)
   end)
 
-  it("does not pass a program that always fails, even if --allow-exit accepts its code", function()
+  it("does not pass a program that always fails, even if --allow-exit accepts its code #long", function()
     local script <const> = "curl -s $KVSERVER_URL/kv/k; exit 1"
     local done <const> = test(dir, with("--allow-exit", "1"), script)
     assert.equal(3, done.code, done.stdout)
@@ -102,14 +102,14 @@ describe("kvserver --test", function()
       test(dir, { "--fault", "none", "--allow-exit", "1", "--report", "r" }, script).stdout)
   end)
 
-  it("names a fault without the id of a lease", function()
+  it("names a fault without the id of a lease #long", function()
     local done <const> = test(dir, with("--jobs", "4", "--report", "r"), [[
       id=$(curl -sfL --retry 99 --retry-all-errors $KVSERVER_URL/leases -d '{"ttl":"1h"}' | grep -oP '"lease":\K\d+')
       curl -sf -X PUT "$KVSERVER_URL/kv/jobs/$id?raw" -d v]])
     assert.matches("run again: kvserver --test --fault 'lose_response:1:PUT:key=jobs/*'", done.stdout, 1, true)
   end)
 
-  it("has nodes that take a large value in a fraction of a simulated second", function()
+  it("has nodes that take a large value in a fraction of a simulated second #long", function()
     local done <const> = test(dir, { "--fault", "none", "--timeout", "5m", "--report", "r" },
       "yes | head -c 1000000 | curl -sf -T - $KVSERVER_URL/kv/k?raw")
     assert.equal(0, done.code, done.stdout)
@@ -117,14 +117,14 @@ describe("kvserver --test", function()
     assert.is_true(put.returned - put.called < 200)
   end)
 
-  it("says so if a failure does not repeat", function()
+  it("says so if a failure does not repeat #long", function()
     local done <const> = test(dir, with("--jobs", "1", "--report", "r"),
       "curl -s $KVSERVER_URL/kv/k; echo >>runs; test $(wc -l <runs) != 2")
     assert.equal(1, done.code)
     assert.matches("exited with 1\n.*the same run passed when it ran alone.*tried 5 of 5 faults", done.stdout)
   end)
 
-  it("fails a program that does not end, and names a fault that does not happen", function()
+  it("fails a program that does not end, and names a fault that does not happen #long", function()
     local done = test(dir, { "--timeout", "50ms", "--report", "r" }, "sleep 1000")
     assert.equal(1, done.code)
     assert.matches("your program did not end within 50ms", done.stdout)
@@ -145,7 +145,7 @@ describe("kvserver --test", function()
     end)
   end
 
-  it("prints and writes the groups so far when it is interrupted", function()
+  it("prints and writes the groups so far when it is interrupted #long", function()
     dir:write("app.sh", [[
       echo >>runs; curl -s $KVSERVER_URL/kv/k
       case $(wc -l <runs) in 1) ;; 2) exit 4 ;; 3) exit 5 ;; *) touch waiting; exec sleep 1000 ;; esac]])
@@ -161,7 +161,7 @@ describe("kvserver --test", function()
     assert.equal(3, #dir:names "r")
   end)
 
-  it("prints and writes the results so far when a worker dies, and does not pass", function()
+  it("prints and writes the results so far when a worker dies, and does not pass #long", function()
     local run <close> = start(dir, with("--jobs", "1", "--report", "r", "--junit", "j.xml"),
       "echo >>runs; curl -s $KVSERVER_URL/kv/k; test $(wc -l <runs) != 3 || { touch waiting; exec sleep 1000; }")
     wait_until(function() return uv.fs_stat(dir.path .. "/waiting") end)
@@ -183,7 +183,7 @@ describe("kvserver --test", function()
     assert.matches("the run was interrupted", dir:read "r/latest/verdict.json")
   end)
 
-  it("removes its temporary files if its output is closed after the first line", function()
+  it("removes its temporary files if its output is closed after the first line #long", function()
     -- The first run passes. The later ones end only when the reader has gone.
     dir:write("app.sh", [[
       echo $TMPDIR >folder; curl -s $KVSERVER_URL/kv/k && exit

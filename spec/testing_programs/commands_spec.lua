@@ -41,7 +41,7 @@ describe("a run of kvserver --test", function()
     assert.is_nil((uv.fs_stat(folder)))
   end)
 
-  it("neither hits nor counts the requests of the setup and of the check", function()
+  it("neither hits nor counts the requests of the setup and of the check #long", function()
     has(run(1, "lose_response:1", { "--setup", PUT }, PUT), "FAIL: " .. LOST .. "; then your program exited with")
     has(run(3, "lose_response:2", { "--setup", PUT, "--check", PUT }, PUT), "never happened; matching requests: 1")
   end)
@@ -60,7 +60,7 @@ describe("a run of kvserver --test", function()
       "FAIL: " .. LOST .. "; your program exited with 7; then check exited with 4\n  | wrong\n")
   end)
 
-  it("begins the check only when the delayed write of a program that has ended has arrived", function()
+  it("begins the check only when the delayed write of a program that has ended has arrived #long", function()
     dir:write("app.sh", [[
       exec 3<>/dev/tcp/${CONSUL_HTTP_ADDR/://}
       printf 'PUT /kv/k?raw HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv' >&3
@@ -68,7 +68,7 @@ describe("a run of kvserver --test", function()
     run(0, "slow=30s:1:PUT", { "--check", "curl -sf $KVSERVER_URL/kv/k" }, "bash app.sh")
   end)
 
-  it("accepts only the exit codes of --allow-exit, also with a check", function()
+  it("accepts only the exit codes of --allow-exit, also with a check #long", function()
     run(0, "lose_response:1", { "--allow-exit", "6", "--allow-exit", "7" }, PUT .. " || exit 7")
     has(run(1, "none", { "--allow-exit", "6", "--check", "true" }, "exit 7"), "FAIL: your program exited with 7")
   end)
@@ -81,18 +81,18 @@ describe("a run of kvserver --test", function()
     has(done.stdout, "but it exited with 1, which only your options make a pass")
   end)
 
-  it("takes no crash for an honest error, and lets no option excuse a hang", function()
+  it("takes no crash for an honest error, and lets no option excuse a hang #long", function()
     has(run(1, "lose_response:1", { "--allow-exit", "2" }, PUT .. " || " .. ("{ %s; }"):format(PANIC)), "| panic: boom")
     has(run(1, "lose_response:1", { "--retry" }, PUT .. " || " .. SEGV), "; then your program exited with 139")
     has(run(1, "none", { "--check", "true", "--timeout", "50ms" }, "sleep 1000"), "did not end within 50ms")
   end)
 
-  it("lets the check judge a crash, and reports the crash if the check fails", function()
+  it("lets the check judge a crash, and reports the crash if the check fails #long", function()
     run(0, "lose_response:1", { "--retry", "--check", "test $KVSERVER_EXIT = 139" }, PUT .. " || " .. SEGV)
     has(run(1, "none", { "--check", "false" }, SEGV), "FAIL: your program exited with 139")
   end)
 
-  it("retries after an error under a fault, when the leases of the first attempt have ended", function()
+  it("retries after an error under a fault, when the leases of the first attempt have ended #long", function()
     local lock <const> = "curl -sf -X PUT \"$KVSERVER_URL/kv/k?raw&ttl=$TTL\" -H 'If-None-Match: *' -d v || exit 7"
     run(0, "lose_response:1", { "--retry", "--check", "test $KVSERVER_EXIT = 0" }, "TTL=20s; " .. lock)
     has(run(1, "lose_response:1", { "--retry", "--allow-exit", "7" }, (lock:gsub("&ttl=$TTL", ""))),
@@ -111,7 +111,7 @@ describe("a run of kvserver --test", function()
       "then check exited with 1\n  the output of your program:\n  | gave up\n")
   end)
 
-  it("kills a daemon that ignores SIGTERM", function()
+  it("kills a daemon that ignores SIGTERM #long", function()
     run(0, "none", { "--daemon", "trap '' TERM; echo $$ >pid; exec sleep 1000" },
       "until test -s pid; do sleep 0.01; done")
     assert.is_false(is_alive(tonumber(dir:read "pid")))

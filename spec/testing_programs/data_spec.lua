@@ -69,18 +69,18 @@ describe("kvserver --test", function()
     return done.stdout
   end
 
-  it("shows other data and names --same-data, but passes", function()
+  it("shows other data and names --same-data, but passes #long", function()
     assert.matches("PASS: .*with %-%-same%-data, such a run fails\n    visits is 2; without faults 1 %(lose_response:1",
       test(0, { "--for", "10m" }, VISIT))
   end)
 
-  it("fails for other data with --same-data, and leaves out what differs without faults", function()
+  it("fails for other data with --same-data, and leaves out what differs without faults #long", function()
     local output <const> = test(1, { "--same-data", "--for", "10m" }, VISIT .. "; " .. RANDOM)
     assert.matches("left other data:\n  visits is 2; without faults 1\n  run again: [^\n]* %-%-same%-data ", output)
     assert.matches("differ even without faults: time, job/*", output, 1, true)
   end)
 
-  it("compares the data of a single fault, also after a retry, and across pages", function()
+  it("compares the data of a single fault, also after a retry, and across pages #long", function()
     local options <const> = { "--same-data", "--fault", "lose_response:1:POST:/kv/add" }
     test(0, options, RANDOM .. VISIT .. " -H 'Idempotency-Key: once'")
     local many <const> = [[for i in 1 2 3; do
@@ -91,12 +91,12 @@ describe("kvserver --test", function()
       test(1, options, [[curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']]))
   end)
 
-  it("does not compare the data that an honest error leaves", function()
+  it("does not compare the data that an honest error leaves #long", function()
     test(0, { "--same-data", "--fault", "503:1", "--allow-exit", "22" },
       [[curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']])
   end)
 
-  it("is undecided if the cluster refuses every request", function()
+  it("is undecided if the cluster refuses every request #long", function()
     assert.matches("UNDECIDED: even without faults, the cluster refused",
       test(3, { "--for", "10m" }, 'curl -s -X PUT "$KVSERVER_URL/kv/a" -d hello; exit 0'))
   end)

@@ -34,15 +34,13 @@ local function test(code, script, ...)
 end
 
 for _, api in ipairs { "native", "consul", "json", "grpc", "service" } do
-  describe("a lock in the API " .. api, function()
-    if effort.choose(api == "grpc", true) then
-      it("loses an update of two processes in the first run of the search", function()
-        local output <const> = test(1, contenders(api, "unfenced", "processes"), "--jobs", "1", "--for", "10m")
-        assert.matches(LOST, output, 1, true)
-        assert.matches(("--fault pause:1:%s "):format(WRITES[api][1]), output, 1, true)
-        assert.matches("\ntried 1 of", output)
-      end)
-    end
+  describe("a lock in the API " .. api .. effort.long_if(api ~= "native"), function()
+    it("loses an update of two processes in the first run of the search #long", function()
+      local output <const> = test(1, contenders(api, "unfenced", "processes"), "--jobs", "1", "--for", "10m")
+      assert.matches(LOST, output, 1, true)
+      assert.matches(("--fault pause:1:%s "):format(WRITES[api][1]), output, 1, true)
+      assert.matches("\ntried 1 of", output)
+    end)
 
     it("loses an update of two threads", function()
       assert.matches(LOST, test(1, contenders(api, "unfenced", "threads"), "--fault", "pause:1:" .. WRITES[api][1]), 1,
@@ -57,7 +55,7 @@ for _, api in ipairs { "native", "consul", "json", "grpc", "service" } do
 end
 
 describe("a pause before an update without fencing", function()
-  it("says after its PASS that it has lost an update which the check has missed", function()
+  it("says after its PASS that it has lost an update which the check has missed #long", function()
     for mode, is_said in pairs { unfenced = true, fenced = false } do
       local output <const> = test(0, contenders("native", mode, "threads")
         .. ' && curl -s "$KVSERVER_URL/kv/n?raw" | xargs seq >$TMPDIR/added',
@@ -66,7 +64,7 @@ describe("a pause before an update without fencing", function()
     end
   end)
 
-  it("waits for a contender that is still starting", function()
+  it("waits for a contender that is still starting #long", function()
     local run <const> = contenders("json", "unfenced", "one")
     assert.matches("and overwrote what the next holder had written", test(1,
       ("printf x >$TMPDIR/ready; %s a & sleep 3; %s b; wait"):format(run, run), "--fault", "pause:1:POST:/v3/kv/put"))

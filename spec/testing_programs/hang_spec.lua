@@ -61,7 +61,7 @@ local function polls(lease_s, wait_s)
 end
 
 describe("the time limit of a command", function()
-  it("lets a program wait for a lease, in real time unless the lease is long", function()
+  it("lets a program wait for a lease, in real time unless the lease is long #long", function()
     assert.same({ [3] = false }, { run(waits(20, 21)) })
     assert.same({ [3] = true }, { run(polls(45, 46)) })
   end)
@@ -73,7 +73,7 @@ describe("the time limit of a command", function()
     end)))
   end)
 
-  it("lets a program wait for a lease that an election has started again", function()
+  it("lets a program wait for a lease that an election has started again #long", function()
     assert.is_nil((run(function(c, send)
       send(lease(20))
       c.world:sleep(10000)
@@ -119,7 +119,7 @@ describe("the time limit of a command", function()
     end)))
   end)
 
-  it("does not count the time in which the program is cut off", function()
+  it("does not count the time in which the program is cut off #long", function()
     local function cut_then_works(work_ms)
       return function(c, _, program)
         program.cuts[function() return true end] = true

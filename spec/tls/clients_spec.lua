@@ -137,7 +137,7 @@ describe("a client certificate", function()
     end
   end)
 
-  it("of a member has all rights in all APIs through a follower, and no other client can claim them", function()
+  it("of a member has all rights in all APIs through a follower, and no other client can claim them #long", function()
     start_cluster(function(own) own.n3.tokens, own.n3.tls_client_ca = false, nil end)
     local member <const> = connect(7002, "n3")
     assert.equal(200, (put(member, "other")))
@@ -156,7 +156,7 @@ describe("a client certificate", function()
     assert.equal(401, (put(connect(7001, "n2"), "other", claim)))
   end)
 
-  it("is believed in a header only if a member has proved its id", function()
+  it("is believed in a header only if a member has proved its id #long", function()
     local _, _, c = start_cluster(function(own)
       for _, options in pairs(own) do options.tls_required = false end
     end)
@@ -171,7 +171,7 @@ describe("a client certificate", function()
   end)
 
   for lacks, tokens in pairs { ["--tls-client-ca"] = true, ["--tokens"] = false } do
-    it("shares the retries of its token's secret, even at a leader without " .. lacks, function()
+    it("shares the retries of its token's secret, even at a leader without " .. lacks .. " #long", function()
       local _, secret = start_cluster(function(own)
         own.n1.tls_client_ca, own.n1.tokens, own.n2.forward_writes = nil, tokens, true
       end)
@@ -182,7 +182,7 @@ describe("a client certificate", function()
     end)
   end
 
-  it("follows its token when that is created, rotated, removed and created again", function()
+  it("follows its token when that is created, rotated, removed and created again #long", function()
     local admin <const> = start_cluster()
     local late <const> = connect(7002, "late")
     assert.matches('"late", the name in your certificate, is unknown', late:get("a").err_msg)
@@ -198,7 +198,7 @@ describe("a client certificate", function()
     assert.same({ 403, 200 }, { put(late, "a"), (put(late, "b")) })
   end)
 
-  it("keeps its watches during a rotation, and loses them with its token", function()
+  it("keeps its watches during a rotation, and loses them with its token #long", function()
     local _, admin = start_node()
     for _, finish in ipairs {
       function() assert(admin:remove_token("app").ok and admin:create_token(APP).ok) end,
@@ -216,7 +216,7 @@ describe("a client certificate", function()
     assert.equal("nobody", identity(connect(7001, "app")))
   end)
 
-  it("shares the limit of connections with its token's secret, in both framings", function()
+  it("shares the limit of connections with its token's secret, in both framings #long", function()
     local _, secret = start_cluster(function(own) own.n1.max_connections, own.n1.tls_required = 80, false end)
     local count = 0
     repeat
@@ -245,7 +245,7 @@ describe("a client certificate", function()
     assert.equal(200, (put(browser, "app/a", { Origin = "https://kv.example.com", ["X-Requested-With"] = "page" })))
   end)
 
-  it("must be valid, from the CA, for clients, and have one name", function()
+  it("must be valid, from the CA, for clients, and have one name #long", function()
     start_node()
     for name, options in pairs {
       good = {}, expired = { ends = os.time() - 60 }, early = { begins = os.time() + 3600 },
@@ -352,7 +352,7 @@ describe("a client certificate", function()
     wait_until(function() return node.stderr:find '"forbidden","token":"app"[^\n]*"certificate":"app"' end)
   end)
 
-  it("is in the log if it is ignored, and so is a CA that expires soon", function()
+  it("is in the log if it is ignored, and so is a CA that expires soon #long", function()
     local ends <const> = os.time() + 3600
     pki:make("brief", { extensions = certificates.AUTHORITY, ends = ends })
     pki:make("foreign", { issuer = "ca", extensions = CLIENT })

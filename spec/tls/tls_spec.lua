@@ -118,7 +118,7 @@ describe("a node that strangers flood with handshakes", function()
   end)
 
   -- Lets ThreadSanitizer find data races between the handshake thread and a reload of the certificates.
-  it("replaces its certificates during the flood", function()
+  it("replaces its certificates during the flood #long", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = start(pki, TIMEOUT_MS)
     local flood <close> = flood_with_handshakes(node, pki)
@@ -194,7 +194,8 @@ describe("a node with a certificate", function()
     assert.same({ "", "end" }, { bytes, why })
   end)
 
-  it("disconnects a client that keeps requesting TLS key updates but never reads the responses #one_thread", function()
+  it("disconnects a client that keeps requesting TLS key updates but never reads the responses #one_thread #long",
+  function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = child.node { "--memory", "--tls-cert", pki:path "n1.pem", "--tls-key", pki:path "n1.key",
       "--tls-ca", pki:path "ca.pem" }
@@ -408,7 +409,7 @@ describe("members with certificates", function()
     c:wait_leader()
   end)
 
-  it("refuse a member whose certificate does not contain the member's id", function()
+  it("refuse a member whose certificate does not contain the member's id #long", function()
     local pki <close> = certificates.new { "n1", "n2", "n3" }
     local own <const> = members_with_tls(pki, { tls_required = true })
     local c <close> = nodes.cluster(nil, own)
@@ -443,7 +444,7 @@ describe("members with certificates", function()
     assert.matches("the message is from member n3, but the certificate is for n2", refused.body)
   end)
 
-  it("connect to each other again after their certificate authority was replaced", function()
+  it("connect to each other again after their certificate authority was replaced #long", function()
     local pki <close> = certificates.new { "n1", "n2", "n3" }
     local c <close> = nodes.cluster(nil, members_with_tls(pki, { tls_required = true }))
     c:wait_leader()
@@ -462,7 +463,7 @@ describe("members with certificates", function()
     c:wait_leader()
   end)
 
-  it("replace their CA without an election, and without a failure of a forwarded write", function()
+  it("replace their CA without an election, and without a failure of a forwarded write #long", function()
     local host <const> = own_host()
     local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
     local c <close> = nodes.cluster({ forward_writes = true, enable_faults = true },
@@ -502,7 +503,7 @@ describe("members with certificates", function()
     assert.same({ leader, term }, { c:wait_leader(), c.servers[leader]:status().term })
   end)
 
-  it("send no more entries to a member whose CA they have removed, until they trust that CA again", function()
+  it("send no more entries to a member whose CA they have removed, until they trust that CA again #long", function()
     local pki <close> = certificates.new { "n1", "n2", "n3" }
     local other <const> = tls.authority()
     pki:trust(pki.authority, other)
@@ -589,7 +590,7 @@ describe("a node to which openssl connects", function()
     end
   end)
 
-  it("refuses finite field groups, whose handshakes would block the node for a long time", function()
+  it("refuses finite field groups, whose handshakes would block the node for a long time #long", function()
     local defaults <const> = { OPENSSL_CONF = "/dev/null" } -- the configuration of a system may exclude these groups
     local own <const> = pki:options("n1", {})
     local other <close> = child.node(

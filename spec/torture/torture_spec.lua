@@ -12,7 +12,7 @@ describe("durable nodes", function()
     assert.is_true(counts.acknowledged > 0 and counts.kills >= 3)
   end)
 
-  it("keep acknowledged writes when kill -9 interrupts certain disk calls", function()
+  it("keep acknowledged writes when kill -9 interrupts certain disk calls #long", function()
     assert.equal(6, sweep.run { first = 27, last = 27, names = true })
     assert.equal(6, sweep.run { first = 35, last = 35, names = true, reused = true })
   end)

@@ -228,7 +228,7 @@ describe("duplicate fields", function()
     assert.same({ nil, 'line 1, column ' .. #text - 3 .. ': duplicate field "a"' }, { strict_json.decode(text) })
   end)
 
-  it("are found among 100000 fields", function()
+  it("are found among 100000 fields #long", function()
     local count <const> = 100000
     local value = strict_json.decode(object(count))
     assert.equal(count, value["field " .. count])
@@ -247,7 +247,7 @@ describe("duplicate fields", function()
     assert.matches("too many field names have the same hash", message)
   end)
 
-  it("are not searched for in an object with too many fields: the object is refused", function()
+  it("are not searched for in an object with too many fields: the object is refused #long", function()
     local limit <const> = types.limits.json_fields_max
     assert.is_table(strict_json.decode(object(limit)))
     assert.matches("more than 131072 fields", select(2, strict_json.decode(object(limit + 1))), 1, true)

@@ -89,7 +89,7 @@ describe("a blocking read", function()
     assert.same({ 404, "false" }, { c:await(stale).status, stale().headers["x-consul-knownleader"] })
   end)
 
-  it("does not see the empty state of a node that is loading a large snapshot", function()
+  it("does not see the empty state of a node that is loading a large snapshot #long", function()
     local c <close> = consul.cluster { nodes = 3, snapshot_threshold = 10, snapshot_tail = 1, install_window = 1000 }
     c:fill("a/", 100)
     c:run(200)

@@ -106,7 +106,7 @@ describe("/v1/kv", function()
     assert.equal(600, #json.decode(table.concat(pieces):match "\r\n\r\n(.*)"))
   end)
 
-  it("breaks the connection instead of cutting a listing whose view keeps too much memory", function()
+  it("breaks the connection instead of cutting a listing whose view keeps too much memory #long", function()
     local node <close> = http.node { max_value_bytes = 8 << 20 }
     for i = 1, 9 do node:put("t/" .. i, ("x"):rep(8 << 20)) end
     local connection <close> = node:connect()

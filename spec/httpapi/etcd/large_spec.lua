@@ -58,7 +58,7 @@ describe("etcd's API, in pieces,", function()
     assert.is_true(watch.chunks > 10)
   end)
 
-  it("reads, sorts, deletes and watches many keys with bounded work in each turn", function()
+  it("reads, sorts, deletes and watches many keys with bounded work in each turn #long", function()
     local c <close> = start { key_ns = 20000, turn_work_ms = 20, pending_work_max = 128 } -- a turn may visit 1000 keys
     for i = 10, 39 do c:fill("k" .. i, 100, 99 - i) end
     local watch <const>, all <const> = c:watch(prefix("k", { prev_kv = true })), c:call("kv/range", prefix "k")
@@ -192,7 +192,7 @@ describe("the watches of etcd's API", function()
     assert.matches('"count":"1"', (other.connection:read()))
   end)
 
-  it("are limited for a stream and for a token, which leaves room for other tokens", function()
+  it("are limited for a stream and for a token, which leaves room for other tokens #long", function()
     local c <close>, streams <const> = etcd.cluster { options = { tokens = true } }, {}
     local greedy <const> = { token = c:ask("POST /tokens", '{"id":"greedy","grants":{"":"r"}}').json.secret }
     local function refusal(count)
@@ -211,7 +211,8 @@ describe("the watches of etcd's API", function()
     assert.is_nil(refusal(2000))
   end)
 
-  it("that resume at a full node fail their stream after a pause, so that a client of gRPC tries again", function()
+  it("that resume at a full node fail their stream after a pause, so that a client of gRPC tries again #long",
+  function()
     local c <close>, long <const> = etcd.cluster { byte_ns = 0 }, ("k"):rep(4000)
     local client <const>, resume <const> = grpc.connect(c), { { long, long .. "z", c:put "other" } }
     local stream <const>, requests <const> = client:open("Watch/Watch"):send { { "a" } }, {}

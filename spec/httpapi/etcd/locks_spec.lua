@@ -242,7 +242,7 @@ describe("a waiter for a lock", function()
     assert.equal(moved.key .. "=", c:list())
   end)
 
-  it("gives up its place at its deadline, among a thousand waiters on one connection of gRPC", function()
+  it("gives up its place at its deadline, among a thousand waiters on one connection of gRPC #long", function()
     local holder <const>, client <const>, ids <const> = lock(), grpc.connect(c, c.follower), {}
     for i = 1, 1000 do ids[i] = lease() end
     for i, id in ipairs(ids) do
@@ -299,7 +299,7 @@ describe("the waiters for locks leave room for Unlock", function()
     assert.same({ "0", "open" }, { last:status(1000), wait(client, "taken", 1):status() })
   end)
 
-  it("among the requests of their node", function()
+  it("among the requests of their node #long", function()
     local calls <const> = {}
     for left = PER_CLIENT, 1, -PER_CONNECTION do
       calls[#calls + 1] = wait(grpc.connect(c), "job", math.min(left, PER_CONNECTION))

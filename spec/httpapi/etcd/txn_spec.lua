@@ -106,7 +106,7 @@ describe("the limits of a transaction", function()
     assert.equal(TOO_MANY, c:try("kv/txn", { success = each(10001, put) }))
   end)
 
-  it("count the list of its answers in the memory for reads", function()
+  it("count the list of its answers in the memory for reads #long", function()
     local c <close> = etcd.cluster { options = { max_txn_ops = 10000, max_memory_bytes = 24 << 20 } }
     local function try(width, ...)
       local inner <const> = nested(nil, each(width, function() return nested() end))

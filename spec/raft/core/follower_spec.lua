@@ -78,7 +78,7 @@ describe("a follower", function()
     assert.same({ 1, 2, 2 }, c:log(2))
   end)
 
-  it("eventually has the correct log, even if messages are reordered or duplicated", function()
+  it("eventually has the correct log, even if messages are reordered or duplicated #long", function()
     -- Each message is { prev_index, prev_term, the term of its only entry }.
     local parts = { { 0, 0, 1 }, { 1, 1, 1 }, { 2, 1, 2 }, { 3, 2, 2 } }
     for round = 0, 4 ^ 5 - 1 do

@@ -1,12 +1,13 @@
 --- Sends a node random messages that are well-formed, but often have wrong content. A faulty or malicious member could
 -- send such messages. The node must keep running.
+local effort = require "spec.support.effort"
 local kvsm = require "native.kvsm"
 local raft = require "native.raft"
 local sim = require "kvserver.sim"
 
 local nodes = require "spec.raft.node.nodes"
 
-local ROUNDS <const> = math.tointeger(os.getenv("HOSTILE_ROUNDS")) or 20
+local ROUNDS <const> = math.tointeger(os.getenv("HOSTILE_ROUNDS")) or effort.choose(6, 20)
 local MESSAGES <const> = 1500 -- per round
 local FAR <const> = 1 << 62 -- an index or term that is valid, but far above all real ones
 

@@ -169,7 +169,7 @@ describe("a proposal", function()
     assert.equal("closed", (n[1]:outcome(appended)))
   end)
 
-  it("is cancelled without a search through the 60,000 proposals of the same turn", function()
+  it("is cancelled without a search through the 60,000 proposals of the same turn #long", function()
     local waits, command <const> = {}, put("k", "v")
     for i = 1, 60000 do waits[i] = assert(n[1]:propose(command)) end
     local middle <const> = waits[#waits // 2]
@@ -195,7 +195,8 @@ describe("a proposal", function()
     assert.same({ nil, "too_large" }, { n[1]:propose { op = "mput", entries = entries } })
   end)
 
-  it("is refused while 128 MB of entries are uncommitted, even if the clients that sent them have timed out", function()
+  it("is refused while 128 MB of entries are uncommitted, even if the clients that sent them have timed out #long",
+  function()
     n:__close()
     n = nodes.new(3, { message_bytes_max = 1 << 22 })
     n:elect(1)
@@ -230,7 +231,7 @@ describe("a proposal", function()
     assert.is_truthy(n[1]:propose(large))
   end)
 
-  it("is held back while 32 MB wait to be applied, and is refused while 128 MB wait", function()
+  it("is held back while 32 MB wait to be applied, and is refused while 128 MB wait #long", function()
     local large, waits, last_index = put("k", ("v"):rep(1 << 20)), {}, n[1]:status().last_index
     n.down[2], n.down[3] = true, true
     repeat

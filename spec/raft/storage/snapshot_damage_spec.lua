@@ -35,7 +35,7 @@ describe("a snapshot file", function()
     assert.is_nil(found.keys)
   end
 
-  it("is refused if any bit is flipped", function()
+  it("is refused if any bit is flipped #long", function()
     for offset = 0, #text - 1 do
       for bit = 0, 7 do
         assert.is_true(d:flip(NAME, offset, bit))

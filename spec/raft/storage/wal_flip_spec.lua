@@ -31,7 +31,7 @@ describe("a write-ahead log with a flipped bit", function()
     return counts
   end
 
-  it("is refused or loses only its last batch, and never returns a wrong value", function()
+  it("is refused or loses only its last batch, and never returns a wrong value #long", function()
     local world <close> = small()
     world:kill()
     world.disk:open("wal/filling-99.tmp", "create"):close()
@@ -45,7 +45,7 @@ describe("a write-ahead log with a flipped bit", function()
     assert.equal(wal_bytes.BATCH_HEAD_BYTES + batches[#batches].bytes, counts[2])
   end)
 
-  it("is either refused or opened without any loss after a clean shutdown", function()
+  it("is either refused or opened without any loss after a clean shutdown #long", function()
     local world <close> = small()
     local states = world.states
     assert.is_true(world.w:seal())

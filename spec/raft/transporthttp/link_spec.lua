@@ -53,7 +53,8 @@ describe("a link between two Raft nodes", function()
     assert.equal(32, count) -- each message has a little more than 1 MiB, and the limit is 32 MiB
   end)
 
-  it("sends a message that is larger than the in-flight byte limit, even if other messages are in flight", function()
+  it("sends a message that is larger than the in-flight byte limit, even if other messages are in flight #long",
+  function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() }, { timeout_ms = 60000 })
     local command = { op = "put", key = "k", value = ("v"):rep(1 << 20) }
