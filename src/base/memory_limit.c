@@ -113,16 +113,16 @@ void memory_limit_discount_mappings(void) {
   unused_mapped_bytes = usage.mapped - usage.resident;
 }
 
-void memory_limit_trim(uint64_t limit) {
-  static _Thread_local uint64_t least; /* the lowest resident size since the last trim */
+void memory_limit_trim(uint64_t limit, uint64_t kernel_bytes) {
+  static _Thread_local uint64_t least; /* the lowest use since the last trim */
   struct rusage peak;
   if (limit > (uint64_t)TRIMMED_GIB_MAX << 30 || machine_current() != NULL) return;
-  if (getrusage(RUSAGE_SELF, &peak) != 0 || (uint64_t)peak.ru_maxrss * 1024 < limit / 4 * 3) return;
-  const uint64_t resident = read_usage().resident;
-  lower(&least, resident);
-  if (resident < limit / 4 * 3 || resident - least < limit / TRIM_GROWTH_DIVISOR) return;
+  if (getrusage(RUSAGE_SELF, &peak) != 0 || (uint64_t)peak.ru_maxrss * 1024 + kernel_bytes < limit / 4 * 3) return;
+  const uint64_t used = read_usage().resident + kernel_bytes;
+  lower(&least, used);
+  if (used < limit / 4 * 3 || used - least < limit / TRIM_GROWTH_DIVISOR) return;
   memory_trim();
-  least = read_usage().resident;
+  least = read_usage().resident + kernel_bytes;
 }
 
 void memory_limit_update(uint64_t *bytes) {

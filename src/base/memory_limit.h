@@ -19,7 +19,8 @@ bool memory_limit_counts_mappings(void);
 /* Measures these mappings, so that memory_limit_update subtracts them. Call this before other threads call that. */
 void memory_limit_discount_mappings(void);
 /* Returns the free blocks of malloc to the kernel if the process has grown near `limit`. Otherwise they would stay
- * resident after a peak of requests, while the data grows elsewhere. */
-void memory_limit_trim(uint64_t limit);
+ * resident after a peak of requests, while the data grows elsewhere.
+ * `kernel_bytes`, the buffers of sockets, count as used: the kernel cannot reuse a free block of the heap. */
+void memory_limit_trim(uint64_t limit, uint64_t kernel_bytes);
 
 #endif

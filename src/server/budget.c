@@ -168,7 +168,7 @@ void budget_update(struct budget *budget, struct data_size data, uint64_t now_ms
   if (is_due) check_options(budget, spare);
   if (now_ms < budget->trim_due_ms) return;
   budget->trim_due_ms = now_ms + TRIM_PAUSE_MS;
-  memory_limit_trim(budget->memory_bytes);
+  memory_limit_trim(budget->memory_bytes, budget->shares[SHARE_UNREAD].used);
 }
 
 void budget_init(struct budget *budget, const struct config *config, bool is_in_memory) {
