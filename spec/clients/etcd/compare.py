@@ -188,7 +188,8 @@ class Comparison:
             silent_ids = []
             for watch, created in zip(watches, theirs.created):
                 start, filters = watch.get("start_revision", 0), watch.get("filters", [])
-                has_events = start != FUTURE and len(filters) < 2 and any(contains(watch, key) for key in KEYS)
+                interval = {**watch, "key": watch["key"] or encode(b"\0")}  # an empty key stands for the least one
+                has_events = start != FUTURE and len(filters) < 2 and any(contains(interval, key) for key in KEYS)
                 if "canceled" not in created and (has_events or 0 != start < mark):
                     for stream in (theirs, ours):
                         stream.read_until(created.get("watch_id", "0"), self.calls.revision - ("NOPUT" in filters))
