@@ -56,6 +56,7 @@ local locks = require "kvserver.lock"
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
 local signatures = require "kvserver.client.signatures"
+local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local tls = require "kvserver.tls"
@@ -359,7 +360,7 @@ function M.entries(entries)
   end
   if #list == 0 then
     for key, value in pairs(entries) do list[#list + 1] = { key = key, value = value } end
-    table.sort(list, function(a, b) return a.key < b.key end)
+    table.sort(list, function(a, b) return spelling.is_before(a.key, b.key) end)
   end
   return list
 end

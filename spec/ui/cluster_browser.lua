@@ -185,6 +185,22 @@ describe("the page of a cluster", function()
       b:wait_gone " m "
     end)
 
+    it("binary keys in byte order, and unlike text keys", function()
+      assert(c:mput({ ["p/%FF"] = "text", ["p/\0%FF"] = "binary", ["p/é"] = "", z = "" }).ok)
+      b:go(node:url "/ui/#data")
+      b:click "p/"
+      b:wait "p/ %FF é ␀%FF z"
+      assert(c:put("p/\0%80", "").ok)
+      b:wait "p/ %FF ␀%80 é ␀%FF z"
+      b:click "␀%FF"
+      b:wait "binary"
+      b:click "Edit"
+      b:fill("New value", "edited")
+      b:click "Save"
+      b:wait "Saved."
+      assert.same({ "text", "edited" }, { c:get("p/%FF").value, c:get("p/\0%FF").value })
+    end)
+
     it("many keys in pages, without reading the content of folders", function()
       local entries <const> = {}
       for i = 1, 3000 do entries[i] = { key = ("big/%05d"):format(i), value = "" } end

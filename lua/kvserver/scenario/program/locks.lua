@@ -49,21 +49,22 @@ local function renew(self, used, sender)
 end
 
 local function observe_write(self, op, meaning, lease)
-  local old <const>, asks <const> = self.claims[op.key], op.expires or op.lock == "acquire"
+  local written <const> = spelling.bytes(op.key) -- as in the requests of etcd's API
+  local old <const>, asks <const> = self.claims[written], op.expires or op.lock == "acquire"
   if op.skipped or op.kind == "put" and op.saw == false then
     if not asks or not old or meaning.contender then return end
     local asker <const> = self.leases[meaning.uses_lease]
     if asker ~= old.lease then old.is_wanted = true end
-    if asker then asker.wants = op.key end
+    if asker then asker.wants = written end
   elseif op.kind == "delete" and op.saw ~= false or op.lock == "release" then
     for key in pairs(op.is_prefix and self.claims or {}) do
-      if spelling.has_prefix(key, op.key) then self.claims[key] = nil end
+      if key:sub(1, #written) == written then self.claims[key] = nil end
     end
-    self.claims[op.key] = nil
+    self.claims[written] = nil
   elseif asks and lease and not (old and old.lease == lease) then
     self.claims_count, lease.has_keys, lease.wants = self.claims_count + 1, true, nil
-    self.claims[op.key] =
-      { key = op.key, lease = lease, number = self.claims_count, is_conditional = not meaning.overwrites }
+    self.claims[written] =
+      { key = written, lease = lease, number = self.claims_count, is_conditional = not meaning.overwrites }
   end
 end
 
@@ -77,7 +78,7 @@ function Locks:observe(request)
   for _, key in ipairs(meaning.writes and {} or meaning.keys) do self.read[key] = true end
   for _, op in ipairs(request.operations) do
     if op.kind == "get" then
-      self.read[op.key] = true
+      self.read[spelling.bytes(op.key)] = true
     elseif op.key and op.outcome == "ok" then
       observe_write(self, op, meaning, lease)
     end
@@ -126,7 +127,7 @@ end
 -- @treturn boolean
 function Locks:is_of_holder(request, held)
   local meaning <const> = request.meaning
-  local claim <const> = meaning.contender and self.claims[spelling.of(meaning.contender.key)]
+  local claim <const> = meaning.contender and self.claims[meaning.contender.key]
   local path <const> = claim and claim.lease.path or not meaning.overwrites and meaning.uses_lease
   local is_work = next(held) ~= nil and not path and meaning.keys[1] ~= nil
   for name, holder in pairs(held) do
@@ -144,7 +145,7 @@ end
 function Locks:updates_of(request)
   local keys <const> = {}
   for _, op in ipairs(request.meaning.keys and request.operations or {}) do
-    local is_update <const> = op.kind == "put" and self.read[op.key] and not self.claims[op.key] and not op.lock
+    local is_update <const> = op.kind == "put" and self.read[spelling.bytes(op.key)] and not self.claims[written] and not op.lock
     if is_update then keys[#keys + 1] = op.key end
   end
   return keys[1] and next((self:roles(request.sender))) and keys or nil
