@@ -58,7 +58,6 @@ static void push_append_reply(lua_State *L, const struct raft_append_reply *repl
   lua_set_integer(L, "conflict_term", reply->conflict_term);
   lua_set_integer(L, "round", reply->round);
   lua_set_boolean(L, "disk_full", reply->disk_full);
-  if (reply->awaits_commit) lua_set_boolean(L, "awaits_commit", true);
   if (reply->is_unfit) lua_set_boolean(L, "unfit", true);
   if (reply->misses_leader) lua_set_boolean(L, "misses_leader", true);
   if (reply->could_replace) lua_set_boolean(L, "could_replace", true);
@@ -176,7 +175,6 @@ static void check_append_reply(lua_State *L, int table, struct raft_append_reply
                                  .conflict_term = lua_raft_integer(L, table, "conflict_term"),
                                  .round = lua_raft_integer(L, table, "round"),
                                  .disk_full = lua_raft_boolean(L, table, "disk_full"),
-                                 .awaits_commit = lua_raft_boolean(L, table, "awaits_commit"),
                                  .is_unfit = lua_raft_boolean(L, table, "unfit"),
                                  .misses_leader = lua_raft_boolean(L, table, "misses_leader"),
                                  .could_replace = lua_raft_boolean(L, table, "could_replace"),

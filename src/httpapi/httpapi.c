@@ -168,10 +168,6 @@ void httpapi_set_leader(struct httpapi *api, uint64_t leader) {
   api_set_leader(api, leader);
 }
 
-bool httpapi_has_watchers(const struct httpapi *api) {
-  return watchers_exist(api);
-}
-
 void httpapi_end_turn(struct httpapi *api) {
   held_views_trim(api);
   for (const struct dialect *const *dialect = api->dialects; *dialect != NULL; dialect++)

@@ -70,8 +70,6 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node);
 enum status raft_node_transfer(struct raft_node *node, const char *id, uint64_t now_ms);
 /* Notes that the node will stop soon, so that it does not become the leader. It still votes and stores entries. */
 void raft_node_leave(struct raft_node *node);
-/* Sets whether clients wait for changes at this node. If so, it learns of commits at once (raft/reads.h). */
-void raft_node_set_watched(struct raft_node *node, bool is_watched);
 /* Takes a snapshot now, even if the threshold is not reached. Errors:
  * - STATUS_OVERLOADED: another snapshot is being taken, or a large command is only partly applied.
  * - STATUS_INVALID: the newest snapshot already covers all applied entries.

@@ -67,7 +67,6 @@ static int highest_difference(uint64_t a, uint64_t b) {
 static void reads_await(struct reads *reads, struct raft_wait *wait) {
   bool is_ready = wait->index <= reads->applied;
   int bit = highest_difference(wait->index, reads->applied);
-  if (wait->index > reads->wanted_index) reads->wanted_index = wait->index;
   list_push_back(is_ready ? &reads->ready : &reads->applying[bit], &wait->link);
 }
 
@@ -97,7 +96,6 @@ static enum status add(struct reads *reads, struct raft_wait *wait) {
     return STATUS_OVERLOADED;
   }
   deadlines_add(&reads->context->deadlines, wait);
-  if (reads->waiting == 0) reads->wanted_index = 0;
   reads->waiting++;
   reads->context->has_work = true;
   wait->is_write = false;
@@ -218,28 +216,6 @@ void reads_receive_reply(struct reads *reads, const struct raft_message *message
   if (list_empty(&reads->sent)) reads->retry_ms = UINT64_MAX;
 }
 
-static bool has_waiters(const struct reads *reads) {
-  return reads->is_watched || (reads->waiting > 0 && reads->wanted_index > reads->context->core.commit_index);
-}
-
-void reads_fill(struct reads *reads, struct raft_message *message) {
-  if (message->type != RAFT_APPEND_REPLY) return;
-  if (!has_waiters(reads) && reads->context->now_ms >= reads->awaited_until_ms) return;
-  message->as.append_reply.awaits_commit = true;
-  reads->announced_index = message->as.append_reply.received_index;
-}
-
-static void announce_waiters(struct reads *reads) {
-  const struct raft_context *context = reads->context;
-  const struct raft *core = &context->core;
-  if (!has_waiters(reads)) return;
-  /* A client that polls comes back soon, and should not cause a read round each time. */
-  reads->awaited_until_ms = context->now_ms + context->options.heartbeat_ms;
-  if (core->verified_index <= core->commit_index || core->verified_index <= reads->announced_index) return;
-  reads->announced_index = core->verified_index;
-  ask_leader(reads);
-}
-
 void reads_start(struct reads *reads) {
   const struct raft_context *context = reads->context;
   if (context->failed) return;
@@ -255,7 +231,6 @@ void reads_start(struct reads *reads) {
     list_move_all(&reads->sent, &reads->unsent);
     reads->retry_ms = UINT64_MAX;
   }
-  if (context->core.leader != RAFT_NONE && context->core.members.is_founded) announce_waiters(reads);
   if (!list_empty(&reads->unsent) && context->core.leader != RAFT_NONE) ask_leader(reads);
 }
 
@@ -271,5 +246,4 @@ void reads_restart(struct reads *reads) {
   reads->retry_ms = UINT64_MAX;
   refuse_remote(reads, &reads->remote_unsent);
   refuse_remote(reads, &reads->remote_sent);
-  reads->announced_index = 0;
 }

@@ -3,11 +3,7 @@
  * once for all reads of a turn. In both cases, the read ends when this node has applied all entries up to the read
  * index.
  *
- * When the leader changes, unconfirmed reads are restarted.
- *
- * A follower learns of a commit from the leader's next message. If a client waits for new entries, the follower says so
- * in its replies, and the leader sends that message at once. If the client comes after the reply, the follower asks for
- * a read index: the read round gives it another message to reply to. */
+ * When the leader changes, unconfirmed reads are restarted. */
 #ifndef KV_RAFT_READS_H
 #define KV_RAFT_READS_H
 
@@ -28,11 +24,6 @@ struct reads {
   uint64_t request_id; /* follower: id of the newest read request to the leader */
   uint64_t retry_ms;   /* follower: when to ask the leader again; UINT64_MAX: no reply is expected */
 
-  bool is_watched;           /* clients wait for changes */
-  uint64_t wanted_index;     /* at least the highest index for which a read waits */
-  uint64_t awaited_until_ms; /* until then, replies say that clients wait */
-  uint64_t announced_index;  /* the leader was told that clients wait for the entries up to this index */
-
   uint32_t remote_count;
   struct list remote_unsent; /* leader: struct remote_read, the read requests of followers */
   struct list remote_sent;
@@ -48,8 +39,6 @@ void reads_receive_request(struct reads *reads, const struct raft_message *messa
 void reads_receive_reply(struct reads *reads, const struct raft_message *message);
 /* Begins one round, or sends one request to the leader, for all new reads together. */
 void reads_start(struct reads *reads);
-/* Notes in an outgoing message whether clients wait for new entries. */
-void reads_fill(struct reads *reads, struct raft_message *message);
 /* Handles the reads whose round is confirmed:
  * - Reads of this node begin to wait until their read index is applied.
  * - Requests of followers get a reply. */

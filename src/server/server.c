@@ -216,7 +216,6 @@ static void on_turn_end(struct io_hook *hook) {
   fit_connections(server);
   dkv_expire(server->dkv);
   httpapi_end_turn(server->api);
-  raft_node_set_watched(server->raft, httpapi_has_watchers(server->api));
   bool more = kvsm_reclaim(server->sm, RECLAIM_STEPS_PER_TURN);
   /* The HTTP server may have queued requests after the Raft node's part of the turn. These requests need another
    * turn. */

@@ -21,14 +21,10 @@ describe("a commit", function()
   end)
   after_each(function() n:__close() end)
 
-  it("is sent at once, and only to the follower at which a client waits", function()
-    local wait <const> = n[2]:wait_applied(3)
+  it("is sent at once to each follower, even if no client waits there", function()
     write()
-    assert.equal("ok", (n[2]:outcome(wait)))
-    assert.same({ 2 }, notices)
-    n:run(100)
-    write()
-    assert.same({ 2 }, notices)
+    assert.same({ 2, 3 }, notices)
+    for number = 2, 3 do assert.equal(3, n[number]:status().last_applied) end
   end)
 
   for name, hung in pairs { ["the commit"] = {}, ["the acknowledgement"] = { true, false, true } } do
@@ -64,6 +60,6 @@ describe("a commit", function()
     end
     n:settle(count)
     assert.equal("ok", (n[2]:outcome(wait)))
-    assert.same({ 2 }, notices)
+    assert.same({ 2, 3 }, notices)
   end)
 end)

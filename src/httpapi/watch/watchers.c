@@ -64,10 +64,6 @@ static void wake_filter(void *context, struct filter *filter) {
     wake(CONTAINER_OF(filter->waiting.next, struct watcher, filter_link), record->index - 1);
 }
 
-bool watchers_exist(const struct httpapi *api) {
-  return !list_empty(&api->watchers->all);
-}
-
 void watchers_wake_all(const struct httpapi *api) {
   const struct list *all = &api->watchers->all;
   for (struct list *link = all->next; link != all; link = link->next)

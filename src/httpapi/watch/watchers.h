@@ -21,7 +21,6 @@ struct watchers *watchers_create(uint64_t seed);  /* returns owned */
 void watchers_destroy(struct watchers *watchers); /* end all watchers first */
 /* Wakes the watchers of the keys that have changed. Returns true if changes are left for the next turn. */
 bool watchers_wake_changed(struct httpapi *api);
-bool watchers_exist(const struct httpapi *api);
 void watchers_wake_all(const struct httpapi *api);
 /* Returns whether the watchers of all applied changes were woken. */
 bool watchers_are_woken(const struct httpapi *api);

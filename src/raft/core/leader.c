@@ -128,8 +128,6 @@ void raft_peer_read(struct raft *raft, uint64_t peer, uint64_t term, struct raft
   bool knows_commits = raft_leads(raft) && raft->commit_index >= raft->term_first_index;
   if (!knows_commits || position < 0 || term != raft->hard_state.term) return;
   if (!raft_can_decide(raft, raft_own_bit(raft) | raft_bit((uint8_t)position))) return;
-  /* The reply to a round would also say whether clients wait for the entries that are not committed yet. */
-  if (raft->commit_index < raft->last_index) raft->peers[position].awaited_index = raft->last_index;
   out->read_index = raft->commit_index;
   out->accepted = true;
 }

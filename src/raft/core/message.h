@@ -55,7 +55,6 @@ struct raft_append_reply {
   bool is_unfit;           /* the sender could not serve clients as the leader (raft/health/fitness.h) */
   bool misses_leader;      /* the sender's last request to the leader has got no reply (raft/health/probes.h) */
   bool could_replace;      /* this has lasted for long, and the sender can reach a majority without the leader */
-  bool awaits_commit;      /* a client of the sender waits, so it wants to know when received_index is committed */
   uint64_t digest_index;   /* the newest index with a digest (raft/health/digests.h); 0: none */
   uint64_t digest;         /* digest of the sender's state after this index */
 

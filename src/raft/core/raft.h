@@ -232,8 +232,7 @@ struct raft_peer {
   uint64_t sent_round;  /* the newest read round that was sent to the peer */
   uint64_t probe_round; /* round of the newest probe; refusals from earlier rounds are ignored */
 
-  uint64_t awaited_index; /* clients of the peer wait for the entries up to this index */
-  uint64_t told_index;    /* the commit index that the peer has once the sent messages have arrived */
+  uint64_t told_index; /* the commit index that the peer has once the sent messages have arrived */
 
   bool heartbeat_due;
   bool disk_full;                    /* the peer's last reply reported a full disk */

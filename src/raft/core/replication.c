@@ -100,12 +100,12 @@ static void check_arrival(struct raft *raft, uint8_t position, struct raft_outpu
   peer->check_ms = raft->now_ms + raft_min(raft->now_ms - peer->entries_ms, raft->config.election_max_ms);
 }
 
-/* Sends the commit index to a peer whose clients wait for it. While writes follow each other, their entries carry the
- * index, so only the last commit needs a message. */
+/* Sends a new commit index, so that the peer's clients see a write before the next heartbeat. While writes follow each
+ * other, their entries carry the index, so only the last commit needs a message. */
 static void tell_commit(struct raft *raft, uint8_t position, struct raft_output *out) {
   struct raft_peer *peer = &raft->peers[position];
   if (raft->commit_index < raft->last_index) return;
-  if (raft_min(peer->awaited_index, peer->received_index) <= peer->told_index) return;
+  if (peer->received_index <= peer->told_index) return;
   peer->heartbeat_due = true;
   send_control(raft, position, out);
 }
@@ -213,7 +213,6 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   bool possible = reply->match_index <= raft->last_index && reply->received_index <= raft->last_index;
   bool was_behind = peer->match_index < raft->last_index;
   if (possible) advance(raft, peer, reply->match_index, reply->received_index);
-  if (possible && reply->awaits_commit) peer->awaited_index = raft_max(peer->awaited_index, reply->received_index);
   if (was_behind && peer->match_index == raft->last_index) raft_peer_caught_up(raft, message->from);
   if (!reply->success) handle_refusal(raft, peer, reply);
   if (peer->disk_full && peer->state == RAFT_PEER_REPLICATE) raft_probe(raft, peer, peer->received_index + 1);

@@ -160,12 +160,6 @@ enum status raft_node_transfer(struct raft_node *node, const char *id, uint64_t 
   return raft_context_step(&node->context, event)->accepted ? STATUS_OK : STATUS_NOT_LEADER;
 }
 
-void raft_node_set_watched(struct raft_node *node, bool is_watched) {
-  const struct raft *core = &node->context.core;
-  if (is_watched && !node->reads.is_watched && core->verified_index > core->commit_index) node->context.has_work = true;
-  node->reads.is_watched = is_watched;
-}
-
 void raft_node_leave(struct raft_node *node) {
   node->fitness.is_leaving = true;
   node->context.has_work = true;

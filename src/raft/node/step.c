@@ -113,7 +113,6 @@ const struct raft_output *step_core(struct raft_context *context, struct raft_ev
     fitness_fill(context, &out->messages[i]);
     capacity_fill(&node->proposals.capacity, &out->messages[i]);
     probes_fill(&node->probes, &out->messages[i]);
-    reads_fill(&node->reads, &out->messages[i]);
     outbox_send(&node->outbox, &out->messages[i], is_reply ? token : NULL);
     if (is_reply) token = NULL;
   }

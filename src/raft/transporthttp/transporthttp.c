@@ -28,8 +28,8 @@ enum {
   REFUSAL_LOG_MS = 1000     /* minimum time between two log lines about refused senders */
 };
 
-/* Carries raft_append_reply.awaits_commit. Older members ignore a header, but would refuse a new field. */
-#define AWAITS_HEADER "Raft-Awaits-Commit"
+/* Without this line in a reply, a leader of 0.4.0 reports a commit only with its next message. */
+#define AWAITS_COMMIT "Raft-Awaits-Commit: 1\r\n"
 
 static const char json_type[] = "application/json";
 static const char path_prefix[] = "/raft/";
@@ -156,10 +156,7 @@ static void on_response(void *context, enum status status, const struct http_mes
     link_fail(link, err.text);
   } else {
     char address[ADDRESS_CHARS_MAX];
-    struct bytes value;
     address[0] = '\0';
-    if (dto.message.type == RAFT_APPEND_REPLY)
-      dto.message.as.append_reply.awaits_commit = http_header_find(response, AWAITS_HEADER, &value);
     if (dto.message.type == RAFT_IDENTITY) node_address_format(&link->peer->at, address);
     link_succeed(link);
     transport->events.receive(transport->events.context, &dto.message, bytes_of(address), NULL, now_ms(transport));
@@ -288,9 +285,9 @@ static void transport_reply(struct raft_transport *base, const struct node_addre
       dto_binary_encode(&dto, &transport->scratch);
     else
       CHECK(dto_json_encode(&dto, &transport->scratch) == STATUS_OK); /* cannot fail: a reply has no entries */
-    bool awaits = message->type == RAFT_APPEND_REPLY && message->as.append_reply.awaits_commit;
+    bool awaits = message->type == RAFT_APPEND_REPLY;
     http_exchange_reply(exchange, expected ? 200 : STATUS_MISDIRECTED, inbound->json ? json_type : DTO_BINARY_TYPE,
-                        awaits ? bytes_of(AWAITS_HEADER ": 1\r\n") : none, buffer_view(&transport->scratch));
+                        awaits ? bytes_of(AWAITS_COMMIT) : none, buffer_view(&transport->scratch));
   } else if (!inbound->json) {
     http_exchange_reply(exchange, 204, NULL, none, none);
   } else if (!shape->has_reply) {
