@@ -51,7 +51,7 @@ local rows <const> = {
   } },
   { "httpapi", {
     "base", "types", "http", "distributedkv", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls",
-    "httpapi/watch", "httpapi/routes/routes.h", "httpapi/consul/consul.h", "httpapi/etcd/etcd.h",
+    "io/loop.h", "httpapi/watch", "httpapi/routes/routes.h", "httpapi/consul/consul.h", "httpapi/etcd/etcd.h",
   } },
   { "raft/base", {
     "base", "types", "metrics/histogram.h", "kvsm", "raft/core", "raft/storage", "distributedkv/consensus.h",

@@ -123,7 +123,7 @@ local PAIRS <const> = {
   { "a snapshot from the leader", "no snapshot", config = { snapshot_threshold = 2, segment_bytes = 4096 }, [[
     local seen, late, client = observer.watch(c), c:followers()[1], c:client()
     {{late:stop()|}}
-    for i = 1, {{40|4}} do client:put("k", ("v"):rep(1000)) c:wait_converged() end
+    for i = 1, {{40|4}} do client:put("k", ("v"):rep(1000)) c:wait_converged() kv.sleep "50ms" end
     late:start()
     c:wait_converged()
     kv.sleep "100ms"

@@ -104,7 +104,8 @@ describe("a client with many costly commands", function()
     it(("delays the writes of another client by at most three commands, with %s"):format(name), function()
       local world <close>, client, leader = start { nodes = 3, backlog_ms = 150 }
       fill(client, "k/", 200)
-      local one_ms <const> = client:ask(flooding[1]:match "^[^?]*", flooding[2]).ms
+      local one_ms = 0 -- the longest time is compared with the longest time
+      for _ = 1, 10 do one_ms = math.max(one_ms, client:ask(flooding[1]:match "^[^?]*", flooding[2]).ms) end
       flood(world, leader, 8, 20, table.unpack(flooding))
       assert(world:run(400))
       local end_ms <const> = world:now() + 1000

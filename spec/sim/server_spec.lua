@@ -115,6 +115,7 @@ describe("a simulated node", function()
       assert.is_true(world:restart(node))
       await(world, function() return world:leader() and world:status(node).votes end)
       leader = world:leader()
+      await(world, function() return world:status(leader).last_applied == world:status(leader).last_index end)
     end
     await(world, function() return ask(world, leader, create).ok end)
   end)

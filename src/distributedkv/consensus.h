@@ -102,6 +102,9 @@ struct raft_freshness {
    * election timeouts, it has had no leader, or has not received the entries that its leader has committed. */
   enum status contact;
   bool is_leader_unreachable; /* the node may follow the log, but the leader does not reply to its requests */
+  bool reaches_leader;        /* the node is a follower, hears its leader, and gets replies; it may get no entries */
+  uint64_t round_trip_ms;     /* of a recent request to the leader; at most an election timeout */
+  uint64_t committed_index;   /* the highest index that the node knows to be committed, even if it lacks the entry */
   /* The node has caught up since its start, and has applied all entries that it knows to be committed. */
   bool is_whole;
   /* The time since the state last had all entries that a leader had committed. 0 at a leader that has contact with a

@@ -2,6 +2,7 @@
  *   1. The head selects a row of the routes, and decides whether the body is read.
  *   2. The request must be meant for this node and its cluster.
  *   3. The state must be new enough to judge the token, and the token must have the right to use the route.
+ *      A follower that is behind leaves this, and the whole request, to the leader.
  *   4. A follower passes a write to the leader.
  *   5. The headers are checked, and the dialect decodes the query and the body.
  * A request that was held for a newer state or for a leader begins again at step 3. */
@@ -167,7 +168,7 @@ static void resolve(void *context, const struct http_message *head, const char *
    * must not close, as it does when a body is skipped. */
   if (route != NULL && !request.is_forwarded) {
     if (access_has_token(&request)) plan->client = access_token_hash(request.token);
-    plan->skips_body = !access_is_identified(&request);
+    plan->skips_body = !access_is_identified(&request) && !trust_needs_leader(&request);
   }
   if (plan->body == HTTP_BODY_AWAITS_CONTINUE && !needs_body(&request)) plan->skips_body = true;
 }
@@ -185,16 +186,34 @@ static bool split_path(struct request *request) {
   return true;
 }
 
+static void pass_write(const struct request *request) {
+  const struct route *route = request->route;
+  struct bytes path = request->http->path;
+  if (strcmp(route->path + route->path_bytes, "{key}") == 0) /* only the leader decodes the key */
+    trace_set_key(request, bytes_make(path.data + route->path_bytes, path.len - route->path_bytes));
+  leader_pass(request);
+}
+
+/* A token that this node knows still counts against its limits here, and is named in the audit log. */
+static void pass_unjudged(struct request *request) {
+  if ((request->token != NULL && !access_check_route(request)) || !params_read(request, PARAM(FORWARD))) return;
+  if (route_writes(request->route))
+    pass_write(request);
+  else if (!leader_relay_read(request))
+    api_write_old_state(request->api, request->exchange);
+}
+
 /* Each check that returns false has refused the request, or holds it. */
 static void check_and_run(struct request *request) {
   const struct route *route = request->route;
   if ((route->params & PARAM(LAST_EVENT_ID)) != 0) events_note_client(request->http, request->exchange);
+  if (trust_needs_leader(request)) {
+    pass_unjudged(request);
+    return;
+  }
   if (!trust_admit(request) || !access_check_route(request) || !params_read(request, PARAM(FORWARD))) return;
   if (api_is_for_leader(request->api, route) && !(route->may_only_read && request->params.forwards)) {
-    struct bytes path = request->http->path;
-    if (strcmp(route->path + route->path_bytes, "{key}") == 0) /* only the leader decodes the key */
-      trace_set_key(request, bytes_make(path.data + route->path_bytes, path.len - route->path_bytes));
-    leader_pass(request);
+    pass_write(request);
     return;
   }
   if (!split_path(request) || !input_check_headers(request)) return;

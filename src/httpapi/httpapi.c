@@ -8,10 +8,12 @@
 #include "httpapi/access/trust.h"
 #include "httpapi/calls/held_views.h"
 #include "httpapi/calls/leader.h"
+#include "httpapi/calls/read_copies.h"
 #include "httpapi/input/input.h"
 #include "httpapi/internal.h"
 #include "httpapi/routes/routes.h"
 #include "httpapi/watch/watchers.h"
+#include "io/loop.h"
 
 #include <stdlib.h>
 
@@ -69,6 +71,10 @@ static void create_dialects(struct httpapi *api) {
     api->dialect_states[i] = api_dialects[i]->create(api);
 }
 
+static void wake_loop(void *loop) {
+  io_loop_wake(loop);
+}
+
 struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *config,
                                const struct httpapi_options *options) {
   struct httpapi *api = xcalloc(1, sizeof *api);
@@ -91,6 +97,9 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   list_init(&api->held_views);
   list_init(&api->pauses);
   list_init(&api->relays);
+  list_init(&api->read_copies);
+  api->lag.dkv = dkv;
+  api->lag_timer = io_timer_create(options->loop, wake_loop, options->loop);
   api->watchers = watchers_create(options->clock_us());
   api->access = access_create(api);
   access_refresh(api);
@@ -102,6 +111,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
 void httpapi_destroy(struct httpapi *api) {
   CHECK(list_empty(&api->held_views));
   calls_destroy(api);
+  io_timer_destroy(api->lag_timer);
   read_memory_deinit(&api->read_memory);
   watchers_destroy(api->watchers);
   access_destroy(api->access);
@@ -151,9 +161,21 @@ bool httpapi_has_errands(const struct httpapi *api) {
 
 /* ---- a turn of the loop ---- */
 
+/* Ends the waits for entries if this node has fallen behind. */
+static void review_lag(struct httpapi *api, const struct raft_freshness *freshness) {
+  uint64_t due_ms = lag_update(&api->lag, freshness);
+  if (due_ms != UINT64_MAX) io_timer_arm(api->lag_timer, due_ms - dkv_now_ms(api->dkv));
+  if (lag_is_suspected(&api->lag)) leader_end_waits(api);
+  if (!lag_is_behind(&api->lag)) return;
+  trust_leave_to_leader(api);
+  read_copies_pass(api);
+}
+
 bool httpapi_wake_watchers(struct httpapi *api) {
   uint64_t tokens = access_refresh(api);
-  enum status contact = dkv_freshness(api->dkv).contact;
+  struct raft_freshness freshness = dkv_freshness(api->dkv);
+  enum status contact = freshness.contact;
+  review_lag(api, &freshness);
   if (tokens != api->tokens_index || contact != api->contact) watchers_wake_all(api); /* their waits may be over */
   api->tokens_index = tokens;
   api->contact = contact;

@@ -20,8 +20,9 @@ static struct remote_read *remote_of(struct list *link) {
   return (struct remote_read *)(void *)link;
 }
 
-void reads_init(struct reads *reads, struct raft_context *context) {
+void reads_init(struct reads *reads, struct raft_context *context, struct freshness *freshness) {
   reads->context = context;
+  reads->freshness = freshness;
   reads->retry_ms = UINT64_MAX;
   list_init(&reads->unsent);
   list_init(&reads->sent);
@@ -186,10 +187,7 @@ static void ask_leader(struct reads *reads) {
   const struct raft_context *context = reads->context;
   const struct member *leader = members_find_number(&context->members, context->core.leader);
   if (leader == NULL) return; /* this node is new, and does not know the leader's address yet */
-  struct raft_message message = raft_context_message(context, RAFT_READ, context->core.leader);
-  message.as.read.id = ++reads->request_id;
-  context->transport->ops->send(context->transport, raft_context_address(context, leader), &message,
-                                bytes_make(NULL, 0));
+  freshness_ask(reads->freshness, leader, ++reads->request_id);
   for (struct list *link = reads->unsent.next; link != &reads->unsent; link = link->next)
     if (raft_wait_of(link)->request_id == 0) raft_wait_of(link)->request_id = reads->request_id;
   list_move_all(&reads->unsent, &reads->sent);

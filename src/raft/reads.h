@@ -7,12 +7,13 @@
 #ifndef KV_RAFT_READS_H
 #define KV_RAFT_READS_H
 
-#include "raft/base/context.h"
+#include "raft/health/freshness.h"
 
 enum { INDEX_BITS = 64 };
 
 struct reads {
   struct raft_context *context;
+  struct freshness *freshness;
   uint32_t waiting; /* number of reads that have not ended */
 
   struct list unsent;                   /* struct raft_wait: new reads, without a round or a request to the leader */
@@ -29,7 +30,7 @@ struct reads {
   struct list remote_sent;
 };
 
-void reads_init(struct reads *reads, struct raft_context *context);
+void reads_init(struct reads *reads, struct raft_context *context, struct freshness *freshness);
 void reads_deinit(struct reads *reads);
 /* These functions implement consensus_ops.read_index and consensus_ops.wait_applied. */
 enum status reads_queue(struct reads *reads, struct raft_wait *wait);

@@ -13,14 +13,22 @@ enum {
   RESPONSE_BYTES_MAX = 1 << 27, /* maximum size of a response; exceeds the largest response to a transaction */
   TIMEOUT_MARGIN_MS = 1000,     /* added to the request timeout, so that the member can send its own timeout error */
   WHY_BYTES_MAX = 256,
-  LINK_REQUESTS_MAX = 1024, /* maximum number of requests in flight on one connection to a member */
-  LINK_BUSY_REQUESTS = 64,  /* fewer writes stay on one link, where they share system calls */
-  SENDERS = 4096,           /* size of the table of senders */
-  REVIEW_MS = 25,           /* longest time between two turns while a link pauses, or leads to a replaced leader */
-  BYSTANDER_WAIT_MS = 100,  /* see must_pause */
+  LINK_REQUESTS_MAX = 1024,   /* maximum number of requests in flight on one connection to a member */
+  LINK_BUSY_REQUESTS = 64,    /* fewer writes stay on one link, where they share system calls */
+  SENDERS = 4096,             /* size of the table of senders */
+  READS_KEEP_LINKS_MS = 1000, /* after a read that this node has passed on */
+  REVIEW_MS = 25,             /* longest time between two turns while a link pauses, or leads to a replaced leader */
+  BYSTANDER_WAIT_MS = 100,    /* see must_pause */
   /* A link pauses only after a read, so the spools need space for the last reads of all links. */
   SPOOLS_MARGIN_BYTES = 2 * FORWARDER_LINKS * HTTP_STEP_BYTES
 };
+
+/* The positions in target.links for each kind of request. On a connection, a read waits for all earlier writes, and a
+ * short response for all earlier long ones. Only a node that is behind has many reads; at other times, writes use
+ * their places, too. */
+static const struct places {
+  uint32_t first, end;
+} places_of[] = {[FORWARD_SHORT_READ] = {0, 3}, [FORWARD_LONG_READ] = {3, 8}, [FORWARD_WRITE] = {1, FORWARDER_LINKS}};
 
 /* The client connections with the same hash. While they have writes in flight, further ones take the same link. */
 struct sender {
@@ -30,21 +38,22 @@ struct sender {
 
 /* A connection to a member. */
 struct link {
-  struct http_client *client;  /* owned; NULL: not used yet */
-  struct list requests;        /* struct forwarded, oldest first */
-  uint64_t heard_ms;           /* the last time at which a response advanced, or waited for its client */
-  struct spool *spool;         /* of the last large response, until the link is idle; NULL: none */
-  const struct sender *reader; /* the sender that reads `spool` */
+  struct http_client *client; /* owned; NULL: not used yet */
+  struct list requests;       /* struct forwarded, oldest first */
+  uint64_t heard_ms;          /* the last time at which a response advanced, or waited for its client */
+  struct spool *spool;        /* of the last large response, until the link is idle; NULL: none */
+  uint64_t reader;            /* the sender_id of the client that reads `spool` */
 };
 
 /* The connections to one member. */
 struct target {
   struct node_address at;
   size_t inflight;
-  bool has_write_links;
-  bool is_replaced;                   /* another member leads */
-  uint64_t replaced_ms;               /* since when */
-  struct link links[FORWARDER_LINKS]; /* links[0] is for reads */
+  uint64_t reads_until_ms; /* until then, writes leave the places of reads alone */
+  bool has_led;            /* it has got a request for the leader since its links were closed */
+  bool is_replaced;        /* another member leads */
+  uint64_t replaced_ms;    /* since when */
+  struct link links[FORWARDER_LINKS];
 };
 
 struct forwarder {
@@ -69,9 +78,10 @@ struct forwarded {
   struct http_client_usage *usage;
   struct forward_receiver *receiver; /* NULL: it has got its outcome */
   struct sender *sender;             /* NULL: the request is a read */
+  uint64_t sender_id;
   size_t bytes;
   uint64_t sent_ms;
-  bool is_for_leader, is_repeatable, takes_spool;
+  bool is_for_leader, is_optional, is_repeatable, takes_spool;
   bool is_spooling; /* link.spool has its response */
 };
 
@@ -104,7 +114,7 @@ static void disconnect(struct target *target) {
     if (link->client != NULL) http_client_destroy(link->client);
     link->client = NULL;
   }
-  target->has_write_links = false;
+  target->has_led = false;
 }
 
 void forwarder_destroy(struct forwarder *forwarder) {
@@ -160,7 +170,7 @@ static const char *on_piece(void *context, struct bytes piece) {
   if (request->receiver == NULL) return NULL;
   close_spool(forwarder, link);
   link->spool = spool_create(&forwarder->spools);
-  link->reader = request->sender;
+  link->reader = request->sender_id;
   forwarder->spooling_links++;
   request->is_spooling = true;
   struct forward_outcome outcome = {.head = http_client_head(link->client), .body = piece, .rest = link->spool};
@@ -201,7 +211,7 @@ static bool must_pause(const struct forwarder *forwarder, const struct link *lin
   if (forwarder->spools.bytes < quarter || spool_unread_bytes(link->spool) == 0) return false;
   for (const struct list *item = link->requests.next; item != &link->requests; item = item->next) {
     const struct forwarded *request = (const struct forwarded *)item;
-    if (request->sender == link->reader) continue;
+    if (request->sender_id == link->reader) continue;
     bool has_memory = forwarder->spools.bytes < 3 * quarter;
     uint64_t waited_ms = io_loop_now_ms(forwarder->loop) - request->sent_ms;
     return waited_ms < (has_memory ? BYSTANDER_WAIT_MS : forwarder->config->request_timeout_ms);
@@ -231,15 +241,26 @@ static void leave_replaced(struct forwarder *forwarder, const struct target *tar
  * idle ones fell silent. */
 static void leave_former(struct forwarder *forwarder, const char *leader) {
   for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++)
-    if (target->has_write_links && target->inflight == 0 && strcmp(leader, target->at.id) != 0) disconnect(target);
+    if (target->has_led && target->inflight == 0 && strcmp(leader, target->at.id) != 0) disconnect(target);
 }
 
-void forwarder_turn(struct forwarder *forwarder, const char *leader) {
+static void end_optional(struct target *target) {
+  for (struct link *link = target->links; link < target->links + places_of[FORWARD_LONG_READ].end; link++) {
+    if (link->client == NULL) continue;
+    for (struct list *item = link->requests.next; item != &link->requests; item = item->next) {
+      struct forwarded *request = (struct forwarded *)item;
+      if (request->receiver != NULL && request->is_optional) report_failure(request, true, "it has fallen silent");
+    }
+  }
+}
+
+void forwarder_turn(struct forwarder *forwarder, const char *leader, bool reaches_leader) {
   if (leader != NULL) leave_former(forwarder, leader);
   if (forwarder->bytes == 0) return;
   uint64_t now_ms = io_loop_now_ms(forwarder->loop);
   for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++) {
     if (target->inflight == 0) continue;
+    if (!reaches_leader) end_optional(target);
     if (!target->is_replaced) target->replaced_ms = now_ms;
     if (leader != NULL) target->is_replaced = strcmp(leader, target->at.id) != 0;
     if (!target->is_replaced && forwarder->spooling_links == 0) continue;
@@ -261,22 +282,28 @@ static size_t load_of(const struct link *link) {
   return http_client_requests(link->client) + (link->spool != NULL ? LINK_BUSY_REQUESTS : 0);
 }
 
-/* Chooses the link for a write. A link answers in order, so a write waits for all earlier ones on it. Each pair of a
- * client and a route may use only its own random half of the links (shuffle sharding), and takes the one with the
- * lowest load. So a flood of costly writes leaves links for other clients, and for the renewals of the same one. */
-static uint32_t choose_place(const struct target *target, const struct forward_origin *origin) {
-  uint8_t pair[8];
-  le_store(le_store(pair, origin->client, 4), origin->route, 4);
-  uint64_t allowed = hash64_of(bytes_make(pair, sizeof pair), 0);
-  uint32_t best = 1;
+/* Returns the allowed place with the lowest load, or else the first one. `allowed` has a bit for each place. */
+static uint32_t least_loaded(const struct target *target, struct places places, uint64_t allowed) {
+  uint32_t best = places.first;
   size_t lowest = SIZE_MAX;
-  for (uint32_t place = 1; place < FORWARDER_LINKS && lowest > 0; place++) {
+  for (uint32_t place = places.first; place < places.end && lowest > 0; place++) {
     if ((allowed >> place & 1) == 0) continue;
     size_t load = load_of(&target->links[place]);
     if (load < lowest) best = place;
     if (load < lowest) lowest = load;
   }
   return best;
+}
+
+/* Chooses the link for a write. A link answers in order, so a write waits for all earlier ones on it. Each pair of a
+ * client and a route may use only its own random half of the links (shuffle sharding), and takes the one with the
+ * lowest load. So a flood of costly writes leaves links for other clients, and for the renewals of the same one. */
+static uint32_t choose_place(const struct target *target, const struct forward_origin *origin, uint64_t now_ms) {
+  struct places places = places_of[FORWARD_WRITE];
+  if (now_ms < target->reads_until_ms) places.first = places_of[FORWARD_LONG_READ].end;
+  uint8_t pair[8];
+  le_store(le_store(pair, origin->client, 4), origin->route, 4);
+  return least_loaded(target, places, hash64_of(bytes_make(pair, sizeof pair), 0));
 }
 
 /* Returns the target for a member. If the member has none yet, reuses a target that has no requests in flight. Returns
@@ -294,23 +321,32 @@ static struct target *find_target(struct forwarder *forwarder, const struct node
   return unused;
 }
 
+/* Unlike a struct sender, this id is not shared with strangers. */
+static uint64_t sender_id(const struct forward_origin *origin) {
+  return origin->connection + (origin->is_ordered ? 0 : origin->route);
+}
+
 static struct sender *find_sender(struct forwarder *forwarder, const struct forward_origin *origin) {
-  if (origin->is_ordered) return &forwarder->senders[origin->connection % SENDERS];
-  return &forwarder->unordered[(origin->connection + origin->route) % SENDERS];
+  return &(origin->is_ordered ? forwarder->senders : forwarder->unordered)[sender_id(origin) % SENDERS];
 }
 
 static bool keeps_link(const struct sender *sender, const struct target *target, const struct forward_origin *origin) {
   return sender->inflight > 0 && (origin->is_ordered || load_of(&target->links[sender->place]) < LINK_BUSY_REQUESTS);
 }
 
-/* Returns the connection for a request. Reads do not share a connection with writes, because a read waits for all
- * earlier writes of its connection. */
-static struct link *find_link(struct forwarder *forwarder, struct target *target, const struct forward_origin *origin,
+/* Returns the connection for a request. */
+static struct link *find_link(struct forwarder *forwarder, struct target *target, const struct forward_request *request,
                               struct sender *sender) {
-  if (sender != NULL && !keeps_link(sender, target, origin)) sender->place = choose_place(target, origin);
-  struct link *link = &target->links[sender != NULL ? sender->place : 0];
+  uint64_t now_ms = io_loop_now_ms(forwarder->loop);
+  if (request->is_optional) target->reads_until_ms = now_ms + READS_KEEP_LINKS_MS;
+  bool is_write = sender != NULL;
+  uint64_t allowed = request->is_optional ? UINT64_MAX : 0; /* the few other reads share the first link */
+  if (is_write && !keeps_link(sender, target, &request->origin))
+    sender->place = choose_place(target, &request->origin, now_ms);
+  struct link *link =
+      &target->links[is_write ? sender->place : least_loaded(target, places_of[request->kind], allowed)];
+  if (request->to == NULL) target->has_led = true;
   if (link->client != NULL) return link;
-  if (sender != NULL) target->has_write_links = true;
   list_init(&link->requests);
   link->client = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);
   http_client_set_requests_max(link->client, LINK_REQUESTS_MAX);
@@ -336,8 +372,8 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   const struct config *config = forwarder->config;
   struct http_client_usage *usage = request->origin.usage;
   struct target *target = find_target(forwarder, to);
-  struct sender *sender = strcmp(request->method, "GET") != 0 ? find_sender(forwarder, &request->origin) : NULL;
-  struct link *link = target != NULL ? find_link(forwarder, target, &request->origin, sender) : NULL;
+  struct sender *sender = request->kind == FORWARD_WRITE ? find_sender(forwarder, &request->origin) : NULL;
+  struct link *link = target != NULL ? find_link(forwarder, target, request, sender) : NULL;
   size_t requests = link != NULL ? http_client_requests(link->client) : 0;
   if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, forwarder->bytes_max) ||
       exceeds_share(usage->forwarded_requests, requests, LINK_REQUESTS_MAX)) {
@@ -358,7 +394,9 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
                                   .sender = sender,
                                   .bytes = request->target.len + request->headers.len + request->body.len,
                                   .sent_ms = io_loop_now_ms(forwarder->loop),
+                                  .sender_id = sender_id(&request->origin),
                                   .is_for_leader = request->to == NULL,
+                                  .is_optional = request->is_optional,
                                   .is_repeatable = request->is_repeatable,
                                   .takes_spool = request->takes_spool};
   uint64_t timeout_ms = config->request_timeout_ms + TIMEOUT_MARGIN_MS + request->body.len / LINK_BYTES_PER_MS_MIN;

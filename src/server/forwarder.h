@@ -20,16 +20,17 @@ enum { FORWARDER_LINKS = 32 };
 /* Creates a forwarder. Keeps all arguments. If `tls` is NULL, connections to members are not encrypted. Returns
  * owned. */
 struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const struct config *config);
-/* Ends the requests in flight, whose receivers must not send again. The readers of all spools must have left. */
 /* Sets the limit for requests in flight, and that for unread responses. At first, both are --connections-bytes. */
 void forwarder_resize(struct forwarder *forwarder, size_t bytes_max);
 size_t forwarder_bytes(const struct forwarder *forwarder); /* the size of both */
+/* Ends the requests in flight, whose receivers must not send again. The readers of all spools must have left. */
 void forwarder_destroy(struct forwarder *forwarder);
 /* Sends a request to the member at `to`. Borrows both. receiver->done runs once, possibly during this call. */
 void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct forward_request *request,
                     struct forward_receiver *receiver);
 /* Ends the requests that wait for a replaced leader, and pauses or continues links. Call this once per turn, after the
- * clients were served. `leader` is the id of the leader; NULL: unknown. */
-void forwarder_turn(struct forwarder *forwarder, const char *leader);
+ * clients were served. `leader` is the id of the leader; NULL: unknown. For `reaches_leader`, see struct
+ * raft_freshness. */
+void forwarder_turn(struct forwarder *forwarder, const char *leader, bool reaches_leader);
 
 #endif

@@ -199,6 +199,8 @@ static void write_requests(const struct httpapi_metrics *http, struct buffer *ou
 static void write_watchers(const struct metrics_sources *sources, struct buffer *out) {
   const struct history *history = gate_history(sources->dkv);
   const struct httpapi_metrics *http = httpapi_metrics(sources->api);
+  metrics_counter(out, "kvserver_reads_passed_total",
+                  "Reads that this follower sent to the leader, because it was behind.", http->passed_reads);
   metrics_gauge(out, "kvserver_watch_watchers", "Open watches of all APIs.", http->watchers);
   metrics_counter(out, "kvserver_watch_events_total", "Events sent to watchers.", http->watch_events);
   metrics_gauge(out, "kvserver_watch_history_first_index", "The first log index whose changes watchers can still get.",

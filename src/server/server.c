@@ -212,7 +212,7 @@ static void fit_connections(struct server *server) {
 static void on_turn_end(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, end_hook);
   const struct member *leader = find_leader(server);
-  forwarder_turn(server->forwarder, leader != NULL ? leader->at.id : NULL);
+  forwarder_turn(server->forwarder, leader != NULL ? leader->at.id : NULL, dkv_freshness(server->dkv).reaches_leader);
   fit_connections(server);
   dkv_expire(server->dkv);
   httpapi_end_turn(server->api);

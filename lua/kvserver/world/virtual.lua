@@ -178,6 +178,12 @@ local function run_ready(self)
   end
 end
 
+-- Rounds milliseconds up to whole microseconds, but not for the mere error of a difference of floats.
+local function in_whole_us(ms)
+  local us <const> = ms * US_PER_MS
+  return ceil(us > 1 and us - 0.001 or us) / US_PER_MS
+end
+
 -- Advances the clock to the earliest wake-up time of a task, but by at most STEP_MS.
 --
 -- A stop of the simulation must not affect the times at which the tasks run. So after a stop, the next call continues
@@ -187,7 +193,7 @@ local function advance(self)
   self.stopped = false
   local is_same <const> = stopped and stopped.moment == moment
   local until_ms <const> = is_same and stopped.until_ms
-    or now + (moment - now < STEP_MS and ceil((moment - now) * US_PER_MS) / US_PER_MS or STEP_MS)
+    or now + (moment - now < STEP_MS and in_whole_us(moment - now) or STEP_MS)
   if is_same or until_ms > now then
     local ok, why = self.advance_clock(until_ms > now and until_ms - now or 0)
     if ok == nil then self:fail(why) end

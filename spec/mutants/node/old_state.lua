@@ -19,7 +19,7 @@ return {
     name = "new-token-refused", seen = SEEN,
     bug = "a node answers 401 to a token that it has not applied yet",
     expect = { "tokens" },
-    edits = { { TRUST, "|| !access_has_credentials(request)", "|| request->member != NULL" } },
+    edits = { { TRUST, "!access_has_credentials(request) ||", "request->member != NULL ||" } },
   },
   {
     name = "removal-reported-early", seen = SEEN,

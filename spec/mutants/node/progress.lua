@@ -15,7 +15,7 @@ return {
     name = "read-to-old-address", seen = "this project",
     bug = "a follower asks for a read index at the address that the leader has left",
     spec = SPEC, expect = { "gets the reads and the clients of a follower" },
-    edits = { { NODE .. "reads.c", "raft_context_address(context, leader)", "&leader->at" } },
+    edits = { { NODE .. "health/freshness.c", "raft_context_address(context, member)", "&member->at" } },
   },
   {
     name = "moved-leader-not-introduced", seen = "this project",

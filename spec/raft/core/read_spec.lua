@@ -171,7 +171,9 @@ describe("the commit index in the leader's reply to a read request", function()
     c = cluster.new()
     c:elect(1)
     c:propose(1)
-    c:deliver() -- the followers have entry 2, but their commit index is still 1
+    c:deliver { type = "append" }
+    c:deliver { type = "append_reply" }
+    c:drop { type = "append" } -- the followers have entry 2, but their commit index is still 1
     assert.equal(1, c:state(2).commit_index)
   end)
 

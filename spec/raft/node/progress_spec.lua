@@ -52,7 +52,7 @@ describe("a member at a new address", function()
     n:elect(1)
     n.own[1] = { address = 9 }
     n:restart(1)
-    n:wait(function() return n:leader() == 1 end, function(message)
+    n:wait(function() return n:leader() == 1 and n[3]:status().leader_addr ~= "" end, function(message)
       return message.type == "vote" and message.from ~= 1 or message.to == 3 and (message.entries_count or 0) > 0
     end)
     assert.equal(1, n[3]:members().n1.address)

@@ -19,6 +19,7 @@ struct confirmation {
 struct held {
   struct confirmation confirmation; /* must be the first member */
   struct list link;                 /* link in trust.waiting while the confirmation runs, or in trust.early */
+  struct list passable_link;        /* in trust.passable */
   struct http_exchange *exchange;
   enum status status; /* the result of the confirmation */
 };
@@ -30,6 +31,7 @@ struct trust {
   uint64_t confirmed_us;
   struct confirmation renewal; /* runs in the background, so that a stream of requests never waits */
   struct list waiting;         /* struct held */
+  struct list passable;        /* struct held: those in `waiting` that the leader can judge */
   bool is_starting;
   struct list early;   /* struct held: requests that wait for the end of is_starting */
   enum status failure; /* why the confirmation for the current request has failed; STATUS_OK: it has not */
@@ -39,6 +41,7 @@ struct trust *trust_create(struct httpapi *api) {
   struct trust *trust = xcalloc(1, sizeof *trust);
   trust->api = api;
   list_init(&trust->waiting);
+  list_init(&trust->passable);
   list_init(&trust->early);
   return trust;
 }
@@ -87,12 +90,28 @@ static bool trusts_tokens(struct trust *trust, const struct http_exchange *excha
   return true;
 }
 
+/* ---- requests that the leader can judge ---- */
+
+/* The leader would take a request without credentials for one of this member. */
+static bool can_leader_judge(const struct request *request) {
+  const struct route *route = request->route;
+  if (route->access == ACCESS_OPEN || route->trusts == TRUSTS_ANY) return false;
+  if ((!request->has_secret && request->named_token == 0) || !access_has_credentials(request)) return false;
+  if (request->exchange != NULL && http_exchange_lacks_body(request->exchange)) return false;
+  return api_leader_can_answer(request);
+}
+
+bool trust_needs_leader(const struct request *request) {
+  return request->api->access != NULL && lag_is_behind(&request->api->lag) && can_leader_judge(request);
+}
+
 /* ---- holding requests ---- */
 
 static void on_held_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {
   struct held *held = (struct held *)(void *)request;
   on_confirmed(request, status, result);
   held->status = status;
+  list_remove(&held->passable_link);
   list_remove(&held->link);
   http_exchange_continue(held->exchange);
 }
@@ -103,6 +122,11 @@ void trust_give_up(struct httpapi *api) {
     dkv_cancel(&held->confirmation.request);
     on_held_confirmed(&held->confirmation.request, api->contact, NULL);
   }
+}
+
+void trust_leave_to_leader(struct httpapi *api) {
+  for (struct list *link; (link = list_pop_front(&api->trust->passable)) != NULL;)
+    http_exchange_continue(CONTAINER_OF(link, struct held, passable_link)->exchange);
 }
 
 static void refuse(struct httpapi *api, struct http_exchange *exchange, enum status status) {
@@ -118,6 +142,7 @@ static void handle_held(void *context, const struct http_message *request) {
   struct held *held = context;
   struct trust *trust = held->confirmation.trust;
   if (held->confirmation.is_running) dkv_cancel(&held->confirmation.request);
+  list_remove(&held->passable_link);
   list_remove(&held->link);
   if (request == NULL) {
     refuse(trust->api, held->exchange, STATUS_CLOSED);
@@ -145,6 +170,9 @@ static enum status hold(struct trust *trust, struct http_exchange *exchange, uin
     return status;
   }
   list_push_back(&trust->waiting, &held->link);
+  list_init(&held->passable_link);
+  const struct request *request = trust->api->current;
+  if (request != NULL && can_leader_judge(request)) list_push_back(&trust->passable, &held->passable_link);
   http_exchange_hold(exchange, handle_held, held);
   return STATUS_OK;
 }
@@ -160,6 +188,7 @@ static bool hold_early(struct trust *trust, struct http_exchange *exchange) {
   struct held *held = xcalloc(1, sizeof *held);
   held->exchange = exchange;
   held->confirmation.trust = trust;
+  list_init(&held->passable_link);
   list_push_back(&trust->early, &held->link);
   http_exchange_hold(exchange, handle_held, held);
   return false;

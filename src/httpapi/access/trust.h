@@ -6,7 +6,10 @@
  *
  * Stale reads with a token would be as slow as linearizable reads if each of them needed a confirmation. So the node
  * accepts the tokens that it knows for TRUST_TOKENS_MS after a confirmation has begun. In return, the leader delays its
- * response to the removal of a token by this time. After that response, no node accepts the token. */
+ * response to the removal of a token by this time. After that response, no node accepts the token.
+ *
+ * A follower that is behind (request/lag.h) cannot confirm its state. It passes the client's credentials on, and the
+ * leader judges them by its own tokens. */
 #ifndef KV_HTTPAPI_ACCESS_TRUST_H
 #define KV_HTTPAPI_ACCESS_TRUST_H
 
@@ -23,6 +26,8 @@ struct trust;
 struct trust *trust_create(struct httpapi *api);
 void trust_destroy(struct trust *trust);
 
+/* Returns whether the leader must judge and answer a request, in place of trust_admit and the route. */
+bool trust_needs_leader(const struct request *request);
 /* Returns whether the state is new enough to check the token of the request, and to run its route. If it is not, holds
  * the request or responds with an error. */
 bool trust_admit(const struct request *request);
@@ -39,6 +44,8 @@ bool trust_admit_change(const struct request *request);
 bool trust_is_confirmed(const struct httpapi *api, const struct http_exchange *exchange);
 /* Ends the wait of all held requests. Call this when the node has stopped following the log (api->contact). */
 void trust_give_up(struct httpapi *api);
+/* Admits those held requests again that the leader can judge. Call this in each turn in which the node is behind. */
+void trust_leave_to_leader(struct httpapi *api);
 /* See httpapi_set_starting. */
 void trust_set_starting(struct httpapi *api, bool is_starting);
 

@@ -4,6 +4,8 @@
 #include "base/hash.h"
 #include "httpapi/access/trace.h"
 #include "httpapi/access/trust.h"
+#include "httpapi/calls/leader.h"
+#include "httpapi/calls/read_copies.h"
 #include "httpapi/input/input.h"
 #include "io/loop.h"
 
@@ -48,6 +50,7 @@ static void call_free(struct call *call) {
 void call_end(struct call *call) {
   struct httpapi *api = call->api;
   api->metrics.requests_in_flight--;
+  read_copy_drop(call);
   list_remove(&call->link);
   if (api->idle_count >= CALLS_IDLE_MAX) {
     call_free(call);
@@ -97,6 +100,7 @@ static void answer_read(void *context) {
 static void on_readable(struct dkv_request *request, enum status status, const struct apply_result *result) {
   struct call *call = (struct call *)(void *)request;
   (void)result;
+  read_copy_drop(call);
   if (status == STATUS_TIMEOUT && gate_enter(call->api->dkv, (struct gate_need){0}, NULL) == GATE_LOADING)
     call_fail(call, status, API_LOADING);
   else if (status != STATUS_OK)
@@ -130,10 +134,25 @@ static void set_deadline(struct call *call) {
   call->request.wait.deadline_ms = api->options.now_ms(api->options.context) + timeout_ms;
 }
 
+/* Ends the call and returns true if the leader answers its read, because this node is behind. Otherwise a follower
+ * prepares for falling behind while the read waits. */
+static bool leave_to_leader(struct call *call) {
+  struct httpapi *api = call->api;
+  const struct request *request = api->current;
+  if (request == NULL || request->exchange != call->exchange || dkv_is_leader(api->dkv)) return false;
+  if (lag_is_behind(&api->lag) && api_leader_can_answer(request) && leader_relay_read(request)) {
+    call_end(call);
+    return true;
+  }
+  if (call->read.copy == NULL && !request->is_forwarded && !request->route->is_local) read_copy_keep(call, request);
+  return false;
+}
+
 void call_read(struct call *call, enum read_policy policy) {
   struct gate_need *need = &call->read.need;
   if (policy == READ_POLICY_STALE && gate_enter(call->api->dkv, *need, NULL) == GATE_TOO_OLD)
     policy = READ_POLICY_READINDEX;
+  if (policy == READ_POLICY_READINDEX && leave_to_leader(call)) return;
   if (policy == READ_POLICY_READINDEX) *need = (struct gate_need){.is_copy = need->is_copy};
   set_deadline(call);
   call->request.done = on_readable;
@@ -141,16 +160,28 @@ void call_read(struct call *call, enum read_policy policy) {
   if (status != STATUS_OK) call_fail(call, status, NULL);
 }
 
+static void wait_briefly(struct call *call) {
+  const struct httpapi *api = call->api;
+  call->request.wait.deadline_ms = dkv_now_ms(api->dkv) + api->config->election_max_ms;
+  if (dkv_read(api->dkv, &call->request, READ_POLICY_READINDEX) != STATUS_OK) call_read(call, READ_POLICY_STALE);
+}
+
 static void on_waited(struct dkv_request *request, enum status status, const struct apply_result *result) {
-  (void)status, (void)result;
-  call_read((struct call *)(void *)request, READ_POLICY_STALE);
+  struct call *call = (struct call *)(void *)request;
+  const struct httpapi *api = call->api;
+  (void)result;
+  bool is_old = status == STATUS_TIMEOUT && gate_last_applied(api->dkv) < api->lag.answered_index;
+  if (!is_old || !dkv_freshness(api->dkv).reaches_leader)
+    call_read(call, READ_POLICY_STALE);
+  else if (api_time_left_ms(api, call->exchange) > 0)
+    wait_briefly(call);
+  else
+    call_fail(call, STATUS_TIMEOUT, NULL);
 }
 
 void call_read_soon(struct call *call) {
-  const struct httpapi *api = call->api;
-  call->request.wait.deadline_ms = dkv_now_ms(api->dkv) + api->config->election_max_ms;
   call->request.done = on_waited;
-  if (dkv_read(api->dkv, &call->request, READ_POLICY_READINDEX) != STATUS_OK) call_read(call, READ_POLICY_STALE);
+  if (!leave_to_leader(call)) wait_briefly(call);
 }
 
 struct call *call_begin_read(const struct request *request, call_reader *finish) {

@@ -7,6 +7,7 @@
 #include "httpapi/request/reply.h"
 
 struct call;
+struct read_copy;
 
 /* Reads the state and responds. Borrows `state`, which has passed the gate. call->request.index is its index. */
 typedef void call_reader(struct call *call, struct gate_state *state);
@@ -22,6 +23,7 @@ struct call {
     call_reader *finish;   /* NULL for a write */
     struct gate_need need; /* all zeros at first; call_read clears the age if the read is linearizable */
     struct access_pass pass;
+    struct read_copy *copy; /* see calls/read_copies.h; NULL: none */
   } read;
   struct {
     void (*finish)(struct call *call, const struct apply_result *result); /* responds, and ends the call */
@@ -52,9 +54,11 @@ void call_delay(struct call *call, uint64_t delay_ms, void (*then)(struct call *
 void calls_destroy(struct httpapi *api);
 /* Begins a call for a read. After call_read, `finish` runs when the state is up to date, and must respond. */
 struct call *call_begin_read(const struct request *request, call_reader *finish);
-/* A stale read becomes linearizable if the state is too old for call->read.need. */
+/* A stale read becomes linearizable if the state is too old for call->read.need. At a follower that is behind, the
+ * leader may answer a linearizable read; then `finish` never runs. */
 void call_read(struct call *call, enum read_policy policy);
-/* A stale read that first waits for a linearizable one, but for no longer than an election timeout. */
+/* A stale read that first waits for a linearizable one, but for no longer than an election timeout. Only a node
+ * that has no leader falls back to a state that is older than the responses that it has relayed. */
 void call_read_soon(struct call *call);
 /* Begins a call for a write, whose write.finish is call_respond. */
 struct call *call_begin_write(const struct request *request);

@@ -106,6 +106,11 @@ static void fail(struct forward_call *call, enum err_code code, const char *why)
   call->done(call, &(struct forward_outcome){.failure = code, .why = why});
 }
 
+static void reject(struct forward_call *call, const struct forward_outcome *outcome) {
+  if (outcome->rest != NULL) spool_close_reader(outcome->rest);
+  fail(call, ERR_NO_LEADER, FORWARD_NO_LEADER);
+}
+
 /* Returns whether a member has done nothing, because it does not lead; see dialect.hides_leader. */
 static bool is_leaderless(const struct dialect *dialect, const struct http_message *head) {
   struct bytes seconds;
@@ -121,23 +126,36 @@ static void on_outcome(struct forward_receiver *receiver, const struct forward_o
     return;
   }
   if (is_leaderless(dialect, outcome->head)) {
-    if (outcome->rest != NULL) spool_close_reader(outcome->rest);
-    fail(call, ERR_NO_LEADER, FORWARD_NO_LEADER);
+    reject(call, outcome);
     return;
   }
   struct forward_outcome own = *outcome;
   struct buffer body = {0};
   struct bytes index;
   if (http_header_find(own.head, "X-Raft-Index", &index)) json_number_u64(index, UINT64_MAX, &own.index);
-  if (own.head->status == 200 && dialect->adopt_response != NULL &&
-      dialect->adopt_response(call->api, own.body, &body, call->is_repeatable ? NULL : &own.due_index)) {
-    own.body = buffer_view(&body);
-    if (own.due_index < own.index) own.due_index = own.index;
+  if (own.head->status == 200 && dialect->adopt_response != NULL) {
+    /* A renewal must not wait for its entry, so it shows no revision that a healthy follower lacks. */
+    const struct lag *lag = &call->api->lag;
+    if (call->is_repeatable && !call->is_read && !lag_is_suspected(lag)) own.revision = lag_shown_revision(lag);
+    if (dialect->adopt_response(call->api, own.body, &body, &own.revision)) {
+      own.body = buffer_view(&body);
+      if (!call->is_repeatable) own.due_index = own.revision > own.index ? own.revision : own.index;
+    }
   }
-  uint64_t highest = own.due_index > own.index ? own.due_index : own.index;
-  if (highest > call->api->relayed_index) call->api->relayed_index = highest;
-  call->done(call, &own);
+  /* A leader of 0.4.0 answers a serializable read from its state, even if it is new or deposed. */
+  if (own.revision != 0 && own.revision < call->revision_min)
+    reject(call, outcome);
+  else
+    call->done(call, &own);
   buffer_deinit(&body);
+}
+
+/* The news of a commit can wait for this node's acknowledgement, and for the next commit. In a healthy cluster, each of
+ * these takes about as long as the write, however slow its disks and links are. */
+uint64_t forward_wait_until_ms(const struct forward_call *call) {
+  uint64_t now_ms = dkv_now_ms(call->api->dkv), rounds_ms = 2 * (now_ms - call->sent_ms);
+  uint64_t rounds_ms_max = call->api->config->election_max_ms;
+  return now_ms + call->api->lag.patience_ms + (rounds_ms < rounds_ms_max ? rounds_ms : rounds_ms_max);
 }
 
 /* ---- sending ---- */
@@ -149,7 +167,10 @@ static bool send_request(struct forward_client *client, struct forward_request *
   call->receiver.done = on_outcome;
   call->api = client->api;
   call->dialect = client->dialect;
+  call->is_read = request->kind != FORWARD_WRITE;
   call->is_repeatable = request->is_repeatable;
+  call->sent_ms = dkv_now_ms(client->api->dkv);
+  call->revision_min = call->is_read ? lag_shown_revision(&client->api->lag) : 0;
   request->origin = client->origin;
   request->headers = buffer_view(&client->headers);
   /* The member would reject an oversized head by closing the connection, which other clients share. */
@@ -166,26 +187,42 @@ bool forward_is_repeatable(const struct request *request) {
   return !route_writes(request->route) || request->route->is_repeatable;
 }
 
-bool forward_pass(const struct request *request, const char *to, struct forward_call *call) {
+/* Completes `passed` from the client's request, and sends it. */
+static bool pass(const struct request *request, struct forward_request passed, struct forward_call *call) {
+  const struct dialect *dialect = request->route->dialect;
   const struct http_message *http = request->http;
   struct forward_client client;
   struct buffer target = {0};
   struct bytes by;
   if (request->is_forwarded || http_header_find(http, FORWARDED_HEADER, &by)) return false;
-  if (to == NULL && dkv_is_leader(request->api->dkv)) return false;
+  if (passed.to == NULL && dkv_is_leader(request->api->dkv)) return false;
   describe_client(&client, request, true);
   buffer_append_bytes(&target, http->path);
   if (http->query.len > 0) buffer_append_byte(&target, '?');
   buffer_append_bytes(&target, http->query);
-  struct forward_request passed = {.to = to,
-                                   .method = request->route->method_name, /* GET for HEAD */
-                                   .target = buffer_view(&target),
-                                   .body = http->body,
-                                   .is_repeatable = forward_is_repeatable(request),
-                                   .takes_spool = true};
+  if (passed.is_optional && dialect->complete_target != NULL) dialect->complete_target(request, &target);
+  passed.method = request->route->method_name; /* GET for HEAD */
+  passed.target = buffer_view(&target);
+  passed.body = http->body;
+  passed.takes_spool = true;
   bool is_taken = send_request(&client, &passed, call);
   buffer_deinit(&target);
   return is_taken;
+}
+
+bool forward_pass(const struct request *request, const char *to, struct forward_call *call) {
+  enum forward_kind kind = route_writes(request->route) ? FORWARD_WRITE : FORWARD_SHORT_READ;
+  return pass(request,
+              (struct forward_request){.to = to, .kind = kind, .is_repeatable = forward_is_repeatable(request)}, call);
+}
+
+bool forward_read(const struct request *request, struct forward_call *call) {
+  bool is_short = request->route->dialect->classify_read(request) == READ_SHORT;
+  enum forward_kind kind = is_short ? FORWARD_SHORT_READ : FORWARD_LONG_READ;
+  if (!pass(request, (struct forward_request){.kind = kind, .is_optional = true, .is_repeatable = true}, call))
+    return false;
+  request->api->metrics.passed_reads++;
+  return true;
 }
 
 void forward_write(const struct forward_client *client, const struct forward_write *write, struct forward_call *call) {

@@ -8,8 +8,7 @@
 
 #include "httpapi/request/api.h"
 
-#define FORWARD_NO_LEADER   "the leader is not known, or has just changed; nothing was done, try again"
-#define FORWARD_NOT_APPLIED "the leader has applied the write, but this node has not received it in time"
+#define FORWARD_NO_LEADER "the leader is not known, or has just changed; nothing was done, try again"
 
 /* A request in flight. The caller sets `done`, and keeps the struct until `done` has run. That happens exactly once,
  * possibly during the call that sends the request, and always before httpapi_destroy. */
@@ -18,9 +17,13 @@ struct forward_call {
   void (*done)(struct forward_call *call, const struct forward_outcome *outcome);
   struct httpapi *api;
   const struct dialect *dialect;
-  bool is_repeatable;
+  bool is_read, is_repeatable;
+  uint64_t sent_ms;
+  uint64_t revision_min; /* of a read: lag_shown_revision when it was sent */
 };
 
+/* Returns until when a response that has just arrived may wait for its forward_outcome.due_index. */
+uint64_t forward_wait_until_ms(const struct forward_call *call);
 /* Appends the header lines of a member's response that are meant for the client. */
 void forward_append_headers(const struct http_message *head, struct buffer *out);
 
@@ -31,6 +34,8 @@ bool forward_is_repeatable(const struct request *request);
 /* Sends a request to the member `to` (NULL: the leader). A large response comes with a spool. Returns false, and `done`
  * does not run, if no such other member is known, or if a member has already forwarded the request. */
 bool forward_pass(const struct request *request, const char *to, struct forward_call *call);
+/* Like forward_pass, for a read that the leader answers in place of this node, whatever its route. */
+bool forward_read(const struct request *request, struct forward_call *call);
 
 /* ---- writes that a route makes ---- */
 

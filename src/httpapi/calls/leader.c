@@ -11,6 +11,7 @@ struct relay {
   struct forward_call call; /* must be the first member */
   struct http_exchange *exchange;
   bool is_write, is_repeatable;
+  bool awaits_leader;                       /* a request that has reached no leader is admitted again */
   enum { SENDING, HELD, RELEASED } request; /* only a request that is held can be admitted again */
   bool has_outcome;
   struct dkv_request applying; /* waits for forward_outcome.due_index */
@@ -19,6 +20,7 @@ struct relay {
   enum err_code failure; /* see struct forward_outcome */
   struct buffer why;     /* with a NUL */
   int status;
+  uint64_t index, revision;
   struct buffer headers;
   struct buffer body;   /* of a small response */
   struct spool *spool;  /* of a large response; NULL: none */
@@ -69,6 +71,7 @@ static void write_failure(struct relay *relay) {
 static void respond(struct relay *relay) {
   static const struct http_source source = {next_piece, free_relay};
   struct http_exchange *exchange = relay->exchange;
+  lag_note_answer(&relay->call.api->lag, relay->index, relay->revision);
   if (!http_exchange_alive(exchange)) {
     api_drop(exchange, relay->status);
   } else if (relay->failure != ERR_NONE) {
@@ -97,6 +100,8 @@ static void keep_failure(struct relay *relay, const struct forward_outcome *outc
 
 static void keep_response(struct relay *relay, const struct forward_outcome *outcome) {
   relay->status = outcome->head->status;
+  relay->index = outcome->index;
+  relay->revision = outcome->revision;
   forward_append_headers(outcome->head, &relay->headers);
   if (outcome->rest == NULL) {
     buffer_append_bytes(&relay->body, outcome->body);
@@ -105,6 +110,14 @@ static void keep_response(struct relay *relay, const struct forward_outcome *out
   relay->spool = outcome->rest;
   relay->spool_bytes = outcome->rest_bytes + (outcome->rest_bytes != HTTP_LENGTH_UNKNOWN ? outcome->body.len : 0);
   spool_write(relay->spool, outcome->body);
+}
+
+void leader_respond(struct http_exchange *exchange, const struct forward_call *call,
+                    const struct forward_outcome *outcome) {
+  struct relay *relay = xmalloc(sizeof *relay);
+  *relay = (struct relay){.call = *call, .exchange = exchange};
+  keep_response(relay, outcome);
+  respond(relay);
 }
 
 static void complete(struct relay *relay) {
@@ -119,8 +132,7 @@ static void complete(struct relay *relay) {
 static void on_applied(struct dkv_request *request, enum status status, const struct apply_result *result) {
   struct relay *relay = CONTAINER_OF(request, struct relay, applying);
   (void)result;
-  if (status != STATUS_OK)
-    keep_failure(relay, &(struct forward_outcome){.failure = ERR_TIMEOUT, .why = FORWARD_NOT_APPLIED});
+  if (status == STATUS_TIMEOUT) lag_note_overdue(&relay->call.api->lag, request->min_index);
   complete(relay);
 }
 
@@ -129,17 +141,15 @@ static void on_outcome(struct forward_call *call, const struct forward_outcome *
   struct httpapi *api = call->api;
   (outcome->failure != ERR_NONE ? keep_failure : keep_response)(relay, outcome);
   bool waits = relay->request == HELD && !api->stopping && outcome->due_index > gate_last_applied(api->dkv);
-  if (waits) {
-    relay->applying =
-        (struct dkv_request){.min_index = outcome->due_index,
-                             .done = on_applied,
-                             .wait.deadline_ms = dkv_now_ms(api->dkv) + api_time_left_ms(api, relay->exchange)};
-    waits = dkv_read(api->dkv, &relay->applying, READ_POLICY_STALE) == STATUS_OK;
+  if (waits && !lag_is_suspected(&api->lag)) {
+    relay->applying = (struct dkv_request){
+        .min_index = outcome->due_index, .done = on_applied, .wait.deadline_ms = forward_wait_until_ms(call)};
+    if (dkv_read(api->dkv, &relay->applying, READ_POLICY_STALE) == STATUS_OK) {
+      list_push_back(&api->relays, &relay->link);
+      return;
+    }
   }
-  if (waits)
-    list_push_back(&api->relays, &relay->link);
-  else
-    complete(relay);
+  complete(relay);
 }
 
 static void end_wait(struct relay *relay) {
@@ -160,8 +170,8 @@ static void end_hold(void *context, const struct http_message *message) {
     return;
   }
   if (!relay->has_outcome) return; /* the client has left; the audit log still gets the status */
-  bool repeats = relay->failure == ERR_TIMEOUT ? relay->is_repeatable
-                                               : relay->failure == ERR_NO_LEADER && relay->call.dialect->hides_leader;
+  bool repeats =
+      relay->failure == ERR_TIMEOUT ? relay->is_repeatable : relay->failure == ERR_NO_LEADER && relay->awaits_leader;
   if (message == NULL || !repeats || !api_retry_later(relay->call.api, relay->exchange)) {
     respond(relay);
     return;
@@ -170,21 +180,23 @@ static void end_hold(void *context, const struct http_message *message) {
   free_relay(relay);
 }
 
-bool leader_relay(const struct request *request, const char *to) {
+static struct relay *create_relay(const struct request *request) {
   struct relay *relay = xmalloc(sizeof *relay);
-  *relay = (struct relay){.call.done = on_outcome,
-                          .exchange = request->exchange,
-                          .is_write = route_writes(request->route),
-                          .is_repeatable = to == NULL && forward_is_repeatable(request)};
+  *relay = (struct relay){.call.done = on_outcome, .exchange = request->exchange};
   list_init(&relay->link);
-  if (!forward_pass(request, to, &relay->call)) {
+  return relay;
+}
+
+/* Takes `relay`, and returns `is_sent`. */
+static bool await_outcome(struct relay *relay, const struct request *request, bool is_sent) {
+  if (!is_sent) {
     free_relay(relay);
     return false;
   }
   input_forget_ignored(request); /* the member's response lists them, too */
   if (relay->has_outcome) {
     respond(relay);
-  } else if (relay->is_repeatable || request->route->dialect->hides_leader) {
+  } else if (relay->is_repeatable || relay->awaits_leader) {
     relay->request = HELD;
     http_exchange_hold(request->exchange, end_hold, relay);
   } else {
@@ -193,21 +205,30 @@ bool leader_relay(const struct request *request, const char *to) {
   return true;
 }
 
-/* Returns whether the leader runs a version without this dialect. Clients would misread its 404. */
-static bool has_old_leader(struct distributedkv *dkv, const struct dialect *dialect) {
-  struct leader_hint hint;
-  dkv_leader_hint(dkv, &hint);
-  const struct member *leader = members_find(dkv_members(dkv), hint.leader_id);
-  if (leader == NULL || leader->program.level >= dialect->level) return false;
-  struct kvsm_stats stats;
-  gate_stats(dkv, &stats);
-  return leader->program.level != 0 && stats.level < dialect->level;
+bool leader_relay(const struct request *request, const char *to) {
+  struct relay *relay = create_relay(request);
+  relay->is_write = route_writes(request->route);
+  relay->is_repeatable = to == NULL && forward_is_repeatable(request);
+  relay->awaits_leader = request->route->dialect->hides_leader;
+  return await_outcome(relay, request, forward_pass(request, to, &relay->call));
+}
+
+bool leader_relay_read(const struct request *request) {
+  struct relay *relay = create_relay(request);
+  relay->is_repeatable = relay->awaits_leader = true;
+  bool is_sent = forward_read(request, &relay->call);
+  /* The limits of forwarding must not fail a read that this node can answer itself a moment later. */
+  if (!relay->has_outcome || !api_retry_later(request->api, request->exchange))
+    return await_outcome(relay, request, is_sent);
+  free_relay(relay);
+  return true;
 }
 
 void leader_pass(const struct request *request) {
   const struct dialect *dialect = request->route->dialect;
   input_forget_ignored(request);
-  if (dialect->hides_leader && !request->is_forwarded && has_old_leader(request->api->dkv, dialect))
+  /* Clients would misread the 404 of a leader that lacks this dialect. */
+  if (dialect->hides_leader && !request->is_forwarded && api_has_leader_before(request->api, dialect->level))
     call_proposed(call_begin_write(request), STATUS_UNSUPPORTED, NULL);
   else if (!request->params.forwards || !leader_relay(request, NULL))
     call_proposed(call_begin_write(request), STATUS_NOT_LEADER, NULL);

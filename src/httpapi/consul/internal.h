@@ -69,6 +69,7 @@ struct consul_query {
  * and returns false if the input is invalid. */
 bool consul_read_query(const struct request *request, uint32_t taken, struct consul_query *out);
 bool consul_is_linearizable(const struct request *request); /* see struct dialect */
+enum read_kind consul_classify_read(const struct request *request);
 /* Decodes the parameter in the path into request->params.key. */
 bool consul_read_path(struct request *request);
 /* Like consul_read_path, for a key, or for a prefix that can be empty. */
@@ -135,5 +136,7 @@ void consul_begin_entry(struct buffer *out, const struct consul_entry *entry);
 void consul_end_entry(struct buffer *out, const struct consul_entry *entry);
 void consul_append_session(struct buffer *out, const struct session *session);
 void consul_reply_json(struct http_exchange *exchange, struct bytes json); /* responds with 200 */
+/* Like consul_reply_json, with the index of the write, which a follower that relays the response must know. */
+void consul_reply_write(const struct call *call, struct bytes json);
 
 #endif

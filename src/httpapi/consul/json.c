@@ -50,3 +50,7 @@ void consul_append_session(struct buffer *out, const struct session *session) {
 void consul_reply_json(struct http_exchange *exchange, struct bytes json) {
   http_exchange_reply(exchange, 200, API_JSON, bytes_make(NULL, 0), json);
 }
+
+void consul_reply_write(const struct call *call, struct bytes json) {
+  api_write_json(call->api, call->exchange, 200, call->request.index, "", json);
+}

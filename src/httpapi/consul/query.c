@@ -174,6 +174,15 @@ bool consul_is_linearizable(const struct request *request) {
   return !http_query_find(query, names[QUERY_STALE], &stale) || (boolean_parse(stale, &is_stale) && !is_stale);
 }
 
+enum read_kind consul_classify_read(const struct request *request) {
+  struct bytes query = request->http->query, value;
+  bool blocks = http_query_find(query, names[QUERY_INDEX], &value) && value.len > 0 && !http_text_equal(value, "0");
+  if (blocks || !consul_is_linearizable(request)) return READ_LOCAL;
+  bool lists =
+      http_query_find(query, names[QUERY_RECURSE], &value) || http_query_find(query, names[QUERY_KEYS], &value);
+  return request->route->handle == route_consul_get && !lists ? READ_SHORT : READ_LONG;
+}
+
 /* ---- keys, values and sessions ---- */
 
 bool consul_read_path(struct request *request) {

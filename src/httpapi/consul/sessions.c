@@ -165,7 +165,7 @@ static void finish_create(struct call *call, const struct apply_result *result) 
     buffer_append_text(out, "{\"ID\":\"");
     session_id_write(session.id, out);
     buffer_append_text(out, "\"}");
-    consul_reply_json(call->exchange, buffer_view(out));
+    consul_reply_write(call, buffer_view(out));
   } else {
     api_write_error(call->api, call->exchange, result->err_code, result->err_msg);
   }
@@ -205,7 +205,7 @@ static void finish_renew(struct call *call, const struct apply_result *result) {
     buffer_append_byte(out, '[');
     consul_append_session(out, &session);
     buffer_append_byte(out, ']');
-    consul_reply_json(call->exchange, buffer_view(out));
+    consul_reply_write(call, buffer_view(out));
   } else if (result->err_code == ERR_NOT_FOUND) {
     buffer_append_text(out, "Session id '");
     session_id_write(*CALL_DATA(call, struct session_id), out);
@@ -219,7 +219,7 @@ static void finish_renew(struct call *call, const struct apply_result *result) {
 
 static void finish_destroy(struct call *call, const struct apply_result *result) {
   if (result->ok || result->err_code == ERR_NOT_FOUND)
-    consul_reply_json(call->exchange, bytes_of("true"));
+    consul_reply_write(call, bytes_of("true"));
   else
     api_write_error(call->api, call->exchange, result->err_code, result->err_msg);
   call_end(call);

@@ -62,6 +62,7 @@ const struct dialect consul_dialect = {
     .append_error = consul_append_error,
     .refuse_path = consul_refuse_path,
     .hides_leader = true,
+    .classify_read = consul_classify_read,
     .level = SESSIONS_LEVEL,
     .create = create,
     .destroy = destroy,

@@ -264,7 +264,7 @@ static void finish_write(struct call *call, const struct apply_result *result) {
     api_write_error(api, call->exchange, refusal, text);
   } else {
     buffer_append_byte(out, '}');
-    api_write_json(api, call->exchange, result->ok ? 200 : 409, 0, "", buffer_view(out));
+    api_write_json(api, call->exchange, result->ok ? 200 : 409, call->request.index, "", buffer_view(out));
   }
   call_end(call);
   api_shrink_scratch(api);

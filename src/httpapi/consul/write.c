@@ -7,11 +7,11 @@ static void finish_write(struct call *call, const struct apply_result *result) {
   struct bytes results = result->results;
   struct consul_result failed;
   if (result->ok) {
-    consul_reply_json(call->exchange, bytes_of("true"));
+    consul_reply_write(call, bytes_of("true"));
   } else if (!consul_next_result(&results, &failed)) {
     api_write_error(api, call->exchange, result->err_code, result->err_msg);
   } else if (failed.outcome < OUTCOME_MISSING_SESSION) {
-    consul_reply_json(call->exchange, bytes_of("false"));
+    consul_reply_write(call, bytes_of("false"));
   } else {
     buffer_clear(&api->value);
     consul_append_failure(&api->value, &(struct consul_op){.session = buffer_view(&call->kept)}, &failed);

@@ -59,11 +59,11 @@ static bool adopt_json(struct bytes body, struct adoption *adoption, struct buff
   return true;
 }
 
-bool etcd_adopt_response(struct httpapi *api, struct bytes body, struct buffer *out, uint64_t *index) {
+bool etcd_adopt_response(struct httpapi *api, struct bytes body, struct buffer *out, uint64_t *revision) {
   const struct member *self = members_find(dkv_members(api->dkv), api->config->id);
   if (self == NULL || body.len == 0) return false;
-  struct adoption adoption = {self->number, index == NULL ? gate_revisions(api->dkv).last_change : 0, index == NULL};
+  struct adoption adoption = {self->number, *revision, *revision != 0};
   bool is_adopted = (body.data[0] == '{' ? adopt_json : adopt_grpc)(body, &adoption, out);
-  if (is_adopted && index != NULL) *index = adoption.revision;
+  if (is_adopted) *revision = adoption.revision;
   return is_adopted;
 }

@@ -4,8 +4,7 @@
 
 #include "httpapi/request/api.h"
 
-/* The function for dialect.adopt_response. Puts the id of this member into the header of the message, and sets
- * *index to its revision. Without `index`, the header gets the revision of this node. */
-bool etcd_adopt_response(struct httpapi *api, struct bytes body, struct buffer *out, uint64_t *index);
+/* The function for dialect.adopt_response. Puts the id of this member into the header of the message. */
+bool etcd_adopt_response(struct httpapi *api, struct bytes body, struct buffer *out, uint64_t *revision);
 
 #endif

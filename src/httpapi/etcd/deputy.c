@@ -100,7 +100,12 @@ static void on_applied(struct dkv_request *request, enum status status, const st
   struct deputy *deputy = CONTAINER_OF(request, struct deputy, request);
   (void)result;
   deputy->has_request = false;
-  end_attempt(deputy, status == STATUS_OK ? ERR_NONE : ERR_TIMEOUT, status == STATUS_OK ? "" : FORWARD_NOT_APPLIED);
+  if (status == STATUS_TIMEOUT) lag_note_overdue(&deputy->api->lag, request->min_index);
+  lag_note_answer(&deputy->api->lag, request->min_index, deputy->outcome.revision);
+  if (status == STATUS_OK || deputy->only_writes)
+    end_attempt(deputy, ERR_NONE, "");
+  else
+    end_attempt(deputy, ERR_TIMEOUT, "the leader has applied the write, but this node has not received it in time");
 }
 
 static void on_forwarded(struct forward_call *call, const struct forward_outcome *outcome) {
@@ -120,9 +125,14 @@ static void on_forwarded(struct forward_call *call, const struct forward_outcome
     if (type == MESSAGE_TXN_REPLY) deputy->outcome.succeeded = pb_bool(&fields, F_TXN_REPLY_SUCCEEDED);
     begin_request(deputy)->done = on_applied;
     deputy->request.min_index = outcome->due_index;
-    bool waits = deputy->exchange != NULL && !deputy->api->stopping &&
-                 dkv_read(deputy->api->dkv, &deputy->request, READ_POLICY_STALE) == STATUS_OK;
-    if (!waits) on_applied(&deputy->request, STATUS_OK, NULL);
+    struct httpapi *api = deputy->api;
+    bool waits = deputy->exchange != NULL && !api->stopping;
+    if (deputy->only_writes) {
+      deputy->request.wait.deadline_ms = forward_wait_until_ms(call);
+      if (lag_is_suspected(&api->lag)) waits = false;
+    }
+    if (!waits || dkv_read(api->dkv, &deputy->request, READ_POLICY_STALE) != STATUS_OK)
+      on_applied(&deputy->request, STATUS_OK, NULL);
   }
 }
 

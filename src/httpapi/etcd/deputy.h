@@ -17,7 +17,8 @@ struct deputy {
   struct httpapi *api;
   struct access_pass pass;
   struct http_exchange *exchange; /* the owner sets it to NULL when the response has ended */
-  bool is_patient;        /* the owner sets it if it must learn the outcome of a write even after the request timeout */
+  bool is_patient;  /* the owner sets it if it must learn the outcome of a write even after the request timeout */
+  bool only_writes; /* the owner sets it if it reads no state after a write, which a follower then need not apply */
   struct deputy_outcome { /* of the last step */
     enum err_code code;
     struct error why;

@@ -54,6 +54,7 @@ static void write_key(const struct request *request, const struct etcd_item *ite
   struct holder *holder = xmalloc(sizeof *holder);
   *holder = (struct holder){.needs_key = write->kind == ETCD_PUT};
   deputy_init(&holder->deputy, request, discard);
+  holder->deputy.only_writes = true;
   deputy_write(&holder->deputy, items, count, respond);
 }
 

@@ -159,12 +159,17 @@ bool etcd_needs_leader(const struct http_message *request) {
          http_text_equal(value, "true");
 }
 
+/* A follower without entries has lost its contact, but its leader can still answer. */
+static bool lacks_leader(const struct request *request) {
+  if (request->api->contact != STATUS_NO_LEADER) return false;
+  return !lag_is_behind(&request->api->lag) || !api_leader_can_answer(request);
+}
+
 void etcd_decode(struct request *request) {
   const struct etcd_call *call = request->route->details;
   if (call == NULL || request->route->has_parameter)
     request->route->handle(request);
-  else if (request->api->contact == STATUS_NO_LEADER && etcd_needs_leader(request->http) &&
-           etcd_has_served(request->api))
+  else if (lacks_leader(request) && etcd_needs_leader(request->http) && etcd_has_served(request->api))
     etcd_write_error(request->api, request->exchange,
                      &(struct api_error){.code = ERR_NO_LEADER, .text = API_OLD_STATE});
   else if (input_check_query(request))

@@ -220,16 +220,16 @@ bool etcd_check_rights(const struct request *request, const struct command *comm
 
 /* ---- executing a request ---- */
 
-/* This node has applied each write of this API that it has answered. For the writes of other APIs, and for a revision
- * from another node, a serializable read gives it a moment to catch up. */
+/* A serializable read must not be older than a response that this node has relayed, or than a revision from another
+ * node. If a follower has passed the read on, this node does not know what the follower has shown. */
 static void begin_read(struct call *call, const struct plan *plan) {
   const struct httpapi *api = call->api;
   uint64_t applied = history_last(gate_history(api->dkv));
-  bool is_behind = applied < api->relayed_index || applied < (uint64_t)plan->revision_max;
+  bool is_behind = applied < api->lag.answered_index || applied < (uint64_t)plan->revision_max;
   call->read.need.age_ms_max = GATE_ANY_AGE_MS;
-  if (plan->is_linearizable || !plan->reads)
+  if (plan->is_linearizable || !plan->reads || plan->request->is_forwarded)
     call_read(call, READ_POLICY_READINDEX);
-  else if (is_behind && api->contact == STATUS_OK)
+  else if (is_behind && (api->contact == STATUS_OK || dkv_freshness(api->dkv).reaches_leader))
     call_read_soon(call);
   else
     call_read(call, READ_POLICY_STALE);

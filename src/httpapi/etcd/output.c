@@ -76,7 +76,7 @@ void etcd_append_header(struct httpapi *api, uint64_t revision, struct buffer *m
 
 struct buffer *etcd_begin_message(struct httpapi *api) {
   struct buffer *message = etcd_scratch(api);
-  etcd_append_header(api, gate_revisions(api->dkv).last_change, message);
+  etcd_append_header(api, lag_shown_revision(&api->lag), message);
   return message;
 }
 

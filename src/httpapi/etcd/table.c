@@ -32,20 +32,22 @@ static const struct route rows[] = {
     {CALL("kv/txn", "KV/Txn", KEYS, LOG, txn, TXN, TXN_REPLY), .may_only_read = true},
     {CALL("kv/deleterange", "KV/DeleteRange", KEYS, LOG, delete, DELETE, DELETE_REPLY)},
     {CALL("kv/compaction", "KV/Compact", KEYS, LOG, compact, COMPACT, ONLY_HEADER)},
-    {CALL("watch", "Watch/Watch", KEYS, POLICY, watch, WATCH, WATCH_REPLY), .input = HTTP_INPUT_STREAM},
+    {CALL("watch", "Watch/Watch", KEYS, POLICY, watch, WATCH, WATCH_REPLY), .input = HTTP_INPUT_STREAM,
+     .is_local = true},
     {CALL("lease/grant", "Lease/LeaseGrant", KEYS, LOG, grant, GRANT, LEASE_REPLY)},
     {CALL("lease/keepalive", "Lease/LeaseKeepAlive", KEYS, LOG, keep_alive, LEASE, LEASE_REPLY),
      .input = HTTP_INPUT_EACH, .is_repeatable = true},
     {CALL("lease/revoke", "Lease/LeaseRevoke", KEYS, LOG, revoke, LEASE, ONLY_HEADER)},
     {CALL("lease/timetolive", "Lease/LeaseTimeToLive", KEYS, POLICY, time_to_live, LIFETIME, LEASE_REPLY)},
     {CALL("lease/leases", "Lease/LeaseLeases", TOKEN, POLICY, leases, EMPTY, LEASES_REPLY)},
-    {QUEUE_WRITE("lock/lock", "/v3lockpb.Lock/Lock", contend, LOCK, LOCK_REPLY)},
+    {QUEUE_WRITE("lock/lock", "/v3lockpb.Lock/Lock", contend, LOCK, LOCK_REPLY), .is_local = true},
     {QUEUE_WRITE("lock/unlock", "/v3lockpb.Lock/Unlock", unlock, UNLOCK, ONLY_HEADER)},
-    {QUEUE_WRITE("election/campaign", "/v3electionpb.Election/Campaign", contend, CAMPAIGN, CAMPAIGN_REPLY)},
+    {QUEUE_WRITE("election/campaign", "/v3electionpb.Election/Campaign", contend, CAMPAIGN, CAMPAIGN_REPLY),
+     .is_local = true},
     {QUEUE_WRITE("election/proclaim", "/v3electionpb.Election/Proclaim", proclaim, PROCLAIM, ONLY_HEADER)},
     {QUEUE_WRITE("election/resign", "/v3electionpb.Election/Resign", resign, RESIGN, ONLY_HEADER)},
     {QUEUE_READ("election/leader", "/v3electionpb.Election/Leader", leader)},
-    {QUEUE_READ("election/observe", "/v3electionpb.Election/Observe", observe)},
+    {QUEUE_READ("election/observe", "/v3electionpb.Election/Observe", observe), .is_local = true},
     /* Before they log in, Patroni asks for the members, and RabbitMQ for the status. */
     {CALL("cluster/member/list", "Cluster/MemberList", OPEN, ANY, members, MEMBERS, MEMBERS_REPLY)},
     {CALL("maintenance/status", "Maintenance/Status", OPEN, ANY, status, EMPTY, STATUS_REPLY)},
@@ -97,6 +99,17 @@ static bool is_linearizable(const struct request *request) {
   return false; /* only the message says so */
 }
 
+/* The leader's state is good for a serializable read, too. A wrong guess of the size only costs time. */
+static enum read_kind classify_read(const struct request *request) {
+  struct bytes body = request->http->body, prefix;
+  struct pb_field end;
+  if (request->route->handle == route_etcd_authenticate) return READ_SHORT;
+  if (request->route->handle != route_etcd_range || !bytes_take(&body, GRPC_PREFIX_BYTES, &prefix)) return READ_LONG;
+  if (grpc_is_request(request->http)) return pb_find(&body, F_RANGE_RANGE_END, &end) ? READ_LONG : READ_SHORT;
+  /* JSON has range_end or rangeEnd. */
+  return memmem(prefix.data, prefix.len + body.len, "\"range", strlen("\"range")) != NULL ? READ_LONG : READ_SHORT;
+}
+
 static void *create(struct httpapi *api) {
   struct etcd *etcd = xcalloc(1, sizeof *etcd);
   (void)api;
@@ -146,6 +159,7 @@ const struct dialect etcd_dialect = {
     .writes_all_errors = true,
     .hides_leader = true,
     .adopt_response = etcd_adopt_response,
+    .classify_read = classify_read,
     .level = REVISIONS_LEVEL,
     .create = create,
     .destroy = destroy,

@@ -12,6 +12,7 @@
 #include "distributedkv/gate.h"
 #include "httpapi/request/dialect.h"
 #include "httpapi/request/host.h"
+#include "httpapi/request/lag.h"
 #include "httpapi/request/route.h"
 #include "kvsm/map/kvmap.h"
 #include "types/command.h"
@@ -122,11 +123,14 @@ struct httpapi {
   struct list inflight; /* struct call, by `link`: calls that DistributedKV has not completed yet */
   struct list idle;     /* struct call, by `link`: unused calls that are kept for reuse */
   size_t idle_count;
-  uint64_t tokens_index;  /* the result of access_refresh in the last turn */
-  enum status contact;    /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
-  uint64_t relayed_index; /* the highest index in the responses that this node has relayed */
-  struct list relays;     /* of calls/leader.c: the responses that wait until this node has applied their index */
-  struct list held_views; /* struct held_view, oldest first */
+  uint64_t tokens_index; /* the result of access_refresh in the last turn */
+  enum status contact;   /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
+  struct lag lag;
+  struct io_timer *lag_timer; /* owned; causes a turn when an entry becomes overdue */
+  struct list read_copies;    /* of calls/read_copies.c: those that the leader does not have */
+  size_t read_copies_bytes;   /* of all copies */
+  struct list relays;         /* of calls/leader.c: the responses that wait until this node has applied their index */
+  struct list held_views;     /* struct held_view, oldest first */
   struct read_memory read_memory;
   struct access_list *access;       /* owned; the access tokens; NULL without --tokens */
   struct trust *trust;              /* owned */
@@ -173,6 +177,10 @@ static inline const struct route *api_route_of(const struct httpapi *api, const 
 }
 /* Returns whether the route is a write that only the leader can execute, and another node is the leader. */
 bool api_is_for_leader(const struct httpapi *api, const struct route *route);
+/* Returns whether the leader is known to run a version from before this command level. */
+bool api_has_leader_before(const struct httpapi *api, uint32_t level);
+/* Returns whether the leader's response to a request would do in place of this follower's. */
+bool api_leader_can_answer(const struct request *request);
 /* Returns whether another member has forwarded the request. Many clients share the connection of such a request.
  * Without --tls-required, members need not prove their identity, so FORWARDED_HEADER alone decides. */
 bool api_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);

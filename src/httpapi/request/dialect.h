@@ -27,6 +27,13 @@ struct dialect_guard {
   const char *advice;
 };
 
+/* Who answers a read at a follower that is behind. */
+enum read_kind {
+  READ_LOCAL, /* the follower: the read asks for its state, or waits for a change */
+  READ_SHORT, /* the leader, at once, with at most one value */
+  READ_LONG   /* the leader, whose response may be large or late */
+};
+
 struct dialect {
   const char *path_prefix; /* the beginning of all its paths; NULL: it has the paths that no other dialect has */
   /* Optional. If a path is another name for the path of a route, appends that path to `out`, and returns true. */
@@ -62,8 +69,11 @@ struct dialect {
   bool hides_leader;
   /* Optional. Gets the body of a response with the status 200 from another member, or at least its first
    * HTTP_SMALL_BYTES. Returns true if `out`, which was empty, has the bytes that this node sends in their place.
-   * The response then waits until this node has applied *index. A renewal must not wait, so its `index` is NULL. */
-  bool (*adopt_response)(struct httpapi *api, struct bytes body, struct buffer *out, uint64_t *index);
+   * *revision is the revision for the new body. If it is 0, the member's revision stays, and is stored there. */
+  bool (*adopt_response)(struct httpapi *api, struct bytes body, struct buffer *out, uint64_t *revision);
+  enum read_kind (*classify_read)(const struct request *request); /* must not need the decoded input */
+  /* Optional. Appends to the target of a passed read what the leader would otherwise take from its own options. */
+  void (*complete_target)(const struct request *request, struct buffer *target);
   uint32_t level; /* the COMMAND_LEVEL of the first version that has this dialect */
 
   /* The state that its routes share; see api_dialect_state. */

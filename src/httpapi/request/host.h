@@ -34,6 +34,9 @@ struct forward_origin {
   bool is_ordered;
 };
 
+/* Each kind has its own connections to a member, because a connection answers in order. */
+enum forward_kind { FORWARD_WRITE, FORWARD_SHORT_READ, FORWARD_LONG_READ };
+
 struct forward_request {
   const char *to; /* the id of a member; NULL: the leader */
   const char *method;
@@ -41,6 +44,8 @@ struct forward_request {
   struct bytes headers; /* complete lines */
   struct bytes body;
   struct forward_origin origin;
+  enum forward_kind kind;
+  bool is_optional;   /* this node could answer, so the request ends with ERR_TIMEOUT as soon as the leader is lost */
   bool is_repeatable; /* the request ends with ERR_TIMEOUT as soon as another member leads */
   bool takes_spool;   /* see forward_outcome.rest */
 };
@@ -57,7 +62,8 @@ struct forward_outcome {
 
   const struct http_message *head; /* the status and the headers of the response */
   uint64_t index;                  /* its X-Raft-Index; 0: none */
-  uint64_t due_index;              /* this node must apply it before a client gets the response; 0: none */
+  uint64_t revision;               /* see dialect.adopt_response; 0: none */
+  uint64_t due_index;              /* this node should apply it before a client gets the response; 0: none */
   struct bytes body;
   /* Unless it is NULL, `body` is only the beginning. The receiver becomes the reader of this spool, which is empty. */
   struct spool *rest;
@@ -103,6 +109,7 @@ struct httpapi_metrics {
   struct httpapi_route_metrics *routes;
   size_t routes_count;
   size_t requests_in_flight; /* requests that need DistributedKV and have no response yet */
+  uint64_t passed_reads;     /* reads that this node has sent to the leader, because it was behind */
   size_t watchers;
   uint64_t watch_events; /* number of events that were sent to watchers */
 };

@@ -36,6 +36,20 @@ static bool is_linearizable(const struct request *request) {
   return params_read(&copy, PARAMS_READ) && copy.params.policy == READ_POLICY_READINDEX;
 }
 
+static enum read_kind classify_read(const struct request *request) {
+  struct bytes query = request->http->query, value;
+  if (!is_linearizable(request)) return READ_LOCAL;
+  bool can_be_late = http_query_find(query, "min_index", &value) || http_query_find(query, "at", &value);
+  return (request->route->params & PARAM(PATH_KEY)) != 0 && !can_be_late ? READ_SHORT : READ_LONG;
+}
+
+/* The leader can have another --read-policy. */
+static void complete_target(const struct request *request, struct buffer *target) {
+  struct bytes query = request->http->query, value;
+  if ((request->route->params & PARAM(READ)) == 0 || http_query_find(query, "read", &value)) return;
+  buffer_append_text(target, query.len > 0 ? "&read=readindex" : "?read=readindex");
+}
+
 /* ---- errors ---- */
 
 static void write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error) {
@@ -104,6 +118,8 @@ const struct dialect native_dialect = {
     .write_error = write_error,
     .append_error = append_error,
     .refuse_path = refuse_path,
+    .classify_read = classify_read,
+    .complete_target = complete_target,
     .create = create,
     .destroy = destroy,
     .end_turn = end_turn,

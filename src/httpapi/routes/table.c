@@ -56,7 +56,7 @@ static const struct route key_rows[] = {
     {ROUTE(GET, "/watch", "", KEYS, ANY, route_watch, "Waits for changes of a key, or of all keys with a prefix"),
      .params = PARAM(WATCHED_KEY) | PARAM(WATCHED_PREFIX) | PARAM(AFTER_INDEX) | PARAM(LAST_EVENT_ID) | PARAM(WAIT) |
                PARAM(PREVIOUS) | PARAMS_READ,
-     .answer = "events:Event[] index#", .sends = "410 X-Accel-Buffering text/event-stream"},
+     .answer = "events:Event[] index#", .sends = "410 X-Accel-Buffering text/event-stream", .is_local = true},
     {ROUTE(POST, "/leases", "", KEYS, LOG, route_lease_grant, "Grants a lease"), .params = WRITES | TTLS,
      .unlisted = CONDITIONS, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT | BODY_TTLS, .answer = LEASE},
     {ROUTE(GET, "/leases", "", TOKEN, WHOLE, route_lease_list, "Lists the leases that the client may use"),
@@ -110,7 +110,7 @@ static const struct route node_rows[] = {
     {ROUTE(POST, "/snapshot", "", ADMIN, ANY, route_snapshot, "Takes a snapshot of this node now"),
      .sends = "507 X-Raft-Index"},
     {ROUTE(GET, "/backup", "", ADMIN, COPY, route_backup, "Returns all data as a file"), .params = PARAMS_READ,
-     .answer = "application/x-ndjson", .sends = "Content-Disposition X-Stale"},
+     .answer = "application/x-ndjson", .sends = "Content-Disposition X-Stale", .is_local = true},
     {ROUTE(GET, "/tokens", "", ADMIN, COPY, route_tokens_get, "Lists the access tokens"), .params = PARAMS_READ,
      .answer = "tokens:Token[]"},
     {ROUTE(POST, "/tokens", "", ADMIN, LEADER, route_token_create, "Creates an access token"), .params = CHANGES,

@@ -46,11 +46,6 @@ static uint64_t decided_value(const struct raft *raft, uint64_t own, bool rounds
 
 /* ---- appending and committing ---- */
 
-static void heartbeat_now(struct raft *raft) {
-  for (uint8_t i = 0; i < raft->members.count; i++)
-    raft->peers[i].heartbeat_due = true;
-}
-
 void raft_append_own(struct raft *raft, enum raft_append_source source, uint32_t count, struct raft_output *out) {
   out->append = source;
   out->append_index = raft->last_index + 1;
@@ -99,9 +94,7 @@ void raft_try_commit(struct raft *raft, struct raft_output *out) {
   uint64_t index = decided_value(raft, raft->durable_index, false);
   if (raft->config.has_fixed_leader) index = raft_min(index, raft->durable_index);
   if (index < raft->term_first_index) return;
-  bool first = raft->commit_index < raft->term_first_index;
   raft_advance_commit(raft, index);
-  if (first) heartbeat_now(raft); /* tells the followers at once, so that they become ready sooner */
 }
 
 /* ---- reads ---- */
@@ -163,7 +156,8 @@ void raft_leader_timeout(struct raft *raft, struct raft_output *out) {
   }
   if (!is_irreplaceable(raft) && raft_make_way(raft, out)) return;
   raft->heartbeat_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;
-  heartbeat_now(raft);
+  for (uint8_t i = 0; i < raft->members.count; i++)
+    raft->peers[i].heartbeat_due = true;
   raft_give_up_leadership(raft, out);
   raft->transfer_sent = false; /* sends TimeoutNow again, because it can be lost */
   raft_try_timeout_now(raft, out);

@@ -46,6 +46,27 @@ void freshness_receive_reply(struct freshness *freshness, const struct raft_mess
   freshness->repliers = 0;
 }
 
+void freshness_ask(struct freshness *freshness, const struct member *member, uint64_t id) {
+  const struct raft_context *context = freshness->context;
+  struct raft_message message = raft_context_message(context, RAFT_READ, member->number);
+  message.as.read.id = id;
+  context->transport->ops->send(context->transport, raft_context_address(context, member), &message,
+                                bytes_make(NULL, 0));
+  if (member->number != context->core.leader || context->now_ms < freshness->timed_until_ms) return;
+  freshness->timed_id = id;
+  freshness->timed_until_ms = context->now_ms + context->options.election_max_ms;
+}
+
+void freshness_receive_read_reply(struct freshness *freshness, const struct raft_message *message) {
+  const struct raft_context *context = freshness->context;
+  const struct raft_read_reply *reply = &message->as.read_reply;
+  if (message->from != context->core.leader || reply->to_start != context->core.start) return;
+  if (reply->ok && reply->index > freshness->read_index) freshness->read_index = reply->index;
+  if (reply->id != freshness->timed_id || context->now_ms >= freshness->timed_until_ms) return;
+  freshness->round_trip_ms = context->now_ms + context->options.election_max_ms - freshness->timed_until_ms;
+  freshness->timed_until_ms = 0;
+}
+
 uint64_t freshness_lag(const struct freshness *freshness) {
   const struct raft_context *context = freshness->context;
   uint64_t commit = context->core.commit_index;
@@ -145,7 +166,14 @@ static uint64_t age_ms(const struct freshness *freshness) {
 }
 
 struct raft_freshness freshness_get(const struct freshness *freshness) {
+  const struct raft_context *context = freshness->context;
+  uint64_t lost_ms = freshness_leader_lost_ms(freshness), committed = context->last_applied + freshness_lag(freshness);
+  if (committed < freshness->read_index) committed = freshness->read_index;
+  bool has_leader = lost_ms != UINT64_MAX && context->now_ms < lost_ms;
   return (struct raft_freshness){.contact = check_contact(freshness),
+                                 .reaches_leader = has_leader && !context->is_removed,
+                                 .round_trip_ms = freshness->round_trip_ms,
+                                 .committed_index = committed,
                                  .is_whole = freshness->has_caught_up && freshness_lag(freshness) == 0,
                                  .age_ms = age_ms(freshness),
                                  .doubt_ms =

@@ -36,6 +36,12 @@ struct freshness {
   uint64_t applied_term; /* the last term in which this node has applied an entry of its leader */
   uint64_t repliers;     /* leader: a bit for each position in members.list that has replied since `replied_ms` */
   uint64_t replied_ms;
+
+  /* From the requests of a follower for a read index, including its probes. One request at a time is timed. */
+  uint64_t read_index; /* the highest one in a reply */
+  uint64_t timed_id;
+  uint64_t timed_until_ms; /* an election timeout after the request; 0: it has got its reply */
+  uint64_t round_trip_ms;
 };
 
 void freshness_init(struct freshness *freshness, struct raft_context *context);
@@ -43,6 +49,9 @@ void freshness_init(struct freshness *freshness, struct raft_context *context);
 bool freshness_receive(struct freshness *freshness, const struct raft_message *message);
 /* Call this after the core has handled any other message. */
 void freshness_receive_reply(struct freshness *freshness, const struct raft_message *message);
+/* Sends a request for a read index to a member, and times it if the member leads. */
+void freshness_ask(struct freshness *freshness, const struct member *member, uint64_t id);
+void freshness_receive_read_reply(struct freshness *freshness, const struct raft_message *message);
 /* Returns the number of committed entries that are not applied. It uses the commit index in the leader's messages. The
  * node's own commit index would hide the lag, because it never exceeds the end of the node's log. */
 uint64_t freshness_lag(const struct freshness *freshness);

@@ -13,16 +13,10 @@ static uint64_t min_u64(uint64_t a, uint64_t b) {
 
 /* ---- follower ---- */
 
-static void send_probe(const struct raft_context *context, const struct member *member) {
-  struct raft_message message = raft_context_message(context, RAFT_READ, member->number);
-  message.as.read.id = PROBE_ID;
-  context->transport->ops->send(context->transport, raft_context_address(context, member), &message,
-                                bytes_make(NULL, 0));
-}
-
 static void postpone(struct probes *probes) {
   const struct raft_context *context = probes->context;
   *probes = (struct probes){.context = context,
+                            .freshness = probes->freshness,
                             .leader = context->core.leader,
                             .due_ms = context->now_ms + raft_timeouts_ms(&context->core, PROBE_AFTER_TIMEOUTS),
                             .traffic_ms = context->now_ms,
@@ -36,7 +30,7 @@ static void probe_others(struct probes *probes) {
   for (uint8_t i = 0; i < context->members.count; i++) {
     const struct member *member = &context->members.list[i];
     if (member->role == MEMBER_VOTER && member->number != probes->leader && member->number != context->options.number)
-      send_probe(context, member);
+      freshness_ask(probes->freshness, member, PROBE_ID);
   }
 }
 
@@ -56,7 +50,7 @@ void probes_run(struct probes *probes) {
   bool counts = context->now_ms >= probes->due_ms;
   if (core->role == RAFT_LEADER || (!counts && !leases_need_probe(probes))) return;
   const struct member *leader = members_find_number(&context->members, core->leader);
-  if (leader != NULL) send_probe(context, leader); /* a new node may not know the address yet */
+  if (leader != NULL) freshness_ask(probes->freshness, leader, PROBE_ID); /* a new node may not know the address yet */
   probes->traffic_ms = context->now_ms;
   if (probes->missed_ms == 0) probes->missed_ms = context->now_ms + context->options.election_min_ms;
   if (!counts) return;

@@ -11,12 +11,13 @@
 #ifndef KV_RAFT_HEALTH_PROBES_H
 #define KV_RAFT_HEALTH_PROBES_H
 
-#include "raft/base/context.h"
+#include "raft/health/freshness.h"
 
 enum { PROBE_ID = 0 }; /* a probe is a request for a read index with this id; any node refuses it at once */
 
 struct probes {
   const struct raft_context *context;
+  struct freshness *freshness;
   uint64_t leader;     /* the last known leader */
   uint64_t due_ms;     /* when to send the next probe that counts */
   uint64_t count;      /* the number of such probes since the last reply of `leader` */

@@ -48,8 +48,10 @@ static void node_status(struct consensus *base, struct raft_status *out) {
 }
 
 static struct raft_freshness node_freshness(struct consensus *base) {
-  struct raft_freshness freshness = freshness_get(&node_of(base)->freshness);
-  freshness.is_leader_unreachable = probes_leader_is_unreachable(&node_of(base)->probes);
+  const struct raft_node *node = node_of(base);
+  struct raft_freshness freshness = freshness_get(&node->freshness);
+  freshness.is_leader_unreachable = probes_leader_is_unreachable(&node->probes);
+  if (freshness.is_leader_unreachable) freshness.reaches_leader = false;
   return freshness;
 }
 

@@ -112,6 +112,7 @@ void raft_node_receive(struct raft_node *node, const struct raft_message *messag
     reads_receive_request(&node->reads, message, token);
   } else if (message->type == RAFT_READ_REPLY) {
     probes_receive(&node->probes, message);
+    freshness_receive_read_reply(&node->freshness, message);
     reads_receive_reply(&node->reads, message);
   } else if (message->type == RAFT_APPEND) {
     receive_append(node, message, entries, token);
@@ -335,8 +336,8 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   node->lease_clock = (struct lease_clock){.context = context, .pending = &node->pending};
   proposals_init(&node->proposals, context, &node->pending, &node->lease_clock);
   member_request_init(&node->member_request, context, &node->proposals);
-  reads_init(&node->reads, context);
-  node->probes.context = context;
+  reads_init(&node->reads, context, &node->freshness);
+  node->probes = (struct probes){.context = context, .freshness = &node->freshness};
   outbox_init(&node->outbox, context);
   node->digests.context = context;
   node->applier = (struct applier){.context = context, .proposals = &node->proposals, .digests = &node->digests};

@@ -1,0 +1,169 @@
+-- Tests when a follower lets the leader answer (src/httpapi/request/lag.h). scenarios/sick_member.lua has the clients
+-- that take all nodes in turn.
+local etcd = require "spec.support.etcd"
+
+local SOON_MS <const> = 80
+local SERIALIZABLE <const> = { key = "a", serializable = true }
+
+local c, at
+
+local function start(options)
+  c = etcd.cluster { nodes = 3, inflight_max = 2, options = options }
+  at = { node = c.follower }
+  c:put("a", "old")
+  c:run(50)
+end
+
+-- The first writes fill the follower's window, so it does not get the last one.
+local function hang()
+  c.world:hang_disk(c.follower, true)
+  for _ = 1, 3 do c:put("b", "1") end
+  return c:put("a", "new")
+end
+
+local function passed_reads()
+  return tonumber(c:ask("GET /metrics", nil, at).body:match "\nkvserver_reads_passed_total (%d+)")
+end
+
+local function soon(outcome)
+  local response <const>, ms <const> = c:await(outcome)
+  assert.is_true(ms < SOON_MS, ms .. " ms")
+  return response
+end
+
+describe("a follower whose disk hangs", function()
+  before_each(function() start() end)
+  after_each(function() c:__close() end)
+
+  it("passes on the reads that wait already, although it gets no writes", function()
+    local revision <const> = hang()
+    local range <const> = c:begin("kv/range", { key = "a" }, at)
+    local native <const>, consul <const> = c:send("GET /kv/a?raw&x=1", nil, at), c:send("GET /v1/kv/a?raw", nil, at)
+    assert.same({ "new", "new" }, { soon(native).body, soon(consul).body })
+    assert.equal("x", native().headers["x-ignored"])
+    assert.equal(tostring(revision), soon(range).json.header.revision)
+    assert.equal(c:await(c:begin("maintenance/status", {}, at)).json.header.member_id, range().json.header.member_id)
+    assert.equal(3, passed_reads())
+  end)
+
+  it("keeps stale reads, blocking reads, watches and backups to itself, and still redirects", function()
+    hang()
+    c:run(200)
+    for _, target in ipairs { "/kv/a?raw&read=stale", "/kv/a?raw&read=stale&min_index=1", "/v1/kv/a?raw&stale" } do
+      assert.equal("200 old", c:said("GET " .. target, nil, at))
+    end
+    for _, target in ipairs { "/v1/kv/a?index=1", "/watch?key=a", "/backup" } do c:send("GET " .. target, nil, at) end
+    for _, path in ipairs { "watch", "election/observe" } do c:begin(path, {}, at) end
+    assert.equal(307, c:ask("PUT /kv/a?raw", "v", at).status)
+    c:run(200)
+    assert.equal(0, passed_reads())
+  end)
+
+  it("passes a serializable read on only if its state is too old for the read", function()
+    local revision <const> = hang()
+    c:run(200)
+    assert.equal("a=old", c:list(SERIALIZABLE, at))
+    assert.equal("a=new", c:list({ key = "a", serializable = true, revision = revision }, at))
+    assert.equal("a=new", c:list(SERIALIZABLE, at))
+  end)
+
+  for _, fault in ipairs { "pause", "kill" } do
+    it("answers a serializable read from its own state after a " .. fault .. " of the others", function()
+      hang()
+      c:put("a", "newer", at)
+      for _, node in ipairs { c.leader, 6 - c.leader - c.follower } do c.world[fault](c.world, node) end
+      local began <const> = c.world:now()
+      assert.equal("a=old", c:list(SERIALIZABLE, at))
+      assert.is_true(c.world:now() - began < 2000)
+    end)
+  end
+
+  it("lets no small read wait behind reads that take long at the leader", function()
+    hang()
+    c:run(200)
+    for _ = 1, 50 do c:send("GET /kv?prefix=a&min_index=99999", nil, at) end
+    c:run(20)
+    assert.equal("new", soon(c:send("GET /kv/a?raw", nil, at)).body)
+    assert.equal(200, soon(c:begin("kv/range", { key = "a" }, at)).status)
+    assert.equal(200, soon(c:begin("kv/put", { key = "a" }, at)).status)
+  end)
+
+  it("relays a large listing whole", function()
+    c:fill("k", 300, ("v"):rep(1000))
+    hang()
+    for _ = 1, 2 do assert.equal(300, #c:call("kv/range", etcd.prefix "k", at).kvs) end
+    assert.equal(2, passed_reads())
+  end)
+
+  it("serves by itself as soon as it has caught up", function()
+    hang()
+    assert.equal("new", c:get("a", at).value)
+    c.world:hang_disk(c.follower, false)
+    c:run(150)
+    assert.equal("new", c:get("a", at).value)
+    assert.equal(1, passed_reads())
+  end)
+end)
+
+describe("with tokens, a follower whose disk hangs", function()
+  local function create(id)
+    return c:ask("POST /tokens", ('{"id":"%s","grants":{"a":"rw"}}'):format(id)).json.secret
+  end
+
+  before_each(function() start { tokens = true } end)
+  after_each(function() c:__close() end)
+
+  it("lets the leader judge a token that it does not know, also for a login and a large body", function()
+    hang()
+    at.token = create "new"
+    assert.equal("new", soon(c:send("GET /kv/a?raw", nil, at)).body)
+    assert.equal(403, c:ask("GET /kv/b", nil, at).status)
+    assert.equal(at.token, c:call("auth/authenticate", { name = "new", password = at.token }, at).token)
+    assert.equal("200 true", c:said("PUT /v1/kv/a", ("v"):rep(200000), at))
+  end)
+
+  it("accepts neither a removed token nor a request without one", function()
+    local token <const> = create "old"
+    hang()
+    assert.equal(200, c:ask("DELETE /tokens/old").status)
+    for _, sent in ipairs { token, false } do
+      at.token = sent
+      for _, line in ipairs { "GET /kv/a", "GET /leases", "DELETE /kv/a?forward=true" } do
+        assert.equal(401, c:ask(line, nil, at).status, line)
+      end
+    end
+    at.token = token
+    assert.equal("16 etcdserver: invalid auth token", (c:try("kv/range", SERIALIZABLE, at)))
+    assert.equal(503, c:ask("GET /kv/a?read=stale", nil, at).status)
+  end)
+end)
+
+describe("a healthy follower", function()
+  before_each(function() start() end)
+  after_each(function() c:__close() end)
+
+  for name, prepare in pairs {
+    ["that is 80 ms away"] = function()
+      c.world:net({ delay_us = 80000 }, c.leader, c.follower)
+      c.world:net({ delay_us = 80000 }, c.follower, c.leader)
+    end,
+    ["that syncs in 60 ms like the others"] = function()
+      for node = 1, 3 do c.world:sync_latency(node, 60) end
+    end,
+  } do
+    it(name .. " applies each write before it answers, and passes no read on", function()
+      prepare()
+      c:run(2000)
+      for i = 1, 10 do
+        for _ = 1, 5 do
+          c:begin("kv/put", { key = "b" })
+          c:begin("kv/range", { key = "b" }, at)
+          c:run(7)
+        end
+        local revision <const> = c:put("a", "v" .. i, at)
+        assert.is_true(c.world:status(c.follower).last_applied >= revision)
+      end
+      assert.equal(0, passed_reads())
+    end)
+  end
+end)

@@ -1,0 +1,48 @@
+#include "httpapi/request/lag.h"
+
+static uint64_t max_u64(uint64_t a, uint64_t b) {
+  return a > b ? a : b;
+}
+
+/* Returns the last entry that a read can see. */
+static uint64_t readable_index(const struct lag *lag) {
+  return gate_enter(lag->dkv, (struct gate_need){0}, NULL) == GATE_OPEN ? gate_last_applied(lag->dkv) : 0;
+}
+
+uint64_t lag_update(struct lag *lag, const struct raft_freshness *freshness) {
+  uint64_t now_ms = dkv_now_ms(lag->dkv), readable = readable_index(lag);
+  lag->committed_index = freshness->committed_index;
+  lag->reaches_leader = freshness->reaches_leader;
+  lag->patience_ms = LAG_PATIENCE_MS + 2 * freshness->round_trip_ms;
+  if (readable >= lag->timed_index) {
+    lag->timed_index = lag->committed_index;
+    lag->timed_since_ms = now_ms;
+  }
+  uint64_t due_ms = readable < lag->timed_index ? lag->timed_since_ms + lag->patience_ms : UINT64_MAX;
+  if (now_ms >= due_ms) lag->overdue_index = max_u64(lag->overdue_index, lag->timed_index);
+  if (readable >= lag->overdue_index) return due_ms;
+  lag->suspected_until_ms = now_ms + LAG_SUSPICION_MS;
+  return UINT64_MAX;
+}
+
+void lag_note_overdue(struct lag *lag, uint64_t index) {
+  lag->overdue_index = max_u64(lag->overdue_index, index);
+}
+
+void lag_note_answer(struct lag *lag, uint64_t index, uint64_t revision) {
+  lag->answered_index = max_u64(lag->answered_index, max_u64(index, revision));
+  lag->answered_revision = max_u64(lag->answered_revision, revision);
+}
+
+bool lag_is_suspected(const struct lag *lag) {
+  return dkv_now_ms(lag->dkv) < lag->suspected_until_ms || gate_last_applied(lag->dkv) < lag->overdue_index;
+}
+
+bool lag_is_behind(const struct lag *lag) {
+  if (!lag->reaches_leader || !lag_is_suspected(lag)) return false;
+  return readable_index(lag) < max_u64(lag->committed_index, lag->answered_index);
+}
+
+uint64_t lag_shown_revision(const struct lag *lag) {
+  return max_u64(gate_revisions(lag->dkv).last_change, lag->answered_revision);
+}
