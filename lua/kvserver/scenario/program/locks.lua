@@ -145,8 +145,9 @@ end
 function Locks:updates_of(request)
   local keys <const> = {}
   for _, op in ipairs(request.meaning.keys and request.operations or {}) do
-    local is_update <const> = op.kind == "put" and self.read[spelling.bytes(op.key)] and not self.claims[written] and not op.lock
-    if is_update then keys[#keys + 1] = op.key end
+    local key <const> = op.kind == "put" and spelling.bytes(op.key)
+    local is_update <const> = key and self.read[key] and not self.claims[key] and not op.lock
+    if is_update then keys[#keys + 1] = key end
   end
   return keys[1] and next((self:roles(request.sender))) and keys or nil
 end
