@@ -44,9 +44,9 @@ static void push_append(lua_State *L, const struct raft_append *append) {
   lua_set_integer(L, "commit_index", append->commit_index);
   lua_set_integer(L, "round", append->round);
   lua_set_boolean(L, "after_entries", append->after_entries);
-  lua_set_boolean(L, "differs", append->differs);
-  if (append->is_blocked) lua_set_boolean(L, "blocked", true);
-  if (append->is_crowded) lua_set_boolean(L, "crowded", true);
+  lua_set_boolean(L, "differs", append->health.differs);
+  if (append->health.is_blocked) lua_set_boolean(L, "blocked", true);
+  if (append->health.is_crowded) lua_set_boolean(L, "crowded", true);
 }
 
 static void push_append_reply(lua_State *L, const struct raft_append_reply *reply) {
@@ -57,15 +57,16 @@ static void push_append_reply(lua_State *L, const struct raft_append_reply *repl
   lua_set_integer(L, "conflict_index", reply->conflict_index);
   lua_set_integer(L, "conflict_term", reply->conflict_term);
   lua_set_integer(L, "round", reply->round);
-  lua_set_boolean(L, "disk_full", reply->disk_full);
-  if (reply->is_unfit) lua_set_boolean(L, "unfit", true);
-  if (reply->misses_leader) lua_set_boolean(L, "misses_leader", true);
-  if (reply->could_replace) lua_set_boolean(L, "could_replace", true);
-  lua_set_integer(L, "digest_index", reply->digest_index);
-  lua_set_integer(L, "digest", reply->digest);
-  if (reply->limits.bytes[STORE_QUOTA] > 0) lua_set_integer(L, "quota", reply->limits.bytes[STORE_QUOTA]);
-  if (reply->limits.bytes[STORE_MEMORY] > 0) lua_set_integer(L, "memory", reply->limits.bytes[STORE_MEMORY]);
-  if (reply->limits.bytes[STORE_DISK] > 0) lua_set_integer(L, "disk", reply->limits.bytes[STORE_DISK]);
+  lua_set_boolean(L, "disk_full", reply->health.disk_full);
+  if (reply->health.is_unfit) lua_set_boolean(L, "unfit", true);
+  if (reply->health.misses_leader) lua_set_boolean(L, "misses_leader", true);
+  if (reply->health.could_replace) lua_set_boolean(L, "could_replace", true);
+  lua_set_integer(L, "digest_index", reply->health.digest_index);
+  lua_set_integer(L, "digest", reply->health.digest);
+  if (reply->health.limits.bytes[STORE_QUOTA] > 0) lua_set_integer(L, "quota", reply->health.limits.bytes[STORE_QUOTA]);
+  if (reply->health.limits.bytes[STORE_MEMORY] > 0)
+    lua_set_integer(L, "memory", reply->health.limits.bytes[STORE_MEMORY]);
+  if (reply->health.limits.bytes[STORE_DISK] > 0) lua_set_integer(L, "disk", reply->health.limits.bytes[STORE_DISK]);
 }
 
 static void push_vote(lua_State *L, const struct raft_vote *vote) {
@@ -166,22 +167,22 @@ static enum raft_message_type check_type(lua_State *L, int table) {
 }
 
 static void check_append_reply(lua_State *L, int table, struct raft_append_reply *out) {
-  *out =
-      (struct raft_append_reply){.success = lua_raft_boolean(L, table, "success"),
-                                 .match_index = lua_raft_integer(L, table, "match_index"),
-                                 .received_index = lua_raft_integer(L, table, "received_index"),
-                                 .prev_index = lua_raft_integer(L, table, "prev_index"),
-                                 .conflict_index = lua_raft_integer(L, table, "conflict_index"),
-                                 .conflict_term = lua_raft_integer(L, table, "conflict_term"),
-                                 .round = lua_raft_integer(L, table, "round"),
-                                 .disk_full = lua_raft_boolean(L, table, "disk_full"),
-                                 .is_unfit = lua_raft_boolean(L, table, "unfit"),
-                                 .misses_leader = lua_raft_boolean(L, table, "misses_leader"),
-                                 .could_replace = lua_raft_boolean(L, table, "could_replace"),
-                                 .digest_index = lua_raft_integer(L, table, "digest_index"),
-                                 .digest = lua_raft_integer(L, table, "digest"),
-                                 .limits = {{lua_raft_integer(L, table, "quota"), lua_raft_integer(L, table, "memory"),
-                                             lua_raft_integer(L, table, "disk")}}};
+  *out = (struct raft_append_reply){
+      .success = lua_raft_boolean(L, table, "success"),
+      .match_index = lua_raft_integer(L, table, "match_index"),
+      .received_index = lua_raft_integer(L, table, "received_index"),
+      .prev_index = lua_raft_integer(L, table, "prev_index"),
+      .conflict_index = lua_raft_integer(L, table, "conflict_index"),
+      .conflict_term = lua_raft_integer(L, table, "conflict_term"),
+      .round = lua_raft_integer(L, table, "round"),
+      .health.disk_full = lua_raft_boolean(L, table, "disk_full"),
+      .health.is_unfit = lua_raft_boolean(L, table, "unfit"),
+      .health.misses_leader = lua_raft_boolean(L, table, "misses_leader"),
+      .health.could_replace = lua_raft_boolean(L, table, "could_replace"),
+      .health.digest_index = lua_raft_integer(L, table, "digest_index"),
+      .health.digest = lua_raft_integer(L, table, "digest"),
+      .health.limits = {{lua_raft_integer(L, table, "quota"), lua_raft_integer(L, table, "memory"),
+                         lua_raft_integer(L, table, "disk")}}};
 }
 
 static void copy_text(lua_State *L, int table, const char *field, char *out, size_t size) {
@@ -198,9 +199,9 @@ static void check_body(lua_State *L, int table, struct raft_message *out) {
                                           .commit_index = lua_raft_integer(L, table, "commit_index"),
                                           .round = lua_raft_integer(L, table, "round"),
                                           .after_entries = lua_raft_boolean(L, table, "after_entries"),
-                                          .differs = lua_raft_boolean(L, table, "differs"),
-                                          .is_blocked = lua_raft_boolean(L, table, "blocked"),
-                                          .is_crowded = lua_raft_boolean(L, table, "crowded")};
+                                          .health.differs = lua_raft_boolean(L, table, "differs"),
+                                          .health.is_blocked = lua_raft_boolean(L, table, "blocked"),
+                                          .health.is_crowded = lua_raft_boolean(L, table, "crowded")};
     break;
   case RAFT_APPEND_REPLY:
     check_append_reply(L, table, &out->as.append_reply);

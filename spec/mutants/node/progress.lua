@@ -70,7 +70,7 @@ return {
     name = "follower-of-blocked-leader-ready", seen = "this project",
     bug = "a follower reports that it is ready although its leader cannot complete writes",
     spec = SPEC, expect = { "while the disks of too many voters hang" },
-    edits = { { NODE .. "health/status.c", "= message->as.append.is_blocked;", "= message == NULL;" } },
+    edits = { { NODE .. "health/status.c", "= message->as.append.health.is_blocked;", "= message == NULL;" } },
   },
   {
     name = "ready-with-silent-fixed-leader", seen = "this project",

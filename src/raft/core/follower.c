@@ -15,7 +15,7 @@ static struct raft_message *append_reply(struct raft *raft, const struct raft_me
   reply->as.append_reply = (struct raft_append_reply){.received_index = raft->verified_index,
                                                       .prev_index = request->as.append.prev_index,
                                                       .round = request->as.append.round,
-                                                      .disk_full = raft->disk_full};
+                                                      .health.disk_full = raft->disk_full};
   return reply;
 }
 

@@ -28,6 +28,25 @@ enum raft_message_type {
   RAFT_IDENTITY /* the reply to RAFT_HELLO, and to requests that discovery_accepts refuses */
 };
 
+/* The two reports on health are no part of Raft, and its safety does not depend on them. They travel with AppendEntries
+ * and its reply, because the members exchange these all the time. */
+struct raft_leader_report {
+  bool differs;    /* the receiver's state differs from the majority's state (raft/health/digests.h) */
+  bool is_blocked; /* the leader cannot complete writes (raft/health/status.h) */
+  bool is_crowded; /* the data has outgrown the receiver's disk, but not those of a majority (capacity.h) */
+};
+
+struct raft_follower_report {
+  bool disk_full;        /* the sender's disk has no space for entries */
+  bool is_unfit;         /* the sender could not serve clients as the leader (raft/health/fitness.h) */
+  bool misses_leader;    /* the sender's last request to the leader has got no reply (raft/health/probes.h) */
+  bool could_replace;    /* this has lasted for long, and the sender can reach a majority without the leader */
+  uint64_t digest_index; /* the newest index with a digest (raft/health/digests.h); 0: none */
+  uint64_t digest;       /* digest of the sender's state after this index */
+
+  struct store_limits limits; /* success: how much data the sender can hold (raft/flow/capacity.h) */
+};
+
 /* AppendEntries. Its term and leaderId are `term` and `from` of struct raft_message, as for all messages. */
 struct raft_append {
   uint64_t prev_index;
@@ -37,9 +56,7 @@ struct raft_append {
   uint32_t entries_count; /* number of entries; the first one has the index prev_index + 1 */
   /* Only for outgoing messages without entries: the message must arrive after the entries that were sent before it. */
   bool after_entries;
-  bool differs;          /* the receiver's state differs from the majority's state (raft/health/digests.h) */
-  bool is_blocked;       /* the leader cannot complete writes (raft/health/status.h) */
-  bool is_crowded;       /* the data has outgrown the receiver's disk, but not those of a majority (capacity.h) */
+  struct raft_leader_report health;
   const uint64_t *terms; /* incoming: the terms of the entries; borrowed */
 };
 
@@ -51,14 +68,7 @@ struct raft_append_reply {
   uint64_t conflict_index; /* refusal: the index at which the leader should continue (thesis 3.5) */
   uint64_t conflict_term;  /* refusal: the term of the entry at conflict_index; 0: the log is too short */
   uint64_t round;          /* round of the request; 0 if the request has an earlier term */
-  bool disk_full;          /* the sender's disk has no space for entries */
-  bool is_unfit;           /* the sender could not serve clients as the leader (raft/health/fitness.h) */
-  bool misses_leader;      /* the sender's last request to the leader has got no reply (raft/health/probes.h) */
-  bool could_replace;      /* this has lasted for long, and the sender can reach a majority without the leader */
-  uint64_t digest_index;   /* the newest index with a digest (raft/health/digests.h); 0: none */
-  uint64_t digest;         /* digest of the sender's state after this index */
-
-  struct store_limits limits; /* success: how much data the sender can hold (raft/flow/capacity.h) */
+  struct raft_follower_report health;
 };
 
 /* A piece of a snapshot. Snapshots with the same index and term have the same bytes on every node. So a new leader can

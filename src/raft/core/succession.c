@@ -118,11 +118,11 @@ void raft_peer_caught_up(struct raft *raft, uint64_t peer) {
 void raft_note_health(struct raft *raft, struct raft_peer *peer, const struct raft_message *message) {
   const struct raft_append_reply *reply = &message->as.append_reply;
   /* If the target of a transfer has just become unfit, writes need not wait for the end of the transfer. */
-  if (reply->is_unfit && !peer->is_unfit && raft->transfer_to == message->from) raft->transfer_to = RAFT_NONE;
-  peer->disk_full = reply->disk_full;
-  peer->is_unfit = reply->is_unfit;
-  peer->misses_leader = reply->misses_leader;
-  peer->could_replace = reply->could_replace;
+  if (reply->health.is_unfit && !peer->is_unfit && raft->transfer_to == message->from) raft->transfer_to = RAFT_NONE;
+  peer->disk_full = reply->health.disk_full;
+  peer->is_unfit = reply->health.is_unfit;
+  peer->misses_leader = reply->health.misses_leader;
+  peer->could_replace = reply->health.could_replace;
 }
 
 /* Starts an election at the leader's request. A delayed TimeoutNow can arrive after the leader has abandoned the

@@ -9,7 +9,7 @@ enum {
   RISE_SHARE = 32,
   /* Tools use a new client_id for each run. If their writes add nothing else, their records may exceed the limit. */
   RECORDS_SHARE = 32,
-  CROWDED_LEVEL = 8 /* the first command level at which all members can decode raft_append.is_crowded */
+  CROWDED_LEVEL = 8 /* the first command level at which all members can decode raft_leader_report.is_crowded */
 };
 
 static const char *const resource_names[STORE_RESOURCES] = {"quota", "memory", "disk"};
@@ -51,7 +51,7 @@ void capacity_receive(struct capacity *capacity, const struct raft_message *mess
   }
   if (at < 0) return;
   struct capacity_report *report = &capacity->reports[at];
-  set_limits(capacity, &report->limits, &message->as.append_reply.limits);
+  set_limits(capacity, &report->limits, &message->as.append_reply.health.limits);
   report->term = message->term;
   if (report->limits.bytes[STORE_DISK] != STORE_DISK_EXHAUSTED)
     report->is_overfull = report->limits.bytes[STORE_DISK] == STORE_DISK_OVERFULL;
@@ -135,10 +135,10 @@ bool capacity_awaits_reports(const struct capacity *capacity) {
 
 void capacity_fill(const struct capacity *capacity, struct raft_message *message) {
   if (message->type == RAFT_APPEND_REPLY && message->as.append_reply.success)
-    message->as.append_reply.limits = capacity->own;
+    message->as.append_reply.health.limits = capacity->own;
   if (message->type != RAFT_APPEND || capacity->context->level < CROWDED_LEVEL) return;
   int at = find_report(capacity, message->to);
-  message->as.append.is_crowded =
+  message->as.append.health.is_crowded =
       at >= 0 && capacity->reports[at].is_overfull && majority_bytes(capacity) > STORE_DISK_OVERFULL;
 }
 

@@ -28,14 +28,14 @@ void digests_fill(const struct digests *digests, struct raft_message *message) {
   const struct raft_context *context = digests->context;
   if (message->type == RAFT_APPEND) {
     int position = raft_position_of(&context->core.members, message->to);
-    message->as.append.differs =
+    message->as.append.health.differs =
         position >= 0 && digests->members[position].differs && digests->members[position].number == message->to;
   } else if (message->type == RAFT_APPEND_REPLY) {
     uint64_t index = context->last_applied / DIGEST_INTERVAL * DIGEST_INTERVAL;
     const struct state_digest *own = &digests->own[index / DIGEST_INTERVAL % DIGESTS_KEPT];
     if (own->index != index) return;
-    message->as.append_reply.digest_index = own->index;
-    message->as.append_reply.digest = own->digest;
+    message->as.append_reply.health.digest_index = own->index;
+    message->as.append_reply.health.digest = own->digest;
   }
 }
 
@@ -79,16 +79,16 @@ static void compare(struct digests *digests, uint8_t position) {
 
 void digests_receive(struct digests *digests, const struct raft_message *message) {
   struct raft_context *context = digests->context;
-  if (message->type == RAFT_APPEND && message->as.append.differs && message->from == context->core.leader)
+  if (message->type == RAFT_APPEND && message->as.append.health.differs && message->from == context->core.leader)
     raft_context_refuse(context, "%s", different_state);
   if (message->type != RAFT_APPEND_REPLY || !raft_leads(&context->core)) return;
   int position = raft_position_of(&context->core.members, message->from);
-  if (position < 0 || message->as.append_reply.digest_index == 0) return;
+  if (position < 0 || message->as.append_reply.health.digest_index == 0) return;
   if (digests->members[position].number != message->from) {
     digests->members[position].number = message->from;
     digests->members[position].differs = false;
   }
   digests->members[position].newest =
-      (struct state_digest){message->as.append_reply.digest_index, message->as.append_reply.digest};
+      (struct state_digest){message->as.append_reply.health.digest_index, message->as.append_reply.health.digest};
   compare(digests, (uint8_t)position);
 }

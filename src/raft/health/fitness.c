@@ -2,7 +2,7 @@
 
 #include "base/log.h"
 
-enum { UNFIT_LEVEL = 6 }; /* the first command level at which a member can decode raft_append_reply.is_unfit */
+enum { UNFIT_LEVEL = 6 }; /* the first command level at which a member can decode raft_follower_report.is_unfit */
 
 /* Returns for how long this node has not kept up with the commit index. */
 static uint64_t measure_lag(struct fitness *fitness, const struct raft_context *context, uint64_t lag) {
@@ -51,5 +51,5 @@ void fitness_update(struct fitness *fitness, struct raft_context *context, const
 
 void fitness_fill(const struct raft_context *context, struct raft_message *message) {
   if (message->type == RAFT_APPEND_REPLY && context->core.is_unfit)
-    message->as.append_reply.is_unfit = members_level(&context->members) >= UNFIT_LEVEL;
+    message->as.append_reply.health.is_unfit = members_level(&context->members) >= UNFIT_LEVEL;
 }

@@ -71,8 +71,8 @@ void probes_fill(const struct probes *probes, struct raft_message *message) {
   const struct raft_context *context = probes->context;
   if (message->type != RAFT_APPEND_REPLY || message->to != probes->leader || probes->missed_ms == 0) return;
   if (context->now_ms < probes->missed_ms || members_level(&context->members) < MISSES_LEVEL) return;
-  message->as.append_reply.misses_leader = true;
-  message->as.append_reply.could_replace = probes_leader_is_unreachable(probes) && probes->reaches_others;
+  message->as.append_reply.health.misses_leader = true;
+  message->as.append_reply.health.could_replace = probes_leader_is_unreachable(probes) && probes->reaches_others;
 }
 
 /* ---- leader ---- */

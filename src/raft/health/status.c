@@ -2,7 +2,7 @@
 
 #include <string.h>
 
-enum { BLOCKED_LEVEL = 4 }; /* the first command level at which all members can decode raft_append.is_blocked */
+enum { BLOCKED_LEVEL = 4 }; /* the first command level at which all members can decode raft_leader_report.is_blocked */
 
 static const struct raft_unready storage_failed = {
     "storage_failed", "the storage of the node has failed",
@@ -55,8 +55,8 @@ static const struct raft_unready removed = {"removed", "the node is not a member
 static const struct raft_unready catching_up = {"catching_up", "the node is catching up", "no action is necessary"};
 
 void readiness_receive(struct readiness *readiness, const struct raft_message *message) {
-  readiness->is_blocked = message->as.append.is_blocked;
-  readiness->is_crowded = message->as.append.is_crowded;
+  readiness->is_blocked = message->as.append.health.is_blocked;
+  readiness->is_crowded = message->as.append.health.is_crowded;
 }
 
 /* Returns why this leader cannot complete writes; NULL if it can. */
@@ -70,7 +70,7 @@ static const struct raft_unready *why_blocked(const struct readiness *readiness,
 void readiness_fill(const struct readiness *readiness, const struct raft_context *context,
                     struct raft_message *message) {
   if (message->type == RAFT_APPEND)
-    message->as.append.is_blocked = readiness->is_blocked && context->level >= BLOCKED_LEVEL;
+    message->as.append.health.is_blocked = readiness->is_blocked && context->level >= BLOCKED_LEVEL;
 }
 
 void readiness_update(struct readiness *readiness, const struct raft_context *context) {

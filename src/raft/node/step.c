@@ -84,6 +84,15 @@ void step_update_members(struct raft_node *node) {
   if (node->members_out.leader_changed) reads_restart(&node->reads);
 }
 
+/* Adds what the core does not know to the report on health in AppendEntries or its reply (raft/core/message.h). */
+static void add_health_report(struct raft_node *node, struct raft_message *message) {
+  digests_fill(&node->digests, message);                     /* whether the states are equal */
+  readiness_fill(&node->readiness, &node->context, message); /* whether the leader can complete writes */
+  fitness_fill(&node->context, message);                     /* whether the follower could lead */
+  capacity_fill(&node->proposals.capacity, message);         /* how much data the follower can hold */
+  probes_fill(&node->probes, message);                       /* whether the follower reaches the leader */
+}
+
 const struct raft_output *step_core(struct raft_context *context, struct raft_event *event, struct bytes entries,
                                     void *token) {
   struct raft_node *node = CONTAINER_OF(context, struct raft_node, context);
@@ -108,11 +117,7 @@ const struct raft_output *step_core(struct raft_context *context, struct raft_ev
   }
   for (uint32_t i = 0; i < out->messages_count; i++) {
     bool is_reply = raft_is_reply(&out->messages[i]);
-    digests_fill(&node->digests, &out->messages[i]);
-    readiness_fill(&node->readiness, context, &out->messages[i]);
-    fitness_fill(context, &out->messages[i]);
-    capacity_fill(&node->proposals.capacity, &out->messages[i]);
-    probes_fill(&node->probes, &out->messages[i]);
+    add_health_report(node, &out->messages[i]);
     outbox_send(&node->outbox, &out->messages[i], is_reply ? token : NULL);
     if (is_reply) token = NULL;
   }

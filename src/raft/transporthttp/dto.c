@@ -22,9 +22,9 @@ static const struct dto_field append_fields[] = {
     {"prev_log_term", DTO_NUMBER, true, AT(as.append.prev_term)},
     {"leader_commit", DTO_NUMBER, true, AT(as.append.commit_index)},
     {"round", DTO_WORD, false, AT(as.append.round)},
-    {"differs", DTO_FLAG, false, AT(as.append.differs)},
-    {"blocked", DTO_FURTHER_FLAG, false, AT(as.append.is_blocked)},
-    {"crowded", DTO_FURTHER_FLAG, false, AT(as.append.is_crowded)},
+    {"differs", DTO_FLAG, false, AT(as.append.health.differs)},
+    {"blocked", DTO_FURTHER_FLAG, false, AT(as.append.health.is_blocked)},
+    {"crowded", DTO_FURTHER_FLAG, false, AT(as.append.health.is_crowded)},
 };
 static const struct dto_field append_reply_fields[] = {
     COMMON_FIELDS,
@@ -36,12 +36,12 @@ static const struct dto_field append_reply_fields[] = {
     {"received_index", DTO_NUMBER, false, AT(as.append_reply.received_index)},
     {"prev_log_index", DTO_NUMBER, false, AT(as.append_reply.prev_index)},
     {"round", DTO_WORD, false, AT(as.append_reply.round)},
-    {"disk_full", DTO_FLAG, false, AT(as.append_reply.disk_full)},
-    {"unfit", DTO_FURTHER_FLAG, false, AT(as.append_reply.is_unfit)},
-    {"misses_leader", DTO_FURTHER_FLAG, false, AT(as.append_reply.misses_leader)},
-    {"could_replace", DTO_FURTHER_FLAG, false, AT(as.append_reply.could_replace)},
-    {"digest_index", DTO_NUMBER, false, AT(as.append_reply.digest_index)},
-    {"digest", DTO_WORD, false, AT(as.append_reply.digest)},
+    {"disk_full", DTO_FLAG, false, AT(as.append_reply.health.disk_full)},
+    {"unfit", DTO_FURTHER_FLAG, false, AT(as.append_reply.health.is_unfit)},
+    {"misses_leader", DTO_FURTHER_FLAG, false, AT(as.append_reply.health.misses_leader)},
+    {"could_replace", DTO_FURTHER_FLAG, false, AT(as.append_reply.health.could_replace)},
+    {"digest_index", DTO_NUMBER, false, AT(as.append_reply.health.digest_index)},
+    {"digest", DTO_WORD, false, AT(as.append_reply.health.digest)},
 };
 static const struct dto_field vote_fields[] = {
     COMMON_FIELDS,
@@ -248,7 +248,7 @@ enum { HALF_LIMIT_BITS = STORE_LIMIT_BITS / 2 };
 #define LIMIT_MAX ((UINT64_C(1) << STORE_LIMIT_BITS) - 1)
 
 static void pack_limits(struct raft_append_reply *reply) {
-  uint64_t *bytes = reply->limits.bytes;
+  uint64_t *bytes = reply->health.limits.bytes;
   for (int i = 0; i < STORE_RESOURCES; i++)
     if (bytes[i] > LIMIT_MAX) bytes[i] = LIMIT_MAX;
   reply->conflict_index = bytes[STORE_QUOTA] | bytes[STORE_DISK] >> HALF_LIMIT_BITS << STORE_LIMIT_BITS;
@@ -256,7 +256,7 @@ static void pack_limits(struct raft_append_reply *reply) {
 }
 
 static void unpack_limits(struct raft_append_reply *reply) {
-  uint64_t *bytes = reply->limits.bytes;
+  uint64_t *bytes = reply->health.limits.bytes;
   bytes[STORE_QUOTA] = reply->conflict_index & LIMIT_MAX;
   bytes[STORE_MEMORY] = reply->conflict_term & LIMIT_MAX;
   bytes[STORE_DISK] =
