@@ -118,7 +118,7 @@ local function boom() error "boom" end
 local function no() return false, "it is not" end
 local function is_alone() assert.has_error(kv.seed) end
 
-it("failure: my_spec.lua:10: true: it is not.*sim, seed 4.*a mark.*report: .*run again: busted", function()
+it("failure: my_spec.lua:10: true: it is not.*sim, seed 4.*a mark.*report: .*run again: .*busted", function()
   local c <close> = kv.cluster { nodes = 1, seed = 4 }
   kv.mark "a mark"
   kv.always("true", no)
