@@ -1,6 +1,7 @@
 -- Short scenarios, as a newcomer writes them. In each, `{{RIGHT|WRONG}}` marks the difference between a version that
 -- must pass and one that must not. The text after the code is a part of the reason for the second verdict.
 local child = require "spec.support.child"
+local effort = require "spec.support.effort"
 local kv = require "kvserver.scenario"
 local expect = require("spec.support.verdicts").expect
 
@@ -206,8 +207,8 @@ end
 
 for _, world in ipairs { "sim", "child" } do
   describe("in " .. world .. ",", function()
-    for _, pair in ipairs(PAIRS) do
-      it(pair[1] .. " passes only in its right version", function()
+    for i, pair in ipairs(PAIRS) do
+      it(pair[1] .. " passes only in its right version" .. effort.long_if(world == "child" and i > 1), function()
         run(pair, world, "%1", "pass")
         run(pair, world, "%2", "no pass", pair[2])
       end)

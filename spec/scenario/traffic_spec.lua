@@ -1,5 +1,6 @@
 -- Tests how raw HTTP requests become operations of the history. The requests go to simulated nodes.
 local check = require "kvserver.check"
+local effort = require "spec.support.effort"
 local execution = require "kvserver.scenario.run.execution"
 local histories = require "kvserver.scenario.history"
 local json = require "kvserver.json"
@@ -386,7 +387,7 @@ end
 
 describe("a random mix of all routes", function()
   for seed = 1, 3 do
-    it("passes all checks under faults, with seed " .. seed, function()
+    it("passes all checks under faults, with seed " .. seed .. effort.long_if(seed > 1), function()
       with_program(function(p, c)
         local state = seed
         local function random(n)
