@@ -21,6 +21,10 @@ ifeq ($(SAN),fuzz)
 CC := clang
 endif
 
+# The scripts of the build find their modules through ./?.lua, which a search path of the user may lack.
+$(foreach name,LUA_PATH LUA_PATH_5_4, \
+  $(if $(filter environment,$(origin $(name))),$(eval $(name) := ./?.lua;$$($(name)))))
+
 include lua/install/requirements.mk
 
 # ---- flags ----
