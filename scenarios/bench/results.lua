@@ -42,9 +42,10 @@ function M.ratios(own, other)
   return ratios
 end
 
--- Returns how many times better kvserver is than the peer in each round: by a higher rate, or less of anything else.
+-- Returns how many times better kvserver is than the peer in each round: by a higher rate or percentage, or by less of
+-- anything else.
 local function factors(row)
-  if row.unit and row.unit:find "/s$" then return M.ratios(row.own, row.peer) end
+  if row.unit == "%" or row.unit and row.unit:find "/s$" then return M.ratios(row.own, row.peer) end
   return M.ratios(row.peer, row.own)
 end
 
@@ -85,7 +86,8 @@ end
 
 --- Compares a row with its goal.
 -- @tparam table row
--- @treturn string "met", "missed by N %" (of the goal), "not measured", "BROKEN: REASON", or "" without a goal
+-- @treturn string "met", "missed by N %" (of the goal), "missed" (a goal of 0), "not measured", "BROKEN: REASON",
+-- or "" without a goal
 function M.verdict(row)
   if row.broken then return "BROKEN: " .. row.broken end
   local goal <const> = row.at_least or row.at_most
@@ -94,7 +96,8 @@ function M.verdict(row)
   if row.peer then series = M.ratios(row.own, row.peer) end
   if not series or not series[1] then return "not measured" end
   local excess <const> = (M.median(series) - goal) * (row.at_least and -1 or 1)
-  return excess <= 0 and "met" or ("missed by %d %%"):format(math.ceil(100 * excess / goal - 1e-9))
+  if excess <= 0 then return "met" end
+  return goal == 0 and "missed" or ("missed by %d %%"):format(math.ceil(100 * excess / goal - 1e-9))
 end
 
 --- Returns the exit code of a run: 1 if a row is broken, otherwise 0. A missed goal is a result, not a failure.

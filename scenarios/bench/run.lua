@@ -14,12 +14,15 @@ local uv = require "luv"
 
 -- Each benchmark is a file that returns a list of parts (see rounds.lua).
 local BENCHMARKS <const> = {
-  "workloads", "failover", "followers", "durable", "http", "restart", "members", "sizing", "cluster", "leases", "watch",
-  "crowd", "catchup", "report", "tls", "streams", "consul", "transfer", "simulator", "search",
+  "workloads", "etcd_benchmark", "sick", "failover", "followers", "durable", "http", "restart", "members", "sizing",
+  "cluster", "leases", "watch", "crowd", "catchup", "report", "tls", "streams", "consul", "transfer", "simulator",
+  "search",
 }
 local SETS <const> = {
   main = { "durable", "restart", "members", "sizing" },
-  summary = { "workloads", "crash", "silence", "put", "latency", "throughput", "recovery" },
+  summary = {
+    "workloads", "etcd_benchmark", "sick_follower", "crash", "silence", "put", "latency", "throughput", "recovery",
+  },
 }
 local USAGE <const> = "kvserver --script scenarios/bench/run.lua [OPTIONS]"
 
@@ -51,7 +54,7 @@ local OPTIONS <const> = {
       .. "main stands for durable, restart, members and sizing. scenarios/bench/NAME.lua describes each of these:\n"
       .. list_benchmarks() },
   { flag = "--before", argument = "PROGRAM", parse = parse_program,
-    help = "Another build of kvserver, which takes part in summary, main, followers, search and simulator" },
+    help = "Another build of kvserver, which takes part in summary, main, sick, followers, search and simulator" },
   { flag = "--rounds", argument = "N", parse = options.integer(1, 100), help = "Number of rounds (default: 5)" },
   { flag = "--seconds", argument = "N", parse = options.integer(1, 60),
     help = "Duration of a round that measures a rate (default: 2)" },

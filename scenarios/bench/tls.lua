@@ -5,35 +5,14 @@ local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
 local httpclient = require "kvserver.httpclient"
+local make_certificates = require("scenarios.bench.certificates").make
 local peers = require "scenarios.bench.peers"
-local files = require "kvserver.base.files"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
 local tls = require "kvserver.tls"
 local wrk = require "scenarios.bench.wrk"
 
 local TIMEOUT_MS <const> = 30000
-
--- Creates certificates for three members on `host`. Returns a `<close>` value with these fields:
---
---   * `directory` has a directory for each member.
---   * `options(id)` returns the TLS options of a member.
---   * `access` holds the TLS options of a client. This client has all rights, because it uses the certificate of n1.
-local function make_certificates(host)
-  local directory <const> = files.make_temporary "bench"
-  local made <const> = process.run { args = {
-    process.self(), "--pki", directory, "n1=" .. host, "n2=" .. host, "n3=" .. host,
-  } }
-  assert(made.code == 0, made.stderr)
-  local function options(id, ...)
-    local own <const> = directory .. "/" .. id
-    return "--tls-cert", own .. "/cert.pem", "--tls-key", own .. "/key.pem", "--tls-ca", own .. "/ca.pem", ...
-  end
-  return setmetatable({
-    directory = directory, options = options,
-    access = { ca = directory .. "/ca.pem", cert = directory .. "/n1/cert.pem", key = directory .. "/n1/key.pem" },
-  }, { __close = function() os.execute(("rm -rf '%s'"):format(directory)) end })
-end
 
 local function create_token(url, access, id)
   local admin <close> = client.connect(url, access)

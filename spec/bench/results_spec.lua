@@ -42,6 +42,7 @@ describe("the table of the benchmarks", function()
     assert.equal("missed by 50 %", results.verdict { own = { 3 }, at_most = 2 })
     assert.equal("missed by 1 %", results.verdict { own = { 2.001 }, at_most = 2 })
     assert.equal("met", results.verdict { own = { 2 }, at_most = 2 })
+    assert.equal("missed", results.verdict { own = { 3 }, at_most = 0 })
     assert.equal(0, results.exit_code { slow })
   end)
 
@@ -55,6 +56,7 @@ describe("the table of the benchmarks", function()
       .. "| Put | 800/s | etcd: 100/s | 8.00x | 20.0 us; etcd: 150 us |\n"
       .. "| event | 1.00 ms | etcd: 2.00 ms | 2.00x |  |\n", results.markdown(rows, true))
     assert.equal(4, results.mean_factor(rows))
+    assert.equal(20, results.mean_factor { { unit = "%", own = { 80 }, peer = { 4 } } })
     rows[2].peer = { absent = "etcd is not installed" }
     assert.is_nil(results.mean_factor(rows))
   end)
