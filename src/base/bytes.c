@@ -40,7 +40,13 @@ void buffer_grow(struct buffer *b, size_t extra) {
   size_t capacity = b->capacity < BUFFER_CAPACITY_MIN ? BUFFER_CAPACITY_MIN : b->capacity;
   while (capacity < needed)
     capacity *= 2;
-  b->data = xrealloc(b->data, capacity);
+  if (b->data != NULL && b->len < b->capacity / 4) { /* realloc would copy the unused part, too */
+    uint8_t *data = memcpy(xmalloc(capacity), b->data, b->len);
+    free(b->data);
+    b->data = data;
+  } else {
+    b->data = xrealloc(b->data, capacity);
+  }
   b->capacity = capacity;
 }
 

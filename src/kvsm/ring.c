@@ -5,6 +5,7 @@
 enum {
   PAGE_BYTES_MAX = 1 << 18, /* a page is closed with the record that takes it beyond this size */
   PAGES_MIN = 8,            /* a small ring has smaller pages */
+  SLACK_DIVISOR = 16,
   NEWEST_RECORDS = 64
 };
 
@@ -119,14 +120,16 @@ void ring_add(struct ring *ring, struct bytes head, struct bytes key, struct byt
   buffer_append_bytes(out, value);
 }
 
-/* The next page is likely to get records of the same sizes, so it begins with as much memory as this one has needed. */
+/* The next page is likely to get records of the same sizes, so it begins with a little more memory than this one has
+ * needed. A page that grew with each large record would be copied again and again. */
 static void close_page(struct ring *ring) {
   struct page *page = last_page(ring), next = {.first_number = ring->next_number};
   buffer_fit(&page->records);
   buffer_fit(&page->bytes);
-  if (page->bytes.len <= PAGE_BYTES_MAX) {
+  if (page->bytes.len / 2 <= PAGE_BYTES_MAX) {
     buffer_reserve(&next.records, page->records.len);
-    buffer_reserve(&next.bytes, page->bytes.len);
+    next.bytes.capacity = page->bytes.len + page->bytes.len / SLACK_DIVISOR;
+    next.bytes.data = xmalloc(next.bytes.capacity);
   }
   buffer_append(&ring->pages, &next, sizeof next);
 }

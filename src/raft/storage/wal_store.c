@@ -100,12 +100,14 @@ static enum status check_entries(const struct wal *wal, const struct log_entry *
 }
 
 /* Returns how many of the entries go into the next record: as many as fit into WAL_BATCH_BYTES_MAX, but at least
- * one. */
-static size_t entries_in_next_record(const struct log_entry *entries, size_t count) {
-  size_t bytes = 0, taken = 0;
+ * one. Sets *bytes to their size. */
+static size_t entries_in_next_record(const struct log_entry *entries, size_t count, size_t *bytes) {
+  size_t taken = 0;
+  *bytes = 0;
   while (taken < count && taken < UINT32_MAX) {
-    bytes += LOG_ENTRY_HEAD_BYTES + entries[taken].command.len;
-    if (taken > 0 && bytes > WAL_BATCH_BYTES_MAX) break;
+    size_t entry_bytes = LOG_ENTRY_HEAD_BYTES + entries[taken].command.len;
+    if (taken > 0 && *bytes + entry_bytes > WAL_BATCH_BYTES_MAX) break;
+    *bytes += entry_bytes;
     taken++;
   }
   return taken;
@@ -117,9 +119,10 @@ static enum status log_append(struct log_store *store, const struct log_entry *e
   enum status status = check_entries(wal, entries, count);
   if (status != STATUS_OK) return status;
   while (count > 0) {
-    size_t taken = entries_in_next_record(entries, count);
+    size_t bytes, taken = entries_in_next_record(entries, count, &bytes);
     struct buffer *batch = wal_records(wal);
     wal_put_entries_head(batch, wal->now.last_index + 1, wal->now.last_term, (uint32_t)taken);
+    buffer_reserve(batch, bytes); /* growing with each entry would copy the batch several times */
     for (size_t i = 0; i < taken; i++) {
       size_t offset = batch->len;
       log_entry_encode(batch, entries[i].term, entries[i].command);
