@@ -132,9 +132,9 @@ local function part(setup)
     program = program or go.build("scenarios/bench/sick.go", directory.new(peers.root()))
     for _, fault in ipairs(FAULTS) do
       local got <const> = b:rounds {
-        { "own", needs = { "strace" }, per_build = true,
+        { "own", per_build = true,
           run = function(seconds, build) return run_kvserver(setup, fault, seconds, build) end },
-        setup.has_peer and { "etcd", needs = { "etcd", "strace" },
+        setup.has_peer and { "etcd", needs = { "etcd" },
           run = function(seconds) return run_etcd(setup, fault, seconds) end },
       }
       for _, figure in ipairs(FIGURES) do
