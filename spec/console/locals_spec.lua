@@ -7,6 +7,7 @@ local statement = require "kvserver.base.statement"
 describe("a local variable of a statement", function()
   for name, case in pairs {
     ["is kept"] = { "local a, -- one\n b = 3, 4 -- two", "a + b" },
+    ["is kept after a long comment"] = { "local --[[one]] a --[=[\n.]=], b = 3, 4", "a + b" },
     ["is kept if it is constant"] = { "local a <const> = 7", "a" },
     ["is kept before a return"] = { "local a = 7 -- return\nlocal function f() return 'return' end return f();", "a" },
     ["is kept before a return in the same line"] = { "local a = 7 return a", "= a" },

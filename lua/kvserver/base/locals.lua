@@ -53,7 +53,8 @@ end
 -- Returns the set of the variables in the outermost block of a chunk.
 local function declared_in(code)
   local candidates <const> = {}
-  for _, text in ipairs { code, (code:gsub("%-%-[^\n]*", "")) } do -- a comment can interrupt a list of names
+  local uncommented <const> = code:gsub("%-%-%[(=*)%[.-%]%1%]", " "):gsub("%-%-[^\n]*", "")
+  for _, text in ipairs { code, uncommented } do -- a comment can interrupt a list of names
     for words in text:gmatch "%f[%w_]local(%s[%w_%s,<>]*)" do
       for name in words:gmatch(NAME) do candidates[name] = true end
     end
