@@ -949,7 +949,7 @@ function Client:watch(what) end
 --- client at a time can hold a lock.
 --- * `name`: the key of the lock
 --- * returns the lock: token (a number that increases with each new holder), `:is_held()`, `:release()` (returns nil,
---- or why the lock was lost); or nil and "held"
+--- or why the lock was lost, so use `assert.is_nil`); or nil and "held"
 ---@param name string
 ---@param options? kvserver.client.lock.options
 ---@return kvserver.Lock?, string?

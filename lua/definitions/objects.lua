@@ -97,12 +97,12 @@
 
 ---@class kvserver.Task
 ---@field join fun(self: kvserver.Task): ... waits for the function, and returns its results
----@field cancel fun(self: kvserver.Task)
+---@field cancel fun(self: kvserver.Task): true
 ---@field is_running fun(self: kvserver.Task): boolean
 
 ---@class kvserver.Watch
 ---@field next fun(self: kvserver.Watch, within?: kvserver.duration): kvserver.Changes?, string?
----@field close fun(self: kvserver.Watch)
+---@field close fun(self: kvserver.Watch): true
 ---@field why? string why a `for` loop over the watch has ended
 ---@overload fun(): kvserver.Changes
 

@@ -97,6 +97,7 @@ end
 function Watch:close()
   if not self.why then give_up(self, "closed") end
   if self.client.close then self.client:close() end
+  return true
 end
 
 signature.methods(Watch, "watch:", { next = { signature.optional("within", "duration") } })

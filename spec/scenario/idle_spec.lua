@@ -117,6 +117,14 @@ describe("a fault that lasts", function()
     end)
   end
 
+  it("passes if a full disk has refused a write, although its node is ready again", function()
+    expect("pass", nil, function(c)
+      c:node(1).disk:full()
+      assert.equal("disk_full", c:client { retry = "none" }:put("k", ("v"):rep(200000)).err_code)
+      c:wait_ready()
+    end, { nodes = 1, config = { segment_bytes = 4096 } })
+  end)
+
   it("is undecided if the log has room for all writes on its full disk", function()
     expect("undecided", "the log of n1 had space left", fill(1), { nodes = 1 })
     expect("pass", "the log of n1 has had space left all the time", function(c)

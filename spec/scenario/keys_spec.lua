@@ -105,13 +105,29 @@ describe("c.kv", function()
   end)
 
   it("raises an error without a quorum, which says whether a write may be applied", function()
-    expect("fail", "kv.get: connect: no node has answered", function(c)
+    expect("fail", "kv.get: connect: no node has answered (c.kv gave up)", function(c)
       for _, n in ipairs(c:followers()) do n:kill() end
-      assert.error_matches(function() c.kv.put("a", "1") end, "kv.put: timeout: .* may or may not be applied")
-      assert.error_matches(function() c.kv.get "a" end, "kv.get: no_leader")
+      assert.error_matches(function() c.kv.put("a", "1") end, "kv.put: timeout: .* may or may not be applied.*gave up")
+      assert.error_matches(function() c.kv.get "a" end, "kv.get: no_leader.*gave up")
       c:stop()
       c.kv.get "a"
     end)
+  end)
+
+  it("says that a list is cut", function()
+    expect("pass", "c.kv.scan: the list is cut", function(c)
+      c.kv.mput { a = "1", b = "2" }
+      assert.equal(1, #c.kv.scan { limit = 1 })
+    end)
+  end)
+
+  it("fails kv.always with one message if it gives up after the end of the scenario", function()
+    local result <const> = expect("fail", "kv.get: connect", function(c)
+      c:stop()
+      kv.always("readable", function() return c.kv.get "a" == nil end)
+      kv.sleep "1s"
+    end)
+    assert.not_matches("readable: readable", result.why)
   end)
 
   it("lets kv.eventually wait for an outage, but not for a mistake", function()

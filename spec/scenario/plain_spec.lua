@@ -84,6 +84,7 @@ for _, world in ipairs { "sim", "inproc", "child" } do
           c.net:drop_next { from = a, to = n }; c.net:hold { from = a, to = n }; c.net:release(); c.net:heal();
           n.disk:slow "1ms"; n.disk:full(); n.disk:torn_next(); n.disk:restore(); c:load():stop(); c:calm();
           c:wait_applied(); c:wait_converged(); not c:can "pause" or n:pause() and n:resume();
+          kv.spawn(kv.sleep, "1h"):cancel(); c:client():watch("a"):close();
           not c:can "clock" or n.clock:drift(5); c:stop(); c:wait_no_leader()]]
         for code in verbs:gmatch "[^;]+" do
           assert.is_true(load("return " .. code, "=verb", "t", { kv = kv, c = c, a = a, b = b, n = n })(), code)

@@ -306,6 +306,8 @@ end
 local function has_space_left(disk)
   local node <const> = disk.node
   if disk.world.starts[node.id] ~= disk.period.starts then return false end
+  -- Soon after it has refused a large write, a node is ready again, because small writes still fit.
+  if disk.cluster.disk_refusals > disk.period.refusals then return false end
   return node.is_spare or disk.world:ready(node.id) -- a node without space is not ready
 end
 
@@ -314,7 +316,8 @@ end
 -- @verb n.disk:full()
 fault { verb = "n.disk:full", field = "full", feature = "disk.full", needs_disk = true, takes = {},
   run = function(disk)
-    local period <const> = disk.period or { starts = disk.world.starts[disk.node.id] }
+    local period <const> = disk.period
+      or { starts = disk.world.starts[disk.node.id], refusals = disk.cluster.disk_refusals }
     disk.period = period
     set_disk(disk, "full", true, "the disk of %s is full")
     disk.cluster:expect_effect("disk:full", function()

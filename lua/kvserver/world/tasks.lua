@@ -89,6 +89,7 @@ end
 function Handle:cancel()
   self.is_cancelled = true
   self.task:cancel()
+  return true
 end
 
 --- Ends the main task with an error. Later calls do nothing.

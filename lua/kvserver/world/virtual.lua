@@ -142,10 +142,11 @@ end
 
 --- Ends the task at its current wait.
 function Task:cancel()
-  if self.is_over or coroutine.status(self.co) ~= "suspended" then return end
+  if self.is_over or coroutine.status(self.co) ~= "suspended" then return true end
   if self.wait then self.wait.is_over, self.wait.task = true, nil end
   end_task(self.owner, self)
   coroutine.close(self.co)
+  return true
 end
 
 --- Returns whether the task has neither ended nor been cancelled.

@@ -267,7 +267,7 @@ function Run:conclude(options)
   if not world.virtual then world:wait_until(function() return not self.is_checking end, CHECK_WAIT_MS) end
   if world.tasks.failure then failure.raise(world.tasks.failure) end
   local why <const> = broken(self)
-  if why then failure.raise(why) end
+  if why then failure.raise(world.tasks.failure or why) end -- another failure can interrupt a condition that waits
   self.cluster:log_deaths()
   self.cluster:check_deaths()
   local doubts <const>, is_last <const> = self.cluster.doubts, options.has_last_steps or options.is_destroyed

@@ -24,6 +24,7 @@ local ATTEMPT_MS <const> = 1000 -- timeout of the first attempt, if retries are 
 local POLL_MS <const> = 20 -- pause between two questions for the outcome of an asynchronous write
 local OUTCOME_WITHIN <const> = "10s"
 local DELETE_LIMIT <const> = 10000 -- default maximum number of keys for delete_prefix, as in the HTTP API
+local GAVE_UP <const> = " (c.kv gave up)" -- lets a scenario tell each kind of outage from a mistake in its call
 local NO_SUCCESS <const> = { ok = "was refused", fail = "has failed", unknown = "has an unknown outcome" }
 
 --- Creates a client, which records its operations on keys in the history of the cluster.
@@ -86,6 +87,7 @@ local function transport_of(self, request, attempts, end_ms)
       local response <const>, why = self.world:operate(tried.node, request, limit_ms)
       tried.response = response and (response.err_code or "ok") or why
       tried.answer = tried.response -- the former name
+      if tried.response == "disk_full" then self.cluster.disk_refusals = self.cluster.disk_refusals + 1 end
       self.target = response and errors.class(response) ~= "unknown" and hint_of(response) or nil
       return response, why
     end,
@@ -147,14 +149,15 @@ end
 -- an earlier one was applied, so the error of an unknown outcome is that of the earlier attempt.
 local function as_response(result)
   if result.outcome ~= "unknown" then
-    if result.status then return result end
-    return nil, result.err_code, "no node has answered"
+    if not result.status then return nil, result.err_code, "no node has answered" .. GAVE_UP end
+    if not errors.can_retry(result) then return result end
+    return nil, result.err_code, (result.err_msg or "") .. GAVE_UP
   end
   local kind = result.err_code
   for _, attempt in ipairs(result.attempts) do
     if attempt.response == "timeout" or attempt.response == "closed" then kind = attempt.response end
   end
-  return nil, kind, "the cluster has not answered; the write may or may not be applied"
+  return nil, kind, "the cluster has not answered; the write may or may not be applied" .. GAVE_UP
 end
 
 -- Hands a result to the scenario, which must not take a failure for data (kvserver.scenario.verbs.results).
@@ -409,7 +412,7 @@ end
 -- @tparam string options.wait the longest time to wait if another client holds the lock (default: no limit)
 -- @tparam function options.on_lost called with the reason if the lock is lost
 -- @return the lock: token (a number that increases with each new holder), `:is_held()`, `:release()` (returns nil, or
--- why the lock was lost); or nil and "held"
+-- why the lock was lost, so use `assert.is_nil`); or nil and "held"
 function Client:lock(name, options)
   return locks.acquire(dedicated_client(self), name, options)
 end

@@ -38,6 +38,7 @@ function M.new(spec)
   local self = setmetatable({
     world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
     logged = {}, elections = {}, -- when a leader was first seen that has replaced another one
+    disk_refusals = 0, -- how often a client has got the error disk_full
     kv_answered_ms = setmetatable({}, { __mode = "k" }), -- a coroutine -> when c.kv has last returned to it
     last_steps = {}, doubts = {}, effects = {}, cleanups = {}, config = spec.config or {}, directory = spec.directory,
   }, Cluster)

@@ -41,6 +41,9 @@ function M.new(cluster)
       table.insert(idle, client)
       if not results[1] then raise(row, results[2]) end
       cluster.kv_answered_ms[coroutine.running()] = cluster.world:now()
+      if name == "scan" and results[3] then
+        cluster:log_once "c.kv.scan: the list is cut; raise limit, or pass the second result as after= in the next call"
+      end
       return table.unpack(results, 2, results.n)
     end
   end
