@@ -127,7 +127,7 @@ describe("src/README.md", function()
   local function missing_in(block)
     local text, missing = "", {}
     for term in block:gmatch "`([^`\n]+)`" do
-      local is_in_map <const> = term:find "^%w+/$" and block:find "^| `[^`]+/` |" -- has a spec of its own
+      local is_in_map <const> = term:find "^[%w_]+/$" and block:find "^| `[^`]+/` |" -- has a spec of its own
       if is_path(term) and not term:find "*" and not is_in_map then
         if exists(term) then text = text .. text_of(term) else missing[#missing + 1] = term end
       end
@@ -166,7 +166,7 @@ describe("src/README.md", function()
     local folders, named, existing = {}, {}, {}
     for folder, content in map:gmatch "\n| `([^`]+/)` |([^\n]*)" do
       folders[folder] = true
-      for name in content:gmatch "`(%w+/)`" do named[folder .. " " .. name] = true end
+      for name in content:gmatch "`([%w_]+/)`" do named[folder .. " " .. name] = true end
     end
     local found <close> = assert(io.popen "find src/*/ lua/kvserver -name '*.[ch]' -o -name '*.lua'")
     for path in found:lines() do
