@@ -112,7 +112,8 @@ class Comparison:
             if not name.endswith("revision") or value <= 0 or value == FUTURE:
                 return value
             if value > self.calls.revision:
-                return revisions[self.calls.revision] + 1
+                # The next revision of kvserver can come after a gap, and an upper bound must include it.
+                return FUTURE if name.startswith("max_") else revisions[self.calls.revision] + 1
             # kvserver's revisions have gaps. A number in a gap must work like its neighbour.
             fraction = self.calls.random()
             if name == "revision" and method != "Compact" and value < self.calls.revision:
