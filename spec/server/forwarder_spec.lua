@@ -194,6 +194,16 @@ describe("a follower", function()
     assert.equal(200, c:ask("n2", "PUT /kv/k", '{"value":"1"}').status)
   end)
 
+  it("lists the members with the scheme of the client whose read a member has passed on", function()
+    local c <close> = nodes.cluster { fixed_leader = "n1" }
+    c:wait_leader()
+    local function scheme(headers)
+      return c:ask("n1", "POST /v3/cluster/member/list", '{"linearizable":true}', headers).body:match "(%a+)://"
+    end
+    assert.equal("https", scheme { "X-Forwarded-By-Member: n2", "X-Client-Scheme: https" })
+    assert.equal("http", scheme { "X-Client-Scheme: https" })
+  end)
+
   it("gives a forwarded write only the rights of its token, not the rights of a cluster member", function()
     local host <const> = own_host()
     local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)

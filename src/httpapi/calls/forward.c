@@ -8,6 +8,8 @@ enum {
   ADDED_HEAD_BYTES = 1024 /* maximum size of these headers and the request line, without the target */
 };
 
+#define CLIENT_SCHEME_HEADER "X-Client-Scheme" /* of a passed read */
+
 /* ---- headers ---- */
 
 /* Returns whether a header is local, and so is not forwarded. Local headers are the hop-by-hop headers, the headers
@@ -197,6 +199,8 @@ static bool pass(const struct request *request, struct forward_request passed, s
   if (request->is_forwarded || http_header_find(http, FORWARDED_HEADER, &by)) return false;
   if (passed.to == NULL && dkv_is_leader(request->api->dkv)) return false;
   describe_client(&client, request, true);
+  if (passed.is_optional)
+    add_header(&client, bytes_of(CLIENT_SCHEME_HEADER), bytes_of(http_exchange_scheme(request->exchange)));
   buffer_append_bytes(&target, http->path);
   if (http->query.len > 0) buffer_append_byte(&target, '?');
   buffer_append_bytes(&target, http->query);
@@ -223,6 +227,13 @@ bool forward_read(const struct request *request, struct forward_call *call) {
     return false;
   request->api->metrics.passed_reads++;
   return true;
+}
+
+const char *forward_client_scheme(const struct request *request) {
+  struct bytes scheme;
+  if (!request->is_forwarded || !http_header_find(request->http, CLIENT_SCHEME_HEADER, &scheme))
+    return http_exchange_scheme(request->exchange);
+  return http_text_equal(scheme, "https") ? "https" : "http";
 }
 
 void forward_write(const struct forward_client *client, const struct forward_write *write, struct forward_call *call) {

@@ -36,6 +36,8 @@ bool forward_is_repeatable(const struct request *request);
 bool forward_pass(const struct request *request, const char *to, struct forward_call *call);
 /* Like forward_pass, for a read that the leader answers in place of this node, whatever its route. */
 bool forward_read(const struct request *request, struct forward_call *call);
+/* Returns "http" or "https", as the client uses it, even if another member has passed its read on. */
+const char *forward_client_scheme(const struct request *request);
 
 /* ---- writes that a route makes ---- */
 

@@ -1,6 +1,7 @@
 /* What this node knows about itself and its cluster, in etcd's terms; moving the leader; and the login. */
 #include "httpapi/access/audit.h"
 #include "httpapi/access/trust.h"
+#include "httpapi/calls/forward.h"
 #include "httpapi/etcd/internal.h"
 
 #include <inttypes.h>
@@ -49,7 +50,7 @@ void route_etcd_status(struct request *request) {
   etcd_reply(api, request->exchange, 0, message);
 }
 
-static void reply_members(struct httpapi *api, struct http_exchange *exchange) {
+static void reply_members(struct httpapi *api, struct http_exchange *exchange, const char *scheme) {
   const struct members *members = dkv_members(api->dkv);
   struct buffer *message = etcd_scratch(api), *url = &api->value;
   etcd_append_header(api, 0, message);
@@ -57,7 +58,7 @@ static void reply_members(struct httpapi *api, struct http_exchange *exchange) {
     char address[ADDRESS_CHARS_MAX];
     node_address_format(&member->at, address);
     buffer_clear(url);
-    buffer_append_format(url, "%s://%s", http_exchange_scheme(exchange), address);
+    buffer_append_format(url, "%s://%s", scheme, address);
     size_t begun = pb_begin(message, F_MEMBERS_REPLY_MEMBERS);
     pb_append_number(message, F_MEMBER_ID, member->number);
     pb_append_bytes(message, F_MEMBER_NAME, bytes_of(member->at.id));
@@ -71,7 +72,7 @@ static void reply_members(struct httpapi *api, struct http_exchange *exchange) {
 
 static void finish_members(struct call *call, struct gate_state *state) {
   (void)state;
-  reply_members(call->api, call->exchange);
+  reply_members(call->api, call->exchange, *CALL_DATA(call, const char *));
 }
 
 /* Begins a read that needs no token. A client can still send its old one. */
@@ -84,10 +85,14 @@ static struct call *begin_open_read(const struct request *request, call_reader *
 void route_etcd_members(struct request *request) {
   struct pb_fields fields;
   etcd_read(request, &fields);
-  if (pb_bool(&fields, F_MEMBERS_LINEARIZABLE))
-    call_read(begin_open_read(request, finish_members), READ_POLICY_READINDEX);
-  else
-    reply_members(request->api, request->exchange);
+  const char *scheme = forward_client_scheme(request);
+  if (!pb_bool(&fields, F_MEMBERS_LINEARIZABLE)) {
+    reply_members(request->api, request->exchange, scheme);
+    return;
+  }
+  struct call *call = begin_open_read(request, finish_members);
+  *CALL_DATA(call, const char *) = scheme;
+  call_read(call, READ_POLICY_READINDEX);
 }
 
 /* Only the leader knows the limits of all voters. The alarm ends by itself, so there is nothing to deactivate. */
