@@ -105,6 +105,69 @@ describe("a follower whose disk hangs", function()
   end)
 end)
 
+describe("a follower that passes on large reads", function()
+  -- The values grow sixfold in JSON, so a few of them make a large response. Returns the request for all of them.
+  local function start_with(values)
+    c = etcd.cluster { nodes = 3, inflight_max = 2, byte_ns = 0, options = { connections_bytes = 4 << 20 } }
+    at = { node = c.follower }
+    hang()
+    local keys <const> = {}
+    for i = 1, values do
+      keys[i] = ('"k%d"'):format(i)
+      assert.equal(200, c:ask(("PUT /kv/k%d?raw"):format(i), ("\1"):rep(1000000)).status)
+    end
+    local body <const> = ('{"keys":[%s]}'):format(table.concat(keys, ","))
+    return ("POST /kv/mget HTTP/1.1\r\nHost: kv\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body)
+  end
+
+  local function send_unread(request)
+    local socket <const> = c.world:connect(c.follower)
+    c:run(5) -- only an open connection can pause
+    socket:control "pause"
+    hang()
+    socket:write(request)
+    return socket
+  end
+
+  -- Returns the size of a complete response.
+  local function read_all(socket)
+    local bytes, tail = 0, ""
+    socket:control "resume"
+    for _ = 1, 1000 do
+      c:run(20)
+      local piece <const> = socket:read()
+      bytes, tail = bytes + #piece, (tail .. piece:sub(-7)):sub(-7)
+      if tail == "\r\n0\r\n\r\n" then return bytes end
+    end
+    error(("the response has stopped after %d bytes"):format(bytes))
+  end
+
+  after_each(function() c:__close() end)
+
+  it("relays a response of more than 128 MiB #long", function()
+    assert.is_true(read_all(send_unread(start_with(23))) > 128 << 20)
+    assert.equal(1, passed_reads())
+  end)
+
+  it("waits for a client that pauses, while it delays nobody", function()
+    local socket <const> = send_unread(start_with(1))
+    c:run(3000)
+    assert.is_true(read_all(socket) > 6000000)
+    assert.equal(1, passed_reads())
+  end)
+
+  it("lets a listing wait only briefly for clients that do not read", function()
+    local request <const>, idlers <const> = start_with(1), {}
+    for i = 1, 5 do idlers[i] = send_unread(request) end
+    c:run(2600)
+    hang()
+    local response <const>, ms <const> = c:ask("GET /kv?prefix=a", nil, at)
+    assert.equal(200, response.status)
+    assert.is_true(ms < 300, ms .. " ms")
+    assert.is_true(passed_reads() > #idlers)
+  end)
+end)
+
 describe("with tokens, a follower whose disk hangs", function()
   local function create(id)
     return c:ask("POST /tokens", ('{"id":"%s","grants":{"a":"rw"}}'):format(id)).json.secret

@@ -15,6 +15,7 @@ struct spool {
   struct spools *spools;
   struct list pieces; /* owned; oldest first */
   size_t bytes;
+  uint64_t unread_since_ms; /* when it last went to the end of spools.filled */
   enum spool_state state;
   bool is_half_closed; /* the reader or the writer has left */
   void (*changed)(void *context);
@@ -52,6 +53,19 @@ static void break_spool(struct spool *spool) {
   notify(spool);
 }
 
+bool spool_is_broken(const struct spool *spool) {
+  return spool->state == SPOOL_BROKEN;
+}
+
+void spool_break_if_unread(struct spool *spool, uint64_t silence_ms) {
+  if (spool->bytes > 0 && spool->spools->now_ms - spool->unread_since_ms >= silence_ms) break_spool(spool);
+}
+
+static void await_reader(struct spool *spool) {
+  spool->unread_since_ms = spool->spools->now_ms;
+  list_push_back(&spool->spools->filled, &spool->link);
+}
+
 static void leave(struct spool *spool) {
   if (spool->is_half_closed)
     free(spool);
@@ -68,7 +82,7 @@ void spool_write(struct spool *spool, struct bytes piece) {
   copy->len = piece.len;
   memcpy(copy->data, piece.data, piece.len);
   list_push_back(&spool->pieces, &copy->link);
-  if (spool->bytes == 0) list_push_back(&spools->filled, &spool->link);
+  if (spool->bytes == 0) await_reader(spool);
   spool->bytes += piece.len;
   spools->bytes += piece.len;
   notify(spool);
@@ -102,7 +116,7 @@ enum spool_state spool_read(struct spool *spool, struct buffer *out) {
   free(piece);
   list_remove(&spool->link);
   if (spool->bytes == 0) return spool->state;
-  list_push_back(&spool->spools->filled, &spool->link);
+  await_reader(spool);
   return SPOOL_OPEN;
 }
 

@@ -14,6 +14,7 @@ struct spool;
 struct spools {
   size_t bytes_max;
   size_t bytes;
+  uint64_t now_ms;    /* the owner keeps it current */
   struct list filled; /* the spools with unread bytes, least recently read first */
 };
 
@@ -26,6 +27,9 @@ enum spool_state {
 void spools_init(struct spools *spools, size_t bytes_max);
 struct spool *spool_create(struct spools *spools); /* keeps `spools` */
 size_t spool_unread_bytes(const struct spool *spool);
+bool spool_is_broken(const struct spool *spool);
+/* Breaks the spool if it has had bytes for `silence_ms`, and its reader has taken none. */
+void spool_break_if_unread(struct spool *spool, uint64_t silence_ms);
 
 /* Copies `piece`, unless the spool is broken. */
 void spool_write(struct spool *spool, struct bytes piece);

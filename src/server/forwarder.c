@@ -10,8 +10,7 @@
 #include "types/json.h"
 
 enum {
-  RESPONSE_BYTES_MAX = 1 << 27, /* maximum size of a response; exceeds the largest response to a transaction */
-  TIMEOUT_MARGIN_MS = 1000,     /* added to the request timeout, so that the member can send its own timeout error */
+  TIMEOUT_MARGIN_MS = 1000, /* added to the request timeout, so that the member can send its own timeout error */
   WHY_BYTES_MAX = 256,
   LINK_REQUESTS_MAX = 1024,   /* maximum number of requests in flight on one connection to a member */
   LINK_BUSY_REQUESTS = 64,    /* fewer writes stay on one link, where they share system calls */
@@ -165,7 +164,7 @@ static const char *on_piece(void *context, struct bytes piece) {
   struct link *link = context;
   struct forwarded *request = first_request(link);
   struct forwarder *forwarder = request->forwarder;
-  link->heard_ms = io_loop_now_ms(forwarder->loop);
+  link->heard_ms = forwarder->spools.now_ms = io_loop_now_ms(forwarder->loop);
   if (request->is_spooling) spool_write(link->spool, piece);
   if (request->receiver == NULL) return NULL;
   close_spool(forwarder, link);
@@ -219,6 +218,27 @@ static bool must_pause(const struct forwarder *forwarder, const struct link *lin
   return true;
 }
 
+/* Passed reads have few links, and their responses can be of any size. So a client that does not read loses its
+ * response if it delays another client. The link then closes, instead of fetching the rest for nobody, and the
+ * other reads are sent again. */
+static void make_way(struct forwarder *forwarder, struct link *link) {
+  const struct spools *spools = &forwarder->spools;
+  const struct forwarded *first = first_request(link);
+  if (!first->is_spooling) return;
+  /* TCP shows the progress of a slow client only in large steps, but the other reads need time for their retry. */
+  const uint64_t silence_ms = forwarder->config->request_timeout_ms / 2;
+  bool has_bystander = false;
+  for (const struct list *item = link->requests.next; item != &link->requests; item = item->next) {
+    const struct forwarded *request = (const struct forwarded *)item;
+    if (!request->is_optional) return;
+    if (request->sender_id != link->reader && spools->now_ms - request->sent_ms >= BYSTANDER_WAIT_MS)
+      has_bystander = true;
+  }
+  if (has_bystander) spool_break_if_unread(link->spool, silence_ms);
+  if (spool_is_broken(link->spool) && spools->now_ms - first->sent_ms >= BYSTANDER_WAIT_MS)
+    http_client_abort(link->client, "the client of an earlier response did not read it");
+}
+
 /* A leader that has handed over still answers the writes that it has taken. So a request that cannot be repeated ends
  * only after a silence that is longer than an election timeout. */
 static void leave_replaced(struct forwarder *forwarder, const struct target *target, struct link *link) {
@@ -256,8 +276,9 @@ static void end_optional(struct target *target) {
 
 void forwarder_turn(struct forwarder *forwarder, const char *leader, bool reaches_leader) {
   if (leader != NULL) leave_former(forwarder, leader);
-  if (forwarder->bytes == 0) return;
   uint64_t now_ms = io_loop_now_ms(forwarder->loop);
+  forwarder->spools.now_ms = now_ms;
+  if (forwarder->bytes == 0) return;
   for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++) {
     if (target->inflight == 0) continue;
     if (!reaches_leader) end_optional(target);
@@ -268,6 +289,7 @@ void forwarder_turn(struct forwarder *forwarder, const char *leader, bool reache
     for (struct link *link = target->links; link < target->links + FORWARDER_LINKS; link++) {
       if (link->client == NULL || list_empty(&link->requests)) continue;
       if (http_client_is_paused(link->client)) link->heard_ms = now_ms;
+      if (link->spool != NULL) make_way(forwarder, link);
       if (link->spool != NULL) http_client_pause(link->client, must_pause(forwarder, link));
       if (target->is_replaced) leave_replaced(forwarder, target, link);
     }
@@ -348,7 +370,8 @@ static struct link *find_link(struct forwarder *forwarder, struct target *target
   if (request->to == NULL) target->has_led = true;
   if (link->client != NULL) return link;
   list_init(&link->requests);
-  link->client = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);
+  /* A listing can be as large as the data. It passes through a spool, so it needs no limit. */
+  link->client = http_client_create(forwarder->loop, target->at.host, target->at.port, INT64_MAX);
   http_client_set_requests_max(link->client, LINK_REQUESTS_MAX);
   http_client_set_sink(link->client, on_piece, link);
   http_client_select_bodies(link->client, wants_pieces);
