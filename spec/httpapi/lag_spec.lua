@@ -105,6 +105,27 @@ describe("a follower whose disk hangs", function()
   end)
 end)
 
+describe("a follower whose disk is full", function()
+  before_each(function() start() end)
+  after_each(function() c:__close() end)
+
+  it("lets no serializable read go back while the leader hands over", function()
+    c.world:set_free_space(c.follower, 0)
+    for _ = 1, 20 do c:put("b", ("v"):rep(100000)) end
+    c:run(4000)
+    assert.equal(503, c:ask("GET /watch?key=a", nil, at).status) -- the node has lost its contact
+    c.world:net { delay_us = 2000 }
+    local revision <const>, reads <const> = c:put("a", "newest", at), {}
+    c:send("POST /cluster/leader", ('{"id":"n%d"}'):format(6 - c.leader - c.follower))
+    for i = 1, 30 do
+      reads[i] = c:begin("kv/range", SERIALIZABLE, at)
+      c:run(1)
+    end
+    for _, read in ipairs(reads) do assert.equal(tostring(revision), c:await(read).json.header.revision) end
+    assert.equal("follower", c.world:status(c.leader).role)
+  end)
+end)
+
 describe("a follower that passes on large reads", function()
   -- The values grow sixfold in JSON, so a few of them make a large response. Returns the request for all of them.
   local function start_with(values)

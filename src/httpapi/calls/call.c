@@ -163,13 +163,18 @@ void call_read(struct call *call, enum read_policy policy) {
 static void wait_briefly(struct call *call) {
   const struct httpapi *api = call->api;
   call->request.wait.deadline_ms = dkv_now_ms(api->dkv) + api->config->election_max_ms;
-  if (dkv_read(api->dkv, &call->request, READ_POLICY_READINDEX) != STATUS_OK) call_read(call, READ_POLICY_STALE);
+  if (dkv_read(api->dkv, &call->request, READ_POLICY_READINDEX) == STATUS_OK) return;
+  /* Between two leaders, the read waits for the entry, or until the next leader has answered its copy. */
+  call->request.min_index = api->lag.answered_index;
+  enum status status = dkv_read(api->dkv, &call->request, READ_POLICY_STALE);
+  if (status != STATUS_OK) call_fail(call, status, NULL);
 }
 
 static void on_waited(struct dkv_request *request, enum status status, const struct apply_result *result) {
   struct call *call = (struct call *)(void *)request;
   const struct httpapi *api = call->api;
   (void)result;
+  request->min_index = 0;
   bool is_old = status == STATUS_TIMEOUT && gate_last_applied(api->dkv) < api->lag.answered_index;
   if (!is_old || !dkv_freshness(api->dkv).reaches_leader)
     call_read(call, READ_POLICY_STALE);

@@ -226,10 +226,13 @@ static void begin_read(struct call *call, const struct plan *plan) {
   const struct httpapi *api = call->api;
   uint64_t applied = history_last(gate_history(api->dkv));
   bool is_behind = applied < api->lag.answered_index || applied < (uint64_t)plan->revision_max;
+  /* A follower without entries has no contact, and for a moment of each handover it has no leader either. */
+  bool expects_leader =
+      api->contact == STATUS_OK || dkv_now_ms(api->dkv) < api->lag.reached_ms + api->config->election_max_ms;
   call->read.need.age_ms_max = GATE_ANY_AGE_MS;
   if (plan->is_linearizable || !plan->reads || plan->request->is_forwarded)
     call_read(call, READ_POLICY_READINDEX);
-  else if (is_behind && (api->contact == STATUS_OK || dkv_freshness(api->dkv).reaches_leader))
+  else if (is_behind && expects_leader)
     call_read_soon(call);
   else
     call_read(call, READ_POLICY_STALE);

@@ -13,6 +13,7 @@ uint64_t lag_update(struct lag *lag, const struct raft_freshness *freshness) {
   uint64_t now_ms = dkv_now_ms(lag->dkv), readable = readable_index(lag);
   lag->committed_index = freshness->committed_index;
   lag->reaches_leader = freshness->reaches_leader;
+  if (lag->reaches_leader) lag->reached_ms = now_ms;
   lag->patience_ms = LAG_PATIENCE_MS + 2 * freshness->round_trip_ms;
   if (readable >= lag->timed_index) {
     lag->timed_index = lag->committed_index;

@@ -17,6 +17,7 @@ struct lag {
   uint64_t answered_index;    /* the highest index in the leader's responses that this node has given to clients */
   uint64_t answered_revision; /* their highest revision; see dialect.adopt_response */
   uint64_t patience_ms;       /* the time after which a committed entry is overdue */
+  uint64_t reached_ms;        /* the last time at which the node reached a leader */
 
   /* The other members are private. */
   uint64_t committed_index; /* see struct raft_freshness */
