@@ -108,12 +108,19 @@ enum status proposals_admit(const struct proposals *proposals) {
   return proposals->waiting >= NODE_PROPOSALS_MAX ? STATUS_OVERLOADED : STATUS_OK;
 }
 
+/* Returns whether a write is held that has arrived below this level. Its encoding can rely on that: an interval that
+ * ends at 0xff has all keys only as long as no binary key exists. So no command of this level may overtake it. */
+static bool holds_write_below(const struct proposals *proposals, uint64_t level) {
+  return !list_empty(&proposals->holding) && raft_wait_of(proposals->holding.next)->held->level < level;
+}
+
 /* Returns STATUS_OK if all members understand a command. A new leader knows the level of the cluster only after it has
  * applied the entries of earlier terms; until then, the client must try again. */
-static enum status check_level(const struct raft_context *context, struct bytes command) {
+static enum status check_level(const struct proposals *proposals, struct bytes command) {
+  const struct raft_context *context = proposals->context;
   struct kvsm_stats stats;
   uint64_t level = command_level(command);
-  if (level <= context->level) return STATUS_OK;
+  if (level <= context->level) return holds_write_below(proposals, level) ? STATUS_OVERLOADED : STATUS_OK;
   kvsm_stats(context->sm, &stats); /* this node may have applied an OP_LEVEL of an earlier leader */
   if (level <= stats.level) return STATUS_OK;
   return context->last_applied + 1 < context->core.term_first_index ? STATUS_NO_LEADER : STATUS_UNSUPPORTED;
@@ -182,7 +189,7 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   CHECK(command.len > 0 && command.len <= UINT32_MAX);
   enum status status = proposals_admit(proposals);
   if (status == STATUS_OK && command.len > COMMAND_BYTES_MAX) status = STATUS_TOO_LARGE;
-  if (status == STATUS_OK) status = check_level(proposals->context, command);
+  if (status == STATUS_OK) status = check_level(proposals, command);
   if (status == STATUS_OK && !has_space(proposals, command)) status = STATUS_OVERLOADED;
   bool changes_tokens = command_is_tokens(command), is_held = false;
   if (status == STATUS_OK && !changes_tokens) {
@@ -202,6 +209,7 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   if (is_held) {
     held_writes_add(&proposals->held, wait, command, work_of(proposals, command, PENDING_WORK_MAX / ROUGH_DIVISOR));
     wait->held->since_ms = proposals->context->now_ms;
+    wait->held->level = proposals->context->level;
     list_push_back(&proposals->holding, &wait->link);
     proposals->context->metrics.proposals_held++;
   } else {

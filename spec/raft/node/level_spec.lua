@@ -119,6 +119,30 @@ describe("the level of commands", function()
     end
   end)
 
+  it("admits no new kind of command that could overtake a held write from before its rise", function()
+    local n <close> = nodes.new(3, {}, { [3] = { level = 8 } })
+    local binary <const> = { op = "put", key = "\xff", value = "v", binary_keys = true }
+    local entries <const>, last = {}, nil
+    for i = 1, 10000 do entries[i] = { key = "k" .. i, value = "" } end
+    n:elect(1)
+    n:run(1000)
+    local upgraded_at <const> = n[1]:status().last_index + 1
+    upgrade(n, 3)
+    local refusal = "unsupported"
+    n:wait(function() return refusal ~= "unsupported" end, function()
+      if not last and n[1]:status().last_index == upgraded_at then -- the configuration that has the new version
+        for _ = 1, 6 do last = assert(n[1]:propose { op = "mput", entries = entries }) end
+      end
+      if refusal ~= "unsupported" then return end
+      refusal = select(2, n[1]:propose(binary))
+      if refusal == "overloaded" then assert(n[1]:propose(CONDITIONAL)) end
+    end)
+    assert.equal("overloaded", refusal)
+    n:run(1000)
+    assert.equal("ok", (n[1]:outcome(last)))
+    assert(n[1]:propose(binary))
+  end)
+
   it("is known to a new leader that has not applied its log yet", function()
     local n <close> = nodes.new(3)
     n:elect(1)

@@ -16,6 +16,7 @@ struct held_write {
   uint64_t finish; /* the value of held_writes.progress at which the write would be complete */
   uint64_t work;
   uint64_t since_ms; /* when the write has arrived; raft/proposals.c sets this */
+  uint64_t level;    /* the same for the command level at that time */
   size_t command_bytes;
   uint8_t command[];
 };
