@@ -116,6 +116,17 @@ describe("keys of any bytes", function()
     assert.equal(#listed(keys, "p/\xff") .. "\n", sh "kvctl del --prefix 'p/\xff%FF'")
   end)
 
+  it("appear in tables and errors as they are typed, because a shell would cut a copy at the NUL", function()
+    local lease <const> = sh("kvctl lease grant 1h"):match "%d+"
+    sh("kvctl put 'shown/\xff%FF%2F' 1 --lease " .. lease)
+    for _, command in ipairs {
+      "kvctl du shown/", "kvctl ls shown/ -o table", "kvctl lease get " .. lease, "! kvctl get 'shown/\xff%FF' 2>&1",
+    } do
+      assert.matches("shown/\\xff%FF", sh(command), 1, true)
+    end
+    assert.equal("shown/\0%FF%2F", json.decode(sh "kvctl du shown/ -o json")[1].folder)
+  end)
+
   it("are spelled in listings, in the console and for hooks", function()
     assert.same(listed(keys), column(json.decode(sh "kvctl ls -o json")))
     for _, at in ipairs { "", "--at " .. http:status().last_applied } do

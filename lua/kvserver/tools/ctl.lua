@@ -14,6 +14,7 @@ local program = require "kvserver.program"
 local remote = require "kvserver.tools.console.remote"
 local render = require "kvserver.tools.console.render"
 local sessions = require "kvserver.tools.console.session"
+local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
@@ -137,11 +138,25 @@ function Shell:print(text)
   self:write(text .. "\n")
 end
 
+local KEY_FIELDS <const> = { key = true, keys = true, folder = true }
+
+-- Replaces each binary key in a result with its word. People copy keys from a table, and a shell cuts $'p/\0%FF' to p/.
+local function with_words(value, is_key)
+  if is_key and type(value) == "string" then return spelling.to_word(value) end
+  if type(value) ~= "table" then return value end
+  for name, part in next, value do value[name] = with_words(part, is_key or KEY_FIELDS[name]) end
+  return value
+end
+
+local function text_of(value, style)
+  return render.text(style.format == "table" and with_words(value) or value, style)
+end
+
 --- Returns a value as text in the format of -o, without a line end.
 -- @param value
 -- @treturn string
 function Shell:render(value)
-  local text <const>, left_out = render.text(value, self.style)
+  local text <const>, left_out = text_of(value, self.style)
   if left_out > 0 then arguments.warn(("%d more items were left out; send the output to a pipe"):format(left_out)) end
   return text
 end
@@ -154,7 +169,7 @@ end
 -- @param value
 -- @treturn string
 function Shell:text(value)
-  return (render.text(value, { format = self.format }))
+  return (text_of(value, { format = self.format }))
 end
 
 --- Returns a piece of a long list, as CSV or as items of a JSON array. The caller writes the closing bracket.
@@ -264,7 +279,7 @@ function M.execute(call)
 end
 
 local function exit(code, why)
-  if why then arguments.warn(texts.terminal(why, true)) end
+  if why then arguments.warn(texts.terminal(why:gsub("\0%%", spelling.to_word), true)) end
   os.exit(code, true)
 end
 
