@@ -177,6 +177,18 @@ describe("a follower that passes on large reads", function()
     assert.equal(1, passed_reads())
   end)
 
+  it("lets no small read wait for large values that are not read, and still relays these", function()
+    start_with(1)
+    local idlers <const> = {}
+    for i = 1, 4 do
+      idlers[i] = send_unread "GET /kv/k1 HTTP/1.1\r\nHost: kv\r\n\r\n"
+      c:run(300)
+    end
+    hang()
+    assert.equal("new", soon(c:send("GET /kv/a?raw", nil, at)).body)
+    assert.equal(1000000, #c:ask("GET /kv/k1?raw", nil, at).body)
+  end)
+
   it("lets a listing wait only briefly for clients that do not read", function()
     local request <const>, idlers <const> = start_with(1), {}
     for i = 1, 5 do idlers[i] = send_unread(request) end

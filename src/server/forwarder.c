@@ -32,7 +32,8 @@ static const struct places {
 /* The client connections with the same hash. While they have writes in flight, further ones take the same link. */
 struct sender {
   uint32_t inflight;
-  uint32_t place; /* position in target.links */
+  uint32_t place;         /* position in target.links */
+  uint64_t long_until_ms; /* until then, their reads of one key count as long reads */
 };
 
 /* A connection to a member. */
@@ -76,8 +77,9 @@ struct forwarded {
   struct link *link;
   struct http_client_usage *usage;
   struct forward_receiver *receiver; /* NULL: it has got its outcome */
-  struct sender *sender;             /* NULL: the request is a read */
+  struct sender *sender;
   uint64_t sender_id;
+  enum forward_kind kind;
   size_t bytes;
   uint64_t sent_ms;
   bool is_for_leader, is_optional, is_repeatable, takes_spool;
@@ -140,7 +142,7 @@ static void report_failure(struct forwarded *request, bool may_have_arrived, con
   char text[WHY_BYTES_MAX];
   if (may_have_arrived)
     snprintf(text, sizeof text, "%s did not respond (%s); %s", request->target->at.id, why,
-             request->sender != NULL ? "the outcome is unknown" : "try again");
+             request->kind == FORWARD_WRITE ? "the outcome is unknown" : "try again");
   else
     snprintf(text, sizeof text, "%s cannot be reached (%s); nothing was done, try again", request->target->at.id, why);
   report(request, &(struct forward_outcome){.failure = may_have_arrived ? ERR_TIMEOUT : ERR_NO_LEADER, .why = text});
@@ -160,6 +162,11 @@ static bool wants_pieces(void *context, size_t arrived_bytes) {
   return request->receiver == NULL || (request->takes_spool && arrived_bytes > HTTP_SMALL_BYTES);
 }
 
+/* Returns whether a link with a large response can have to pause. */
+static bool are_spools_tight(const struct forwarder *forwarder) {
+  return forwarder->spools.bytes >= forwarder->bytes_max / 4;
+}
+
 static const char *on_piece(void *context, struct bytes piece) {
   struct link *link = context;
   struct forwarded *request = first_request(link);
@@ -167,6 +174,12 @@ static const char *on_piece(void *context, struct bytes piece) {
   link->heard_ms = forwarder->spools.now_ms = io_loop_now_ms(forwarder->loop);
   if (request->is_spooling) spool_write(link->spool, piece);
   if (request->receiver == NULL) return NULL;
+  /* A pause would hold up the small reads on this link. So the value is dropped, and the retry takes another link. */
+  if (request->kind == FORWARD_SHORT_READ && request->is_optional && are_spools_tight(forwarder)) {
+    request->sender->long_until_ms = link->heard_ms + READS_KEEP_LINKS_MS;
+    report_failure(request, true, "this node had no room for the response");
+    return NULL;
+  }
   close_spool(forwarder, link);
   link->spool = spool_create(&forwarder->spools);
   link->reader = request->sender_id;
@@ -190,7 +203,7 @@ static void on_response(void *context, enum status status, const struct http_mes
   request->usage->forwarded_bytes -= request->bytes;
   request->usage->forwarded_requests--;
   request->target->inflight--;
-  if (request->sender != NULL) request->sender->inflight--;
+  if (request->kind == FORWARD_WRITE) request->sender->inflight--;
   link->heard_ms = io_loop_now_ms(forwarder->loop);
   if (request->is_spooling && status == STATUS_OK) spool_complete(link->spool);
   if (status != STATUS_OK || list_empty(&link->requests)) close_spool(forwarder, link);
@@ -207,7 +220,9 @@ static void on_response(void *context, enum status status, const struct http_mes
  * sender behind this response. For its sake, the link soon uses more memory, and finally goes on even if spools break. */
 static bool must_pause(const struct forwarder *forwarder, const struct link *link) {
   size_t quarter = forwarder->bytes_max / 4;
-  if (forwarder->spools.bytes < quarter || spool_unread_bytes(link->spool) == 0) return false;
+  if (!are_spools_tight(forwarder) || spool_unread_bytes(link->spool) == 0) return false;
+  /* Such a link begins no further large response now, so it may use the last quarter to finish this one. */
+  if (first_request(link)->kind == FORWARD_SHORT_READ && forwarder->spools.bytes < forwarder->bytes_max) return false;
   for (const struct list *item = link->requests.next; item != &link->requests; item = item->next) {
     const struct forwarded *request = (const struct forwarded *)item;
     if (request->sender_id == link->reader) continue;
@@ -358,15 +373,14 @@ static bool keeps_link(const struct sender *sender, const struct target *target,
 
 /* Returns the connection for a request. */
 static struct link *find_link(struct forwarder *forwarder, struct target *target, const struct forward_request *request,
-                              struct sender *sender) {
+                              enum forward_kind kind, struct sender *sender) {
   uint64_t now_ms = io_loop_now_ms(forwarder->loop);
   if (request->is_optional) target->reads_until_ms = now_ms + READS_KEEP_LINKS_MS;
-  bool is_write = sender != NULL;
+  bool is_write = kind == FORWARD_WRITE;
   uint64_t allowed = request->is_optional ? UINT64_MAX : 0; /* the few other reads share the first link */
   if (is_write && !keeps_link(sender, target, &request->origin))
     sender->place = choose_place(target, &request->origin, now_ms);
-  struct link *link =
-      &target->links[is_write ? sender->place : least_loaded(target, places_of[request->kind], allowed)];
+  struct link *link = &target->links[is_write ? sender->place : least_loaded(target, places_of[kind], allowed)];
   if (request->to == NULL) target->has_led = true;
   if (link->client != NULL) return link;
   list_init(&link->requests);
@@ -395,8 +409,10 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   const struct config *config = forwarder->config;
   struct http_client_usage *usage = request->origin.usage;
   struct target *target = find_target(forwarder, to);
-  struct sender *sender = request->kind == FORWARD_WRITE ? find_sender(forwarder, &request->origin) : NULL;
-  struct link *link = target != NULL ? find_link(forwarder, target, request, sender) : NULL;
+  struct sender *sender = find_sender(forwarder, &request->origin);
+  enum forward_kind kind = request->kind;
+  if (request->is_optional && io_loop_now_ms(forwarder->loop) < sender->long_until_ms) kind = FORWARD_LONG_READ;
+  struct link *link = target != NULL ? find_link(forwarder, target, request, kind, sender) : NULL;
   size_t requests = link != NULL ? http_client_requests(link->client) : 0;
   if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, forwarder->bytes_max) ||
       exceeds_share(usage->forwarded_requests, requests, LINK_REQUESTS_MAX)) {
@@ -415,6 +431,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
                                   .usage = usage,
                                   .receiver = receiver,
                                   .sender = sender,
+                                  .kind = kind,
                                   .bytes = request->target.len + request->headers.len + request->body.len,
                                   .sent_ms = io_loop_now_ms(forwarder->loop),
                                   .sender_id = sender_id(&request->origin),
@@ -428,7 +445,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   list_push_back(&link->requests, &forwarded->item);
   if (forwarded->is_for_leader) target->is_replaced = false;
   target->inflight++;
-  if (sender != NULL) sender->inflight++;
+  if (kind == FORWARD_WRITE) sender->inflight++;
   usage->forwarded_requests++;
   usage->forwarded_bytes += forwarded->bytes;
   forwarder->bytes += forwarded->bytes;
