@@ -41,6 +41,7 @@ jobs:
           - make test-releases
           - make fuzz
           - make test-optimized
+          - make test-editor
     container:
       image: debian:12
       options: --init --privileged # test-fresh mounts file systems, and creates namespaces
@@ -50,4 +51,9 @@ jobs:
         with:
           fetch-depth: 0 # test-releases builds earlier commits
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.command == 'make test-editor'
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: ${{ matrix.command }}

@@ -144,7 +144,7 @@ $(KUBERNETES)/bin/kube-apiserver:
 	micromamba create --yes --quiet --prefix "$(abspath $(KUBERNETES))" -c conda-forge \
 	  kubernetes-server kubernetes-client etcd
 
-test-editor: $(LUALS)
+test-editor: deps $(LUALS)
 	+@$(AGAIN) all
 	@KVSERVER_SPEC_LUALS='$(LUALS)' busted --lua=$(BUILD)/kvserver spec/install/editor.lua
 build/luals/bin/lua-language-server:
