@@ -53,7 +53,7 @@ describe("make deps", function()
     assert.same({ 0, "", "" }, { result.code, result.stdout, dir:read "apt" })
   end)
 
-  it("installs only what is missing, from the first package that apt offers after its update #long", function()
+  it("installs only what is missing, from the first package that apt offers after its update", function()
     local dir <close> = project()
     for _, offered in ipairs { "libllhttp-dev node-llhttp", "node-llhttp" } do
       imitate_apt(dir, 0, offered)
@@ -104,7 +104,7 @@ describe("make", function()
     assert.is_nil(command:match "llhttp" or command:match "cjson")
   end)
 
-  it("writes compile_commands.json with commands that compile #long", function()
+  it("writes compile_commands.json with commands that compile", function()
     local dir <close> = project()
     dir:write("src/name.c", '#include <lua.h>\n_Static_assert(sizeof NAME == 5, "four characters");\n')
     assert.equal(0, make(dir, "compile_commands.json", [[CPPFLAGS=-DNAME='"a b\n"']]).code)

@@ -68,7 +68,7 @@ describe("a run of kvserver --test", function()
     run(0, "slow=30s:1:PUT", { "--check", "curl -sf $KVSERVER_URL/kv/k" }, "bash app.sh")
   end)
 
-  it("accepts only the exit codes of --allow-exit, also with a check #long", function()
+  it("accepts only the exit codes of --allow-exit, also with a check", function()
     run(0, "lose_response:1", { "--allow-exit", "6", "--allow-exit", "7" }, PUT .. " || exit 7")
     has(run(1, "none", { "--allow-exit", "6", "--check", "true" }, "exit 7"), "FAIL: your program exited with 7")
   end)
@@ -92,7 +92,7 @@ describe("a run of kvserver --test", function()
     has(run(1, "none", { "--check", "false" }, SEGV), "FAIL: your program exited with 139")
   end)
 
-  it("retries after an error under a fault, when the leases of the first attempt have ended #long", function()
+  it("retries after an error under a fault, when the leases of the first attempt have ended", function()
     local lock <const> = "curl -sf -X PUT \"$KVSERVER_URL/kv/k?raw&ttl=$TTL\" -H 'If-None-Match: *' -d v || exit 7"
     run(0, "lose_response:1", { "--retry", "--check", "test $KVSERVER_EXIT = 0" }, "TTL=20s; " .. lock)
     has(run(1, "lose_response:1", { "--retry", "--allow-exit", "7" }, (lock:gsub("&ttl=$TTL", ""))),

@@ -74,7 +74,7 @@ describe("kvserver --test", function()
       test(0, { "--for", "10m" }, VISIT))
   end)
 
-  it("fails for other data with --same-data, and leaves out what differs without faults #long", function()
+  it("fails for other data with --same-data, and leaves out what differs without faults", function()
     local output <const> = test(1, { "--same-data", "--for", "10m" }, VISIT .. "; " .. RANDOM)
     assert.matches("left other data:\n  visits is 2; without faults 1\n  run again: [^\n]* %-%-same%-data ", output)
     assert.matches("differ even without faults: time, job/*", output, 1, true)
