@@ -105,7 +105,10 @@ local function run_file(options, file, report)
   if is_long and effort.long_part(file) == "tagged" then args[#args + 1] = "--tags=long" end
   if not plan.needs_preemption(file) then table.move({ "-e", "debug.sethook()" }, 1, 2, #args + 1, args) end
   args[#args + 1] = file
-  local child <close> = process.spawn { args = args, stderr = "inherit" }
+  -- Many specs cause errors on purpose. A quick run shows their log only for a file that fails.
+  local is_quick <const>, log <const> = os.getenv(effort.VARIABLE), report .. ".log"
+  os.remove(log)
+  local child <close> = process.spawn { args = args, stderr = is_quick and { path = log } or "inherit" }
   local result = child:wait(ENDLESS_MS)
   local text, passed, failed = result.stdout:match("^(.-)\n(%d+) passed, (%d+) failed\n$")
   local outcome = {
@@ -117,6 +120,8 @@ local function run_file(options, file, report)
     outcome.text = ("%s\n\nFAILED %s: its process ended with exit code %d, signal %d\n"):format(outcome.text, file,
       result.code, result.signal)
   end
+  local logged <const> = read_and_remove(log)
+  if outcome.failed > 0 then io.stderr:write(logged) end
   return outcome
 end
 

@@ -83,6 +83,15 @@ describe("the runner of the specs", function()
     assert.matches("\n5 passed, 0 failed\n$", result.stdout)
   end)
 
+  it("shows in a quick run the log of a file only if it fails", function()
+    local dir <close> = directory.new()
+    dir:write("a_spec.lua", passing .. 'io.stderr:write "of a;"')
+    dir:write("b_spec.lua", failing .. 'io.stderr:write "of b;"')
+    local args <const> = { process.self(), "spec/support/run.lua", dir.path .. "/report.xml", dir.path }
+    assert.equal("of b;", process.run { args = args, env = { KVSERVER_SPEC_QUICK = "1" } }.stderr)
+    assert.matches("of a;", process.run { args = args, env = { KVSERVER_SPEC_QUICK = false } }.stderr)
+  end)
+
   it("passes options on to busted", function()
     local output, code = run({ a = passing, b = failing }, "--filter=second")
     assert.matches("\n1 passed, 0 failed\n$", output)
