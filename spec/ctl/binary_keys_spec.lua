@@ -107,7 +107,7 @@ describe("keys of any bytes", function()
     dir:remove()
   end)
 
-  it("pass through the lines, arguments and variables of a shell", function()
+  it("pass through the lines, arguments and variables of a shell #long", function()
     assert.equal(table.concat(keys), sh [[kvctl ls | while IFS= read -r key; do kvctl get -- "$key"; done]])
     assert.equal(table.concat(keys),
       sh(([[kvctl watch --prefix '' --after 1 --count %d -- sh -c 'kvctl get -- "$KVSERVER_KEY"']]):format(#keys)))

@@ -2,6 +2,7 @@
 local child = require "spec.support.child"
 local cjson = require "cjson"
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local expect = require("spec.support.verdicts").expect
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
@@ -75,7 +76,7 @@ end)
 
 for _, world in ipairs { "sim", "inproc", "child" } do
   describe("in " .. world .. ",", function()
-    it("verbs that succeed return true", function()
+    it("verbs that succeed return true" .. effort.long_if(world ~= "sim"), function()
       expect("skipped", "the end", function(c)
         local a <const>, b <const>, n <const> = table.unpack(c:nodes())
         local verbs <const> = [[kv.sleep "1ms"; kv.mark "m"; kv.at(1, "1ms"); kv.always("a", kv.now); c:need "http";

@@ -69,12 +69,17 @@ describe("kvserver --test", function()
     return done.stdout
   end
 
+  it("fails with --same-data if a retry has counted twice", function()
+    assert.matches("left other data:\n  visits is 2; without faults 1\n",
+      test(1, { "--same-data", "--fault", "lose_response:1" }, VISIT))
+  end)
+
   it("shows other data and names --same-data, but passes #long", function()
     assert.matches("PASS: .*with %-%-same%-data, such a run fails\n    visits is 2; without faults 1 %(lose_response:1",
       test(0, { "--for", "10m" }, VISIT))
   end)
 
-  it("fails for other data with --same-data, and leaves out what differs without faults", function()
+  it("fails for other data with --same-data, and leaves out what differs without faults #long", function()
     local output <const> = test(1, { "--same-data", "--for", "10m" }, VISIT .. "; " .. RANDOM)
     assert.matches("left other data:\n  visits is 2; without faults 1\n  run again: [^\n]* %-%-same%-data ", output)
     assert.matches("differ even without faults: time, job/*", output, 1, true)
