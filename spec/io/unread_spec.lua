@@ -10,11 +10,13 @@ local VALUE <const> = ("v"):rep(900000)
 
 -- Returns how many bytes wait in the sockets of the node, also in closed ones, and how many sockets have some.
 local function queued(node)
-  local pattern <const> = ("^%%s*%%d+: 0100007F:%04X %%S+ %%x+ (%%x+):"):format(node.server:port())
+  local pattern <const> = ("^%%s*%%d+: 0100007F:%04X (%%S+) %%x+ (%%x+):"):format(node.server:port())
   local bytes, sockets = 0, 0
+  local is_counted <const> = {} -- the kernel repeats rows if its table changes between two reads
   for line in io.lines "/proc/net/tcp" do
-    local own <const> = tonumber(line:match(pattern) or "0", 16)
-    if own > 0 then bytes, sockets = bytes + own, sockets + 1 end
+    local peer <const>, digits <const> = line:match(pattern)
+    local own <const> = tonumber(digits or "0", 16)
+    if own > 0 and not is_counted[peer] then bytes, sockets, is_counted[peer] = bytes + own, sockets + 1, true end
   end
   return bytes, sockets
 end
