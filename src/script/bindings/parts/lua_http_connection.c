@@ -595,7 +595,7 @@ static const struct http_limits *limits_of(void *context, struct bytes path, con
 
 static int shared_used(lua_State *L) {
   const struct lua_shared *shared = luaL_checkudata(L, 1, shared_type);
-  lua_pushinteger(L, (lua_Integer)(shared->memory.used + shared->memory.unread_large));
+  lua_pushinteger(L, (lua_Integer)shared->memory.used + (lua_Integer)shared->memory.unread_large);
   return 1;
 }
 
