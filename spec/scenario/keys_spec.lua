@@ -1,6 +1,7 @@
 -- Tests c.kv, with the console as its judge.
 local check = require "kvserver.check"
 local console = require "spec.support.console"
+local effort = require "spec.support.effort"
 local expect = require("spec.support.verdicts").expect
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
@@ -74,7 +75,8 @@ end
 
 describe("c.kv", function()
   for _, world in ipairs { "sim", "inproc", "child" } do
-    it("has the results and errors of the console, and a history that passes the checks, in " .. world, function()
+    it("has the results and errors of the console, and a history that passes the checks, in " .. world
+      .. effort.long_if(world ~= "sim"), function()
       local node <close> = console.world()
       local session <close> = node:console { rw = true }
       local wanted <const> = run_all(session.environment.kv)

@@ -208,7 +208,8 @@ end
 for _, world in ipairs { "sim", "child" } do
   describe("in " .. world .. ",", function()
     for i, pair in ipairs(PAIRS) do
-      it(pair[1] .. " passes only in its right version" .. effort.long_if(world == "child" and i > 1), function()
+      local tag <const> = effort.long_if(i > (world == "sim" and 10 or 1))
+      it(pair[1] .. " passes only in its right version" .. tag, function()
         run(pair, world, "%1", "pass")
         run(pair, world, "%2", "no pass", pair[2])
       end)

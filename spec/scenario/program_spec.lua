@@ -2,6 +2,7 @@
 local check = require "kvserver.check"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local execution = require "kvserver.scenario.run.execution"
 local is_alive = require "spec.support.is_alive"
 local json = require "kvserver.json"
@@ -51,7 +52,8 @@ end
 
 describe("a program", function()
   for _, world in ipairs { "sim", "inproc", "child" } do
-    it(("reaches the nodes in both APIs, and suffers a fault, in the world %s"):format(world), function()
+    it(("reaches the nodes in both APIs, and suffers a fault, in the world %s"):format(world)
+      .. effort.long_if(world == "inproc"), function()
       run(function(c)
         local fault <const> = c:fault { kind = "lose_response", path = "/kv/add" }
         local text <const> = output_of(c, ([[

@@ -1,5 +1,6 @@
 -- Tests fail_while_waiting, lose_history and cut_off with real programs. See also spec/scenario/fault_spec.lua.
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local execution = require "kvserver.scenario.run.execution"
 local faults = require "kvserver.scenario.verbs.fault"
 local kv = require "kvserver.scenario"
@@ -101,7 +102,7 @@ describe("cut_off", function()
   end)
 
   for _, world in ipairs { "sim", "inproc", "child" } do
-    it("ends when the lease has ended, in the world " .. world, function()
+    it("ends when the lease has ended, in the world " .. world .. effort.long_if(world ~= "sim"), function()
       run(function(c)
         local fault <const>, began <const> = c:fault { kind = "cut_off", method = "GET" }, c.world:now()
         local program <const> = c:program { "sh", "-c", [[

@@ -170,7 +170,7 @@ describe("a running node", function()
     for _, way in ipairs(ways) do
       for _, more in ipairs { 0, 8 } do
         it(("repairs its directory (%s, %s), with %d more writes"):format(role, way, more)
-          .. effort.long_if(more == 0), function()
+          .. effort.long_if(more == 0 or way ~= ways[1]), function()
           local dir <close> = directory.new()
           do
             local node <close> = filled(dir)

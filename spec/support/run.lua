@@ -159,6 +159,8 @@ local files <const>, options <const> = split(table.move(arg, 2, #arg, 1, {}))
 local waiting <const>, others <const> = make_queues(files)
 local passed, failed = 0, 0
 local details, reports = {}, {}
+local compiled <const> = assert(uv.fs_mkdtemp(uv.os_tmpdir() .. "/kvserver-compiled-XXXXXX"))
+uv.os_setenv("KVSERVER_SPEC_COMPILED", compiled)
 
 local function run_files(queue)
   while queue[1] do
@@ -188,6 +190,7 @@ for _ = 0, uv.available_parallelism() do -- one more than there are processors, 
   end)
 end
 for _, worker in ipairs(workers) do worker:join() end
+require("kvserver.base.files").remove_tree(compiled)
 write_report(report_path, files, reports)
 io.write(table.concat(details), ("\n%d passed, %d failed\n"):format(passed, failed))
 io.stdout:flush()

@@ -1,5 +1,6 @@
 -- Tests `kvserver --test` with small shell scripts. They have no timeouts, so a busy machine only makes them slower.
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local is_alive = require "spec.support.is_alive"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
@@ -134,7 +135,8 @@ describe("kvserver --test", function()
   end)
 
   for signal, code in pairs { sigint = 130, sigterm = 143, sighup = 129 } do
-    it("ends the program and removes its temporary files after " .. signal, function()
+    it("ends the program and removes its temporary files after " .. signal
+      .. effort.long_if(signal ~= "sigint"), function()
       local run <close> = start(dir, GENEROUS, "echo $$ $TMPDIR >pid.new; mv pid.new pid; exec sleep 1000")
       wait_until(function() return dir:names()[1] == "pid" end)
       run:kill(signal)

@@ -3,6 +3,7 @@
 local bindings = require "kvserver.base.bindings"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local fault_texts = require "spec.manual.reference.fault_texts"
 local faults = require "kvserver.world.faults"
 local json = require "kvserver.json"
@@ -148,7 +149,7 @@ local function try(row, c)
 end
 
 for _, name in ipairs(worlds.names) do
-  describe("the world " .. name, function()
+  describe("the world " .. name .. effort.long_if(name == "inproc"), function()
     it("causes and records the fault of each verb, or says why it lacks the feature", function()
       local c <close> = kv.cluster {
         world = name, nodes = 3, record = true,
