@@ -3,22 +3,25 @@ local clock = require "native.clock"
 local frames = require "spec.support.h2_frames"
 local http = require "spec.support.http"
 local task = require "kvserver.task"
+local uv = require "luv"
 local virtual_time = require "spec.support.virtual_time"
 
 local MIB <const>, TIMEOUT_MS <const> = 1 << 20, 600000
 local VALUE <const> = ("v"):rep(900000)
 
 -- Returns how many bytes wait in the sockets of the node, also in closed ones, and how many sockets have some.
+-- The third result says whether sent bytes still wait for their acknowledgement.
 local function queued(node)
-  local pattern <const> = ("^%%s*%%d+: 0100007F:%04X (%%S+) %%x+ (%%x+):"):format(node.server:port())
-  local bytes, sockets = 0, 0
+  local pattern <const> = ("^%%s*%%d+: 0100007F:%04X (%%S+) %%x+ (%%x+):%%x+ (%%x+):"):format(node.server:port())
+  local bytes, sockets, is_in_flight = 0, 0, false
   local is_counted <const> = {} -- the kernel repeats rows if its table changes between two reads
   for line in io.lines "/proc/net/tcp" do
-    local peer <const>, digits <const> = line:match(pattern)
+    local peer <const>, digits <const>, timer <const> = line:match(pattern)
+    if timer == "01" then is_in_flight = true end
     local own <const> = tonumber(digits or "0", 16)
     if own > 0 and not is_counted[peer] then bytes, sockets, is_counted[peer] = bytes + own, sockets + 1, true end
   end
-  return bytes, sockets
+  return bytes, sockets, is_in_flight
 end
 
 local function start()
@@ -29,9 +32,14 @@ local function start()
   return node
 end
 
--- The virtual clock does not jump by itself while sockets have unsent bytes.
-local function pass(ms)
+-- The virtual clock does not jump by itself while sockets have unsent bytes. The kernel delays acknowledgements by up
+-- to 200 ms of real time; a jump across this delay would make received bytes look unread for seconds.
+local function pass(node, ms)
   for _ = 1, 10 do
+    for _ = 1, 5 do
+      if not select(3, queued(node)) then break end
+      uv.sleep(50)
+    end
     clock.advance(ms // 10)
     task.sleep(10)
   end
@@ -43,7 +51,7 @@ local function stall(node, count, request)
     clients[i] = node:connect()
     clients[i]:send(request)
   end
-  pass(2000)
+  pass(node, 2000)
   return setmetatable(clients, { __close = function()
     for _, client in ipairs(clients) do client.socket:reset() end
   end })
@@ -76,7 +84,7 @@ describe("clients that do not read", function()
   it("are disconnected after the request timeout, until their memory has room again", function()
     local node <close> = start()
     local _ <close> = stall(node, 200, http.request "GET /kv/large")
-    pass(3 * TIMEOUT_MS)
+    pass(node, 3 * TIMEOUT_MS)
     local bytes <const>, sockets <const> = queued(node)
     assert.is_true(sockets > 0 and sockets < 200, sockets)
     assert.is_true(bytes <= MIB // 4 * 3, bytes)
@@ -86,7 +94,7 @@ describe("clients that do not read", function()
     it("get their whole responses after " .. case[1], function()
       local node <close> = start()
       local clients <close> = stall(node, case[2], http.request("GET /kv/medium?raw", nil, { "Connection: close" }))
-      pass(case[3] * TIMEOUT_MS)
+      pass(node, case[3] * TIMEOUT_MS)
       for _, client in ipairs(clients) do
         assert.equal(250000, #client:receive().body)
         assert.same({ "", "end" }, { client:rest() })
