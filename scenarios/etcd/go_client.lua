@@ -97,6 +97,11 @@ end
 
 -- ---- calls ----
 
+local function knows_leader(node)
+  local status <const> = node:status()
+  return status ~= nil and status.leader_hint.leader_id ~= ""
+end
+
 -- Returns the code, and the response or the text of the error. Returns nothing if the context ends first.
 local function attempt(self, op, method, request, deadline_ms, ends_ms)
   local node <const> = pick(self, ends_ms)
@@ -104,13 +109,15 @@ local function attempt(self, op, method, request, deadline_ms, ends_ms)
   op.node = node.id
   local left_us <const> = deadline_ms and math.max(1, math.ceil((deadline_ms - kv.now()) * 1000))
   local call <close> = grpc.open(self.channel, node, method, left_us and { "grpc-timeout", left_us .. "u" })
-  local given <const> = self.ledger:given_by(node)
+  local given = self.ledger:given_by(node)
   call:send(request, true)
   while call.stream:wait(ends_ms) do end
   local responses <const>, is_open <const> = call:read()
   self.judge:saw("canceled call", is_open)
   if is_open then return end
   if call.code ~= OK then return status_of(call) end
+  -- A node that has lost its leader can lack a write whose response it has relayed.
+  if request.serializable and not knows_leader(node) then given = 0 end
   self.ledger:check_header(op, node, responses[1].header, given)
   return OK, responses[1]
 end

@@ -67,7 +67,6 @@ return {
   ["go-client-ended-watch"] = 45,
   ["go-client-endless-throttle"] = 9,
   ["go-client-refused-put-is-applied"] = 1,
-  ["go-client-revision-goes-back"] = 10,
   ["go-client-starved-stream"] = 7,
   ["go-client-watch-passes-deletion"] = 7,
   ["grant-before-durable"] = 1,

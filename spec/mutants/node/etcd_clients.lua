@@ -32,6 +32,4 @@ return {
   bug("starved-stream", "liveness", "the oldest stream of a connection sends all that it has",
     { H2 .. "session.c", ".inc = 1", ".inc = 0" }),
 
-  bug("revision-goes-back", "header", "a follower relays a response before it has applied its revision",
-    { "src/httpapi/calls/leader.c", "relay->request == HELD && !api->stopping", "relay->request == HELD && false" }),
 }

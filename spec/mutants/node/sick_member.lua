@@ -32,6 +32,8 @@ return {
     { API .. "calls/forward.c", "is_short ? FORWARD_SHORT_READ : FORWARD_LONG_READ", "FORWARD_LONG_READ" }),
   of_spec("waits-for-lost-leader", "a serializable read waits for a silent leader", "answers a serializable read from",
     { "src/server/forwarder.c", "if (!reaches_leader) end_optional(target);", "" }),
+  of_spec("always", "a healthy follower relays a response before it has applied its revision", "that is 80 ms away",
+    { API .. "calls/leader.c", "relay->request == HELD && !api->stopping", "relay->request == HELD && false" }),
   of_spec("by-distance", "a distant follower counts as behind", "that is 80 ms away",
     { API .. "request/lag.c", " + 2 * freshness->round_trip_ms", "" }),
 }
