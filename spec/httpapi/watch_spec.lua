@@ -316,6 +316,17 @@ describe("GET /watch", function()
       end
     end)
 
+    it("ends no piece inside an event of 10 kB, so that an error can follow", function()
+      local node <close> = http.node()
+      local connection <close> = node:connect()
+      put_often(node, "a", ("x"):rep(10000), 20)
+      open_stream(connection, "prefix=&after=2")
+      for _ = 1, 2 do
+        local size <const> = tonumber(connection:expect "\r\n", 16)
+        assert.equal("\n\n\r\n", connection:expect(size + 2):sub(-4))
+      end
+    end)
+
     it("reports missing changes and ends the stream if the client reads too slowly #long", function()
       local node <close> = http.node { watch_history_bytes = MIB }
       local connection <close> = node:connect()

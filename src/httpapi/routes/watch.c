@@ -23,6 +23,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+enum { WHOLE_VALUE_BYTES = 12288 };
+
 enum {
   WATCH_MS_DEFAULT = 30000,
   /* Default interval of progress events; some proxies close connections that are silent for 30 seconds. */
@@ -93,6 +95,11 @@ static bool write_value(struct watch *watch, struct bytes value, struct buffer *
   }
   struct bytes rest = bytes_make(value.data + place->value_at, value.len - place->value_at);
   struct bytes part = api_next_part(&rest);
+  /* An event that has begun cannot become an error. So a usual value stays whole, unless memory is short. */
+  if (value.len <= WHOLE_VALUE_BYTES && value.len <= http_exchange_piece_bytes(watch->watcher->exchange)) {
+    part.len += rest.len;
+    rest.len = 0;
+  }
   if (place->is_text) {
     if (rest.len > 0) part.len = utf8_valid_prefix(part); /* leaves an incomplete character for the next part */
     write_text(watch, part, out);
