@@ -179,7 +179,7 @@ describe("a follower that passes on large reads", function()
 
   it("lets no small read wait for large values that are not read, and still relays these", function()
     start_with(1)
-    local idlers <const> = {}
+    local idlers <const> = {} -- luacheck: ignore 241 (the table keeps the sockets from being collected)
     for i = 1, 4 do
       idlers[i] = send_unread "GET /kv/k1 HTTP/1.1\r\nHost: kv\r\n\r\n"
       c:run(300)
