@@ -185,6 +185,21 @@ describe("gRPC", function()
     assert.is_nil(client.goaway)
   end)
 
+  it("cancels a slow watch of values of 10 kB as compacted, and keeps its stream", function()
+    local c <close> = etcd.cluster { options = { watch_history_bytes = 1 << 19 } }
+    local client <const>, value <const> = connect(c), ("v"):rep(10000)
+    local first <const> = c:put("a", value)
+    for _ = 1, 30 do c:put("a", value) end
+    local stream <const> = client:open(WATCH):send { { "a", [3] = first } }
+    client:run() -- the events fill the window of the stream
+    for _ = 1, 60 do c:put("a", value) end
+    client.socket:write(frames.window(stream.id, 1 << 20))
+    local replies <const> = stream:read()
+    assert.is_string(field(replies[2], EVENTS))
+    assert.equal(1, field(replies[#replies], CANCELED))
+    assert.equal(1, field(stream:send { { "b" } }:read()[1], CREATED))
+  end)
+
   it("renews the window of a stream that has sent more than it before it knew the settings", function()
     local c <close> = etcd.cluster()
     local client <const> = connect(c, c.leader, frames.PREFACE)

@@ -86,7 +86,7 @@ static void begin_item(struct reader *reader, struct buffer *out) {
 }
 
 static void write_value_part(struct reader *reader, struct buffer *out) {
-  struct bytes part = api_next_part(&reader->value);
+  struct bytes part = api_next_part(&reader->value, http_exchange_piece_bytes(reader->exchange));
   if (reader->params.subject == READ_RAW) {
     buffer_append_bytes(out, part);
     return;

@@ -185,7 +185,7 @@ static enum http_next write_results(struct txn_read *read, struct buffer *out) {
       begin_result(out, read->results++ == 0, &read->entry);
       read->value = read->entry.value;
     }
-    if (read->value.len > 0) base64_encode(api_next_part(&read->value), out);
+    if (read->value.len > 0) base64_encode(api_next_part(&read->value, API_STEP_BYTES), out);
     if (read->value.len == 0) end_result(out, &read->entry);
   }
   return HTTP_NEXT_MORE;

@@ -103,7 +103,7 @@ bool etcd_append_entry(struct buffer *message, uint32_t number, const struct ent
   }
   while (*at < entry->value.len) {
     struct bytes rest = bytes_make(entry->value.data + *at, entry->value.len - *at);
-    buffer_append_bytes(message, api_next_part(&rest));
+    buffer_append_bytes(message, api_next_part(&rest, bytes_max));
     *at = entry->value.len - rest.len;
     if (rest.len > 0 && message->len >= bytes_max) return false;
   }

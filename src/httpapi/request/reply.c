@@ -6,7 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-enum { VALUE_PART_BYTES = HTTP_PIECE_BYTES_MIN / 3 * 3 }; /* of a long value; Base64 needs a multiple of 3 */
+enum { VALUE_PART_BYTES = 12288 }; /* the usual size of one part of a long value */
 
 bool request_refuse(const struct request *request, enum err_code code, const char *format, ...) {
   va_list arguments;
@@ -97,8 +97,10 @@ enum err_code api_code_of_status(int status) {
   }
 }
 
-struct bytes api_next_part(struct bytes *value) {
-  struct bytes part = bytes_make(value->data, value->len < VALUE_PART_BYTES ? value->len : VALUE_PART_BYTES);
+struct bytes api_next_part(struct bytes *value, size_t piece_bytes) {
+  size_t bytes_max = piece_bytes < VALUE_PART_BYTES ? piece_bytes : VALUE_PART_BYTES;
+  if (bytes_max < HTTP_PIECE_BYTES_MIN) bytes_max = HTTP_PIECE_BYTES_MIN;
+  struct bytes part = bytes_make(value->data, value->len <= bytes_max ? value->len : bytes_max / 3 * 3);
   *value = bytes_make(value->data + part.len, value->len - part.len);
   return part;
 }

@@ -27,8 +27,11 @@ static inline bool api_is_leaderless(enum err_code code) {
   return code == ERR_NO_LEADER || code == ERR_NOT_LEADER || code == ERR_NO_QUORUM;
 }
 /* Removes the next part from a long value, and returns the part. Long values are written in parts, so that other
- * connections are served in between. All parts but the last can be encoded in Base64 without padding. */
-struct bytes api_next_part(struct bytes *value);
+ * connections are served in between. All parts but the last can be encoded in Base64 without padding.
+ *
+ * A usual value is one part, because an event of a watch that has begun cannot become an error. Parts are smaller only
+ * when a shortage of memory lowers `piece_bytes` (http_exchange_piece_bytes). */
+struct bytes api_next_part(struct bytes *value, size_t piece_bytes);
 /* Returns the header lines of a response: X-Raft-Index (if `index` is not 0) and `extra`, which has complete lines.
  * The result is a view of api->extra. */
 struct bytes api_headers(struct httpapi *api, uint64_t index, const char *extra);

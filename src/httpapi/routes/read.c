@@ -119,8 +119,8 @@ static void begin_value_field(struct pieces *pieces, struct bytes value, struct 
   begin_value(pieces, value, is_text);
 }
 
-static void write_value(struct pieces *pieces, struct buffer *out) {
-  struct bytes part = api_next_part(&pieces->value);
+static void write_value(struct pieces *pieces, size_t piece_bytes, struct buffer *out) {
+  struct bytes part = api_next_part(&pieces->value, piece_bytes);
   if (pieces->read.is_raw)
     buffer_append_bytes(out, part);
   else if (pieces->is_text)
@@ -155,7 +155,7 @@ static enum http_next make_piece(struct pieces *pieces, struct buffer *out) {
   const size_t piece_bytes = http_exchange_piece_bytes(pieces->exchange);
   while (next == HTTP_NEXT_MORE && out->len < piece_bytes && pieces->work_bytes < API_STEP_BYTES) {
     if (pieces->in_value)
-      write_value(pieces, out);
+      write_value(pieces, piece_bytes, out);
     else
       next = pieces->next_item(pieces, out);
   }

@@ -23,8 +23,6 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-enum { WHOLE_VALUE_BYTES = 12288 };
-
 enum {
   WATCH_MS_DEFAULT = 30000,
   /* Default interval of progress events; some proxies close connections that are silent for 30 seconds. */
@@ -94,12 +92,7 @@ static bool write_value(struct watch *watch, struct bytes value, struct buffer *
     buffer_append_text(out, place->is_text ? ",\"value\":\"" : ",\"value_base64\":\"");
   }
   struct bytes rest = bytes_make(value.data + place->value_at, value.len - place->value_at);
-  struct bytes part = api_next_part(&rest);
-  /* An event that has begun cannot become an error. So a usual value stays whole, unless memory is short. */
-  if (value.len <= WHOLE_VALUE_BYTES && value.len <= http_exchange_piece_bytes(watch->watcher->exchange)) {
-    part.len += rest.len;
-    rest.len = 0;
-  }
+  struct bytes part = api_next_part(&rest, http_exchange_piece_bytes(watch->watcher->exchange));
   if (place->is_text) {
     if (rest.len > 0) part.len = utf8_valid_prefix(part); /* leaves an incomplete character for the next part */
     write_text(watch, part, out);
