@@ -201,6 +201,31 @@ describe("a follower that passes on large reads", function()
   end)
 end)
 
+describe("a follower that forwards a large write", function()
+  after_each(function() c:__close() end)
+
+  it("disconnects no client that pauses meanwhile", function()
+    start { connections_bytes = 4 << 20 }
+    c:put("large", ("\1"):rep(500000))
+    local socket <const> = c.world:connect(c.follower)
+    c:run(5) -- only an open connection can pause
+    socket:control "pause"
+    socket:write "GET /kv/large HTTP/1.1\r\nHost: kv\r\n\r\n"
+    c:run(6000)
+    for node = 1, 3 do c.world:sync_latency(node, 100) end
+    c:put("b", ("v"):rep(1000000), at)
+    socket:control "resume"
+    local bytes = 0
+    for _ = 1, 5 do
+      c:run(1000)
+      local piece <const>, state <const> = socket:read()
+      assert.equal("open", state)
+      bytes = bytes + #piece
+    end
+    assert.is_true(bytes > 3000000, bytes)
+  end)
+end)
+
 describe("with tokens, a follower whose disk hangs", function()
   local function create(id)
     return c:ask("POST /tokens", ('{"id":"%s","grants":{"a":"rw"}}'):format(id)).json.secret

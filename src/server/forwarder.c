@@ -162,8 +162,7 @@ static bool wants_pieces(void *context, size_t arrived_bytes) {
   return request->receiver == NULL || (request->takes_spool && arrived_bytes > HTTP_SMALL_BYTES);
 }
 
-/* Returns whether a link with a large response can have to pause. */
-static bool are_spools_tight(const struct forwarder *forwarder) {
+bool forwarder_is_congested(const struct forwarder *forwarder) {
   return forwarder->spools.bytes >= forwarder->bytes_max / 4;
 }
 
@@ -175,7 +174,7 @@ static const char *on_piece(void *context, struct bytes piece) {
   if (request->is_spooling) spool_write(link->spool, piece);
   if (request->receiver == NULL) return NULL;
   /* A pause would hold up the small reads on this link. So the value is dropped, and the retry takes another link. */
-  if (request->kind == FORWARD_SHORT_READ && request->is_optional && are_spools_tight(forwarder)) {
+  if (request->kind == FORWARD_SHORT_READ && request->is_optional && forwarder_is_congested(forwarder)) {
     request->sender->long_until_ms = link->heard_ms + READS_KEEP_LINKS_MS;
     report_failure(request, true, "this node had no room for the response");
     return NULL;
@@ -220,7 +219,7 @@ static void on_response(void *context, enum status status, const struct http_mes
  * sender behind this response. For its sake, the link soon uses more memory, and finally goes on even if spools break. */
 static bool must_pause(const struct forwarder *forwarder, const struct link *link) {
   size_t quarter = forwarder->bytes_max / 4;
-  if (!are_spools_tight(forwarder) || spool_unread_bytes(link->spool) == 0) return false;
+  if (!forwarder_is_congested(forwarder) || spool_unread_bytes(link->spool) == 0) return false;
   /* Such a link begins no further large response now, so it may use the last quarter to finish this one. */
   if (first_request(link)->kind == FORWARD_SHORT_READ && forwarder->spools.bytes < forwarder->bytes_max) return false;
   for (const struct list *item = link->requests.next; item != &link->requests; item = item->next) {

@@ -23,6 +23,8 @@ struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const 
 /* Sets the limit for requests in flight, and that for unread responses. At first, both are --connections-bytes. */
 void forwarder_resize(struct forwarder *forwarder, size_t bytes_max);
 size_t forwarder_bytes(const struct forwarder *forwarder); /* the size of both */
+/* Returns whether unread responses take so much memory that a link with a large response can have to pause. */
+bool forwarder_is_congested(const struct forwarder *forwarder);
 /* Ends the requests in flight, whose receivers must not send again. The readers of all spools must have left. */
 void forwarder_destroy(struct forwarder *forwarder);
 /* Sends a request to the member at `to`. Borrows both. receiver->done runs once, possibly during this call. */

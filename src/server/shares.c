@@ -80,8 +80,7 @@ void server_share_memory(struct server *server, uint64_t now_ms) {
   http_memory_limit_unread(&server->memory, config->is_given.connections_bytes ? connections_bytes : unread);
   http_memory_resize(&server->member_memory, MEMBER_FACTOR * traffic);
   forwarder_resize(server->forwarder, connections_bytes);
-  server->memory.is_relay_full =
-      forwarder_bytes(server->forwarder) >= connections_bytes / 4; /* its links pause there */
+  server->memory.is_relay_full = forwarder_is_congested(server->forwarder);
   http_server_afford(server->http, shares[SHARE_CONNECTIONS].max, server->budget.connections_kept_bytes);
   server->usage.requests_withheld = HTTP_REQUESTS_MAX - shares[SHARE_REQUESTS].max;
   dkv_limit_operations(server->dkv, shares[SHARE_RESULTS].max);

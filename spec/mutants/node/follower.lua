@@ -19,7 +19,7 @@ return {
     { LEADER, "to == NULL && forward_is_repeatable(request)", "to == NULL" }),
   by_spec("follower-outruns-its-client", "a follower takes large responses faster than its client reads them",
     "answers every call of a client that reads",
-    { FORWARDER, "if (!are_spools_tight(forwarder) ||", "if (quarter > 0 ||" }),
+    { FORWARDER, "if (!forwarder_is_congested(forwarder) ||", "if (quarter > 0 ||" }),
   by_spec("follower-link-waits-for-ever", "a client that does not read blocks the writes of others on its link",
     "serves others while clients that do not read",
     { FORWARDER, "return waited_ms <", "return quarter > 0 || waited_ms <" }),
