@@ -1,10 +1,18 @@
 /* Tells the budget (budget.h) what the parts of a node use, and tells the parts what they may use. */
 #include "server/internal.h"
 
-enum { MEMBER_FACTOR = 3 }; /* the entries of a leader are copied so much less often than the writes of a client */
+enum {
+  MEMBER_FACTOR = 3,          /* the entries of a leader are copied so much less often than the writes of a client */
+  CACHE_FACTOR = 2,           /* the cache needs more memory than its entries have bytes */
+  CACHE_EXTRA_BYTES = 4 << 20 /* a new leader finds here what the other members lack */
+};
 
 static uint64_t larger(uint64_t a, uint64_t b) {
   return a > b ? a : b;
+}
+
+static uint64_t smaller(uint64_t a, uint64_t b) {
+  return a < b ? a : b;
 }
 
 struct log_size {
@@ -55,6 +63,19 @@ static struct raft_node_snapshots fit_log_sizes(struct server *server) {
   return sizes;
 }
 
+/* Returns a size of the log's cache that holds the entries which this node has yet to apply or to send. Nobody would
+ * read older ones, and new entries are copied faster into memory that was in use a moment ago. */
+static uint64_t fit_log_cache(struct server *server) {
+  const struct raft *core = raft_node_core(server->raft);
+  struct log_store *log = storage_base(server->storage)->log;
+  uint64_t done = raft_node_last_applied(server->raft);
+  for (uint8_t i = 0; core->role == RAFT_LEADER && i < core->members.count; i++)
+    if (core->members.list[i].number != core->config.self) done = smaller(done, core->peers[i].match_index);
+  uint64_t bytes = log->ops->bytes(log, larger(done + 1, log->ops->first_index(log)), log->ops->last_index(log));
+  bytes += raft_node_writes_bytes(server->raft); /* the queued writes can be durable before the next call */
+  return smaller(CACHE_FACTOR * bytes + CACHE_EXTRA_BYTES, server->budget.shares[SHARE_LOG_CACHE].max);
+}
+
 void server_share_memory(struct server *server, uint64_t now_ms) {
   const struct config *config = &server->config;
   const struct share *shares = server->budget.shares;
@@ -88,5 +109,5 @@ void server_share_memory(struct server *server, uint64_t now_ms) {
   const struct raft_node_snapshots snapshots = fit_log_sizes(server);
   raft_node_set_sizes(server->raft, 2 * traffic, &snapshots);
   kvsm_keep_history(server->sm, shares[SHARE_HISTORY].max);
-  storage_resize_cache(server->storage, shares[SHARE_LOG_CACHE].max);
+  storage_resize_cache(server->storage, fit_log_cache(server));
 }
