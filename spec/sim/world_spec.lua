@@ -363,6 +363,23 @@ describe("a simulated world", function()
 end)
 
 describe("the load of a simulated world", function()
+  it("reads and writes binary keys on request, unless a member is too old for them", function()
+    for _, case in ipairs {
+      { binary_keys = true, keys = { "k0", "k1", "k2\0%C3", "k3\0%FF" } },
+      { binary_keys = true, command_level = 8, keys = { "k0", "k1", "k2", "k3" } },
+      { keys = { "k0", "k1", "k2", "k3" } },
+    } do
+      local world <close> = sim.world { nodes = 3, seed = 1, command_level = case.command_level }
+      local leader <const> = await_start(world)
+      world:load { keys = 4, think_ms = 20, binary_keys = case.binary_keys }
+      world:run(2000)
+      for _, key in ipairs(case.keys) do
+        while not result(world, leader, { op = "get", key = key }).ok do assert(world:now() < 5000, key) end
+      end
+      assert.equal("pass", (linear.check_world(world)))
+    end
+  end)
+
   it("gets responses, and records a linearizable history", function()
     local world <close> = sim.world { nodes = 3, seed = 1 }
     world:load { clients = 12, nameless = 2, keys = 4, think_ms = 20 }

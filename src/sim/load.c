@@ -136,6 +136,14 @@ static struct name name_of(char kind, uint32_t number) {
   return name;
 }
 
+/* Returns a key of the history. A client cannot do without such a key, so it is text if a member may be too old. */
+static struct name key_name(const struct sim_world *world, uint32_t number) {
+  struct name name = name_of('k', number);
+  if (world->load->options.binary_keys && world->config.options.command_level >= BINARY_KEYS_LEVEL && number % 4 >= 2)
+    snprintf(name.text, sizeof name.text, number % 4 == 2 ? "k%u\xc3" : "k%u\xff", number);
+  return name;
+}
+
 /* Encodes a value as the digits of its number, and filler letters. The length and content of the filler depend only on
  * the number. */
 static struct bytes value_bytes(const struct sim_load *load, uint64_t value, struct buffer *out) {
@@ -171,8 +179,10 @@ static void note(const struct sim_client *client, const struct linear_op *op, bo
   struct sim_load *load = client->world->load;
   if (!client->world->recorder.is_on) return;
   const struct sim_operation *operation = &client->operation;
+  struct name key = key_name(client->world, op->key);
   sim_record_operation(client->world, &(struct sim_recorded_operation){
                                           .op = op,
+                                          .key = bytes_of(key.text),
                                           .has_ended = has_ended,
                                           .node = node,
                                           .seq = operation->seq,
@@ -258,8 +268,8 @@ static void end_read(struct sim_client *client, const struct http_message *respo
   sim_check_read(&world->check, client->node, header_number(response, "X-Raft-Index"), client->sent_acked_index);
   for (uint32_t i = 0; i < operation->keys_count; i++) {
     uint32_t key = operation->keys[i];
-    uint64_t value =
-        sim_http_number(sim_http_field(response, operation->keys_count == 1 ? "value" : name_of('k', key).text));
+    struct name field = operation->keys_count == 1 ? (struct name){"value"} : key_name(world, key);
+    uint64_t value = sim_http_number(sim_http_field(response, field.text));
     record(world, client->number, i, LINEAR_OK, value, client->node);
     if (client->seen[key] != value) client->versions[key] = 0;
     client->seen[key] = value;
@@ -485,7 +495,7 @@ static struct sim_request make_write(struct sim_client *client) {
   struct sim_load *load = client->world->load;
   const struct sim_operation *operation = &client->operation;
   struct name client_id = name_of('c', client->number), leased = expiring_name(load, 'l', client->number);
-  struct name key = name_of('k', operation->keys[0]);
+  struct name key = key_name(client->world, operation->keys[0]);
   enum op_type op = operation->kind == LINEAR_PUT ? OP_PUT : operation->kind == LINEAR_CAS ? OP_CAS : OP_DELETE;
   struct command command = {.op = operation->by_prefix ? OP_DELETE_PREFIX : op,
                             .condition = operation->condition,
@@ -511,7 +521,7 @@ static struct sim_request make_read(const struct sim_client *client) {
   struct name names[SIM_MGET_MAX];
   struct bytes keys[SIM_MGET_MAX];
   for (uint32_t i = 0; i < client->operation.keys_count; i++) {
-    names[i] = name_of('k', client->operation.keys[i]);
+    names[i] = key_name(client->world, client->operation.keys[i]);
     keys[i] = bytes_of(names[i].text);
   }
   return sim_http_read(&client->world->load->text, keys, client->operation.keys_count);

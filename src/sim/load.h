@@ -27,7 +27,7 @@ struct sim_load_options {
   uint32_t timeout_ms;     /* a client waits 0.5 to 2 times this long for a response */
   uint32_t async_ppm;
   uint32_t forward_ppm;     /* the writes that a follower should forward, instead of redirecting the client */
-  bool binary_keys;         /* half of the keys with a TTL or a lease are binary */
+  bool binary_keys;         /* half of the keys are binary; with an old command level, only of those that expire */
   char headers[256];        /* header lines for all requests */
   uint32_t value_bytes_max; /* maximum size of a value: 8 .. SIM_VALUE_BYTES_MAX */
   struct sim_mix_weights mix;

@@ -1,7 +1,6 @@
 #include "sim/load_http.h"
 
 #include <inttypes.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "base/check.h"
@@ -9,8 +8,6 @@
 #include "types/key.h"
 
 #define TEXT(view) (int)(view).len, (view).len > 0 ? (const char *)(view).data : ""
-
-enum { FIELD_NAME_BYTES_MAX = 32 };
 
 void sim_text_deinit(struct sim_text *text) {
   buffer_deinit(&text->target);
@@ -29,22 +26,22 @@ static struct sim_request finish(struct sim_text *text, const char *method) {
                               0};
 }
 
-static void write_path(struct buffer *target, struct bytes key) {
+static void write_target(struct buffer *target, const char *before, struct bytes key, const char *after) {
   struct buffer scratch = {0};
   struct bytes spelling = key_spell(key, &scratch);
-  buffer_append_text(target, "/kv/");
+  buffer_append_text(target, before);
   for (size_t i = 0; i < spelling.len; i++) {
     uint8_t byte = spelling.data[i];
     buffer_append_format(target, byte == '\0' || byte == '%' ? "%%%02X" : "%c", byte);
   }
-  buffer_append_byte(target, '?');
+  buffer_append_text(target, after);
   buffer_deinit(&scratch);
 }
 
 /* Writes a put: as a raw value if it is plain, and otherwise as JSON. */
 static void write_put(struct sim_text *text, const struct command *command) {
   const struct condition *condition = &command->condition;
-  write_path(&text->target, command->key);
+  write_target(&text->target, "/kv/", command->key, "?");
   if (condition->type == CONDITION_MODIFIED && condition->index == 0)
     buffer_append_text(&text->headers, "If-None-Match: *\r\n");
   else if (condition->type == CONDITION_MODIFIED)
@@ -66,10 +63,11 @@ static void write_txn(struct sim_text *text, const struct command *command) {
   struct txn_item condition, put;
   CHECK(txn_next_item(&rest, &condition) && txn_next_item(&rest, &put));
   buffer_append_text(&text->target, "/txn?");
-  buffer_append_format(&text->body,
-                       "{\"if\":[{\"key\":\"%.*s\",\"modified\":%" PRIu64
-                       "}],\"then\":[{\"put\":\"%.*s\",\"value\":\"%.*s\"}]}",
-                       TEXT(condition.key), condition.condition.index, TEXT(put.key), TEXT(put.value));
+  buffer_append_text(&text->body, "{\"if\":[{\"key\":");
+  json_write_key(&text->body, condition.key);
+  buffer_append_format(&text->body, ",\"modified\":%" PRIu64 "}],\"then\":[{\"put\":", condition.condition.index);
+  json_write_key(&text->body, put.key);
+  buffer_append_format(&text->body, ",\"value\":\"%.*s\"}]}", TEXT(put.value));
 }
 
 static void write_mput(struct sim_text *text, const struct command *command) {
@@ -99,8 +97,10 @@ struct sim_request sim_http_write(struct sim_text *text, const struct command *c
     write_mput(text, command);
   } else if (command->op == OP_CAS) {
     buffer_append_text(&text->target, "/kv/cas?");
-    buffer_append_format(&text->body, "{\"key\":\"%.*s\",\"expected\":\"%.*s\",\"value\":\"%.*s\"}", TEXT(command->key),
-                         TEXT(command->expected), TEXT(command->value));
+    buffer_append_text(&text->body, "{\"key\":");
+    json_write_key(&text->body, command->key);
+    buffer_append_format(&text->body, ",\"expected\":\"%.*s\",\"value\":\"%.*s\"}", TEXT(command->expected),
+                         TEXT(command->value));
   } else if (command->op == OP_LEASE) {
     buffer_append_text(&text->target, "/leases?");
     buffer_append_format(&text->body, "{\"ttl_ms\":%" PRIu64 "}", command->ttl_ms);
@@ -109,9 +109,11 @@ struct sim_request sim_http_write(struct sim_text *text, const struct command *c
   } else {
     method = "DELETE";
     if (command->op == OP_RELEASE) buffer_append_format(&text->target, "/leases/%" PRIu64 "?", command->lease);
-    if (command->op == OP_DELETE) write_path(&text->target, command->key);
-    if (command->op == OP_DELETE_PREFIX)
-      buffer_append_format(&text->target, "/kv?prefix=%.*s&limit=%" PRIu64 "&", TEXT(command->key), command->limit);
+    if (command->op == OP_DELETE) write_target(&text->target, "/kv/", command->key, "?");
+    if (command->op == OP_DELETE_PREFIX) {
+      write_target(&text->target, "/kv?prefix=", command->key, "&");
+      buffer_append_format(&text->target, "limit=%" PRIu64 "&", command->limit);
+    }
   }
   buffer_append_text(&text->target, query);
   if (query[0] == '\0') text->target.len--; /* removes the separator */
@@ -124,12 +126,14 @@ struct sim_request sim_http_write(struct sim_text *text, const struct command *c
 struct sim_request sim_http_read(struct sim_text *text, const struct bytes *keys, size_t count) {
   clear(text);
   if (count == 1) {
-    buffer_append_format(&text->target, "/kv/%.*s?read=readindex", TEXT(keys[0]));
+    write_target(&text->target, "/kv/", keys[0], "?read=readindex");
     return finish(text, "GET");
   }
   buffer_append_text(&text->target, "/kv/mget?read=readindex");
-  for (size_t i = 0; i < count; i++)
-    buffer_append_format(&text->body, "%s\"%.*s\"", i == 0 ? "{\"keys\":[" : ",", TEXT(keys[i]));
+  for (size_t i = 0; i < count; i++) {
+    buffer_append_text(&text->body, i == 0 ? "{\"keys\":[" : ",");
+    json_write_key(&text->body, keys[i]);
+  }
   buffer_append_text(&text->body, "]}");
   return finish(text, "POST");
 }
@@ -141,10 +145,14 @@ struct sim_request sim_http_operation(struct sim_text *text, const char *op_id) 
 }
 
 struct bytes sim_http_field(const struct http_message *response, const char *name) {
-  char pattern[FIELD_NAME_BYTES_MAX];
+  struct buffer pattern = {0};
   struct bytes body = response->body;
-  size_t len = (size_t)snprintf(pattern, sizeof pattern, "\"%s\":", name);
-  const uint8_t *first = body.len > 0 ? memmem(body.data, body.len, pattern, len) : NULL, *end = body.data + body.len;
+  json_write_key(&pattern, bytes_of(name)); /* the fields of an mget are keys */
+  buffer_append_byte(&pattern, ':');
+  size_t len = pattern.len;
+  const uint8_t *first = body.len > 0 ? memmem(body.data, body.len, pattern.data, len) : NULL;
+  const uint8_t *end = body.data + body.len;
+  buffer_deinit(&pattern);
   if (first == NULL) return bytes_of("");
   first += len;
   bool is_string = *first == '"';

@@ -163,8 +163,9 @@ void sim_record_operation(struct sim_world *world, const struct sim_recorded_ope
   struct buffer *out = begin(world, "operation");
   add_name(out, "operation");
   size_t start = out->len;
-  buffer_append_format(out, "{\"id\":\"load-%llu\",\"client\":\"c%u\",\"key\":\"k%u\"", (unsigned long long)op->id,
-                       op->client, op->key);
+  buffer_append_format(out, "{\"id\":\"load-%llu\",\"client\":\"c%u\",\"key\":", (unsigned long long)op->id,
+                       op->client);
+  json_write_key(out, operation->key);
   if (operation->seq != 0) add_number(out, "seq", operation->seq);
   if (operation->batch != 0) add_number(out, "batch", operation->batch);
   if (operation->modified != 0) add_number(out, "modified", operation->modified);

@@ -27,6 +27,7 @@ void sim_record_entry(struct sim_world *world, uint8_t number, const struct log_
 /* An operation of the load, with the texts that its client has sent and received. */
 struct sim_recorded_operation {
   const struct linear_op *op;
+  struct bytes key;
   bool has_ended;
   uint8_t node;                      /* the node that responded, or SIM_NO_NODE */
   uint64_t seq, batch, modified;     /* 0: none */

@@ -4,7 +4,7 @@
  *                                        starts clients that send random requests. `nameless` is the number of clients
  *                                        without a client_id; `async` and `forward` are fractions of the writes;
  *                                        `mix` has the relative frequency of each kind of request. With
- *                                        `binary_keys`, half of the keys that expire are binary
+ *                                        `binary_keys`, half of the keys are binary (see sim/load.h)
  *   world:stop_load()
  *   world:history() -> {{client =, key =, kind =, outcome =, ...}, ...}
  *                                        the operations of these clients. `kind` is get, put, cas or delete. `value`,
