@@ -3,6 +3,7 @@
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
+local disk = require "native.disk"
 local nodes = require "spec.support.nodes"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
@@ -26,10 +27,10 @@ local function fill(path)
   process.run { args = { "dd", "if=/dev/zero", "of=" .. path .. "/ballast", "bs=4k" } }
 end
 
-local function options_of(home)
+local function options_of(home, flag)
   return function(id)
     return { "--data", home .. "/" .. id .. "/data", "--segment-bytes", "65536", "--snapshot-threshold", "0",
-      "--log-level", "error" }
+      "--log-level", "error", flag }
   end
 end
 
@@ -54,10 +55,10 @@ describe("a full disk", function()
     return
   end
 
-  it("makes a node reject writes, but not reads, until there is space again; no acknowledged write is lost", function()
+  local function fill_one_node(flag)
     local home <close> = directory.new()
     local _ <close> = mount(home.path .. "/n1", "3m")
-    local c <close> = cluster.start { size = 1, options = options_of(home.path) }
+    local c <close> = cluster.start { size = 1, options = options_of(home.path, flag) }
     local writer <close> = client.connect(c.addresses.n1)
     fill(home.path .. "/n1")
     local count, refusal = write_until_full(writer)
@@ -79,6 +80,47 @@ describe("a full disk", function()
     for i = 1, count do assert.equal(VALUE .. i, reader:get("k" .. i).value) end
     assert.equal("1", reader:get("again").value)
     c:close()
+  end
+
+  it("makes a node reject writes, but not reads, until there is space again; no acknowledged write is lost", function()
+    fill_one_node()
+  end)
+
+  it("has the same effect with --enable-faults", function()
+    fill_one_node "--enable-faults"
+  end)
+
+  it("allows changes that need no space, even if the journal of injected faults has none", function()
+    local home <close> = directory.new()
+    local _ <close> = mount(home.path, "1m")
+    local faulty <close> = assert(disk.faulty(home.path))
+    local file <const> = assert(faulty:open("a", "create"))
+    assert(file:write(0, VALUE:rep(4)))
+    for _, change in ipairs {
+      function() return file:write(0, ("w"):rep(4 * #VALUE)) end, -- only a part of its record fits
+      function() return file:truncate(3) end,
+      function() return file:sync() end,
+      function() return faulty:rename("a", "b") end,
+      function() return faulty:sync_directory() end,
+    } do
+      fill(home.path)
+      assert(change())
+    end
+    os.remove(home.path .. "/ballast")
+    assert(file:write(0, "unsynced"))
+    file:close()
+    assert(faulty:lose())
+    assert.equal("www", home:read "b")
+  end)
+
+  it("gets the space of a removed file at once, although the journal of injected faults would keep it", function()
+    local home <close> = directory.new()
+    local _ <close> = mount(home.path, "1m")
+    local faulty <close> = assert(disk.faulty(home.path))
+    local file <close> = assert(faulty:open("a", "create"))
+    fill(home.path)
+    assert(faulty:remove "ballast")
+    assert(file:write(0, VALUE:rep(4)))
   end)
 
   it("makes a leader transfer its leadership, and does not stop the cluster if the other disks have space", function()

@@ -22,6 +22,7 @@
 enum {
   HEAD_BYTES = 39, /* size of a record up to its first name */
   KEPT_CHARS = 64,
+  KEEPING_FREE_BYTES_MIN = 1 << 20, /* with less free space, removed files are not kept */
   JOURNAL_MODE = 0600
 };
 
@@ -37,6 +38,7 @@ struct record {
   const char *other;
   size_t bytes; /* length of the old data, which is copied from `fd` at `offset` */
   int fd;
+  const char *kept; /* the path of the file `inode`, if undoing the change needs this file */
 };
 
 /* A file or directory with changes that are not durable. A directory changes when its entries change. */
@@ -60,7 +62,8 @@ struct fault_disk {
   struct fault_disk_view view;
   bool hurried;
   uint64_t records;
-  /* The number of running syncs. Each refers to a journal position, so the journal is not emptied while a sync runs. */
+  /* The number of running syncs. Each refers to a journal position, so only a lack of space empties the journal
+   * while a sync runs. This sync can then cover some later changes, too. */
   unsigned syncing;
   uint64_t journal_bytes;
   struct list dirty;
@@ -170,7 +173,8 @@ static void update_dirty_list(struct fault_disk *disk, const struct record *reco
 
 static enum status journal_failed(struct error *err, const char *what) {
   int code = errno;
-  return error_set(err, code == ENOSPC ? STATUS_DISK_FULL : STATUS_IO, "journal of injected faults: %s: %s", what,
+  bool is_full = code == ENOSPC || code == EDQUOT || code == EFBIG;
+  return error_set(err, is_full ? STATUS_DISK_FULL : STATUS_IO, "journal of injected faults: %s: %s", what,
                    errno_text(code).text);
 }
 
@@ -180,7 +184,7 @@ static void put_name(struct buffer *out, const char *name) {
   buffer_append(out, name == NULL ? "" : name, len);
 }
 
-static enum status append_record(struct fault_disk *disk, const struct record *record, struct error *err) {
+static enum status write_record(struct fault_disk *disk, const struct record *record, struct error *err) {
   if ((record->kind >= CREATE || !disk->kill_names) && ++disk->records == disk->kill_at) kill(getpid(), SIGKILL);
   struct buffer *out = &disk->record;
   buffer_clear(out);
@@ -198,8 +202,11 @@ static enum status append_record(struct fault_disk *disk, const struct record *r
     return journal_failed(err, "reading old bytes");
   out->len += record->bytes;
   le_store(out->data, out->len - 4, 4);
-  if (pwrite(disk->journal, out->data, out->len, (off_t)disk->journal_bytes) != (ssize_t)out->len)
-    return journal_failed(err, "writing");
+  for (size_t done = 0; done < out->len;) { /* a short write does not set errno; the next write tells its reason */
+    ssize_t count = pwrite(disk->journal, out->data + done, out->len - done, (off_t)(disk->journal_bytes + done));
+    if (count < 0) return journal_failed(err, "writing");
+    done += (size_t)count;
+  }
   update_dirty_list(disk, record, disk->journal_bytes);
   disk->journal_bytes += out->len;
   return STATUS_OK;
@@ -210,21 +217,23 @@ static void kept_name(uint64_t inode, char out[KEPT_CHARS]) {
 }
 
 /* Creates a hard link to a file, so that the content survives the removal of the file. The name of the link is the
- * inode number. `directory` and `name` are arguments of linkat. */
-static enum status keep_file(struct fault_disk *disk, int directory, const char *name, uint64_t inode,
-                             struct error *err) {
+ * inode number. `name` is absolute, or relative to the root of the disk. */
+static enum status keep_file(struct fault_disk *disk, const char *name, uint64_t inode, struct error *err) {
   char kept[KEPT_CHARS];
   kept_name(inode, kept);
-  if (linkat(directory, name, disk->root, kept, AT_SYMLINK_FOLLOW) == 0)
+  if (linkat(disk->root, name, disk->root, kept, AT_SYMLINK_FOLLOW) == 0)
     buffer_append(&disk->kept, &inode, sizeof inode);
   else if (errno != EEXIST && errno != ENOENT) /* ENOENT: the file has no name any more */
     return journal_failed(err, "keeping a file");
   return STATUS_OK;
 }
 
-/* Empties the journal if all changes are durable, because then a power cut undoes nothing. */
+/* Empties the journal, so that all changes so far survive a power cut. */
 static void empty_journal(struct fault_disk *disk) {
-  if (disk->syncing > 0 || !list_empty(&disk->dirty) || ftruncate(disk->journal, 0) != 0) return;
+  if (ftruncate(disk->journal, 0) != 0) return;
+  while (!list_empty(&disk->dirty))
+    free(list_pop_front(&disk->dirty));
+  disk->view.unsynced = 0;
   disk->journal_bytes = 0;
   for (size_t at = 0; at < disk->kept.len; at += sizeof(uint64_t)) {
     uint64_t inode;
@@ -234,6 +243,17 @@ static void empty_journal(struct fault_disk *disk) {
     (void)unlinkat(disk->root, kept, 0);
   }
   buffer_clear(&disk->kept);
+}
+
+/* Records a change. If the real disk has no space for that, empties the journal instead, so that only the inner disk
+ * decides whether the change fails. */
+static enum status append_record(struct fault_disk *disk, const struct record *record, struct error *err) {
+  struct error why = {0};
+  enum status status = record->kept != NULL ? keep_file(disk, record->kept, record->inode, &why) : STATUS_OK;
+  if (status == STATUS_OK) status = write_record(disk, record, &why);
+  if (status == STATUS_IO) return error_set(err, status, "%s", why.text);
+  if (status == STATUS_DISK_FULL) empty_journal(disk);
+  return STATUS_OK;
 }
 
 static void on_kept(void *context, const char *name) {
@@ -338,8 +358,6 @@ static enum status record_edit(struct fault_disk *disk, const struct disk_file *
   if (kind == WRITE && disk->view.state.full && offset + len > size) return refuse_full(disk, "write", "a file", err);
   if (file->is_log_end) return STATUS_OK;
   snprintf(path, sizeof path, "/proc/self/fd/%d", file->fd);
-  enum status status = keep_file(disk, AT_FDCWD, path, file->inode, err);
-  if (status != STATUS_OK) return status;
   uint64_t old = offset < size ? size - offset : 0;
   struct record record = {.kind = kind,
                           .inode = file->inode,
@@ -347,7 +365,8 @@ static enum status record_edit(struct fault_disk *disk, const struct disk_file *
                           .size = kind == WRITE ? len : 0,
                           .size_before = size,
                           .bytes = old < len ? old : len,
-                          .fd = file->fd};
+                          .fd = file->fd,
+                          .kept = path};
   return append_record(disk, &record, err);
 }
 
@@ -420,7 +439,7 @@ static enum status end_sync(struct fault_disk *disk, enum status status, const s
     status = error_set(err, STATUS_IO, "sync: the call failed (injected fault)");
   }
   if (status == STATUS_OK) status = append_record(disk, record, err);
-  if (status == STATUS_OK) empty_journal(disk);
+  if (status == STATUS_OK && disk->syncing == 0 && list_empty(&disk->dirty)) empty_journal(disk);
   return leave(disk, status);
 }
 
@@ -452,9 +471,9 @@ static enum status rename_file(struct disk *base, const char *from, const char *
   if (status != STATUS_OK) return status;
   if (find(disk, to, &about)) {
     record.inode = about.st_ino;
-    status = keep_file(disk, disk->root, to, about.st_ino, err);
+    record.kept = to;
   }
-  if (status == STATUS_OK && find(disk, from, &about)) status = append_record(disk, &record, err);
+  if (find(disk, from, &about)) status = append_record(disk, &record, err);
   if (status == STATUS_OK) status = disk->inner->ops->rename(disk->inner, from, to, err);
   return leave(disk, status);
 }
@@ -464,12 +483,14 @@ static enum status remove_file(struct disk *base, const char *name, struct error
   struct stat about;
   enum status status = enter(disk, err);
   if (status != STATUS_OK) return status;
-  if (find(disk, name, &about)) {
-    status = keep_file(disk, disk->root, name, about.st_ino, err);
-    if (status == STATUS_OK)
-      status = append_record(disk, &(struct record){.kind = REMOVE, .inode = about.st_ino, .name = name}, err);
-  }
+  if (find(disk, name, &about))
+    status =
+        append_record(disk, &(struct record){.kind = REMOVE, .inode = about.st_ino, .name = name, .kept = name}, err);
   if (status == STATUS_OK) status = disk->inner->ops->remove(disk->inner, name, err);
+  uint64_t free_bytes;
+  if (status == STATUS_OK && disk->inner->ops->free_bytes(disk->inner, &free_bytes, &(struct error){0}) == STATUS_OK &&
+      free_bytes < KEEPING_FREE_BYTES_MIN)
+    empty_journal(disk);
   return leave(disk, status);
 }
 

@@ -5,7 +5,8 @@
  * undo the change. Syncs are recorded, too. To simulate a power cut, lua/kvserver/world/power_cut.lua undoes all
  * changes that no sync covers. Like the kernel's page cache, the journal outlives the process. So the power can also be
  * cut after the process was killed or restarted. Removed files stay in DIR/faults. When all changes are durable, the
- * journal is emptied, and the removed files are deleted.
+ * journal is emptied, and the removed files are deleted. This also happens when the real disk is full. Then all changes
+ * so far survive a power cut, as if the kernel had written them early.
  *
  * A record, little endian: u32 length of everything that follows | u8 kind | u64 inode | u64 offset | u64 size | u64
  * size_before | u16 length, name | u16 length, other name | u32 length, bytes:
