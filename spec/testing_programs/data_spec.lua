@@ -47,6 +47,20 @@ describe("the comparison of data", function()
       (differences(usual, { ["jobs/y/log"] = "-", ["at-13:00:00"] = "-", ["jobs/count"] = "2", lock = "me" })))
   end)
 
+  it("sorts binary keys by their bytes, and shows them as kvctl takes them", function()
+    assert.equal("a is missing; without faults 1\n\\xff%FF is missing; without faults 1",
+      (differences(function() return { ["\0%FF"] = "1", a = "1" } end, {})))
+  end)
+
+  it("finds the prefixes of binary keys with ids in their bytes", function()
+    local function usual(n) return { ["\0%FF%2F%3" .. n % 10] = "-", ["\0%FE"] = "t" .. n, a = "t" .. n } end
+    assert.equal("\\xff%FF%61 is 1; without faults it does not exist",
+      (differences(usual, { ["\0%FF%2F%78"] = "-", ["\0%FF%61"] = "1", ["\0%FE"] = "t", a = "t" })))
+    local baseline <const> = data.baseline(error, 0)
+    for n = 1, 2 do baseline:add(data_of(usual(n)), 0) end
+    assert.same({ "a", "\\xff%FE", "\\xff%FF%2F*" }, data.lines(baseline:left_out()))
+  end)
+
   it("compares a key that expires only while both runs have it", function()
     assert.equal("rate is ~2; without faults ~1",
       (differences(function() return { gone = "~", rate = "~1" } end, { lock = "~", rate = "~2" })))

@@ -8,10 +8,10 @@
 -- `key`, `entry` (nil for a missing key) and `text`, such as "visits is 2; without faults 1". All can be sent as JSON.
 local json = require "kvserver.json"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
+local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
-local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -25,6 +25,17 @@ local RUNS_WANTED <const> = 10 -- a value that is chosen by a coin is the same i
 
 local function shown(bytes)
   return texts.terminal(texts.short(bytes, SHOWN_BYTES_MAX, SHOWN_BYTES_MAX - 3))
+end
+
+local function shown_key(key)
+  return shown(spelling.to_word(key))
+end
+
+local function sorted_keys(map)
+  local keys <const> = {}
+  for key in pairs(map) do keys[#keys + 1] = key end
+  table.sort(keys, spelling.is_before)
+  return keys
 end
 
 local function read_page(cluster, after)
@@ -75,13 +86,13 @@ local function difference_of(expected, key, entry)
     return nil
   end
   for _, prefix in ipairs(not usual and expected.prefixes or {}) do
-    if key:sub(1, #prefix) == prefix then return nil end
+    if spelling.has_prefix(key, prefix) then return nil end
   end
   local other <const> = not usual and "it does not exist" or usual.varies and "it exists"
     or entry and entry.text == usual.text and "it has another end" or usual.text
   return {
     key = key, entry = entry,
-    text = ("%s is %s; without faults %s"):format(shown(key), entry and entry.text or "missing", other),
+    text = ("%s is %s; without faults %s"):format(shown_key(key), entry and entry.text or "missing", other),
   }
 end
 
@@ -93,7 +104,7 @@ function M.compare(expected, data)
   local list <const> = {}
   for key, entry in pairs(data) do list[#list + 1] = difference_of(expected, key, entry) end
   for key in pairs(expected.entries) do list[#list + 1] = not data[key] and difference_of(expected, key) or nil end
-  table.sort(list, function(a, b) return a.key < b.key end)
+  table.sort(list, function(a, b) return spelling.is_before(a.key, b.key) end)
   return list[1] and list
 end
 
@@ -120,8 +131,8 @@ end
 
 -- Returns the beginnings of a key that cannot be a part of a number: "", "job/" and "job/run-" for "job/run-17/log".
 local function stems_of(key)
-  local stems <const>, start <const> = { "" }, key:match "^%D*"
-  for at in start:gmatch "%p()" do stems[#stems + 1] = start:sub(1, at - 1) end
+  local stems <const>, start <const> = { "" }, spelling.bytes(key):match "^%D*"
+  for at in start:gmatch "%p()" do stems[#stems + 1] = spelling.of(start:sub(1, at - 1)) end
   return stems
 end
 
@@ -140,7 +151,7 @@ local function prefixes_of(unique_keys)
     while not is_shared[stems[#stems]] do stems[#stems] = nil end
     prefixes[stems[#stems]] = true
   end
-  return json.array(values.sorted_keys(prefixes))
+  return json.array(sorted_keys(prefixes))
 end
 
 --- Adds a run without faults.
@@ -210,11 +221,11 @@ end
 -- @treturn table tables with `text`, such as "started" or "jobs/*"
 function Baseline:left_out()
   local list <const> = {}
-  for _, key in ipairs(values.sorted_keys(self.expected.entries)) do
-    list[#list + 1] = self.expected.entries[key].varies and { text = shown(key) } or nil
+  for _, key in ipairs(sorted_keys(self.expected.entries)) do
+    list[#list + 1] = self.expected.entries[key].varies and { text = shown_key(key) } or nil
   end
   for _, prefix in ipairs(self.expected.prefixes) do
-    list[#list + 1] = { text = prefix == "" and "further keys" or shown(prefix) .. "*" }
+    list[#list + 1] = { text = prefix == "" and "further keys" or shown_key(prefix) .. "*" }
   end
   return list
 end
