@@ -5,6 +5,7 @@ local execution = require "kvserver.scenario.run.execution"
 local histories = require "kvserver.scenario.history"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
+local locks = require "kvserver.scenario.program.locks"
 local traffic = require "kvserver.scenario.history.traffic"
 local types = require "kvserver.types"
 
@@ -488,4 +489,48 @@ describe("a binary key in the history", function()
       check_all(c)
     end)
   end)
+end)
+
+describe("a lock with a binary name", function()
+  local base64 <const> = types.base64_encode
+  -- Each API has the request that takes the lock, one that reads it, the name of the lock, and its spelling.
+  local APIS <const> = {
+    native = {
+      take = function(id) return "PUT", "/kv/l%00%25FF", { value = "", lease = id }, { ["if-none-match"] = "*" } end,
+      read = { "GET", "/kv/l%00%25FF" }, name = "l\xff", key = "l\0%FF",
+    },
+    etcd = {
+      take = function(lease) return "POST", "/v3/kv/put", { key = base64("l\xff/" .. lease), lease = lease } end,
+      read = { "POST", "/v3/kv/range", { key = base64 "l\xff/", range_end = base64 "l\xff0" } }, name = "l\xff/",
+      key = "l\0%FF%2F",
+    },
+  }
+
+  for name, api in pairs(APIS) do
+    it("has a holder, a waiter and updates in the API " .. name, function()
+      with_program(function(program, c)
+        local known <const>, holder <const>, waiter <const> = locks.new(c.world), {}, {}
+        local function send(sender, ...)
+          local request <const>, body <const> = program:send(...)
+          request.sender = sender
+          known:observe(request)
+          return request, body
+        end
+        for _, sender in ipairs { holder, waiter } do
+          send(sender, api.take(select(2, send(sender, "POST", "/leases", { ttl_ms = 60000 })).lease))
+        end
+        local poll <const> = send(waiter, table.unpack(api.read))
+        local held <const> = known:roles(holder)
+        assert.equal(api.name, (next(held)))
+        assert.is_table((next((select(2, known:roles(waiter))))))
+        assert.is_false(known:is_of_holder(poll, held))
+        assert.same({ api.key }, poll.meaning.keys)
+
+        assert.is_true(known:is_of_holder(send(holder, "GET", "/kv/n%00%25FF"), held))
+        assert.same({ "n\0%FF" }, known:updates_of((send(holder, "POST", "/v3/kv/put", { key = base64 "n\xff" }))))
+        send(holder, "DELETE", "/kv?prefix=l%00%25FF")
+        assert.same({}, (known:holders()))
+      end)
+    end)
+  end
 end)

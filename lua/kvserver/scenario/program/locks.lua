@@ -8,6 +8,7 @@
 -- A *claim* is a key with a lease. It asks for a lock if it was written with a condition, or if it is in a folder that
 -- the programs list. Such a folder is a queue, whose oldest claim holds the lock. So the *name* of a lock is a key or a
 -- folder. No request tells when a lease expires; it counts as alive for its full time after its last use.
+-- Names and claims have the bytes of their keys, while requests and the result of `updates_of` have spellings.
 local spelling = require "kvserver.base.spelling"
 
 local M = {}
@@ -75,7 +76,7 @@ function Locks:observe(request)
   if not meaning.keys then return end -- a client of c:client is one contender, so it needs no distinction
   local lease <const> = meaning.lease and renew(self, meaning.lease, request.sender)
   if meaning.contender then self.read[meaning.contender.queue] = true end
-  for _, key in ipairs(meaning.writes and {} or meaning.keys) do self.read[key] = true end
+  for _, key in ipairs(meaning.writes and {} or meaning.keys) do self.read[spelling.bytes(key)] = true end
   for _, op in ipairs(request.operations) do
     if op.kind == "get" then
       self.read[spelling.bytes(op.key)] = true
@@ -132,7 +133,7 @@ function Locks:is_of_holder(request, held)
   local is_work = next(held) ~= nil and not path and meaning.keys[1] ~= nil
   for name, holder in pairs(held) do
     if holder.lease.path == path then return true end
-    local key <const> = meaning.keys[1] or ""
+    local key <const> = spelling.bytes(meaning.keys[1] or "")
     local is_of_lock <const> = key == name or name:find "/$" and (key .. "/"):sub(1, #name) == name
     if is_of_lock and (self.claims[key] or not meaning.overwrites) then is_work = false end
   end
@@ -147,7 +148,7 @@ function Locks:updates_of(request)
   for _, op in ipairs(request.meaning.keys and request.operations or {}) do
     local key <const> = op.kind == "put" and spelling.bytes(op.key)
     local is_update <const> = key and self.read[key] and not self.claims[key] and not op.lock
-    if is_update then keys[#keys + 1] = key end
+    if is_update then keys[#keys + 1] = op.key end
   end
   return keys[1] and next((self:roles(request.sender))) and keys or nil
 end

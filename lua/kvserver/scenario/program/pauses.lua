@@ -10,6 +10,7 @@
 --   * If the simulation can skip the time, the whole program is stopped, and a stand-in renews the waiters' leases.
 --   * Otherwise the program keeps running, and only the requests that use its other leases are held back.
 local program = require "kvserver.program"
+local spelling = require "kvserver.base.spelling"
 local traffic = require "kvserver.scenario.history.traffic"
 local upstream = require "kvserver.scenario.program.upstream"
 local uv = require "luv"
@@ -93,7 +94,7 @@ function M.new(faults, request)
     if self.is_over or not next(held) then return true end
     follow_locks(self)
     for _, key in ipairs(self.successor and self.is_of_holder and other ~= request and request.meaning.keys or {}) do
-      if has_put(other, key) and not faults.locks.claims[key] then self.contested_key = key end
+      if has_put(other, key) and not faults.locks.claims[spelling.bytes(key)] then self.contested_key = key end
     end
   end)
   return self

@@ -6,6 +6,8 @@
 -- Each write loses one response before any read gets a fault.
 local http = require "kvserver.http"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
+local spelling = require "kvserver.base.spelling"
+local texts = require "kvserver.base.texts"
 
 local M = {}
 
@@ -276,7 +278,7 @@ function M.blind_spots(requests)
   end
   if unfenced and updates_count == 1 then
     spots[#spots + 1] = ("%s is updated only once, under a lock without fencing; test two contenders")
-      :format(unfenced)
+      :format(texts.terminal(spelling.to_word(unfenced)))
   end
   return spots
 end

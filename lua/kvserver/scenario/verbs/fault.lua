@@ -23,6 +23,7 @@ local kinds = require "kvserver.scenario.program.fault_kinds"
 local locks = require "kvserver.scenario.program.locks"
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
+local spelling = require "kvserver.base.spelling"
 local texts = require "kvserver.base.texts"
 local traffic_http = require "kvserver.scenario.history.traffic.http"
 local verbs = require "kvserver.scenario.verbs.signatures"
@@ -84,12 +85,17 @@ local function decoded(path)
   return http.percent_decode(path) or path
 end
 
+-- A pattern can encode the spelling of a binary key, or its bytes.
+local function is_key(key, pattern)
+  return key_patterns.matches(key, pattern) or key_patterns.matches(spelling.bytes(key), pattern)
+end
+
 local function has_key(request, pattern)
   for _, key in ipairs(request.meaning.keys or {}) do
-    if key_patterns.matches(key, pattern) then return true end
+    if is_key(key, pattern) then return true end
   end
   for _, op in ipairs(request.meaning.keys and {} or request.operations) do -- of a client of c:client
-    if op.key and key_patterns.matches(op.key, pattern) then return true end
+    if op.key and is_key(op.key, pattern) then return true end
   end
   return false
 end
@@ -136,7 +142,7 @@ end
 -- @treturn string such as "request 3, PUT /kv/count"
 function Faults.name(_, request)
   local key <const> = request.meaning.etcd and request.meaning.keys[1]
-  local line <const> = traffic_http.with_key(traffic_http.parse(request).line, key)
+  local line <const> = traffic_http.with_key(traffic_http.parse(request).line, key and spelling.bytes(key))
   return ("request %d, %s"):format(request.number, texts.terminal(line))
 end
 

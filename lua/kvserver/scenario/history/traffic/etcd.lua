@@ -270,6 +270,7 @@ function M.describe(request, known)
   if message then action.contender, action.has_turn = queues.describe(call.name, message, known.contenders) end
   request.line = http.with_key(request.line, (action.keys or {})[1] or ((action.ops or {})[1] or {}).key)
   for _, op in ipairs(action.ops or {}) do op.key = op.key and spelling.of(op.key) end -- as in the other APIs
+  for i, key in ipairs(action.keys or {}) do action.keys[i] = spelling.of(key) end
   return action
 end
 
