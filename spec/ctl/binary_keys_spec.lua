@@ -58,6 +58,24 @@ describe("an export with keys of any bytes", function()
     w:assert_refused(text, "prefix: not valid UTF-8", { prefix = "\xc4" })
   end)
 
+  it("names a key in a message as kvctl takes it", function()
+    local w <close>, line <const> = transfer_world.open(), '{"key":"p\\u0000%FF","value":"1"}\n'
+    local function assert_named(f, ...)
+      assert.matches("p\\xff%FF", tostring(select(2, pcall(f, w, ...))), 1, true)
+    end
+    w:import(line)
+    assert_named(w.export, { format = "env" })
+    assert_named(w.export, { prefix = "p\0%FF", strip_prefix = true })
+    for _, text in ipairs {
+      line .. line:gsub("1", "2"), line:gsub("}", ',"flags":1}'), line:gsub(',"value":"1"', ""),
+      line:gsub("%%FF", ("%%FF"):rep(5000)), etcd_export { "p" .. ("\xff"):rep(65535) },
+    } do
+      assert_named(w.import, text, { format = text:find "^{\"key" and "jsonl" or "etcd" })
+    end
+    assert_named(w.import, line, { prefix = "p\0%FF", prune = true })
+    assert_named(w.import, "[]", { prefix = "p\0%FF", prune = true })
+  end)
+
   it("carries the longest key that a node can take", function()
     local w <close>, keys <const> = transfer_world.open { max_key_bytes = 65535 }, { ("\xff"):rep(65535) }
     w:import(etcd_export(keys))
@@ -120,6 +138,7 @@ describe("keys of any bytes", function()
     local lease <const> = sh("kvctl lease grant 1h"):match "%d+"
     sh("kvctl put 'shown/\xff%FF%2F' 1 --lease " .. lease)
     for _, command in ipairs {
+      "kvctl export 'shown/\xff%FF%00' 2>&1",
       "kvctl du shown/", "kvctl ls shown/ -o table", "kvctl lease get " .. lease, "! kvctl get 'shown/\xff%FF' 2>&1",
     } do
       assert.matches("shown/\\xff%FF", sh(command), 1, true)
@@ -137,6 +156,26 @@ describe("keys of any bytes", function()
     assert.matches('"keys":["\\u0000%FF"]', sh "kvserver --console data -e 'raft.log()'", 1, true)
     sh [[kvserver --console data --rw -e 'kv.put("hook\0%FF%00", "1")']]
     wait_until(function() return http:get("seen").value == "hook\0%FF%00" end)
+  end)
+
+  it("get the same refusal from each function of Lua, unless they are spelled", function()
+    local key <const>, refusal <const> = "p/\xff", http:get "p/\xff"
+    local function assert_refused(result)
+      assert.same({ false, 400, refusal.err_code, refusal.err_msg },
+        { result.ok, result.status, result.err_code, result.err_msg })
+    end
+    assert_refused(http:put(key, "1"))
+    assert_refused(http:cas(key, "", "1"))
+    assert_refused(http:add(key))
+    assert_refused(http:mput { a = "1", [key] = "1" })
+    assert_refused(http:mget { "a", key })
+    assert_refused(http:mdelete { "a", key })
+    assert_refused(http:txn { ["if"] = { { key = key, exists = true } } })
+    for _, item in ipairs { { put = key, value = "1" }, { get = key }, { delete = key }, { add = key } } do
+      assert_refused(http:txn { ["then"] = { item } })
+      assert_refused(http:txn { ["else"] = { item } })
+    end
+    assert.matches(refusal.err_msg, sh [[! kvserver --console data --rw -e 'kv.add("p/\xff")' 2>&1]], 1, true)
   end)
 
   it("come back from a backup", function()

@@ -6,6 +6,7 @@
 --
 -- A spelling keeps neither the order nor the prefixes of its key, so decode it before you sort, join or cut it.
 local types = require "kvserver.types"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -48,6 +49,13 @@ end
 function M.to_word(key)
   if not key:find("\0", 1, true) then return key end
   return (key:gsub("\0", "\xff"))
+end
+
+--- Returns a key in quotes for a message, in the form of `to_word`. Text that is no spelling keeps its NUL.
+-- @tparam string key
+-- @treturn string
+function M.quote(key)
+  return values.quote(unspell(key) and M.to_word(key) or key)
 end
 
 --- Reverses `to_word`. Any other word stays as it is.

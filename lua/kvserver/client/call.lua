@@ -8,9 +8,12 @@ local retry = require "kvserver.client.retry"
 
 local M = {}
 
-local NOT_MODIFIED <const>, NOT_IMPLEMENTED <const> = 304, 501
+local NOT_MODIFIED <const>, BAD_REQUEST <const>, NOT_IMPLEMENTED <const> = 304, 400, 501
 local NO_CLUSTER <const> = "0000000000000000" -- X-Cluster of a node that belongs to no cluster yet
 local NONE <const> = {}
+-- The fields of a body that hold a key, and those that hold a list of keys or of tables with such fields.
+local KEY_FIELDS <const> = { "key", "put", "get", "delete", "add" }
+local LIST_FIELDS <const> = { "keys", "entries", "if", "then", "else" }
 
 -- ---- one attempt ----
 
@@ -122,6 +125,22 @@ local function effect_of(method, body, about)
   return body and body.client_id and body.seq and "numbered" or "single"
 end
 
+-- Returns whether a body, or a part of it, has a key that is not UTF-8. JSON cannot carry such a key to the node.
+local function has_raw_key(part)
+  if type(part) ~= "table" then return type(part) == "string" and not utf8.len(part) end
+  for i = 1, #KEY_FIELDS do
+    local key <const> = part[KEY_FIELDS[i]]
+    if key and has_raw_key(key) then return true end
+  end
+  for i = 1, #LIST_FIELDS do
+    local list <const> = part[LIST_FIELDS[i]] or NONE
+    for at = 1, #list do
+      if has_raw_key(list[at]) then return true end
+    end
+  end
+  return false
+end
+
 local function results_of(attempt)
   if attempt.response then return attempt.response end
   return nil, attempt.kind, attempt.text
@@ -141,6 +160,9 @@ end
 -- @tparam boolean about.has_new_seq true: the client has chosen the seq, so the response of another write is an error
 -- @treturn ?table the decoded response; or nil, an error kind and a message
 function M.send(client, method, path, body, options, about)
+  if has_raw_key(body) then -- a node gives this response for such a key in a path
+    return { ok = false, status = BAD_REQUEST, err_code = "bad_request", err_msg = "key: not valid UTF-8" }
+  end
   about = about or NONE
   local given <const> = options or NONE
   local result <const> = retry.run(client.clock, transport_of(client, method, path, body, options), {

@@ -5,7 +5,6 @@ local common = require "kvserver.admin.commands.common"
 local signature = require "kvserver.base.signature"
 local spelling = require "kvserver.base.spelling"
 local texts = require "kvserver.base.texts"
-local values = require "kvserver.base.values"
 
 local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
 
@@ -49,7 +48,7 @@ return {
         local prefix <const> = call.options.prefix or ""
         if shell:call("export", "-", call.options).keys > 0 or prefix == "" then return end
         arguments.warn(("export: no key begins with %s; to write a file, use kvctl export [PREFIX] >FILE")
-          :format(values.quote(prefix)))
+          :format(spelling.quote(prefix)))
       end,
     },
   },

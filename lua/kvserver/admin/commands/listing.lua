@@ -12,7 +12,6 @@ local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
-local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -174,7 +173,7 @@ end
 -- @tparam ?string prefix instead of `key`
 function M.deletion(shell, key, prefix)
   if not rights.of(shell.node)(key or prefix) then
-    errors.raise("forbidden", ("the token may not write %s"):format(values.quote(key or prefix)))
+    errors.raise("forbidden", ("the token may not write %s"):format(spelling.quote(key or prefix)))
   end
   if key then
     local pages <const> = { { shell:call("kv.get", key) and { key = key } } }

@@ -100,8 +100,8 @@ function Comparison:each(input)
       following, origin, line, hash, position = next_fields()
       if following ~= key then return key, change, first_position end
       if origin == IN_FILE and hash ~= first_hash then
-        input:fail(line, "the key %s already has another value in line %d; remove one of them", values.quote(key),
-          first_line)
+        input:fail(line, "the key %s already has another value in line %d; remove one of them",
+          spelling.quote(spelling.of(key)), first_line)
       elseif origin ~= IN_FILE and change ~= "removed" then
         change = origin == STORED and hash == first_hash and "unchanged" or "changed" -- EXPIRES comes last
       end

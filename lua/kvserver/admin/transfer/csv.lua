@@ -7,6 +7,7 @@
 -- The header names the columns, in any order and letter case, and shows the separator. An apostrophe keeps a formula
 -- text; an import removes it. Values that are not text are in a third column, value_base64.
 local json_formats = require "kvserver.admin.transfer.json_formats"
+local spelling = require "kvserver.base.spelling"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
 
@@ -164,7 +165,8 @@ local function emit_row(input, line, layout, cells, quoted, emit)
       #cells)
   end
   if not (quoted and quoted[layout.key]) and (byte(key) == SPACE or byte(key, -1) == SPACE or byte(key) == TAB) then
-    input:fail(line, "the key %s has spaces around it; remove them, or put the key in double quotes", values.quote(key))
+    input:fail(line, "the key %s has spaces around it; remove them, or put the key in double quotes",
+      spelling.quote(key))
   end
   input:check_utf8(line, key)
   if encoded and encoded ~= "" then

@@ -8,6 +8,7 @@
 -- The format has no standard. An import reads a line as npm's dotenv, python-dotenv and bash do. If they differ, it
 -- refuses the line, or says which reading it has chosen. The exception is what only an export writes: the quotes of
 -- bash. An import never expands variables or commands, and a shell that reads an export runs no command.
+local spelling = require "kvserver.base.spelling"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
 
@@ -213,7 +214,7 @@ local function word_of(value)
 end
 
 local function refuse(key, why)
-  error(("%s: %s; use the format jsonl"):format(values.quote(key), why), 0)
+  error(("%s: %s; use the format jsonl"):format(spelling.quote(key), why), 0)
 end
 
 function M.entry(key, value)

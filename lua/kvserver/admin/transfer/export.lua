@@ -28,7 +28,9 @@ local function convert(file, format, skipped_bytes, out)
   for stored_key, value, flags in listing.entries(file, on_block) do
     local key <const> = skipped_bytes > 0 and spelling.of(spelling.bytes(stored_key):sub(skipped_bytes + 1))
       or stored_key
-    if key == "" then error(stored_key .. ": this key would be empty without the prefix", 0) end
+    if key == "" then
+      error(texts.terminal(spelling.to_word(stored_key)) .. ": this key would be empty without the prefix", 0)
+    end
     count, flagged = count + 1, flags and flagged + 1 or flagged
     local text <const>, warning <const> = text_of(key, value, flags, count)
     if not text then return nil end
@@ -72,7 +74,7 @@ function M.run(connection, path, options)
 
   for _, text in ipairs(values.sorted_keys(done.warnings)) do
     local keys <const> = done.warnings[text]
-    arguments.warn(texts.terminal(("%s%s: %s"):format(values.quote(keys.first),
+    arguments.warn(texts.terminal(("%s%s: %s"):format(spelling.quote(keys.first),
       keys.count > 1 and (" and %d more"):format(keys.count - 1) or "", text)))
   end
   if done.flagged > 0 and not format.has_flags then

@@ -66,11 +66,11 @@ local function collector(plan, input)
     key = prefix .. key
     name = spelling.of(key)
     if #key > KEY_BYTES_MAX then
-      input:fail(line, "%s: expected a key of up to %d bytes", values.quote(key), KEY_BYTES_MAX)
+      input:fail(line, "%s: expected a key of up to %d bytes", spelling.quote(name), KEY_BYTES_MAX)
     elseif not plan.may_write(key) then
-      input:fail(line, "forbidden: the token may not write the key %s", values.quote(key))
+      input:fail(line, "forbidden: the token may not write the key %s", spelling.quote(name))
     elseif name ~= key then
-      if flags then input:fail(line, "%s: a binary key cannot have flags", values.quote(key)) end
+      if flags then input:fail(line, "%s: a binary key cannot have flags", spelling.quote(name)) end
       plan.first_binary = plan.first_binary or plan.count + 1
     end
     local item <const> = item_of(input, line, name, value, flags, ttl_ms)
@@ -97,7 +97,7 @@ local function check_limits(plan, input, to)
     local padding <const> = name == "item" and body and entry.bytes + #'{"entries":[]}' - #body or 0
     local response <const> = body and to:send("POST", "/kv/mput", { body = body .. (" "):rep(padding) })
     if response and response.status == TOO_LARGE then
-      input:fail(entry.line, "%s: %s", values.quote(entry.key),
+      input:fail(entry.line, "%s: %s", spelling.quote(entry.key),
         link.failure(response).message:gsub("entries%[0%]%.", ""))
     end
   end
@@ -126,7 +126,7 @@ local function find_changes(plan, input, prunes, result)
       needed[position] = prunes
     elseif change == "removed" and prunes then
       if not plan.may_write(key) then
-        errors.raise("forbidden", "the token may not remove the key " .. values.quote(key))
+        errors.raise("forbidden", "the token may not remove the key " .. spelling.quote(spelling.of(key)))
       end
       table.insert(result.removed, spelling.of(key))
     end
@@ -147,17 +147,17 @@ end
 
 -- Refuses to remove keys if the file is probably not the one that the user means.
 local function check_removal(plan, input, result)
-  local prefix <const> = values.quote(plan.prefix)
+  local prefix <const> = spelling.quote(spelling.of(plan.prefix))
   local stray <const> = #result.added == result.keys and key_in_other_folder(plan.prefix, result.removed)
   if result.keys == 0 then
     error(("%s: the file has no keys, so pruning would remove all keys below %s; if you want that, delete the prefix")
       :format(input.name, prefix), 0)
   elseif plan.repeats_prefix and #result.added == result.keys then
     error(("%s: the keys already begin with %s, so pruning would replace all keys by keys such as %s; export the file "
-      .. "without the prefix"):format(input.name, prefix, values.quote(result.added[1])), 0)
+      .. "without the prefix"):format(input.name, prefix, spelling.quote(result.added[1])), 0)
   elseif stray then
     error(("the prefix %s does not end with /, so pruning would replace keys such as %s by keys such as %s; add the /")
-      :format(prefix, values.quote(stray), values.quote(result.added[1])), 0)
+      :format(prefix, spelling.quote(stray), spelling.quote(result.added[1])), 0)
   elseif input.open_line then
     input:note(input.open_line, "the last line has no end; if the file is cut, pruning removes the keys that it lost")
   end

@@ -9,6 +9,7 @@
 local json = require "kvserver.json"
 local json_stream = require "kvserver.admin.transfer.json_stream"
 local mistake = require "kvserver.base.mistake"
+local spelling = require "kvserver.base.spelling"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
 
@@ -97,7 +98,7 @@ local function emit_record(input, stream, emit, is_encoded)
   elseif is_encoded then
     value = decode(input, line, "value", value or "")
   elseif not value then
-    input:fail(line, "%s: expected the field value or value_base64", values.quote(record.key))
+    input:fail(line, "%s: expected the field value or value_base64", spelling.quote(record.key))
   end
   emit(line, record.key, value, M.flags(input, line, record.flags), record.ttl_ms)
 end
@@ -133,7 +134,7 @@ function M.json.read(input, emit)
     local value <const> = stream:value()
     if type(value) ~= "string" then
       input:fail(line, "%s: expected a string, a number or a boolean, got %s; write the value as a string",
-        values.quote(key), kind_of(value))
+        spelling.quote(key), kind_of(value))
     end
     emit(line, key, value)
   end
