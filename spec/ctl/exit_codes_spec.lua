@@ -14,6 +14,7 @@ local relay = require "spec.support.relay"
 local server = require "kvserver.server"
 local sessions = require "kvserver.tools.console.session"
 local task = require "kvserver.task"
+local uv = require "luv"
 local verbs = require "kvserver.tools.ctl.verbs"
 local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
@@ -107,6 +108,21 @@ describe("each verb of kvctl", function()
 end)
 
 describe("kvctl", function()
+  it("sends no further request if its timer expires a fraction of a millisecond before --timeout", function()
+    local c <close> = nodes.cluster()
+    local requests_count = 0
+    local silent <close> = relay.open(c.peers[c:wait_leader()], function(data, is_request)
+      if not is_request or data:find "^GET /healthz" then return nil end
+      requests_count = requests_count + 1
+      return "drop"
+    end)
+    local hrtime <const> = uv.hrtime
+    local _ <close> = setmetatable({}, { __close = function() uv.hrtime = hrtime end })
+    function uv.hrtime() return hrtime() + (requests_count == 0 and 400000 or 0) end
+    assert.equal(3, (kvctl(silent.address, "--timeout 1s get a")))
+    assert.equal(1, requests_count)
+  end)
+
   it("waits for a node that starts within an explicit --timeout", function()
     local _ <close> = virtual_time.start()
     local address <const> = cluster.own_host() .. ":7000"

@@ -118,7 +118,9 @@ function M.run(clock, transport, rules)
     local is_last_answer <const> = rules.is_bounded and class == "temporary" and response and response.err_code
       and not errors.is_outage(response.err_code)
       and 2 * (clock:now() - sent_ms) > bound_of(clock, start_ms + rules.retry_ms)
-    local is_over <const> = is_last_answer or clock:now() >= start_ms + rules.retry_ms
+    -- Timers count whole milliseconds, so an attempt that had all the time can end just before the deadline.
+    local early_ms <const> = rules.is_bounded and kind == "timeout" and M.PAUSE_MS or 0
+    local is_over <const> = is_last_answer or clock:now() + early_ms >= start_ms + rules.retry_ms
     local gives_up <const> = not next_node or is_over or doubt and rules.effect == "single"
     failed_ms = failed_ms or clock:now()
     if not gives_up and next_node ~= "leader" then clock:sleep(pause_after(rules, attempt, clock:now() - failed_ms)) end
