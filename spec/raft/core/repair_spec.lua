@@ -295,6 +295,25 @@ describe("a leader", function()
     end)
   end)
 
+  it("sends only the missing entries to a peer that was down during the election", function()
+    local c = cluster.new { logs = { { 1, 1, 1 }, { 1, 1, 1 }, { 1, 1, 1 } } }
+    c:crash(2)
+    c:elect(1)
+    c:step(1, { type = "peer_down", peer = 2 })
+    c:restart(2)
+    c:flush(1)
+    local sent = 0
+    for _ = 1, 3 do
+      for _, message in ipairs(c:take { to = 2 }) do
+        sent = sent + #message.terms
+        c:give(message)
+      end
+      c:deliver { from = 2 }
+    end
+    assert.same(c:log(1), c:log(2))
+    assert.equal(1, sent)
+  end)
+
   it("resends entries that a peer had received, but lost in a restart", function()
     local c = cluster.new { inflight_max = 1 }
     c:elect(1)

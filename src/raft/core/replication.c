@@ -37,7 +37,13 @@ void raft_peer_down(struct raft *raft, uint64_t peer) {
   int position = raft_position_of(&raft->members, peer);
   if (raft->role != RAFT_LEADER || position < 0) return;
   raft_note_loss(raft, (uint8_t)position);
-  raft_probe(raft, &raft->peers[position], raft->peers[position].received_index + 1);
+  struct raft_peer *down = &raft->peers[position];
+  uint64_t next_index = down->received_index + 1;
+  /* A peer that has acknowledged nothing in this term, such as the former leader, may still have most of the log. A
+   * probe at the start of the log would succeed, and the peer would get all entries again. */
+  if (down->received_index == 0 && down->state != RAFT_PEER_SNAPSHOT)
+    next_index = raft_min(down->next_index, raft->term_first_index);
+  raft_probe(raft, down, next_index);
 }
 
 /* ---- sending ---- */
