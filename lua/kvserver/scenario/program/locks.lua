@@ -49,9 +49,24 @@ local function renew(self, used, sender)
   return lease
 end
 
+local function is_claim(op)
+  return op.expires or op.lock == "acquire"
+end
+
+--- Returns the key that a program's request claims if the key is free.
+-- @tparam table request
+-- @treturn ?string nil for other requests
+function M.asked_key(request)
+  if not request.takes_lock or not request.meaning.keys then return nil end
+  for _, op in ipairs(request.operations) do
+    if is_claim(op) then return op.key end
+  end
+  return nil
+end
+
 local function observe_write(self, op, meaning, lease)
   local written <const> = spelling.bytes(op.key) -- as in the requests of etcd's API
-  local old <const>, asks <const> = self.claims[written], op.expires or op.lock == "acquire"
+  local old <const>, asks <const> = self.claims[written], is_claim(op)
   if op.skipped or op.kind == "put" and op.saw == false then
     if not asks or not old or meaning.contender then return end
     local asker <const> = self.leases[meaning.uses_lease]

@@ -34,6 +34,7 @@ local Faults, Fault = {}, {}
 Faults.__index, Fault.__index = Faults, Fault
 
 local WAIT_WITHIN <const> = "30s"
+local RACE_MS <const> = 50 -- how long a request for a lock waits for an earlier one
 local STORY_MAX <const> = 3 -- the number of faults that the failure of a program names
 
 --- Returns the fields that each sender has.
@@ -194,10 +195,25 @@ function Faults:await_network(request)
   return not request.has_given_up()
 end
 
+-- Faults count requests as they arrive. If a later request for a lock overtook an earlier one, the same count would hit
+-- the holder in one run, and the loser in the next.
+local function keep_order_of_race(self, request)
+  local key <const> = locks.asked_key(request)
+  if not key then return end
+  local function is_next()
+    for other in pairs(self.in_flight) do
+      if locks.asked_key(other) == key then return false end
+    end
+    return true
+  end
+  if not is_next() then self.world:wait_until(is_next, RACE_MS) end
+end
+
 --- Sends a request to its node.
 -- @tparam table request
 -- @return the results of request.deliver
 function Faults:deliver(request)
+  keep_order_of_race(self, request)
   self.in_flight[request] = self.world:now()
   local _ <close> = setmetatable({}, { __close = function() self.in_flight[request] = nil end })
   local response <const>, why = request.deliver()
