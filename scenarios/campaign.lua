@@ -61,6 +61,7 @@ local CLIENTS_MIN <const> = 8     -- with fewer clients, all of them could wait 
 local OPERATIONS_MIN <const> = 100
 -- Estimated number of bytes that clients write during one round trip between nodes. Clients rarely write more.
 local ROUND_TRIP_BYTES <const> = 1024
+local WRITTEN_BYTES_PER_MS <const> = 64 -- about what busy clients write if syncs take several milliseconds
 local PART_NS <const> = 128000    -- time to visit each key of a part once
 local COPY_NS <const> = 25        -- time to copy a byte, which stands for 256 real ones
 local TURN_WORK_MS <const> = 50   -- limit for the work of one turn; a node logs a longer turn as slow
@@ -105,7 +106,10 @@ local function draw_storage(random, config)
   config.catch_up_bytes = random(3) == 1 and 0 or 1 << random(10, 20)
   -- If clients write faster than a follower receives a snapshot, the leader must keep all entries that are written
   -- during the transfer. If the leader removed these entries, it would have to start over with a newer snapshot.
-  if math.max(config.install_window, config.install_bytes) < ROUND_TRIP_BYTES then config.catch_up_bytes = 1 << 20 end
+  -- The window limits a transfer, and so does the worker thread, which needs the time of a sync to read each piece.
+  local is_narrow <const> = math.max(config.install_window, config.install_bytes) < ROUND_TRIP_BYTES
+  local is_read_slowly <const> = config.install_bytes * 1000 < WRITTEN_BYTES_PER_MS * config.sync_us
+  if is_narrow or is_read_slowly then config.catch_up_bytes = 1 << 20 end
   return config
 end
 
