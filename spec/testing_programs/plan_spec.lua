@@ -125,8 +125,8 @@ describe("the plan", function()
 
   it("fails the leader under those who wait, and cuts off the holder of a short lease at a few moments", function()
     local requests <const> = {
-      { "PUT /kv/long", takes_lock = true, lease_ms_after = 61000 }, { "PUT /kv/lock", takes_lock = true, pid = 1 },
-      { "PUT /kv/lock", takes_lock = true, pid = 1 }, { "GET /kv/lock", waits = true }, { "POST /leases/7/renew" },
+      { "PUT /kv/long", takes_lock = true, lease_ms_after = 61000 }, { "PUT /kv/lock", takes_lock = true },
+      { "PUT /kv/lock", takes_lock = true }, { "GET /kv/lock", waits = true }, { "POST /leases/7/renew" },
       { "GET /watch", events = 0 }, { "POST /leases/7/renew" }, { "PUT /kv/a" },
     }
     for i = 2, #requests do requests[i].lease_ms, requests[i].lease_ms_after = i > 2 and 1000 or nil, 1000 end

@@ -82,7 +82,7 @@ local function cut_off_moment(request)
 end
 
 -- Calls add(cost, kind, options) for each fault that can hit a request. `cut` has the moments at which the program is
--- already cut off: such a run is slow, so each moment is tried once, and that of a lock once for each process.
+-- already cut off: such a run is slow, so each moment is tried once, and that of a lock once for each key.
 local function add_faults(requests, at, cut, add)
   local request <const> = requests[at]
   local class <const> = class_of(request)
@@ -95,7 +95,7 @@ local function add_faults(requests, at, cut, add)
     if request.takes_lock then add(OVERLAP, "pause_overlap") end
   end
   local moment <const> = cut_off_moment(request)
-  local name <const> = moment == "lock" and ("%s %s"):format(request.pid, request.keys[1]) or moment
+  local name <const> = moment == "lock" and ("lock %s"):format(request.keys[1]) or moment
   if name and not cut[name] then
     cut[name] = true
     add(CUT_OFF[moment], "cut_off")
