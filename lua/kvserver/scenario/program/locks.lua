@@ -53,11 +53,12 @@ local function is_claim(op)
   return op.expires or op.lock == "acquire"
 end
 
---- Returns the key that a program's request claims if the key is free.
+--- Returns the key that a program's request claims if the key is free, or the queue that it joins.
 -- @tparam table request
 -- @treturn ?string nil for other requests
-function M.asked_key(request)
+function M.asked_lock(request)
   if not request.takes_lock or not request.meaning.keys then return nil end
+  if request.meaning.contender then return request.meaning.contender.queue end
   for _, op in ipairs(request.operations) do
     if is_claim(op) then return op.key end
   end

@@ -72,6 +72,7 @@ function M.of(cluster)
   local self <const> = setmetatable({
     cluster = cluster, world = cluster.world, list = {}, locks = locks.new(cluster.world),
     in_flight = {}, -- request -> when it arrived
+    last_asker = setmetatable({}, { __mode = "v" }), -- lock -> the latest request for it
     hit = {}, -- the requests that a fault is working on
     observers = {}, -- functions that get each request with its response, until they return true
     writes_count = 0, answered_at = 0, stand_in = M.sender "stand-in",
@@ -197,23 +198,21 @@ end
 
 -- Faults count requests as they arrive. If a later request for a lock overtook an earlier one, the same count would hit
 -- the holder in one run, and the loser in the next.
-local function keep_order_of_race(self, request)
-  local key <const> = locks.asked_key(request)
-  if not key then return end
-  local function is_next()
-    for other in pairs(self.in_flight) do
-      if locks.asked_key(other) == key then return false end
-    end
-    return true
-  end
-  if not is_next() then self.world:wait_until(is_next, RACE_MS) end
+local function choose_in_order(self, request)
+  local lock <const> = locks.asked_lock(request)
+  local earlier <const> = self.last_asker[lock]
+  local function is_next() return not earlier.is_uncounted and not self.in_flight[earlier] end
+  if lock then self.last_asker[lock], request.is_uncounted = request, true end
+  if earlier and not is_next() then self.world:wait_until(is_next, RACE_MS) end
+  local fault <const> = not self.is_over and choose(self, request)
+  request.is_uncounted = nil
+  return fault
 end
 
 --- Sends a request to its node.
 -- @tparam table request
 -- @return the results of request.deliver
 function Faults:deliver(request)
-  keep_order_of_race(self, request)
   self.in_flight[request] = self.world:now()
   local _ <close> = setmetatable({}, { __close = function() self.in_flight[request] = nil end })
   local response <const>, why = request.deliver()
@@ -232,7 +231,7 @@ function Faults:pass(request)
   if not self:await_network(request) then return nil, "timeout" end
   if self.log then table.insert(self.log, request) end
   request.lease_ms, request.updates = lease_ms(request.sender), self.locks:updates_of(request)
-  local fault <const> = not self.is_over and choose(self, request)
+  local fault <const> = choose_in_order(self, request)
   local response, why
   if fault then
     request.fault, self.hit[request] = fault.kind, true
