@@ -3,7 +3,7 @@
  * connections share little memory. The target checks for every input:
  *
  *   - A request that reaches the handler is one valid request when it is forwarded in HTTP/1.1.
- *   - A connection wakes its owner whenever it has work, and its work ends.
+ *   - A connection wakes its owner whenever it has work (see http_connection_on_ready), and its work ends.
  *   - A correct client gets only valid frames, and no request that was refused with a reset or GOAWAY has been handled.
  *   - When a correct client sends and reads everything, all of its streams end. It gets a 408 only if it was late.
  *   - At the end, no memory and no request is counted. */
@@ -26,6 +26,7 @@ struct client {
   struct buffer wire; /* bytes on their way to the server */
   size_t fed_bytes;   /* of `wire`; with sanitizers, removing them would take half of the time */
   bool is_ready;      /* the owner would serve the connection */
+  bool was_crowded;   /* after its last step, the memory for unread output was scarce */
   bool is_hostile;
   bool has_ended;
   size_t unread_bytes;
@@ -359,7 +360,8 @@ static void feed(struct client *client, size_t len) {
 /* Takes one step, and sends up to `len` bytes. */
 static void serve(struct client *client, size_t len) {
   struct http_connection *connection = client->connection;
-  CHECK(client->is_ready || !http_connection_wants_resume(connection));
+  const bool waits_for_memory = client->was_crowded && http_connection_output(connection).len > 0;
+  CHECK(client->is_ready || waits_for_memory || !http_connection_wants_resume(connection));
   if (client->is_ready) http_connection_resume(connection, world.now_ms);
   struct bytes output = http_connection_output(connection);
   if (len > output.len) len = output.len;
@@ -369,6 +371,7 @@ static void serve(struct client *client, size_t len) {
   }
   world.events += len + client->is_ready;
   client->is_ready = http_connection_wants_resume(connection);
+  client->was_crowded = http_memory_unread(&world.memory) >= HTTP_UNREAD_HALF;
   if (http_connection_failed(connection) || http_connection_finished(connection)) disconnect(client);
 }
 

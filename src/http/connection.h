@@ -230,7 +230,8 @@ bool http_connection_is_idle(const struct http_connection *connection);
 /* Returns whether there are requests in flight, and all have waited for events (HTTP_NEXT_LATER). */
 bool http_connection_only_watches(const struct http_connection *connection);
 /* Sets a function that runs when there is new output, or new work for http_connection_resume. The callback does not run
- * during a call of one of the functions above, so check for output after each call. */
+ * during a call of one of the functions above, so check for output after each call. Nor does it run if the connection
+ * has unsent output, and others free memory for more: check for work after sending. */
 void http_connection_on_ready(struct http_connection *connection, void (*ready)(void *context), void *context);
 
 /* Returns the hash of the client's access token (http_exchange_set_token). If the client has no token, returns the hash
