@@ -195,23 +195,35 @@ describe("with responses that exceed its memory, a follower", function()
     assert.equal(CALLS, read(1))
   end)
 
-  it("serves others while clients that do not read have responses on all links #long", function()
-    start_with(8 * MIB)
+  -- Adds clients that do not read their responses. After each one, the write of another client must succeed.
+  local function write_between_idlers(count)
     c:put("a", ("v"):rep(1000000))
     local function send(txn)
       local socket <const> = c.world:connect(c.follower)
       socket:write(("POST /v3/kv/txn HTTP/1.1\r\nHost: kv\r\nContent-Length: %d\r\n\r\n%s"):format(#txn, txn))
       return socket
     end
-    for _ = 1, 32 do
+    for round = 1, count do
       local idler <const> = send(FAILING_CAS)
       c:run(10) -- only an open connection can pause
       idler:control "pause"
       c:run(3000)
       local other <const> = send '{"success":[{"request_put":{"key":"Yg=="}}]}'
       c:run(2000) -- the time for the rest of one response, and less than the request timeout
-      assert.matches("^HTTP/1.1 200", (other:read()))
+      assert.matches("^HTTP/1.1 200", (other:read()), nil, nil, "round " .. round)
     end
+  end
+
+  it("serves others while clients that do not read have responses on all links #long", function()
+    start_with(8 * MIB)
+    write_between_idlers(32)
+  end)
+
+  -- After the request timeout, the node would disconnect these clients, and so free their links. Their responses fill a
+  -- quarter of the memory, and then occupy the links. They stay below three quarters, where other writes must wait.
+  it("serves others before it disconnects the clients that occupy all links #long", function()
+    start { connections_bytes = 48 * MIB, idle_timeout_ms = 600000, request_timeout_ms = 600000 }
+    write_between_idlers(36)
   end)
 
   it("never passes off a part of a response as the whole, if the leader dies", function()

@@ -21,7 +21,7 @@ return {
     "answers every call of a client that reads",
     { FORWARDER, "if (!forwarder_is_congested(forwarder) ||", "if (quarter > 0 ||" }),
   by_spec("follower-link-waits-for-ever", "a client that does not read blocks the writes of others on its link",
-    "serves others while clients that do not read",
+    "serves others before it disconnects",
     { FORWARDER, "return waited_ms <", "return quarter > 0 || waited_ms <" }),
   by_spec("follower-link-closes-silently", "a write that crosses the closing of a link has an unknown outcome",
     "if it crosses the closing of an idle link",
