@@ -88,13 +88,22 @@ local function write(node, prefix)
   return succeeds(node, "PUT", ("/kv/%s?raw"):format(node.id), (prefix or "") .. kv.now())
 end
 
+-- The leader answers linearizable reads for a follower that is behind. Only a stale read shows whether the node's own
+-- state, on which its watchers depend, has the committed entries.
+local function read(c, node)
+  local target <const>, committed = "/kv/" .. node.id, 0
+  for _, member in ipairs(c:nodes()) do committed = math.max(committed, member:status().commit_index) end
+  if not succeeds(node, "GET", target) then return false end
+  return succeeds(node, "GET", ("%s?read=stale&min_index=%d"):format(target, committed))
+end
+
 -- A small snapshot can bring a node up to date although its connection for entries is silent. Only the next entry can
 -- show that to the node. Then it must soon serve again, or say that it does not.
-local function notices_in_time(node)
+local function notices_in_time(c, node)
   local status <const> = node:status()
   if status.last_index ~= status.snapshot_index then return false end
   kv.sleep "2s"
-  return not succeeds(node, "GET", "/readyz") or succeeds(node, "GET", "/kv/" .. node.id)
+  return not succeeds(node, "GET", "/readyz") or read(c, node)
 end
 
 local function check_service(c, must_be_ready)
@@ -102,8 +111,8 @@ local function check_service(c, must_be_ready)
   for _, node in ipairs(c:nodes()) do
     if succeeds(node, "GET", "/readyz") then
       expect(write(node), "readiness", "%s is ready, but cannot write", node.id)
-      local reads <const> = succeeds(node, "GET", "/kv/" .. node.id)
-      expect(reads or notices_in_time(node), "readiness", "%s is ready, but cannot read", node.id)
+      local reads <const> = read(c, node)
+      expect(reads or notices_in_time(c, node), "readiness", "%s is ready, but cannot read", node.id)
       if reads then serving = serving + 1 end
     end
   end
