@@ -9,20 +9,20 @@ local WRITES <const> = 64       -- more entries than any log keeps before its sn
 local REPAIR_MS <const> = 10000 -- time limit for a repair, without the transfers
 local TRANSFERS <const> = 3     -- a member can need the damaged snapshot, its replacement, and one for damaged entries
 local PIECE_MS <const> = 250    -- more than the average time for a piece of a snapshot, if pieces overtake each other
-local ENTRY_BYTES <const> = 100 -- about the average size of a log entry
 local POLL_MS <const> = 20
 local QUIET_MS <const> = 300
 
--- Returns the time to send a log. Each window of messages needs a round trip, the rest of a sync, and its own sync.
-local function log_transfer_ms(config, bytes)
-  local windows <const> = bytes // (config.message_bytes_max * config.inflight_max)
-  return windows * 2 * (config.net.delay_us + config.sync_us) // 1000
+-- Returns up to which index all running nodes have the witness's writes in their logs.
+local function common_index(run, witness)
+  local index = witness.last_index
+  for node = 1, run.config.nodes do index = math.min(index, run.world:status(node).last_index or index) end
+  return index
 end
 
--- Waits for a condition that can need transfers, which are slow with the small pieces and messages of some runs.
+-- Waits for a condition that can need transfers, which are slow with the small pieces and messages of some runs. The
+-- time in which a node gets old entries does not count.
 local function await(run, witness, what, condition)
-  local since_ms <const>, bytes = run.world:now(), 0
-  local log_bytes <const> = run.config.snapshot_threshold == 0 and witness.last_index * ENTRY_BYTES or 0
+  local since_ms, bytes, reached = run.world:now(), 0, common_index(run, witness)
   while not condition() do
     for node = 1, run.config.nodes do
       for name, size in pairs(run.world:files(node)) do
@@ -30,9 +30,10 @@ local function await(run, witness, what, condition)
       end
     end
     local limit_ms <const> = REPAIR_MS + TRANSFERS * PIECE_MS * bytes // run.config.install_bytes
-      + log_transfer_ms(run.config, log_bytes)
     witness:check(run.world:now() < since_ms + limit_ms, "liveness: expected %s within %d ms", what, limit_ms)
     run:sleep(POLL_MS)
+    local index <const> = common_index(run, witness)
+    if index > reached then since_ms, reached = since_ms + POLL_MS, index end
   end
 end
 
