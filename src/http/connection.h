@@ -231,7 +231,7 @@ bool http_connection_is_idle(const struct http_connection *connection);
 bool http_connection_only_watches(const struct http_connection *connection);
 /* Sets a function that runs when there is new output, or new work for http_connection_resume. The callback does not run
  * during a call of one of the functions above, so check for output after each call. Nor does it run if the connection
- * has unsent output, and others free memory for more: check for work after sending. */
+ * has unsent or held output, and others free memory for more: check for work after sending. */
 void http_connection_on_ready(struct http_connection *connection, void (*ready)(void *context), void *context);
 
 /* Returns the hash of the client's access token (http_exchange_set_token). If the client has no token, returns the hash

@@ -53,7 +53,7 @@ local function is_claim(op)
   return op.expires or op.lock == "acquire"
 end
 
---- Returns the key that a program's request claims if the key is free, or the queue that it joins.
+--- Returns the key that a program's request claims if the key is free, or the queue in which it asks for its turn.
 -- @tparam table request
 -- @treturn ?string nil for other requests
 function M.asked_lock(request)
