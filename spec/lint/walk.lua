@@ -7,7 +7,10 @@
 
 local M = {}
 
-local function paths_of(find)
+--- Lists files.
+-- @tparam string find a shell command that prints their paths
+-- @treturn {string,...} the paths, sorted
+function M.paths(find)
   local paths = {}
   local list <close> = assert(io.popen(find .. " | sort"))
   for path in list:lines() do paths[#paths + 1] = path end
@@ -18,7 +21,7 @@ local function check_file(path, check)
   local number, offences = 0, 0
   for line in io.lines(path) do
     number = number + 1
-    local why = check(path, line)
+    local why = check(path, line, number)
     if why then
       offences = offences + 1
       print(("%s:%d: %s"):format(path, number, why))
@@ -29,9 +32,9 @@ end
 
 --- Checks all files and exits.
 -- @param what a table with the fields `find` (a shell command that lists the files) and `check` (a function that gets
--- a path and a line, and returns nil or an error message)
+-- a path, a line and its number, and returns nil or an error message)
 function M.run(what)
-  local paths, offences = paths_of(what.find), 0
+  local paths, offences = M.paths(what.find), 0
   for _, path in ipairs(paths) do offences = offences + check_file(path, what.check) end
   if #paths == 0 then print("no files: " .. what.find) end
   os.exit(#paths > 0 and offences == 0)

@@ -577,8 +577,9 @@ static void begin(struct sim_world *world, uint32_t number) {
   struct sim_client *client = client_of(world, number);
   struct prng *random = &world->load_random;
   bool is_mget;
+  enum linear_kind kind = draw_kind(world, &is_mget);
   struct sim_operation *operation = &client->operation;
-  *operation = (struct sim_operation){.kind = draw_kind(world, &is_mget), .keys_count = is_mget ? SIM_MGET_MAX : 1};
+  *operation = (struct sim_operation){.kind = kind, .keys_count = is_mget ? SIM_MGET_MAX : 1};
   operation->is_read = operation->kind == LINEAR_GET;
   for (uint32_t i = 0; i < operation->keys_count; i++)
     operation->keys[i] = (uint32_t)prng_below(random, load->options.keys_count);
