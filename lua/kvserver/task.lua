@@ -7,6 +7,8 @@
 -- The main script is a task, too. When it returns, the program ends, and the other tasks are cancelled. A task, or a
 -- coroutine in a task, can call functions that wait, such as `sleep` or an HTTP request. In a libuv callback, these
 -- functions raise an error. A task that computes for a long time is preempted, so that other tasks can run.
+--
+-- In a simulated scenario that has called c:connect, the tasks run in the simulation, and use its clock.
 local loop = require "kvserver.loop"
 
 local M = {}
@@ -41,7 +43,7 @@ Event.__index = Event
 --- Creates an event. A libuv callback can use it to pass values to a task.
 -- @return the event: `:set(...)`, `:is_set()`, `:wait([timeout_ms])`
 function M.event()
-  return setmetatable({ waiters = setmetatable({}, { __mode = "k" }) }, Event)
+  return setmetatable({ waiters = setmetatable({}, { __mode = "k" }), waits_count = 0 }, Event)
 end
 
 --- Sets the event, and wakes all tasks that wait for it. Later calls do nothing.
@@ -49,7 +51,10 @@ end
 function Event:set(...)
   if self.values then return end
   self.values = table.pack(...)
-  for waker in pairs(self.waiters) do waker:wake() end
+  local waiters <const>, wakers <const> = self.waiters, {}
+  for waker in next, waiters do wakers[#wakers + 1] = waker end
+  table.sort(wakers, function(a, b) return waiters[a] < waiters[b] end) -- a simulation needs a fixed order
+  for _, waker in ipairs(wakers) do waker:wake() end
 end
 
 --- Returns whether the event is set.
@@ -63,7 +68,8 @@ end
 function Event:wait(timeout_ms)
   if not self.values then
     local waker <close> = loop.waker(timeout_ms)
-    self.waiters[waker] = true
+    self.waits_count = self.waits_count + 1
+    self.waiters[waker] = self.waits_count
     if not self.values then waker:await() end -- the task can be preempted before it is among the waiters
     self.waiters[waker] = nil
   end

@@ -36,12 +36,14 @@ M.ENTRIES = { items = {
 --- The options of client:http.
 M.HTTP = options { headers = "table", body = "word", timeout_ms = "number", follow = "boolean", connection = "count" }
 
---- The options of kvserver.client.connect.
-M.CONNECT = options {
+local CONNECT <const> = {
   client_id = { any_of = { "string", "boolean" } }, timeout_ms = "number", retry_ms = "number", max_body = "count",
   follow = "boolean", token = "string", ca = "string", cert = "string", key = "string", members = { values = "string" },
-  user = "string", clock = "table", open = "function", is_bounded = "boolean",
+  user = "string", is_bounded = "boolean",
 }
+
+--- The options of kvserver.client.connect, and those of c:connect in a scenario.
+M.CONNECT, M.CONNECT_TO_CLUSTER = options(CONNECT, { clock = "table", open = "function" }), options(CONNECT)
 
 local function request(...)
   return options(M.RETRIES, { headers = "table" }, ...)

@@ -86,11 +86,13 @@ local function programs_of(cluster)
   return all
 end
 
---- Returns the addresses at which programs reach the nodes. They are served only while the scenario waits, so start a
--- program with c:program, not with os.execute.
+--- Returns the addresses at which programs, kvserver.client and kvserver.httpclient reach the nodes. A simulation then
+-- follows the wall clock, so its seed does not repeat the run; with c:connect, it does. The addresses are served only
+-- while the scenario waits, so start a program with c:program, not with os.execute.
 -- @verb c:endpoints()
 -- @treturn {string,...} HOST:PORT for each node, in the order of c:nodes()
 function M.endpoints(cluster)
+  if cluster.world.hosting then cluster.world.hosting:take_waits() end
   return programs_of(cluster).ports:addresses()
 end
 

@@ -191,8 +191,8 @@ function World.signal()
   local event = task.event()
   return {
     notify = function() event:set() end,
-    wait = function()
-      event:wait()
+    wait = function(_, ms)
+      event:wait(ms)
       event = task.event()
     end,
   }

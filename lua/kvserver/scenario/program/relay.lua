@@ -2,8 +2,8 @@
 -- (kvserver.scenario.verbs.fault), and goes to the node. Addresses of nodes in the response become the addresses of
 -- their ports.
 --
--- A *framing* (http1.lua, http2.lua) parses the requests, and passes each one to `relay.handle` with a *channel*, which
--- has a `signal` and these methods:
+-- A *framing* (http1.lua, http2.lua, connect.lua) passes each request to `handle` with a *channel*, which has a
+-- `signal` and these methods:
 --
 --   write_response(response, lines, body)   a whole response; body is nil if it cannot have one
 --   write_head(status, lines), write_event(bytes), write_end(trailers)   a stream of events
@@ -15,8 +15,6 @@ local socket = require "kvserver.world.socket"
 local upstream = require "kvserver.scenario.program.upstream"
 
 local M = {}
-
-local relay <const> = {} -- the functions for the framings
 
 local PREFACE <const> = "PRI * HTTP/2.0"
 local REDIRECT <const> = 307
@@ -58,6 +56,7 @@ local function begin(self, channel, message)
     process = self.process,
   }
   request.headers, request.header_lines = upstream.headers_of(message)
+  request.header_lines = request.header_lines .. (message.added_lines or "")
   local entry <const> = self.recorder:begin(request)
   request.meaning, request.operations = entry.meaning, entry.operations
   request.takes_lock = entry.meaning.writes and entry.meaning.keys[1] ~= nil and not entry.meaning.overwrites
@@ -85,6 +84,7 @@ local function translate_members(self, call, body)
 end
 
 local function translate(self, request, response)
+  if not self.ports then return response.header_lines, response.body end
   local call <const> = request.meaning.etcd
   if call and call.name == "cluster/member/list" and response.status < REDIRECT then
     return response.header_lines, translate_members(self, call, response.body)
@@ -114,8 +114,12 @@ end
 
 -- ---- the connection ----
 
--- Serves a request. Returns a false value if the connection must break.
-function relay.handle(self, channel, message)
+--- Serves a request.
+-- @tparam table self the connection, as for `start`. Without `ports`, responses keep the addresses of the nodes
+-- @tparam table channel
+-- @tparam table message a request of kvserver.http. The node also gets its `added_lines`, but the history does not
+-- @return a false value if the connection must break
+function M.handle(self, channel, message)
   local request <const>, entry <const> = begin(self, channel, message)
   channel.request = request
   local response <const> = self.faults:pass(request)
@@ -133,34 +137,38 @@ function relay.handle(self, channel, message)
   return true
 end
 
--- A program that has closed its side may still read. So only a request that can wait for long is ended.
-function relay.give_up(channel)
+--- Notes that the sender has stopped waiting. A program that has closed its side may still read. So only a request that
+-- can wait for long is ended.
+-- @tparam table channel
+function M.give_up(channel)
   local request <const> = channel.request
   channel.has_ended = true
   if request and request.upstream and request.meaning.waits then request.upstream:abort() end
   channel.signal:notify()
 end
 
--- Waits for bytes of the program. Returns nil at their end.
-function relay.read(self)
+--- Waits for bytes of the program.
+-- @tparam table self the connection
+-- @treturn ?string nil at their end
+function M.read(self)
   while not self.input[1] and not self.has_given_up() do self.signal:wait() end
   return not self.is_broken and table.remove(self.input, 1) or nil
 end
 
 local function serve(self)
   local start = ""
-  for bytes in relay.read, self do
+  for bytes in M.read, self do
     start = start .. bytes
     if #start >= #PREFACE or start ~= PREFACE:sub(1, #start) then break end
   end
   table.insert(self.input, 1, start)
   local framing <const> = start:sub(1, #PREFACE) == PREFACE and http2 or http1
-  framing.serve(self, relay)
+  framing.serve(self, M)
 end
 
 local function on_data(self, bytes)
   self.input[#self.input + 1], self.has_ended = bytes, not bytes
-  if self.has_ended and self.channel then relay.give_up(self.channel) end
+  if self.has_ended and self.channel then M.give_up(self.channel) end
   self.signal:notify()
 end
 

@@ -298,7 +298,7 @@ static const char *pass_piece(void *context, struct bytes piece) {
  * `on_piece` can get these pieces instead. It must neither wait nor use the client. If it raises a string, the request
  * fails with this message. With
  * `times_silence = true`, all data that flows restarts the timeouts. */
-static int httpclient_open(lua_State *L) {
+static int open_client(lua_State *L) {
   lua_check_signature(L, 1, "httpclient.open");
   lua_getfield(L, 1, "host");
   const char *host = luaL_optstring(L, -1, "127.0.0.1");
@@ -334,6 +334,10 @@ static int httpclient_open(lua_State *L) {
   }
   lua_pop(L, 2);
   return 1;
+}
+
+static int httpclient_open(lua_State *L) {
+  return script_call_hosted(L, "open", open_client);
 }
 
 static int percent_encode(lua_State *L) {

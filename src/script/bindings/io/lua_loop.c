@@ -5,7 +5,9 @@
  *   resume(co, ...)                  a faster coroutine.resume, for the tasks of a simulation (task_resume_unhooked)
  *   waker([timeout_ms]) -> waker     waker:await() waits until waker:wake() is called, and returns true; or returns
  *                                    false after the timeout
- *   wait_interrupt()                 waits for SIGINT, which then does not end the program */
+ *   wait_interrupt()                 waits for SIGINT, which then does not end the program
+ *
+ * In a simulation, a host can replace spawn, sleep, yield, now_ms and waker (script_call_hosted). */
 #include "script/bindings/bindings.h"
 
 #include "script/vm/task.h"
@@ -97,12 +99,17 @@ static void arm(lua_State *L, struct waker *waker, uint64_t timeout_ms) {
   io_timer_arm(waker->timer, timeout_ms);
 }
 
-static int loop_waker(lua_State *L) {
+static int real_waker(lua_State *L) {
   bool timed = !lua_isnoneornil(L, 1);
   uint64_t timeout_ms = timed ? check_ms(L, 1) : 0;
   struct waker *waker = push_waker(L);
   if (timed) arm(L, waker, timeout_ms);
   return 1;
+}
+
+static int loop_waker(lua_State *L) {
+  if (!lua_isnoneornil(L, 1)) check_ms(L, 1);
+  return script_call_hosted(L, "waker", real_waker);
 }
 
 static int after_sleep(lua_State *L, int status, lua_KContext context) {
@@ -112,7 +119,7 @@ static int after_sleep(lua_State *L, int status, lua_KContext context) {
   return 0;
 }
 
-static int loop_sleep(lua_State *L) {
+static int real_sleep(lua_State *L) {
   uint64_t ms = check_ms(L, 1);
   lua_settop(L, 0);
   struct waker *waker = push_waker(L);
@@ -124,10 +131,23 @@ static int loop_sleep(lua_State *L) {
   return after_sleep(L, LUA_OK, 0);
 }
 
-static int loop_spawn(lua_State *L) {
-  luaL_checktype(L, 1, LUA_TFUNCTION);
+static int loop_sleep(lua_State *L) {
+  check_ms(L, 1);
+  return script_call_hosted(L, "sleep", real_sleep);
+}
+
+static int loop_yield(lua_State *L) {
+  return script_call_hosted(L, "yield", task_yield);
+}
+
+static int real_spawn(lua_State *L) {
   task_spawn(L, lua_gettop(L) - 1);
   return 1;
+}
+
+static int loop_spawn(lua_State *L) {
+  luaL_checktype(L, 1, LUA_TFUNCTION);
+  return script_call_hosted(L, "spawn", real_spawn);
 }
 
 static int loop_wait_interrupt(lua_State *L) {
@@ -138,9 +158,13 @@ static int loop_wait_interrupt(lua_State *L) {
   return script_await(L, vm->interrupt_awaited);
 }
 
-static int loop_now_ms(lua_State *L) {
+static int real_now_ms(lua_State *L) {
   lua_pushinteger(L, (lua_Integer)io_loop_now_ms(script_vm_of(L)->loop));
   return 1;
+}
+
+static int loop_now_ms(lua_State *L) {
+  return script_call_hosted(L, "now_ms", real_now_ms);
 }
 
 static void create_waker_metatable(lua_State *L) {
@@ -156,7 +180,7 @@ static void create_waker_metatable(lua_State *L) {
 int luaopen_kvserver_loop(lua_State *L) {
   static const luaL_Reg functions[] = {{"spawn", loop_spawn},
                                        {"sleep", loop_sleep},
-                                       {"yield", task_yield},
+                                       {"yield", loop_yield},
                                        {"now_ms", loop_now_ms},
                                        {"waker", loop_waker},
                                        {"wait_interrupt", loop_wait_interrupt},
