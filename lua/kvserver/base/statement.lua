@@ -139,17 +139,26 @@ local function names_of(subject)
   return names
 end
 
+--- Reads an error of the Lua runtime about a variable or a field that has the wrong type.
+-- @tparam string message such as "attempt to call a nil value (field 'list')"
+-- @treturn ?table action ("call"), type ("nil"), scope ("field") and name ("list"); nil for other errors
+function M.read_error(message)
+  local action, kind, scope, name = message:match "attempt to ([%a ]-) an? (%a+) value %((%a+) '([^']+)'%)"
+  return action and { action = action, type = kind, scope = scope, name = name }
+end
+
 --- Suggests a similar name after a statement has used a function or table that does not exist.
 -- @tparam string message the error message
 -- @tparam string code the text of the statement
 -- @tparam table environment the global variables of the statement
 -- @treturn ?string such as "did you mean raft.peers?"; nil if no name is similar, or for other errors
 function M.hint(message, code, environment)
-  local kind <const>, name = message:match "attempt to %a+ a nil value %((%a+) '([^']+)'%)"
-  local near
-  if kind == "global" then
+  local misuse <const> = M.read_error(message)
+  if not misuse or misuse.type ~= "nil" or misuse.action ~= "call" and misuse.action ~= "index" then return nil end
+  local name <const>, near = misuse.name, nil
+  if misuse.scope == "global" then
     near = types.nearest(name, names_of(environment))
-  elseif kind then -- the message names only the field, so the name of its table must be found in the code
+  else -- the message names only the field, so the name of its table must be found in the code
     for owner in code:gmatch("([%a_][%w_]*)%s*[.:]%s*" .. name:gsub("%W", "%%%0") .. "%f[^%w_]") do
       local field <const> = types.nearest(name, names_of(environment[owner]))
       near = near or field and owner .. "." .. field

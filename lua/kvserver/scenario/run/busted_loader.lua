@@ -2,8 +2,10 @@
 --
 --   * A folder without specs stands for its scenario files.
 --   * `require` finds the modules beside a file that declares scenarios, and `arg[0]` is the scenario file.
+--   * An error gets the hint of kvserver.base.mistake, also before the first scenario or cluster of a file.
 --
 -- The command line loads this module when a script requires busted's loader, which is before any spec runs.
+local mistake = require "kvserver.base.mistake"
 local scenario_files = require "kvserver.scenario.run.scenario_files"
 local script_file = require "kvserver.base.script_file"
 local uv = require "luv"
@@ -41,6 +43,14 @@ local function follow_files(core)
   end, { priority = 1 })
 end
 
+local function add_hints(core)
+  local rewrite <const> = core.rewriteMessage
+  function core.rewriteMessage(element, why, trace)
+    local message <const> = rewrite(element, why, trace)
+    return mistake.with_hint(message, coroutine.running()) or message
+  end
+end
+
 --- Loads busted's module, and extends it.
 -- @tparam string name the name of the module
 -- @treturn function the value of the module
@@ -51,6 +61,7 @@ function M.load(name)
   return function(core, ...)
     local load_files <const>, load_file <const>, find_files <const> = new_loader(core, ...)
     follow_files(core)
+    add_hints(core)
     return function(roots, patterns, options)
       local all <const> = {}
       for _, root in ipairs(roots) do
