@@ -122,7 +122,7 @@ local function contend(run, program)
       local gives_up <const> = not run.is_over and math.random(4) == 1
       revision = session:lock_at_node { cancel_ms = gives_up and math.random(1000) or nil }
     end
-    if revision then
+    if session and revision then
       program.locked_ms = kv.now()
       session:check_holder(revision)
       world:sleep(run.is_over and 0 or math.random(1500))

@@ -17,7 +17,7 @@ kv.scenario("a cluster recovers if all nodes are killed during membership change
   local load = c:load { clients = 4, keys = 16, mix = { put = 5, get = 3, cas = 2 }, think = "5ms", retry = "same_seq" }
   local count = MEMBERS_MIN
   for _ = 1, CHANGES do
-    local members <const> = c:members()
+    local members <const> = assert(c:members())
     local must_join <const> = count == MEMBERS_MIN or count < MEMBERS_MAX and math.random(2) == 1
     local node
     repeat node = c:node(math.random(MEMBERS_MAX)) until must_join == (members[node.id] == nil)

@@ -299,7 +299,7 @@ kv.scenario("no read reports an existing key as missing, or hides its age", OPTI
   }, Run)
   local entries <const> = { { key = "clock", value = "0" } }
   for i = 1, KEYS do entries[i + 1] = { key = "lasting/" .. i, value = VALUE } end
-  local written <const> = c:leader():http("POST", "/kv/mput", { body = json.encode { entries = entries } })
+  local written <const> = assert(c:leader():http("POST", "/kv/mput", { body = json.encode { entries = entries } }))
   run.first_index = math.tointeger(written.headers["x-raft-index"])
   for _, node in ipairs(c:nodes()) do
     assert(node:http("GET", "/kv/clock").status == 200)

@@ -21,7 +21,7 @@ kv.scenario("a follower redirects writes to the leader", { nodes = 3, timeout = 
   assert.equal(("%s not_leader, %s ok"):format(follower, leader), way(client:put("k", "first")))
   assert.equal(follower.id .. " ok", way(client:get "k"))
   if c:can "http" then
-    local response <const> = follower:http("PUT", "/kv/k?here=1", { body = '{"value":"second"}' })
+    local response <const> = assert(follower:http("PUT", "/kv/k?here=1", { body = '{"value":"second"}' }))
     assert.equal(307, response.status)
     assert.matches("^http://.*/kv/k%?here=1$", response.headers.location)
   end

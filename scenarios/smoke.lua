@@ -19,7 +19,7 @@ assert.is_true(alice:put("greeting", "hello").ok)
 assert.are.equal("hello", alice:get("greeting").value)
 
 step "A read of a missing key returns 404 not_found."
-local missing = alice:get("farewell")
+local missing = assert(alice:get("farewell"))
 assert.are.equal(404, missing.status)
 assert.are.equal("not_found", missing.err_code)
 
@@ -31,7 +31,7 @@ assert.are.equal(bytes, alice:get("blob").value)
 step "A cas writes a key. A second cas with the same expected value fails, because the value has changed."
 local bob <close> = client.connect("http://127.0.0.1:" .. node:port(), { client_id = "bob" })
 assert.is_true(bob:cas("greeting", "hello", "good day").ok)
-local refused = bob:cas("greeting", "hello", "good night")
+local refused = assert(bob:cas("greeting", "hello", "good night"))
 assert.are.equal(409, refused.status)
 assert.are.equal("cas_failed", refused.err_code)
 assert.are.equal("good day", bob:get("greeting").value)
@@ -40,7 +40,7 @@ step "Several keys are written in one request, read in one request, and listed i
 assert.is_true(alice:mput({ { key = "fruit/b", value = "2" }, { key = "fruit/a", value = "1" },
   { key = "fruit/c", value = "3" } }).ok)
 assert.are.same({ ["fruit/a"] = "1", ["fruit/c"] = "3" }, alice:mget({ "fruit/a", "fruit/c", "fruit/x" }).values)
-local page = alice:scan({ prefix = "fruit/", limit = 2 })
+local page = assert(alice:scan({ prefix = "fruit/", limit = 2 }))
 assert.are.equal(2, #page.entries)
 assert.are.same({ "fruit/a", "1" }, { page.entries[1].key, page.entries[1].value })
 assert.are.same({ "fruit/b", "2" }, { page.entries[2].key, page.entries[2].value })
@@ -48,15 +48,15 @@ assert.are.equal("fruit/b", page.next)
 assert.are.equal("fruit/c", alice:scan({ prefix = "fruit/", after = page.next }).entries[1].key)
 
 step "A delete is sent twice with the same seq. It is applied once, and both responses are equal."
-local deleted = bob:delete("fruit/a", { seq = 100 })
+local deleted = assert(bob:delete("fruit/a", { seq = 100 }))
 assert.are.equal(1, deleted.deleted)
-local again = bob:delete("fruit/a", { seq = 100 })
+local again = assert(bob:delete("fruit/a", { seq = 100 }))
 assert.are.equal(1, again.deleted)
 assert.are.equal("same", again.replay)
 assert.are.equal(2, alice:mdelete({ "fruit/a", "fruit/b", "fruit/c" }).deleted)
 
 step "The status shows that two keys remain, that the node is leader, and that all committed entries are applied."
-local status = alice:status()
+local status = assert(alice:status())
 assert.are.equal("leader", status.role)
 assert.are.equal(2, status.keys)
 assert.are.equal(2, status.clients)

@@ -40,6 +40,15 @@
 ---@field kv kvserver.Keys reads and writes keys, as `kv` does in the console
 ---@field net kvserver.Net the faults of the network
 ---@field history kvserver.History the operations of all clients
+---@field world kvserver.World
+---@field counts table<string, integer> the counters that the summary of the run shows
+---@field count fun(self: kvserver.Cluster, name: string, times?: integer) increases a counter
+---@field on_destroy fun(self: kvserver.Cluster, f: function) adds a clean-up, which must not wait
+
+---The environment of the nodes. Scenarios that test kvserver itself use its other fields, which can change.
+---@class kvserver.World
+---@field name string the value of --world, such as "sim"
+---@field [string] any
 
 ---@class kvserver.Node
 ---@field id string such as "n1"
@@ -109,9 +118,41 @@
 ---@alias kvserver.Changes { index: integer, changes: kvserver.Change[] }
 
 ---@class kvserver.Lock
+---@field name string the key of the lock
+---@field value string the value of this key
+---@field lease integer the lease of this key
 ---@field token integer increases with each new holder
+---@field keeper kvserver.Task renews the lock; a scenario cancels it to imitate a holder that has died
 ---@field is_held fun(self: kvserver.Lock): boolean
 ---@field release fun(self: kvserver.Lock): string? returns nil, or why the lock was lost
+
+-- ---- kvserver.client ----
+
+---The response to a request for keys or leases, also if the node has refused it.
+---@class kvserver.Reply
+---@field ok boolean whether the request has succeeded
+---@field status integer the HTTP status
+---@field err_code? string
+---@field err_msg? string
+---@field leader_hint? { leader_id: string, leader_addr: string }
+---@field index? integer
+---@field replay? "same"|"older"
+---@field op_id? string of an asynchronous write
+---@field value? string
+---@field values table<string, string> of mget
+---@field created? integer
+---@field modified? integer
+---@field deleted? integer
+---@field more? boolean
+---@field lease? integer
+---@field ttl_ms? integer
+---@field expires_in_ms? integer
+---@field succeeded? boolean
+---@field condition? integer
+---@field results? kvserver.OperationResult[]
+---@field entries kvserver.Entry[] of scan
+---@field next string of scan: "", or the option `after` for the next page
+---@field events kvserver.Changes[] of changes
 
 -- ---- admin scripts ----
 

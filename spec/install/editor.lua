@@ -8,6 +8,7 @@ local uv = require "luv"
 local SERVER <const> = os.getenv "KVSERVER_SPEC_LUALS" or "lua-language-server"
 local MODULES <const> = 'local kv, check = require "kvserver.scenario", require "kvserver.check"\n'
 local SCENARIO <const> = MODULES .. 'kv.scenario("s", {}, function(c)\n%s\nend)\n'
+local CLIENT <const> = 'local client = require "kvserver.client"\nlocal c <close> = client.connect "127.0.0.1:7001"\n%s'
 
 -- A frame -> lines in which `{{RIGHT|WRONG}}` marks a mistake.
 local MISTAKES <const> = {
@@ -25,6 +26,14 @@ local MISTAKES <const> = {
     'c.kv.cas("a", {{"0", |}}"1")',
     "assert(c:leader()):{{kill|kil}}()",
     "c.net:isolate({{c:leader()|'n1'}})", "c:node(1):kill { {{lose_unsynced|lose_unsync}} = true }",
+  },
+  [CLIENT] = {
+    'c:{{put|set}}("a", "1")', 'c:put("a", {{"1"|1}})', 'print(assert(c:get "a").{{value|vaule}})',
+    'client.connect("127.0.0.1:7001", { {{retry_ms|retry}} = 1 })', 'c:{{close|disconnect}}()',
+    'for _, entry in ipairs(assert(c:scan { prefix = "a" }).entries) do print(entry.{{key|name}}) end',
+    'assert(c:lock("a", { ttl = "1s" })):{{release|unlock}}()', 'c:lock("a", { {{wait|wiat}} = "1s" })',
+    'local lock <close> = assert(c:lock "a") print(lock.name, lock.{{token|fence}})',
+    'assert(c:watch "a"):{{next|recv}}()', 'for event in assert(c:watch "a") do print(event.{{changes|change}}) end',
   },
   ["%s"] = {
     "raft.{{peers|peer}}()", 'kv.put("a", "1", { {{ttl|tll}} = "1s" })', "print(kv.scan()[1].{{key|name}})",
@@ -65,6 +74,17 @@ describe("lua-language-server", function()
     end
     assert.is_true(#sources > 12)
     assert.same({}, findings(sources))
+  end)
+
+  it("finds nothing in the example scenarios", function()
+    local sources <const> = { directory.read_file "scenarios/programs/patroni.lua" }
+    for name in uv.fs_scandir_next, assert(uv.fs_scandir "scenarios") do
+      sources[#sources + 1] = name:find "%.lua$" and directory.read_file("scenarios/" .. name) or nil
+    end
+    assert.is_true(#sources > 30)
+    local wrong <const> = {}
+    for source, message in pairs(findings(sources)) do wrong[#wrong + 1] = source:match "[^\n]*" .. ": " .. message end
+    assert.equal("", table.concat(wrong, "\n"))
   end)
 
   it("finds each mistake, and nothing in its correction", function()
