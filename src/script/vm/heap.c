@@ -16,6 +16,7 @@ enum {
   STEP_BYTES = 16,        /* the sizes of blocks are multiples of this, and so are their addresses */
   SMALL_BYTES_MAX = 768,
   MALLOC_KEPT_BYTES = 16 << 20, /* restarts of simulated nodes reuse this memory without page faults */
+  HUGE_PAGE_BYTES = 2 << 20,
   GC_PAUSE_PERCENT = 300
 };
 
@@ -79,4 +80,10 @@ void heap_prefer_speed(lua_State *L) {
   (void)madvise(memory, ARENA_BYTES, MADV_HUGEPAGE); /* saves page faults */
   arena.memory = memory;
   arena.bytes = ARENA_BYTES;
+}
+
+void heap_prepare_forks(lua_State *L) {
+  lua_gc(L, LUA_GCCOLLECT);
+  memset(arena.freed, 0, sizeof arena.freed);
+  arena.used_bytes += HUGE_PAGE_BYTES - ((uintptr_t)arena.memory + arena.used_bytes) % HUGE_PAGE_BYTES;
 }

@@ -285,11 +285,15 @@ bool interrupt_pending(void) {
   return !atomic_load(&is_cleaning_up) && (atomic_load(&interrupts) > 0 || atomic_load(&ending_signal) != 0);
 }
 
+void parent_end_with(long parent) {
+  if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0) return;
+  if (getppid() != parent) _exit(1); /* the parent died before prctl */
+}
+
 void parent_follow(void) {
   struct bytes wanted = environment_get("KVSERVER_PARENT_PID");
   if (wanted.len == 0) return;
   long parent = strtol((const char *)wanted.data, NULL, 10);
   unsetenv("KVSERVER_PARENT_PID"); /* child processes must not inherit this variable */
-  if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0) return;
-  if (getppid() != parent) _exit(1); /* the parent died before prctl */
+  parent_end_with(parent);
 }

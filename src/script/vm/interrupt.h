@@ -57,5 +57,7 @@ void unfinished_forget(const char *path);
 /* If KVSERVER_PARENT_PID is set, makes the kernel kill this process when its parent dies. lua/kvserver/process.lua sets
  * this variable. */
 void parent_follow(void);
+/* Does the same for the parent with this pid, without the variable. */
+void parent_end_with(long parent);
 
 #endif

@@ -41,7 +41,10 @@ struct script_vm {
   bool closing;    /* shutdown has begun: callbacks, waits and new tasks are refused */
   bool finalizing; /* lua_close is running: new operations are refused, because they would never end */
   bool failed;     /* an error was reported, so the exit code must not be 0 */
-  int exit_code;   /* valid if `exiting` */
+  int exit_code;   /* valid if `exiting` or `finalizing` */
+  /* The end of the program runs all finalizers, but neither collects nor frees objects. A fork (forks.h) shares most
+   * of them with its parent, so the kernel would have to copy their pages. */
+  bool leaves_memory;
 };
 
 static inline struct script_vm *script_vm_of(lua_State *L) {
@@ -67,6 +70,8 @@ _Noreturn void script_exit(struct script_vm *vm);
 
 /* Makes `require` find the modules that are embedded in the program. */
 void preload_install(lua_State *L);
+/* Loads the code of these modules without running it, so that a later `require` only has to run it. */
+void preload_load_ahead(lua_State *L);
 /* Called from Lua with a module name. Returns the text of that embedded module; nil if it is missing or compiled. */
 int preload_text(lua_State *L);
 
