@@ -21,6 +21,14 @@ describe("a seed", function()
     assert.equal(0, done.code, done.stdout)
   end)
 
+  it("decides the metrics of a node, whose length has an effect on the run", function()
+    local code <const> = HEAD .. [[
+      kv.scenario("s", { nodes = 1 }, function(c) io.stderr:write(c:wait_leader():http("GET", "/metrics").body) end)]]
+    local metrics <const> = run(code, "--seed", "1").stderr
+    assert.matches("\nprocess_cpu_seconds_total ", metrics)
+    assert.equal(metrics, run(code, "--seed", "1").stderr)
+  end)
+
   for _, world in ipairs { "sim", "inproc" } do
     it("decides the random numbers and the order of pairs, also outside the scenario, in " .. world, function()
       local code <const> = "local drawn = math.random(1 << 40)\n" .. HEAD .. [[

@@ -235,15 +235,27 @@ static bool read_proc(const char *path, char text[PROC_TEXT_MAX]) {
   return got > 0;
 }
 
-static void write_memory(struct buffer *out) {
+struct process_figures { /* 0: unknown */
+  uint64_t resident_bytes, virtual_bytes, cpu_us, open_files, open_files_max, start_us;
+};
+
+/* The length of a response has an effect on a simulated run, so the figures of the real process must not enter it. */
+static const struct process_figures simulated_process = {.resident_bytes = 16 << 20,
+                                                         .virtual_bytes = 128 << 20,
+                                                         .cpu_us = 123456,
+                                                         .open_files = 16,
+                                                         .open_files_max = 65536,
+                                                         .start_us = 1700000000250000};
+
+static void read_memory(struct process_figures *figures) {
   char text[PROC_TEXT_MAX];
   char *at = text;
   if (!read_proc("/proc/self/statm", text)) return;
   uint64_t total = strtoull(at, &at, 10); /* in pages */
   uint64_t resident = strtoull(at, &at, 10);
   uint64_t page_bytes = (uint64_t)sysconf(_SC_PAGESIZE);
-  metrics_gauge(out, "process_resident_memory_bytes", "Resident memory of the process.", resident * page_bytes);
-  metrics_gauge(out, "process_virtual_memory_bytes", "Virtual memory of the process.", total * page_bytes);
+  figures->resident_bytes = resident * page_bytes;
+  figures->virtual_bytes = total * page_bytes;
 }
 
 static uint64_t count_open_files(void) {
@@ -264,36 +276,46 @@ static uint64_t clock_us(clockid_t clock) {
   return (uint64_t)now.tv_sec * US_PER_SECOND + (uint64_t)now.tv_nsec / 1000;
 }
 
-static void write_start_time(struct buffer *out) {
+static uint64_t read_start_us(void) {
   char text[PROC_TEXT_MAX];
-  if (!read_proc("/proc/self/stat", text)) return;
+  if (!read_proc("/proc/self/stat", text)) return 0;
   const char *field = strrchr(text, ')'); /* the second field, a name in parentheses, can contain any character */
   for (int i = 2; field != NULL && i < START_TIME_FIELD; i++)
     field = strchr(field + 1, ' ');
-  if (field == NULL) return;
+  if (field == NULL) return 0;
   uint64_t tick_us = US_PER_SECOND / (uint64_t)sysconf(_SC_CLK_TCK);
   uint64_t boot_us = clock_us(CLOCK_REALTIME) - clock_us(CLOCK_BOOTTIME);
   uint64_t start_us = boot_us + strtoull(field, NULL, 10) * tick_us;
   /* The two clocks are not read at the same moment, so start_us varies between calls. Rounding to ticks hides this. */
-  metrics_family(out, "process_start_time_seconds", METRIC_GAUGE, "Process start time, in seconds since 1970.");
-  metrics_seconds(out, "process_start_time_seconds", NULL, (start_us + tick_us / 2) / tick_us * tick_us);
+  return (start_us + tick_us / 2) / tick_us * tick_us;
 }
 
-static void write_process(struct buffer *out) {
+static struct process_figures read_process(void) {
+  struct process_figures figures = {.open_files = count_open_files(), .start_us = read_start_us()};
   struct rusage usage;
   struct rlimit limit;
-  write_memory(out);
+  read_memory(&figures);
   if (getrusage(RUSAGE_SELF, &usage) == 0) {
     uint64_t s = (uint64_t)usage.ru_utime.tv_sec + (uint64_t)usage.ru_stime.tv_sec;
-    uint64_t us = (uint64_t)usage.ru_utime.tv_usec + (uint64_t)usage.ru_stime.tv_usec;
-    metrics_family(out, "process_cpu_seconds_total", METRIC_COUNTER, "CPU time of the process, user and system.");
-    metrics_seconds(out, "process_cpu_seconds_total", NULL, s * US_PER_SECOND + us);
+    figures.cpu_us = s * US_PER_SECOND + (uint64_t)usage.ru_utime.tv_usec + (uint64_t)usage.ru_stime.tv_usec;
   }
-  uint64_t open_files = count_open_files();
-  if (open_files > 0) metrics_gauge(out, "process_open_fds", "Open file descriptors.", open_files);
-  if (getrlimit(RLIMIT_NOFILE, &limit) == 0)
-    metrics_gauge(out, "process_max_fds", "Limit for open file descriptors.", limit.rlim_cur);
-  write_start_time(out);
+  if (getrlimit(RLIMIT_NOFILE, &limit) == 0) figures.open_files_max = limit.rlim_cur;
+  return figures;
+}
+
+static void write_process(struct process_figures figures, struct buffer *out) {
+  if (figures.virtual_bytes > 0) {
+    metrics_gauge(out, "process_resident_memory_bytes", "Resident memory of the process.", figures.resident_bytes);
+    metrics_gauge(out, "process_virtual_memory_bytes", "Virtual memory of the process.", figures.virtual_bytes);
+  }
+  metrics_family(out, "process_cpu_seconds_total", METRIC_COUNTER, "CPU time of the process, user and system.");
+  metrics_seconds(out, "process_cpu_seconds_total", NULL, figures.cpu_us);
+  if (figures.open_files > 0) metrics_gauge(out, "process_open_fds", "Open file descriptors.", figures.open_files);
+  if (figures.open_files_max > 0)
+    metrics_gauge(out, "process_max_fds", "Limit for open file descriptors.", figures.open_files_max);
+  if (figures.start_us == 0) return;
+  metrics_family(out, "process_start_time_seconds", METRIC_GAUGE, "Process start time, in seconds since 1970.");
+  metrics_seconds(out, "process_start_time_seconds", NULL, figures.start_us);
 }
 
 void metrics_write(const struct metrics_sources *sources, struct buffer *out) {
@@ -316,5 +338,5 @@ void metrics_write(const struct metrics_sources *sources, struct buffer *out) {
                   sources->hooks->errors);
   metrics_counter(out, "kvserver_hook_restarts_total", "Restarts of the process of the hooks after a failure.",
                   sources->hooks->restarts);
-  write_process(out);
+  write_process(sources->is_simulated ? simulated_process : read_process(), out);
 }

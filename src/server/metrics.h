@@ -23,6 +23,7 @@ struct metrics_sources {
   const struct wal_metrics *log; /* NULL: in memory */
   const struct hook_metrics *hooks;
   bool stopping;
+  bool is_simulated;
 };
 
 void metrics_write(const struct metrics_sources *sources, struct buffer *out);
