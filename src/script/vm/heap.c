@@ -17,7 +17,8 @@ enum {
   SMALL_BYTES_MAX = 768,
   MALLOC_KEPT_BYTES = 16 << 20, /* restarts of simulated nodes reuse this memory without page faults */
   HUGE_PAGE_BYTES = 2 << 20,
-  GC_PAUSE_PERCENT = 300
+  GC_PAUSE_PERCENT = 300,
+  GC_FIRST_PAUSE_PERCENT = 1000 /* in a fork; a collection changes all old pages, so short runs should need none */
 };
 
 static struct {
@@ -83,7 +84,9 @@ void heap_prefer_speed(lua_State *L) {
 }
 
 void heap_prepare_forks(lua_State *L) {
+  lua_gc(L, LUA_GCSETPAUSE, GC_FIRST_PAUSE_PERCENT);
   lua_gc(L, LUA_GCCOLLECT);
+  lua_gc(L, LUA_GCSETPAUSE, GC_PAUSE_PERCENT);
   memset(arena.freed, 0, sizeof arena.freed);
   arena.used_bytes += HUGE_PAGE_BYTES - ((uintptr_t)arena.memory + arena.used_bytes) % HUGE_PAGE_BYTES;
 }
