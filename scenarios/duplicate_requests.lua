@@ -6,6 +6,8 @@
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
+local options <const> = { nodes = 3, timeout = "60s", needs = { "kvserver" } }
+
 -- `client` writes a key, and then a second client overwrites the key. Returns a function that retries the first write
 -- and checks that the value does not change.
 local function write_and_overwrite(c, client)
@@ -20,7 +22,7 @@ local function write_and_overwrite(c, client)
   end
 end
 
-kv.scenario("a retried request is applied only once", { nodes = 3, timeout = "60s" }, function(c)
+kv.scenario("a retried request is applied only once", options, function(c)
   kv.always("raft safety", check.raft(c))
   local first <const> = c:wait_leader()
   local client = c:client()
@@ -45,7 +47,7 @@ kv.scenario("a retried request is applied only once", { nodes = 3, timeout = "60
   check_repeated_write()
 end)
 
-kv.scenario("a request that is retried at the next leader is applied only once", { nodes = 3, timeout = "60s" },
+kv.scenario("a request that is retried at the next leader is applied only once", options,
   function(c)
     kv.always("raft safety", check.raft(c))
     local load = c:load { clients = 12, keys = 2, mix = { put = 4, cas = 2, get = 6 }, think = "30ms", timeout = "20s" }

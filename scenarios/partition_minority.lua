@@ -5,7 +5,9 @@
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
-kv.scenario("in a partition, only the majority makes progress", { nodes = 5, timeout = "60s" }, function(c)
+local options <const> = { nodes = 5, timeout = "60s", needs = { "kvserver" } } -- plain Raft has no PreVote
+
+kv.scenario("in a partition, only the majority makes progress", options, function(c)
   kv.always("raft safety", check.raft(c))
   local old <const> = c:wait_leader()
   local minority <const> = { old, c:followers()[1] }

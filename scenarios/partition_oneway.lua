@@ -9,6 +9,9 @@
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
+-- Plain Raft has neither PreVote nor CheckQuorum.
+local options <const> = { nodes = 3, timeout = "60s", needs = { "kvserver" } }
+
 local function block_messages_to(c, node)
   for _, other in ipairs(c:others(node)) do c.net:oneway(other, node) end
 end
@@ -20,7 +23,7 @@ local function check_all(c, load)
   check.same_state(c)
 end
 
-kv.scenario("a follower that receives nothing does not cause an election", { nodes = 3, timeout = "60s" }, function(c)
+kv.scenario("a follower that receives nothing does not cause an election", options, function(c)
   kv.always("raft safety", check.raft(c))
   local leader <const> = c:wait_leader()
   local term <const> = leader:status().term
@@ -41,7 +44,7 @@ kv.scenario("a follower that receives nothing does not cause an election", { nod
   check_all(c, load)
 end)
 
-kv.scenario("a leader that receives nothing steps down", { nodes = 3, timeout = "60s" }, function(c)
+kv.scenario("a leader that receives nothing steps down", options, function(c)
   kv.always("raft safety", check.raft(c))
   local deaf <const> = c:wait_leader()
   local load = c:load { clients = 4, keys = 8 }

@@ -10,7 +10,9 @@ local function way(response)
   return table.concat(steps, ", ")
 end
 
-kv.scenario("a follower redirects writes to the leader", { nodes = 3, timeout = "60s" }, function(c)
+local options <const> = { nodes = 3, timeout = "60s", needs = { "kvserver" } }
+
+kv.scenario("a follower redirects writes to the leader", options, function(c)
   kv.always("raft safety", check.raft(c))
   local leader <const> = c:wait_leader()
   local follower <const>, other <const> = table.unpack(c:followers())

@@ -13,7 +13,11 @@ local function read_until(client, done)
   until done(response)
 end
 
-kv.scenario("an isolated leader answers no linearizable read", { nodes = 3, timeout = "60s", needs = { "net.cut" } },
+local function needs(...)
+  return { nodes = 3, timeout = "60s", needs = { "linearizable_reads", ... } }
+end
+
+kv.scenario("an isolated leader answers no linearizable read", needs("net.cut", "local_reads"),
   function(c)
     kv.always("raft safety", check.raft(c))
     local old <const> = c:wait_leader()
@@ -46,7 +50,7 @@ kv.scenario("an isolated leader answers no linearizable read", { nodes = 3, time
     assert.equal("new", c:client { via = old }:get("k").value)
   end)
 
-kv.scenario("a leader that was paused returns no stale value", { nodes = 3, timeout = "60s", needs = { "pause" } },
+kv.scenario("a leader that was paused returns no stale value", needs "pause",
   function(c)
     kv.always("raft safety", check.raft(c))
     local old <const> = c:wait_leader()

@@ -51,7 +51,8 @@ function check.availability(history, options) end
 ---@field [string] kvserver.unknown_option
 
 --- `check.same_state(c, {within="30s"})`: Checks that all running members reach the same index, and have the same state
---- at this index. No client may write during this check. Needs two running members.
+--- at this index. No client may write during this check. Needs two running members. For another server, compares the
+--- keys of the history at each node.
 ---@param c kvserver.Cluster
 ---@param options? kvserver.check.same_state.options
 ---@return boolean
@@ -61,7 +62,8 @@ function check.same_state(c, options) end
 --- condition only checks their status, every 20 to 50 ms. The simulator checks the following guarantees after every
 --- event. A term has at most one leader. A leader only appends to its log, and has all committed entries. The logs
 --- match. An index has only one command. No index decreases. Votes and acknowledgements are durable. Acknowledged
---- writes are kept, and are applied once. If nobody calls the condition, the scenario checks it by itself.
+--- writes are kept, and are applied once. If nobody calls the condition, the scenario checks it by itself. Another
+--- server must show its terms.
 --- * returns function
 ---@param c kvserver.Cluster
 ---@return function

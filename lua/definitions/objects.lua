@@ -211,3 +211,36 @@ function on(event, prefix, hook) end
 ---@param hook function
 ---@overload fun(interval: kvserver.duration, hook: function)
 function every(interval, options, hook) end
+
+---@class kvserver.ServerPort
+---@field host string where the node must listen
+---@field port integer
+---@field address string the HOST:PORT at which the other nodes reach it
+
+---@class kvserver.ServerPeer
+---@field id string
+---@field address string HOST:PORT
+---@field ports table<string, { address: string }>
+
+--- The argument of `command` in the description of a server.
+---@class kvserver.ServerNode: kvserver.ServerPort
+---@field id string "n1" to "nN"
+---@field data string an empty folder that survives the restarts of the node
+---@field peers kvserver.ServerPeer[] the other nodes
+---@field ports table<string, kvserver.ServerPort> the further ports that the description asks for
+---@field snapshot_threshold? integer a small number if the scenario wants snapshots
+
+---@class kvserver.ServerOperation
+---@field key string
+---@field value string
+---@field expected string for cas; "" stands for a missing key
+---@field keys string[] for mget and mdelete
+---@field entries { key: string, value: string }[] for mput
+---@field client_id? string
+---@field seq? integer
+
+---@class kvserver.ServerResponse: kvserver.Response
+---@field json any the decoded body
+
+---@alias kvserver.ServerHttp fun(method: string, path: string, body?: string|table, headers?: table): kvserver.ServerResponse
+---@alias kvserver.ServerOutcome "ok"|"redirect"|"fail"|"unknown"

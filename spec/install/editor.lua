@@ -35,6 +35,10 @@ local MISTAKES <const> = {
     'local lock <close> = assert(c:lock "a") print(lock.name, lock.{{token|fence}})',
     'assert(c:watch "a"):{{next|recv}}()', 'for event in assert(c:watch "a") do print(event.{{changes|change}}) end',
   },
+  ['return require("kvserver.servers").kv { %s }'] = {
+    "command = function(node) return { node.{{port|prot}} } end", "{{memory|memroy}} = true",
+    'reads = "{{stale|old}}"', 'put = function(http, op) return http("PUT", op.{{key|kee}}).json and "ok" or "fail" end',
+  },
   ["%s"] = {
     "raft.{{peers|peer}}()", 'kv.put("a", "1", { {{ttl|tll}} = "1s" })', "print(kv.scan()[1].{{key|name}})",
     'on("{{leader|leeder}}", function() end)', 'every({{"1s"|1}}, function() end)', "print(status().{{role|rol}})",
@@ -67,7 +71,7 @@ end
 describe("lua-language-server", function()
   it("finds nothing in the examples of the manual", function()
     local sources <const> = {}
-    for name in ("../../README scenarios busted console hooks configuration request-faults"):gmatch "%S+" do
+    for name in ("../../README scenarios busted console hooks configuration request-faults testing-servers"):gmatch "%S+" do
       for code in examples.open("src/manual/" .. name .. ".md").text:gmatch "\n```lua\n(.-)```" do
         sources[#sources + 1] = code
       end

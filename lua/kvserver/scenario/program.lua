@@ -6,7 +6,7 @@ local mistake = require "kvserver.base.mistake"
 local outputs = require "kvserver.scenario.program.output"
 local owners = require "kvserver.scenario.program.owners"
 local ports = require "kvserver.scenario.program.ports"
-local processes = require "kvserver.scenario.program.processes"
+local processes = require "kvserver.world.processes"
 local relay = require "kvserver.scenario.program.relay"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
@@ -63,6 +63,7 @@ end
 
 local function programs_of(cluster)
   if cluster.programs then return cluster.programs end
+  cluster:need "kvserver"
   local all <const> = { cluster = cluster, list = {}, outside = fault.sender "outside" }
   local recorder <const>, faults <const> = traffic.of(cluster), fault.of(cluster)
   all.ports = ports.open(cluster, function(node, tcp)

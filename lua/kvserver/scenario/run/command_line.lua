@@ -53,7 +53,8 @@ function M.begin(path, given)
   M.seed, M.has_seed = seed or math.random(SEED_MAX), seed ~= nil
   math.randomseed(M.seed)
   if not M.has_scenarios then return end
-  leave_file = require("kvserver.scenario.run.sandbox").enter_file((M.find "world" or "sim") == "sim")
+  local is_virtual <const> = (M.find "world" or "sim") == "sim" and not M.find "server"
+  leave_file = require("kvserver.scenario.run.sandbox").enter_file(is_virtual)
 end
 
 --- Ends the top level of the script.

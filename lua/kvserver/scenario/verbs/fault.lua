@@ -327,6 +327,7 @@ end
 -- @tparam table spec.client only the requests of this program or client
 -- @return the fault. Its field `text` tells what it has done
 function M.new(cluster, spec)
+  cluster:need "kvserver"
   local kind <const> = kinds[spec.kind]
   for _, option in ipairs { "after", "lasts", "node" } do
     if spec[option] and kind.takes ~= option then

@@ -178,9 +178,8 @@ function Net:partition(groups)
   self.cluster:expect_effect("partition", function() return "it cut no link between running nodes" end)
 end
 
---- Ends the cut of one direction of a link.
--- @param from the sender
--- @param to the receiver
+--- Lets the messages from a to b arrive again. All other cuts stay.
+-- @verb c.net:reconnect(a, b)
 function Net:reconnect(from, to)
   if is_cut(self, from, to) then self.cluster.log("%s receives messages from %s again", to.id, from.id) end
   self.cuts[from.id .. " " .. to.id] = nil

@@ -17,10 +17,14 @@ M.faults = {}
 local faults <const> = M.faults
 
 function faults.kill(self, options)
+  if not self.cluster:can "restart" then
+    self.cluster:log_once "a node of this server cannot restart, so the nemesis pauses it instead of killing it"
+    return faults.pause(self)
+  end
   local node <const> = claim(self)
   if not node then return nil end
   self.describe(options.keep and "%s is killed" or "%s loses power", node.id)
-  node:kill { lose_unsynced = not options.keep and self.cluster:can "lose_unsynced" }
+  node:kill { lose_unsynced = not options.keep and (self.cluster:can "lose_unsynced" or not self.cluster.is_kvserver) }
   return function()
     if not node.is_spare then node:start() end -- the scenario can remove a node that is down
   end, node

@@ -1,4 +1,4 @@
---- Reserves ports for the commands of one run of `kvserver --test`.
+--- Reserves ports for the commands of one run of `kvserver --test`, or for the nodes of another server.
 --
 --     local ports <close> = free_ports.reserve(8)  --> { 20016, 20017, ... }
 --
@@ -60,7 +60,7 @@ function M.reserve(count)
       block.guard:close()
     end
   end
-  mistake.raise(("--test: found no %d free ports in a row between %d and %d"):format(count, first, last))
+  mistake.raise(("found no %d free ports in a row between %d and %d"):format(count, first, last))
 end
 
 return M

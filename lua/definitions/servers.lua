@@ -1,0 +1,82 @@
+---@meta kvserver.servers
+-- `make reference` generates this file.
+
+---@class kvserver.Server.ports
+---@field same_port? boolean
+---@field udp? boolean
+---@field [string] kvserver.unknown_option
+
+---@class kvserver.Server
+---@field cas? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
+---@field command? fun(node: kvserver.ServerNode): (string|number)[]
+--- true: the server applies a write with the same `client_id` and `seq` only once, so clients retry it
+---@field deduplicates? boolean
+---@field delete? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
+--- more environment variables; false removes one. Those for HTTP proxies are removed
+---@field env? table<string, string|number|boolean>
+---@field get? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
+--- true: the server has the routes and redirects of the specification
+---@field kv_api? boolean
+---@field local_get? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
+---@field mdelete? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
+--- true: a node loses its data when it ends. A scenario that restarts one is skipped, and a nemesis pauses it instead
+---@field memory? boolean
+---@field mget? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
+---@field mput? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
+--- further ports, such as `{ raft = {} }`. Each has `host`, `port` and `address` in `node.ports.raft`, and `address` in
+--- `peer.ports.raft`. With `same_port = true`, only the host of `address` differs; with `udp = true`, datagrams from
+--- this port are relayed, too
+---@field ports? table<string, kvserver.Server.ports>
+---@field put? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
+--- `"stale"`: a read can return an old value, so the checks ignore it. `c.kv` and the final reads of checks first write
+--- a key, and wait until the node shows it
+---@field reads? "linearizable"|"stale"
+---@field ready? (fun(http: kvserver.ServerHttp): boolean)|false
+--- added to each time limit, as with `--slack`; for a server with slow elections
+---@field slack? kvserver.duration
+--- the time until a node must listen
+---@field start_within? kvserver.duration
+---@field status? (fun(http: kvserver.ServerHttp): table|false|nil)|false
+--- true: a node can return with an empty folder, after `n:wipe()`
+---@field wipe? boolean
+---@field [string] kvserver.unknown_option
+
+---@class kvserver.servers
+local servers = {}
+
+--- Describes a server with the HTTP API of the specification.
+---@param fields? kvserver.Server
+---@return kvserver.Server
+function servers.kv(fields) end
+
+--- Describes etcd, whose program `etcd` comes from PATH.
+---@param fields? kvserver.Server
+---@return kvserver.Server
+function servers.etcd(fields) end
+
+--- Describes Consul, whose program `consul` comes from PATH.
+---@param fields? kvserver.Server
+---@return kvserver.Server
+function servers.consul(fields) end
+
+--- Describes any other server with an HTTP API.
+---@param fields? kvserver.Server
+---@return kvserver.Server
+function servers.http(fields) end
+
+--- Percent-encodes a text for a path or a query.
+---@param text string
+---@return string
+function servers.escape(text) end
+
+--- Encodes bytes as base64.
+---@param bytes string
+---@return string
+function servers.to_base64(bytes) end
+
+--- Decodes base64. Raises an error for any other text.
+---@param text string
+---@return string
+function servers.from_base64(text) end
+
+return servers

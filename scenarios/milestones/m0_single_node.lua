@@ -1,0 +1,65 @@
+-- Milestone 0: one node stores keys behind its HTTP API. The scenarios fail if it loses a key, applies a repeated
+-- request twice, accepts broken JSON, or ignores SIGTERM.
+local kv = require "kvserver.scenario"
+local steps = require "lib.steps"
+
+local rule = steps.rule
+
+local function options(needs)
+  return steps.options { nodes = 1, needs = needs }
+end
+
+kv.scenario("milestone 0: a node stores and deletes keys", options(), function(c)
+  local test = steps.begin(c)
+  rule(c, "GET returns the value of the last PUT, and reports a missing key", function()
+    test:write("color", "red")
+    test:write("color", "green")
+    test:expect { color = "green", never_written = false }
+  end)
+  rule(c, "DELETE removes a key, and succeeds for a missing one", function()
+    local client = c:client { timeout = steps.WITHIN }
+    assert(client:delete("color").ok and client:delete("never_written").ok, "a DELETE was not acknowledged")
+    test:expect { color = false }
+  end)
+end)
+
+kv.scenario("milestone 0: a batch covers all its keys", options { "kv_api" }, function(c)
+  local test, client = steps.begin(c), c:client { read = "stale", timeout = steps.WITHIN }
+  rule(c, "mput sets all its entries", function()
+    local entries = { { key = "a", value = "1" }, { key = "b", value = "2" }, { key = "c", value = "3" } }
+    assert(client:mput(entries).ok, "mput was not acknowledged")
+    test:expect { a = "1", b = "2", c = "3" }
+  end)
+  rule(c, "mget returns the values of its keys", function()
+    local result = client:mget { "a", "c" }
+    assert(result.ok, "mget has failed")
+    assert.same({ a = "1", c = "3" }, result.values)
+  end)
+  rule(c, "mdelete removes its keys, and no others", function()
+    assert(client:mdelete({ "a", "b" }).ok, "mdelete was not acknowledged")
+    test:expect { a = false, b = false, c = "3" }
+  end)
+end)
+
+kv.scenario("milestone 0: a repeated request changes nothing", options { "deduplication" }, function(c)
+  local test = steps.begin(c)
+  rule(c, "a request whose client_id and seq were seen before gets the stored reply, and is not applied", function()
+    local repeat_first = test:write_and_overwrite "once"
+    repeat_first()
+    test:expect { once = "second" }
+  end)
+end)
+
+kv.scenario("milestone 0: bad input gets the status 400", options { "kv_api" }, function(c)
+  local test = steps.begin(c)
+  rule(c, "a body that is not JSON gets the status 400, and changes nothing", function()
+    local response = assert(c:node(1):http("PUT", "/kv/broken", { body = '{"value":' }))
+    assert(response.status == 400, "the status is " .. response.status)
+    test:expect { broken = false }
+  end)
+end)
+
+kv.scenario("milestone 0: a node stops on SIGTERM", options(), function(c)
+  steps.begin(c)
+  rule(c, "a node shuts down on SIGTERM", function() c:node(1):stop() end)
+end)
