@@ -37,7 +37,8 @@ local MISTAKES <const> = {
   },
   ['return require("kvserver.servers").kv { %s }'] = {
     "command = function(node) return { node.{{port|prot}} } end", "{{memory|memroy}} = true",
-    'reads = "{{stale|old}}"', 'put = function(http, op) return http("PUT", op.{{key|kee}}).json and "ok" or "fail" end',
+    'reads = "{{stale|old}}"',
+    'put = function(http, op) return http("PUT", op.{{key|kee}}).json and "ok" or "fail" end',
   },
   ["%s"] = {
     "raft.{{peers|peer}}()", 'kv.put("a", "1", { {{ttl|tll}} = "1s" })', "print(kv.scan()[1].{{key|name}})",
@@ -71,7 +72,8 @@ end
 describe("lua-language-server", function()
   it("finds nothing in the examples of the manual", function()
     local sources <const> = {}
-    for name in ("../../README scenarios busted console hooks configuration request-faults testing-servers"):gmatch "%S+" do
+    local names <const> = "../../README scenarios busted console hooks configuration request-faults testing-servers"
+    for name in names:gmatch "%S+" do
       for code in examples.open("src/manual/" .. name .. ".md").text:gmatch "\n```lua\n(.-)```" do
         sources[#sources + 1] = code
       end

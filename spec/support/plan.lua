@@ -7,6 +7,8 @@ local M = {}
 
 --- Files that wait for real time during most of their run, slowest first.
 M.WAITING = {
+  "external/milestones", "external/milestones_without_status", "external/verdicts", "external/misfits",
+  "external/relays",
   "scenario/newcomer", "httpapi/recipes", "ctl/exit_codes", "console/lock", "world/nodes", "torture/torture",
   "server/security", "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "world/end",
   "manual/tour", "server/member", "console/restart", "manual/cluster", "hooks/hooks", "scenario/waiting",
@@ -26,7 +28,7 @@ M.BUSY = {
 M.WITHOUT_OWN_C = {
   "bench/", "install/", "lint/", "manual/", "mutants/", "soak/", "support/", "lab/lessons", "lab/session",
   "scenario/campaign", "scenario/runner", "scenario/shrink", "scenario/newcomer", "scenario/seed",
-  "testing_programs/fencing",
+  "testing_programs/fencing", "external/",
 }
 
 --- The only files that ThreadSanitizer runs. In them, the loop shares data with the log thread, the workers, the

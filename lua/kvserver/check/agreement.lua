@@ -39,7 +39,7 @@ end
 -- @tparam {node,...} nodes
 -- @tparam {string,...} keys
 -- @tparam string within
-function M.await_agreement(cluster, nodes, keys, within)
+function M.await(cluster, nodes, keys, within)
   local at, why = 1, nil
   cluster:await(within, function() return "the nodes have not reached the same state", why end, function()
     while keys[at] do

@@ -1,0 +1,9 @@
+local external = require "spec.support.external"
+
+describe("the milestones", function()
+  it("pass on a server without a status, except that its snapshot cannot be seen", function()
+    local output <const> = external.milestones(false)
+    assert.matches("\n%d%d passed, 0 failed, 1 undecided, 0 skipped\n$", output)
+    assert.matches("\nUNDECIDED: milestone 5", output)
+  end)
+end)
