@@ -8,7 +8,7 @@
 -- coroutine in a task, can call functions that wait, such as `sleep` or an HTTP request. In a libuv callback, these
 -- functions raise an error. A task that computes for a long time is preempted, so that other tasks can run.
 --
--- In a simulated scenario that has called c:connect, the tasks run in the simulation, and use its clock.
+-- In a scenario, the tasks end with it, and an error that nobody joins fails it. In sim, they also use its clock.
 local loop = require "kvserver.loop"
 
 local M = {}

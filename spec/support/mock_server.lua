@@ -23,10 +23,8 @@ local PATH <const> = uv.fs_realpath "spec/support/mock_server.lua"
 -- @tparam table node
 -- @treturn table
 function M.command(traits, node)
-  return {
-    "sh", "-c", '"$@"; exit $?', "sh", process.self(), "-e",
-    ("dofile(%q).serve(%q)"):format(PATH, json.encode { traits = traits, node = node }),
-  }
+  local code <const> = ("dofile(%q).serve(%q)"):format(PATH, json.encode { traits = traits, node = node })
+  return { "sh", "-c", 'printf %s "$1" | "$0" -', process.self(), code }
 end
 
 --- Returns a description.

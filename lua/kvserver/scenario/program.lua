@@ -93,7 +93,7 @@ end
 -- @verb c:endpoints()
 -- @treturn {string,...} HOST:PORT for each node, in the order of c:nodes()
 function M.endpoints(cluster)
-  if cluster.world.hosting then cluster.world.hosting:take_waits() end
+  cluster.world.hosting:take_waits()
   return programs_of(cluster).ports:addresses()
 end
 

@@ -12,6 +12,7 @@
 local active_faults = require "kvserver.world.active_faults"
 local cluster = require "kvserver.cluster"
 local files = require "kvserver.base.files"
+local host = require "kvserver.world.host"
 local json = require "kvserver.json"
 local options = require "kvserver.node.options"
 local recorder = require "kvserver.world.recorder"
@@ -77,6 +78,7 @@ function M.open(class, spec, own)
   self.random = sim.prng(self.seed + FLIP_SEED_OFFSET)
   self.requests = requests.new(self.addresses, function(id) return self.console_tokens[id] end)
   self.active = active_faults.new(function(...) return self:pass_on(...) end)
+  self.hosting = host.new(self)
   self.recorder = spec.record and recorder.new(self) or nil
   return self
 end
@@ -204,6 +206,7 @@ function World.follow_wall_clock() end
 
 function World:close_shared()
   self.tasks:close()
+  self.hosting:close()
   self.requests:close()
   socket.reset_all(self)
 end
