@@ -12,7 +12,9 @@ kv.scenario("milestone 1: a follower redirects writes", steps.options { needs = 
       for _, node in ipairs(c:nodes()) do
         local result = c:client { via = node, timeout = "1s" }:put(node.id, "hello")
         if not result.ok then why = ("a write to %s ends with %s"):format(node.id, result.err_code) end
-        if result.ok and leader and result.node ~= leader then why = leader .. " and " .. result.node .. " accept it" end
+        if result.ok and leader and result.node ~= leader then
+          why = ("both %s and %s accept a write"):format(leader, result.node)
+        end
         leader = leader or result.ok and result.node
       end
       return not why, why
