@@ -97,11 +97,11 @@ describe("completion", function()
     for _, before in ipairs { { "--script", "script.lua" }, { "--script", "=", "script.lua" }, { "script.lua" } } do
       local at <const> = #before + 1
       before[at] = "--se"
-      assert.same({ "--seed", "--seeds" }, complete(before))
+      assert.same({ "--seed", "--seeds", "--server" }, complete(before))
       before[at] = "--mem"
       assert.same({}, complete(before))
     end
-    assert.same({ "child", "inproc", "sim" }, complete { "script.lua", "--quiet", "--world", "" })
+    assert.same({ "child", "external", "inproc", "sim" }, complete { "script.lua", "--quiet", "--world", "" })
     assert.same({ "--world" }, complete { "script.lua", "--only", "x", "--w" })
     assert.same({}, complete({ "script.lua", "--seeds", "" }, home.path))
     assert.same({ "data" }, complete({ "script.lua", "--report", "" }, home.path))

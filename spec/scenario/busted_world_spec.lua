@@ -71,7 +71,7 @@ describe("KVSERVER_WORLD", function()
     for _, source in ipairs { 'kv.scenario("a", {}, function() end)', 'it("a", function() kv.cluster() end)' } do
       local done <const> = busted("real", source)
       assert.equal(1, done.code)
-      assert.matches("KVSERVER_WORLD: expected sim, inproc or child, got real", done.stdout)
+      assert.matches("KVSERVER_WORLD: expected sim, inproc, child or external, got real", done.stdout)
     end
   end)
 end)

@@ -5,6 +5,7 @@
 --
 -- The traits: has_leader (the others redirect writes to n1), status (the JSON of GET /status at n1), fails_once (the
 -- first write of the key `a` is applied, and gets 500), text (each response), is_mute (no response).
+-- On SIGTERM, a node creates the file `stopped` in its folder, and ends.
 -- `POST /send` with the body "ID TEXT" sends `POST /note` to a peer, and answers when the peer does; /forget does not
 -- wait, and closes the connection.
 local httpclient = require "kvserver.httpclient"
@@ -77,6 +78,10 @@ function M.serve(text)
   local server <const> = assert(require("kvserver.httpserver").open { port = given.node.port })
   io.stdout:setvbuf "line"
   print("pid " .. math.tointeger(uv.os_getpid()))
+  uv.new_signal():start("sigterm", function()
+    io.open(given.node.data .. "/stopped", "w"):close()
+    os.exit(0)
+  end)
   while true do
     local request <const> = server:accept()
     print(("%s %s %s"):format(request.method, request.path, request.body))

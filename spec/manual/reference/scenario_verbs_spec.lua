@@ -51,11 +51,11 @@ describe(reference.PATH, function()
     local named = {
       ["kv.finish"] = true, ["c.await"] = true, ["c.log_leader"] = true, ["c.count"] = true, ["client.changes"] = true,
       ["c.at_end"] = true, ["c.run_last_steps"] = true, ["c.on_destroy"] = true, ["c.discard"] = true,
-      ["c.net.mute"] = true, ["client.leave_node"] = true, ["c.net.reconnect"] = true, ["c.add_doubt"] = true,
+      ["c.net.mute"] = true, ["client.leave_node"] = true, ["c.set_slack"] = true, ["c.add_doubt"] = true,
       ["c.member_nodes"] = true, ["c.check_deaths"] = true, ["n.check_alive"] = true, ["n.check_crash"] = true,
       ["c.expect_effect"] = true, ["c.log_deaths"] = true, ["c.net.temporarily"] = true,
       ["c.net.note_cut"] = true, ["c.expect_sync"] = true, ["c.log_once"] = true, ["c.working_leader"] = true,
-      ["c.net.expect_messages"] = true, ["c.net.has_contact"] = true,
+      ["c.net.expect_messages"] = true, ["c.net.has_contact"] = true, ["c.known_leader"] = true,
     }
     for _, verb in ipairs(reference.verbs()) do named[verb.owner .. "." .. verb.name] = true end
     for name, owner in pairs(owners(c)) do

@@ -24,7 +24,7 @@ function faults.kill(self, options)
   local node <const> = claim(self)
   if not node then return nil end
   self.describe(options.keep and "%s is killed" or "%s loses power", node.id)
-  node:kill { lose_unsynced = not options.keep and (self.cluster:can "lose_unsynced" or not self.cluster.is_kvserver) }
+  node:kill { lose_unsynced = not options.keep and (self.cluster:can "lose_unsynced" or self.cluster.is_other_server) }
   return function()
     if not node.is_spare then node:start() end -- the scenario can remove a node that is down
   end, node
