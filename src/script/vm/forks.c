@@ -34,9 +34,7 @@ char **forks_serve(lua_State *L, int argc, char **argv) {
   if (argc < 2 || strcmp(argv[1], "--fork-per-line") != 0) return NULL;
   FILE *lines = fdopen(dup(STDIN_FILENO), "r");
   if (lines == NULL || freopen("/dev/null", "r", stdin) == NULL) fail("kvserver: cannot replace stdin");
-  heap_prefer_speed(L);
-  preload_load_ahead(L);
-  heap_prepare_forks(L);
+  heap_load_for_forks(L, preload_load_ahead);
   static char line[LINE_BYTES_MAX];
   const pid_t self = getpid();
   while (fgets(line, sizeof line, lines) != NULL) {

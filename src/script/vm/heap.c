@@ -66,16 +66,8 @@ void *heap_allocate(void *context, void *block, size_t old_bytes, size_t bytes) 
   return moved;
 }
 
-void heap_prefer_speed(lua_State *L) {
-  static bool is_done;
-  if (is_done) return;
-  is_done = true;
-  lua_gc(L, LUA_GCSETPAUSE, GC_PAUSE_PERCENT);
-  if (!USES_ARENA) return;
-#ifdef __GLIBC__
-  (void)mallopt(M_MMAP_THRESHOLD, MALLOC_KEPT_BYTES);
-  (void)mallopt(M_TRIM_THRESHOLD, 2 * MALLOC_KEPT_BYTES);
-#endif
+static void open_arena(void) {
+  if (!USES_ARENA || arena.bytes > 0) return;
   void *memory = mmap(NULL, ARENA_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   if (memory == MAP_FAILED) return;
   (void)madvise(memory, ARENA_BYTES, MADV_HUGEPAGE); /* saves page faults */
@@ -83,7 +75,22 @@ void heap_prefer_speed(lua_State *L) {
   arena.bytes = ARENA_BYTES;
 }
 
-void heap_prepare_forks(lua_State *L) {
+void heap_prefer_speed(lua_State *L) {
+  static bool is_done;
+  if (is_done) return;
+  is_done = true;
+  lua_gc(L, LUA_GCSETPAUSE, GC_PAUSE_PERCENT);
+  open_arena();
+#ifdef __GLIBC__
+  if (!USES_ARENA) return;
+  (void)mallopt(M_MMAP_THRESHOLD, MALLOC_KEPT_BYTES);
+  (void)mallopt(M_TRIM_THRESHOLD, 2 * MALLOC_KEPT_BYTES);
+#endif
+}
+
+void heap_load_for_forks(lua_State *L, void (*load)(lua_State *L)) {
+  open_arena();
+  load(L);
   lua_gc(L, LUA_GCSETPAUSE, GC_FIRST_PAUSE_PERCENT);
   lua_gc(L, LUA_GCCOLLECT);
   lua_gc(L, LUA_GCSETPAUSE, GC_PAUSE_PERCENT);

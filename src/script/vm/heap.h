@@ -11,8 +11,8 @@
 void *heap_allocate(void *context, void *block, size_t old_bytes, size_t bytes);
 /* Lets Lua use more memory to save time, for the rest of the process. Later calls do nothing. */
 void heap_prefer_speed(lua_State *L);
-/* Call this after heap_prefer_speed, in a process that is going to fork. The forks then put their new blocks into new
- * pages, because the kernel has to copy each old page that they change. */
-void heap_prepare_forks(lua_State *L);
+/* Calls `load` to create the objects that the forks of this process share. The forks put their own objects into new
+ * pages, because the kernel has to copy each shared page that they change. */
+void heap_load_for_forks(lua_State *L, void (*load)(lua_State *L));
 
 #endif
