@@ -21,6 +21,7 @@ find_program() {
 # Makefile need to find the compiler and the libraries.
 kept='KVSERVER_(SPEC_.*|LUA|GOLDEN)|UPDATE_TRANSCRIPTS|HOSTILE_ROUNDS|MUTANTS_.*|NODE_PATH|[A-Z]+SAN_.*'
 kept+='|CC|(C|CPP|LD)FLAGS|CPATH|(LD_)?LIBRARY_PATH|PKG_CONFIG.*|LLHTTP_.*|CJSON_LIBS|ARGPARSE|LUASSERT_DIR|LUAC'
+kept+='|LUA_ARCHIVE'
 
 # Without apt, busted may be in the user's own tree of LuaRocks, which only the variables of Lua name.
 [ -e /usr/bin/busted ] || kept+='|LUA_C?PATH(_5_4)?'
