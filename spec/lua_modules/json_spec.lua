@@ -54,6 +54,18 @@ describe("json.decode", function()
     end
   end)
 
+  it("returns what lua-cjson returns, also for the texts that the faster reader refuses", function()
+    for _, text in ipairs {
+      "false", "null", "-0", "-1.5e3", "1e999", "9007199254740993", "9223372036854775808", "0." .. ("3"):rep(40), "{}",
+      '[[],{"a":[0.1]}]', '{"":"\\u0000\\ud83d\\ude00"}', '{"a":1,"a":2}', '"\xff"', '"\t"', " 1 ", "1 2",
+      "\xef\xbb\xbf1", ("["):rep(32) .. ("]"):rep(32),
+    } do
+      local ok <const>, expected <const> = pcall(cjson.decode, text)
+      local value <const> = json.decode(text)
+      if ok then assert.same(expected, value, text) else assert.is_nil(value, text) end
+    end
+  end)
+
   it("returns json.null for null, and booleans and strings as Lua booleans and strings", function()
     assert.same({ json.null, true, false, "é\n" }, json.decode [=[[null,true,false,"\u00e9\n"]]=])
   end)
