@@ -22,9 +22,7 @@ end
 
 local place <const> = M.place
 
--- Returns a function (key, version) that looks up the value that the key had at this version. That function has two
--- results: whether the value is unknown, and the value. The value is nil if it is unknown, or if the key did not exist.
-local function versions_of(history)
+local function values_by_version(history)
   local values <const> = {}
   for i = 1, #history do
     local op <const> = history[i]
@@ -34,7 +32,15 @@ local function versions_of(history)
       values[op.key][op.modified] = value
     end
   end
+  return values
+end
+
+-- Returns a function (key, version) that looks up the value that the key had at this version. That function has two
+-- results: whether the value is unknown, and the value. The value is nil if it is unknown, or if the key did not exist.
+local function versions_of(history)
+  local values -- built for the first call, because most histories have no conditions
   return function(key, modified)
+    values = values or values_by_version(history)
     local value <const> = values[key] and values[key][modified]
     return modified ~= 0 and not value, value
   end

@@ -35,6 +35,13 @@ local function bounds_of(history, kind, end_of)
   return bounds, responses, waiting
 end
 
+-- The operations of a recorded history are in this order already.
+local function sort_by_call(ops)
+  for i = 2, #ops do
+    if ops[i].called < ops[i - 1].called then return table.sort(ops, function(a, b) return a.called < b.called end) end
+  end
+end
+
 --- Returns the gaps, without the time in which no client had sent a request yet.
 -- @tparam table history
 -- @tparam[opt] string kind the kind of operations to consider, such as "put" (default: all)
@@ -45,7 +52,7 @@ end
 function M.each(history, kind, visit)
   local end_of <const> = end_finder(history)
   local bounds <const>, responses <const>, ops <const> = bounds_of(history, kind, end_of)
-  table.sort(ops, function(a, b) return a.called < b.called end)
+  sort_by_call(ops)
   local following, waited_until = 1, -math.huge
   for i = 2, #bounds do
     local from <const>, to <const>, pause = bounds[i - 1], bounds[i], 0

@@ -340,10 +340,14 @@ static int httpclient_open(lua_State *L) {
   return script_call_hosted(L, "open", open_client);
 }
 
+enum { ENCODED_BYTES_KEPT = 4096 };
+
+/* The upvalue is a buffer for all calls, because a buffer per call would need a finalizer per request. */
 static int percent_encode(lua_State *L) {
-  struct bytes text = lua_check_bytes(L, 1);
-  struct buffer *out = lua_buffer_push(L);
-  http_percent_encode(text, out);
+  struct buffer *out = lua_touserdata(L, lua_upvalueindex(1));
+  buffer_clear(out);
+  buffer_shrink(out, ENCODED_BYTES_KEPT);
+  http_percent_encode(lua_check_bytes(L, 1), out);
   lua_buffer_push_string(L, out);
   return 1;
 }
@@ -353,9 +357,12 @@ int luaopen_kvserver_httpclient(lua_State *L) {
                                             {"close", client_close},     {"__gc", client_close},
                                             {"__close", client_close},   {NULL, NULL}};
   static const luaL_Reg call_methods[] = {{"wait", call_wait}, {NULL, NULL}};
-  static const luaL_Reg functions[] = {{"open", httpclient_open}, {"percent_encode", percent_encode}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"open", httpclient_open}, {NULL, NULL}};
   lua_register_type(L, client_type, client_methods);
   lua_register_type(L, call_type, call_methods);
   luaL_newlib(L, functions);
+  lua_buffer_push(L);
+  lua_pushcclosure(L, percent_encode, 1);
+  lua_setfield(L, -2, "percent_encode");
   return 1;
 }
