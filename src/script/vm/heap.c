@@ -14,7 +14,7 @@
 enum {
   ARENA_BYTES = 64 << 20, /* only the used pages take memory; when all are used, malloc serves the rest */
   STEP_BYTES = 16,        /* the sizes of blocks are multiples of this, and so are their addresses */
-  SMALL_BYTES_MAX = 768,
+  SMALL_BYTES_MAX = 8192,
   MALLOC_KEPT_BYTES = 16 << 20, /* restarts of simulated nodes reuse this memory without page faults */
   HUGE_PAGE_BYTES = 2 << 20,
   GC_PAUSE_PERCENT = 300,
@@ -90,7 +90,9 @@ void heap_prefer_speed(lua_State *L) {
 
 void heap_load_for_forks(lua_State *L, void (*load)(lua_State *L)) {
   open_arena();
+  lua_gc(L, LUA_GCSTOP);
   load(L);
+  lua_gc(L, LUA_GCRESTART);
   lua_gc(L, LUA_GCSETPAUSE, GC_FIRST_PAUSE_PERCENT);
   lua_gc(L, LUA_GCCOLLECT);
   lua_gc(L, LUA_GCSETPAUSE, GC_PAUSE_PERCENT);
