@@ -23,7 +23,7 @@ kv.scenario("milestone 1: a follower redirects writes", steps.options { needs = 
 end)
 
 kv.scenario("milestone 1: writes reach all nodes", steps.options(), function(c)
-  local test, written = steps.begin(c), {}
+  local test, written = steps.begin(c, steps.SLOWLY), {}
   rule(c, "the leader sends each entry to all followers, which apply it when it is committed", function()
     for i = 1, 10 do
       written["key" .. i] = "value" .. i

@@ -9,10 +9,10 @@ local ELECTION = "a follower that hears no leader starts an election, and a majo
 
 -- Returns the test and the leader when all logs are equal, because a node cannot repair them yet.
 local function begin_quietly(c)
-  local test = steps.begin(c)
+  local test = steps.begin(c, steps.SLOWLY)
   local leader = rule(c, "each write reaches all nodes (milestone 1)", function()
     test:expect {}
-    return c:wait_leader()
+    return c:wait_leader { within = steps.WITHIN }
   end)
   kv.sleep "500ms"
   return test, leader
