@@ -9,6 +9,13 @@ local function options(needs)
   return steps.options { nodes = 1, needs = needs }
 end
 
+-- A response need not have the field `deleted`.
+local function expect_deleted(count, result)
+  assert(result.ok, "the request was not acknowledged")
+  local deleted = rawget(result, "deleted") or count
+  assert(deleted == count, ("`deleted` is %d; expected %d"):format(deleted, count))
+end
+
 kv.scenario("milestone 0: a node stores and deletes keys", options(), function(c)
   local test = steps.begin(c)
   rule(c, "GET returns the value of the last PUT, and reports a missing key", function()
@@ -16,9 +23,10 @@ kv.scenario("milestone 0: a node stores and deletes keys", options(), function(c
     test:write("color", "green")
     test:expect { color = "green", never_written = false }
   end)
-  rule(c, "DELETE removes a key, and succeeds for a missing one", function()
+  rule(c, "DELETE removes a key, and succeeds for a missing one; `deleted` counts the keys that existed", function()
     local client = c:client { timeout = steps.WITHIN }
-    assert(client:delete("color").ok and client:delete("never_written").ok, "a DELETE was not acknowledged")
+    expect_deleted(1, client:delete "color")
+    expect_deleted(0, client:delete "never_written")
     test:expect { color = false }
   end)
 end)
@@ -35,8 +43,8 @@ kv.scenario("milestone 0: a batch covers all its keys", options { "kv_api" }, fu
     assert(result.ok, "mget has failed")
     assert.same({ a = "1", c = "3" }, result.values)
   end)
-  rule(c, "mdelete removes its keys, and no others", function()
-    assert(client:mdelete({ "a", "b" }).ok, "mdelete was not acknowledged")
+  rule(c, "mdelete removes its keys, and no others; `deleted` counts those that existed", function()
+    expect_deleted(2, client:mdelete { "a", "b", "never_written" })
     test:expect { a = false, b = false, c = "3" }
   end)
 end)
@@ -47,6 +55,18 @@ kv.scenario("milestone 0: a repeated request changes nothing", options { "dedupl
     local repeat_first = test:write_and_overwrite "once"
     repeat_first()
     test:expect { once = "second" }
+  end)
+  local client = c:client { timeout = steps.WITHIN }
+  rule(c, "each kind of write is recognized by its client_id and seq, also a DELETE", function()
+    assert(client:delete("once").ok, "the DELETE was not acknowledged")
+    test:write("once", "third")
+    assert(client:again().ok, "the repeated DELETE was not acknowledged")
+    test:expect { once = "third" }
+  end)
+  rule(c, "a request whose seq is lower than the last one of its client is not applied either", function()
+    assert(client:put("once", "fourth").ok and client:put("once", "fifth").ok, "a write was not acknowledged")
+    assert(client:again(2).ok, "the repeated write was not acknowledged")
+    test:expect { once = "fifth" }
   end)
 end)
 

@@ -9,6 +9,7 @@ local OK <const>, NOT_FOUND <const>, SERVER_ERROR <const> = 200, 404, 500
 local IS_REDIRECT <const> = { [301] = true, [302] = true, [307] = true, [308] = true }
 local IS_MISUNDERSTOOD <const> = { [400] = true, [404] = true, [405] = true, [415] = true, [501] = true }
 local OF_RESULT <const> = { ok = true, key = true, values = true, deleted = true, errcode = true, errmsg = true }
+local ROLES <const> = { leader = "leader", follower = "follower", candidate = "candidate", precandidate = "candidate" }
 local STATUS_NAMES <const> = {
   term = { "term", "currentterm" }, last_index = { "lastindex", "lastlogindex" }, commit_index = { "commitindex" },
   last_applied = { "lastapplied" }, snapshot_index = { "snapshotindex", "lastincludedindex" },
@@ -75,8 +76,12 @@ function M.get(http, op)
   if response.status ~= OK then return failure(response) end
   local fields <const> = fields_of(response)
   if fields.ok ~= false then return found(fields, "value", "") end
-  local code <const> = plain(fields.errcode or "")
-  return (code == "" or code:find "notfound") and "ok" or "unknown", nil
+  local why = ""
+  for name, value in pairs(fields) do
+    if name:find "^err" then why = why .. plain(value) end
+  end
+  -- An error about anything else, such as the leader, does not show that the key is missing.
+  return (why == "" or why:find "notfound" or why:find "key" or why:find "missing") and "ok" or "unknown", nil
 end
 
 function M.mget(http, op)
@@ -96,8 +101,7 @@ function M.status(http)
   if response.status >= SERVER_ERROR then return nil end
   if response.status ~= OK or type((json.decode(response.body))) ~= "table" then return false end
   local fields <const>, status <const> = fields_of(response), response.json
-  local role <const> = plain(fields.role)
-  status.role = role:match "leader$" or role:match "follower$" or role:match "candidate$"
+  status.role = ROLES[plain(fields.role):gsub("^role%.?", ""):gsub("^state%.?", "")]
   if not status.role then return false end
   for name, spellings in pairs(STATUS_NAMES) do
     status[name] = math.tointeger(fields[spellings[1]] or fields[spellings[2]])
