@@ -67,6 +67,13 @@ local CAUSES <const> = {
     c.world:stop(c.follower)
     return watch
   end },
+  ["the node of a watch, a lock or a campaign is left behind"] = { function(c)
+    local watch <const> = grpc.connect(c, c.follower):open(WATCH, "client-api-version", "3.5"):send { { KEY } }
+    assert.equal("open", watch:status())
+    c.world:silence(c.leader, c.follower, "entries", 1)
+    c:put("other", "v")
+    return watch
+  end },
   ["the request arrives too slowly"] = { function(c) return grpc.connect(c):open(PUT):write "\0\0" end },
   ["the queue of writes is full"] = { options = { request_timeout_ms = 200 }, pending_work_max = 32, function(c)
     local client <const> = slow_down(c)

@@ -108,15 +108,24 @@ static void on_applied(struct dkv_request *request, enum status status, const st
     end_attempt(deputy, ERR_TIMEOUT, "the leader has applied the write, but this node has not received it in time");
 }
 
+/* Ends the attempt, and returns false, unless the leader has responded with a message of this type. */
+static bool take_reply(struct deputy *deputy, const struct forward_outcome *outcome, enum message_type type,
+                       struct bytes *message) {
+  struct bytes body = outcome->body;
+  if (outcome->failure != ERR_NONE)
+    end_attempt(deputy, outcome->failure, outcome->why);
+  else if (outcome->head->status != 200 || etcd_take_message(deputy->api, &body, type, message).code != ERR_NONE)
+    take_refusal(deputy, outcome->head);
+  else
+    return true;
+  return false;
+}
+
 static void on_forwarded(struct forward_call *call, const struct forward_outcome *outcome) {
   struct deputy *deputy = CONTAINER_OF(call, struct deputy, forward);
   enum message_type type = deputy->command.op == OP_UNIQUE_LEASE ? MESSAGE_LEASE_REPLY : MESSAGE_TXN_REPLY;
-  struct bytes body = outcome->body, message;
-  if (outcome->failure != ERR_NONE) {
-    end_attempt(deputy, outcome->failure, outcome->why);
-  } else if (outcome->head->status != 200 || etcd_take_message(deputy->api, &body, type, &message).code != ERR_NONE) {
-    take_refusal(deputy, outcome->head);
-  } else {
+  struct bytes message;
+  if (take_reply(deputy, outcome, type, &message)) {
     struct pb_fields fields, header;
     pb_read(type, message, &fields);
     pb_read(MESSAGE_HEADER, pb_bytes(&fields, F_HEADER), &header);
@@ -177,6 +186,7 @@ static void begin_step(struct deputy *deputy, deputy_step *then) {
   CHECK(!deputy_is_busy(deputy));
   deputy->then = then;
   deputy->must_retry = false;
+  buffer_deinit(&deputy->outcome.reply);
   deputy->outcome = (struct deputy_outcome){.code = ERR_NONE};
 }
 
@@ -197,6 +207,29 @@ void deputy_write(struct deputy *deputy, const struct etcd_item *items, size_t c
 
 void deputy_grant(struct deputy *deputy, uint64_t ttl_seconds, deputy_step *then) {
   begin_write(deputy, OP_UNIQUE_LEASE, ttl_seconds * MS_PER_SECOND, then);
+}
+
+static void on_answered(struct forward_call *call, const struct forward_outcome *outcome) {
+  struct deputy *deputy = CONTAINER_OF(call, struct deputy, forward);
+  struct bytes message;
+  if (take_reply(deputy, outcome, MESSAGE_TXN_REPLY, &message)) {
+    buffer_append_bytes(&deputy->outcome.reply, message);
+    end_step(deputy, ERR_NONE, "");
+  }
+  deputy->must_retry = false;
+}
+
+void deputy_ask(struct deputy *deputy, struct bytes txn, deputy_step *then) {
+  struct buffer body = {0};
+  begin_step(deputy, then);
+  grpc_store_prefix(buffer_reserve(&body, GRPC_PREFIX_BYTES), (uint32_t)txn.len);
+  body.len = GRPC_PREFIX_BYTES;
+  buffer_append_bytes(&body, txn);
+  struct forward_write read = {
+      .path = "/v3/kv/txn", .content_type = GRPC_TYPE, .body = buffer_view(&body), .is_repeatable = true};
+  deputy->forward = (struct forward_call){.done = on_answered};
+  forward_write(&deputy->client, &read, &deputy->forward);
+  buffer_deinit(&body);
 }
 
 static void on_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {
@@ -254,7 +287,17 @@ void deputy_deinit(struct deputy *deputy) {
   list_remove(&deputy->pause.link);
   io_timer_destroy(deputy->pause.timer);
   buffer_deinit(&deputy->items);
+  buffer_deinit(&deputy->outcome.reply);
   forward_client_deinit(&deputy->client);
+}
+
+void deputies_interrupt(struct etcd *etcd) {
+  for (struct list *link = etcd->deputies.next; link != &etcd->deputies; link = link->next) {
+    struct deputy *deputy = CONTAINER_OF(link, struct deputy, link);
+    if (!deputy->has_request || deputy->only_writes) continue;
+    dkv_cancel(&deputy->request);
+    deputy->request.done(&deputy->request, STATUS_TIMEOUT, NULL);
+  }
 }
 
 void deputies_discard(struct etcd *etcd) {

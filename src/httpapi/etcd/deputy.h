@@ -22,9 +22,10 @@ struct deputy {
   struct deputy_outcome { /* of the last step */
     enum err_code code;
     struct error why;
-    bool succeeded;    /* all comparisons were true */
-    uint64_t revision; /* the last change after the transaction; 0: nobody knows that it was applied */
-    uint64_t lease;    /* the granted lease */
+    bool succeeded;      /* all comparisons were true */
+    uint64_t revision;   /* the last change after the transaction; 0: nobody knows that it was applied */
+    uint64_t lease;      /* the granted lease */
+    struct buffer reply; /* of deputy_ask: the TxnResponse; valid until the next step begins */
   } outcome;
 
   /* The other members are private. */
@@ -49,6 +50,8 @@ bool deputy_admit(const struct request *request);
 void deputy_init(struct deputy *deputy, const struct request *request, deputy_step *discard);
 void deputy_deinit(struct deputy *deputy); /* no step may be running */
 void deputies_discard(struct etcd *etcd);
+/* Lets the steps time out now that wait for this node's state, unless their deputy `only_writes`. */
+void deputies_interrupt(struct etcd *etcd);
 
 static inline bool deputy_is_busy(const struct deputy *deputy) {
   return deputy->then != NULL;
@@ -60,6 +63,8 @@ static inline bool deputy_is_busy(const struct deputy *deputy) {
 void deputy_write(struct deputy *deputy, const struct etcd_item *items, size_t count, deputy_step *then);
 /* Like deputy_write, for a new lease. */
 void deputy_grant(struct deputy *deputy, uint64_t ttl_seconds, deputy_step *then);
+/* Lets the leader execute a TxnRequest that only reads, and sets outcome.reply. Makes one attempt. Borrows `txn`. */
+void deputy_ask(struct deputy *deputy, struct bytes txn, deputy_step *then);
 /* Waits until this node has applied all acknowledged writes. */
 void deputy_confirm(struct deputy *deputy, deputy_step *then);
 void deputy_pause(struct deputy *deputy, uint64_t pause_ms, deputy_step *then);

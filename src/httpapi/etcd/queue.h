@@ -33,6 +33,13 @@ void queue_search_deinit(struct queue_search *search);
 
 /* Returns the versions of a key, which are 0 if it does not exist. */
 struct key_versions queue_versions(struct httpapi *api, struct gate_state *state, struct bytes key);
+
+/* A survey is a TxnRequest with which a follower that is behind learns the place of a key from the leader. It skips the
+ * search of the queue if the key was created at the revision `written`. */
+void queue_append_survey(struct buffer *txn, struct bytes key, size_t prefix_bytes, uint64_t written);
+/* Returns the versions `created` and `modified` of this key, and ends `search` with the first key of the queue. */
+struct key_versions queue_read_survey(struct bytes reply, struct queue_search *search);
+
 /* Returns why a call cannot wait at this node any longer; ERR_NONE if it can. */
 struct api_error queue_check_wait(struct httpapi *api, const struct access_pass *pass);
 

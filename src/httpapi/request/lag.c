@@ -9,8 +9,21 @@ static uint64_t readable_index(const struct lag *lag) {
   return gate_enter(lag->dkv, (struct gate_need){0}, NULL) == GATE_OPEN ? gate_last_applied(lag->dkv) : 0;
 }
 
+/* Call this before committed_index changes, so that the time for which the process was paused does not count. */
+static void take_samples(struct lag *lag, uint64_t now_ms) {
+  const uint64_t due = now_ms / (LAG_LEFT_BEHIND_MS / LAG_SAMPLES);
+  if (due > lag->samples_count + LAG_SAMPLES) lag->samples_count = due - LAG_SAMPLES - 1;
+  for (; lag->samples_count < due; lag->samples_count++) {
+    uint64_t *oldest = &lag->samples[lag->samples_count % LAG_SAMPLES];
+    lag->old_index = *oldest;
+    *oldest = lag->committed_index;
+  }
+}
+
 uint64_t lag_update(struct lag *lag, const struct raft_freshness *freshness) {
   uint64_t now_ms = dkv_now_ms(lag->dkv), readable = readable_index(lag);
+  take_samples(lag, now_ms);
+  lag->is_left_behind = freshness->reaches_leader && freshness->taken_index < lag->old_index;
   lag->committed_index = freshness->committed_index;
   lag->reaches_leader = freshness->reaches_leader;
   if (lag->reaches_leader) lag->reached_ms = now_ms;

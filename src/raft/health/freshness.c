@@ -174,6 +174,7 @@ struct raft_freshness freshness_get(const struct freshness *freshness) {
                                  .reaches_leader = has_leader && !context->is_removed,
                                  .round_trip_ms = freshness->round_trip_ms,
                                  .committed_index = committed,
+                                 .taken_index = context->core.commit_index,
                                  .is_whole = freshness->has_caught_up && freshness_lag(freshness) == 0,
                                  .age_ms = age_ms(freshness),
                                  .doubt_ms =
