@@ -13,11 +13,11 @@ local M = {}
 M.PATHS = {
   Range = "/v3/kv/range", Put = "/v3/kv/put", DeleteRange = "/v3/kv/deleterange", Txn = "/v3/kv/txn",
   Compact = "/v3/kv/compaction", Watch = "/v3/watch", LeaseGrant = "/v3/lease/grant", LeaseRevoke = "/v3/lease/revoke",
-  LeaseKeepAlive = "/v3/lease/keepalive",
+  LeaseKeepAlive = "/v3/lease/keepalive", Lock = "/v3/lock/lock", Campaign = "/v3/election/campaign",
 }
 
 local next <const> = next -- the order of the fields does not matter, and the `next` of the sandbox is slow
-local BYTES <const> = { key = true, range_end = true, value = true }
+local BYTES <const> = { key = true, name = true, range_end = true, value = true }
 
 local function to_json(message)
   local copy <const> = {}

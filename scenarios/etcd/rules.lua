@@ -27,6 +27,9 @@ local GUARANTEES <const> = {
   ["refused write"] = "A write has no effect if its error says that nothing was done.",
   ["ended watch"] = "A watch ends only if it would miss a change.",
   ["session"] = "A session lasts while its client renews it at a healthy node.",
+  ["own revision"] = "The response to a write has the revision of this write.",
+  ["fencing"] = "Each holder of a lock gets a higher revision than the holders before it.",
+  ["late start"] = "A watch without a revision gets no write that had finished at its node before it was requested.",
   ["header"] = "A node responds with its own member id, and with no revision behind one that it has given out.",
 }
 local NONE <const> = {}

@@ -39,7 +39,7 @@ return {
   bug("watch-start-is-exclusive", WATCH, "a watch does not get the events of its start_revision",
     { API .. "watch.c", "(uint64_t)start - 1", "(uint64_t)start" }),
   bug("watch-repeats-revision", WATCH, "a watch without a start_revision gets the last change before it",
-    { API .. "watch.c", "- 1 : revisions.last_change)", "- 1 : revisions.last_change - 1)" }),
+    { API .. "watch.c", "- 1 : now)", "- 1 : now - 1)" }),
   bug("watch-skips-rest", WATCH, "a watch that catches up gets only its first batch",
     { API .. "watch.c", "watch_skip_until(watch->watcher, batch->until);",
       "watch_skip_until(watch->watcher, history_last(batch->history));" }),
