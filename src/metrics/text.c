@@ -2,6 +2,7 @@
 
 #include "base/check.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 
 #include "base/time_units.h"
@@ -92,6 +93,13 @@ void metrics_seconds(struct buffer *out, const char *name, const struct metric_l
   put_sample(out, name, "", labels, seconds_text(us, text));
 }
 
+void metrics_thousandths(struct buffer *out, const char *name, const struct metric_label *labels,
+                         uint64_t thousandths) {
+  char text[SECONDS_CHARS_MAX];
+  snprintf(text, sizeof text, "%" PRIu64 ".%03" PRIu64, thousandths / 1000, thousandths % 1000);
+  put_sample(out, name, "", labels, text);
+}
+
 /* Copies the labels. Returns the element after the last copied label; the caller stores the label `le` there. */
 static struct metric_label *copy_labels(struct metric_label *to, const struct metric_label *labels) {
   size_t count = 0;
@@ -133,7 +141,7 @@ void metrics_gauge(struct buffer *out, const char *name, const char *help, uint6
 
 void metrics_ratio(struct buffer *out, const char *name, const char *help, uint32_t thousandths) {
   metrics_family(out, name, METRIC_GAUGE, help);
-  buffer_append_format(out, "%s %u.%03u\n", name, thousandths / 1000, thousandths % 1000);
+  metrics_thousandths(out, name, NULL, thousandths);
 }
 
 void metrics_durations(struct buffer *out, const char *name, const char *help, const struct histogram *histogram) {

@@ -26,6 +26,8 @@ void metrics_family(struct buffer *out, const char *name, enum metric_type type,
 void metrics_value(struct buffer *out, const char *name, const struct metric_label *labels, uint64_t value);
 /* Like metrics_value, for a duration. */
 void metrics_seconds(struct buffer *out, const char *name, const struct metric_label *labels, uint64_t us);
+/* Like metrics_value, for a ratio. */
+void metrics_thousandths(struct buffer *out, const char *name, const struct metric_label *labels, uint64_t thousandths);
 /* Writes all samples of a histogram. `labels` can have at most METRIC_LABELS_MAX labels. */
 enum { METRIC_LABELS_MAX = 4 };
 void metrics_histogram(struct buffer *out, const char *name, const struct metric_label *labels,

@@ -30,6 +30,7 @@ struct budget {
   bool has_warned;
 };
 
+const char *budget_share_text(enum share_name name);
 /* Finds the limit, and divides it for a node without data. Keeps `config`. */
 void budget_init(struct budget *budget, const struct config *config, bool is_in_memory);
 /* Sets `max` of all shares. Call this in each turn, after setting `used`. */

@@ -96,7 +96,7 @@ static void write_status(const struct metrics_sources *sources, struct buffer *o
   metrics_ratio(out, "kvserver_store_used_ratio", "How near the data is to its limit by quota, memory or disk.",
                 raft.store.thousandths);
   metrics_gauge(out, "kvserver_memory_limit_bytes", "Memory that the process may use; 0 without a limit.",
-                sources->memory_bytes != UINT64_MAX ? sources->memory_bytes : 0);
+                sources->budget->memory_bytes != UINT64_MAX ? sources->budget->memory_bytes : 0);
   write_leases(sources->dkv, out);
 }
 
@@ -194,6 +194,24 @@ static void write_requests(const struct httpapi_metrics *http, struct buffer *ou
   }
   metrics_gauge(out, "kvserver_http_requests_in_flight", "Requests that have no response yet.",
                 http->requests_in_flight);
+}
+
+static void write_waits(const struct httpapi_metrics *http, struct buffer *out) {
+  static const char name[] = "kvserver_requests_waiting";
+  metrics_family(out, name, METRIC_GAUGE, "Requests that wait, by what they wait for.");
+  for (int wait = WAIT_NONE + 1; wait < WAITS; wait++)
+    put(out, name, "wait", wait_text((enum wait_name)wait), http->waiting[wait]);
+  metrics_gauge(out, "kvserver_behind", "1 while this follower is behind, and lets the leader answer.",
+                http->is_behind);
+}
+
+static void write_shares(const struct budget *budget, struct buffer *out) {
+  static const char name[] = "kvserver_share_used_ratio";
+  metrics_family(out, name, METRIC_GAUGE, "How near each share of the memory is to its current limit.");
+  for (int i = 0; i < SHARES_FIRST_CACHE; i++) {
+    const struct metric_label labels[] = {{"share", budget_share_text((enum share_name)i)}, {NULL, NULL}};
+    metrics_thousandths(out, name, labels, budget->shares[i].used * 1000 / budget->shares[i].max);
+  }
 }
 
 static void write_watchers(const struct metrics_sources *sources, struct buffer *out) {
@@ -326,6 +344,8 @@ void metrics_write(const struct metrics_sources *sources, struct buffer *out) {
   if (sources->log != NULL) write_log(sources->log, out);
   write_operations(sources->dkv, out);
   write_requests(httpapi_metrics(sources->api), out);
+  write_waits(httpapi_metrics(sources->api), out);
+  write_shares(sources->budget, out);
   write_connections(sources, out);
   write_watchers(sources, out);
   metrics_durations(out, "kvserver_loop_turn_duration_seconds",

@@ -8,12 +8,13 @@
 #include "io/loop.h"
 #include "raft/node.h"
 #include "raft/storage/wal.h"
+#include "server/budget.h"
 #include "server/server.h"
 
 /* The parts of a node, borrowed by metrics_write. */
 struct metrics_sources {
   const struct config *config;
-  uint64_t memory_bytes; /* what the process may use */
+  const struct budget *budget;
   struct io_loop *loop;
   struct distributedkv *dkv;
   const struct httpapi *api;

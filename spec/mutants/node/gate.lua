@@ -37,8 +37,8 @@ return {
   bug("gate-index-before-wait", "a read that has waited for space reports the index from before the wait", "old state",
     { CALL, "  call->request.index = gate_last_applied(api->dkv);",
       "  if (call->request.index == 0) call->request.index = gate_last_applied(api->dkv);" },
-    { CALL, "  read_copy_drop(call);\n  if (status == STATUS_TIMEOUT",
-      "read_copy_drop(call); request->index = gate_last_applied(call->api->dkv);\n  if (status == STATUS_TIMEOUT" }),
+    { CALL, "  if (status == STATUS_TIMEOUT && gate_enter",
+      "request->index = gate_last_applied(call->api->dkv);\n  if (status == STATUS_TIMEOUT && gate_enter" }),
   {
     name = "gate-status-without-keys", seen = "this project", bug = "a node counts no keys while it loads a snapshot",
     spec = "spec/httpapi/gate_spec.lua", expect = { "counts the keys that it is loading" },

@@ -49,7 +49,7 @@ struct call *call_begin(struct httpapi *api, struct http_exchange *exchange);
 /* Ends a call whose response was sent. */
 void call_end(struct call *call);
 /* Runs `then` after `delay_ms`, for a call that no longer waits for DistributedKV. */
-void call_delay(struct call *call, uint64_t delay_ms, void (*then)(struct call *call));
+void call_delay(struct call *call, enum wait_name name, uint64_t delay_ms, void (*then)(struct call *call));
 /* Cancels the calls in flight, and frees all calls. */
 void calls_destroy(struct httpapi *api);
 /* Begins a call for a read. After call_read, `finish` runs when the state is up to date, and must respond. */

@@ -44,10 +44,12 @@ static void on_outcome(struct forward_call *forward, const struct forward_outcom
   }
   if (outcome->rest != NULL) spool_close_reader(outcome->rest);
   copy->retry_ms = dkv_now_ms(forward->api->dkv) + RETRY_MS;
-  if (call != NULL)
-    list_push_back(&forward->api->read_copies, &copy->link);
-  else
+  if (call == NULL) {
     free_copy(copy);
+    return;
+  }
+  wait_begin(forward->api, call->exchange, WAIT_READ_INDEX);
+  list_push_back(&forward->api->read_copies, &copy->link);
 }
 
 void read_copy_keep(struct call *call, const struct request *request) {
@@ -95,7 +97,9 @@ static bool send_copy(struct httpapi *api, struct read_copy *copy) {
                             .member = http_exchange_member(exchange),
                             .client_name = http_exchange_client_name(exchange)};
   access_identify(&request);
-  return api_leader_can_answer(&request) && forward_read(&request, &copy->forward);
+  if (!api_leader_can_answer(&request) || !forward_read(&request, &copy->forward)) return false;
+  if (copy->is_sent) wait_begin(api, exchange, WAIT_FORWARDING);
+  return true;
 }
 
 void read_copies_pass(struct httpapi *api) {

@@ -11,6 +11,7 @@ enum { PATIENCE_MS = 600000 };
 static void end_step(struct deputy *deputy, enum err_code code, const char *why) {
   deputy->outcome.code = code;
   error_set(&deputy->outcome.why, STATUS_INVALID, "%s", why);
+  wait_begin(deputy->api, deputy->exchange, api_is_leaderless(code) ? WAIT_ELECTION : WAIT_NONE);
   if (api_is_leaderless(code))
     api_pause_begin(deputy->api, &deputy->pause);
   else
@@ -52,6 +53,7 @@ static void write_here(struct deputy *deputy) {
   } else {
     begin_request(deputy)->done = on_written;
     if (deputy->is_patient) deputy->request.wait.deadline_ms += PATIENCE_MS;
+    wait_begin(api, deputy->exchange, WAIT_COMMIT);
     enum status status = dkv_write(api->dkv, &deputy->request, &deputy->command, &why);
     if (status != STATUS_OK) on_written(&deputy->request, status, NULL);
   }
@@ -140,6 +142,7 @@ static void on_forwarded(struct forward_call *call, const struct forward_outcome
       deputy->request.wait.deadline_ms = forward_wait_until_ms(call);
       if (lag_is_suspected(&api->lag)) waits = false;
     }
+    wait_begin(api, deputy->exchange, WAIT_APPLYING);
     if (!waits || dkv_read(api->dkv, &deputy->request, READ_POLICY_STALE) != STATUS_OK)
       on_applied(&deputy->request, STATUS_OK, NULL);
   }
@@ -157,6 +160,7 @@ static void write_at_leader(struct deputy *deputy) {
   struct forward_write write = {
       .path = is_grant ? "/v3/lease/grant" : "/v3/kv/txn", .content_type = GRPC_TYPE, .body = buffer_view(&body)};
   deputy->forward = (struct forward_call){.done = on_forwarded};
+  wait_begin(deputy->api, deputy->exchange, WAIT_FORWARDING);
   forward_write(&deputy->client, &write, &deputy->forward);
   buffer_deinit(&body);
 }
@@ -176,6 +180,7 @@ static void on_timer(void *context) {
     attempt_write(deputy);
     return;
   }
+  wait_end(deputy->api, deputy->exchange);
   deputy_step *then = deputy->then;
   deputy->then = NULL;
   buffer_deinit(&deputy->items);
@@ -228,6 +233,7 @@ void deputy_ask(struct deputy *deputy, struct bytes txn, deputy_step *then) {
   struct forward_write read = {
       .path = "/v3/kv/txn", .content_type = GRPC_TYPE, .body = buffer_view(&body), .is_repeatable = true};
   deputy->forward = (struct forward_call){.done = on_answered};
+  wait_begin(deputy->api, deputy->exchange, WAIT_FORWARDING);
   forward_write(&deputy->client, &read, &deputy->forward);
   buffer_deinit(&body);
 }
@@ -242,6 +248,7 @@ static void on_confirmed(struct dkv_request *request, enum status status, const 
 void deputy_confirm(struct deputy *deputy, deputy_step *then) {
   begin_step(deputy, then);
   begin_request(deputy)->done = on_confirmed;
+  wait_begin(deputy->api, deputy->exchange, WAIT_READ_INDEX);
   enum status status = dkv_read(deputy->api->dkv, &deputy->request, READ_POLICY_READINDEX);
   if (status != STATUS_OK) on_confirmed(&deputy->request, status, NULL);
 }

@@ -4,6 +4,7 @@
 
 #include "http/connection.h"
 #include "http/spool.h"
+#include "httpapi/request/waits.h"
 #include "metrics/histogram.h"
 #include "types/result.h"
 #include "types/shares.h"
@@ -110,6 +111,8 @@ struct httpapi_metrics {
   size_t routes_count;
   size_t requests_in_flight; /* requests that need DistributedKV and have no response yet */
   uint64_t passed_reads;     /* reads that this node has sent to the leader, because it was behind */
+  size_t waiting[WAITS];     /* the requests in each wait */
+  bool is_behind;            /* lag.is_in_stretch */
   size_t watchers;
   uint64_t watch_events; /* number of events that were sent to watchers */
 };

@@ -1,5 +1,7 @@
 #include "httpapi/request/lag.h"
 
+#include "base/log.h"
+
 static uint64_t max_u64(uint64_t a, uint64_t b) {
   return a > b ? a : b;
 }
@@ -20,6 +22,22 @@ static void take_samples(struct lag *lag, uint64_t now_ms) {
   }
 }
 
+/* A slow disk catches up many times per second, and an election takes the leader away for a moment. An operator should
+ * see one stretch in spite of both. */
+static void review_stretch(struct lag *lag, const struct raft_freshness *freshness, uint64_t now_ms) {
+  const bool continues = lag->is_in_stretch && freshness->contact != STATUS_REMOVED && !dkv_is_leader(lag->dkv);
+  if (!lag->is_in_stretch) lag->stretch_since_ms = now_ms;
+  lag->is_in_stretch = (lag->reaches_leader || continues) && lag_is_suspected(lag);
+  const uint64_t ms = now_ms - lag->stretch_since_ms;
+  const bool is_long = lag->is_in_stretch && ms >= LAG_LOGGED_MS;
+  if (is_long && !lag->is_stretch_logged)
+    LOG_WARN("http", "behind", LOG_U64("ms", ms), LOG_U64("applied", gate_last_applied(lag->dkv)),
+             LOG_U64("committed", lag->committed_index),
+             LOG_STR("action", "check the disk of this node, and the link from its leader"));
+  if (!is_long && lag->is_stretch_logged) LOG_INFO("http", "no_longer_behind", LOG_U64("ms", ms));
+  lag->is_stretch_logged = is_long;
+}
+
 uint64_t lag_update(struct lag *lag, const struct raft_freshness *freshness) {
   uint64_t now_ms = dkv_now_ms(lag->dkv), readable = readable_index(lag);
   take_samples(lag, now_ms);
@@ -34,9 +52,10 @@ uint64_t lag_update(struct lag *lag, const struct raft_freshness *freshness) {
   }
   uint64_t due_ms = readable < lag->timed_index ? lag->timed_since_ms + lag->patience_ms : UINT64_MAX;
   if (now_ms >= due_ms) lag->overdue_index = max_u64(lag->overdue_index, lag->timed_index);
-  if (readable >= lag->overdue_index) return due_ms;
-  lag->suspected_until_ms = now_ms + LAG_SUSPICION_MS;
-  return UINT64_MAX;
+  const bool is_overdue = readable < lag->overdue_index;
+  if (is_overdue) lag->suspected_until_ms = now_ms + LAG_SUSPICION_MS;
+  review_stretch(lag, freshness, now_ms);
+  return is_overdue ? UINT64_MAX : due_ms;
 }
 
 void lag_note_overdue(struct lag *lag, uint64_t index) {

@@ -14,7 +14,13 @@
 
 #include "distributedkv/gate.h"
 
-enum { LAG_PATIENCE_MS = 20, LAG_SUSPICION_MS = 500, LAG_LEFT_BEHIND_MS = 10000, LAG_SAMPLES = 40 };
+enum {
+  LAG_PATIENCE_MS = 20,
+  LAG_SUSPICION_MS = 500,
+  LAG_LOGGED_MS = 5000,
+  LAG_LEFT_BEHIND_MS = 10000,
+  LAG_SAMPLES = 40
+};
 
 struct lag {
   struct distributedkv *dkv;
@@ -23,6 +29,7 @@ struct lag {
   uint64_t patience_ms;       /* the time after which a committed entry is overdue */
   uint64_t reached_ms;        /* the last time at which the node reached a leader */
   bool is_left_behind;
+  bool is_in_stretch; /* entries have been overdue at this follower, without a break of LAG_SUSPICION_MS */
 
   /* The other members are private. */
   uint64_t committed_index; /* see struct raft_freshness */
@@ -31,6 +38,8 @@ struct lag {
   uint64_t timed_since_ms;
   uint64_t overdue_index; /* the last entry that was overdue */
   uint64_t suspected_until_ms;
+  uint64_t stretch_since_ms;
+  bool is_stretch_logged;
   uint64_t samples[LAG_SAMPLES]; /* a ring with the values of committed_index during LAG_LEFT_BEHIND_MS */
   uint64_t samples_count;        /* since the time 0 */
   uint64_t old_index;            /* the last value that has left the ring */
