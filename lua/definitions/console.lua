@@ -43,6 +43,7 @@ function apropos(word) end
 ---@field watch_first_index any
 ---@field disk_bytes any
 ---@field fsync_p99_us any
+---@field sync_p99_ms any
 ---@field uptime_ms any
 ---@field version any
 ---@field command_level any
@@ -51,8 +52,9 @@ function apropos(word) end
 
 --- Shows the state of this node, or of all nodes. lag: the number of committed entries that are not applied yet. With
 --- 'all', the console asks every member over HTTP, with a timeout of one second. response: ok, or why the member did
---- not respond. trails_leader_by: the number of entries of the leader's log that a member lacks. The command works
---- without a leader.
+--- not respond. trails_leader_by: the number of entries of the leader's log that a member lacks. sync_p99_ms: the time
+--- in which 99 % of the last minute's syncs were complete, or the age of one that hangs. The command works without a
+--- leader.
 --- * returns a record; with 'all' a list of records, one per member
 --- * `status()`
 ---@param which? "all"
@@ -111,12 +113,14 @@ function health() end
 ---@field [string] any
 
 ---@class kvserver.du.options
+---@field keys? boolean
 ---@field limit? integer
 ---@field [string] kvserver.unknown_option
 
 --- Shows the size of each folder below a prefix, the largest first. A folder ends with the next / after the prefix. The
 --- row with the prefix itself has the keys that are in no such folder. bytes: the size of the keys and values. limit is
---- 100 by default, and 10000 at most. The token needs the right to read the prefix.
+--- 100 by default, and 10000 at most. The token needs the right to read the prefix. With keys, the command lists the
+--- largest keys instead; for this, it reads all values below the prefix, page by page.
 --- * returns a list of records. If there are more folders, also a record with their number, keys and bytes. If client
 --- records, leases, sessions or lock delays take much room, this record has a note
 --- * `du()`
@@ -184,6 +188,7 @@ function kv.get(key, options) end
 function kv.put(key, value, options) end
 
 ---@class kvserver.kv.delete.key
+---@field dry_run? boolean
 ---@field prefix string
 ---@field [string] kvserver.unknown_option
 
@@ -193,9 +198,11 @@ function kv.put(key, value, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Deletes a key, or all keys with a prefix. Deleting a missing key is not an error. With a prefix, the command deletes
---- 10000 keys at a time. if_match: the command fails unless the key has this version (`modified` in kv.scan), or with
---- '*' unless it exists. if_none_match='*': the command fails if the key exists.
---- * returns a record: deleted is the number of deleted keys; index is the position in the log
+--- 10000 keys at a time. With dry_run beside the prefix, it deletes nothing, and needs no --rw. if_match: the command
+--- fails unless the key has this version (`modified` in kv.scan), or with '*' unless it exists. if_none_match='*': the
+--- command fails if the key exists.
+--- * returns a record: deleted is the number of deleted keys; index is the position in the log. With dry_run, the list
+--- of the keys
 --- * `kv.delete('greeting')`
 ---@param key string|kvserver.kv.delete.key
 ---@param options? kvserver.kv.delete.options

@@ -1,5 +1,6 @@
 -- Tests kvctl du and kvctl clients, and kvctl status for a cluster with tokens and without a leader.
 local admin_commands = require "kvserver.admin.commands"
+local arguments = require "kvserver.base.arguments"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
@@ -30,6 +31,19 @@ describe("kvctl du", function()
     assert.matches("^[^\27]*%[2J/[^\27]*a/b/[^\27]*$", kvctl.run({ endpoints = node:url() }, "du", "a/").stdout)
   end)
 
+  it("lists the largest keys of all pages with --keys, also binary ones", function()
+    local node <close> = http.node()
+    for i = 1, 12 do node:ask("PUT /v1/kv/a/b/" .. i, ("\xff"):rep(400000 + i)) end
+    node:ask("PUT /kv/a/z%00%25FF?raw", ("v"):rep(500000))
+    node:ask("PUT /v1/kv/other", ("v"):rep(600000))
+    local result <const> = kvctl.run({ endpoints = node:url() }, "du", "a/", "--keys", "--limit", "2", "-o", "json")
+    assert.same({ { key = "a/z\0%FF", bytes = 500004 }, { key = "a/b/12", bytes = 400018 } },
+      json.decode(result.stdout))
+    assert.matches("further keys: 11, with 4400123 bytes", result.stderr)
+    assert.matches("key +|? *bytes.*other", kvctl.run({ endpoints = node:url() }, "du", "--keys").stdout)
+    assert.same({}, json.decode(kvctl.run({ endpoints = node:url() }, "du", "none/", "--keys", "-o", "json").stdout))
+  end)
+
   it("says if client records take the room", function()
     local node <close> = http.node()
     local function du() return kvctl.run({ endpoints = node:url() }, "du", "-o", "json") end
@@ -51,6 +65,27 @@ describe("kvctl status", function()
     node:put("a", ("x"):rep(80000))
     -- A member has only a second to answer, which a stalled machine can miss.
     wait_until(function() return warnings():find "the store uses %d+ %% of its limit %(quota%); see kvctl du" end)
+  end)
+end)
+
+describe("the commands that list the members", function()
+  it("ask another endpoint if the first one was removed, and warn if there is none", function()
+    local c <close>, warn <const>, warnings <const> = nodes.cluster(), arguments.warn, {}
+    local leader <const>, others <const> = c:wait_leader()
+    finally(function() arguments.warn = warn end)
+    function arguments.warn(text) warnings[#warnings + 1] = text end
+    local gone <const> = c.peers[others[1]]
+    assert.is_true(c:client(leader):remove_member(others[1]).ok)
+    wait_until(function() return c:client(others[1]):cluster().leader_id == "" end)
+    for _, endpoints in ipairs { gone .. "," .. c.peers[others[2]], c.peers[leader] } do
+      local status <const> = run(endpoints, nil, "status", "all")
+      assert.same({ 2, 2, {} }, { #run(endpoints, nil, "cluster"), #status, warnings })
+      assert.same({ 0, 0 }, { status[1].sync_p99_ms, status[2].sync_p99_ms })
+    end
+    run(gone, nil, "cluster")
+    run(gone, nil, "status", "all")
+    assert.equal(2, #warnings)
+    assert.matches("can be old", warnings[1])
   end)
 end)
 

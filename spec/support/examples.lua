@@ -135,6 +135,7 @@ local START <const> = "n1%-" .. ("%x"):rep(16)
 local function without_changing_values(text)
   return (text:gsub('"uptime_ms":%d+', '"uptime_ms":0'):gsub('"state_digest":"%x+"', '"state_digest":""')
     :gsub('"store_used_ratio":[%d.]+,"store_limited_by":"%l+"', '"store_used_ratio":0,"store_limited_by":""')
+    :gsub('"sync_p99_ms":%d+', '"sync_p99_ms":0')
     :gsub('"expires_in_ms":%d+', '"expires_in_ms":0'):gsub("X%-Cluster: %x+", "X-Cluster: ID")
     :gsub('"(%l+)":"' .. ("%x"):rep(16) .. '"', '"%1":""'):gsub(START, "n1-START"))
 end

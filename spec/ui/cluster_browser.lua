@@ -2,6 +2,7 @@
 local browser = require "spec.support.browser"
 local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
+local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
@@ -25,6 +26,17 @@ describe("the page of a cluster", function()
     b:wait "is limited by its quota, --max-data-bytes. Writes that add data are refused."
     node:ask "DELETE /kv?prefix=junk/"
     b:wait_gone "Find the cause"
+  end)
+
+  it("shows that the disk of its node is slow", function()
+    local dir <close> = directory.new()
+    local node <close> = assert(server.start { listen = "127.0.0.1:0", data = dir.path, enable_faults = true })
+    local writer <close> = client.connect { port = node:port() }
+    b:go(("http://127.0.0.1:%d/ui/"):format(node:port()))
+    node:fault_disk { slow_ms = 150 }
+    assert.is_true(writer:put("a", "1").ok)
+    b:wait "The disk of n1 is slow"
+    b:wait "Its slowest syncs take"
   end)
 
   it("counts the requests of etcd's API in its charts", function()

@@ -107,6 +107,7 @@ struct server_durations {
   const struct histogram *commit; /* leader: time from appending an entry to committing it */
   const struct histogram *apply;  /* time to apply a batch of committed entries */
   const struct histogram *turn;   /* time of one turn of the loop; counted since the loop was created */
+  uint64_t sync_p99_ms;           /* only of the last minute; see storage_sync_p99_ms */
 };
 void server_durations(const struct server *server, struct server_durations *out);
 

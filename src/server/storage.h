@@ -49,6 +49,9 @@ bool storage_take_completed(struct storage *storage, uint64_t *number, uint64_t 
 /* Returns the disk that injects faults; NULL if faults are not enabled, or the storage is in memory. */
 struct fault_disk *storage_fault_disk(struct storage *storage);
 const struct wal_metrics *storage_metrics(const struct storage *storage); /* NULL in memory */
+/* Returns the time in which 99 % of the recent batches of the log were written and synced, rounded up; at least the age
+ * of the running one. 0: there was no such batch. */
+uint64_t storage_sync_p99_ms(const struct storage *storage, uint64_t now_ms);
 /* Returns why the storage has failed permanently; NULL while it works. */
 const char *storage_failure(const struct storage *storage);
 

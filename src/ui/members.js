@@ -4,6 +4,7 @@ import { ask, copyable, field, h, plural, setText } from "./dom.js";
 
 const SILENT_MS = 1000; // shorter times since the last contact are normal
 const BEHIND_ENTRIES = 1000; // under load, fewer missing entries are normal
+const SLOW_SYNC_MS = 100; // from this time on, the node also logs slow_write
 const REPLACE_MS = 1800000;
 const POLL_MS = 1000;
 
@@ -23,6 +24,13 @@ function isReachable(member, state) {
   return member.reachable ?? (member.id === state.node.id ? true : null);
 }
 
+// Only this node's own disk is known. Returns "" unless it is slow.
+function slowDiskText({ node, silentSince }) {
+  const ms = node.sync_p99_ms;
+  if (silentSince > 0 || !(ms >= SLOW_SYNC_MS)) return "";
+  return `Its slowest syncs take ${ms < 2000 ? `${ms} ms` : secondsText(ms)}. Check the disk, and what else uses it.`;
+}
+
 // Returns a label for the state of a member, its severity (good, warn, bad), and an explanation or advice.
 function judge(member, state) {
   const { node, ready, cluster } = state;
@@ -34,6 +42,7 @@ function judge(member, state) {
     return ["Does not answer", "bad", `${since}Check that its process runs, and that the leader can reach it.`];
   }
   if (member.id === node.id && ready && !ready.ok) return ["Not ready", "warn", sentence(ready.err_msg)];
+  if (member.id === node.id && slowDiskText(state)) return ["Slow disk", "warn", slowDiskText(state)];
   if (member.role === "learner") {
     return ["Receives data", "warn", `${plural(behind, "entry", "entries")} to go. It votes when it has caught up.`];
   }
@@ -78,6 +87,9 @@ function summarize(state) {
   const survives = spare === 0 ? "If a running voter fails, the cluster accepts no writes."
     : `The cluster survives the loss of ${plural(spare, "voter")}.`;
   if (silent.length > 0) return ["warn", missing, `${leads}. ${survives}`];
+  if (slowDiskText(state)) {
+    return ["warn", `The disk of ${node.id} is slow`, `${leads}. kvctl status shows the disks of all members.`];
+  }
   return ["good", leads, voters.length === 1 ? "This is the only voter." : `All members answer. ${survives}`];
 }
 

@@ -14,6 +14,7 @@
 --     columns     names of fields of the result, in the order in which the console shows them
 --     completes   what the Tab key completes as the first argument: "command", "level", "node" or "option"
 --     writes      true: the console needs --rw. If the command has `on_node`, the node logs each use
+--     only_reads  function(...) -> true if a command that `writes` does not do so with these unchecked arguments
 --     faults      true: the node needs --enable-faults
 --     prints      true: the result is a text that the console prints without quotes
 --     output      the first argument is a file that the command writes. If it is standard output, the console prints

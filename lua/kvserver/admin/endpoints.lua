@@ -1,9 +1,10 @@
 --- Checks that the endpoints of a connection belong to one cluster. A client uses the first endpoint that responds, so
--- it would not notice a node that runs alone, or that has returned with an empty disk.
+-- it would not notice a node that runs alone, or that has returned with an empty disk, or that was removed.
 --
 --     local mixed <const> = endpoints.compare(node) --> "the endpoints belong to different clusters: ..."
 local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
+local common = require "kvserver.admin.commands.common"
 local endpoint = require "kvserver.base.endpoint"
 local task = require "kvserver.task"
 
@@ -11,6 +12,8 @@ local M = {}
 
 local ANSWER_MS <const> = 2000 -- an endpoint that is silent for so long is not compared
 local TIMEOUT_SHARE <const> = 4
+local MEMBERS_MS <const> = 1000 -- for the list of another endpoint
+local OLD_LIST <const> = "the list of members can be old: it is from a node that knows no leader, or that was removed"
 
 local function cluster_of(node, address)
   local http <close> = client.connect(address, node.access)
@@ -42,6 +45,48 @@ function M.compare(node)
     if 2 * #cluster > count then majority = table.concat(cluster, ",") end
   end
   return "the endpoints belong to different clusters: " .. table.concat(parts, "; "), majority
+end
+
+-- Only a list from the leader has the field `reachable`.
+local function is_from_leader(members)
+  return members[1] ~= nil and type(members[1].reachable) == "boolean"
+end
+
+local function members_at(node, address)
+  local http <close> = client.connect(address, node.access)
+  local reply <const> = common.checked(http:cluster { timeout_ms = MEMBERS_MS, retry_ms = 0 })
+  return reply and is_from_leader(reply.members) and reply.members
+end
+
+-- Takes the list of a node without a leader. Returns that of an endpoint with one; or else `old`, with a warning.
+local function replace_old(node, old)
+  local list <const>, asked <const>, current = endpoint.parse_list(node.about.address), {}, nil
+  for i, one in ipairs(#list > 1 and list or {}) do asked[i] = task.spawn(members_at, node, one.address) end
+  for _, one in ipairs(asked) do
+    if current then one:cancel() else current = one:join() end
+  end
+  if not current then arguments.warn(OLD_LIST) end
+  return current or old
+end
+
+--- Returns the members as GET /cluster lists them. Asks the other endpoints if the node has no leader, and warns if
+-- none has one. Raises an error if the node does not answer.
+-- @param node the connection of a console
+-- @treturn {table,...}
+function M.members(node)
+  local members <const> = common.expect(node:http():cluster()).members
+  return is_from_leader(members) and members or replace_old(node, members)
+end
+
+--- Like M.members, but needs neither a leader nor the check of a token. A member may have only `id` and `address`.
+-- @param node the connection of a console
+-- @treturn {table,...}
+function M.peers(node)
+  local peers <const> = common.expect(node:call "raft.peers")
+  for _, peer in ipairs(peers) do
+    if peer.role == "leader" then return peers end
+  end
+  return replace_old(node, peers)
 end
 
 --- Returns a connection to one cluster, for a command that copies its data. If the endpoints differ, warns and keeps

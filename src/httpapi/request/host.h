@@ -83,6 +83,7 @@ struct httpapi_options {
   uint64_t (*clock_us)(void);
   uint64_t (*wall_ms)(void);                                /* milliseconds since 1970, for the expiry of tokens */
   void (*write_metrics)(void *context, struct buffer *out); /* appends the response to GET /metrics */
+  uint64_t (*sync_p99_ms)(void *context, uint64_t now_ms);  /* for GET /status; NULL: there is no disk */
   /* Returns whether a path is for requests from other cluster members. `handle_member` handles these requests. */
   bool (*is_member_path)(struct bytes path);
   void (*handle_member)(void *context, const struct http_message *request, struct http_exchange *exchange);

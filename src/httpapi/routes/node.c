@@ -158,6 +158,9 @@ void route_append_status(struct httpapi *api, uint64_t now_ms, bool has_digests,
                        raft.store.resource);
   append_watches_and_leases(out, api);
   append_peers(out, &raft);
+  const struct httpapi_options *options = &api->options;
+  append_number_field(
+      out, ",\"sync_p99_ms\":", options->sync_p99_ms != NULL ? options->sync_p99_ms(options->context, now_ms) : 0);
   append_text_field(out, ",\"read_policy\":", read_policy_name(api->config->read_policy));
   append_number_field(out, ",\"uptime_ms\":", now_ms > api->started_ms ? now_ms - api->started_ms : 0);
   append_text_field(out, ",\"version\":", api->config->version);

@@ -280,7 +280,7 @@ static int get_stats(lua_State *L) {
 /* status() -> {role, term, voted_for, leader_id, commit_index, last_applied, first_index, last_index, last_term,
  * snapshot_index, snapshot_term, kept_index}. `leader_id` is "" if no leader is known. `kept_index` is the last entry
  * that the log had at the start of the node, and still has. While the store is full, `store_full` is "quota",
- * "memory" or "disk". These fields are set only if the node is not ready:
+ * "memory" or "disk". `sync_p99_ms` is that of GET /status. These fields are set only if the node is not ready:
  *   - not_ready: the reason;
  *   - not_ready_code: the same reason as a word, as in GET /readyz;
  *   - next_action: what the user should do;
@@ -295,6 +295,9 @@ static int get_status(lua_State *L) {
   lua_createtable(L, 0, 14);
   lua_set_raft_status(L, &status);
   lua_set_string(L, "leader_id", hint.leader_id);
+  struct server_durations durations;
+  server_durations(check_open(L)->server, &durations);
+  lua_set_integer(L, "sync_p99_ms", durations.sync_p99_ms);
   if (status.store.thousandths == STORE_USED_WHOLE) lua_set_string(L, "store_full", status.store.resource);
   if (status.unready == NULL) return 1;
   lua_set_string(L, "not_ready_code", status.unready->code);
