@@ -99,6 +99,7 @@ struct io_backend {
   bool (*has_unsent)(const struct io_socket *socket);
   void (*limit_unsent)(struct io_socket *socket, int bytes); /* the socket is writable only with fewer unsent bytes */
   void (*limit_input)(struct io_socket *socket, int bytes);
+  void (*start_input_at)(struct io_socket *listener, int bytes); /* see io_listener_start_input_at */
   /* Sends a FIN. If `is_final` is true, the socket no longer keeps the loop alive. */
   void (*shutdown)(struct io_socket *socket, bool is_final);
   /* Closes the socket, with a reset or a FIN. Frees `owner` (may be NULL) when the running callbacks have returned. */

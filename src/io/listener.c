@@ -23,6 +23,7 @@ struct io_listener {
   void *context;
   struct io_socket *socket; /* owned; NULL when closed */
   uint16_t port;
+  int input_bytes;        /* see io_listener_start_input_at */
   struct io_timer *retry; /* owned; timer that resumes accepting after a pause */
   bool warned;            /* a failure was logged since the last accepted connection */
 };
@@ -130,6 +131,13 @@ enum status io_listen(struct io_loop *loop, const char *host, uint16_t port,
 
 uint16_t io_listener_port(const struct io_listener *listener) {
   return listener->port;
+}
+
+void io_listener_start_input_at(struct io_listener *listener, int bytes) {
+  const struct io_backend *backend = listener->loop->backend;
+  if (bytes != listener->input_bytes && backend->start_input_at != NULL)
+    backend->start_input_at(listener->socket, bytes);
+  listener->input_bytes = bytes;
 }
 
 void io_listener_close(struct io_listener *listener) {

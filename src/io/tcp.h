@@ -60,6 +60,9 @@ enum status io_listen(struct io_loop *loop, const char *host, uint16_t port,
  * and its lingering and `outgoing` connections. Returns how many of them fit. */
 uint64_t io_allow_connections(struct io_loop *loop, uint64_t count, uint64_t outgoing);
 uint16_t io_listener_port(const struct io_listener *listener);
+/* Lets the kernel's buffer for the unread bytes of new connections start at about this size; 0: at the usual size. The
+ * kernel still enlarges a buffer from which much is read. Has no effect before Linux 5.14. */
+void io_listener_start_input_at(struct io_listener *listener, int bytes);
 void io_listener_close(struct io_listener *listener); /* takes */
 
 /* Connects to an address or a name; on_writable runs when the connection is open. The caller owns the result. */

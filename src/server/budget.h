@@ -20,6 +20,7 @@ struct budget {
   bool is_in_memory;     /* the log and the snapshots are in memory, too */
   uint64_t memory_bytes; /* what the process may use; UINT64_MAX: there is no limit */
   struct share shares[SHARES];
+  uint64_t copies_bytes; /* set by the owner: the old values that snapshots and backups keep at the moment */
   /* Open connections are closed above this size. Only the data lowers it, so no burst of other clients does. */
   uint64_t connections_kept_bytes;
 

@@ -9,6 +9,7 @@
 enum share_name {
   SHARE_TRAFFIC, /* bytes of bodies, and of responses in the making; also those of writes that are not stored and committed */
   SHARE_PARKED,      /* bytes of requests that wait before they have claimed memory (http/quota/memory.h) */
+  SHARE_UPLOADS,     /* bytes that bodies take in their sockets while they wait for SHARE_TRAFFIC */
   SHARE_UNREAD,      /* bytes of responses that clients have not read, and of other buffers of sockets */
   SHARE_CONNECTIONS, /* bytes that the connections of clients need themselves */
   SHARE_REQUESTS,    /* requests in flight */

@@ -78,11 +78,13 @@ void h2_claim_bodies(struct http_connection *connection) {
   struct h2 *h2 = connection->h2;
   struct http_memory *memory = connection->memory;
   while (!list_empty(&h2->claimants) && list_empty(&connection->body_claim.link)) {
-    const struct h2_stream *stream = CONTAINER_OF(h2->claimants.next, struct h2_stream, claim_link);
+    struct h2_stream *stream = CONTAINER_OF(h2->claimants.next, struct h2_stream, claim_link);
     if (memory != NULL && h2->granted_bytes >= memory->bytes_max / GRANTED_DIVISOR) return;
     connection_charge(connection, stream->plan.client);
     if (memory == NULL || http_memory_claim(memory, &connection->body_claim, stream->wanted_bytes))
       grant_first(connection);
+    else if (!http_memory_let_wait(memory, &connection->body_claim, H2_WINDOW_BYTES))
+      h2_refuse(stream, 503, HTTP_TOO_MANY_UPLOADS);
   }
 }
 

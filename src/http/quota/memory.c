@@ -3,10 +3,11 @@
 #include "base/check.h"
 
 enum {
-  RESERVE_DIVISOR = 8, /* 1/RESERVE_DIVISOR of the memory is reserved for small claims */
-  SPARED_DIVISOR = 4,  /* the largest claim leaves 1/SPARED_DIVISOR of the memory, including the reserve */
-  PIECE_DIVISOR = 16,  /* a piece takes 1/PIECE_DIVISOR of the room for unread output */
-  QUOTA_DIVISOR = 2    /* one client can use 1/QUOTA_DIVISOR of the memory */
+  RESERVE_DIVISOR = 8,  /* 1/RESERVE_DIVISOR of the memory is reserved for small claims */
+  SPARED_DIVISOR = 4,   /* the largest claim leaves 1/SPARED_DIVISOR of the memory, including the reserve */
+  PIECE_DIVISOR = 16,   /* a piece takes 1/PIECE_DIVISOR of the room for unread output */
+  WAITING_DIVISOR = 16, /* 1/WAITING_DIVISOR of `waiting_max` is reserved for clients within their quota */
+  QUOTA_DIVISOR = 2     /* one client can use 1/QUOTA_DIVISOR of the memory */
 };
 
 static size_t beyond(size_t bytes, size_t limit) {
@@ -34,11 +35,17 @@ static void grant(struct http_memory *memory, const struct http_claim *claim) {
   claim->share->bytes += claim->bytes;
 }
 
+static void end_wait(struct http_memory *memory, struct http_claim *claim) {
+  list_remove(&claim->link);
+  memory->waiting -= claim->waiting_bytes;
+  claim->waiting_bytes = 0;
+}
+
 static void grant_waiting(struct http_memory *memory, struct list *waiting) {
   while (!list_empty(waiting)) {
     struct http_claim *claim = (struct http_claim *)waiting->next;
     if (!has_space(memory, http_memory_counted(memory, claim->bytes))) return; /* the limit may have fallen */
-    list_remove(&claim->link);
+    end_wait(memory, claim);
     grant(memory, claim);
     claim->granted(claim);
   }
@@ -86,8 +93,11 @@ static void grant_after_release(struct http_memory *memory, uint32_t client) {
 }
 
 void http_memory_init(struct http_memory *memory, size_t bytes_max, struct http_usage *usage) {
-  *memory = (struct http_memory){
-      .bytes_max = bytes_max, .tolerated_bytes = bytes_max, .unread_max = bytes_max, .clients = usage->clients};
+  *memory = (struct http_memory){.bytes_max = bytes_max,
+                                 .tolerated_bytes = bytes_max,
+                                 .waiting_max = SIZE_MAX,
+                                 .unread_max = bytes_max,
+                                 .clients = usage->clients};
   list_init(&memory->small);
   list_init(&memory->large);
   list_init(&memory->over_quota);
@@ -169,10 +179,17 @@ bool http_memory_claim(struct http_memory *memory, struct http_claim *claim, siz
   return false;
 }
 
+bool http_memory_let_wait(struct http_memory *memory, struct http_claim *claim, size_t bytes) {
+  const size_t reserved = claim->over_quota ? memory->waiting_max / WAITING_DIVISOR : 0;
+  claim->waiting_bytes = bytes;
+  memory->waiting += bytes;
+  return memory->waiting <= memory->waiting_max - reserved;
+}
+
 void http_memory_withdraw(struct http_memory *memory, struct http_claim *claim) {
   if (list_empty(&claim->link)) return;
   if (!claim->over_quota) memory->clients[claim->share->client].memory_bytes -= claim->bytes;
-  list_remove(&claim->link);
+  end_wait(memory, claim);
 }
 
 bool http_memory_is_short(const struct http_memory *memory) {

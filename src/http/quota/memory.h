@@ -16,6 +16,9 @@
  * is PARKED, so that waiting requests do not take the memory that they wait for. The rest is counted. When the total
  * exceeds the limit, http_memory_exceeded returns true, and the server disconnects clients.
  *
+ * A body that waits for its claim still arrives in the buffer of its socket, which a cgroup counts, too. These bytes
+ * have the limit `waiting_max`; beyond it, a request is refused.
+ *
  * UNREAD output, in the process and in the kernel, has a limit of its own, so that clients that do not read take nothing
  * from the others. enum http_unread has the steps by which the connections keep to it. */
 #ifndef KV_HTTP_QUOTA_MEMORY_H
@@ -42,8 +45,9 @@ enum http_unread {
 
 struct http_memory {
   size_t bytes_max;
-  size_t tolerated_bytes;    /* bytes_max, or more until the claims of a higher limit have ended */
-  size_t parked, parked_max; /* the owner may set the limit at any time; at first, it is 0 */
+  size_t tolerated_bytes;      /* bytes_max, or more until the claims of a higher limit have ended */
+  size_t parked, parked_max;   /* the owner may set the limit at any time; at first, it is 0 */
+  size_t waiting, waiting_max; /* see http_memory_let_wait; the owner may set the limit at any time */
   size_t unread, unread_max;
   size_t unread_large; /* the part of `unread` beyond HTTP_SMALL_BYTES per connection */
   bool is_relay_full;  /* set by the owner: the responses of another node wait for the clients of this one */
@@ -68,7 +72,8 @@ struct http_claim {
   struct http_share *share;                  /* the counted memory of the claiming connection */
   void (*granted)(struct http_claim *claim); /* runs when a waiting claim is granted; must not call this module */
   size_t bytes;
-  bool over_quota; /* whether the waiting claim is in the list http_memory.over_quota */
+  size_t waiting_bytes; /* its part of http_memory.waiting */
+  bool over_quota;      /* whether the waiting claim is in the list http_memory.over_quota */
 };
 
 /* Requires bytes_max >= HTTP_STEP_BYTES. Keeps `usage`, whose records no other http_memory may use. */
@@ -100,6 +105,9 @@ size_t http_memory_counted(const struct http_memory *memory, size_t bytes);
 /* Claims the part of `bytes` that counts. Returns true if the claim was granted; then claim->share has grown. Returns
  * false if the claim must wait; then `granted` runs later, unless http_memory_withdraw is called first. */
 bool http_memory_claim(struct http_memory *memory, struct http_claim *claim, size_t bytes);
+/* Call this after a claim for a body was not granted, with the memory that the body takes while it waits. Returns false
+ * if that does not fit; the caller should then withdraw the claim. A client beyond its quota leaves room for others. */
+bool http_memory_let_wait(struct http_memory *memory, struct http_claim *claim, size_t bytes);
 /* Removes a waiting claim. Then the caller must call http_memory_hold, which grants the next claims if they fit. */
 void http_memory_withdraw(struct http_memory *memory, struct http_claim *claim);
 bool http_memory_has(const struct http_memory *memory, size_t bytes);

@@ -77,7 +77,8 @@ struct connection {
   struct list reserved;       /* link in server->reserved if `refusal` is set; otherwise self-linked */
   enum ready ready_list;      /* the list of `ready` */
   uint64_t served_turn;
-  uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
+  uint64_t long_until_us; /* time (clock_us) until which the connection is on READY_LONG */
+  uint64_t received_bytes;
   bool is_narrow;              /* see narrow_if_short */
   bool was_read;               /* bytes of a request were read */
   int refusal;                 /* HTTP status from find_refusal; unless 0, only a member can use the connection */
