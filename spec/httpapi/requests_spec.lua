@@ -18,6 +18,7 @@ local MISSING <const> = http.error_body("not_found", "key: does not exist")
 local NO_ROUTE <const> = http.error_body("not_found", "path: does not exist")
 local NOT_ALLOWED <const> = http.error_body("method_not_allowed",
   "method: not allowed for this path; see the Allow header")
+local USE_PUT <const> = http.error_body("method_not_allowed", "method: not allowed for this path; to write, use PUT")
 local ACCEPTED <const> = '^{"ok":true,"op_id":"n1%-%x+%-1"}$'
 local NO_OP <const> = http.error_body("not_found",
   "op_id: expected an id from the response to an asynchronous write")
@@ -128,12 +129,12 @@ groups["paths and methods"] = {
   { "OPTIONS livez", "OPTIONS /livez", false, 405, NOT_ALLOWED, { allow = "GET, HEAD" } },
   { "POST kv", "POST /kv", "{}", 405, NOT_ALLOWED, { allow = "GET, HEAD, DELETE" } },
   { "PUT kv", "PUT /kv", "{}", 405, NOT_ALLOWED, { allow = "GET, HEAD, DELETE" } },
-  { "POST of a key", "POST /kv/a", "{}", 405, NOT_ALLOWED, { allow = "GET, HEAD, PUT, DELETE" } },
+  { "POST of a key", "POST /kv/a", "{}", 405, USE_PUT, { allow = "GET, HEAD, PUT, DELETE" } },
   { "PATCH of a key", "PATCH /kv/a", "{}", 405, NOT_ALLOWED, { allow = "GET, HEAD, PUT, DELETE" } },
   { "PATCH of /kv/cas", "PATCH /kv/cas", "{}", 405, NOT_ALLOWED, { allow = "GET, HEAD, PUT, DELETE, POST" } },
-  { "POST to a path below /kv/cas", "POST /kv/cas/x", "{}", 405, NOT_ALLOWED,
+  { "POST to a path below /kv/cas", "POST /kv/cas/x", "{}", 405, USE_PUT,
     { allow = "GET, HEAD, PUT, DELETE" } },
-  { "a percent-encoded `cas` is a key", "POST /kv/c%61s", "{}", 405, NOT_ALLOWED,
+  { "a percent-encoded `cas` is a key", "POST /kv/c%61s", "{}", 405, USE_PUT,
     { allow = "GET, HEAD, PUT, DELETE" } },
 }
 
@@ -524,7 +525,7 @@ groups["PUT"] = {
     '^{"ok":false,"err_code":"bad_request"' },
   { "an escaped field name", "PUT /kv/a", [[{"v\u0061lue":"1"}]], 200, OK },
   { "a text file instead of JSON", "PUT /kv/a", "root:x:0", 400,
-    bad("body: line 1, column 1: expected a value; to store the body "
+    bad("body: line 1, column 1: expected a value; send {\"value\":\"...\"}, or to store the body "
     .. "as it is, send Content-Type: application/octet-stream") },
   { "an array", "PUT /kv/a", '["1"]', 400, bad "body: expected an object, got an array" },
   { "a string", "PUT /kv/a", '"1"', 400, bad "body: expected an object, got a string" },

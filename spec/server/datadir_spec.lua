@@ -237,7 +237,7 @@ describe("kvserver with a data directory that cannot be used", function()
     { "ln -s /etc/passwd LOCK && mkdir data && mv LOCK data", "open LOCK: it is a symbolic link, and other users may "
       .. "have made it" .. GOOD },
     { "ulimit -f 0", "write FORMAT.tmp: File too large; free some space, or choose a directory on another disk with "
-      .. "--data\n" },
+      .. "--data; if the disk has space, check its inodes (df -i)\n" },
   }
   local home
 

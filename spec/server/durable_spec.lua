@@ -252,7 +252,8 @@ describe("kvserver with a data directory", function()
     assert.equal(100000, #node.client:get("k1").value)
     local not_ready = node.client:readyz()
     assert.same({ 503, "not_ready", "disk_full",
-      "the disk of the node is full; free some space; the node then accepts writes again, and reads still work" },
+      "the disk of the node is full; free some space; the node then accepts writes again, and reads still work; "
+        .. "if the disk has space, check its inodes (df -i)" },
       { not_ready.status, not_ready.err_code, not_ready.reason, not_ready.err_msg })
     assert.is_true(node.client:healthz().ok)
     local full = node.client:status()

@@ -71,6 +71,7 @@ describe("a member that starts with an older copy of its data directory", functi
       local ended <const> = assert(c.processes.n3:wait(CATCH_UP_MS))
       assert.equal(4, ended.code)
       assert.matches("is an older copy, or has lost data: .*; start the node with an empty directory", ended.stderr)
+      assert.matches("if several nodes say this, keep their directories and use --restore", ended.stderr, 1, true)
       c.processes.n3 = nil
     end
     local format <const> = dir:read("data/n3/FORMAT"):gsub(',"check":"%x+"', "") -- the count is changed below
