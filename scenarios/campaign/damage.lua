@@ -12,9 +12,8 @@ local PIECE_MS <const> = 250    -- more than the average time for a piece of a s
 local POLL_MS <const> = 20
 local QUIET_MS <const> = 300
 
--- Returns up to which index all running nodes have the witness's writes in their logs.
-local function common_index(run, witness)
-  local index = witness.last_index
+-- Returns up to which index all running nodes have entries in their logs; at most `index`.
+local function common_index(run, index)
   for node = 1, run.config.nodes do index = math.min(index, run.world:status(node).last_index or index) end
   return index
 end
@@ -22,7 +21,8 @@ end
 -- Waits for a condition that can need transfers, which are slow with the small pieces and messages of some runs. The
 -- time in which a node gets old entries does not count.
 local function await(run, witness, what, condition)
-  local since_ms, bytes, reached = run.world:now(), 0, common_index(run, witness)
+  local old_index <const> = witness.last_index -- the witness goes on writing, and its new entries excuse nothing
+  local since_ms, bytes, reached = run.world:now(), 0, common_index(run, old_index)
   while not condition() do
     for node = 1, run.config.nodes do
       for name, size in pairs(run.world:files(node)) do
@@ -32,7 +32,7 @@ local function await(run, witness, what, condition)
     local limit_ms <const> = REPAIR_MS + TRANSFERS * PIECE_MS * bytes // run.config.install_bytes
     witness:check(run.world:now() < since_ms + limit_ms, "liveness: expected %s within %d ms", what, limit_ms)
     run:sleep(POLL_MS)
-    local index <const> = common_index(run, witness)
+    local index <const> = common_index(run, old_index)
     if index > reached then since_ms, reached = since_ms + POLL_MS, index end
   end
 end
