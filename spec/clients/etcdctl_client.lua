@@ -1,6 +1,7 @@
 -- Runs Debian's etcdctl. The specs continue each other's cluster.
 local clients = require "spec.support.clients"
 local json = require "cjson"
+local uv = require "luv"
 
 describe("etcdctl", function()
   local site
@@ -28,6 +29,19 @@ describe("etcdctl", function()
 
   it("runs the commands of the manual", function()
     assert.equal("OK\n/app/colour\nred\nalone", shell(site:configuration("etcdctl", "etcd")))
+  end)
+
+  it("saves a snapshot that kvserver restores, with the commands of the manual", function()
+    etcdctl("put", "saved", "yes")
+    site.env.PATH = uv.exepath():match "^(.*)/" .. ":" .. site.env.PATH
+    shell(site:configuration("Backups", "etcd"))
+    local address <const> = site.host .. ":7009"
+    shell("kvserver --restore kv.backup --data restored --id n1 --listen " .. address)
+    site:spawn { "kvserver", "--data", "restored", "--id", "n1", "--listen", address }
+    assert.equal("yes", site:await("the restored key", function()
+      local response <const> = clients.ask(address, "GET /kv/saved?raw")
+      return response.status == 200 and response.body
+    end))
   end)
 
   it("shows the status of each member", function()

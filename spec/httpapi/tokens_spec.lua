@@ -134,6 +134,7 @@ for call, bodies in pairs {
   ["cluster/member/list"] = { nothing = "{}" },
   ["maintenance/status"] = { nothing = "{}" },
   ["maintenance/transfer-leadership"] = { admin = "{}" },
+  ["maintenance/snapshot"] = { admin = "{}" },
   ["auth/status"] = { nothing = "{}" },
   ["maintenance/alarm"] = { token = "{}" },
   ["maintenance/defragment"] = { token = "{}" },

@@ -35,7 +35,7 @@ describe("etcd's API", function()
     assert_refused(501, 12, {
       { "auth/enable", {}, "--tokens" }, { "auth/user/add", {}, "kvctl token" }, { "auth/role/add", {}, "kvctl token" },
       { "cluster/member/add", {}, "kvctl member" }, { "cluster/member/remove", {}, "kvctl member" },
-      { "maintenance/snapshot", {}, "kvctl backup" }, { "maintenance/hash", {}, "state_digest" },
+      { "maintenance/hash", {}, "state_digest" },
       { "maintenance/alarm", { action = "ACTIVATE" }, "no alarms" },
       { "lease/grant", { TTL = 5, ID = 7 }, "send 0" },
       { "kv/txn", { success = { PUT, { request_range = { key = "a", revision = 1 } } } }, "the range by itself" },

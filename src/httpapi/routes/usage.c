@@ -5,8 +5,8 @@
  * (calls/held_views.h), just when an operator needs the result. So the walk then continues in a new view. */
 #include "base/check.h"
 #include "httpapi/access/activity.h"
+#include "httpapi/calls/bulk.h"
 #include "httpapi/calls/view_response.h"
-#include "httpapi/routes/bulk.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
 

@@ -1,7 +1,6 @@
-#include "httpapi/routes/bulk.h"
+#include "httpapi/calls/bulk.h"
 
 #include "base/pace.h"
-#include "httpapi/routes/routes.h"
 #include "io/loop.h"
 
 enum {
@@ -30,7 +29,7 @@ static bool must_yield(const struct httpapi *api, struct bulk *bulk) {
 bool bulk_pauses(struct httpapi *api, struct bulk *bulk) {
   list_remove(&bulk->link);
   if (must_yield(api, bulk)) {
-    list_push_back(&native_of(api)->paused, &bulk->link);
+    list_push_back(&api->paused_bulks, &bulk->link);
     return true;
   }
   bulk->pieces++;
@@ -38,13 +37,12 @@ bool bulk_pauses(struct httpapi *api, struct bulk *bulk) {
 }
 
 void bulk_continue_all(struct httpapi *api) {
-  struct native *native = native_of(api);
-  for (struct list *link = native->paused.next, *next; link != &native->paused; link = next) {
+  for (struct list *link = api->paused_bulks.next, *next; link != &api->paused_bulks; link = next) {
     struct bulk *bulk = CONTAINER_OF(link, struct bulk, link);
     next = link->next;
     if (must_yield(api, bulk)) continue;
     list_remove(link);
     http_exchange_wake(bulk->exchange);
   }
-  if (!list_empty(&native->paused)) io_timer_arm(native->pause_timer, 1);
+  if (!list_empty(&api->paused_bulks)) io_timer_arm(api->bulk_timer, 1);
 }

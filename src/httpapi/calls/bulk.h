@@ -3,14 +3,14 @@
  * The loop thread makes the pieces of such a response. At full speed, it would delay each step of a write or a read,
  * and other threads would wait for the processor that the loop occupies. So while clients are active, the response makes
  * only a few pieces per millisecond. */
-#ifndef KV_HTTPAPI_ROUTES_BULK_H
-#define KV_HTTPAPI_ROUTES_BULK_H
+#ifndef KV_HTTPAPI_CALLS_BULK_H
+#define KV_HTTPAPI_CALLS_BULK_H
 
 #include "httpapi/request/api.h"
 
 /* A member of a response. It must not move between bulk_begin and bulk_end. */
 struct bulk {
-  struct list link; /* link in native.paused while the response is paused */
+  struct list link; /* link in httpapi.paused_bulks while the response is paused */
   struct http_exchange *exchange;
   uint64_t piece_ms;        /* the time of the last piece */
   uint32_t pieces;          /* the number of pieces that were made at `piece_ms` */
