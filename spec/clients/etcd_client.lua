@@ -40,6 +40,8 @@ describe("the comparison with etcd", function()
       local result <const> = compare(site, transport)
       assert.equal(0, result.code, result.stderr)
       assert.matches("20000 calls of seed %d+ gave the same responses", result.stdout)
+      assert.matches("[1-9]%d* grants of an ended lease\n", result.stdout)
+      assert.matches("[1-9]%d* etcdserver: lease already exists\n", result.stdout)
     end)
 
     it("fails if only kvserver has a lease, as " .. transport, function()

@@ -237,7 +237,7 @@ describe("the HTTP API", function()
       stats.digest .. '","keys_digest":"' .. keys_digest .. '","digest_version":2,"keys":1,"clients":1,' ..
       '"store_used_ratio":0.000,"store_limited_by":"memory",' ..
       '"leases":0,"leases_late_ms":0,"watchers":0,"watch_events":0,"watch_first_index":1,"peers":{},' ..
-      '"sync_p99_ms":0,"read_policy":"stale","uptime_ms":0,"version":"' .. version .. '","command_level":9}'
+      '"sync_p99_ms":0,"read_policy":"stale","uptime_ms":0,"version":"' .. version .. '","command_level":10}'
     assert.equal(expected, (body:gsub('"uptime_ms":%d+', '"uptime_ms":0')))
   end)
 

@@ -106,7 +106,7 @@ groups["node routes"] = {
   { "a body of a GET is ignored", "GET /healthz", "{nonsense", 200, HEALTH },
   { "HEAD healthz", "HEAD /healthz", false, 200, "", { ["content-length"] = tostring(#HEALTH) } },
   { "HEAD readyz", "HEAD /readyz", false, 200, "", { ["content-length"] = tostring(#HEALTH) } },
-  { "status", "GET /status", false, 200, '^{"id":"n1","role":"leader",.*"version":"[%d.]+","command_level":9}$' },
+  { "status", "GET /status", false, 200, '^{"id":"n1","role":"leader",.*"version":"[%d.]+","command_level":10}$' },
   { "HEAD status", "HEAD /status", false, 200, "" },
 }
 

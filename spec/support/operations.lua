@@ -107,6 +107,10 @@ M.SAMPLES = {
   unique_lease = {
     command = { ttl_ms = 10000 }, request = { "POST /v3/lease/grant", '{"TTL":10}' }, no_kvctl = FOR_ETCD,
   },
+  chosen_lease = {
+    command = { lease = 1 << 52, ttl_ms = 10000 },
+    request = { "POST /v3/lease/grant", '{"TTL":10,"ID":4503599627370496}' }, no_kvctl = FOR_ETCD,
+  },
   compact = { command = { mark = 3 }, request = { "POST /v3/kv/compaction", '{"revision":2}' }, no_kvctl = FOR_ETCD },
   forget = { command = { mark = 3 }, no_request = ONLY_LEADERS, no_kvctl = ONLY_LEADERS },
 }

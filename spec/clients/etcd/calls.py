@@ -142,7 +142,7 @@ class Calls(random.Random):
             (4, "Watch", self.stream), (0.7, "Compact", lambda: {"revision": self.some_revision(), "physical": True}),
             (3 if len(self.leases) < 4 else 0, "LeaseGrant", lambda: {
                 "TTL": self.choice([36000, "72000", 315360000] * 3 + [315360001, 9000000000, 9000000001]),
-                **self.some(5, ID=FUTURE),
+                **self.some(35, ID=self.choice([FUTURE, self.revoked, self.revoked, *self.leases[:1]])),
             }),
             (2, "LeaseRevoke", lambda: {"ID": self.lease()}), (1, "LeaseKeepAlive", lambda: {"ID": self.lease()}),
             (3, "LeaseTimeToLive", lambda: {"ID": self.lease(), **self.some(70, keys=True)}), (1, "LeaseLeases", dict),

@@ -155,6 +155,7 @@ class Comparison:
             if method == "LeaseGrant":
                 self.pair("lease", theirs["ID"], ours["ID"])
                 calls.leases.append(int(theirs["ID"]))
+                self.counts["grants of an ended lease"] += "ID" in request
             elif method == "LeaseRevoke":
                 calls.leases.remove(request["ID"])
                 calls.revoked = request["ID"]

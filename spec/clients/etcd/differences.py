@@ -2,7 +2,7 @@
 import copy
 import itertools
 
-from calls import contains, decode
+from calls import FUTURE, contains, decode
 
 INVALID_ARGUMENT, OUT_OF_RANGE, UNIMPLEMENTED = 3, 11, 12
 
@@ -44,7 +44,7 @@ REFUSED = [
      lambda r: any(decode(delete, "range_end") == b"\0" for delete, _ in r.deleted_puts())),
     ("a put that a later nested transaction deletes", INVALID_ARGUMENT,
      lambda r: any(is_later for _, is_later in r.deleted_puts())),
-    ("a chosen lease id", UNIMPLEMENTED, lambda r: r.grant.get("ID")),
+    ("a lease id that kvserver cannot hand out", UNIMPLEMENTED, lambda r: r.grant.get("ID") == FUTURE),
 ]
 
 

@@ -100,6 +100,9 @@ local CAUSES <const> = {
   end },
   ["a future revision"] = { call(RANGE, { KEY, [4] = 9999 }) },
   ["a missing lease"] = { call(PUT, { KEY, "", 77 }) },
+  ["a chosen lease id that is in use"] = { function(c)
+    return call("Lease/LeaseGrant", { 60, c:call("lease/grant", { TTL = 60 }).ID })(c)
+  end },
   ["a missing key with `ignore_value`"] = { call(PUT, { KEY, [5] = 1 }) },
   ["a request above the limits"] = { options = { max_value_bytes = 100 }, call(PUT, { KEY, ("x"):rep(101) }) },
   ["a malformed request"] = { call(PUT, "\10\9a") },

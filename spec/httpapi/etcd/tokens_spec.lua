@@ -32,6 +32,17 @@ describe("with --tokens, etcd's API", function()
     end
   end)
 
+  it("tells a token that a chosen lease id is in use by another one, and gives a free one to this token", function()
+    local other <const> = token("other", '"grants":{"other/":"rw"}')
+    local id <const> = c:call("lease/grant", { TTL = 60 }, app).ID
+    assert.equal("9 etcdserver: lease already exists", c:try("lease/grant", { TTL = 60, ID = id }, other))
+    c:call("lease/revoke", { ID = id }, app)
+    assert.equal(DENIED, c:try("lease/grant", { TTL = 60, ID = id }, token("reader", '"grants":{"app/":"r"}')))
+    c:call("lease/grant", { TTL = 60, ID = id }, other)
+    assert.same({ DENIED, "ok" },
+      { (c:try("lease/revoke", { ID = id }, app)), (c:try("lease/revoke", { ID = id }, other)) })
+  end)
+
   it("allows an interval only if a granted prefix contains all of it, and logs a refusal", function()
     c:put("app0", "1")
     for _, case in ipairs {
