@@ -32,6 +32,16 @@ describe("with --tokens, etcd's API", function()
     end
   end)
 
+  it("takes the token from each header that etcd's gateway takes it from, also for a forwarded write", function()
+    for _, name in ipairs { "Authorization", "Token", "Grpc-Metadata-Token", "grpc-metadata-authorization" } do
+      local function try(key, secret)
+        return (c:try("kv/put", { key = key }, { node = c.follower, token = false, headers = { [name] = secret } }))
+      end
+      assert.same({ "ok", DENIED, "16 etcdserver: invalid auth token" },
+        { try("app/a", app.token), try("other", app.token), try("app/a", ("x"):rep(43)) }, name)
+    end
+  end)
+
   it("tells a token that a chosen lease id is in use by another one, and gives a free one to this token", function()
     local other <const> = token("other", '"grants":{"other/":"rw"}')
     local id <const> = c:call("lease/grant", { TTL = 60 }, app).ID

@@ -43,7 +43,9 @@ Recorder.__index = Recorder
 local Entry <const> = {}
 Entry.__index = Entry
 
-local CREDENTIALS <const> = { "authorization", "x-token", "x-consul-token", "cookie" }
+local CREDENTIALS <const> = {
+  "authorization", "x-token", "x-consul-token", "token", "grpc-metadata-token", "grpc-metadata-authorization", "cookie",
+}
 
 --- Creates the recorder of a cluster. All programs must use the same recorder, because they can share a client_id.
 -- @tparam table cluster
