@@ -227,6 +227,7 @@ describe("the rest of Consul's API", function()
     local c <close> = consul.cluster { nodes = 3 }
     local at <const> = { node = c.follower }
     assert.equal("n" .. c.follower, c:ask("GET /v1/agent/self", nil, at).json.Config.NodeName)
+    assert.equal(c.world:address(c.follower):match "^(.*):", c:ask("GET /v1/agent/self", nil, at).json.Member.Addr)
     assert.equal(c.world:address(c.leader), c:ask("GET /v1/status/leader", nil, at).json)
     assert.same({ c.world:address(1), c.world:address(2), c.world:address(3) }, c:ask("GET /v1/status/peers").json)
   end)
