@@ -42,8 +42,11 @@ jobs:
           - make fuzz
           - make test-optimized
           - make test-editor
+        include:
+          - command: make test-long
+            image: debian:13
     container:
-      image: debian:12
+      image: ${{ matrix.image || 'debian:12' }}
       options: --init --privileged # test-fresh mounts file systems, and creates namespaces
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make

@@ -5,6 +5,7 @@
 
 #include <pthread.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
@@ -187,21 +188,55 @@ static void pool_destroy(struct io_pool *base) {
   free_if_over(pool);
 }
 
-static void do_nothing(uv_work_t *uv) {
-  (void)uv;
+/* ---- small stacks ---- */
+
+/* The number of workers, by the rules of libuv. */
+static unsigned count_workers(void) {
+  enum { USUAL = 4, MOST = 1024 };
+  const char *text = getenv("UV_THREADPOOL_SIZE");
+  unsigned count = text != NULL ? (unsigned)strtol(text, NULL, 10) : USUAL;
+  if (count == 0) return 1;
+  return count < MOST ? count : MOST;
 }
 
-/* libuv starts its threads with the first job. Before version 1.45, it takes the size of their stacks from RLIMIT_STACK. */
+/* Turns all but the top of this worker's stack into a guard, which RLIMIT_DATA does not count. The barrier keeps a
+ * worker from taking two of these jobs. */
+static void shrink_stack(uv_work_t *job) {
+  pthread_attr_t own;
+  void *bottom;
+  size_t bytes;
+  CHECK(pthread_getattr_np(pthread_self(), &own) == 0);
+  CHECK(pthread_attr_getstack(&own, &bottom, &bytes) == 0 && pthread_attr_destroy(&own) == 0);
+  size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
+  size_t unused_bytes = bytes > SMALL_STACK_BYTES ? (bytes - SMALL_STACK_BYTES) / page_bytes * page_bytes : 0;
+  (void)mprotect(bottom, unused_bytes, PROT_NONE);
+  (void)uv_barrier_wait(job->data);
+}
+
+static void free_job(uv_work_t *job, int status) {
+  (void)status;
+  free(job);
+}
+
+/* libuv starts its threads with the first job. Before version 1.45, it takes the size of their stacks from
+ * RLIMIT_STACK. Later versions always map 8 MiB, so each worker gives most of its stack back. */
 void io_use_small_stacks(struct io_loop *loop) {
-  static uv_work_t first_job;
+  uv_barrier_t shrunk;
   pthread_attr_t small;
   struct rlimit usual;
+  unsigned workers = count_workers();
   CHECK(pthread_attr_init(&small) == 0 && pthread_attr_setstacksize(&small, SMALL_STACK_BYTES) == 0);
   CHECK(pthread_setattr_default_np(&small) == 0 && pthread_attr_destroy(&small) == 0);
-  CHECK(getrlimit(RLIMIT_STACK, &usual) == 0);
+  CHECK(getrlimit(RLIMIT_STACK, &usual) == 0 && uv_barrier_init(&shrunk, workers + 1) == 0);
   (void)setrlimit(RLIMIT_STACK, &(struct rlimit){SMALL_STACK_BYTES, usual.rlim_max});
-  CHECK(uv_queue_work(io_loop_uv(loop), &first_job, do_nothing, NULL) == 0);
+  for (unsigned i = 0; i < workers; i++) {
+    uv_work_t *job = xcalloc(1, sizeof *job);
+    job->data = &shrunk;
+    CHECK(uv_queue_work(io_loop_uv(loop), job, shrink_stack, free_job) == 0);
+  }
   (void)setrlimit(RLIMIT_STACK, &usual);
+  (void)uv_barrier_wait(&shrunk);
+  uv_barrier_destroy(&shrunk); /* waits until all workers have left it */
 }
 
 void io_uv_add_workers(struct io_backend *backend) {
