@@ -28,19 +28,23 @@ local function make(dir, ...)
   }
 end
 
+local function imitate(dir, programs)
+  for name, text in pairs(programs) do
+    dir:write("bin/" .. name, "#!/bin/sh\n" .. text .. "\n")
+    assert(uv.fs_chmod(dir.path .. "/bin/" .. name, tonumber("755", 8)))
+  end
+end
+
 -- Imitates a system on which dpkg has installed nothing, and apt offers the packages in `offered` after an update. The
 -- file `apt` gets the commands of apt-get.
 local function imitate_apt(dir, uid, offered)
   dir:write("apt", "")
-  for name, text in pairs {
+  imitate(dir, {
     id = "echo " .. uid,
     ["dpkg-query"] = "exit 1",
     ["apt-get"] = 'echo "$*" >>apt',
     ["apt-cache"] = ('grep -q update apt && echo "%s" | grep -q "$2" && echo "  Candidate: 1.0"'):format(offered),
-  } do
-    dir:write("bin/" .. name, "#!/bin/sh\n" .. text .. "\n")
-    assert(uv.fs_chmod(dir.path .. "/bin/" .. name, tonumber("755", 8)))
-  end
+  })
 end
 
 local function make_without_llhttp(dir) return make(dir, "deps-build", "LLHTTP_DIR=/nowhere", "LLHTTP_LIBS=") end
@@ -80,7 +84,84 @@ describe("make deps", function()
   end)
 end)
 
+describe("on a system that cannot build the program, make", function()
+  local CONTAINER <const> = process.run { args = { "lua/install/packages.sh", "container" }, timeout_ms = 60000 }.stdout
+
+  -- Makes pkg-config fail for the libraries that match a pattern of the shell.
+  local function hide(dir, pattern)
+    local real <const> = process.run { args = { "sh", "-c", "command -v pkg-config" }, timeout_ms = 60000 }.stdout
+    local script <const> = ('case "$*" in %s) exit 1 ;; esac\nexec %s "$@"'):format(pattern, real:sub(1, -2))
+    imitate(dir, { ["pkg-config"] = script })
+  end
+
+  local function assert_way_forward(result, reason)
+    assert.same({ 2, "" }, { result.code, result.stdout })
+    assert.matches(reason, result.stderr, 1, true)
+    assert.matches(CONTAINER, result.stderr, 1, true)
+    assert.not_matches("sudo", result.stderr)
+  end
+
+  it("prints the commands for a container that the manual has", function()
+    local manual <const> = directory.read_file "src/manual/installation.md"
+    assert.matches("debian:13", CONTAINER)
+    for command in CONTAINER:gmatch "\n  ([^\n]+)" do assert.matches("\n" .. command .. "\n", manual, 1, true) end
+  end)
+
+  it("stops at once on macOS, but still shows its help", function()
+    local dir <close> = project()
+    imitate(dir, { uname = "echo Darwin" })
+    for _, goal in ipairs { "V=", "run", "deps" } do
+      assert_way_forward(make(dir, goal), "runs only on Linux, and this system is Darwin")
+    end
+    assert.equal(0, make(dir, "help").code)
+  end)
+
+  it("installs nothing on Ubuntu 22.04, whose libuv is too old, even if only the update shows this", function()
+    local dir <close> = project()
+    hide(dir, "*uv*")
+    for _, case in ipairs { { 1000, "update", "requirements" }, { 1000, "update", "run" }, { 0, "", "deps" } } do
+      imitate_apt(dir, case[1], "")
+      imitate(dir, { ["apt-cache"] = 'grep -q update apt && echo "  Candidate: 1.43.0-1ubuntu0.1"' })
+      dir:write("apt", case[2])
+      assert_way_forward(make(dir, case[3]), "needs libuv1-dev 1.44 or newer, but apt offers 1.43.0-1ubuntu0.1")
+      assert.not_matches("install", dir:read "apt")
+    end
+  end)
+
+  it("does not suggest a package that apt lacks, or that is installed for another version of Lua", function()
+    local dir <close> = project()
+    hide(dir, "*luv*")
+    imitate_apt(dir, 1000, "")
+    imitate(dir, { ["apt-cache"] = '[ "$2" != dpkg ] || echo "  500 file:/mirror stable/main amd64 Packages"' })
+    assert_way_forward(make(dir), "apt does not offer lua-luv-dev")
+    imitate(dir, { ["dpkg-query"] = "echo installed", ["apt-cache"] = 'echo "  Candidate: 1:1.44.2-0-1"' })
+    assert_way_forward(make(dir), "lua-luv-dev is installed, but has no library for Lua 5.4")
+  end)
+
+  it("names what is missing on Fedora, without a command for apt", function()
+    local dir <close> = project()
+    hide(dir, "*libedit*")
+    dir:write("without_apt", 'command() { [ "$2" != apt-get ] && builtin command "$@"; }\n')
+    assert_way_forward(make(dir, "BASH_ENV=" .. dir.path .. "/without_apt"), "cannot find: libedit\nInstall these with")
+  end)
+end)
+
 describe("make", function()
+  it("takes luv from its module, as Fedora has it, or from variables", function()
+    local dir <close> = project()
+    for _, name in ipairs { "fedora", "fedora/luv" } do assert(files.make_directory(dir.path .. "/" .. name)) end
+    dir:write("fedora/luv/luv.h", "int luaopen_luv(void *state);\n")
+    for _, variables in ipairs {
+      { "LUV_MODULE=fedora/luv.so", "LUV_HEADER=fedora/luv/luv.h" },
+      { "LUV_LIBS=fedora/luv.so", "LUV_CFLAGS=-Ifedora" },
+    } do
+      assert.equal(0, make(dir, "build/link.stamp", "build/compile.stamp", table.unpack(variables)).code)
+      assert.matches(" fedora/luv.so ", dir:read "build/link.stamp", 1, true)
+      assert.not_matches("%-l%S*luv", dir:read "build/link.stamp")
+      assert.matches("-isystem fedora ", dir:read "build/compile.stamp", 1, true)
+    end
+  end)
+
   it("refuses a library that is too old, and accepts the oldest version that works #long", function()
     local dir <close> = project()
     dir:write("pc/libuv.pc", "Name: libuv\nDescription: old\nVersion: 1.43.9\n")

@@ -20,8 +20,8 @@ find_program() {
 # Only these variables reach the specs: their own settings, those of the sanitizers, and those that the specs of the
 # Makefile need to find the compiler and the libraries.
 kept='KVSERVER_(SPEC_.*|LUA|GOLDEN)|UPDATE_TRANSCRIPTS|HOSTILE_ROUNDS|MUTANTS_.*|NODE_PATH|[A-Z]+SAN_.*'
-kept+='|CC|(C|CPP|LD)FLAGS|CPATH|(LD_)?LIBRARY_PATH|PKG_CONFIG.*|LLHTTP_.*|CJSON_LIBS|ARGPARSE|LUASSERT_DIR|LUAC'
-kept+='|LUA_ARCHIVE'
+kept+='|CC|(C|CPP|LD)FLAGS|CPATH|(LD_)?LIBRARY_PATH|PKG_CONFIG.*|(LLHTTP|LUV)_.*|CJSON_LIBS|ARGPARSE'
+kept+='|LUASSERT_DIR|LUAC|LUA_ARCHIVE'
 
 # Without apt, busted may be in the user's own tree of LuaRocks, which only the variables of Lua name.
 [ -e /usr/bin/busted ] || kept+='|LUA_C?PATH(_5_4)?'
