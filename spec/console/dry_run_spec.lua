@@ -18,11 +18,15 @@ describe("kv.delete with dry_run", function()
       assert(#keys == 11000 and keys[1] == "a/00001" and keys[11000] == "a/11000")
       assert(#kv.delete { prefix = "none/", dry_run = true } == 0)]]
     writer:run 'kv.delete { prefix = "a/", dry_run = true }; assert(kv.count() == 11001)'
-    for _, call in ipairs { '{ prefix = "a/" }', '{ prefix = "a/", dry_run = false }', '("b", { dry_run = true })' } do
+    for _, call in ipairs { '{ prefix = "a/" }', '{ prefix = "a/", dry_run = false }' } do
       assert.matches("read%-only", reader:fail("kv.delete " .. call))
     end
-    assert.matches("dry_run", writer:fail 'kv.delete { prefix = "a/", dry_run = "yes" }')
-    assert.matches("dry_run", writer:fail 'kv.delete({ prefix = "a/" }, { dry_run = true })')
+    for _, call in ipairs {
+      '{ prefix = "a/", dry_run = "yes" }', '({ prefix = "a/" }, { dry_run = true })', '("b", { dry_run = true })',
+    } do
+      assert.matches("dry_run", writer:fail("kv.delete " .. call))
+      assert.matches("dry_run", reader:fail("kv.delete " .. call))
+    end
     reader:run "assert(kv.count() == 11001)"
   end)
 end)
