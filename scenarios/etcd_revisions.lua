@@ -37,7 +37,7 @@ local function call(run, node, method, request)
   local op <const> = history:begin { client = method, kind = "request", node = node.id, request = method }
   local response <const>, why <const> = gateway.call(node, method, request, REQUEST_MS)
   history:set_returned(op)
-  op.outcome, op.response = response and "ok" or "unknown", why or "revision " .. response.header.revision
+  op.outcome, op.response = response and "ok" or "unknown", why or ("revision " .. response.header.revision)
   history:note(op)
   return response, op
 end

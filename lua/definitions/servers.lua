@@ -8,7 +8,7 @@
 
 ---@class kvserver.Server
 ---@field cas? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
----@field command? fun(node: kvserver.ServerNode): (string|number)[]
+---@field command? fun(node: kvserver.ServerNode): any[]
 --- true: the server applies a write with the same `client_id` and `seq` only once, so clients retry it
 ---@field deduplicates? boolean
 ---@field delete? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
