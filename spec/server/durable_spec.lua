@@ -228,7 +228,9 @@ describe("kvserver with a data directory", function()
   it("exits with 1 when its disk fails", function()
     local dir <close> = directory.new()
     local node <close> = start(dir)
+    node:kill "sigstop" -- a node that sees wal/ missing in between would report that it cannot make it again
     block_log(dir)
+    node:kill "sigcont"
     local result
     for i = 1, 1000 do
       result = node.client:put("k" .. i, ("v"):rep(100))
