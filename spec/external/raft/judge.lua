@@ -11,6 +11,7 @@ local M = {}
 local DESCRIPTION <const> = "spec/external/raft/description.lua"
 local TIMEOUT_MS <const> = 20 * 60000 -- more than the timeouts of all scenarios in a file
 local EXIT_FAILED <const> = 1
+local NODE_ERROR <const> = "raft/server/%w+%.lua:%d+:" -- such a FAIL has not found the bug of its row
 
 -- Returns the verdicts in the output of a run: `verdict`, `name`, and the indented lines that follow in `why`.
 local function results_of(output)
@@ -63,8 +64,9 @@ local function run_file(row, path, options)
   local words <const> = { switches.VARIABLE .. "=" .. row.switches }
   for i, word in ipairs(args) do words[i + 1] = texts.shell_word(word) end
   args[#args + 1] = "--quiet"
+  -- Linux shares the processors between sessions, and each node has its own. In one session, all rows would starve.
   local child <close> = process.spawn {
-    args = args, env = { [switches.VARIABLE] = row.switches, TMPDIR = options.folder },
+    args = args, env = { [switches.VARIABLE] = row.switches, TMPDIR = options.folder }, detached = true,
   }
   local ended <const>, command <const> = child:wait(TIMEOUT_MS), table.concat(words, " ")
   if not ended then return nil, "the run has not ended", command end
@@ -91,7 +93,9 @@ function M.run(row, options)
     for _, result in ipairs(results) do
       table.insert(outcome.results, result)
       local expected
-      if row.habit then
+      if result.why:find(NODE_ERROR) then
+        expected = "no error in the code of a node"
+      elseif row.habit then
         expected = expected_of_habit(row.habit, result)
       else
         expected = expected_of_bug(row, result, i == #row.paths)

@@ -20,6 +20,7 @@ local RESPONSE <const> = "HTTP/1.1 %d Status\r\nContent-Type: application/json\r
 local node <const>, on <const> = assert(json.decode(arg[1])), switches.parse(arg[2] or "")
 local raft, api
 
+debug.sethook() -- otherwise kvserver preempts this script, and a message can arrive before the node is complete
 io.stdout:setvbuf "line"
 math.randomseed(uv.hrtime(), math.tointeger(uv.os_getpid()))
 
