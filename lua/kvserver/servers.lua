@@ -13,7 +13,7 @@ local uv = require "luv"
 
 local M = {}
 
-local Description <const> = {}
+local Description <const>, WithClient <const> = {}, {} -- the metatables of descriptions
 
 --- The fields of a description: name -> kind (kvserver.base.signature).
 M.FIELDS = {
@@ -73,6 +73,20 @@ function M.http(fields)
   return describe("servers.http", {}, fields)
 end
 
+--- Describes a server by its own command-line client. Its functions get `run` instead of `http`, and then the node.
+-- @tparam table fields at least `command`, `get` and `put`
+-- @treturn table the description
+function M.cli(fields)
+  return setmetatable(describe("servers.cli", {}, fields), WithClient)
+end
+
+--- Returns whether a description is one of `servers.cli`.
+-- @tparam table description
+-- @treturn boolean
+function M.has_client(description)
+  return getmetatable(description) == WithClient
+end
+
 --- Percent-encodes a text for a path or a query.
 -- @tparam string text
 -- @treturn string
@@ -114,7 +128,7 @@ function M.find(server)
   end
   local name <const> = type(server) == "string" and server or "server"
   if type(server) == "string" then server = read_file(server) end
-  if getmetatable(server) ~= Description then
+  if getmetatable(server) ~= Description and not M.has_client(server) then
     mistake.raise(name .. ": expected a description, as in `return servers.kv { command = ... }`")
   end
   return check(name, server) -- the file can have changed its fields
@@ -122,7 +136,8 @@ end
 
 local GIVEN <const> = { signature.options(M.FIELDS) }
 signature.functions(M, "servers.", {
-  kv = GIVEN, etcd = GIVEN, consul = GIVEN, http = GIVEN, escape = { signature.required("text", "string") },
+  kv = GIVEN, etcd = GIVEN, consul = GIVEN, http = GIVEN, cli = GIVEN,
+  has_client = { signature.required("description", "table") }, escape = { signature.required("text", "string") },
   to_base64 = { signature.required("bytes", "string") }, from_base64 = { signature.required("text", "string") },
   find = { signature.required("server", { any_of = { "string", "table" } }) },
 })

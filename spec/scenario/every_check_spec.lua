@@ -71,7 +71,7 @@ local CASES <const> = {
     { "undecided", "acknowledged write that must last", function() end },
     { "undecided", "acknowledged write that must last", function(c) c:client():put("k", "a", { mode = "async" }) end },
     { "undecided", "acknowledged write that must last", function(c) put(c, "a", { ttl = "1s" }) kv.sleep "2s" end },
-    { "pass", "no acknowledged write to the 16 keys is lost", function(c) -- the load continues during the check
+    { "pass", "16 keys is lost, as far as their final values show", function(c) -- the load continues meanwhile
       c:load { think = "0ms" }
       kv.sleep "300ms"
     end },

@@ -10,6 +10,7 @@ return setmetatable({
   UNDECIDED = 3,        -- of a test: nothing has failed, but something could not be judged
   REFUSED = 4,          -- a data directory or a backup must not be used
   CANNOT_EXECUTE = 126, -- this code and the following ones are those of shells
+  NOT_FOUND = 127,
   SIGNALS = 128,        -- plus the number of the signal that has ended a process
   INTERRUPTED = 130,
   BROKEN_PIPE = 141,

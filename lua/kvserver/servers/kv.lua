@@ -2,6 +2,7 @@
 -- names in JSON open. So these functions judge by the HTTP status first, and ignore case and underscores in names.
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
+local roles = require "kvserver.servers.roles"
 
 local M = { deduplicates = true, kv_api = true }
 
@@ -9,7 +10,6 @@ local OK <const>, NOT_FOUND <const>, SERVER_ERROR <const> = 200, 404, 500
 local IS_REDIRECT <const> = { [301] = true, [302] = true, [307] = true, [308] = true }
 local IS_MISUNDERSTOOD <const> = { [400] = true, [404] = true, [405] = true, [415] = true, [501] = true }
 local OF_RESULT <const> = { ok = true, key = true, values = true, deleted = true, errcode = true, errmsg = true }
-local ROLES <const> = { leader = "leader", follower = "follower", candidate = "candidate", precandidate = "candidate" }
 local STATUS_NAMES <const> = {
   term = { "term", "currentterm" }, last_index = { "lastindex", "lastlogindex" }, commit_index = { "commitindex" },
   last_applied = { "lastapplied" }, snapshot_index = { "snapshotindex", "lastincludedindex" },
@@ -101,7 +101,7 @@ function M.status(http)
   if response.status >= SERVER_ERROR then return nil end
   if response.status ~= OK or type((json.decode(response.body))) ~= "table" then return false end
   local fields <const>, status <const> = fields_of(response), response.json
-  status.role = ROLES[plain(fields.role):gsub("^role%.?", ""):gsub("^state%.?", "")]
+  status.role = roles.of(fields.role)
   if not status.role then return false end
   for name, spellings in pairs(STATUS_NAMES) do
     status[name] = math.tointeger(fields[spellings[1]] or fields[spellings[2]])

@@ -70,7 +70,7 @@ local function failure_of(self, ok, holds, why)
   local details <const> = not ok and type(holds.why) == "table" and holds.why or {}
   return { -- without the coroutine of the trace, because busted can write an error as JSON
     failed = text, trace = { table.unpack(trace) }, rule = details.rule, guarantee = details.guarantee,
-    operations = details.operations,
+    operations = details.operations, kind = details.kind, at_ms = details.at_ms,
   }
 end
 

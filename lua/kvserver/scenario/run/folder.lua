@@ -106,6 +106,7 @@ function M.run(folder, before, given)
       print(("%s in %s%s"):format(result.verdict == "fail" and "failed" or "undecided", result.path,
         result.name ~= result.path and ": " .. result.name or ""))
     end
+    for _, caveat in ipairs(result.caveats or {}) do print(("note on %s: %s"):format(result.name, caveat)) end
   end
   return runner.sum_up(options, self.results)
 end

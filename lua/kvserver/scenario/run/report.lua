@@ -158,7 +158,7 @@ function M.write(folder, result)
   write_lines(folder.path .. "/verdict.json", { json.encode {
     name = result.name, world = result.world, seed = result.seed, verdict = result.verdict, why = result.why,
     ms = result.ms, operations = result.operations, happened = result.happened, counts = result.counts,
-    gap_ms = result.gap_ms, replay = result.replay, figures = result.counts,
+    gap_ms = result.gap_ms, replay = result.replay, figures = result.counts, caveats = result.caveats,
     rule = result.rule, file = result.file, line = result.line, source = result.source, callers = result.callers,
   } })
   local account = {}
@@ -201,10 +201,17 @@ local function test_case(result, options)
   local open <const> = ('  <testcase classname="%s" name="%s (%s)" time="%.3f"'):format(
     escape(result.path or options.file), escape(result.name), escape(result.world), (result.wall_ms or 0) / 1000)
   local tag <const> = ({ fail = "failure", undecided = "skipped", skipped = "skipped" })[result.verdict]
-  if not tag then return open .. "/>" end
-  local text <const> = verdict.text(result) or ""
-  local message <const> = tag == "failure" and text:match "[^\n]*" or result.verdict
-  return ('%s>\n    <%s message="%s">%s</%s>\n  </testcase>'):format(open, tag, escape(message), escape(text), tag)
+  local children <const> = {}
+  if tag then
+    local text <const> = verdict.text(result) or ""
+    local message <const> = tag == "failure" and text:match "[^\n]*" or result.verdict
+    children[1] = ('<%s message="%s">%s</%s>'):format(tag, escape(message), escape(text), tag)
+  end
+  if result.caveats then
+    table.insert(children, ("<system-out>%s</system-out>"):format(escape(table.concat(result.caveats, "\n"))))
+  end
+  if not children[1] then return open .. "/>" end
+  return ("%s>\n    %s\n  </testcase>"):format(open, table.concat(children, "\n    "))
 end
 
 --- Writes the verdicts as JUnit XML.

@@ -113,6 +113,7 @@ local function asserted_failure(set)
   return first and {
     failed = first.text .. ", but the scenario has asserted it, and has not read its `ok` or `outcome`",
     trace = first.asserted_at,
+    kind = first.hidden.outcome == "unknown" and not first.cluster:can "deduplication" and "unretried" or "late",
   }
 end
 

@@ -1,0 +1,78 @@
+--- Asks the nodes of the world "external" for their status, and remembers when that has failed.
+local roles = require "kvserver.servers.roles"
+local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
+
+local M = {}
+
+local Statuses = {}
+Statuses.__index = Statuses
+
+--- The time in which a node must answer a request for its status, or say whether it is ready.
+M.TIMEOUT_MS = 2000
+
+local RECENT_MS <const> = 1000
+
+--- Creates the reader of a world's statuses.
+-- @param world
+-- @return the reader. `are_missing` tells that the server has no status
+function M.new(world)
+  return setmetatable({ world = world, are_missing = not world.server.status, misses = {} }, Statuses)
+end
+
+--- Returns the status of a node that is up.
+-- @tparam string id
+-- @treturn ?table nil if the node has not sent one; empty if the server has none
+function Statuses:get(id)
+  if self.are_missing then return {} end
+  local world <const> = self.world
+  local asked_ms <const>, changes_count <const> = world:now(), world.changes_count[id]
+  local status <const> = (world.requests_of_server:call(id, "status", M.TIMEOUT_MS) or {})[1]
+  if status == false and not self.has_any then self.are_missing = true end
+  if self.are_missing then return {} end
+  if not status then
+    if world.changes_count[id] == changes_count then self.misses[id] = { from_ms = asked_ms, to_ms = world:now() } end
+    return nil
+  end
+  if type(status) ~= "table" or type(status.role) ~= "string" or math.type(status.term or 0) ~= "integer" then
+    world:refuse_description(id, "status",
+      "the function `status` must return a table with a role; a term is an integer")
+  end
+  local role <const> = roles.of(status.role)
+  if not role then self.unknown_role = status.role end
+  self.has_any, self.has_leader = true, self.has_leader or role == "leader"
+  status.role = role or texts.terminal(status.role)
+  return status
+end
+
+local function has_missed(self, id, at_ms)
+  return self.misses[id] and self.misses[id].to_ms > at_ms - RECENT_MS
+end
+
+--- Sends a read to each node whose status has been missing, so that `hidden_at` knows whether the node serves.
+function Statuses:conclude()
+  for _, id in ipairs(values.sorted_keys(self.misses)) do
+    local is_ready <const> = self.world.server.ready and self.world:ready(id)
+    if not is_ready and self.world:state(id) == "up" then self.world:answers(id, M.TIMEOUT_MS) end
+  end
+end
+
+--- Returns a node whose status was missing just before a moment, or since, although the node has answered other
+-- requests. A node that answers nothing at all is a failure of the server.
+-- @tparam number at_ms
+-- @treturn ?string its id
+function Statuses:hidden_at(at_ms)
+  local answered_ms <const> = self.world.requests_of_server.channel.answered_ms
+  for _, id in ipairs(self.world.ids) do
+    if has_missed(self, id, at_ms) and (answered_ms[id] or -1) >= self.misses[id].from_ms then return id end
+  end
+  return nil
+end
+
+--- Returns a role that may be the server's own word for its leader, in quotes; or nil.
+-- @treturn ?string
+function Statuses:strange_role()
+  return not self.has_leader and self.unknown_role and texts.terminal(values.quote(self.unknown_role)) or nil
+end
+
+return M
