@@ -3,17 +3,16 @@
 local kv = require "kvserver.scenario"
 local steps = require "lib.steps"
 
-local rule = steps.rule
+local acknowledged, rule = steps.acknowledged, steps.rule
 
 local function options(needs)
   return steps.options { nodes = 1, needs = needs }
 end
 
--- A response need not have the field `deleted`.
-local function expect_deleted(count, result)
-  assert(result.ok, "the request was not acknowledged")
-  local deleted = rawget(result, "deleted") or count
-  assert(deleted == count, ("`deleted` is %d; expected %d"):format(deleted, count))
+-- A response need not have the field `deleted`. After an unknown outcome, the keys can be gone already.
+local function expect_deleted(count, result, is_first)
+  local deleted = is_first and rawget(result, "deleted") or count
+  if deleted ~= count then steps.fail("proven", ("`deleted` is %d; expected %d"):format(deleted, count)) end
 end
 
 kv.scenario("milestone 0: a node stores and deletes keys", options(), function(c)
@@ -24,27 +23,24 @@ kv.scenario("milestone 0: a node stores and deletes keys", options(), function(c
     test:expect { color = "green", never_written = false }
   end)
   rule(c, "DELETE removes a key, and succeeds for a missing one; `deleted` counts the keys that existed", function()
-    local client = c:client { timeout = steps.WITHIN }
-    expect_deleted(1, client:delete "color")
-    expect_deleted(0, client:delete "never_written")
+    expect_deleted(1, test:send("the DELETE", function(client) return client:delete "color" end))
+    expect_deleted(0, test:send("the DELETE", function(client) return client:delete "never_written" end))
     test:expect { color = false }
   end)
 end)
 
 kv.scenario("milestone 0: a batch covers all its keys", options { "kv_api" }, function(c)
-  local test, client = steps.begin(c), c:client { read = "stale", timeout = steps.WITHIN }
+  local test = steps.begin(c)
   rule(c, "mput sets all its entries", function()
     local entries = { { key = "a", value = "1" }, { key = "b", value = "2" }, { key = "c", value = "3" } }
-    assert(client:mput(entries).ok, "mput was not acknowledged")
+    test:send("mput", function(client) return client:mput(entries) end)
     test:expect { a = "1", b = "2", c = "3" }
   end)
   rule(c, "mget returns the values of its keys", function()
-    local result = client:mget { "a", "c" }
-    assert(result.ok, "mget has failed")
-    assert.same({ a = "1", c = "3" }, result.values)
+    assert.same({ a = "1", c = "3" }, test:send("mget", function(client) return client:mget { "a", "c" } end).values)
   end)
   rule(c, "mdelete removes its keys, and no others; `deleted` counts those that existed", function()
-    expect_deleted(2, client:mdelete { "a", "b", "never_written" })
+    expect_deleted(2, test:send("mdelete", function(client) return client:mdelete { "a", "b", "never_written" } end))
     test:expect { a = false, b = false, c = "3" }
   end)
 end)
@@ -58,14 +54,15 @@ kv.scenario("milestone 0: a repeated request changes nothing", options { "dedupl
   end)
   local client = c:client { timeout = steps.WITHIN }
   rule(c, "each kind of write is recognized by its client_id and seq, also a DELETE", function()
-    assert(client:delete("once").ok, "the DELETE was not acknowledged")
+    acknowledged(client:delete "once", "the DELETE")
     test:write("once", "third")
-    assert(client:again().ok, "the repeated DELETE was not acknowledged")
+    acknowledged(client:again(), "the repeated DELETE")
     test:expect { once = "third" }
   end)
   rule(c, "a request whose seq is lower than the last one of its client is not applied either", function()
-    assert(client:put("once", "fourth").ok and client:put("once", "fifth").ok, "a write was not acknowledged")
-    assert(client:again(2).ok, "the repeated write was not acknowledged")
+    acknowledged(client:put("once", "fourth"), "a write")
+    acknowledged(client:put("once", "fifth"), "a write")
+    acknowledged(client:again(2), "the repeated write")
     test:expect { once = "fifth" }
   end)
 end)

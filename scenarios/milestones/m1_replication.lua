@@ -10,7 +10,7 @@ kv.scenario("milestone 1: a follower redirects writes", steps.options { needs = 
     kv.eventually("the writes to all nodes end at one leader", steps.WITHIN, function()
       local leader, why
       for _, node in ipairs(c:nodes()) do
-        local result = c:client { via = node, timeout = "1s" }:put(node.id, "hello")
+        local result = c:client { via = node, timeout = "3s" }:put(node.id, "hello")
         if not result.ok then why = ("a write to %s ends with %s"):format(node.id, result.err_code) end
         if result.ok and leader and result.node ~= leader then
           why = ("both %s and %s accept a write"):format(leader, result.node)

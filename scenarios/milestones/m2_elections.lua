@@ -4,41 +4,56 @@ local kv = require "kvserver.scenario"
 local steps = require "lib.steps"
 
 local rule = steps.rule
-local ELECTION = "a follower that hears no leader starts an election, and a majority elects a new leader, which "
-  .. "accepts writes (Raft, section 5.2)"
 
--- Returns the test and the leader when all logs are equal, because a node cannot repair them yet.
-local function begin_quietly(c)
-  local test = steps.begin(c, steps.SLOWLY)
-  local leader = rule(c, "each write reaches all nodes (milestone 1)", function()
-    test:expect {}
-    return c:wait_leader { within = steps.WITHIN }
-  end)
+-- Causes a fault at the leader when all logs are equal, because a node cannot repair them yet. Returns the node.
+local function strike_leader(c, test, fault)
+  local leader = rule(c, "each write reaches all nodes (milestone 1)", function() return test:expect {} end)
   kv.sleep "500ms"
-  return test, leader
+  if not test:may_lead(leader) then return nil end
+  fault(leader)
+  return leader
 end
 
 kv.scenario("milestone 2: a dead leader is replaced", steps.options(), function(c)
-  local test, old = begin_quietly(c)
-  old:kill()
-  rule(c, ELECTION, function() test:write("after", "the election") end)
+  local test = steps.begin(c, steps.SLOWLY)
+  if not test:attempt("the leader had changed", function()
+    return strike_leader(c, test, function(leader) leader:kill() end)
+  end) then return end
+  rule(c, steps.ELECTION, function() test:write("after", "the election") end)
 end)
 
-local function redirects(c, node)
-  local result = c:client { via = node, retry = "none", timeout = "1s" }:put("step", "down")
-  return result.attempts[1].response == "not_leader"
+local function first_response(test, node)
+  return test:client(node, 1000):put("step", "down").attempts[1].response
+end
+
+local function follows(c, test, node)
+  if c:can "kv_api" then return first_response(test, node) == "not_leader" end
+  return node:status().role ~= "leader"
+end
+
+-- Without a status, only this shows an election that nobody has caused.
+local function has_other_leader(c, test, old)
+  local began = kv.now()
+  return not test.has_status and c:working_leader(c:others(old)) and kv.now() - began < 20 + 3 * test.write_ms
 end
 
 kv.scenario("milestone 2: a silent leader is replaced, and steps down", steps.options(), function(c)
-  local test, old = begin_quietly(c)
-  if c:can "pause" then old:pause() else c.net:isolate(old) end
-  local new = rule(c, ELECTION, function() return test:write("after", "the election") end)
-
-  if c:can "pause" then old:resume() else c.net:heal() end
-  rule(c, "a leader that sees a higher term becomes a follower (Raft, section 5.1)", function()
-    kv.eventually(("%s or %s steps down"):format(old.id, new.id), steps.WITHIN, function()
-      if c:can "kv_api" then return redirects(c, old) or redirects(c, new) end
-      return old:status().role ~= "leader" or new:status().role ~= "leader"
+  local test = steps.begin(c, steps.SLOWLY)
+  test:attempt("the leader had changed", function()
+    local old = strike_leader(c, test, function(leader)
+      if c:can "pause" then leader:pause() else c.net:isolate(leader) end
     end)
+    if not old then return false end
+    local was_leader = not has_other_leader(c, test, old)
+    local new = rule(c, steps.ELECTION, function() return test:write("after", "the election") end)
+
+    if c:can "pause" then old:resume() else c.net:heal() end
+    rule(c, "a leader that sees a higher term becomes a follower (Raft, section 5.1)", function()
+      kv.eventually(old.id .. " steps down", test:within(), function()
+        -- It can also have won another election.
+        return follows(c, test, old) or follows(c, test, new) and first_response(test, old) == "ok"
+      end)
+    end)
+    return was_leader
   end)
 end)
