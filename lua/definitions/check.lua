@@ -20,7 +20,8 @@ function check.linearizable(history) end
 function check.exactly_once(history) end
 
 --- `check.no_acked_write_lost(history)`: Checks that the current value of each key comes from its last acknowledged
---- write, or from a later write. Needs an acknowledged write that has not expired.
+--- write, or from a later write. Needs an acknowledged write that has not expired. A later write hides the loss of an
+--- earlier one, so use many keys.
 ---@param history kvserver.History
 ---@return boolean
 function check.no_acked_write_lost(history) end

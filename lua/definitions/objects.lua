@@ -243,4 +243,5 @@ function every(interval, options, hook) end
 ---@field json any the decoded body
 
 ---@alias kvserver.ServerHttp fun(method: string, path: string, body?: string|table, headers?: table): kvserver.ServerResponse
+---@alias kvserver.ServerRun fun(words: any[], stdin?: string): { code: integer, stdout: string, stderr: string }
 ---@alias kvserver.ServerOutcome "ok"|"redirect"|"fail"|"unknown"

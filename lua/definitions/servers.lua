@@ -24,8 +24,8 @@
 ---@field mget? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
 ---@field mput? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
 --- further ports, such as `{ raft = {} }`. Each has `host`, `port` and `address` in `node.ports.raft`, and `address` in
---- `peer.ports.raft`. With `same_port = true`, only the host of `address` differs; with `udp = true`, datagrams from
---- this port are relayed, too
+--- `peer.ports.raft`. With `same_port = true`, only the host of `address` differs; with `udp = true`, datagrams to this
+--- port are relayed, too
 ---@field ports? table<string, kvserver.Server.ports>
 ---@field put? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
 --- `"stale"`: a read can return an old value, so the checks ignore it. `c.kv` and the final reads of checks first write
@@ -37,6 +37,41 @@
 --- the time until a node must listen
 ---@field start_within? kvserver.duration
 ---@field status? (fun(http: kvserver.ServerHttp): table|false|nil)|false
+--- true: a node can return with an empty folder, after `n:wipe()`
+---@field wipe? boolean
+---@field [string] kvserver.unknown_option
+
+---@class kvserver.CliServer
+---@field cas? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
+---@field command? fun(node: kvserver.ServerNode): any[]
+--- true: the server applies a write with the same `client_id` and `seq` only once, so clients retry it
+---@field deduplicates? boolean
+---@field delete? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
+--- more environment variables; false removes one. Those for HTTP proxies are removed
+---@field env? table<string, string|number|boolean>
+---@field get? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
+--- true: the server has the routes and redirects of the specification
+---@field kv_api? boolean
+---@field local_get? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
+---@field mdelete? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
+--- true: a node loses its data when it ends. A scenario that restarts one is skipped, and a nemesis pauses it instead
+---@field memory? boolean
+---@field mget? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
+---@field mput? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
+--- further ports, such as `{ raft = {} }`. Each has `host`, `port` and `address` in `node.ports.raft`, and `address` in
+--- `peer.ports.raft`. With `same_port = true`, only the host of `address` differs; with `udp = true`, datagrams to this
+--- port are relayed, too
+---@field ports? table<string, kvserver.Server.ports>
+---@field put? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
+--- `"stale"`: a read can return an old value, so the checks ignore it. `c.kv` and the final reads of checks first write
+--- a key, and wait until the node shows it
+---@field reads? "linearizable"|"stale"
+---@field ready? (fun(run: kvserver.ServerRun, node: kvserver.ServerNode): boolean)|false
+--- added to each time limit, as with `--slack`; for a server with slow elections
+---@field slack? kvserver.duration
+--- the time until a node must listen
+---@field start_within? kvserver.duration
+---@field status? (fun(run: kvserver.ServerRun, node: kvserver.ServerNode): table|false|nil)|false
 --- true: a node can return with an empty folder, after `n:wipe()`
 ---@field wipe? boolean
 ---@field [string] kvserver.unknown_option
@@ -63,6 +98,11 @@ function servers.consul(fields) end
 ---@param fields? kvserver.Server
 ---@return kvserver.Server
 function servers.http(fields) end
+
+--- Describes a server by its own command-line client. Its functions get `run` instead of `http`, and then the node.
+---@param fields? kvserver.CliServer
+---@return kvserver.Server
+function servers.cli(fields) end
 
 --- Percent-encodes a text for a path or a query.
 ---@param text string

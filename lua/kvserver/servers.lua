@@ -13,7 +13,8 @@ local uv = require "luv"
 
 local M = {}
 
-local Description <const>, WithClient <const> = {}, {} -- the metatables of descriptions
+-- The metatables of descriptions. `channel` names the module of kvserver.world.external that carries their requests.
+local OF_HTTP <const>, OF_CLI <const> = { channel = "http" }, { channel = "cli" }
 
 --- The fields of a description: name -> kind (kvserver.base.signature).
 M.FIELDS = {
@@ -39,7 +40,7 @@ local function describe(name, built_in, fields)
   for _, part in ipairs { built_in, fields or {} } do
     for field, value in pairs(part) do description[field] = value end
   end
-  return setmetatable(check(name, description), Description)
+  return setmetatable(check(name, description), OF_HTTP)
 end
 
 --- Describes a server with the HTTP API of the specification.
@@ -77,14 +78,7 @@ end
 -- @tparam table fields at least `command`, `get` and `put`
 -- @treturn table the description
 function M.cli(fields)
-  return setmetatable(describe("servers.cli", {}, fields), WithClient)
-end
-
---- Returns whether a description is one of `servers.cli`.
--- @tparam table description
--- @treturn boolean
-function M.has_client(description)
-  return getmetatable(description) == WithClient
+  return setmetatable(describe("servers.cli", {}, fields), OF_CLI)
 end
 
 --- Percent-encodes a text for a path or a query.
@@ -128,7 +122,7 @@ function M.find(server)
   end
   local name <const> = type(server) == "string" and server or "server"
   if type(server) == "string" then server = read_file(server) end
-  if getmetatable(server) ~= Description and not M.has_client(server) then
+  if getmetatable(server) ~= OF_HTTP and getmetatable(server) ~= OF_CLI then
     mistake.raise(name .. ": expected a description, as in `return servers.kv { command = ... }`")
   end
   return check(name, server) -- the file can have changed its fields
@@ -137,7 +131,7 @@ end
 local GIVEN <const> = { signature.options(M.FIELDS) }
 signature.functions(M, "servers.", {
   kv = GIVEN, etcd = GIVEN, consul = GIVEN, http = GIVEN, cli = GIVEN,
-  has_client = { signature.required("description", "table") }, escape = { signature.required("text", "string") },
+  escape = { signature.required("text", "string") },
   to_base64 = { signature.required("bytes", "string") }, from_base64 = { signature.required("text", "string") },
   find = { signature.required("server", { any_of = { "string", "table" } }) },
 })

@@ -4,10 +4,12 @@
 --     local description = mock.describe({ has_leader = true }, { memory = true })
 --
 -- The traits: has_leader (the others redirect writes to n1), status (the JSON of GET /status at n1), fails_once (the
--- first write of the key `a` is applied, and gets 500), text (each response), is_mute (no response).
--- On SIGTERM, a node creates the file `stopped` in its folder, and ends.
+-- first write of the key `a` is applied, and gets 500), text (each response), is_mute (no response),
+-- hides_status (no response to GET /status), ignores_sigterm.
+-- On SIGTERM, a node creates the file `stopped` in its folder, and ends. `POST /exit` ends it at once.
 -- `POST /send` with the body "ID TEXT" sends `POST /note` to a peer, and answers when the peer does; /forget does not
--- wait, and closes the connection.
+-- wait, and closes the connection. `POST /open` with a port opens a connection to it; /knock opens and closes one again
+-- and again.
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
@@ -17,6 +19,7 @@ local uv = require "luv"
 
 local M = {}
 
+local KNOCK_MS <const> = 20
 local PATH <const> = uv.fs_realpath "spec/support/mock_server.lua"
 
 --- Returns the command of a node. A shell is its parent, so that the server is a grandchild.
@@ -56,9 +59,27 @@ local function send(node, request)
   return node[id]:request { method = "POST", target = "/note", body = text, timeout_ms = 600000 } and 200 or 502, {}
 end
 
+local function open(port, is_kept)
+  local tcp <const>, done <const> = uv.new_tcp(), task.event()
+  tcp:connect("127.0.0.1", port, function(problem) done:set(not problem) end)
+  local _, is_open <const> = done:wait()
+  if not is_kept then tcp:close() end
+  return is_open and 200 or 502, {}
+end
+
+local function knock(port)
+  task.spawn(function()
+    while open(port) do task.sleep(KNOCK_MS) end
+  end)
+  return 200, {}
+end
+
 local function answer(traits, node, keys, request)
   local key <const> = request.path:match "^/kv/(.+)"
   if request.path == "/send" or request.path == "/forget" then return send(node, request) end
+  if request.path == "/open" then return open(tonumber(request.body), true) end
+  if request.path == "/knock" then return knock(tonumber(request.body)) end
+  if request.path == "/exit" then os.exit(3) end
   if request.path == "/status" and traits.status then
     return 200, node.id == "n1" and traits.status or { role = "follower" }
   end
@@ -79,6 +100,7 @@ function M.serve(text)
   io.stdout:setvbuf "line"
   print("pid " .. math.tointeger(uv.os_getpid()))
   uv.new_signal():start("sigterm", function()
+    if given.traits.ignores_sigterm then return end
     io.open(given.node.data .. "/stopped", "w"):close()
     os.exit(0)
   end)
@@ -87,7 +109,8 @@ function M.serve(text)
     print(("%s %s %s"):format(request.method, request.path, request.body))
     task.spawn(function()
       local status <const>, body <const> = answer(given.traits, given.node, keys, request)
-      if given.traits.is_mute then return table.insert(keys, request) end
+      local is_hidden <const> = given.traits.hides_status and request.path == "/status"
+      if given.traits.is_mute or is_hidden then return table.insert(keys, request) end
       request.exchange:reply(given.traits.text and 200 or status, "text/plain", given.traits.text or json.encode(body))
     end)
   end

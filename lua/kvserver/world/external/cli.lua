@@ -19,7 +19,7 @@ local LINE_BYTES_MAX <const> = 200
 -- @param world
 -- @return the channel
 function M.new(world)
-  return setmetatable({ world = world, answered_ms = {} }, Channel)
+  return setmetatable({ world = world, answered_ms = {}, may_wait_for_leader = true }, Channel)
 end
 
 local function is_program(path)

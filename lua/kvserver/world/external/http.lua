@@ -54,8 +54,9 @@ function Channel:send(id, timeout_ms, method, path, body, headers)
   return setmetatable(response, Response), { head = ("%s got %d"):format(line, response.status), text = response.body }
 end
 
-function Channel.call(_, _, f, http, ...)
-  return f(http, ...)
+function Channel.call(_, _, f, http, op)
+  if not op then return f(http) end
+  return f(http, op)
 end
 
 function Channel:never_answered(id)

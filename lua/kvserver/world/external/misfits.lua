@@ -8,6 +8,7 @@ local M = {}
 
 local LINES_SHOWN <const>, LINE_BYTES_MAX <const> = 8, 300
 local TAIL_BYTES <const> = 8192
+local ALONE <const> = "\nthis scenario has a single node; if the server needs peers, choose other scenarios with --only"
 
 --- Returns the last lines that a node has written since its start, safe for a terminal.
 -- @param world
@@ -56,8 +57,8 @@ end
 function M.message(world, id, field, what)
   local command <const> = world.commands[id]
   local details <const> = command and ("\ncommand: %s%s"):format(M.command_line(command), M.output(world, id)) or ""
-  return ("the server was not tested: %s%s\ncheck %s the field `%s` of the description"):format(what, details,
-    field == "command" and "the output, and" or "the server's API, or set", field)
+  return ("the server was not tested: %s%s\ncheck %s and the field `%s` of the description%s"):format(what, details,
+    field == "command" and "the output," or "the server's API,", field, world.ids[2] and "" or ALONE)
 end
 
 --- Says why a running node has not opened its port.

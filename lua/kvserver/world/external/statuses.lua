@@ -27,13 +27,16 @@ function Statuses:get(id)
   if self.are_missing then return {} end
   local world <const> = self.world
   local asked_ms <const>, changes_count <const> = world:now(), world.changes_count[id]
-  local status <const> = (world.requests_of_server:call(id, "status", M.TIMEOUT_MS) or {})[1]
+  local results <const>, silence <const> = world.requests_of_server:call(id, "status", M.TIMEOUT_MS)
+  local status <const> = results and results[1]
   if status == false and not self.has_any then self.are_missing = true end
   if self.are_missing then return {} end
   if not status then
-    if world.changes_count[id] == changes_count then self.misses[id] = { from_ms = asked_ms, to_ms = world:now() } end
+    local miss <const> = { from_ms = asked_ms, to_ms = world:now(), changes_count = changes_count }
+    self.misses[id] = silence ~= "connect" and miss or nil
     return nil
   end
+  if self.misses[id] then self.misses[id].is_over = true end
   if type(status) ~= "table" or type(status.role) ~= "string" or math.type(status.term or 0) ~= "integer" then
     world:refuse_description(id, "status",
       "the function `status` must return a table with a role; a term is an integer")
@@ -45,21 +48,25 @@ function Statuses:get(id)
   return status
 end
 
+-- A node that has started, ended or paused since the request had a reason to be silent.
 local function has_missed(self, id, at_ms)
-  return self.misses[id] and self.misses[id].to_ms > at_ms - RECENT_MS
+  local miss <const> = self.misses[id]
+  if not miss or miss.changes_count ~= self.world.changes_count[id] then return false end
+  return not miss.is_over or at_ms and miss.to_ms > at_ms - RECENT_MS
 end
 
 --- Sends a read to each node whose status has been missing, so that `hidden_at` knows whether the node serves.
 function Statuses:conclude()
-  for _, id in ipairs(values.sorted_keys(self.misses)) do
-    local is_ready <const> = self.world.server.ready and self.world:ready(id)
-    if not is_ready and self.world:state(id) == "up" then self.world:answers(id, M.TIMEOUT_MS) end
+  local world <const> = self.world
+  for _, id in ipairs(world.ids) do
+    local is_known <const> = not has_missed(self, id) or world.server.ready and world:ready(id)
+    if not is_known and world:state(id) == "up" then world:answers(id, M.TIMEOUT_MS) end
   end
 end
 
---- Returns a node whose status was missing just before a moment, or since, although the node has answered other
--- requests. A node that answers nothing at all is a failure of the server.
--- @tparam number at_ms
+--- Returns a node whose status is missing, although the node has answered other requests. A node that answers
+-- nothing at all is a failure of the server.
+-- @tparam[opt] number at_ms the end of a wait; a status that was missing just then counts, too
 -- @treturn ?string its id
 function Statuses:hidden_at(at_ms)
   local answered_ms <const> = self.world.requests_of_server.channel.answered_ms

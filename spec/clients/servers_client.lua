@@ -1,0 +1,65 @@
+-- Tests real servers with --server: etcd, Consul if it is on PATH, and Redis through the description in the manual.
+local directory = require "spec.support.directory"
+local examples = require "spec.support.examples"
+local process = require "kvserver.process"
+
+local MANUAL <const> = examples.open "src/manual/testing-servers.md"
+
+local function example(name)
+  return assert(MANUAL.text:match(name .. "`:\n\n```lua\n(.-)```"), name)
+end
+
+-- Returns the output of a run.
+local function run(dir, code, ...)
+  local ended <const> = process.run {
+    args = { process.self(), "--script", ... }, env = { TMPDIR = dir.path }, timeout_ms = 900000,
+  }
+  assert.equal(code, ended.code, ended.stdout .. ended.stderr)
+  return ended.stdout
+end
+
+local has_consul <const> = process.run({ args = { "sh", "-c", "command -v consul" } }).code == 0
+
+describe("etcd as the server of scenarios", function()
+  it("passes the storm of the manual", function()
+    local dir <close> = directory.new()
+    dir:write("storm.lua", example "storm.lua")
+    run(dir, 0, dir.path .. "/storm.lua", "--server", "etcd", "--strict", "--slack", "20s")
+  end)
+
+  it("passes the milestones, except that its snapshot cannot be seen", function()
+    local dir <close> = directory.new()
+    local output <const> = run(dir, 0, "scenarios/milestones", "--server", "etcd", "--quiet")
+    assert.matches("\nundecided in [^\n]*milestone 5[^\n]*\n9 passed, 0 failed, 1 undecided, 5 skipped\n$", output)
+  end)
+
+  it("fails milestone 4 if its serializable reads are declared as linearizable", function()
+    local dir <close> = directory.new()
+    dir:write("stale.lua", MANUAL.text:match "```lua\n(local etcd = .-)```")
+    assert.matches("broken rule: a follower answers a read only after",
+      run(dir, 1, "scenarios/milestones/m4_reads.lua", "--server", dir.path .. "/stale.lua", "--only", "cut off"))
+  end)
+end)
+
+describe("Consul as the server of scenarios", function()
+  local it_with_consul <const> = has_consul and it or pending
+
+  it_with_consul("passes the failover", function()
+    local dir <close> = directory.new()
+    run(dir, 0, "scenarios/failover.lua", "--server", "consul", "--strict", "--slack", "20s")
+  end)
+
+  it_with_consul("repairs its logs", function()
+    local dir <close> = directory.new()
+    run(dir, 0, "scenarios/milestones/m3_log_repair.lua", "--server", "consul", "--strict")
+  end)
+end)
+
+describe("Redis as the server of scenarios", function()
+  it("passes milestone 0 with the description in the manual", function()
+    local dir <close> = directory.new()
+    dir:write("redis.lua", example "redis.lua")
+    assert.matches("\n2 passed, 0 failed, 0 undecided, 3 skipped\n$",
+      run(dir, 0, "scenarios/milestones", "--server", dir.path .. "/redis.lua", "--only", "milestone 0"))
+  end)
+end)

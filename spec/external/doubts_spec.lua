@@ -1,0 +1,224 @@
+-- Tests which ends of a run become undecided when the world external could not cause a fault, or see a state.
+local check = require "kvserver.check"
+local external = require "spec.support.external"
+local kv = require "kvserver.scenario"
+local mock = require "spec.support.mock_server"
+local uv = require "luv"
+
+local expect <const> = external.expect
+local TWO <const> = { nodes = 2, at_once = true }
+
+local function post(node, path, body)
+  assert.equal(200, assert(node:http("POST", path, { body = tostring(body), timeout_ms = 60000 })).status)
+end
+
+local function wait_in_vain(c)
+  c.slack_ms = 0
+  kv.eventually("never", "1ms", function() return false end)
+end
+
+local function read_stale(c)
+  assert(c:client { via = c:node(1), timeout = "60s" }:put("a", "1").ok)
+  assert.equal("ok", c:client { via = c:node(2), timeout = "60s" }:get("a").outcome)
+  check.linearizable(c.history)
+end
+
+describe("the verdict on another server", function()
+  -- A cause -> the ends that it makes undecided. The causes are set by hand here; the other specs bring them about.
+  local UNDECIDED <const> = {
+    nothing = { "unretried", function() end },
+    ["a connection past the relays"] = {
+      "pass late asserted cut_off unretried", function(world) world.bypass.found = "n1 and n2 talk" end,
+    },
+    ["unused relays"] = {
+      "pass late asserted cut_off proven unretried", function(world) world.relays.is_used = false end,
+    },
+    ["a failed fault"] = { "pass late asserted cut_off unretried", function(world) world.trouble = "no pause" end },
+    ["a failed relay"] = { "pass late asserted cut_off unretried", function(world) world.relays.trouble = "full" end },
+    ["a lost message"] = { "late asserted unretried", function(world) world.relays.lost_count = 1 end },
+    ["11 lost messages"] = { "pass late asserted unretried", function(world) world.relays.lost_count = 11 end },
+    ["a hidden status"] = { "late asserted unretried", function(world) world.hidden = "n1" end },
+    ["a stall"] = { "late unretried", function(world) world.stall_ms = 2001 end },
+  }
+
+  local function new_world()
+    local world <const> = { ids = { "n1" }, starts = { n1 = 1 }, server = {}, stall_ms = 2000 }
+    world.bypass, world.requests_of_server = { silent_ms = 0 }, { errors = {}, channel = { answered_ms = { n1 = 0 } } }
+    world.relays = { has_cut = true, is_used = true, lost_count = 0, datagrams = {} }
+    world.statuses = { hidden_at = function() return world.hidden end }
+    function world.relays.longest_stall_ms() return world.stall_ms end
+    function world.requests_of_server.channel.never_answered() end
+    return world
+  end
+
+  for name, row in pairs(UNDECIDED) do
+    it("follows from the kind of the failure, after " .. name, function()
+      local diagnosis <const>, world <const> = require "kvserver.world.external.diagnosis", new_world()
+      row[2](world)
+      local undecided <const> = { diagnosis.doubt(world) and "pass" or nil }
+      for _, kind in ipairs { "late", "asserted", "cut_off", "proven", "unretried" } do
+        local result <const> = { verdict = "fail", why = "c.kv gave up within 5s" }
+        diagnosis.review(world, result, { kind = kind })
+        undecided[#undecided + 1] = result.verdict == "undecided" and kind or nil
+      end
+      assert.equal(row[1], table.concat(undecided, " "))
+    end)
+  end
+end)
+
+describe("the kind of a failure", function()
+  local function kind_of(f)
+    local kind
+    require("spec.support.verdicts").expect("pass", nil, function(c)
+      c.kv.put("a", "1")
+      local ok <const>, why <const> = pcall(f, c)
+      assert.is_false(ok)
+      kind = c.failure_kinds:of(why).kind
+    end)
+    return kind
+  end
+
+  local function stop_all(c)
+    for _, node in ipairs(c:nodes()) do node:kill() end
+  end
+
+  it("is late for a wait, for c.kv, and for the reads of a check", function()
+    assert.equal("late", kind_of(wait_in_vain))
+    for _, f in ipairs {
+      function(c) c.kv.get "a" end, function(c) check.no_acked_write_lost(c.history) end,
+      function(c) error("my own words: " .. select(2, pcall(c.kv.get, "a"))) end,
+    } do
+      assert.equal("late", kind_of(function(c) f(c, stop_all(c)) end))
+    end
+  end)
+
+  it("does not follow from the words of an assertion", function()
+    assert.equal("asserted", kind_of(function() error "no leader within 5s (c.kv gave up)" end))
+  end)
+end)
+
+describe("nodes that talk past their relays", function()
+  -- n2 has used a relay, and n1 does something with the port of a node.
+  local function expect_with(verdict, text, path, target, f)
+    return expect(verdict, text, mock.describe { has_leader = true }, function(c)
+      post(c:node(2), "/send", "n1 hello")
+      post(c:node(1), path, c.world.nodes[target].port)
+      c.net:isolate(c:node(1))
+      kv.spawn(post, c:node(2), "/send", "n1 held")
+      kv.eventually("the cut stops it", "10s", function() return c.world.relays.stopped_count > 0 end)
+      f(c)
+    end, TWO)
+  end
+
+  it("leave a pass undecided, and the message names `address`", function()
+    local result <const> = expect_with("undecided", "have a connection past the relays", "/open", "n2", function() end)
+    assert.matches("must tell them `address`", result.why, 1, true)
+  end)
+
+  it("are seen during the cut, even if they have ended before the scenario", function()
+    expect_with("undecided", "past the relays", "/open", "n2", function(c)
+      kv.eventually("the world sees it", "10s", function() return c.world.bypass.found end)
+      c:node(1):kill()
+      error "an assertion"
+    end)
+  end)
+
+  it("are seen if they close each connection at once", function()
+    expect_with("undecided", "past the relays", "/knock", "n2", function() error "an assertion" end)
+  end)
+
+  it("still fail if the history proves it", function()
+    expect_with("fail", "not linearizable", "/open", "n2", read_stale)
+  end)
+
+  it("do not include a node that connects to itself", function()
+    expect_with("fail", "an assertion", "/knock", "n1", function(c)
+      post(c:node(1), "/open", c.world.nodes.n1.port)
+      error "an assertion"
+    end)
+  end)
+
+  it("do not matter without a cut", function()
+    expect("pass", nil, mock.describe {}, function(c) post(c:node(1), "/open", c.world.nodes.n2.port) end, TWO)
+  end)
+
+  it("include those whose datagrams have left the relays during a cut", function()
+    expect("undecided", "no datagram has reached a relay", mock.describe({}, { ports = { raft = { udp = true } } }),
+      function(c)
+        local udp <const> = uv.new_udp()
+        udp:try_send("hello", "127.0.0.1", tonumber(c.world.nodes.n1.ports.raft.address:match "%d+$"))
+        udp:close()
+        kv.eventually("it arrives", "10s", function() return c.world.relays.is_used end)
+        c.net:isolate(c:node(1))
+        error "an assertion"
+      end, TWO)
+  end)
+end)
+
+describe("a message whose sender has closed its socket", function()
+  local function forget_during(cut)
+    return function(c)
+      post(c:node(3), "/send", "n2 hello")
+      cut(c)
+      local curl <const> = ("curl -s -d 'n2 forgotten' http://%s/forget >/dev/null"):format(c.world.addresses.n3)
+      assert(os.execute(curl)) -- the relays stand still meanwhile
+      kv.eventually("the cut stops it", "10s", function() return c.world.relays.stopped_count > 0 end)
+      post(c:node(2), "/", "the relay reads the message meanwhile")
+      error "an assertion"
+    end
+  end
+
+  it("excuses a failure if its link may have been healthy", function()
+    expect("undecided", "whose links may have been healthy (1)", mock.describe {},
+      forget_during(function(c) c.net:isolate(c:node(1)) end), { nodes = 3, at_once = true })
+  end)
+
+  it("excuses nothing if all links to its receiver are cut", function()
+    expect("fail", "an assertion", mock.describe {}, forget_during(function(c) c.net:isolate(c:node(2)) end),
+      { nodes = 3, at_once = true })
+  end)
+end)
+
+describe("a status that does not answer", function()
+  local function wait_for_leader(c)
+    c.slack_ms = 0
+    c:wait_leader { within = "1ms" }
+  end
+
+  it("leaves a wait undecided if the node serves", function()
+    expect("undecided", "n1 serves, but has not answered the request for its status",
+      mock.describe { hides_status = true }, wait_for_leader, { nodes = 1, at_once = true })
+  end)
+
+  it("excuses nothing if it was missing only while the node started", function()
+    local function status(http) return http("GET", "/") and nil end
+    expect("fail", "an assertion", mock.describe({}, { status = status }), function(c)
+      assert.is_nil(c:node(1):status())
+      c:node(1):restart()
+      c.world.server.status = function() return { role = "leader" } end
+      c.kv.put("a", "1")
+      c:wait_leader()
+      error "an assertion"
+    end, { nodes = 1, at_once = true })
+  end)
+
+  it("excuses nothing if the node answers nothing else either #long", function()
+    local result <const> = external.run(mock.describe { status = { role = "follower" } }, function(c)
+      kv.eventually("it answers", "10s", function() return c:node(1):status() and c:node(1):log("^pid")[1] end)
+      uv.kill(tonumber(c:node(1):log("^pid")[1]:match "%d+"), "sigstop")
+      kv.eventually("it is silent", "10s", function() return not c:node(1):status() end)
+      wait_for_leader(c)
+    end, { nodes = 1, at_once = true })
+    assert.matches("no leader", result.why)
+    assert.not_matches("serves, but", result.why)
+  end)
+end)
+
+describe("a time limit that another server misses", function()
+  it("leaves the run undecided if the relays have stood still", function()
+    expect("undecided", "kvserver itself stood still", mock.describe {}, function(c)
+      uv.sleep(2200)
+      wait_in_vain(c)
+    end)
+  end)
+end)

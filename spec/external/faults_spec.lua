@@ -1,0 +1,242 @@
+-- Tests that the faults of the world external really happen, and end, whatever the nodes do meanwhile.
+local directory = require "spec.support.directory"
+local external = require "spec.support.external"
+local kv = require "kvserver.scenario"
+local mock = require "spec.support.mock_server"
+local process = require "kvserver.process"
+local program = require "kvserver.program"
+local relays = require "kvserver.world.external.relays"
+local servers = require "kvserver.servers"
+local socket_owners = require "kvserver.world.socket_owners"
+local task = require "kvserver.task"
+local uv = require "luv"
+local wait_until = require "spec.support.wait_until"
+
+local expect <const> = external.expect
+
+local function pid_of(node)
+  return tonumber(kv.eventually("it prints its pid", "10s", function() return node:log("^pid")[1] end):match "%d+")
+end
+
+local function is_stopped(pid)
+  return socket_owners.read(pid, "stat"):find "%) T " ~= nil
+end
+
+-- Returns the handle of a connection, and the error if it was refused.
+local function connect(address)
+  local tcp <const>, done <const> = uv.new_tcp(), task.event()
+  tcp:connect("127.0.0.1", tonumber(address:match "%d+$"), function(problem) done:set(problem) end)
+  return tcp, select(2, done:wait())
+end
+
+describe("a kill or a pause of another server", function()
+  local has_children <const> = uv.fs_stat(("/proc/self/task/%d/children"):format(uv.os_getpid()))
+
+  for _, verb in ipairs(has_children and { "kill", "pause" } or {}) do
+    it("stops the node before the search for its processes: " .. verb, function()
+      local descendants <const> = program.descendants
+      finally(function() program.descendants = descendants end)
+      expect("pass", nil, mock.describe {}, function(c)
+        local pid <const>, was_running = pid_of(c:node(1)), false
+        function program.descendants(...)
+          program.descendants, was_running = descendants, true
+          for _ = 1, 5000 do -- a signal takes a moment
+            was_running = not is_stopped(pid) and not process.is_gone(pid)
+            if not was_running then break end
+            uv.sleep(1)
+          end
+          return descendants(...)
+        end
+        c:node(1)[verb](c:node(1))
+        assert.same({ descendants, false }, { program.descendants, was_running })
+        kv.sleep "25ms" -- a shorter pause has no effect
+      end)
+    end)
+  end
+
+  it("is never silent if it fails", function()
+    expect("undecided", "kvserver could not pause n1", mock.describe {}, function(c)
+      local kill <const> = uv.kill
+      local _ <close> = setmetatable({}, { __close = function() uv.kill = kill end })
+      uv.kill = function() return nil, "EPERM" end
+      c:node(1):pause()
+    end)
+  end)
+
+  it("makes the address of a killed node refuse connections, until it starts again", function()
+    expect("pass", nil, mock.describe {}, function(c)
+      local function problem()
+        local tcp <const>, why <const> = connect(c.world.nodes.n1.address)
+        tcp:close()
+        return why
+      end
+      c:node(1):kill()
+      assert.equal("ECONNREFUSED", problem())
+      c:node(1):start()
+      assert.is_nil(problem())
+    end)
+  end)
+end)
+
+describe("a server that is no descendant of its command", function()
+  local function run(f)
+    local outsider
+    local _ <close> = setmetatable({}, { __close = function() outsider:destroy() end })
+    return external.run(servers.kv { start_within = "60s", command = function(node)
+      local words <const> = mock.command({}, node)
+      outsider = process.spawn { args = { process.self(), "-" }, stdin = words[#words] }
+      return { "sleep", 600 }
+    end }, f)
+  end
+
+  for verb, text in pairs { kill = "after it was killed", pause = "while it is paused", stop = "after it was stop" } do
+    it("does not fit its description if it answers after n:" .. verb, function()
+      local result <const> = run(function(c) c:node(1)[verb](c:node(1)) end)
+      assert.is_true(result.is_misfit)
+      assert.matches("n1 still answers " .. text, result.why)
+    end)
+  end
+
+  it("is tested as long as no such fault is needed", function()
+    assert.equal("pass", run(function(c) c.kv.put("a", "1") end).verdict)
+  end)
+end)
+
+describe("a relay", function()
+  local network, handles
+
+  local function keep(handle, ...)
+    table.insert(handles, handle)
+    return handle, ...
+  end
+
+  -- Opens the relay of a node that does not listen yet. Returns the node's socket, and the address of the relay.
+  local function open(id)
+    local server <const>, host <const> = keep(uv.new_tcp()), "127.0.0.1"
+    assert(server:bind(host, 0))
+    local reserved <close> = require("kvserver.world.free_ports").reserve(1)
+    local address <const> = host .. ":" .. reserved[1]
+    network:open(id, { host = host, port = server:getsockname().port, address = address })
+    return server, address
+  end
+
+  -- Returns a table that gets the `bytes` of a connection, and its `ending`.
+  local function read(tcp)
+    local got <const> = { bytes = "" }
+    tcp:read_start(function(problem, bytes)
+      got.bytes, got.ending = got.bytes .. (bytes or ""), not bytes and (problem or "EOF") or nil
+    end)
+    return got
+  end
+
+  before_each(function()
+    handles, network = {}, relays.new(function() return "n2" end, function() return "n2" end)
+  end)
+
+  after_each(function()
+    network:close()
+    for _, handle in ipairs(handles) do
+      if not handle:is_closing() then handle:close() end
+    end
+  end)
+
+  it("resets a connection that its node refuses", function()
+    local tcp <const>, problem <const> = keep(connect(select(2, open "n1")))
+    local got <const> = problem and { ending = problem } or read(tcp)
+    wait_until(function() return got.ending end)
+    assert.equal("ECONNRESET", got.ending)
+  end)
+
+  it("keeps a connection until its node listens, while the nodes start", function()
+    local server <const>, address <const> = open "n1"
+    local _ <close> = network:launch "n1"
+    keep(connect(address)):write "early"
+    wait_until(function() return next(network.connecting) and not next(network.connecting).far end)
+    local got
+    server:listen(1, function()
+      local tcp <const> = keep(uv.new_tcp())
+      server:accept(tcp)
+      got = read(tcp)
+    end)
+    wait_until(function() return got and got.bytes == "early" end)
+  end)
+
+  it("keeps no socket for a sender that has given up on a paused node", function()
+    local server <const>, address <const> = open "n1"
+    local free <const> = network.sockets_left
+    server:listen(1, function() end) -- most connections find the backlog full
+    for _ = 1, 8 do connect(address):close() end
+    wait_until(function() return network.heard_count == 8 and network.sockets_left == free end)
+  end)
+
+  it("refuses connections beyond its share of the file descriptors, and says so", function()
+    local server <const>, address <const> = open "n1"
+    server:listen(8, function() end)
+    network.sockets_left = 2
+    keep(connect(address))
+    wait_until(function() return network.heard_count == 1 end)
+    assert.is_nil(network.trouble)
+    keep(connect(address))
+    wait_until(function() return network.trouble end)
+    assert.matches("run out of file descriptors", network.trouble)
+    assert.equal(0, network.sockets_left)
+  end)
+
+  it("accepts a bounded number of connections in a turn, and looks for their senders afterwards", function()
+    local _, address <const> = open "n1"
+    local free <const>, accepted_counts <const> = network.sockets_left, {}
+    function network.find_node()
+      table.insert(accepted_counts, (free - network.sockets_left) // 2)
+      return "n2"
+    end
+    network:set("n2", "n1", true)
+    local port <const>, idle <const> = tonumber(address:match "%d+$"), keep(uv.new_idle())
+    idle:start(function()
+      for _ = 1, 300 do keep(uv.new_tcp()):connect("127.0.0.1", port, function() end) end
+      idle:stop()
+    end)
+    wait_until(function() return accepted_counts[300] end)
+    assert.equal(256, accepted_counts[1])
+  end)
+
+  it("passes on datagrams from any socket of a node, with their replies, unless a cut stops them", function()
+    local node <const>, sender <const>, got <const> = keep(uv.new_udp()), keep(uv.new_udp()), {}
+    local host <const> = require("kvserver.cluster").own_host()
+    assert(node:bind("127.0.0.1", 0) and sender:bind("127.0.0.1", 0))
+    local port <const> = node:getsockname().port
+    network:open("n1", { host = "127.0.0.1", port = port, address = host .. ":" .. port }, true)
+    node:recv_start(function(_, bytes, from) return bytes and node:try_send("re: " .. bytes, from.ip, from.port) end)
+    sender:recv_start(function(_, bytes) got[#got + 1] = bytes end)
+    for count, cut in ipairs { { "n2", "n1" }, { "n1", "n2" } } do
+      network:set(cut[1], cut[2], true)
+      sender:try_send("cut", host, port)
+      wait_until(function() return network.stopped_count == count end)
+      network:set(cut[1], cut[2], false)
+    end
+    sender:try_send("healed", host, port)
+    wait_until(function() return got[1] end)
+    assert.same({ { "re: healed" }, true }, { got, network.is_used })
+  end)
+end)
+
+describe("the owner of a UDP port", function()
+  it("is its node, another process, or nobody", function()
+    local dir <close> = directory.new()
+    local code <const> = 'import os, socket, sys; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(("127.0.0.1", 0)); '
+      .. 's.set_inheritable(True); open(sys.argv[1], "w").write(str(s.getsockname()[1])); '
+      .. "sys.stdout.flush(); os.execvp(sys.argv[2], sys.argv[2:])"
+    local function command(node)
+      return { "python3", "-c", code, dir.path .. "/port", table.unpack(mock.command({}, node)) }
+    end
+    expect("pass", nil, mock.describe({}, { command = command }), function(c)
+      local function find(port) return socket_owners.find_udp(c.world:running_programs(), port) end
+      assert.equal("n1", find(tonumber(dir:read "port")).program.id)
+      local own <const> = uv.new_udp()
+      assert(own:bind("127.0.0.1", 0))
+      local port <const> = own:getsockname().port
+      assert.is_false(find(port))
+      own:close()
+      assert.is_nil(find(port))
+    end)
+  end)
+end)
