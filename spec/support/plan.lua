@@ -8,7 +8,7 @@ local M = {}
 --- Files that wait for real time during most of their run, slowest first.
 M.WAITING = {
   "external/milestones", "external/milestones_without_status", "external/verdicts", "external/misfits",
-  "external/relays", "external/doubts", "external/faults", "external/cli",
+  "external/relays", "external/doubts", "external/faults", "external/cli", "external/habits",
   "scenario/newcomer", "httpapi/recipes", "ctl/exit_codes", "console/lock", "world/nodes", "torture/torture",
   "server/security", "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "world/end",
   "manual/tour", "server/member", "console/restart", "manual/cluster", "hooks/hooks", "scenario/waiting",

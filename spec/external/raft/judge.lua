@@ -2,7 +2,9 @@
 --
 --     local outcome = judge.run(rows.find "acks_early with plain", { seed = 1, folder = reports.path })
 --     assert(not outcome.offence, outcome.offence)
+local directory = require "spec.support.directory"
 local process = require "kvserver.process"
+local rows = require "spec.external.raft.rows"
 local switches = require "spec.external.raft.switches"
 local texts = require "kvserver.base.texts"
 
@@ -37,11 +39,13 @@ end
 
 -- Each of the next two functions returns what it has expected, if a verdict is not true.
 
-local function expected_of_habit(habit, result)
-  if result.verdict == "PASS" then return nil end
+local function expected_of_habit(row, result)
+  local habit <const> = row.habit
+  if result.verdict == "PASS" then return matches_any(row.must_not_pass, result.name) and "UNDECIDED" or nil end
+  if result.verdict == "FAIL" then return "no FAIL" end
   if result.verdict == "SKIPPED" and matches_any(habit.skipped, result.name) then return nil end
   if result.verdict ~= "UNDECIDED" or not matches_any(habit.undecided, result.name) then return "PASS" end
-  if habit.naming and not result.why:find(habit.naming, 1, true) then return "a reason with " .. habit.naming end
+  if habit.bypasses and not result.why:match "^\n[^\n]*":find "`address`" then return "a reason with `address`" end
   return nil
 end
 
@@ -96,7 +100,7 @@ function M.run(row, options)
       if result.why:find(NODE_ERROR) then
         expected = "no error in the code of a node"
       elseif row.habit then
-        expected = expected_of_habit(row.habit, result)
+        expected = expected_of_habit(row, result)
       else
         expected = expected_of_bug(row, result, i == #row.paths)
       end
@@ -108,6 +112,16 @@ function M.run(row, options)
       return finish(command)
     end
   end
+end
+
+--- Runs a row for a spec, with time limits that a busy machine can keep.
+-- @tparam string name the name of a row
+-- @tparam[opt] string only a pattern for the scenarios of its file that run
+-- @treturn ?string the offence
+function M.offence_of(name, only)
+  local row <const>, reports <close> = rows.find(name), directory.new()
+  row.only = only or row.only
+  return M.run(row, { seed = 1, folder = reports.path, slack = "60s" }).offence
 end
 
 return M

@@ -16,14 +16,16 @@ local MILESTONES <const> = {
 
 -- ---- habits ----
 
-local CUTS <const> = { "milestone [345]", "in a storm" }
+local CUTS <const> = { "unfinished ones", "is not elected", "milestone [45]" }
+local STORM <const> = "in a storm" -- it has a cut only with some seeds
+local ANY_CUTS <const> = { STORM, table.unpack(CUTS) }
 local UNSEEN_FOLLOWERS <const> = "writes reach all nodes"
 local UNSEEN_SNAPSHOT <const> = "from a snapshot"
 local OF_KV_API <const> = { "a batch", "bad input", "redirects writes" }
 
 -- Each habit is a list of switches, with these fields. The lists have patterns for the names of scenarios.
 --   undecided  scenarios that may be undecided, because kvserver cannot cut the links, or cannot see something
---   naming     a text that the reason for such a verdict must have
+--   bypasses   true: the cuts have no effect. A scenario with cuts must be undecided, and name the field `address`
 --   skipped    scenarios that need something that the server does not claim
 local HABITS <const> = {
   { "slow_elections" }, -- first, because its rows take longest
@@ -34,12 +36,12 @@ local HABITS <const> = {
   { "one_way" },
   { "short_connections" },
   { "short_connections", "no_timeouts" },
-  { "short_connections", "one_way" },
+  { "short_connections", "one_way", undecided = ANY_CUTS }, -- a sender has gone before it can be found
   { "datagrams" },
-  { "tells_address", undecided = CUTS, naming = "address" },
-  { "tells_address", "short_connections", undecided = CUTS, naming = "address" },
-  { "tells_address", "datagrams", undecided = CUTS, naming = "address" },
-  { "tells_address_late", undecided = CUTS, naming = "address" },
+  { "tells_address", undecided = ANY_CUTS, bypasses = true },
+  { "tells_address", "short_connections", undecided = ANY_CUTS, bypasses = true },
+  { "tells_address", "datagrams", undecided = ANY_CUTS, bypasses = true },
+  { "tells_address_late", undecided = ANY_CUTS, bypasses = true },
 
   { "restless" },
   { "awkward_elections" },
@@ -52,7 +54,7 @@ local HABITS <const> = {
 
   { "only_leader_reads", undecided = { UNSEEN_FOLLOWERS } },
   { "forwards", undecided = { UNSEEN_FOLLOWERS }, skipped = OF_KV_API },
-  { "forwards_directly", "own_port", undecided = { UNSEEN_FOLLOWERS, table.unpack(CUTS) }, skipped = OF_KV_API },
+  { "forwards_directly", "own_port", undecided = { UNSEEN_FOLLOWERS, table.unpack(ANY_CUTS) }, skipped = OF_KV_API },
   { "stale_reads", skipped = { "milestone 4" } },
   { "no_deduplication", skipped = { "a repeated request", "recognizes a retry" } },
 
@@ -60,7 +62,7 @@ local HABITS <const> = {
   { "no_status", "only_leader_reads", undecided = { UNSEEN_FOLLOWERS, UNSEEN_SNAPSHOT } },
   { "only_role", "capital_roles", undecided = { UNSEEN_SNAPSHOT } },
   { "state_roles" },
-  { "hanging_status", undecided = { "milestone [2-5]", "in a storm" } },
+  { "hanging_status", undecided = { "milestone [2-5]", STORM } },
   { "cli", skipped = OF_KV_API },
 }
 
@@ -132,15 +134,15 @@ local function first_failure_row(bug)
   local paths <const> = {}
   for i, file in ipairs(MILESTONES) do
     paths[i] = path_of(file)
-    if file == bug.file then return { name = bug[1] .. " first", switches = bug[1], paths = paths, bug = bug[1],
-      rule = bug.rule } end
+    if file == bug.file then return { name = bug[1] .. " first", switches = bug[1], paths = paths, rule = bug.rule } end
   end
   return nil
 end
 
 --- Returns all rows.
 -- @treturn {table,...} each has `name`, `switches`, the `paths` of its files, and perhaps the pattern `only`. The row
--- of a correct server has its `habit`. Any other row has the name of its `bug`, and a `rule` if it must fail
+-- of a correct server has its `habit`, and perhaps patterns in `must_not_pass`. The row of a bug has a `rule` if it
+-- must fail
 function M.all()
   local rows <const> = {}
   for _, bug in ipairs(BUGS) do rows[#rows + 1] = first_failure_row(bug) end
@@ -149,12 +151,13 @@ function M.all()
     for _, file in ipairs { "faults", table.unpack(MILESTONES) } do
       rows[#rows + 1] = {
         name = name .. " in " .. file, switches = switches_of(habit), paths = { path_of(file) }, habit = habit,
+        must_not_pass = habit.bypasses and CUTS,
       }
     end
     for _, bug in ipairs(BUGS) do
       rows[#rows + 1] = not removes(habit, bug) and {
         name = bug[1] .. " with " .. name, switches = switches_of(habit, bug), paths = { path_of(bug.file) },
-        only = bug.only, bug = bug[1], rule = name == "plain" and bug.rule or nil,
+        only = bug.only, rule = name == "plain" and bug.rule or nil,
       } or nil
     end
   end

@@ -43,6 +43,7 @@ local function become(self, role, leader)
       self.log.last, leader or "unknown"))
   end
   if self.role == "leader" then restart_timer(self) end
+  if leader ~= self.leader then self.calm_until = self.ticks + AWKWARD_REST_TICKS end
   self.role, self.leader = role, leader
   if leader then self.has_known_leader = true end
 end
