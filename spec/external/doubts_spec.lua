@@ -43,7 +43,7 @@ describe("the verdict on another server", function()
 
   local function new_world()
     local world <const> = { ids = { "n1" }, starts = { n1 = 1 }, server = {}, stall_ms = 2000 }
-    world.bypass, world.requests_of_server = { silent_ms = 0 }, { errors = {}, channel = { answered_ms = { n1 = 0 } } }
+    world.bypass, world.requests_of_server = {}, { errors = {}, channel = { answered_ms = { n1 = 0 } } }
     world.relays = { has_cut = true, is_used = true, lost_count = 0, datagrams = {} }
     world.statuses = { hidden_at = function() return world.hidden end }
     function world.relays.longest_stall_ms() return world.stall_ms end

@@ -14,15 +14,16 @@ local M = {}
 local Watch = {}
 Watch.__index = Watch
 
-local FIRST_LOOK_MS <const>, LOOK_MS <const> = 100, 1000 -- the kernel needs up to 100 ms to list its sockets
+-- The kernel needs up to 100 ms to list its sockets. So the pause between two looks doubles, up to a limit.
+local FIRST_LOOK_MS <const>, PAUSE_MS_MIN <const>, PAUSE_MS_MAX <const> = 100, 500, 4000
 local LISTEN_MS <const> = 1100 -- more than the usual time between two heartbeats
 
 --- Creates the watch of a world.
 -- @param world
--- @return the watch. `found` says which nodes have talked past the relays. `silent_ms` and `has_heard` tell for how
--- long cuts were in force, and whether anything has reached a relay meanwhile
+-- @return the watch. `found` says which nodes have talked past the relays. `has_heard` tells that anything has
+-- reached a relay during a cut
 function M.new(world)
-  return setmetatable({ world = world, timer = uv.new_timer(), silent_ms = 0 }, Watch)
+  return setmetatable({ world = world, timer = uv.new_timer(), pause_ms = PAUSE_MS_MIN, next_ms = 0 }, Watch)
 end
 
 -- Notes an open connection whose ends belong to two nodes.
@@ -38,8 +39,8 @@ local function find_open(self, sockets, owners)
 end
 
 -- Calls back with the sockets of the machine, and with a table from the inodes of the nodes' sockets to their programs.
-local function look(self, on_sockets)
-  socket_owners.list(function(sockets)
+local function look(self, only_open, on_sockets)
+  socket_owners.list(only_open, function(sockets)
     if self.timer:is_closing() then return end
     local owners <const> = socket_owners.by_inode(self.world:running_programs())
     find_open(self, sockets, owners)
@@ -51,31 +52,29 @@ local function activity(relays)
   return relays.heard_count + relays.stopped_count
 end
 
-local function look_soon(self, ms)
-  self.timer:start(ms, 0, function()
-    look(self, function()
-      if self.cut_since_ms and not self.found then look_soon(self, LOOK_MS) end
+local function look_soon(self)
+  self.timer:start(math.ceil(math.max(FIRST_LOOK_MS, self.next_ms - self.world:now())), 0, function()
+    self.next_ms, self.pause_ms = self.world:now() + self.pause_ms, math.min(2 * self.pause_ms, PAUSE_MS_MAX)
+    look(self, true, function()
+      if self.is_cut and not self.found then look_soon(self) end
     end)
   end)
 end
 
 --- Follows a change of the cuts: looks for connections while any is in force.
 function Watch:update()
-  local relays <const>, now <const> = self.world.relays, self.world:now()
-  if self.cut_since_ms then
-    self.silent_ms = self.silent_ms + now - self.cut_since_ms
-    self.has_heard = self.has_heard or activity(relays) > self.activity
-  end
-  self.cut_since_ms, self.activity = next(relays.cuts) and now, activity(relays)
-  if not self.cut_since_ms then return self.timer:stop() end
-  if not self.found and not self.timer:is_active() then look_soon(self, FIRST_LOOK_MS) end
+  local relays <const> = self.world.relays
+  self.has_heard = self.has_heard or self.is_cut and activity(relays) > self.activity
+  self.is_cut, self.activity = next(relays.cuts) ~= nil, activity(relays)
+  if not self.is_cut then return self.timer:stop() end
+  if not self.found and not self.timer:is_active() then look_soon(self) end
 end
 
 -- Returns the connections to the ports of the nodes, also the closed ones: a name for each -> its node and the port
 -- from which it was opened.
 local function connections_to_nodes(self)
   local done <const>, listeners <const>, connections <const> = task.event(), {}, {}
-  look(self, function(...) done:set(...) end)
+  look(self, false, function(...) done:set(...) end)
   local _, sockets <const>, owners <const> = done:wait()
   for _, socket in ipairs(sockets) do
     if socket.is_listening then listeners[socket.here] = owners[socket.inode] or false end

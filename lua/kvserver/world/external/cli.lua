@@ -13,13 +13,14 @@ local Channel = {}
 Channel.__index = Channel
 
 local OUTPUT_BYTES_MAX <const> = 16 << 20
+local TIMEOUT_MS <const> = 5000 -- a client can need seconds to start
 local LINE_BYTES_MAX <const> = 200
 
 --- Creates the channel of a world.
 -- @param world
 -- @return the channel
 function M.new(world)
-  return setmetatable({ world = world, answered_ms = {}, may_wait_for_leader = true }, Channel)
+  return setmetatable({ world = world, answered_ms = {}, timeout_ms = TIMEOUT_MS, may_wait_for_leader = true }, Channel)
 end
 
 local function is_program(path)

@@ -9,13 +9,14 @@ local M = {}
 local Channel, Response = {}, {}
 Channel.__index = Channel
 
+local TIMEOUT_MS <const> = 2000
 local JSON_BODY <const> = { ["Content-Type"] = "application/json" }
 
 --- Creates the channel of a world.
 -- @param world
 -- @return the channel
 function M.new(world)
-  return setmetatable({ world = world, idle = {}, answered_ms = {}, asked = {} }, Channel)
+  return setmetatable({ world = world, idle = {}, answered_ms = {}, asked = {}, timeout_ms = TIMEOUT_MS }, Channel)
 end
 
 local function without_nulls(value)

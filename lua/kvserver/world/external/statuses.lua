@@ -8,9 +8,6 @@ local M = {}
 local Statuses = {}
 Statuses.__index = Statuses
 
---- The time in which a node must answer a request for its status, or say whether it is ready.
-M.TIMEOUT_MS = 2000
-
 local RECENT_MS <const> = 1000
 
 --- Creates the reader of a world's statuses.
@@ -27,7 +24,7 @@ function Statuses:get(id)
   if self.are_missing then return {} end
   local world <const> = self.world
   local asked_ms <const>, changes_count <const> = world:now(), world.changes_count[id]
-  local results <const>, silence <const> = world.requests_of_server:call(id, "status", M.TIMEOUT_MS)
+  local results <const>, silence <const> = world.requests_of_server:call(id, "status")
   local status <const> = results and results[1]
   if status == false and not self.has_any then self.are_missing = true end
   if self.are_missing then return {} end
@@ -60,7 +57,7 @@ function Statuses:conclude()
   local world <const> = self.world
   for _, id in ipairs(world.ids) do
     local is_known <const> = not has_missed(self, id) or world.server.ready and world:ready(id)
-    if not is_known and world:state(id) == "up" then world:answers(id, M.TIMEOUT_MS) end
+    if not is_known and world:state(id) == "up" then world:answers(id) end
   end
 end
 
