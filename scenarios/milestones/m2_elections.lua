@@ -26,9 +26,16 @@ local function first_response(test, node)
   return test:client(node, 1000):put("step", "down").attempts[1].response
 end
 
-local function follows(c, test, node)
-  if c:can "kv_api" then return first_response(test, node) == "not_leader" end
-  return node:status().role ~= "leader"
+local function is_refusal(response)
+  return response == "not_leader" or response == "not_ready"
+end
+
+-- Returns a function that tells whether a node follows; nil if that cannot be seen. `follower` is one that does.
+local function test_for_followers(c, test, follower)
+  if c:can "kv_api" then return function(node) return first_response(test, node) == "not_leader" end end
+  if test.has_status then return function(node) return node:status().role ~= "leader" end end
+  if not is_refusal(first_response(test, follower)) then return nil end
+  return function(node) return is_refusal(first_response(test, node)) end
 end
 
 -- Without a status, only this shows an election that nobody has caused.
@@ -48,10 +55,17 @@ kv.scenario("milestone 2: a silent leader is replaced, and steps down", steps.op
     local new = rule(c, steps.ELECTION, function() return test:write("after", "the election") end)
 
     if c:can "pause" then old:resume() else c.net:heal() end
+    local follows = test_for_followers(c, test, c:others(old, new)[1])
+      or test_for_followers(c, test, c:others(old, test:write("after", "the election"))[1])
+    if not follows then
+      kv.undecided('a follower looks like a leader that cannot commit; give the description a `status`, or let `put` '
+        .. 'return "redirect"')
+      return true
+    end
     rule(c, "a leader that sees a higher term becomes a follower (Raft, section 5.1)", function()
       kv.eventually(old.id .. " steps down", test:within(), function()
         -- It can also have won another election.
-        return follows(c, test, old) or follows(c, test, new) and first_response(test, old) == "ok"
+        return follows(old) or follows(new) and first_response(test, old) == "ok"
       end)
     end)
     return was_leader
