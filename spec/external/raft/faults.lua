@@ -3,7 +3,7 @@
 local check = require "kvserver.check"
 local kv = require "kvserver.scenario"
 
-local KILLS <const>, WRITERS <const> = 12, 2
+local KILLS <const>, WRITERS <const> = 20, 2
 local WITHIN <const> = "30s"
 
 -- Writes until a write is acknowledged. After that, a leader without a first entry answers reads, too.
@@ -14,19 +14,20 @@ local function write(c)
 end
 
 -- Writes new keys until a write fails. Returns the last key that was acknowledged.
-local function write_until_killed(c, prefix, progress)
+local function write_until_killed(c, prefix)
   local client <const>, last = c:client { retry = "none", timeout = WITHIN }, nil
   for count = 1, math.huge do
     if not client:put(prefix .. count, "x").ok then return last end
-    last, progress.count = prefix .. count, progress.count + 1
+    last = prefix .. count
   end
 end
 
 kv.scenario("a kill of a busy node loses no acknowledged write", { nodes = 1, timeout = "5m" }, function(c)
   for round = 1, KILLS do
-    local writers <const>, progress <const>, keys <const> = {}, { count = 0 }, {}
-    for i = 1, WRITERS do writers[i] = kv.spawn(write_until_killed, c, ("key%d-%d-"):format(round, i), progress) end
-    repeat kv.sleep "5ms" until progress.count >= 2 * WRITERS
+    local writers <const>, keys <const> = {}, { "last" .. round }
+    for i = 1, WRITERS do writers[i] = kv.spawn(write_until_killed, c, ("key%d-%d-"):format(round, i)) end
+    write(c)
+    assert(c:client { timeout = WITHIN }:put(keys[1], "x").ok)
     c:node(1):kill()
     for _, writer in ipairs(writers) do keys[#keys + 1] = writer:join() end
     c:node(1):start()
