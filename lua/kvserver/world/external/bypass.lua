@@ -20,8 +20,7 @@ local LISTEN_MS <const> = 1100 -- more than the usual time between two heartbeat
 
 --- Creates the watch of a world.
 -- @param world
--- @return the watch. `found` says which nodes have talked past the relays. `has_heard` tells that anything has
--- reached a relay during a cut
+-- @return the watch. `found` says which nodes have talked past the relays
 function M.new(world)
   return setmetatable({ world = world, timer = uv.new_timer(), pause_ms = PAUSE_MS_MIN, next_ms = 0 }, Watch)
 end
@@ -61,10 +60,16 @@ local function look_soon(self)
   end)
 end
 
+--- Returns whether no new connection, no datagram and no stopped byte has reached a relay during any cut.
+-- @treturn boolean
+function Watch:was_silent()
+  return not (self.has_heard or self.is_cut and activity(self.world.relays) > self.activity)
+end
+
 --- Follows a change of the cuts: looks for connections while any is in force.
 function Watch:update()
   local relays <const> = self.world.relays
-  self.has_heard = self.has_heard or self.is_cut and activity(relays) > self.activity
+  self.has_heard = not self:was_silent()
   self.is_cut, self.activity = next(relays.cuts) ~= nil, activity(relays)
   if not self.is_cut then return self.timer:stop() end
   if not self.found and not self.timer:is_active() then look_soon(self) end
@@ -118,7 +123,6 @@ function Watch:conclude()
     processes:signal_all "sigcont"
     if is_visited then self.found = self.found or ("other nodes open connections to %s"):format(id) end
   end
-  self:update()
 end
 
 --- Ends the watch.

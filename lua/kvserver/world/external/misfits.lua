@@ -8,6 +8,7 @@ local M = {}
 
 local LINES_SHOWN <const>, LINE_BYTES_MAX <const> = 8, 300
 local TAIL_BYTES <const> = 8192
+local CRASHES <const> = { "^\n| panic: ", "^\n| fatal error: ", "^\n| Exception in thread ", " panicked at " }
 local ALONE <const> = "\nthis scenario has a single node; if the server needs peers, choose other scenarios with --only"
 
 --- Returns the last lines that a node has written since its start, safe for a terminal.
@@ -19,7 +20,14 @@ function M.output(world, id)
   for line in world:log(id, -TAIL_BYTES):gmatch "[^\n]+" do
     lines[#lines + 1] = "\n| " .. texts.terminal(texts.short(line, LINE_BYTES_MAX, LINE_BYTES_MAX))
   end
-  return lines[1] and table.concat(lines, "", math.max(1, #lines - LINES_SHOWN + 1)) or "\n(no output)"
+  if not lines[1] then return "\n(no output)" end
+  local first <const>, reason = math.max(1, #lines - LINES_SHOWN + 1), ""
+  for i = 1, first - 1 do -- a long stack trace has its reason at the top
+    for _, pattern in ipairs(CRASHES) do
+      if lines[i]:find(pattern) then reason = lines[i] .. "\n| ..." end
+    end
+  end
+  return reason .. table.concat(lines, "", first)
 end
 
 --- Returns a command as a line for a shell, safe for a terminal.
@@ -83,7 +91,8 @@ function M.at_start(world)
   for _, id in ipairs(world.ids) do
     local field <const>, silence <const> = channel:never_answered(id)
     if not channel.answered_ms[id] and world:state(id) == "dead" then
-      return M.message(world, id, "command", id .. " has ended before it answered a request")
+      return M.message(world, id, "command", id .. " has ended before it answered a request; if it cannot take one "
+        .. "as soon as it listens, it needs the function `ready`")
     end
     if silence and world.faults_count == 0 then return M.message(world, id, field, silence) end
   end

@@ -1,5 +1,6 @@
 --- Asks the nodes of the world "external" for their status, and remembers when that has failed.
 local roles = require "kvserver.servers.roles"
+local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
 
@@ -54,11 +55,13 @@ end
 
 --- Sends a read to each node whose status has been missing, so that `hidden_at` knows whether the node serves.
 function Statuses:conclude()
-  local world <const> = self.world
+  local world <const>, askers <const> = self.world, {}
   for _, id in ipairs(world.ids) do
-    local is_known <const> = not has_missed(self, id) or world.server.ready and world:ready(id)
-    if not is_known and world:state(id) == "up" then world:answers(id) end
+    for _, ask in ipairs(has_missed(self, id) and world:state(id) == "up" and { world.ready, world.answers } or {}) do
+      askers[#askers + 1] = task.spawn(pcall, ask, world, id) -- the world keeps an error of the description
+    end
   end
+  for _, asker in ipairs(askers) do asker:join() end
 end
 
 --- Returns a node whose status is missing, although the node has answered other requests. A node that answers
