@@ -76,7 +76,7 @@ local NO_TABLE <const> = "the server has no table of requests"
 -- Each bug is a switch, with these fields:
 --   file, only  the file and a pattern for the name of the scenario about the bug
 --   rule        a part of the rule that the failure names
---   without     switch -> why a habit with this switch removes the bug
+--   without     switch -> why a habit with this switch removes the bug, or puts it out of reach
 local BUGS <const> = {
   { "elects_once", file = "m2_elections", only = "a dead leader",
     rule = "a follower that hears no leader starts an election" },
@@ -107,7 +107,8 @@ local BUGS <const> = {
   { "snapshot_lacks_keys", file = "m5_snapshots", only = "from a snapshot", rule = SNAPSHOT },
   { "snapshot_keeps_keys", file = "m5_snapshots", only = "from a snapshot", rule = SNAPSHOT },
   { "acks_before_write", file = "faults", only = "a kill of a busy node",
-    rule = "a node acknowledges a write only when its file has it" },
+    rule = "a node acknowledges a write only when its file has it",
+    without = { cli = "a client's process needs more than 1 ms to end, so the node has written before each kill" } },
 }
 
 -- ---- rows ----
