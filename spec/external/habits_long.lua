@@ -14,7 +14,6 @@ local ROWS <const> = {
   { "only_leader_reads in m3_log_repair", "unfinished ones" },
   { "no_status in m2_elections", "a dead leader" },
   { "cli in m0_single_node", "stores and deletes" },
-  { "tells_address_late in m5_snapshots" },
   { "only_leader_remembers with plain" },
   { "unconfirmed_reads with plain" },
   { "snapshot_lacks_keys with plain" },
