@@ -142,8 +142,8 @@ describe("nodes that talk past their relays", function()
     expect("pass", nil, mock.describe {}, function(c) post(c:node(1), "/open", c.world.nodes.n2.port) end, TWO)
   end)
 
-  it("include those whose datagrams have left the relays during a cut", function()
-    expect("undecided", "no datagram has reached a relay", mock.describe({}, { ports = { raft = { udp = true } } }),
+  it("include those whose datagrams have left the relays #long", function()
+    expect("undecided", "the relays have fallen silent", mock.describe({}, { ports = { raft = { udp = true } } }),
       function(c)
         local udp <const> = uv.new_udp()
         udp:try_send("hello", "127.0.0.1", tonumber(c.world.nodes.n1.ports.raft.address:match "%d+$"))

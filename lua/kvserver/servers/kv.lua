@@ -99,10 +99,10 @@ end
 function M.status(http)
   local response <const> = http("GET", "/status")
   if response.status >= SERVER_ERROR then return nil end
-  if response.status ~= OK or type((json.decode(response.body))) ~= "table" then return false end
+  if response.status ~= OK or type((json.decode(response.body))) ~= "table" then return false, "never" end
   local fields <const>, status <const> = fields_of(response), response.json
   status.role = roles.of(fields.role)
-  if not status.role then return false end
+  if not status.role then return false, "never" end
   for name, spellings in pairs(STATUS_NAMES) do
     status[name] = math.tointeger(fields[spellings[1]] or fields[spellings[2]])
   end

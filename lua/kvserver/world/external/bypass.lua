@@ -16,6 +16,8 @@ Watch.__index = Watch
 
 -- The kernel needs up to 100 ms to list its sockets. So the pause between two looks doubles, up to a limit.
 local FIRST_LOOK_MS <const>, PAUSE_MS_MIN <const>, PAUSE_MS_MAX <const> = 100, 500, 4000
+local SILENCE_MS <const> = 7000 -- more than a slow election timeout
+local FORWARD_MS <const> = 150
 local LISTEN_MS <const> = 1100 -- more than the usual time between two heartbeats
 
 --- Creates the watch of a world.
@@ -47,10 +49,6 @@ local function look(self, only_open, on_sockets)
   end)
 end
 
-local function activity(relays)
-  return relays.heard_count + relays.stopped_count
-end
-
 local function look_soon(self)
   self.timer:start(math.ceil(math.max(FIRST_LOOK_MS, self.next_ms - self.world:now())), 0, function()
     self.next_ms, self.pause_ms = self.world:now() + self.pause_ms, math.min(2 * self.pause_ms, PAUSE_MS_MAX)
@@ -60,39 +58,33 @@ local function look_soon(self)
   end)
 end
 
---- Returns whether no new connection, no datagram and no stopped byte has reached a relay during any cut.
--- @treturn boolean
-function Watch:was_silent()
-  return not (self.has_heard or self.is_cut and activity(self.world.relays) > self.activity)
-end
-
 --- Follows a change of the cuts: looks for connections while any is in force.
 function Watch:update()
-  local relays <const> = self.world.relays
-  self.has_heard = not self:was_silent()
-  self.is_cut, self.activity = next(relays.cuts) ~= nil, activity(relays)
+  self.is_cut = next(self.world.relays.cuts) ~= nil
   if not self.is_cut then return self.timer:stop() end
   if not self.found and not self.timer:is_active() then look_soon(self) end
 end
 
--- Returns the connections to the ports of the nodes, also the closed ones: a name for each -> its node and the port
--- from which it was opened.
+-- Returns the connections to the ports of the nodes, also the closed ones: a name for each -> `id` (its node), `port`
+-- (from which it was opened) and `sender` (the program of a node that still has this end).
 local function connections_to_nodes(self)
   local done <const>, listeners <const>, connections <const> = task.event(), {}, {}
   look(self, false, function(...) done:set(...) end)
   local _, sockets <const>, owners <const> = done:wait()
   for _, socket in ipairs(sockets) do
-    if socket.is_listening then listeners[socket.here] = owners[socket.inode] or false end
+    if socket.is_listening then listeners[socket.here] = { program = owners[socket.inode] } end
   end
-  local function add(server, client)
-    local program = listeners[server]
-    if program == nil then program = listeners[socket_owners.on_any_host(server)] end
-    if program then connections[server .. client] = { id = program.id, port = socket_owners.port_of(client) } end
+  local function add(server, client, sender)
+    local program <const> = (listeners[server] or listeners[socket_owners.on_any_host(server)] or {}).program
+    if not program then return end
+    local name <const> = server .. client
+    connections[name] = connections[name] or { id = program.id, port = socket_owners.port_of(client) }
+    connections[name].sender = connections[name].sender or sender
   end
   for _, socket in ipairs(sockets) do
     if not socket.is_listening then
       add(socket.here, socket.there)
-      add(socket.there, socket.here)
+      add(socket.there, socket.here, owners[socket.inode])
     end
   end
   return connections
@@ -101,7 +93,7 @@ end
 -- Waits, and returns the set of the nodes to which somebody else than a relay has connected meanwhile.
 local function visited_nodes(self)
   local relays <const>, visited <const> = self.world.relays, {}
-  relays.own_ports = {}
+  relays.own_ports = {} -- a node can have got one of the older ports
   local before <const> = connections_to_nodes(self)
   if self.found then return visited end
   task.sleep(LISTEN_MS)
@@ -111,17 +103,62 @@ local function visited_nodes(self)
   return visited
 end
 
---- Looks for short connections, after a scenario that has cut a link. No client may be left.
-function Watch:conclude()
-  if not self.world.relays.has_cut or self.found then return end
+-- Pauses a node, and returns a `<close>` value that resumes it.
+local function pause(self, id)
+  local processes <const> = self.world.programs[id].processes
+  processes:signal_all "sigstop"
+  return setmetatable({}, { __close = function() processes:signal_all "sigcont" end })
+end
+
+-- A node may connect to itself, but not while it is paused.
+local function find_short(self)
   for _, id in ipairs(values.sorted_keys(visited_nodes(self))) do
-    if self.found then break end
-    -- A node may connect to itself, but not while it is paused.
-    local processes <const> = self.world.programs[id].processes
-    processes:signal_all "sigstop"
-    local is_visited <const> = visited_nodes(self)[id]
-    processes:signal_all "sigcont"
-    if is_visited then self.found = self.found or ("other nodes open connections to %s"):format(id) end
+    if self.found then return end
+    local _ <close> = pause(self, id)
+    if visited_nodes(self)[id] then self.found = self.found or ("other nodes open connections to %s"):format(id) end
+  end
+end
+
+-- A follower forwards only if it gets a request. Its connection stays open while the leader is paused.
+local function find_forwarded(self)
+  local world <const>, askers <const> = self.world, {}
+  local leader <const> = world.last_leader
+  if not leader or world:state(leader) ~= "up" then return end
+  local _ <close> = pause(self, leader)
+  local requests <const> = world.requests_of_server
+  for _, id in ipairs(world.ids) do
+    if id ~= leader and world:state(id) == "up" then
+      table.insert(askers, task.spawn(pcall, world.answers, world, id))
+      table.insert(askers, task.spawn(pcall, requests.probe, requests, id, requests.channel.timeout_ms))
+    end
+  end
+  task.sleep(FORWARD_MS + (requests.channel.start_ms or 0))
+  for _, connection in pairs(connections_to_nodes(self)) do
+    if connection.sender and connection.sender.id ~= connection.id then
+      self.found = self.found or ("%s forwards requests to %s"):format(connection.sender.id, connection.id)
+    end
+  end
+  for _, asker in ipairs(askers) do asker:cancel() end
+end
+
+-- Nodes that have sent datagrams through the relays, and then send nothing at all, have found another way.
+local function find_datagrams(self, heard_count)
+  local world <const>, up_count = self.world, 0
+  for _, id in ipairs(world.ids) do up_count = up_count + (world:state(id) == "up" and 1 or 0) end
+  if not world.relays.datagrams.has_carried or up_count < 2 then return end
+  if not task.wait_until(function() return world.relays.heard_count > heard_count end, SILENCE_MS) then
+    self.found = "the relays have fallen silent, so the nodes seem to send their datagrams"
+  end
+end
+
+--- Looks for what the table of sockets does not show by itself, after a scenario that has cut a link. No client may be
+-- left.
+function Watch:conclude()
+  if not self.world.relays.has_cut then return end
+  task.sleep(FIRST_LOOK_MS) -- for the messages that a heal releases
+  local heard_count <const> = self.world.relays.heard_count
+  for _, find in ipairs { find_short, find_datagrams, find_forwarded } do
+    if not self.found then find(self, heard_count) end
   end
 end
 

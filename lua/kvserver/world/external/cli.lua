@@ -54,18 +54,20 @@ local function run(words, stdin, env, timeout_ms)
   return { code = code, stdout = table.concat(parts.stdout), stderr = table.concat(parts.stderr) }
 end
 
-function Channel:send(id, timeout_ms, given, stdin)
+function Channel:send(_, timeout_ms, given, stdin)
   local words <const>, problem <const> = misfits.words_of(given)
   if not words then error("run: expected a list of words, but " .. problem, 0) end
   if stdin ~= nil and type(stdin) ~= "string" then error("run: stdin: expected a string, got a " .. type(stdin), 0) end
   local line <const> = texts.short(misfits.command_line(words), LINE_BYTES_MAX, LINE_BYTES_MAX)
+  local began_ms <const> = self.world:now()
   local result <const>, kind <const>, why <const> = run(words, stdin, self.world.env, timeout_ms)
   if not result then return nil, { kind = kind, head = line .. " was killed", text = why } end
   local could_not_start <const> = result.code == EXIT.NOT_FOUND or result.code == EXIT.CANNOT_EXECUTE
   if could_not_start and not can_execute(words[1], self.world.env) then
     return nil, { misfit = "the client " .. misfits.command_line { words[1] } .. " is missing, or cannot be executed" }
   end
-  if result.code == 0 then self.answered_ms[id] = self.world:now() end
+  self.has_succeeded = self.has_succeeded or result.code == 0
+  self.start_ms = math.min(self.start_ms or math.huge, self.world:now() - began_ms)
   return result, { head = ("%s exited with %d"):format(line, result.code), text = result.stderr .. result.stdout }
 end
 
@@ -78,11 +80,12 @@ function Channel:call(id, f, run_client, op)
   return outcome, detail
 end
 
--- The client may fail at each follower, so only the failure at all nodes points to the description.
+-- The client may fail at each follower, so only its failure at all nodes points to the description. The functions
+-- `ready` and `status` may run other commands, so they count only if no operation was tried.
 function Channel:never_answered()
-  if next(self.answered_ms) then return nil end
-  local field <const>, summary <const> = self.world.requests_of_server:last_call()
-  return field, field and "the client has never succeeded\n" .. summary
+  local field <const>, summary <const>, is_operation <const> = self.world.requests_of_server:last_call()
+  if not field or next(self.answered_ms) or self.has_succeeded and not is_operation then return nil end
+  return field, "the client has never succeeded\n" .. summary
 end
 
 function Channel.forget() end

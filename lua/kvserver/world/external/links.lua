@@ -16,7 +16,7 @@ local CLIENT <const> = "client"
 
 --- Returns the fields of a network without cuts.
 -- @treturn table `senders` (the set of the nodes that can send), `is_used` (a node has sent something to a relay),
--- `has_cut` (a link was ever cut), `heard_count` (the connections and datagrams that have reached a relay),
+-- `has_cut` (a link was ever cut), `heard_count` (how often anything has reached a relay),
 -- `stopped_count` (how often a cut has stopped something), and `lost_count` (how often its link may have been healthy)
 function M.new()
   return { cuts = {}, senders = {}, heard_count = 0, stopped_count = 0, lost_count = 0 }

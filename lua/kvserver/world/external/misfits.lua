@@ -80,7 +80,7 @@ function M.closed_port(world, id, within)
   local text <const> = ("%s does not listen on %s after %s"):format(id, world.addresses[id], within)
   if pids[world.nodes[id].port] then return text .. ", but on another host, such as ::1; pass node.host to it" end
   if ports[1] then return ("%s, but on port %s; pass node.port to it"):format(text, table.concat(ports, " and ")) end
-  return text .. "; if it needs longer, set the field `start_within`"
+  return text .. "; if it needs longer, set the field `start_within`. This port must accept TCP connections"
 end
 
 --- Returns the message if a run has failed before the cluster has ever worked, and the description is the likely cause.
@@ -88,9 +88,10 @@ end
 -- @treturn ?string
 function M.at_start(world)
   local channel <const>, first <const> = world.requests_of_server.channel, world.ids[1]
+  local has_written <const> = world.requests_of_server.last_write ~= nil
   for _, id in ipairs(world.ids) do
     local field <const>, silence <const> = channel:never_answered(id)
-    if not channel.answered_ms[id] and world:state(id) == "dead" then
+    if not has_written and not channel.answered_ms[id] and world:state(id) == "dead" then
       return M.message(world, id, "command", id .. " has ended before it answered a request; if it cannot take one "
         .. "as soon as it listens, it needs the function `ready`")
     end
@@ -101,7 +102,7 @@ function M.at_start(world)
     return M.message(world, first, "status",
       ("no status has had the role leader, but one had %s; expected leader, follower or candidate"):format(role))
   end
-  local lacks_leader <const> = world.needs_leader and not world.requests_of_server.last_write
+  local lacks_leader <const> = world.needs_leader and not has_written
   if world.ids[2] and world.faults_count == 0 and lacks_leader and not world.relays.is_used then
     return M.message(world, first, "command", "there is no leader, and no node has used an address of node.peers "
       .. "(datagrams need a port with `udp = true`)")

@@ -15,20 +15,23 @@ local RECENT_MS <const> = 1000
 -- @param world
 -- @return the reader. `are_missing` tells that the server has no status
 function M.new(world)
-  return setmetatable({ world = world, are_missing = not world.server.status, misses = {} }, Statuses)
+  local has_none <const> = not world.server.status
+  return setmetatable({ world = world, are_missing = has_none, is_final = has_none, misses = {} }, Statuses)
 end
 
 --- Returns the status of a node that is up.
 -- @tparam string id
 -- @treturn ?table nil if the node has not sent one; empty if the server has none
 function Statuses:get(id)
-  if self.are_missing then return {} end
+  if self.is_final then return {} end
   local world <const> = self.world
   local asked_ms <const>, changes_count <const> = world:now(), world.changes_count[id]
   local results <const>, silence <const> = world.requests_of_server:call(id, "status")
   local status <const> = results and results[1]
-  if status == false and not self.has_any then self.are_missing = true end
-  if self.are_missing then return {} end
+  if status == false and not self.has_any then -- a function that returns `text and { ... }` may do better next time
+    self.are_missing, self.is_final = true, results[2] == "never"
+  end
+  if not status and self.are_missing then return {} end
   if not status then
     local miss <const> = { from_ms = asked_ms, to_ms = world:now(), changes_count = changes_count }
     self.misses[id] = silence ~= "connect" and miss or nil
@@ -41,7 +44,7 @@ function Statuses:get(id)
   end
   local role <const> = roles.of(status.role)
   if not role then self.unknown_role = status.role end
-  self.has_any, self.has_leader = true, self.has_leader or role == "leader"
+  self.has_any, self.are_missing, self.has_leader = true, false, self.has_leader or role == "leader"
   status.role = role or texts.terminal(status.role)
   return status
 end
