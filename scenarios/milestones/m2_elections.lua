@@ -33,7 +33,7 @@ end
 -- Returns a function that tells whether a node follows; nil if that cannot be seen. `follower` is one that does.
 local function test_for_followers(c, test, follower)
   if c:can "kv_api" then return function(node) return first_response(test, node) == "not_leader" end end
-  if test.has_status then return function(node) return node:status().role ~= "leader" end end
+  if test.has_status then return function(node) return not test:may_lead(node) end end
   if not is_refusal(first_response(test, follower)) then return nil end
   return function(node) return is_refusal(first_response(test, node)) end
 end
