@@ -11,7 +11,7 @@ local texts = require "kvserver.base.texts"
 local M = {}
 
 local DESCRIPTION <const> = "spec/external/raft/description.lua"
-local TIMEOUT_MS <const> = 20 * 60000 -- more than the timeouts of all scenarios in a file
+local TIMEOUT_MS <const> = 180 * 60000 -- more than the timeouts of all scenarios in a file
 local EXIT_FAILED <const> = 1
 local NODE_ERROR <const> = "raft/server/%w+%.lua:%d+:" -- such a FAIL has not found the bug of its row
 

@@ -12,7 +12,7 @@ local runner = require "kvserver.scenario.run.runner"
 local task = require "kvserver.task"
 local values = require "kvserver.base.values"
 
-local JOBS <const>, JOBS_MAX <const> = 20, 200
+local JOBS <const>, JOBS_MAX <const> = 12, 200
 local VERDICTS <const> = { "PASS", "FAIL", "UNDECIDED", "SKIPPED" }
 
 local options <const> = arguments.read_script({
