@@ -153,8 +153,12 @@ end
 
 --- Looks for what the table of sockets does not show by itself, after a scenario that has cut a link. No client may be
 -- left.
-function Watch:conclude()
-  if not self.world.relays.has_cut then return end
+-- @tparam boolean has_failed true: without a cut, it still looks once, because two addresses can confuse a server
+function Watch:conclude(has_failed)
+  if not self.world.relays.has_cut then
+    if has_failed and self.world.ids[2] then connections_to_nodes(self) end
+    return
+  end
   task.sleep(FIRST_LOOK_MS) -- for the messages that a heal releases
   local heard_count <const> = self.world.relays.heard_count
   for _, find in ipairs { find_short, find_datagrams, find_forwarded } do
