@@ -59,6 +59,16 @@ describe("servers.cli", function()
     end)
   end)
 
+  it("blames the server for the crash of a follower at which the client has never succeeded", function()
+    local function put(_, _, node) return node.id == "n1" and "ok" or "unknown" end
+    local result <const> = expect("fail", "n2 ended by itself", describe_with { put = put }, function(c)
+      assert.is_true(c:client { via = c:node(1), timeout = "60s" }:put("a", "1").ok)
+      c:node(2):http("POST", "/exit", { timeout_ms = 60000 })
+      kv.eventually("the run ends", "10s", function() return false end)
+    end, { nodes = 2, at_once = true })
+    assert.is_nil(result.is_misfit)
+  end)
+
   it("leaves the arguments of other descriptions as they are", function()
     local counts <const> = {}
     local function get(...)
@@ -133,6 +143,16 @@ describe("a description with a client does not fit", function()
     expect_misfit("the client has never succeeded\nsh -c 'echo usage >&2; exit 2' exited with 2: usage", function(run)
       return run { "sh", "-c", "echo usage >&2; exit 2" } and "unknown"
     end)
+  end)
+
+  it("if only the command of `ready` succeeds", function()
+    local function ready(run) return run({ "true" }).code == 0 end
+    local function get(run) return run { "false" } and "unknown" end
+    local function status() return { role = "leader" } end
+    local server <const> = describe_with { ready = ready, get = get, status = status }
+    assert.is_true(expect("fail", "the client has never succeeded\nfalse exited with 1", server, function(c)
+      assert.is_true(c:client { timeout = "60s", retry = "none" }:get("a").ok)
+    end).is_misfit)
   end)
 
   it("if `run` gets no list of words, or an input that is no string", function()

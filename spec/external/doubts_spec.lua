@@ -3,6 +3,7 @@ local check = require "kvserver.check"
 local external = require "spec.support.external"
 local kv = require "kvserver.scenario"
 local mock = require "spec.support.mock_server"
+local socket_owners = require "kvserver.world.socket_owners"
 local uv = require "luv"
 
 local expect <const> = external.expect
@@ -116,15 +117,48 @@ describe("nodes that talk past their relays", function()
   end)
 
   it("are seen during the cut, even if they have ended before the scenario", function()
-    expect_with("undecided", "past the relays", "/open", "n2", function(c)
+    expect_with("undecided", "an assertion", "/open", "n2", function(c)
       kv.eventually("the world sees it", "10s", function() return c.world.bypass.found end)
       c:node(1):kill()
       error "an assertion"
     end)
   end)
 
+  it("are seen if they connect late in a cut", function()
+    local list <const>, has_looked = socket_owners.list, false
+    finally(function() socket_owners.list = list end)
+    function socket_owners.list(only_open, on_sockets)
+      list(only_open, function(sockets)
+        has_looked = true
+        on_sockets(sockets)
+      end)
+    end
+    expect_with("undecided", "the world has seen it in time", "/", "n2", function(c)
+      kv.eventually("the world has looked once", "10s", function() return has_looked end)
+      post(c:node(1), "/open", c.world.nodes.n2.port)
+      kv.eventually("the world sees it", "10s", function() return c.world.bypass.found end)
+      error "the world has seen it in time"
+    end)
+  end)
+
   it("are seen if they close each connection at once", function()
     expect_with("undecided", "past the relays", "/knock", "n2", function() error "an assertion" end)
+  end)
+
+  it("include a follower that connects to the leader only to forward a write", function()
+    local world
+    local function put() -- blocks, so that n2 has connected before the world looks
+      assert(os.execute(("curl -s -d %d http://%s/open >/dev/null"):format(world.nodes.n1.port, world.addresses.n2)))
+      return "unknown"
+    end
+    local server <const> = mock.describe({ status = { role = "leader" } }, { put = put })
+    expect("undecided", "n2 forwards requests to n1 past the relays", server, function(c)
+      world = c.world
+      c:wait_leader()
+      post(c:node(2), "/send", "n1 hello")
+      c.net:isolate(c:node(2))
+      error "an assertion"
+    end, TWO)
   end)
 
   it("still fail if the history proves it", function()
@@ -145,11 +179,11 @@ describe("nodes that talk past their relays", function()
   it("include those whose datagrams have left the relays #long", function()
     expect("undecided", "the relays have fallen silent", mock.describe({}, { ports = { raft = { udp = true } } }),
       function(c)
+        c.net:isolate(c:node(1)) -- a datagram during the cut says nothing about the later ones
         local udp <const> = uv.new_udp()
         udp:try_send("hello", "127.0.0.1", tonumber(c.world.nodes.n1.ports.raft.address:match "%d+$"))
         udp:close()
         kv.eventually("it arrives", "10s", function() return c.world.relays.is_used end)
-        c.net:isolate(c:node(1))
         error "an assertion"
       end, TWO)
   end)
@@ -173,6 +207,13 @@ describe("a message whose sender has closed its socket", function()
       forget_during(function(c) c.net:isolate(c:node(1)) end), { nodes = 3, at_once = true })
   end)
 
+  it("can come from a node that was restarted", function()
+    expect("undecided", "whose links may have been healthy (1)", mock.describe {}, forget_during(function(c)
+      c:node(3):restart()
+      c.net:isolate(c:node(1))
+    end), { nodes = 3, at_once = true })
+  end)
+
   it("excuses nothing if all links to its receiver are cut", function()
     expect("fail", "an assertion", mock.describe {}, forget_during(function(c) c.net:isolate(c:node(2)) end),
       { nodes = 3, at_once = true })
@@ -188,6 +229,36 @@ describe("a status that does not answer", function()
   it("leaves a wait undecided if the node serves", function()
     expect("undecided", "n1 serves, but has not answered the request for its status",
       mock.describe { hides_status = true }, wait_for_leader, { nodes = 1, at_once = true })
+  end)
+
+  -- Runs a scenario that gets a function, in which the node misses one status, and then answers again.
+  local function expect_after_gap(verdict, text, f)
+    local is_shown = true
+    local function status() return is_shown and { role = "leader" } or nil end
+    expect(verdict, text, mock.describe({}, { status = status }), function(c)
+      f(c, function()
+        is_shown = false
+        assert.is_nil(c:node(1):status())
+        is_shown = true
+        assert.equal("leader", c:node(1):status().role)
+        c.kv.put("a", "1")
+      end)
+    end)
+  end
+
+  it("excuses no later assertion if it has answered again", function()
+    expect_after_gap("fail", "an assertion", function(_, miss_status)
+      miss_status()
+      error "an assertion"
+    end)
+  end)
+
+  it("leaves a wait undecided if it was missing at the end of this wait", function()
+    expect_after_gap("undecided", "n1 serves, but", function(c, miss_status)
+      local _, why <const> = pcall(wait_in_vain, c)
+      miss_status()
+      error(why, 0)
+    end)
   end)
 
   it("excuses nothing if it was missing only while the node started", function()

@@ -219,6 +219,30 @@ describe("a relay", function()
   end)
 end)
 
+describe("the list of the machine's sockets", function()
+  it("has the same text for an address of IPv4 in a socket of IPv6", function()
+    local server <const> = uv.new_tcp()
+    local _ <close> = setmetatable({}, { __close = function() server:close() end })
+    if not server:bind("::ffff:127.0.0.1", 0) or not server:listen(1, function() end) then
+      return pending "this machine has no IPv6"
+    end
+    local port <const> = server:getsockname().port
+    local client <const> = connect(":" .. port)
+    local _ <close> = setmetatable({}, { __close = function() client:close() end })
+    local ends <const> = {}
+    wait_until(function()
+      local listed <const> = task.event()
+      socket_owners.list(true, function(sockets) listed:set(sockets) end)
+      for _, socket in ipairs(select(2, listed:wait())) do
+        if socket_owners.port_of(socket.here) == port then ends.server = socket.here .. " " .. socket.there end
+        if socket_owners.port_of(socket.there) == port then ends.client = socket.there .. " " .. socket.here end
+      end
+      return ends.server and ends.client
+    end)
+    assert.equal(ends.client, ends.server)
+  end)
+end)
+
 describe("the owner of a UDP port", function()
   it("is its node, another process, or nobody", function()
     local dir <close> = directory.new()

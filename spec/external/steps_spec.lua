@@ -1,0 +1,132 @@
+-- Tests the verdicts of the milestones after events that a real server shows only by chance. The server is a table in
+-- this process, so each spec decides what happens to a request. The processes of the nodes only listen.
+local external = require "spec.support.external"
+local kv = require "kvserver.scenario"
+local mock = require "spec.support.mock_server"
+local servers = require "kvserver.servers"
+
+local FOLDER <const> = "scenarios/milestones/"
+
+local steps <const> = dofile(FOLDER .. "lib/steps.lua")
+steps.SLOWLY = "1ms"
+
+-- Returns the function and the options of the first scenario whose name contains a text.
+local function scenario_of(file, text)
+  local found
+  local function scenario(name, options, f) found = found or name:find(text, 1, true) and { f, options } end
+  local own_kv <const> = setmetatable({ scenario = scenario }, { __index = kv })
+  local modules <const> = { ["lib.steps"] = steps, ["kvserver.scenario"] = own_kv }
+  local function own_require(name) return modules[name] or require(name) end
+  assert(loadfile(FOLDER .. file .. ".lua", "t", setmetatable({ require = own_require }, { __index = _G })))()
+  return table.unpack(found)
+end
+
+-- Returns the nodes that a node reaches, including itself; or none if they are no majority.
+local function majority_of(world, id)
+  local ids <const> = {}
+  for _, other in ipairs(world.ids) do ids[#ids + 1] = not world.relays:is_cut(id, other) and other or nil end
+  return #ids > #world.ids // 2 and ids or {}
+end
+
+-- Returns a correct server: all nodes share its `keys`, and an election takes no time.
+local function new_store()
+  local store <const> = { keys = {}, leader = "n1", term = 1, is_current = { n1 = true } }
+
+  function store.leads(id)
+    local may_win <const> = store.is_current[id] and majority_of(store.world, id)[1]
+    if may_win and not majority_of(store.world, store.leader)[1] then store.leader, store.term = id, store.term + 1 end
+    return store.leader == id
+  end
+
+  function store.write(id, key, value)
+    if not store.leads(id) then return "redirect", store.leader end
+    local ids <const>, has_existed <const> = majority_of(store.world, id), store.keys[key] ~= nil
+    if not ids[1] then return "unknown" end
+    store.keys[key], store.is_current = value, {}
+    for _, other in ipairs(ids) do store.is_current[other] = true end
+    return "ok", has_existed
+  end
+
+  function store.read(_, key) return "ok", store.keys[key] end
+
+  function store.snapshot_index() return 1 end
+
+  return store
+end
+
+local function expect(verdict, text, store, file, name)
+  local f <const>, options <const> = scenario_of(file, name)
+  external.expect(verdict, text, servers.cli {
+    command = function(node) return mock.command({}, node) end, start_within = "60s",
+    get = function(_, op, node) return store.read(node.id, op.key) end,
+    put = function(_, op, node) return store.write(node.id, op.key, op.value) end,
+    delete = function(_, op, node) return store.write(node.id, op.key, nil) end,
+    status = function(_, node)
+      if not store.world then return nil end
+      local role <const> = store.leads(node.id) and "leader" or "follower"
+      return { role = role, term = store.term, snapshot_index = store.snapshot_index(node.id) }
+    end,
+  }, function(c)
+    store.world, c.world.relays.is_used = c.world, true
+    f(c)
+  end, options)
+end
+
+describe("milestone 0", function()
+  it("is undecided if a write with an unknown outcome overwrites a later one", function()
+    local store <const>, late_value = new_store(), nil
+    local write <const> = store.write
+    function store.write(id, key, value)
+      if key ~= "color" then return write(id, key, value) end
+      if late_value then return write(id, key, late_value) end
+      late_value = value
+      return "unknown"
+    end
+    expect("undecided", "color is red at n1; expected green", store, "m0_single_node", "stores and deletes")
+  end)
+
+  it("does not judge the count of a DELETE whose first attempt may have been applied", function()
+    local store <const>, has_failed = new_store(), false
+    local write <const> = store.write
+    function store.write(id, key, value)
+      if value or has_failed then return write(id, key, value) end
+      has_failed = true
+      write(id, key, nil)
+      return "unknown"
+    end
+    expect("pass", nil, store, "m0_single_node", "stores and deletes")
+  end)
+end)
+
+describe("milestone 1", function()
+  it("is undecided if the followers answer no reads", function()
+    local store <const> = new_store()
+    function store.read(id, key)
+      if not store.leads(id) then return "redirect", store.leader end
+      return "ok", store.keys[key]
+    end
+    expect("undecided", "the followers answer no reads", store, "m1_replication", "writes reach all nodes")
+  end)
+end)
+
+describe("milestone 3", function()
+  it("is undecided if a leader that is cut off reaches its majority past the relays", function()
+    local store <const> = new_store()
+    function store.write(_, key, value)
+      store.keys[key], store.world.bypass.found = value, "n1 and n2 have a connection"
+      return "ok"
+    end
+    expect("undecided", "n1 has acknowledged a write while it was cut off", store, "m3_log_repair", "unfinished ones")
+  end)
+end)
+
+describe("milestone 5 #long", function()
+  -- n1 leads at first. So n2 misses the writes, and n3 sends it the snapshot.
+  for _, id in ipairs { "n2", "n3" } do
+    it("is undecided if only one of the two nodes shows a snapshot: none at " .. id, function()
+      local store <const> = new_store()
+      function store.snapshot_index(asked) return asked == id and 0 or 1 end
+      expect("undecided", "n2 has caught up, but", store, "m5_snapshots", "from a snapshot")
+    end)
+  end
+end)
