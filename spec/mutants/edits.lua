@@ -25,8 +25,8 @@ function M.apply_all(list, read)
   local sources <const> = {}
   for _, edit in ipairs(list) do
     local path <const> = edit[1]
-    if not (path:find "^src/.*%.c$" or path:find "^lua/.*%.lua$") then
-      error(path .. ": expected a C file in src/ or a module in lua/", 0)
+    if not (path:find "^src/.*%.c$" or path:find "^lua/.*%.lua$" or path:find "^scenarios/.*%.lua$") then
+      error(path .. ": expected a C file in src/, or a Lua file in lua/ or scenarios/", 0)
     end
     sources[path] = M.apply(edit, sources[path] or read(path))
   end

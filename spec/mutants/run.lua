@@ -2,10 +2,10 @@
 --
 --     make mutants ARGS="[--only NAME,...] [--tenth COMMIT] [--seeds N] [--jobs N] [--record] [--no-clean-run]"
 --
--- The bugs are in list.lua, syncs.lua, scenarios.lua and milestones.lua. Each bug names the test that must find it
--- (trials.lua). The unchanged source must pass all these tests. The source tree is not changed: only the files with the
--- bug are compiled, and linked with the other objects of the build. make passes its commands in MUTANTS_COMPILE and
--- MUTANTS_LINK. search.lua chooses the seeds.
+-- The bugs are in list.lua, syncs.lua, scenarios.lua, milestones.lua and external.lua. Each bug names the test that
+-- must find it (trials.lua). The unchanged source must pass all these tests. The source tree is not changed: only the
+-- files with the bug are compiled, and linked with the other objects of the build. make passes its commands in
+-- MUTANTS_COMPILE and MUTANTS_LINK. search.lua chooses the seeds.
 --
 -- Prints a line for each bug as soon as its result is known. The exit code is 1 if a bug was not found as expected, or
 -- if the unchanged source failed a test.
@@ -19,6 +19,7 @@ local process = require "kvserver.process"
 local recorded = require "spec.mutants.seeds"
 local search = require "spec.mutants.search"
 local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
 local trials = require "spec.mutants.trials"
 local uv = require "luv"
 
@@ -64,9 +65,17 @@ local function write_file(path, text)
   file:write(text)
 end
 
--- Returns the path of the program, which is in `folder`.
+-- Creates a tree in `folder` that has a copy of scenarios/, and links to the rest of the source tree. Returns its path.
+local function copy_scenarios(folder)
+  local tree <const> = folder .. "/tree"
+  shell(('tree=%s; mkdir "$tree"; ln -s "$PWD"/* "$tree"; rm "$tree/scenarios"; cp -R scenarios "$tree"')
+    :format(texts.shell_word(tree)))
+  return tree
+end
+
+-- Returns the path of the program, which is in `folder`. For a bug in a scenario, also returns the tree that has it.
 local function build(folder, mutant)
-  local link, modules = command_of_make "MUTANTS_LINK", nil
+  local link, modules, tree = command_of_make "MUTANTS_LINK", nil, nil
   local function compile(original, flags, source)
     local object <const> = ("%s/%s"):format(folder, original:gsub("/", "-"))
     shell(("%s %s -c -o %s -"):format(command_of_make "MUTANTS_COMPILE", flags, object), source)
@@ -75,6 +84,10 @@ local function build(folder, mutant)
   for path, source in pairs(edits.apply_all(mutant.edits, directory.read_file)) do
     if path:find "%.c$" then
       compile(path:gsub("c$", "o"), "-x c -iquote " .. path:match "^(.*)/", ('#line 1 "%s"\n%s'):format(path, source))
+    elseif path:find "^scenarios/" then
+      assert(load(source, "@" .. path))
+      tree = tree or copy_scenarios(folder)
+      write_file(tree .. "/" .. path, source)
     else -- a Lua module, which the program embeds
       local copy <const> = ("%s/%s"):format(folder, path:gsub("/", "-"))
       local is_valid <const>, why <const> = load(source, "@" .. path)
@@ -87,15 +100,15 @@ local function build(folder, mutant)
   end
   if modules then compile("lua_modules.o", "-x assembler", modules) end
   shell(("%s -o %s/kvserver"):format(link, folder))
-  return folder .. "/kvserver"
+  return folder .. "/kvserver", tree
 end
 
 -- Returns a trial with the bug, as a `<close>` value.
 local function open(mutant)
   local folder <const> = assert(uv.fs_mkdtemp(BUILD .. "/mutant.XXXXXX"))
   local function remove() files.remove_tree(folder) end
-  local ok <const>, result <const> = pcall(build, folder, mutant)
-  if ok then return setmetatable({ program = result, timeout_ms = TIMEOUT_MS }, { __close = remove }) end
+  local ok <const>, result <const>, tree <const> = pcall(build, folder, mutant)
+  if ok then return setmetatable({ program = result, cwd = tree, timeout_ms = TIMEOUT_MS }, { __close = remove }) end
   remove()
   error(result, 0)
 end
