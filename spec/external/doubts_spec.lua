@@ -127,10 +127,10 @@ describe("nodes that talk past their relays", function()
   it("are seen if they connect late in a cut", function()
     local list <const>, has_looked = socket_owners.list, false
     finally(function() socket_owners.list = list end)
-    function socket_owners.list(only_open, on_sockets)
-      list(only_open, function(sockets)
+    function socket_owners.list(on_socket, on_end)
+      list(on_socket, function()
         has_looked = true
-        on_sockets(sockets)
+        on_end()
       end)
     end
     expect_with("undecided", "the world has seen it in time", "/", "n2", function(c)

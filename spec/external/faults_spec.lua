@@ -182,6 +182,29 @@ describe("a relay", function()
     assert.equal(0, network.sockets_left)
   end)
 
+  it("keeps only the last 64 connections that were opened on a cut link", function()
+    local _, address <const> = open "n1"
+    local free <const> = network.sockets_left
+    network:set("n2", "n1", true)
+    local first <const> = read(keep(connect(address)))
+    for _ = 2, 70 do keep(connect(address)) end
+    wait_until(function() return network.stopped_count == 70 and first.ending end)
+    assert.same({ "ECONNRESET", 64 }, { first.ending, (free - network.sockets_left) // 2 })
+  end)
+
+  it("closes its connections without letting a callback run meanwhile", function()
+    local has_turned = false
+    local function close_slowly()
+      keep(uv.new_idle()):start(function() has_turned = true end)
+      local end_ns <const> = uv.hrtime() + 200e6 -- far beyond the time after which a task is preempted
+      repeat until uv.hrtime() > end_ns
+      assert.is_false(has_turned)
+    end
+    network.connections[{ near = { close = close_slowly } }] = true
+    network:close()
+    assert.is_nil(next(network.connections))
+  end)
+
   it("accepts a bounded number of connections in a turn, and looks for their senders afterwards", function()
     local _, address <const> = open "n1"
     local free <const>, accepted_counts <const> = network.sockets_left, {}
@@ -232,11 +255,12 @@ describe("the list of the machine's sockets", function()
     local ends <const> = {}
     wait_until(function()
       local listed <const> = task.event()
-      socket_owners.list(true, function(sockets) listed:set(sockets) end)
-      for _, socket in ipairs(select(2, listed:wait())) do
-        if socket_owners.port_of(socket.here) == port then ends.server = socket.here .. " " .. socket.there end
-        if socket_owners.port_of(socket.there) == port then ends.client = socket.there .. " " .. socket.here end
-      end
+      socket_owners.list(function(here, there, _, is_listening)
+        if socket_owners.port_of(here) == port and not is_listening then ends.server = here .. " " .. there end
+        if socket_owners.port_of(there) == port then ends.client = there .. " " .. here end
+        return true
+      end, function() listed:set() end)
+      listed:wait()
       return ends.server and ends.client
     end)
     assert.equal(ends.client, ends.server)

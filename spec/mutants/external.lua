@@ -44,12 +44,11 @@ add("restarted-node-sends-nothing", "a message of an unknown sender cannot have 
 
 add("one-look-per-cut", "the world looks for connections past the relays only at the beginning of a cut",
   "doubts", "are seen if they connect late in a cut",
-  { PARTS .. "bypass.lua", "if self.is_cut and not self.found then look_soon(self) end", "" })
+  { PARTS .. "bypass.lua", "if not self.timer:is_closing() then self:update() end", "" })
 
 add("ipv6-socket-differs", "the two ends of a connection do not match if one is a socket of IPv6",
   "faults", "has the same text for an address of IPv4 in a socket of IPv6",
-  { LUA .. "world/socket_owners.lua", "here = here:sub(-#ANY_ADDRESS), there = there:sub(-#ANY_ADDRESS)",
-    "here = here, there = there" })
+  { LUA .. "world/socket_owners.lua", "here:sub(-#ANY_ADDRESS), there:sub(-#ANY_ADDRESS)", "here, there" })
 mutants[#mutants].luck = "the machine must have IPv6"
 
 add("reply-passes-cut", "a cut does not stop a datagram to a port that the description does not name",

@@ -14,10 +14,11 @@ local M = {}
 local Watch = {}
 Watch.__index = Watch
 
--- The kernel needs up to 100 ms to list its sockets. So the pause between two looks doubles, up to a limit.
-local FIRST_LOOK_MS <const>, PAUSE_MS_MIN <const>, PAUSE_MS_MAX <const> = 100, 500, 4000
+-- The kernel needs 50 ms to list a few sockets, and seconds for very many. So the pause between two looks doubles, up
+-- to a limit, and is a multiple of the last look.
+local FIRST_LOOK_MS <const>, PAUSE_MS_MIN <const>, PAUSE_MS_MAX <const>, PAUSE_FACTOR <const> = 100, 500, 4000, 5
 local SILENCE_MS <const> = 7000 -- more than a slow election timeout
-local FORWARD_MS <const> = 150
+local FORWARD_MS <const>, LIST_MS <const> = 150, 10000
 local LISTEN_MS <const> = 1100 -- more than the usual time between two heartbeats
 
 --- Creates the watch of a world.
@@ -27,33 +28,31 @@ function M.new(world)
   return setmetatable({ world = world, timer = uv.new_timer(), pause_ms = PAUSE_MS_MIN, next_ms = 0 }, Watch)
 end
 
--- Notes an open connection whose ends belong to two nodes.
-local function find_open(self, sockets, owners)
-  local owner_at <const> = {}
-  for _, socket in ipairs(sockets) do
-    local one <const>, other <const> = owners[socket.inode], owner_at[socket.there .. socket.here]
-    if one and other and one ~= other then
+-- Goes through the sockets of the machine, and notes an open connection whose ends belong to two nodes. The functions
+-- are those of socket_owners.list, but `on_socket` gets the program of a node instead of the inode.
+local function look(self, on_socket, on_end)
+  local owners <const>, owner_at <const> = socket_owners.by_inode(self.world:running_programs()), {}
+  socket_owners.list(function(here, there, inode, is_listening)
+    local one <const> = owners[inode]
+    local other <const> = one and owner_at[there .. here]
+    if other and other ~= one then
       self.found = self.found or ("%s and %s have a connection"):format(other.id, one.id)
     end
-    owner_at[socket.here .. socket.there] = one
-  end
-end
-
--- Calls back with the sockets of the machine, and with a table from the inodes of the nodes' sockets to their programs.
-local function look(self, only_open, on_sockets)
-  socket_owners.list(only_open, function(sockets)
-    if self.timer:is_closing() then return end
-    local owners <const> = socket_owners.by_inode(self.world:running_programs())
-    find_open(self, sockets, owners)
-    on_sockets(sockets, owners)
-  end)
+    if one then owner_at[here .. there] = one end
+    on_socket(here, there, one, is_listening)
+    return not self.timer:is_closing()
+  end, on_end)
 end
 
 local function look_soon(self)
   self.timer:start(math.ceil(math.max(FIRST_LOOK_MS, self.next_ms - self.world:now())), 0, function()
-    self.next_ms, self.pause_ms = self.world:now() + self.pause_ms, math.min(2 * self.pause_ms, PAUSE_MS_MAX)
-    look(self, true, function()
-      if self.is_cut and not self.found then look_soon(self) end
+    local began_ms <const> = self.world:now()
+    self.is_looking = true
+    look(self, function() end, function()
+      local now <const> = self.world:now()
+      self.next_ms = now + math.max(self.pause_ms, PAUSE_FACTOR * (now - began_ms))
+      self.is_looking, self.pause_ms = false, math.min(2 * self.pause_ms, PAUSE_MS_MAX)
+      if not self.timer:is_closing() then self:update() end
     end)
   end)
 end
@@ -62,17 +61,23 @@ end
 function Watch:update()
   self.is_cut = next(self.world.relays.cuts) ~= nil
   if not self.is_cut then return self.timer:stop() end
-  if not self.found and not self.timer:is_active() then look_soon(self) end
+  if not (self.found or self.is_looking or self.timer:is_active()) then look_soon(self) end
 end
 
 -- Returns the connections to the ports of the nodes, also the closed ones: a name for each -> `id` (its node), `port`
 -- (from which it was opened) and `sender` (the program of a node that still has this end).
 local function connections_to_nodes(self)
-  local done <const>, listeners <const>, connections <const> = task.event(), {}, {}
-  look(self, false, function(...) done:set(...) end)
-  local _, sockets <const>, owners <const> = done:wait()
-  for _, socket in ipairs(sockets) do
-    if socket.is_listening then listeners[socket.here] = { program = owners[socket.inode] } end
+  local done <const>, listeners <const>, sockets <const>, connections <const> = task.event(), {}, {}, {}
+  look(self, function(here, there, owner, is_listening)
+    if is_listening then
+      listeners[here] = { program = owner }
+    else
+      sockets[#sockets + 1] = { here = here, there = there, owner = owner }
+    end
+  end, function() done:set() end)
+  if not done:wait(LIST_MS) then
+    self.world.trouble = self.world.trouble or "the kernel has not listed its sockets in time; the machine is too busy"
+    return connections
   end
   local function add(server, client, sender)
     local program <const> = (listeners[server] or listeners[socket_owners.on_any_host(server)] or {}).program
@@ -82,10 +87,8 @@ local function connections_to_nodes(self)
     connections[name].sender = connections[name].sender or sender
   end
   for _, socket in ipairs(sockets) do
-    if not socket.is_listening then
-      add(socket.here, socket.there)
-      add(socket.there, socket.here, owners[socket.inode])
-    end
+    add(socket.here, socket.there)
+    add(socket.there, socket.here, socket.owner)
   end
   return connections
 end
@@ -95,7 +98,7 @@ local function visited_nodes(self)
   local relays <const>, visited <const> = self.world.relays, {}
   relays.own_ports = {} -- a node can have got one of the older ports
   local before <const> = connections_to_nodes(self)
-  if self.found then return visited end
+  if self.found or self.world.trouble then return visited end
   task.sleep(LISTEN_MS)
   for name, connection in pairs(connections_to_nodes(self)) do
     if not before[name] and not relays.own_ports[connection.port] then visited[connection.id] = true end
@@ -113,7 +116,7 @@ end
 -- A node may connect to itself, but not while it is paused.
 local function find_short(self)
   for _, id in ipairs(values.sorted_keys(visited_nodes(self))) do
-    if self.found then return end
+    if self.found or self.world.trouble then return end
     local _ <close> = pause(self, id)
     if visited_nodes(self)[id] then self.found = self.found or ("other nodes open connections to %s"):format(id) end
   end
@@ -162,7 +165,7 @@ function Watch:conclude(has_failed)
   task.sleep(FIRST_LOOK_MS) -- for the messages that a heal releases
   local heard_count <const> = self.world.relays.heard_count
   for _, find in ipairs { find_short, find_datagrams, find_forwarded } do
-    if not self.found then find(self, heard_count) end
+    if not (self.found or self.world.trouble) then find(self, heard_count) end
   end
 end
 

@@ -45,8 +45,10 @@ function Statuses:get(id)
   local role <const> = roles.of(status.role)
   if not role then self.unknown_role = status.role end
   self.has_any, self.are_missing, self.has_leader = true, false, self.has_leader or role == "leader"
-  status.role = role or texts.terminal(status.role)
-  return status
+  local copy <const> = {} -- the world adds to it, and the description may return its table again
+  for name, value in pairs(status) do copy[name] = value end
+  copy.role = role or texts.terminal(status.role)
+  return copy
 end
 
 -- A node that has started, ended or paused since the request had a reason to be silent.
