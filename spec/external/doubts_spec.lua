@@ -172,6 +172,22 @@ describe("nodes that talk past their relays", function()
     end)
   end)
 
+  it("are looked for with requests whose errors are not shown", function()
+    local function put(http, op) return op.key == "a" and http("GET", "/first") and "unknown" or error "too late" end
+    local function status(http) return http("GET", "/status").json end
+    local server <const> = mock.describe({ status = { role = "leader" } },
+      { put = put, status = status, deduplicates = false })
+    local result <const> = expect("fail", "the last error of n2: GET /first", server, function(c)
+      post(c:node(2), "/send", "n1 hello")
+      c:wait_leader()
+      assert.is_false(c:client { via = c:node(2), timeout = "60s" }:put("a", "1").ok)
+      c.net:isolate(c:node(1))
+      c.world.relays.longest_stall_ms = function() return 0 end
+      wait_in_vain(c)
+    end, TWO)
+    assert.is_nil(result.is_misfit)
+  end)
+
   it("do not matter without a cut", function()
     expect("pass", nil, mock.describe {}, function(c) post(c:node(1), "/open", c.world.nodes.n2.port) end, TWO)
   end)

@@ -18,7 +18,7 @@ Watch.__index = Watch
 -- to a limit, and is a multiple of the last look.
 local FIRST_LOOK_MS <const>, PAUSE_MS_MIN <const>, PAUSE_MS_MAX <const>, PAUSE_FACTOR <const> = 100, 500, 4000, 5
 local SILENCE_MS <const> = 7000 -- more than a slow election timeout
-local FORWARD_MS <const>, LIST_MS <const> = 150, 10000
+local FORWARD_MS <const>, LIST_MS <const> = 150, 60000
 local LISTEN_MS <const> = 1100 -- more than the usual time between two heartbeats
 
 --- Creates the watch of a world.
@@ -59,8 +59,7 @@ end
 
 --- Follows a change of the cuts: looks for connections while any is in force.
 function Watch:update()
-  self.is_cut = next(self.world.relays.cuts) ~= nil
-  if not self.is_cut then return self.timer:stop() end
+  if not next(self.world.relays.cuts) then return self.timer:stop() end
   if not (self.found or self.is_looking or self.timer:is_active()) then look_soon(self) end
 end
 

@@ -63,7 +63,7 @@ function Statuses:conclude()
   local world <const>, askers <const> = self.world, {}
   for _, id in ipairs(world.ids) do
     for _, ask in ipairs(has_missed(self, id) and world:state(id) == "up" and { world.ready, world.answers } or {}) do
-      askers[#askers + 1] = task.spawn(pcall, ask, world, id) -- the world keeps an error of the description
+      askers[#askers + 1] = task.spawn(pcall, ask, world, id)
     end
   end
   for _, asker in ipairs(askers) do asker:join() end
