@@ -5,7 +5,9 @@ local external = require "spec.support.external"
 local is_alive = require "spec.support.is_alive"
 local kv = require "kvserver.scenario"
 local mock = require "spec.support.mock_server"
+local processes = require "kvserver.world.processes"
 local servers = require "kvserver.servers"
+local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local expect <const> = external.expect
@@ -103,10 +105,19 @@ describe("the function `run`", function()
       has_returned = true
     end
     dir:write("pids", "")
-    expect("pass", nil, describe_with { put = put }, function(c)
-      kv.eventually("the command has started its child in time", "10s", function()
-        return c:client { timeout = "300ms" }:put("a", "1").outcome == "unknown" and dir:read("pids"):find "\n%d+\n"
-      end)
+    local start <const> = processes.start
+    finally(function() processes.start = start end)
+    function processes.start(spec) -- blocks, so that the time of the command cannot end before it has its child
+      local started <const> = start(spec)
+      for _ = 1, spec.args[4] == dir.path .. "/pids" and 60000 or 0 do
+        if dir:read("pids"):find "\n%d+\n" then break end
+        uv.sleep(1)
+      end
+      return started
+    end
+    expect("pass", nil, describe_with { put = put, deduplicates = true }, function(c)
+      assert.equal("unknown", c:client { timeout = "100ms", retry = "none" }:put("a", "1").outcome)
+      assert.matches("^%d+\n%d+\n$", dir:read "pids")
       for pid in dir:read("pids"):gmatch "%d+" do wait_until(function() return not is_alive(tonumber(pid)) end) end
     end, AT_ONCE)
     assert.is_false(has_returned)

@@ -192,6 +192,20 @@ describe("nodes that talk past their relays", function()
     expect("pass", nil, mock.describe {}, function(c) post(c:node(1), "/open", c.world.nodes.n2.port) end, TWO)
   end)
 
+  it("are named beside a failure without a cut", function()
+    expect("fail", "have a connection past the relays; nodes must use only", mock.describe {}, function(c)
+      post(c:node(1), "/open", c.world.nodes.n2.port)
+      error "an assertion"
+    end, TWO)
+  end)
+
+  it("cannot be ruled out if the kernel does not list its sockets in time", function()
+    local list <const> = socket_owners.list
+    finally(function() socket_owners.list = list end)
+    function socket_owners.list() end
+    expect_with("undecided", "has not listed its sockets", "/", "n2", function(c) c.world.bypass.list_ms = 1 end)
+  end)
+
   it("include those whose datagrams have left the relays #long", function()
     expect("undecided", "the relays have fallen silent", mock.describe({}, { ports = { raft = { udp = true } } }),
       function(c)

@@ -32,8 +32,9 @@ end
 describe("a kill or a pause of another server", function()
   local has_children <const> = uv.fs_stat(("/proc/self/task/%d/children"):format(uv.os_getpid()))
 
-  for _, verb in ipairs(has_children and { "kill", "pause" } or {}) do
+  for _, verb in ipairs { "kill", "pause" } do
     it("stops the node before the search for its processes: " .. verb, function()
+      if not has_children then return pending "this kernel does not list the children of a process" end
       local descendants <const> = program.descendants
       finally(function() program.descendants = descendants end)
       expect("pass", nil, mock.describe {}, function(c)
@@ -53,6 +54,24 @@ describe("a kill or a pause of another server", function()
       end)
     end)
   end
+
+  it("lets time pass after the last status, if another client is at work", function()
+    local function pauses_of_kill(is_alone)
+      local count = 0
+      expect("pass", nil, mock.describe { status = { role = "leader" } }, function(c)
+        local function put() c.kv.put("a", "1") end
+        if is_alone then put() else kv.spawn(put):join() end
+        local own <const>, sleep <const> = coroutine.running(), c.world.sleep
+        function c.world.sleep(world, ms)
+          if coroutine.running() == own and world:state "n1" == "up" then count = count + 1 end
+          sleep(world, ms)
+        end
+        c:node(1):kill()
+      end)
+      return count
+    end
+    assert.same({ 0, 1 }, { pauses_of_kill(true), pauses_of_kill(false) })
+  end)
 
   it("is never silent if it fails", function()
     expect("undecided", "kvserver could not pause n1", mock.describe {}, function(c)
@@ -74,6 +93,20 @@ describe("a kill or a pause of another server", function()
       assert.equal("ECONNREFUSED", problem())
       c:node(1):start()
       assert.is_nil(problem())
+    end)
+  end)
+end)
+
+describe("the log of another server", function()
+  it("ends with a note after 256 MiB", function()
+    expect("pass", nil, mock.describe {}, function(c)
+      local running <const> = c.world.programs.n1
+      running.log_bytes = 256 << 20
+      c.kv.put("a", "1")
+      kv.eventually("the note", "10s", function() return c:node(1):log("the rest of the output is left out")[1] end)
+      c.kv.put("omitted", "1")
+      c:node(1):stop()
+      assert.same({}, c:node(1):log "omitted")
     end)
   end)
 end)

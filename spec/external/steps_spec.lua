@@ -54,8 +54,7 @@ local function new_store()
   return store
 end
 
-local function expect(verdict, text, store, file, name)
-  local f <const>, options <const> = scenario_of(file, name)
+local function expect_of(verdict, text, store, f, options)
   external.expect(verdict, text, servers.cli {
     command = function(node) return mock.command({}, node) end, start_within = "60s",
     get = function(_, op, node) return store.read(node.id, op.key) end,
@@ -64,6 +63,7 @@ local function expect(verdict, text, store, file, name)
     status = function(_, node)
       if not store.world then return nil end
       local role <const> = store.leads(node.id) and "leader" or "follower"
+      if store.usurper == node.id then return { role = "leader", term = store.term + 1 } end
       return { role = role, term = store.term, snapshot_index = store.snapshot_index(node.id) }
     end,
   }, function(c)
@@ -71,6 +71,23 @@ local function expect(verdict, text, store, file, name)
     f(c)
   end, options)
 end
+
+local function expect(verdict, text, store, file, name)
+  expect_of(verdict, text, store, scenario_of(file, name))
+end
+
+describe("a step", function()
+  it("blames a leader that does not apply its writes, and not the rule of the step", function()
+    local store <const> = new_store()
+    expect_of("fail", "broken rule: a leader commits and applies the writes", store, function(c)
+      local test <const> = steps.begin(c)
+      function store.read() return "ok" end
+      function test.within() return "1ms" end
+      c.slack_ms = 0
+      steps.rule(c, "the rule of the step", function() test:expect {} end)
+    end, steps.options { nodes = 1 })
+  end)
+end)
 
 describe("milestone 0", function()
   it("is undecided if a write with an unknown outcome overwrites a later one", function()
@@ -118,6 +135,16 @@ describe("milestone 3", function()
     end
     expect("undecided", "n1 has acknowledged a write while it was cut off", store, "m3_log_repair", "unfinished ones")
   end)
+
+  it("fails if only the status shows that a node without a write has won an election", function()
+    local store <const> = new_store()
+    local write <const> = store.write
+    function store.write(id, key, value)
+      if key == "kept1" then store.usurper = "n2" end
+      return write(id, key, value)
+    end
+    expect("fail", "n2 leads in term 2 without a write of term 1", store, "m3_log_repair", "is not elected")
+  end)
 end)
 
 describe("milestone 5 #long", function()
@@ -127,6 +154,27 @@ describe("milestone 5 #long", function()
       local store <const> = new_store()
       function store.snapshot_index(asked) return asked == id and 0 or 1 end
       expect("undecided", "n2 has caught up, but", store, "m5_snapshots", "from a snapshot")
+    end)
+  end
+
+  for index, row in pairs { [0] = { "undecided", "n2 has not caught up" }, { "fail", "gets a snapshot" } } do
+    it("waits a minute for a follower that does not catch up, and ends with " .. row[1], function()
+      local store <const>, begin <const>, limit = new_store(), steps.begin, nil
+      finally(function() steps.begin = begin end)
+      function store.snapshot_index() return index end
+      function steps.begin(c)
+        local test <const>, write <const> = begin(c), store.write
+        local within <const> = test.within
+        function store.write(id, key, value) return key == "caught" and "fail" or write(id, key, value) end
+        function test.within()
+          if not test.within_ms then return within(test) end
+          limit, c.slack_ms = within(test), 0
+          return "1ms"
+        end
+        return test
+      end
+      expect(row[1], row[2], store, "m5_snapshots", "from a snapshot")
+      assert.is_true(tonumber(limit:match "%d+") >= 60)
     end)
   end
 end)

@@ -55,6 +55,14 @@ add("reply-passes-cut", "a cut does not stop a datagram to a port that the descr
   "faults", "passes on datagrams from any socket of a node",
   { PARTS .. "datagrams.lua", "receiver.id or links.GONE", "receiver.id" })
 
+add("no-look-without-cut", "a failure without a cut does not name a connection past the relays",
+  "doubts", "are named beside a failure without a cut",
+  { PARTS .. "bypass.lua", "if has_failed and self.world.ids[2] then", "if false then" })
+
+add("late-list-is-empty", "a list of the sockets that comes too late shows that no node talks past the relays",
+  "doubts", "cannot be ruled out if the kernel does not list its sockets in time",
+  { PARTS .. "bypass.lua", 'self.world.trouble = self.world.trouble or "the kernel', 'local _ = "the kernel' })
+
 -- ---- statuses and leaders ----
 
 add("status-missing-for-ever", "a status that was missing once excuses each later failure",
@@ -107,7 +115,27 @@ add("sigterm-unchecked", "n:stop succeeds although the server ignores SIGTERM",
   "verdicts", "fails if the server ignores SIGTERM",
   { WORLD, "  if not has_ended then\n", "  if false then\n" })
 
+add("log-without-end", "the log of a node has no limit",
+  "faults", "ends with a note after 256 MiB",
+  { WORLD, "if not bytes or program.log_bytes > LOG_BYTES_MAX then", "if not bytes then" })
+
+add("fault-follows-status", "a kill always finds the node right after its status",
+  "faults", "lets time pass after the last status",
+  { WORLD, "if has_other_clients and not", "if false and not" })
+
 -- ---- milestones ----
+
+add("stuck-leader-unnamed", "a leader that applies nothing is blamed for the rule of the current step",
+  "steps", "blames a leader that does not apply its writes",
+  { MILESTONES .. "lib/steps.lua", "test.is_leader_stuck and APPLY or rule", "rule" })
+
+add("election-unwatched", "milestone 3 misses a wrong election that only the status shows",
+  "steps", "fails if only the status shows that a node without a write has won",
+  { MILESTONES .. "m3_log_repair.lua", "~= term + 1 then return end", "~= term + 2 then return end" })
+
+add("slow-follower-fails", "milestone 5 fails a follower that catches up slowly, without a snapshot",
+  "steps", "waits a minute for a follower that does not catch up",
+  { MILESTONES .. "m5_snapshots.lua", 'if had_snapshot or why.kind ~= "late" then', "if true then" })
 
 add("late-write-is-proven", "a value that a write with an unknown outcome explains fails a milestone",
   "steps", "is undecided if a write with an unknown outcome overwrites a later one",

@@ -9,7 +9,7 @@
 -- On SIGTERM, a node creates the file `stopped` in its folder, and ends. `POST /exit` ends it at once.
 -- `POST /send` with the body "ID TEXT" sends `POST /note` to a peer, and answers when the peer does; /forget does not
 -- wait, and closes the connection. `POST /open` with a port opens a connection to it; /knock opens and closes one again
--- and again.
+-- and again, until the port refuses it.
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
@@ -69,7 +69,7 @@ end
 
 local function knock(port)
   task.spawn(function()
-    while open(port) do task.sleep(KNOCK_MS) end
+    while open(port) == 200 do task.sleep(KNOCK_MS) end
   end)
   return 200, {}
 end

@@ -23,9 +23,11 @@ local LISTEN_MS <const> = 1100 -- more than the usual time between two heartbeat
 
 --- Creates the watch of a world.
 -- @param world
--- @return the watch. `found` says which nodes have talked past the relays
+-- @return the watch. `found` says which nodes have talked past the relays, and `list_ms` limits a list of the sockets
 function M.new(world)
-  return setmetatable({ world = world, timer = uv.new_timer(), pause_ms = PAUSE_MS_MIN, next_ms = 0 }, Watch)
+  return setmetatable({
+    world = world, timer = uv.new_timer(), pause_ms = PAUSE_MS_MIN, next_ms = 0, list_ms = LIST_MS,
+  }, Watch)
 end
 
 -- Goes through the sockets of the machine, and notes an open connection whose ends belong to two nodes. The functions
@@ -74,7 +76,7 @@ local function connections_to_nodes(self)
       sockets[#sockets + 1] = { here = here, there = there, owner = owner }
     end
   end, function() done:set() end)
-  if not done:wait(LIST_MS) then
+  if not done:wait(self.list_ms) then
     self.world.trouble = self.world.trouble or "the kernel has not listed its sockets in time; the machine is too busy"
     return connections
   end
