@@ -147,6 +147,20 @@ describe("milestone 3", function()
   end)
 end)
 
+describe("milestone 4 #long", function()
+  it("goes on until a leader has acknowledged a write whose commit the followers cannot know of", function()
+    local store <const>, held_count = new_store(), 0
+    local write <const> = store.write
+    function store.write(id, key, value)
+      local relays <const>, follower <const> = store.world.relays, id == "n1" and "n2" or "n1"
+      if not relays:is_cut(follower, id) then return write(id, key, value) end
+      held_count = held_count + 1
+      return held_count > 4 and "ok" or "unknown" -- the next leader does not show this write
+    end
+    expect("fail", "a new leader answers reads only after", store, "m4_reads", "a new leader")
+  end)
+end)
+
 describe("milestone 5 #long", function()
   -- n1 leads at first. So n2 misses the writes, and n3 sends it the snapshot.
   for _, id in ipairs { "n2", "n3" } do

@@ -133,6 +133,10 @@ add("election-unwatched", "milestone 3 misses a wrong election that only the sta
   "steps", "fails if only the status shows that a node without a write has won",
   { MILESTONES .. "m3_log_repair.lua", "~= term + 1 then return end", "~= term + 2 then return end" })
 
+add("idle-rounds-count", "milestone 4 ends although no round has hidden a commit from the followers",
+  "steps", "goes on until a leader has acknowledged a write whose commit the followers cannot know of",
+  { MILESTONES .. "m4_reads.lua", " and test.sure_count >= SURE_ROUNDS then", " then" })
+
 add("slow-follower-fails", "milestone 5 fails a follower that catches up slowly, without a snapshot",
   "steps", "waits a minute for a follower that does not catch up",
   { MILESTONES .. "m5_snapshots.lua", 'if had_snapshot or why.kind ~= "late" then', "if true then" })
