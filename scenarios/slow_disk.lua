@@ -20,7 +20,7 @@ local function median(count, f)
 end
 
 kv.scenario("one slow disk delays no request, and two slow disks cause no election", {
-  nodes = 3, timeout = "90s", needs = { "disk.slow" },
+  nodes = 3, timeout = "90s", needs = { "disk.slow", "kvserver" },
 }, function(c)
   kv.always("raft safety", check.raft(c))
   local leader <const> = c:wait_leader()

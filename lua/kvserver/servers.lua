@@ -21,7 +21,7 @@ M.FIELDS = {
   command = "function", env = { values = { any_of = { "word", "boolean" } } }, start_within = "duration",
   slack = "duration", ports = { values = { fields = { same_port = "boolean", udp = "boolean" } } },
   memory = "boolean", reads = { choices = { "linearizable", "stale" } }, deduplicates = "boolean", wipe = "boolean",
-  kv_api = "boolean",
+  kv_api = "boolean", power_cuts = "boolean",
   ready = "function", status = "function", get = "function", local_get = "function", put = "function",
   delete = "function", cas = "function", mget = "function", mput = "function", mdelete = "function",
 }

@@ -39,6 +39,11 @@ describe("the verdict on another server", function()
     ["a lost message"] = { "late asserted unretried", function(world) world.relays.lost_count = 1 end },
     ["11 lost messages"] = { "pass late asserted unretried", function(world) world.relays.lost_count = 11 end },
     ["a hidden status"] = { "late asserted unretried", function(world) world.hidden = "n1" end },
+    ["lost files"] = {
+      "pass late asserted cut_off proven unretried", function(world) world.disks.lost_track = "too large" end,
+    },
+    ["a power cut that could take nothing"] = { "pass unretried", function(world) world.idle_cut = "no file" end },
+    ["slow copies"] = { "late asserted unretried", function(world) world.slow_copies = "1 s" end },
     ["a stall"] = { "late unretried", function(world) world.stall_ms = 2001 end },
   }
 
@@ -47,6 +52,10 @@ describe("the verdict on another server", function()
     world.bypass, world.requests_of_server = {}, { errors = {}, channel = { answered_ms = { n1 = 0 } } }
     world.relays = { has_cut = true, is_used = true, lost_count = 0, datagrams = {} }
     world.statuses = { hidden_at = function() return world.hidden end }
+    world.disks = {
+      idle_cut = function() return world.idle_cut end, slow_copies = function() return world.slow_copies end,
+      losses = function() end,
+    }
     function world.relays.longest_stall_ms() return world.stall_ms end
     function world.requests_of_server.channel.never_answered() end
     return world

@@ -6,6 +6,7 @@ local types = require "kvserver.types"
 local M = {
   ports = { raft = { same_port = true }, gossip = { same_port = true, udp = true } }, -- it advertises only a host
   slack = "10s", -- each attempt of an election takes up to 2 s, even with its fastest setting
+  power_cuts = true,
 }
 
 local OK <const>, NOT_FOUND <const> = 200, 404

@@ -4,7 +4,7 @@ local uv = require "luv"
 
 local encode <const>, decode <const> = types.base64_encode, types.base64_decode
 
-local M = { ports = { peer = {} }, env = {} }
+local M = { ports = { peer = {} }, env = {}, power_cuts = true }
 
 local OK <const> = 200
 local ROLES <const> = { StateLeader = "leader", StateFollower = "follower" }

@@ -65,8 +65,10 @@ end
 function M.message(world, id, field, what)
   local command <const> = world.commands[id]
   local details <const> = command and ("\ncommand: %s%s"):format(M.command_line(command), M.output(world, id)) or ""
-  return ("the server was not tested: %s%s\ncheck %s and the field `%s` of the description%s"):format(what, details,
-    field == "command" and "the output," or "the server's API,", field, world.ids[2] and "" or ALONE)
+  local is_of_start <const> = field == "command"
+  return ("the server was not tested: %s%s\ncheck %s and the field `%s` of the description%s%s"):format(what, details,
+    is_of_start and "the output," or "the server's API,", field, world.ids[2] and "" or ALONE,
+    is_of_start and command and world.disks:side_effects() or "")
 end
 
 --- Says why a running node has not opened its port.
