@@ -33,6 +33,14 @@ describe("etcd as the server of scenarios", function()
     assert.matches("\nundecided in [^\n]*milestone 5[^\n]*\n9 passed, 0 failed, 1 undecided, 5 skipped\n$", output)
   end)
 
+  it("survives power cuts, but not with --unsafe-no-fsync", function()
+    local dir <close> = directory.new()
+    run(dir, 0, "scenarios/power_cut_all.lua", "--server", "etcd", "--strict", "--slack", "20s")
+    dir:write("unsafe.lua", 'return require("kvserver.servers").etcd { env = { ETCD_UNSAFE_NO_FSYNC = "true" } }')
+    assert.matches("%.wal has lost the writes since its last sync",
+      run(dir, 1, "scenarios/power_cut_all.lua", "--server", dir.path .. "/unsafe.lua", "--quiet"))
+  end)
+
   it("fails milestone 4 if its serializable reads are declared as linearizable", function()
     local dir <close> = directory.new()
     dir:write("stale.lua", MANUAL.text:match "```lua\n(local etcd = .-)```")
@@ -49,6 +57,11 @@ describe("Consul as the server of scenarios", function()
     run(dir, 0, "scenarios/failover.lua", "--server", "consul", "--strict", "--slack", "20s")
   end)
 
+  it_with_consul("survives power cuts", function()
+    local dir <close> = directory.new()
+    run(dir, 0, "scenarios/power_cut_all.lua", "--server", "consul", "--strict", "--slack", "20s")
+  end)
+
   it_with_consul("repairs its logs", function()
     local dir <close> = directory.new()
     run(dir, 0, "scenarios/milestones/m3_log_repair.lua", "--server", "consul", "--strict")
@@ -61,5 +74,14 @@ describe("Redis as the server of scenarios", function()
     dir:write("redis.lua", example "redis.lua")
     assert.matches("\n2 passed, 0 failed, 0 undecided, 3 skipped\n$",
       run(dir, 0, "scenarios/milestones", "--server", dir.path .. "/redis.lua", "--only", "milestone 0"))
+  end)
+
+  it("survives power cuts only with appendfsync always", function()
+    local dir <close> = directory.new()
+    dir:write("default.lua", example "redis.lua")
+    dir:write("always.lua", (example("redis.lua"):gsub('"yes"', '%0, "--appendfsync", "always"')))
+    run(dir, 0, "scenarios/power_cut_one.lua", "--server", dir.path .. "/always.lua", "--strict")
+    assert.matches("an acknowledged write is lost.*incr%.aof has lost the writes",
+      run(dir, 1, "scenarios/power_cut_one.lua", "--server", dir.path .. "/default.lua", "--quiet"))
   end)
 end)

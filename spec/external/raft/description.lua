@@ -12,7 +12,7 @@ local OK <const>, REDIRECT <const>, NOT_FOUND <const> = 200, 307, 404
 local names <const> = os.getenv(switches.VARIABLE) or ""
 local on <const> = switches.parse(names)
 
-local fields <const> = { start_within = "60s", deduplicates = not on.no_deduplication }
+local fields <const> = { start_within = "60s", deduplicates = not on.no_deduplication, power_cuts = on.power_cuts }
 
 function fields.command(node)
   local given <const> = {

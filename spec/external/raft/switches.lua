@@ -59,13 +59,21 @@ M.BUGS = {
   acks_before_write = "a node writes its file 1 ms after it has answered",
 }
 
+--- Behaviour for the scenarios of power cuts, which is not in the table: name -> meaning.
+M.DISKS = {
+  power_cuts = "the description has `power_cuts`, and a node syncs each change before it goes on",
+  follower_syncs_late = "a follower confirms an entry before its sync has ended",
+  leader_syncs_late = "a leader counts its own entry before its sync has ended",
+}
+
 --- Reads a list of switches. An unknown name raises an error, here and in an access to the result.
 -- @tparam string text names, separated by commas
 -- @treturn table name -> boolean
 function M.parse(text)
   local on <const> = {}
-  for name in pairs(M.HABITS) do on[name] = false end
-  for name in pairs(M.BUGS) do on[name] = false end
+  for _, group in ipairs { M.HABITS, M.BUGS, M.DISKS } do
+    for name in pairs(group) do on[name] = false end
+  end
   setmetatable(on, { __index = function(_, name) error("there is no switch " .. name, 2) end })
   for name in text:gmatch "[^,]+" do
     assert(not on[name], "a switch is given twice")

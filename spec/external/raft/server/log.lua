@@ -4,7 +4,7 @@
 --     log:put(log.last + 1, { term = log.term })
 --
 -- Each change is a line of JSON at the end of one file, and a start replays these lines. The file never shrinks,
--- because a run is short. It is not synced, so it survives a kill but no power cut.
+-- because a run is short. It is synced only with the switch `power_cuts`.
 local json = require "kvserver.json"
 local uv = require "luv"
 
@@ -26,10 +26,13 @@ local function apply(self, change)
   end
 end
 
-local function store(self, change)
+local function store(self, change, syncs_late)
   apply(self, change)
   local line <const> = "\n" .. json.encode(change) -- the line break comes first, because a kill can tear a line
-  if not self.late_timer then return assert(self.file:write(line)) end
+  if not self.late_timer then
+    assert(self.file:write(line))
+    return self.sync_fd and assert(uv.fs_fsync(self.sync_fd, syncs_late and function() end or nil))
+  end
   self.unwritten = self.unwritten .. line
   self.late_timer:start(0, 0, function()
     uv.sleep(1)
@@ -49,6 +52,7 @@ function M.open(folder, on)
     unwritten = "",
   }, Log)
   self.file:setvbuf "no"
+  self.sync_fd = on.power_cuts and assert(uv.fs_open(folder .. "/log", "r", 0))
   for line in self.file:read("a"):gmatch "[^\n]+" do
     local change <const> = json.decode(line)
     if change then apply(self, change) end
@@ -75,8 +79,9 @@ end
 --- Stores an entry as the last one.
 -- @tparam integer index at most `last` + 1
 -- @tparam table entry `term`, and a `command` unless it is the first entry of a leader
-function Log:put(index, entry)
-  store(self, { index = index, entry = entry })
+-- @tparam[opt] boolean syncs_late true: does not wait for the sync
+function Log:put(index, entry, syncs_late)
+  store(self, { index = index, entry = entry }, syncs_late)
 end
 
 --- Stores a snapshot. The entries after it stay only if the log has the snapshot's last entry.

@@ -160,7 +160,8 @@ function handlers.append(self, message, peer, reply)
   end
   for _, entry in ipairs(message.entries) do
     index = index + 1
-    if index > log.snapshot.index and log:term_at(index) ~= entry.term then log:put(index, entry) end
+    local is_new <const> = index > log.snapshot.index and log:term_at(index) ~= entry.term
+    if is_new then log:put(index, entry, self.on.follower_syncs_late) end
   end
   self.commit, answer.match = math.max(self.commit, math.min(message.commit, index)), index
   apply_committed(self)
@@ -342,7 +343,7 @@ end
 -- @return the result of the command
 function Raft:write(command)
   local index <const>, entry <const> = self.log.last + 1, { term = self.log.term, command = command }
-  self.log:put(index, entry)
+  self.log:put(index, entry, self.on.leader_syncs_late)
   advance(self)
   if self.on.acks_early or self.on.replicates_late then return true, self.results[entry] end
   return wait_as_leader(self, function() return self.applied >= index end), self.results[entry]
