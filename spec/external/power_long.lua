@@ -40,7 +40,7 @@ describe("power_cut_one.lua", function()
   end)
 
   it("fails each wrong way, with the lost write and its file", function()
-    assert.same({}, surprises(ways.WRONG, "^FAIL.*an acknowledged write is lost.*not synced.*\n    n1/"))
+    assert.same({}, surprises(ways.WRONG, "\nFAIL.*an acknowledged write is lost.*not synced.*\n    n1/"))
   end)
 end)
 
@@ -57,7 +57,7 @@ describe("power_cut_all.lua", function()
 
   for _, bug in ipairs { "follower_syncs_late", "leader_syncs_late" } do
     it("fails a Raft in which only one role acknowledges before its sync: " .. bug, function()
-      assert.matches("^FAIL.*an acknowledged write is lost", run("power_cut_all", RAFT, "power_cuts," .. bug))
+      assert.matches("\nFAIL.*an acknowledged write is lost", run("power_cut_all", RAFT, "power_cuts," .. bug))
     end)
   end
 end)

@@ -160,6 +160,13 @@ describe("a slow disk of another server", function()
     end)
   end)
 
+  it_watched("does not make a node that syncs at its stop miss its time limit", function()
+    expect("pass", nil, ways.describe "fsync", function(c)
+      c:node(1).disk:slow "60s"
+      c:node(1):stop()
+    end)
+  end)
+
   it_watched("has no effect on a node that does not sync", function()
     expect("undecided", "n1 has not synced its disk", after_script "true", function(c) c:node(1).disk:slow "1ms" end)
   end)

@@ -6,6 +6,7 @@ import ctypes
 import http.server
 import mmap
 import os
+import signal
 import subprocess
 import sys
 import threading
@@ -254,6 +255,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
             sync_log()
 
 
+def stop(*_):
+    sync_folder()
+    sys.exit()
+
+
+signal.signal(signal.SIGTERM, stop)
 LOG_END = load_files()
 store_key = WAYS[WAY]()
 http.server.ThreadingHTTPServer.request_queue_size = 64

@@ -374,14 +374,18 @@ bool image_sync(struct image *image, int handle, bool is_lasting) {
   return is_inside && !is_lost(image);
 }
 
-void image_sync_all(struct image *image) {
+void image_write_back(struct image *image) {
   if (is_lost(image)) return;
-  CHECK(clock_gettime(CLOCK_REALTIME, &image->all_synced_at) == 0);
   keep_names(image);
   for (size_t i = 0; i < BUCKETS; i++)
     for (struct file *file = image->files[i]; file != NULL; file = file->next)
       keep_content(image, file);
   free_if_lost(image);
+}
+
+void image_sync_all(struct image *image) {
+  CHECK(clock_gettime(CLOCK_REALTIME, &image->all_synced_at) == 0);
+  image_write_back(image);
 }
 
 struct image *image_open(const char *folder) {

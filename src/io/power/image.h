@@ -42,7 +42,9 @@ void image_close(struct image *image); /* takes */
 /* Follows the sync of a file or a folder, wherever it is. With `is_lasting`, each later write to the file is durable,
  * too. Borrows `handle`, which may have O_PATH. Returns whether it is a regular file of the image's folder. */
 bool image_sync(struct image *image, int handle, bool is_lasting);
-/* Makes all names and the content of all files durable. */
+/* Makes the names and the files of the folder durable. */
+void image_write_back(struct image *image);
+/* The same for the files outside, too. Their times are coarse, so this can include the writes of the next moment. */
 void image_sync_all(struct image *image);
 /* Gives up, because `what` has failed with the errno `code`; 0 if `what` is the whole reason. */
 void image_lose_track(struct image *image, const char *what, int code);

@@ -410,7 +410,7 @@ void power_set_delay(struct power *power, uint32_t ms) {
 
 void power_write_back(struct power *power) {
   mutex_lock(&power->mutex);
-  image_sync_all(power->image);
+  image_write_back(power->image);
   mutex_unlock(&power->mutex);
 }
 
