@@ -11,17 +11,25 @@ kv.scenario("acknowledged writes survive a power cut of a single server", {
   nodes = 1, timeout = "5m", needs = { "lose_unsynced", "disk.slow" },
 }, function(c)
   local node <const> = c:node(1)
+  local function cut_power()
+    node:kill { lose_unsynced = true }
+    node.disk:restore()
+    node:start()
+    c:wait_ready { within = "30s" }
+  end
+
   local load <const> = c:load { clients = 4, keys = 1000000, mix = { put = 1 } } -- a later write would hide a loss
   for _ = 1, ROUNDS do
     local goal <const> = load:stats().ok + WRITES
     kv.eventually("the server acknowledges writes", "60s", function() return load:stats().ok >= goal end)
     node.disk:slow "60s" -- a correct server now acknowledges nothing more
     kv.sleep "300ms"
-    node:kill { lose_unsynced = true }
-    node.disk:restore()
-    node:start()
-    c:wait_ready { within = "30s" }
+    cut_power()
   end
   load:stop()
-  check.no_acked_write_lost(load.history)
+
+  -- The syncs of the next write would hide a missing sync of the folder.
+  kv.eventually("the server acknowledges a write", "60s", function() return c:client():put("last", "1").ok end)
+  cut_power()
+  check.no_acked_write_lost(c.history)
 end)

@@ -126,7 +126,7 @@ return {
   ["reset-not-written"] = 1,
   ["restart-ignores-newer-snapshot"] = 2,
   ["retried-add-forgets-sum"] = 1,
-  ["retry-forgets-doubt"] = 3,
+  ["retry-forgets-doubt"] = 14,
   ["revision-before-finished-write"] = 2,
   ["revision-of-later-grant"] = 1,
   ["revision-of-later-holder"] = 1,

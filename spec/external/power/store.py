@@ -118,7 +118,7 @@ def replacing(temporary=TEMPORARY, flags=0, syncs_file=True, syncs_folder=True):
 
 def file_per_key(create, syncs_folder=True):
     def store(key):
-        create(os.path.join(FOLDER, key), line(key))
+        create(os.path.join(FOLDER, f"{time.time_ns()}-{key}"), line(key))
         if syncs_folder:
             sync_folder()
     return store
@@ -211,6 +211,7 @@ WAYS = {
     "rename_o_sync": lambda: replacing(flags=os.O_SYNC, syncs_file=False),
     "rename_into_folder": lambda: replacing(FOLDER + ".tmp"),
     "file_per_key": lambda: file_per_key(write_file),
+    "new_file_without_folder_sync": lambda: file_per_key(write_file, False),
     "hard_link": hard_links,
     "o_tmpfile": lambda: file_per_key(link_unnamed),
     "compaction": compacting,
@@ -227,7 +228,6 @@ WAYS = {
     "no_msync": lambda: in_place(lambda fd, at, data: write_mapped(fd, at, data, False)),
     "rename_without_file_sync": lambda: replacing(syncs_file=False),
     "rename_without_folder_sync": lambda: replacing(syncs_folder=False),
-    "new_file_without_folder_sync": lambda: file_per_key(write_file, False),
     "sqlite_wal_normal": lambda: sqlite("wal", "normal"),
     "sqlite_journal_full": lambda: sqlite("delete", "full"),
 }

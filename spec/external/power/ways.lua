@@ -3,18 +3,17 @@ local servers = require "kvserver.servers"
 
 local M = {}
 
---- The ways that lose no acknowledged write.
+--- The ways that lose no acknowledged write. As on ext4, the sync of a new file also makes its name durable.
 M.RIGHT = {
   "fsync", "fdatasync", "syncfs", "sync_in_child", "sync_without_lock", "o_sync", "o_dsync", "rwf_dsync", "o_direct",
   "preallocation", "msync", "rename", "rename_o_sync", "rename_into_folder", "file_per_key", "hard_link", "o_tmpfile",
-  "compaction", "unsynced_node_id", "sqlite_wal_full", "sqlite_journal_extra",
+  "new_file_without_folder_sync", "compaction", "unsynced_node_id", "sqlite_wal_full", "sqlite_journal_extra",
 }
 
 --- The ways that can lose one. SQLite's manual says this of its two.
 M.WRONG = {
   "no_sync", "answer_before_sync", "sync_before_write", "periodic_sync", "sync_of_folder_only", "sync_file_range",
-  "no_msync", "rename_without_file_sync", "rename_without_folder_sync", "new_file_without_folder_sync",
-  "sqlite_wal_normal", "sqlite_journal_full",
+  "no_msync", "rename_without_file_sync", "rename_without_folder_sync", "sqlite_wal_normal", "sqlite_journal_full",
 }
 
 --- Returns the description of a way.

@@ -22,6 +22,8 @@ enum {
   READ_BYTES = 16 * BLOCK_BYTES,
   MIB = 1 << 20,
   BUCKETS = 1024,
+  LARGE_MIB = 16,
+  LARGE_NAMES = 1000,
   LOOKS_MAX = 5, /* other threads of the program can change a file or a folder meanwhile, so two looks must agree */
   PERMISSIONS = 07777
 };
@@ -404,6 +406,10 @@ void image_close(struct image *image) {
   if (image->parent >= 0) close(image->parent);
   free(image->folder);
   free(image);
+}
+
+bool image_is_large(const struct image *image) {
+  return image->read_bytes >= (uint64_t)LARGE_MIB * MIB || image->names.count >= LARGE_NAMES;
 }
 
 const struct image_state *image_state(const struct image *image) {

@@ -40,8 +40,7 @@
 enum {
   ONLY_KILL_INTERRUPTS = 1 << 5, /* SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, which older headers lack */
   SYNCED_WRITE_FLAGS = 2 | 4,    /* RWF_DSYNC and RWF_SYNC */
-  NOTICEABLE_MS = 10,
-  STATUS_BYTES = 1024, /* the beginning of /proc/PID/status, which includes the umask and the user */
+  STATUS_BYTES = 1024,           /* the beginning of /proc/PID/status, which includes the umask and the user */
   PERMISSIONS = 07777
 };
 
@@ -370,8 +369,7 @@ static void *serve(void *argument) {
       receive_call(power);
     else if (ready > 0)
       inputs[0].fd = -1; /* all processes of the program have ended */
-    uint64_t ms = clock_ms(CLOCK_THREAD_CPUTIME_ID) - before;
-    power->copying_ms += ms >= NOTICEABLE_MS ? ms : 0;
+    if (image_is_large(power->image)) power->copying_ms += clock_ms(CLOCK_THREAD_CPUTIME_ID) - before;
     mutex_unlock(&power->mutex);
   }
   return NULL;
