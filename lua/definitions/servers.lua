@@ -27,6 +27,7 @@
 --- `peer.ports.raft`. With `same_port = true`, only the host of `address` differs; with `udp = true`, datagrams to this
 --- port are relayed, too
 ---@field ports? table<string, kvserver.Server.ports>
+--- true: a [power cut](#power-cuts) takes what was not synced, and disks can be slow. `memory` turns it off
 ---@field power_cuts? boolean
 ---@field put? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
 --- `"stale"`: a read can return an old value, so the checks ignore it. `c.kv` and the final reads of checks first write
@@ -63,6 +64,7 @@
 --- `peer.ports.raft`. With `same_port = true`, only the host of `address` differs; with `udp = true`, datagrams to this
 --- port are relayed, too
 ---@field ports? table<string, kvserver.Server.ports>
+--- true: a [power cut](#power-cuts) takes what was not synced, and disks can be slow. `memory` turns it off
 ---@field power_cuts? boolean
 ---@field put? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
 --- `"stale"`: a read can return an old value, so the checks ignore it. `c.kv` and the final reads of checks first write

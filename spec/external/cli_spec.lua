@@ -115,7 +115,7 @@ describe("the function `run`", function()
       end
       return started
     end
-    expect("pass", nil, describe_with { put = put, deduplicates = true }, function(c)
+    expect("pass", nil, describe_with { put = put }, function(c)
       assert.equal("unknown", c:client { timeout = "100ms", retry = "none" }:put("a", "1").outcome)
       assert.matches("^%d+\n%d+\n$", dir:read "pids")
       for pid in dir:read("pids"):gmatch "%d+" do wait_until(function() return not is_alive(tonumber(pid)) end) end

@@ -204,6 +204,7 @@ describe("nodes that talk past their relays", function()
   it("are named beside a failure without a cut", function()
     expect("fail", "have a connection past the relays; nodes must use only", mock.describe {}, function(c)
       post(c:node(1), "/open", c.world.nodes.n2.port)
+      post(c:node(2), "/", "its answer shows that it has accepted the earlier connection")
       error "an assertion"
     end, TWO)
   end)

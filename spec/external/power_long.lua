@@ -39,6 +39,10 @@ describe("power_cut_one.lua", function()
     assert.same({}, surprises(ways.RIGHT, "\n1 passed"))
   end)
 
+  it("fails a server that stops waiting for a slow sync", function()
+    assert.same({}, surprises({ "sync_with_timeout" }, "\nFAIL.*an acknowledged write is lost"))
+  end)
+
   it("fails each wrong way, with the lost write and its file", function()
     assert.same({}, surprises(ways.WRONG, "\nFAIL.*an acknowledged write is lost.*not synced.*\n    n1/"))
   end)

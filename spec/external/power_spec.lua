@@ -77,6 +77,46 @@ describe("a power cut of another server", function()
     assert.is_nil(result.caveats)
   end)
 
+  it_watched("takes nothing from a node that has not been ready yet, even after a restart", function()
+    local server <const>, seen <const> = after_script(LOGS_STARTS, { ready = function() return false end }), {}
+    expect("undecided", "it was never ready before", server, function(c)
+      for i = 1, 2 do
+        c:node(1):start()
+        c:node(1):kill(CUT)
+        seen[i] = names_in(c)
+      end
+    end, { nodes = 1, at_once = true })
+    assert.same({ "0", "0 1" }, seen)
+  end)
+
+  it_watched("takes nothing from a new node whose description has put a file into its folder", function()
+    local server <const> = after_script "touch id"
+    local command <const> = server.command
+    function server.command(node)
+      io.open(node.data .. "/config", "w"):close()
+      return command(node)
+    end
+    expect("pass", nil, server, function(c)
+      c:node(1):kill(CUT)
+      assert.equal("config id", names_in(c))
+    end)
+  end)
+
+  it_watched("ends before another task starts the node again", function()
+    expect("pass", nil, after_script "touch id && sync id", function(c)
+      local disks <const>, starter = c.world.disks, nil
+      local cut_power <const> = disks.cut_power
+      function disks.cut_power(...)
+        cut_power(...)
+        starter = kv.spawn(function() c:node(1):start() end)
+        kv.sleep "5ms" -- as if this task were preempted
+      end
+      c:node(1):kill(CUT)
+      starter:join()
+      assert.is_not_nil(disks.by_id.n1.watch)
+    end)
+  end)
+
   it_watched("notices by itself that a node is ready", function()
     local asked_count = 0
     local function ready()
@@ -173,7 +213,10 @@ describe("a slow disk of another server", function()
 
   it_watched("that comes from kvserver's own copies excuses a missed time limit #long", function()
     local script <const> = "head -c 200M /dev/zero >big && for i in $(seq 50); do sync big; done"
-    expect("undecided", "kvserver has delayed the syncs of n1", after_script(script), function() error "too slow" end)
+    expect("undecided", "kvserver has delayed the syncs of n1", after_script(script), function(c)
+      c:node(1):kill() -- the time outlasts the watch
+      error "too slow"
+    end)
   end)
 end)
 

@@ -122,6 +122,23 @@ describe("a power cut", function()
       "printf 0 >a; printf 0 >c", 'printf 1 | dd of=a oflag=sync 2>&1; printf 2 | dd of="$PWD/b" oflag=dsync 2>&1; '
         .. "printf 3 >c; printf 4 | dd of=/dev/stdout oflag=sync 2>&1", "a=1 b=2 c=0", "content data/c 1>1",
     },
+    ["keeps a write with O_SYNC to a file that was opened by the name of a descriptor"] = {
+      "printf 0 | tee a b >c", "printf 1 | dd of=/dev/fd/7 oflag=sync 7<a; printf 2 | dd of=/proc/self/fd/7 oflag=sync "
+        .. "7<b; printf 3 | dd of=/dev/stdout oflag=sync >c", "a=1 b=2 c=3", "",
+    },
+    ["keeps a write with RWF_SYNC"] = {
+      "printf 0 >a", python 'os.pwritev(os.open("a", os.O_WRONLY), [b"1"], 0, os.RWF_SYNC)', "a=1", "",
+    },
+    ["keeps a write with O_SYNC to a file that was opened from the descriptor of its folder"] = {
+      "mkdir d; printf 0 >d/a",
+      python 'os.write(os.open("a", os.O_WRONLY | os.O_SYNC, dir_fd=os.open("d", os.O_RDONLY)), b"1")', "d/ d/a=1", "",
+    },
+    ["keeps a synced file of O_TMPFILE that gets its name after another sync"] = {
+      "", python [[fd, folder = os.open(".", os.O_WRONLY | os.O_TMPFILE), os.open(".", os.O_RDONLY)
+os.write(fd, b"1"); os.fsync(fd); os.fsync(folder)
+os.link(f"/proc/self/fd/{fd}", "a", dst_dir_fd=folder); os.fsync(folder)]], "a=1", "",
+    },
+    ["undoes a new target of a symbolic link"] = { "ln -s a l", "ln -sf b l", "l->a", "returned data/l" },
     ["keeps the names after a write with O_SYNC"] = { "", "printf 1 | dd of=a oflag=sync 2>&1; mv a b", "b=1", "" },
     ["does not take a file that is only read with O_SYNC for a synced one"] = {
       "printf 0 >a", "dd if=a iflag=sync 2>&1; printf 1 >a", "a=0", "content data/a 1>1",
@@ -148,6 +165,19 @@ describe("a power cut", function()
     machine:run_and_cut [[umask 027; create() { dd of=$1 oflag=sync conv=excl; }
       create a; if create a || create d/b; then exit 1; fi]]
     assert.equal("640\n", shell(machine.data, "stat -c %a *"))
+    assert.is_nil(machine.watch:state().problem)
+  end)
+
+  it("gives a new file with O_SYNC the flag O_CLOEXEC only on request", function()
+    local machine <close> = new_machine()
+    machine:run_and_cut(python [[for name, flag in (b"a", os.O_CLOEXEC), (b"b", 0):
+  print(os.get_inheritable(libc.open(name, os.O_WRONLY | os.O_CREAT | os.O_SYNC | flag, 0o600)))]])
+    assert.equal("False\nTrue\n", machine.output)
+  end)
+
+  it("does not count deleted files towards its limit #long", function()
+    local machine <close> = new_machine()
+    machine:run_and_cut "for i in 1 2 3; do head -c 180M /dev/zero >big; sync big; rm big; done; sync ."
     assert.is_nil(machine.watch:state().problem)
   end)
 
@@ -259,6 +289,16 @@ os.pwrite(fd, b"-" * 800000, 0); writer = threading.Thread(target=write); writer
 writer.join()]])
     local bytes <const> = machine.dir:read "data/a"
     assert.is_true(bytes == bytes:sub(1, 8):rep(100000))
+  end)
+end)
+
+describe("a watched program of another user", function()
+  it("gets no file with the rights of the watcher", function()
+    if uv.getuid() ~= 0 then return pending "only root can become another user" end
+    local machine <close> = new_machine "chmod 755 .. ."
+    machine:run_and_cut(python [[os.setuid(65534); assert libc.open(b"a", os.O_WRONLY | os.O_CREAT | os.O_SYNC) < 0]])
+    assert.equal("", machine:listing())
+    assert.matches("another user", machine.watch:state().problem)
   end)
 end)
 

@@ -156,6 +156,12 @@ def in_background(seconds):
     return store
 
 
+def sync_impatiently(fd):
+    thread = threading.Thread(target=os.fsync, args=(fd,), daemon=True)
+    thread.start()
+    thread.join(0.1)
+
+
 def compacting():
     append = appending(after=os.fdatasync)
 
@@ -223,6 +229,7 @@ WAYS = {
     "answer_before_sync": appending,
     "sync_before_write": lambda: appending(before=os.fsync),
     "periodic_sync": lambda: in_background(0.01),
+    "sync_with_timeout": lambda: appending(after=sync_impatiently),
     "sync_of_folder_only": lambda: appending(after=lambda _: sync_folder()),
     "sync_file_range": lambda: appending(after=sync_range),
     "no_msync": lambda: in_place(lambda fd, at, data: write_mapped(fd, at, data, False)),

@@ -220,9 +220,9 @@ static int open_entry(struct power *power, const struct seccomp_notif *call, con
 }
 
 /* Returns a handle of a descriptor of the caller; -1 unless that is a regular file or a folder. */
-static int open_descriptor(struct power *power, const struct seccomp_notif *call, uint64_t number) {
+static int open_descriptor(struct power *power, const struct seccomp_notif *call, int number) {
   char name[sizeof "-2147483648"];
-  snprintf(name, sizeof name, "%d", (int)number);
+  snprintf(name, sizeof name, "%d", number);
   int folder = open_entry(power, call, "fd", O_RDONLY | O_DIRECTORY);
   if (folder < 0) return -1;
   int handle = openat(folder, name, O_PATH | O_CLOEXEC);
@@ -250,47 +250,98 @@ static unsigned status_field(const char *status, const char *label, int base) {
   return found != NULL ? (unsigned)strtoul(found + strlen(label), NULL, base) : 0;
 }
 
-/* Gives the caller a new file as the result of its call. Returns false if the kernel should try it. */
-static bool hand_over(struct power *power, const struct seccomp_notif *call, int fd, int flags, unsigned mode) {
-  char status[STATUS_BYTES];
+/* The arguments of open and openat. */
+struct opening {
+  int folder; /* a handle of the folder at which the path begins */
+  char path[PATH_MAX];
+  int flags;
+  unsigned mode;
+};
+
+static int open_path(const struct opening *opening, int flags, unsigned mode) {
+  return image_open_at(opening->folder, opening->path, flags, mode,
+                       RESOLVE_NO_MAGICLINKS | (opening->path[0] == '/' ? RESOLVE_IN_ROOT : 0));
+}
+
+/* Handles the errno of open_path. Some errors are those that the kernel is about to give the caller. */
+static void miss_path(struct power *power, const struct seccomp_notif *call, const char *path) {
+  bool is_certain = strncmp(path, "/proc/", strlen("/proc/")) != 0 && strncmp(path, "/dev/", strlen("/dev/")) != 0;
+  if (!is_certain || (errno != ENOENT && errno != ENOTDIR && errno != EINVAL && errno != EOPNOTSUPP))
+    miss_call(power, call, path);
+}
+
+/* The kernel would not tell which file it has created, so this function creates it for the caller, if both have the
+ * same user and root. Returns whether it has answered the call. */
+static bool create_synced(struct power *power, const struct seccomp_notif *call, const struct opening *opening) {
+  char status[STATUS_BYTES], root[PATH_MAX];
+  struct stat theirs, ours;
   if (!read_entry(power, call, "status", 0, status, sizeof status)) return false;
-  if (fchown(fd, status_field(status, "\nUid:", 10), status_field(status, "\nGid:", 10)) != 0 ||
-      fchmod(fd, mode & ~status_field(status, "\nUmask:", 8)) != 0)
-    miss_call(power, call, "a file that it has created");
+  snprintf(root, sizeof root, "/proc/%u/root", call->pid);
+  if (status_field(status, "\nUid:", 10) != geteuid() || stat(root, &theirs) != 0 || stat("/", &ours) != 0 ||
+      theirs.st_dev != ours.st_dev || theirs.st_ino != ours.st_ino || !is_waiting(power, call->id)) {
+    errno = 0;
+    miss_call(power, call, "it creates a file with O_SYNC or O_DIRECT as another user, or in another root");
+    return false;
+  }
+  int fd = open_path(opening, opening->flags, S_IRUSR | S_IWUSR);
+  if (fd < 0) {
+    miss_path(power, call, opening->path);
+    return false;
+  }
+  image_sync(power->image, fd, true);
   struct seccomp_notif_addfd add = {.id = call->id,
                                     .flags = SECCOMP_ADDFD_FLAG_SEND,
                                     .srcfd = (uint32_t)fd,
-                                    .newfd_flags = (uint32_t)flags & O_CLOEXEC};
-  if (ioctl(power->listener, SECCOMP_IOCTL_NOTIF_ADDFD, &add) >= 0) return true;
-  miss_call(power, call, "a file that it has created");
-  return false;
+                                    .newfd_flags = (uint32_t)opening->flags & O_CLOEXEC};
+  bool is_answered = fchmod(fd, opening->mode & ~status_field(status, "\nUmask:", 8)) == 0 &&
+                     ioctl(power->listener, SECCOMP_IOCTL_NOTIF_ADDFD, &add) >= 0;
+  if (!is_answered) miss_call(power, call, opening->path);
+  close(fd);
+  return is_answered;
 }
 
-/* Follows the opening of a file whose writes are syncs. The kernel would not tell which file it creates, so this
- * function creates it for the caller. Returns whether it has answered the call. */
-static bool open_synced(struct power *power, const struct seccomp_notif *call, const __u64 *flags_argument) {
-  char path[PATH_MAX];
-  int flags = (int)flags_argument[0], start = call->data.nr == SYS_openat ? (int)call->data.args[0] : AT_FDCWD;
-  if ((flags & O_ACCMODE) == O_RDONLY || !read_entry(power, call, "mem", flags_argument[-1], path, sizeof path))
-    return false;
-  int folder = path[0] == '/' || start == AT_FDCWD ? open_entry(power, call, path[0] == '/' ? "root" : "cwd", O_PATH)
-                                                   : open_descriptor(power, call, (uint64_t)start);
-  if (folder < 0) return false;
-  uint64_t resolve = RESOLVE_NO_MAGICLINKS | (path[0] == '/' ? RESOLVE_IN_ROOT : 0); /* /proc/self is not the caller */
-  bool is_unnamed = (flags & O_TMPFILE) == O_TMPFILE, is_answered = false;
-  unsigned mode = (unsigned)flags_argument[1] & PERMISSIONS;
-  int fd = is_unnamed ? -1 : image_open_at(folder, path, O_PATH | (flags & O_NOFOLLOW), 0, resolve);
-  bool is_new = fd < 0 && (is_unnamed || (errno == ENOENT && (flags & O_CREAT))) && is_waiting(power, call->id);
-  if (is_new) fd = image_open_at(folder, path, flags, S_IRUSR | S_IWUSR, resolve);
-  if (fd >= 0) {
-    image_sync(power->image, fd, true);
-    is_answered = is_new && hand_over(power, call, fd, flags, mode);
-    close(fd);
-  } else if (errno != ENOENT && errno != ENOTDIR && errno != EINVAL && errno != EOPNOTSUPP &&
-             strncmp(path, "/dev/std", strlen("/dev/std")) != 0) { /* those fail in the kernel, too, or are a pipe */
-    miss_call(power, call, path);
+/* Returns the descriptor that a path such as /dev/fd/3 names, or -1. In this process, it would name another file. */
+static int descriptor_in(const char *path) {
+  static const char *const folders[] = {"/dev/fd/", "/proc/self/fd/"};
+  for (size_t i = 0; i < sizeof folders / sizeof folders[0]; i++) {
+    char *end;
+    if (strncmp(path, folders[i], strlen(folders[i])) != 0) continue;
+    long number = strtol(path + strlen(folders[i]), &end, 10);
+    return *end == '\0' ? (int)number : -1;
   }
-  close(folder);
+  return strcmp(path, "/dev/stdout") == 0 ? STDOUT_FILENO : strcmp(path, "/dev/stderr") == 0 ? STDERR_FILENO : -1;
+}
+
+/* Follows a call after which each write to a file is a sync. Takes `handle`, unless it is -1. */
+static void sync_each_write(struct power *power, int handle) {
+  if (handle < 0) return;
+  image_sync(power->image, handle, true);
+  close(handle);
+}
+
+/* Follows the opening of a file whose writes are syncs. Returns whether it has answered the call. */
+static bool open_synced(struct power *power, const struct seccomp_notif *call, const __u64 *flags) {
+  struct opening opening = {.flags = (int)flags[0], .mode = (unsigned)flags[1] & PERMISSIONS};
+  if ((opening.flags & O_ACCMODE) == O_RDONLY) return false;
+  if (!read_entry(power, call, "mem", flags[-1], opening.path, sizeof opening.path)) return false;
+  int named = descriptor_in(opening.path), start = call->data.nr == SYS_openat ? (int)call->data.args[0] : AT_FDCWD;
+  if (named >= 0) {
+    sync_each_write(power, open_descriptor(power, call, named));
+    return false;
+  }
+  opening.folder = opening.path[0] == '/' ? open_entry(power, call, "root", O_PATH)
+                   : start == AT_FDCWD    ? open_entry(power, call, "cwd", O_PATH)
+                                          : open_descriptor(power, call, start);
+  if (opening.folder < 0) return false;
+  bool is_unnamed = (opening.flags & O_TMPFILE) == O_TMPFILE, is_answered = false;
+  int handle = is_unnamed ? -1 : open_path(&opening, O_PATH | (opening.flags & O_NOFOLLOW), 0);
+  if (handle >= 0)
+    sync_each_write(power, handle);
+  else if (is_unnamed || (errno == ENOENT && (opening.flags & O_CREAT)))
+    is_answered = create_synced(power, call, &opening);
+  else
+    miss_path(power, call, opening.path);
+  close(opening.folder);
   return is_answered;
 }
 
@@ -304,11 +355,10 @@ static bool begin(struct power *power, const struct seccomp_notif *call) {
     return false;
   }
   if (rule->effect == OPENS_SYNCED) return open_synced(power, call, &call->data.args[rule->argument]);
-  int handle = rule->effect == SYNCS_ALL ? -1 : open_descriptor(power, call, call->data.args[0]);
+  int handle = rule->effect == SYNCS_ALL ? -1 : open_descriptor(power, call, (int)call->data.args[0]);
   if (handle < 0 && rule->effect != SYNCS_ALL) return false;
   if (rule->effect == SYNCS_EACH_WRITE) {
-    image_sync(power->image, handle, true);
-    close(handle);
+    sync_each_write(power, handle);
     return false;
   }
   struct sync *sync = xmalloc(sizeof *sync);

@@ -1,10 +1,9 @@
 --- The disks of the world "external". With the field `power_cuts` of a description, each start of a node gets a watch
 -- of its syncs (src/io/power/power.h), which can delay them, and can take what was not synced.
 --
---     local socket = disks:open "n1" -- for kvserver.world.processes
+--     local socket = disks:open("n1", true) -- for kvserver.world.processes
 --     disks:cut_power("n1", function() processes:destroy() end)
 --     disks:close "n1"
-local files = require "kvserver.base.files"
 local program = require "kvserver.program"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
@@ -40,14 +39,15 @@ end
 
 --- Begins to watch a node that is about to start. All that its folder has now is durable.
 -- @tparam string id
+-- @tparam boolean is_new whether this is its first start with this disk
 -- @treturn ?integer the option `syncs` of kvserver.world.processes
-function Disks:open(id)
+function Disks:open(id, is_new)
   if self.is_forbidden then self.world.log_once(self.why_not) end
   if self.why_not then return nil end
-  local disk <const>, folder <const> = self.by_id[id], self.world:data_of(id)
+  local disk <const> = self.by_id[id]
   self:close(id)
-  disk.is_new = disk.is_new or not files.names(folder)[1]
-  local watch <const>, socket <const> = assert(program.watch_syncs(folder))
+  disk.is_new = disk.is_new or is_new
+  local watch <const>, socket <const> = assert(program.watch_syncs(self.world:data_of(id)))
   disk.watch = watch
   return socket
 end
@@ -145,14 +145,12 @@ end
 -- @tparam string id
 -- @tparam function kill returns when the processes of the node have ended
 function Disks:cut_power(id, kill)
-  local disk <const>, changes = self.by_id[id], nil
+  local disk <const> = self.by_id[id]
   local watch <const> = disk.watch
-  coroutine.wrap(function() -- a coroutine is not preempted, so no other task starts the node meanwhile
-    watch:stop()
-    kill()
-    if disk.is_new then watch:write_back() end
-    changes = watch:restore()
-  end)()
+  watch:stop()
+  kill()
+  if disk.is_new then watch:write_back() end
+  local changes <const> = watch:restore()
   local state <const> = watch:state()
   disk.has_lost_power, disk.has_files = true, disk.has_files or state.has_files
   disk.has_synced_outside = disk.has_synced_outside or state.has_synced_outside

@@ -42,7 +42,7 @@ function Channel:send(id, timeout_ms, method, path, body, headers)
     if response and self.idle[id] == idle then table.insert(idle, connection) else connection:close() end
   end })
   local line <const> = method .. " " .. path
-  self.idle[id], self.asked[id] = idle, self.asked[id] or line
+  self.idle[id] = idle
   response, kind, why = connection:request {
     method = method, target = path, headers = headers or is_json and JSON_BODY or nil,
     body = is_json and json.encode(body) or body, timeout_ms = timeout_ms,
