@@ -43,6 +43,7 @@ describe("the verdict on another server", function()
       "pass late asserted cut_off proven unretried", function(world) world.disks.lost_track = "too large" end,
     },
     ["a power cut that could take nothing"] = { "pass unretried", function(world) world.idle_cut = "no file" end },
+    ["an interrupted sync"] = { "late asserted proven unretried", function(world) world.disks.interruption = "n1" end },
     ["slow copies"] = { "late asserted unretried", function(world) world.slow_copies = "1 s" end },
     ["a stall"] = { "late unretried", function(world) world.stall_ms = 2001 end },
   }

@@ -44,7 +44,7 @@ describe("power_cut_one.lua", function()
   end)
 
   it("fails each wrong way, with the lost write and its file", function()
-    assert.same({}, surprises(ways.WRONG, "\nFAIL.*an acknowledged write is lost.*not synced.*\n    n1/"))
+    assert.same({}, surprises(ways.WRONG, "\nFAIL.*an acknowledged write is lost.*not synced:\n    n1/.*must sync"))
   end)
 end)
 

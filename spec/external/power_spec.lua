@@ -161,8 +161,21 @@ for _ in range(17): os.mkdir("%s"); os.chdir("%s")' && sync . && rm -r d* && tou
       c:node(1):kill(CUT)
       c:node(1):start()
     end)
-    assert.matches("no io_uring.*SA_RESTART.*must call fsync.*\n  n1/\\x1b%[31m is gone", result.why)
+    assert.matches("no io_uring.*SA_RESTART.*was not synced:\n  n1/\\x1b%[31m is gone", result.why)
+    assert.not_matches("must sync", result.why)
     assert.not_matches("memory = true", result.why)
+  end)
+
+  it_watched("is undecided if the node acknowledges writes, but its folder stays as it is", function()
+    expect("undecided", "it has neither changed nor synced a file in node.data", after_script "touch pid", function(c)
+      c.kv.put("a", "1")
+      c:node(1):kill(CUT)
+    end)
+  end)
+
+  it_watched("is not blamed on a node that ends after an interrupted call", function()
+    local server <const> = after_script 'if [ -e id ]; then echo "fsync: Interrupted system call"; exit 1; fi; touch id'
+    expect("undecided", "give the handler SA_RESTART", server, function(c) c:node(1):restart() end)
   end)
 
   it_watched("names what a watched node lacks, if it fails at its first start", function()

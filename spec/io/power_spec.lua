@@ -101,6 +101,9 @@ describe("a power cut", function()
     ["keeps a rename after the sync of any file"] = {
       "printf 1 >a; : >b", "printf 2 >new; sync new; mv new a; sync b", "a=2 b=", "",
     },
+    ["keeps a new name in a folder below, which had long been unchanged"] = {
+      "mkdir -p d/e; sleep 0.03", "sync .; printf 1 >d/e/a; sync d/e/a", "d/ d/e/ d/e/a=1", "",
+    },
     ["undoes the rename of a folder, and a deletion of any kind of name"] = {
       "mkdir d; printf 1 >d/a; ln -s a l; mkfifo p", "mv d e; rm l p", "d/ d/a=1 l->a p|",
       "removed data/e, removed data/e/a, returned data/d, returned data/d/a, returned data/l, returned data/p",

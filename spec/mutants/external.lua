@@ -24,6 +24,7 @@ for _, row in ipairs {
   { "many_lost_messages", "11 lost messages" }, { "lost_messages", "a lost message" },
   { "hidden_status", "a hidden status" }, { "stall", "a stall" }, { "lost_files", "lost files" },
   { "idle_cut", "a power cut that could take nothing" }, { "slow_copies", "slow copies" },
+  { "interrupted_sync", "an interrupted sync" },
 } do
   add("doubt-" .. row[1], ("the doubt %s makes no run undecided"):format(row[1]), "doubts", row[2],
     { PARTS .. "diagnosis.lua", ("  { %s, "):format(row[1]), "  { function() end, " })

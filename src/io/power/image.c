@@ -1,6 +1,7 @@
 #include "io/power/image.h"
 
 #include "base/check.h"
+#include "base/time_units.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -22,8 +23,9 @@ enum {
   READ_BYTES = 16 * BLOCK_BYTES,
   MIB = 1 << 20,
   BUCKETS = 1024,
+  TICK_MS = 20, /* more than the resolution of the times of files; 2 s if they have only seconds */
   LARGE_MIB = 16,
-  LARGE_NAMES = 1000,
+  LARGE_NAMES = 256,
   LOOKS_MAX = 5, /* other threads of the program can change a file or a folder meanwhile, so two looks must agree */
   PERMISSIONS = 07777
 };
@@ -59,13 +61,16 @@ struct name {
   mode_t mode;
   uid_t user;
   gid_t group;
+  ino_t inode;
+  int64_t changed_ns;
   bool is_present; /* only in image_restore */
 };
 
 struct names {
   struct name *items;
   size_t count, capacity;
-  bool is_torn; /* the program was changing the folder during the walk */
+  bool is_torn;      /* the program was changing the folder during the walk */
+  int64_t listed_ns; /* when the walk began */
 };
 
 struct image {
@@ -75,7 +80,7 @@ struct image {
   struct file *files[BUCKETS];
   size_t files_count;
   uint64_t read_bytes;
-  struct timespec all_synced_at;
+  int64_t all_synced_ns;
   struct image_state state;
   char path[PATH_MAX], buffer[READ_BYTES];
 };
@@ -102,6 +107,16 @@ int image_open_at(int folder, const char *path, int flags, unsigned mode, uint64
 static int open_beneath(int folder, const char *path, int flags) {
   return image_open_at(folder, path, flags, flags & O_CREAT ? S_IRUSR | S_IWUSR : 0,
                        RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS | RESOLVE_NO_XDEV);
+}
+
+static int64_t ns_of(struct timespec time) {
+  return (int64_t)((uint64_t)time.tv_sec * MS_PER_SECOND * NS_PER_MS + (uint64_t)time.tv_nsec);
+}
+
+static int64_t now_ns(void) {
+  struct timespec now;
+  CHECK(clock_gettime(CLOCK_REALTIME, &now) == 0);
+  return ns_of(now);
 }
 
 static char *copy_text(const char *text) {
@@ -211,9 +226,7 @@ static struct file *track_file(struct image *image, int handle, const char *what
   *bucket = file;
   if (++image->files_count > IMAGE_FILES_MAX) exceed(image, IMAGE_FILES_MAX, "files");
   /* A file from elsewhere can have been durable for long. */
-  const struct timespec *changed = &about.st_mtim, *synced = &image->all_synced_at;
-  if (changed->tv_sec < synced->tv_sec || (changed->tv_sec == synced->tv_sec && changed->tv_nsec <= synced->tv_nsec))
-    keep_content(image, file);
+  if (ns_of(about.st_mtim) <= image->all_synced_ns) keep_content(image, file);
   return file;
 }
 
@@ -257,7 +270,11 @@ static void miss_name(struct image *image, struct names *names) {
 static bool read_name(struct image *image, int folder, const char *entry, struct name *name) {
   struct stat about;
   if (fstatat(folder, entry, &about, AT_SYMLINK_NOFOLLOW) != 0) return false;
-  *name = (struct name){.mode = about.st_mode, .user = about.st_uid, .group = about.st_gid};
+  *name = (struct name){.mode = about.st_mode,
+                        .user = about.st_uid,
+                        .group = about.st_gid,
+                        .inode = about.st_ino,
+                        .changed_ns = ns_of(about.st_ctim)};
   if (S_ISLNK(about.st_mode)) {
     ssize_t len = readlinkat(folder, entry, image->buffer, sizeof image->buffer - 1);
     if (len < 0) return false;
@@ -310,7 +327,7 @@ static int compare_paths(const void *one, const void *other) {
 
 /* Returns the present names, sorted, so that a folder precedes its content. */
 static struct names list_names(struct image *image) {
-  struct names names = {0};
+  struct names names = {.listed_ns = now_ns()};
   walk(image, &names, image->parent, image->folder, 0);
   if (names.count > 0) qsort(names.items, names.count, sizeof *names.items, compare_paths);
   return names;
@@ -331,9 +348,24 @@ static void mark_named(struct image *image, bool is_named) {
   }
 }
 
+/* Returns whether the times of the folders prove that no name has changed, which saves a walk. A folder that has changed
+ * just before its walk can change again without getting another time. */
+static bool are_names_kept(const struct image *image) {
+  for (size_t i = 0; i < image->names.count; i++) {
+    const struct name *name = &image->names.items[i];
+    struct stat about;
+    if (i > 0 && !S_ISDIR(name->mode)) continue;
+    if (fstatat(image->parent, name->path, &about, AT_SYMLINK_NOFOLLOW) != 0) return false;
+    int64_t tick_ns = (int64_t)(about.st_ctim.tv_nsec != 0 ? TICK_MS : 2 * MS_PER_SECOND) * NS_PER_MS;
+    if (about.st_ino != name->inode || ns_of(about.st_ctim) != name->changed_ns) return false;
+    if (name->changed_ns + tick_ns > image->names.listed_ns) return false;
+  }
+  return image->names.count > 0 && !image->names.is_torn;
+}
+
 /* Makes the present names durable. */
 static void keep_names(struct image *image) {
-  bool is_same = false;
+  bool is_same = are_names_kept(image);
   mark_named(image, false);
   for (int looks = 0; looks < LOOKS_MAX && !is_same; looks++) {
     struct names names = list_names(image);
@@ -386,7 +418,7 @@ void image_write_back(struct image *image) {
 }
 
 void image_sync_all(struct image *image) {
-  CHECK(clock_gettime(CLOCK_REALTIME, &image->all_synced_at) == 0);
+  image->all_synced_ns = now_ns();
   image_write_back(image);
 }
 
@@ -477,7 +509,7 @@ static bool write_content(int folder, const char *entry, const struct name *name
     errno = ENOSPC;
     is_done = pwrite(fd, file->blocks[i].bytes, BLOCK_BYTES, file->blocks[i].offset) == BLOCK_BYTES;
   }
-  is_done = is_done && ftruncate(fd, file->about.st_size) == 0 && fchmod(fd, name->mode & PERMISSIONS) == 0 &&
+  is_done = is_done && ftruncate(fd, file->about.st_size) == 0 && fchmod(fd, file->about.st_mode & PERMISSIONS) == 0 &&
             futimens(fd, (struct timespec[]){file->about.st_atim, file->about.st_mtim}) == 0;
   if (fd >= 0) close(fd);
   return is_done;

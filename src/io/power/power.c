@@ -188,9 +188,9 @@ struct power {
   uint64_t syncs_count, copying_ms;
 };
 
-static uint64_t clock_ms(clockid_t clock) {
+static uint64_t now_ms(void) {
   struct timespec now;
-  CHECK(clock_gettime(clock, &now) == 0);
+  CHECK(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
   return (uint64_t)now.tv_sec * MS_PER_SECOND + (uint64_t)now.tv_nsec / NS_PER_MS;
 }
 
@@ -362,7 +362,7 @@ static bool begin(struct power *power, const struct seccomp_notif *call) {
     return false;
   }
   struct sync *sync = xmalloc(sizeof *sync);
-  *sync = (struct sync){.id = call->id, .began_ms = clock_ms(CLOCK_MONOTONIC), .handle = handle};
+  *sync = (struct sync){.id = call->id, .began_ms = now_ms(), .handle = handle};
   list_push_back(&power->waiting, &sync->link);
   power->syncs_count++;
   return true;
@@ -404,11 +404,11 @@ static void *serve(void *argument) {
   struct pollfd inputs[] = {{.fd = power->socket, .events = POLLIN}, {.fd = power->wakeup, .events = POLLIN}};
   while (!power->is_stopped) {
     struct sync *oldest = list_empty(&power->waiting) ? NULL : CONTAINER_OF(power->waiting.next, struct sync, link);
-    uint64_t now = clock_ms(CLOCK_MONOTONIC), delay = power->delay_ms;
+    uint64_t now = now_ms(), delay = power->delay_ms;
     uint64_t due = oldest != NULL && delay > 0 ? oldest->began_ms + delay + 1 : now;
     int ready = poll(inputs, 2, oldest == NULL ? -1 : due > now ? (int)(due - now) : 0);
     mutex_lock(&power->mutex);
-    uint64_t before = clock_ms(CLOCK_THREAD_CPUTIME_ID);
+    uint64_t before = now_ms();
     if (ready == 0 && oldest != NULL && !power->is_stopped)
       finish(power, oldest);
     else if (ready > 0 && inputs[1].revents != 0)
@@ -419,7 +419,7 @@ static void *serve(void *argument) {
       receive_call(power);
     else if (ready > 0)
       inputs[0].fd = -1; /* all processes of the program have ended */
-    if (image_is_large(power->image)) power->copying_ms += clock_ms(CLOCK_THREAD_CPUTIME_ID) - before;
+    if (image_is_large(power->image)) power->copying_ms += now_ms() - before;
     mutex_unlock(&power->mutex);
   }
   return NULL;

@@ -21,7 +21,7 @@ struct power;
 
 struct power_state {
   uint64_t syncs_count; /* the syncs that the program has begun */
-  uint64_t copying_ms;  /* the processor time of the copies, while the image was large */
+  uint64_t copying_ms;  /* the time of the copies, while the image was large */
   struct image_state image;
 };
 

@@ -15,10 +15,12 @@ Disks.__index = Disks
 
 local READY_POLL_MS <const> = 100
 local COPYING_MS_MAX <const> = 500
-local LOGGED_MAX <const>, LISTED_MAX <const> = 3, 10
+local LOGGED_MAX <const>, LISTED_MAX <const> = 3, 20
 local ONLY_A_KILL <const> = "a power cut is a kill here, so the node keeps what it has not synced"
 local SIDE_EFFECTS <const> = "\nwith `power_cuts`, a node has no io_uring, Linux AIO, openat2 or setuid, and a signal "
   .. "handler without SA_RESTART can make a sync fail with EINTR"
+local INTERRUPTED <const> = "%s has ended after an interrupted system call. With `power_cuts`, a signal can interrupt "
+  .. "a sync; give the handler SA_RESTART, or repeat the sync after EINTR"
 
 local function why_not(server)
   if server.memory then return "its description has `memory = true`" end
@@ -29,7 +31,8 @@ end
 
 --- Creates the disks of a world.
 -- @param world
--- @return the disks. `why_not` says why they are not watched, and `lost_track` why a power cut has failed
+-- @return the disks. `why_not` says why they are not watched, `lost_track` why a power cut has failed, and
+-- `interruption` how the watching may have ended a node
 function M.new(world)
   local self <const> = setmetatable({ world = world, by_id = {}, changes = {} }, Disks)
   self.why_not, self.is_forbidden = why_not(world.server)
@@ -125,7 +128,7 @@ local function note_changes(self, id, changes)
   local sentences <const> = {}
   for i, change in ipairs(changes) do
     sentences[i] = sentence_of(change)
-    self.changes[change.path] = sentences[i]
+    self.changes[(change.kind == "content" and "1" or "2") .. change.path] = sentences[i] -- lost writes come first
   end
   if not sentences[1] then return end
   self.world.log_once(("the power cut of %s: %s"):format(id, shorten(sentences, LOGGED_MAX, "; ")))
@@ -155,6 +158,7 @@ function Disks:cut_power(id, kill)
   disk.has_lost_power, disk.has_files = true, disk.has_files or state.has_files
   disk.has_synced_outside = disk.has_synced_outside or state.has_synced_outside
   disk.was_ready_at_cut = disk.was_ready_at_cut or not disk.is_new
+  disk.has_lost_data = disk.has_lost_data or changes[1] ~= nil
   note_changes(self, id, changes)
   if not state.problem then return end
   local text <const> = ("kvserver has lost track of the files of %s, so it could not cut its power: %s"):format(id,
@@ -165,18 +169,21 @@ end
 
 -- ---- what the verdict depends on: each function returns a text, or nil ----
 
-local function why_idle(disk)
+local function why_idle(self, id)
+  local disk <const> = self.by_id[id]
   if not disk.was_ready_at_cut then return "it was never ready before, and what a new node writes is durable" end
-  if disk.has_synced_inside then return nil end
+  if disk.has_synced_inside or disk.watch and disk.watch:state().has_synced_inside then return nil end
   if disk.has_synced_outside then return "it has synced only files outside node.data; keep its data in that folder" end
-  return not disk.has_files and "it has no file in node.data; keep its data in that folder" or nil
+  if not disk.has_files then return "it has no file in node.data; keep its data in that folder" end
+  if disk.has_lost_data or self:total(id, "syncs_count") > 0 or not self.world.has_acknowledged then return nil end
+  return "it has neither changed nor synced a file in node.data; keep its data in that folder"
 end
 
 --- Names a node from which no power cut could take anything.
 -- @treturn ?string
 function Disks:idle_cut()
   for _, id in ipairs(self.world.ids) do
-    local why <const> = self.by_id[id].has_lost_power and why_idle(self.by_id[id])
+    local why <const> = self.by_id[id].has_lost_power and why_idle(self, id)
     if why then return ("the power cut of %s could take nothing, because %s"):format(id, why) end
   end
   return nil
@@ -188,7 +195,7 @@ function Disks:slow_copies()
   for _, id in ipairs(self.world.ids) do
     local ms <const> = self:total(id, "copying_ms")
     if ms > COPYING_MS_MAX then
-      return ("kvserver has delayed the syncs of %s by %s, to copy its files for `power_cuts`; use less data, or "
+      return ("kvserver has delayed the syncs of %s by %s, to copy its files for `power_cuts`; use fewer or "
         .. "smaller files"):format(id, texts.duration(ms))
     end
   end
@@ -199,16 +206,21 @@ end
 -- @treturn ?string
 function Disks:losses()
   local sentences <const> = {}
-  for i, path in ipairs(values.sorted_keys(self.changes)) do sentences[i] = self.changes[path] end
-  if not sentences[1] then return nil end
-  return "the power cuts have taken what was not synced. Before a server acknowledges a write, it must call fsync on "
-    .. "the file, and on the folder if the file is new or renamed:\n  " .. shorten(sentences, LISTED_MAX, "\n  ")
+  for i, key in ipairs(values.sorted_keys(self.changes)) do sentences[i] = self.changes[key] end
+  return sentences[1] and "the power cuts have taken what was not synced:\n  " .. shorten(sentences, LISTED_MAX, "\n  ")
 end
 
---- Returns how the watching can make a node fail, as a further line of a message.
--- @treturn string empty if no node is watched
-function Disks:side_effects()
-  return self.why_not and "" or SIDE_EFFECTS
+--- Adds to the last output of a node that has ended, or has not started, how the watching can have caused that. Only
+-- this output shows an interrupted sync, because the signal comes before the watch sees the call.
+-- @tparam string id
+-- @tparam string output
+-- @treturn string
+function Disks:explain_end(id, output)
+  if self.why_not then return output end
+  if output:find "[Ii]nterrupted system call" or output:find "EINTR" then
+    self.interruption = self.interruption or INTERRUPTED:format(id)
+  end
+  return output .. SIDE_EFFECTS
 end
 
 return M

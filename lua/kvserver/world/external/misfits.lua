@@ -64,11 +64,10 @@ end
 -- @treturn string
 function M.message(world, id, field, what)
   local command <const> = world.commands[id]
-  local details <const> = command and ("\ncommand: %s%s"):format(M.command_line(command), M.output(world, id)) or ""
-  local is_of_start <const> = field == "command"
-  return ("the server was not tested: %s%s\ncheck %s and the field `%s` of the description%s%s"):format(what, details,
-    is_of_start and "the output," or "the server's API,", field, world.ids[2] and "" or ALONE,
-    is_of_start and command and world.disks:side_effects() or "")
+  local details = command and ("\ncommand: %s%s"):format(M.command_line(command), M.output(world, id)) or ""
+  if command and field == "command" then details = world.disks:explain_end(id, details) end
+  return ("the server was not tested: %s%s\ncheck %s and the field `%s` of the description%s"):format(what, details,
+    field == "command" and "the output," or "the server's API,", field, world.ids[2] and "" or ALONE)
 end
 
 --- Says why a running node has not opened its port.
