@@ -225,8 +225,9 @@ describe("a slow disk of another server", function()
   end)
 
   it_watched("that comes from kvserver's own copies excuses a missed time limit #long", function()
-    local script <const> = "head -c 200M /dev/zero >big && for i in $(seq 50); do sync big; done"
+    local script <const> = "head -c 16M /dev/zero >big && sync big && { while sync big; do :; done & }"
     expect("undecided", "kvserver has delayed the syncs of n1", after_script(script), function(c)
+      kv.eventually("the copies take long", "10s", function() return c.world.disks:slow_copies() end)
       c:node(1):kill() -- the time outlasts the watch
       error "too slow"
     end)
