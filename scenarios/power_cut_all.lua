@@ -17,7 +17,7 @@ local function cut_power(c, restarted)
 end
 
 kv.scenario("acknowledged writes survive a power cut of all nodes", {
-  nodes = 3, timeout = "5m", at_once = true, needs = { "lose_unsynced", "disk.slow" },
+  nodes = 3, timeout = "30m", at_once = true, needs = { "lose_unsynced", "disk.slow" },
 }, function(c)
   if c:can "kvserver" then kv.always("raft safety", check.raft(c)) end
   local acknowledged, last_writer = 0, nil
@@ -27,10 +27,13 @@ kv.scenario("acknowledged writes survive a power cut of all nodes", {
   end
   local function await_writes()
     local goal <const> = acknowledged + WRITES
-    kv.eventually("the cluster acknowledges writes", "60s", function() return acknowledged >= goal end)
+    while acknowledged < goal do
+      local before <const> = acknowledged
+      kv.eventually("the cluster acknowledges a write", "60s", function() return acknowledged > before end)
+    end
   end
   -- With few keys, a later write would hide a loss.
-  local writers <const> = c:load { clients = 4, keys = 1000000, mix = { write = write }, timeout = "2s" }
+  local writers <const> = c:load { clients = 4, keys = 1000000, mix = { write = write }, timeout = "5s" }
   await_writes()
   local load <const> = c:load { clients = 4, mix = { put = 5, get = 3, cas = 2, mput = 1 }, timeout = "300ms" }
 

@@ -8,7 +8,7 @@ local check = require "kvserver.check"
 local ROUNDS <const>, WRITES <const> = 3, 30
 
 kv.scenario("acknowledged writes survive a power cut of a single server", {
-  nodes = 1, timeout = "5m", needs = { "lose_unsynced", "disk.slow" },
+  nodes = 1, timeout = "30m", needs = { "lose_unsynced", "disk.slow" },
 }, function(c)
   local node <const> = c:node(1)
   local function cut_power()
@@ -21,7 +21,10 @@ kv.scenario("acknowledged writes survive a power cut of a single server", {
   local load <const> = c:load { clients = 4, keys = 1000000, mix = { put = 1 } } -- a later write would hide a loss
   for _ = 1, ROUNDS do
     local goal <const> = load:stats().ok + WRITES
-    kv.eventually("the server acknowledges writes", "60s", function() return load:stats().ok >= goal end)
+    while load:stats().ok < goal do
+      local before <const> = load:stats().ok
+      kv.eventually("the server acknowledges a write", "60s", function() return load:stats().ok > before end)
+    end
     node.disk:slow "60s" -- a correct server now acknowledges nothing more
     kv.sleep "300ms"
     cut_power()

@@ -203,9 +203,9 @@ describe("a slow disk of another server", function()
       local node <const>, disks <const> = c:node(1), c.world.disks
       node.disk:slow "60s"
       node:restart()
-      local before <const> = disks:total("n1", "syncs_count")
+      local before <const> = disks:syncs_count "n1"
       local writer <const> = kv.spawn(function() return c:client { timeout = "50s" }:put("a", "1").ok end)
-      kv.eventually("the sync begins", "10s", function() return disks:total("n1", "syncs_count") > before end)
+      kv.eventually("the sync begins", "10s", function() return disks:syncs_count "n1" > before end)
       assert.equal(200, node:http("GET", "/a", { timeout_ms = 50000 }).status)
       assert.is_true(writer:is_running())
       node.disk:restore()
@@ -225,7 +225,7 @@ describe("a slow disk of another server", function()
   end)
 
   it_watched("that comes from kvserver's own copies excuses a missed time limit #long", function()
-    local script <const> = "head -c 16M /dev/zero >big && sync big && { while sync big; do :; done & }"
+    local script <const> = "head -c 8M /dev/zero >big && sync big && { while sync big; do :; done & }"
     expect("undecided", "kvserver has delayed the syncs of n1", after_script(script), function(c)
       kv.eventually("the copies take long", "10s", function() return c.world.disks:slow_copies() end)
       c:node(1):kill() -- the time outlasts the watch

@@ -68,7 +68,7 @@ add("start-during-cut", "a power cut closes the watch of the next start", "ends 
   WORLD, "  while self.ending[id] do self:sleep(1) end\n", "")
 
 add("copying-forgotten", "a restart forgets the time of the copies", "own copies excuses a missed time limit",
-  DISKS, "  disk.copying_ms = disk.copying_ms + state.copying_ms\n", "")
+  DISKS, "  disk.was_slowed = disk.was_slowed or state.excess_ms > EXCESS_MS_MAX\n", "")
 
 add("slow-stop", "a slow disk counts against the time for a stop", "that syncs at its stop miss its time limit",
   WORLD, "  self.disks:set_delay(id, nil) -- the time for the stop is the server's\n", "")

@@ -23,9 +23,7 @@ enum {
   READ_BYTES = 16 * BLOCK_BYTES,
   MIB = 1 << 20,
   BUCKETS = 1024,
-  TICK_MS = 20, /* more than the resolution of the times of files; 2 s if they have only seconds */
-  LARGE_MIB = 16,
-  LARGE_NAMES = 256,
+  TICK_MS = 20,  /* more than the resolution of the times of files; 2 s if they have only seconds */
   LOOKS_MAX = 5, /* other threads of the program can change a file or a folder meanwhile, so two looks must agree */
   PERMISSIONS = 07777
 };
@@ -175,9 +173,11 @@ static bool differs(struct image *image, struct file *file, bool updates) {
       if (memcmp(image->buffer + i, zeros, BLOCK_BYTES) != 0)
         is_different = differs_at(file, count++, at, image->buffer + i, updates) || is_different;
     if (is_different && !updates) return true;
-    file->read_bytes += updates ? len : 0;
-    image->read_bytes += updates ? len : 0;
-    if (image->read_bytes > (uint64_t)IMAGE_MIB_MAX * MIB) exceed(image, IMAGE_MIB_MAX, "MiB of data");
+    if (!updates) continue;
+    file->read_bytes += len;
+    image->read_bytes += len;
+    if ((off_t)image->read_bytes + (hole - at) > (off_t)IMAGE_MIB_MAX * MIB)
+      exceed(image, IMAGE_MIB_MAX, "MiB of data");
   }
   struct stat about = file->about;
   if (fstat(file->fd, &about) != 0) fail(image, "a file cannot be read", errno);
@@ -438,10 +438,6 @@ void image_close(struct image *image) {
   if (image->parent >= 0) close(image->parent);
   free(image->folder);
   free(image);
-}
-
-bool image_is_large(const struct image *image) {
-  return image->read_bytes >= (uint64_t)LARGE_MIB * MIB || image->names.count >= LARGE_NAMES;
 }
 
 const struct image_state *image_state(const struct image *image) {

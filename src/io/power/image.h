@@ -48,8 +48,6 @@ void image_write_back(struct image *image);
 void image_sync_all(struct image *image);
 /* Gives up, because `what` has failed with the errno `code`; 0 if `what` is the whole reason. */
 void image_lose_track(struct image *image, const char *what, int code);
-/* Returns whether the image has so much data or so many files that a sync takes milliseconds. */
-bool image_is_large(const struct image *image);
 const struct image_state *image_state(const struct image *image);
 
 /* Gives the folder its durable content, and reports each change. Call it once, when no process uses the folder. */

@@ -40,6 +40,7 @@
 enum {
   ONLY_KILL_INTERRUPTS = 1 << 5, /* SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, which older headers lack */
   SYNCED_WRITE_FLAGS = 2 | 4,    /* RWF_DSYNC and RWF_SYNC */
+  FAIR_SHARE_DIVISOR = 5,        /* a real disk, too, takes some of the time */
   STATUS_BYTES = 1024,           /* the beginning of /proc/PID/status, which includes the umask and the user */
   PERMISSIONS = 07777
 };
@@ -185,7 +186,8 @@ struct power {
   atomic_bool is_stopped;
   pthread_mutex_t mutex; /* for the fields below */
   struct image *image;
-  uint64_t syncs_count, copying_ms;
+  uint64_t syncs_count;
+  uint64_t excess_ms, excess_ms_max, drained_at_ms; /* a bucket that copies fill, and that time drains */
 };
 
 static uint64_t now_ms(void) {
@@ -398,6 +400,14 @@ static void finish(struct power *power, struct sync *sync) {
   drop_sync(sync);
 }
 
+/* Counts the time since `began_ms` as work, including the waits for a processor. */
+static void note_work(struct power *power, uint64_t began_ms) {
+  uint64_t now = now_ms(), fair_ms = (began_ms - power->drained_at_ms) / FAIR_SHARE_DIVISOR;
+  power->drained_at_ms += fair_ms * FAIR_SHARE_DIVISOR;
+  power->excess_ms = (power->excess_ms > fair_ms ? power->excess_ms - fair_ms : 0) + (now - began_ms);
+  if (power->excess_ms > power->excess_ms_max) power->excess_ms_max = power->excess_ms;
+}
+
 /* A new call goes first: until it is received, any signal can interrupt it. */
 static void *serve(void *argument) {
   struct power *power = argument;
@@ -419,7 +429,7 @@ static void *serve(void *argument) {
       receive_call(power);
     else if (ready > 0)
       inputs[0].fd = -1; /* all processes of the program have ended */
-    if (image_is_large(power->image)) power->copying_ms += now_ms() - before;
+    note_work(power, before);
     mutex_unlock(&power->mutex);
   }
   return NULL;
@@ -464,7 +474,7 @@ void power_write_back(struct power *power) {
 
 struct power_state power_state(struct power *power) {
   mutex_lock(&power->mutex);
-  struct power_state state = {power->syncs_count, power->copying_ms, *image_state(power->image)};
+  struct power_state state = {power->syncs_count, power->excess_ms_max, *image_state(power->image)};
   mutex_unlock(&power->mutex);
   return state;
 }

@@ -21,7 +21,7 @@ struct power;
 
 struct power_state {
   uint64_t syncs_count; /* the syncs that the program has begun */
-  uint64_t copying_ms;  /* the time of the copies, while the image was large */
+  uint64_t excess_ms;   /* the most by which the time of the copies has ever exceeded a fifth of some period */
   struct image_state image;
 };
 

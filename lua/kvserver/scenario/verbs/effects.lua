@@ -98,7 +98,7 @@ end
 -- @return the call
 function M.expect_sync(cluster, verb, node)
   return M.expect_change(cluster, verb, function()
-    if node.world.disks then return node.world.disks:total(node.id, "syncs_count") end
+    if node.world.disks then return node.world.disks:syncs_count(node.id) end
     local status <const> = node:status()
     return status and ("%d %d %s %d %d"):format(status.starts, status.term, status.voted_for, status.last_index,
       status.snapshot_index)

@@ -14,7 +14,7 @@ local Disks = {}
 Disks.__index = Disks
 
 local READY_POLL_MS <const> = 100
-local COPYING_MS_MAX <const> = 500
+local EXCESS_MS_MAX <const> = 500
 local LOGGED_MAX <const>, LISTED_MAX <const> = 3, 20
 local ONLY_A_KILL <const> = "a power cut is a kill here, so the node keeps what it has not synced"
 local SIDE_EFFECTS <const> = "\nwith `power_cuts`, a node has no io_uring, Linux AIO, openat2 or setuid, and a signal "
@@ -36,7 +36,7 @@ end
 function M.new(world)
   local self <const> = setmetatable({ world = world, by_id = {}, changes = {} }, Disks)
   self.why_not, self.is_forbidden = why_not(world.server)
-  for _, id in ipairs(world.ids) do self.by_id[id] = { syncs_count = 0, copying_ms = 0 } end
+  for _, id in ipairs(world.ids) do self.by_id[id] = { syncs_count = 0 } end
   return self
 end
 
@@ -63,7 +63,7 @@ function Disks:close(id)
   if not watch then return end
   local state <const> = watch:state()
   disk.watch, disk.syncs_count = nil, disk.syncs_count + state.syncs_count
-  disk.copying_ms = disk.copying_ms + state.copying_ms
+  disk.was_slowed = disk.was_slowed or state.excess_ms > EXCESS_MS_MAX
   disk.has_synced_inside = disk.has_synced_inside or state.has_synced_inside
   watch:close()
 end
@@ -97,13 +97,12 @@ function Disks:set_delay(id, ms)
   if watch then watch:set_delay(ms or 0) end
 end
 
---- Returns the sum of a figure of the watches of a node.
+--- Returns how many syncs a node has begun in all its starts.
 -- @tparam string id
--- @tparam string name "syncs_count" or "copying_ms"
 -- @treturn integer
-function Disks:total(id, name)
+function Disks:syncs_count(id)
   local disk <const> = self.by_id[id]
-  return disk[name] + (disk.watch and disk.watch:state()[name] or 0)
+  return disk.syncs_count + (disk.watch and disk.watch:state().syncs_count or 0)
 end
 
 -- ---- power cuts ----
@@ -175,7 +174,7 @@ local function why_idle(self, id)
   if disk.has_synced_inside or disk.watch and disk.watch:state().has_synced_inside then return nil end
   if disk.has_synced_outside then return "it has synced only files outside node.data; keep its data in that folder" end
   if not disk.has_files then return "it has no file in node.data; keep its data in that folder" end
-  if disk.has_lost_data or self:total(id, "syncs_count") > 0 or not self.world.has_acknowledged then return nil end
+  if disk.has_lost_data or self:syncs_count(id) > 0 or not self.world.has_acknowledged then return nil end
   return "it has neither changed nor synced a file in node.data; keep its data in that folder"
 end
 
@@ -189,14 +188,14 @@ function Disks:idle_cut()
   return nil
 end
 
---- Names a node whose files are so large that their copies have slowed it down.
+--- Names a node that the copies of its files have slowed down.
 -- @treturn ?string
 function Disks:slow_copies()
   for _, id in ipairs(self.world.ids) do
-    local ms <const> = self:total(id, "copying_ms")
-    if ms > COPYING_MS_MAX then
-      return ("kvserver has delayed the syncs of %s by %s, to copy its files for `power_cuts`; use fewer or "
-        .. "smaller files"):format(id, texts.duration(ms))
+    local disk <const> = self.by_id[id]
+    if disk.was_slowed or disk.watch and disk.watch:state().excess_ms > EXCESS_MS_MAX then
+      return ("kvserver has delayed the syncs of %s, to copy its files for `power_cuts`; use fewer or smaller files, "
+        .. "or a less busy machine"):format(id)
     end
   end
   return nil

@@ -37,7 +37,7 @@ static int watched_state(lua_State *L) {
   struct power_state state = power_state(check_power(L));
   lua_newtable(L);
   lua_set_integer(L, "syncs_count", state.syncs_count);
-  lua_set_integer(L, "copying_ms", state.copying_ms);
+  lua_set_integer(L, "excess_ms", state.excess_ms);
   lua_set_boolean(L, "has_synced_inside", state.image.has_synced_inside);
   lua_set_boolean(L, "has_synced_outside", state.image.has_synced_outside);
   lua_set_boolean(L, "has_files", state.image.has_files);
