@@ -15,7 +15,7 @@ end
 
 -- ---- the image ----
 
-add("link-outside", "a cut rewrites a file that also has a name outside", "if a file has a hard link there",
+add("link-outside", "a cut rewrites a file that also has a name outside", "a file has a hard link there",
   IMAGE, "about.st_nlink == file->links_inside", "about.st_nlink >= file->links_inside")
 
 add("unnamed-dropped", "a synced file of O_TMPFILE is forgotten before it gets its name",
