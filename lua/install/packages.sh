@@ -26,9 +26,17 @@ Its nodes serve only the container. For a second terminal there:
 END
 }
 
+# Containers turn off apt's cache. Without one of its own, this script would wait seconds for each package.
+cache=''
+if [ ! -e /var/cache/apt/pkgcache.bin ] && cache=$(mktemp -d 2>/dev/null); then trap 'rm -rf "$cache"' EXIT; fi
+
+policy() {
+  LC_ALL=C apt-cache policy "$1" ${cache:+-o "Dir::Cache::pkgcache=$cache/packages"} 2>/dev/null
+}
+
 # Prints the version that apt offers, without an epoch; or nothing.
 candidate() {
-  LC_ALL=C apt-cache policy "$1" 2>/dev/null | sed -n 's/^ *Candidate: \([0-9]*:\)\{0,1\}\([0-9].*\)/\2/p' || true
+  policy "$1" | sed -n 's/^ *Candidate: \([0-9]*:\)\{0,1\}\([0-9].*\)/\2/p' || true
 }
 
 is_installed() {
@@ -66,7 +74,7 @@ print_obstacles() {
   local lacking=() has_lists=''
   command -v apt-get >/dev/null || return 0
   print_too_old "$@"
-  [[ $(LC_ALL=C apt-cache policy dpkg 2>/dev/null) != *" Packages"* ]] || has_lists=yes
+  [[ $(policy dpkg) != *" Packages"* ]] || has_lists=yes
   for package; do
     if ! name=$(choose "$package") || [ -z "$(candidate "$name")" ]; then
       lacking+=("${package//\// or }")
