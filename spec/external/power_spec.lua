@@ -213,6 +213,23 @@ describe("a slow disk of another server", function()
     end)
   end)
 
+  it_watched("lets no sync end while a power cut kills the node #long", function()
+    expect("pass", nil, ways.describe "fsync", function(c)
+      local node <const>, disks <const>, running <const> = c:node(1), c.world.disks, c.world.programs.n1.processes
+      local before <const>, destroy <const> = disks:syncs_count "n1", running.destroy
+      node.disk:slow "60s"
+      kv.spawn(function() node:http("PUT", "/held", { body = "1", timeout_ms = 50000 }) end)
+      kv.eventually("the sync begins", "10s", function() return disks:syncs_count "n1" > before end)
+      function running.destroy()
+        disks:set_delay("n1", 0)
+        require("luv").sleep(100) -- a disk that still works would finish the sync meanwhile
+        destroy(running)
+      end
+      node:kill(CUT)
+      assert.not_matches("held", directory.read_file(c.world:data_of "n1" .. "/log"))
+    end)
+  end)
+
   it_watched("does not make a node that syncs at its stop miss its time limit", function()
     expect("pass", nil, ways.describe "fsync", function(c)
       c:node(1).disk:slow "60s"
