@@ -13,6 +13,9 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+/* Otherwise the linker would move this variable into the program, which script/bindings/c_modules.c cannot use. */
+#pragma weak environ
+
 enum status processgroup_start(char *const arguments[], const int descriptors[], int count, int *pid,
                                struct error *err) {
   CHECK(count <= PROCESSGROUP_DESCRIPTORS_MAX);

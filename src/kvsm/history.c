@@ -147,7 +147,7 @@ uint64_t history_find(const struct history *history, uint64_t index) {
   return ring_find(&history->changes, index);
 }
 
-bool history_get(const struct history *history, uint64_t number, struct history_record *out) {
+bool history_read(const struct history *history, uint64_t number, struct history_record *out) {
   return ring_get(&history->changes, number, &out->index, &out->changes);
 }
 
@@ -200,7 +200,7 @@ struct history_cursor history_seek(const struct history *history, uint64_t after
 
 struct history_cursor history_seek_change(const struct history *history, uint64_t number, size_t at) {
   struct history_record record;
-  CHECK(history_get(history, number, &record));
+  CHECK(history_read(history, number, &record));
   return (struct history_cursor){
       .passed = record.index - 1, .index = at > 0 ? record.index : record.index - 1, .number = number, .at = at};
 }
@@ -210,7 +210,7 @@ bool history_next(const struct history *history, struct history_cursor *cursor, 
   if (cursor->passed >= history->last) return false;
   if (cursor->index != cursor->passed && cursor->at == 0) /* it may have been ahead of the history */
     cursor->number = history_find(history, cursor->passed);
-  if (!history_get(history, cursor->number, &record) || record.index > until) return false;
+  if (!history_read(history, cursor->number, &record) || record.index > until) return false;
   struct bytes rest = bytes_make(record.changes.data + cursor->at, record.changes.len - cursor->at);
   CHECK(change_next(&rest, out));
   cursor->index = record.index;

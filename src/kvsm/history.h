@@ -73,7 +73,7 @@ uint64_t history_previous_bytes(const struct history *history);
 /* Returns the number of the first record after `index`. Records have consecutive numbers. */
 uint64_t history_find(const struct history *history, uint64_t index);
 /* Finds a record by its number. Returns false if there is no record with this number yet. */
-bool history_get(const struct history *history, uint64_t number, struct history_record *out);
+bool history_read(const struct history *history, uint64_t number, struct history_record *out);
 /* Removes the first change from `changes`, and returns it in `out`. Returns false if `changes` is empty. */
 bool change_next(struct bytes *changes, struct change *out);
 /* Finds the entry that a change of the command at `index` has replaced. Its versions are 0 if the key did not exist.

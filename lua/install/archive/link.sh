@@ -29,8 +29,5 @@ for word; do
   esac
 done
 
-# C modules of Lua need the functions of Lua. The other libraries stay private, so that a module that loads the
-# system's OpenSSL does not get a mixture of two versions.
-private=$(basename -a "${archives[@]}" | grep -Ev '^liblua[-.0-9]*\.a$' | paste -sd :)
-"${command[@]}" "-Wl,--exclude-libs,$private" -Wl,--start-group "${archives[@]}" -Wl,--end-group -lm >&2
+"${command[@]}" -Wl,--start-group "${archives[@]}" -Wl,--end-group -lm >&2
 printf '%s\n' "${archives[@]}" | sort -u

@@ -74,7 +74,7 @@ void watchers_wake_all(const struct httpapi *api) {
 static bool wake_for_changes(struct watchers *watchers, const struct history *history) {
   struct history_record record;
   uint64_t count = 0;
-  for (uint64_t number = history_find(history, watchers->woken_index); history_get(history, number, &record);
+  for (uint64_t number = history_find(history, watchers->woken_index); history_read(history, number, &record);
        number++) {
     struct bytes rest =
         bytes_make(record.changes.data + watchers->woken_bytes, record.changes.len - watchers->woken_bytes);
@@ -241,7 +241,7 @@ bool watch_walk_begin(struct watch_walk *walk, struct watcher *watcher) {
 }
 
 bool watch_walk_next_record(struct watch_walk *walk) {
-  if (history_get(walk->history, walk->next_number++, &walk->record)) return true;
+  if (history_read(walk->history, walk->next_number++, &walk->record)) return true;
   watch_skip_history(walk->watcher);
   return false;
 }

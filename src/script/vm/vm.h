@@ -25,7 +25,6 @@ struct script_vm {
   /* task.c */
   struct list tasks;       /* every task that has not ended */
   struct list ready;       /* tasks that can continue, in order */
-  struct list unclaimed;   /* failed tasks that were not joined yet */
   struct list pendings;    /* every pending operation */
   struct task *current;    /* the running task; NULL outside tasks */
   lua_State *running;      /* the Lua state that runs the loop and resumes the tasks */
@@ -75,5 +74,7 @@ void preload_install(lua_State *L);
 void preload_load_ahead(lua_State *L);
 /* Called from Lua with a module name. Returns the text of that embedded module; nil if it is missing or compiled. */
 int preload_text(lua_State *L);
+/* Makes the C modules that `require` loads prefer their own functions to those of the program's libraries. */
+void c_modules_install(lua_State *L);
 
 #endif

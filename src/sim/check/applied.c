@@ -144,7 +144,7 @@ void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, co
                        struct hash128 keys_digest, uint64_t time_ms) {
   if (sim_check_is_over(check)) return;
   struct history_record record;
-  bool has_changes = history_get(history, history_find(history, index - 1), &record) && record.index == index;
+  bool has_changes = history_read(history, history_find(history, index - 1), &record) && record.index == index;
   struct bytes changes = has_changes ? record.changes : bytes_make(NULL, 0);
   uint64_t hash = hash64_of(changes, time_ms);
   if (index <= check->changes_last) {

@@ -5,6 +5,8 @@
  *   resume(co, ...)                  a faster coroutine.resume, for the tasks of a simulation (task_resume_unhooked)
  *   waker([timeout_ms]) -> waker     waker:await() waits until waker:wake() is called, and returns true; or returns
  *                                    false after the timeout
+ *   real_yield()                     a yield that no host replaces
+ *   list_failures(list)              collects the errors that nobody has joined (task_list_failures)
  *   wait_interrupt()                 waits for SIGINT, which then does not end the program
  *
  * In a simulation, a host can replace spawn, sleep, yield, now_ms and waker (script_call_hosted). */
@@ -181,9 +183,11 @@ int luaopen_kvserver_loop(lua_State *L) {
   static const luaL_Reg functions[] = {{"spawn", loop_spawn},
                                        {"sleep", loop_sleep},
                                        {"yield", loop_yield},
+                                       {"real_yield", task_yield},
                                        {"now_ms", loop_now_ms},
                                        {"waker", loop_waker},
                                        {"wait_interrupt", loop_wait_interrupt},
+                                       {"list_failures", task_list_failures},
                                        {"resume", task_resume_unhooked},
                                        {NULL, NULL}};
   create_waker_metatable(L);

@@ -25,7 +25,7 @@ int lua_history_push(lua_State *L, const struct history *history, uint64_t after
   struct history_record record;
   uint64_t first = history_find(history, after);
   lua_newtable(L);
-  for (uint64_t number = first; history_get(history, number, &record); number++) {
+  for (uint64_t number = first; history_read(history, number, &record); number++) {
     struct change change;
     lua_newtable(L);
     lua_set_integer(L, "index", record.index);
