@@ -6,8 +6,9 @@
 --     kept:load("return x", "=console", _G)()   --> 1
 --
 -- A statement gets an ending that creates a closure for each of its variables. Later statements share the upvalues of
--- these closures, so a variable stays the same one for the functions that use it. Patterns only propose names and
--- positions; Lua's compiler decides about each of them.
+-- these closures, so a variable stays the same one for the functions that use it. The tokens only propose names;
+-- Lua's compiler decides about each of them.
+local tokens = require "kvserver.base.tokens"
 local values = require "kvserver.base.values"
 
 local M = {}
@@ -31,12 +32,10 @@ end
 
 -- Splits a chunk before its final `return`, which no statement may follow.
 local function split_at_return(code)
-  if compiles(code .. "\ndo end") then return code .. "\n", "" end
-  for at in code:gmatch "()%f[%w_]return%f[^%w_]" do
-    local head <const> = code:sub(1, at - 1)
-    if compiles(head) and not compiles(head .. "return\ndo end") then return head, code:sub(at) end
+  for word, at, depth in tokens.each(code:find("return", 1, true) and code or "") do
+    if word == "return" and depth == 0 then return code:sub(1, at - 1), code:sub(at) end
   end
-  return code .. "\n", "" -- the chunk ends in a label
+  return code .. "\n", ""
 end
 
 -- Returns whether a chunk declares a variable in its outermost block. Only a global name depends on _ENV. So a function
@@ -52,12 +51,10 @@ end
 
 -- Returns the set of the variables in the outermost block of a chunk.
 local function declared_in(code)
-  local candidates <const> = {}
-  local uncommented <const> = code:gsub("%-%-%[(=*)%[.-%]%1%]", " "):gsub("%-%-[^\n]*", "")
-  for _, text in ipairs { code, uncommented } do -- a comment can interrupt a list of names
-    for words in text:gmatch "%f[%w_]local(%s[%w_%s,<>]*)" do
-      for name in words:gmatch(NAME) do candidates[name] = true end
-    end
+  local candidates <const>, is_in_list = {}, false
+  for word, _, depth in tokens.each(code:find("local", 1, true) and code or "") do
+    if is_in_list and word:find "^[%a_]" then candidates[word] = true end
+    is_in_list = word == "local" and depth == 0 or is_in_list and word:find "^[%w_,<>]" ~= nil
   end
   candidates._ENV = nil
   for name in pairs(candidates) do candidates[name] = declares(code, name) or nil end

@@ -2,6 +2,8 @@
 -- dashes with such characters, so a user who pastes a command cannot see what is wrong with it.
 --
 --     lookalikes.hint "\u{2013}id"   --> " (this has a typographic dash, U+2013; type - or -- instead)"
+local tokens = require "kvserver.base.tokens"
+
 local M = {}
 
 local MULTI_BYTE <const> = "[\xC2-\xF4][\x80-\xBF]+"
@@ -68,18 +70,17 @@ function M.is_stray(word)
 end
 
 -- Returns the hint for a syntax error. Lua's message has only the first byte of a character, and the same line can have
--- valid ones in strings. So this function looks for the character at which the error appears.
-local function syntax_hint(code, name, why)
-  local unfinished <const> = why:match "unfinished string near (.*)$"
+-- valid ones in strings. So this function looks for the first one outside the strings and comments.
+local function syntax_hint(code, why)
+  local unfinished = why:match "unfinished string near (.*)$"
   if unfinished then
-    local quote <const> = (unfinished == "<eof>" and code:match "[^\n]*$" or unfinished):match "\xE2\x80[\x98-\x9F]"
+    if unfinished == "<eof>" then unfinished = code:match "^.*\n(.*)" or code end
+    local quote <const> = unfinished:match "\xE2\x80[\x98-\x9F]"
     return quote and hint_for(quote)
   end
-  local line <const>, from = why:match ":(%d+): [^\n]* near '<\\%d+>'$", 1
-  if not line then return nil end
-  for _ = 2, tonumber(line) do from = code:match("\n()", from) or from end
-  for character, after in code:match("[^\n]*", from):gmatch("(" .. MULTI_BYTE .. ")()") do
-    if select(2, load(code:sub(1, from + after - 2), name, "t")) == why then return hint_for(character) end
+  if not why:find " near '<\\%d+>'$" then return nil end
+  for word, at in tokens.each(code) do
+    if word:find "^[%c\x80-\xFF]" then return hint_for(code:match("^" .. MULTI_BYTE, at)) end
   end
 end
 
@@ -91,7 +92,7 @@ end
 function M.load(code, name, ...)
   local chunk <const>, why = load(code, name, ...)
   if chunk then return chunk end
-  return nil, why .. (syntax_hint(code, name, why) or "")
+  return nil, why .. (syntax_hint(code, why) or "")
 end
 
 return M

@@ -4,9 +4,20 @@
 --     statement.run(statement.compile("1 + 1", "=console", 1, _G))      --> { n = 1, 2 }
 local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
+local tokens = require "kvserver.base.tokens"
 local types = require "kvserver.types"
 
 local M = {}
+
+local SHORT_BYTES <const> = 2048 -- a statement up to this length is compiled after each of its lines
+local OFFSET_LINES <const> = 1000 -- see M.compile
+
+local function is_empty(code)
+  for word in tokens.each(code) do
+    if word ~= ";" then return false end
+  end
+  return true
+end
 
 -- Returns whether a syntax error means that the statement continues on the next line. A string without a closing quote
 -- cannot continue on the next line.
@@ -25,7 +36,7 @@ function M.state(text)
   local code <const> = text:gsub("^%s*=", "return ", 1)
   local expression <const>, why_expression = load("return " .. code, "=", "t")
   local chunk <const>, why = load(code, "=", "t")
-  if chunk and not code:gsub("%-%-%[(=*)%[.-%]%1%]", ""):gsub("%-%-[^\n]*", ""):find "[^%s;]" then return "empty" end
+  if chunk and is_empty(code) then return "empty" end
   if expression or chunk then return "complete" end
   return (is_incomplete(why) or is_incomplete(why_expression)) and "incomplete" or "complete"
 end
@@ -41,9 +52,44 @@ end
 -- @tparam string text
 -- @treturn ?string
 function M.bare_name(text)
-  local name <const>, rest = text:match "^%s*=?%s*([%a_][%w_.]*)[%s;]*(.*)$"
+  local name <const>, rest = text:gsub("^%s*=", "", 1):match "^%s*([%a_][%w_.]*)[%s;]*(.*)$"
   local is_bare <const> = name and (rest == "" or rest:find "^%-%-%s[^\n]*$") and not name:find("..", 1, true)
   return is_bare and load(name .. "()") and name or nil
+end
+
+-- Returns whether the newest line can be the last one of a statement. `lines` also is the state of tokens.each.
+local function can_end(lines)
+  local last
+  for i = lines.scanned + 1, #lines do
+    last = ""
+    for word in tokens.each(lines[i], lines) do last = word end
+  end
+  lines.scanned = #lines
+  return lines.depth == 0 and not lines.unfinished and (last:find '^[%w_")%]};:]' or last == "...")
+end
+
+--- Creates a function that joins lines into statements.
+--
+-- To compile a long statement after each line would take quadratic time. So this happens only if the line can be its
+-- last one, or if its length has doubled, which finds a syntax error.
+-- @tparam[opt] function state_of replaces M.state
+-- @treturn function takes a line, and returns the state of the statement and, unless it is incomplete, its text.
+-- Without a line, it ends an incomplete statement, and returns nil and its text
+function M.joiner(state_of)
+  local open
+  return function(line)
+    if not line and not open then return nil end
+    local self <const> = open or { bytes = 0, checked_bytes = 0, scanned = 0 }
+    self[#self + 1], self.bytes, open = line, self.bytes + #(line or "") + 1, self
+    local is_due <const> = not line or self.bytes <= SHORT_BYTES or self.bytes >= 2 * self.checked_bytes
+    if not is_due and not can_end(self) then return "incomplete" end
+    local text <const> = table.concat(self, "\n")
+    local state <const> = line and (state_of or M.state)(text)
+    self.checked_bytes = self.bytes
+    if state == "incomplete" then return state end
+    open = nil
+    return state, text
+  end
 end
 
 --- Splits a pasted text into statements. If the whole text is valid Lua, it is a single statement.
@@ -52,14 +98,12 @@ end
 function M.split(text)
   local code <const> = text:gsub("^%s*=", "return ", 1)
   if not M.is_backslash(text) and (load(code, "=", "t") or load("return " .. code, "=", "t")) then return { text } end
-  local statements <const>, open = {}, nil
+  local statements <const>, join <const> = {}, M.joiner()
   for line in (text .. "\n"):gmatch "([^\n]*)\n" do
-    open = open and open .. "\n" .. line or line
-    local state <const> = M.state(open)
-    if state == "complete" then statements[#statements + 1] = open end
-    if state ~= "incomplete" then open = nil end
+    local state <const>, joined <const> = join(line)
+    if state == "complete" then statements[#statements + 1] = joined end
   end
-  statements[#statements + 1] = open
+  statements[#statements + 1] = select(2, join())
   return statements
 end
 
@@ -68,6 +112,9 @@ local function pass(...)
 end
 
 --- Compiles a statement or an expression. An expression can begin with `=`.
+--
+-- Empty lines before the code give it its line numbers. So that a long input needs only few of them, the chunk name
+-- takes the thousands, as in "stdin+3000:14:". `with_line_numbers` adds the two numbers.
 -- @tparam string code
 -- @tparam string name the chunk name for error messages, as in load
 -- @tparam integer line the number of the first line of the code
@@ -80,7 +127,8 @@ function M.compile(code, name, line, environment, kept)
     if chunk and kept then return kept:load(text, name, environment) end
     return chunk, why
   end
-  code = ("\n"):rep(line - 1) .. code:gsub("^%s*=", "", 1)
+  if line > OFFSET_LINES then name = ("%s+%d"):format(name, (line - 1) // OFFSET_LINES * OFFSET_LINES) end
+  code = ("\n"):rep((line - 1) % OFFSET_LINES) .. code:gsub("^%s*=", "", 1)
   if load("return " .. code, name, "t", environment) then
     -- Compiles the expression as the argument of a call. A plain `return f()` would be a tail call, so errors in f
     -- would not report the position of the statement.
@@ -95,6 +143,15 @@ function M.compile(code, name, line, environment, kept)
   -- As a statement, `1 + x` fails at once. Only as an expression does it reach a typographic character.
   local why_expression <const> = select(2, lookalikes.load("return " .. code, name, "t"))
   return nil, not lookalikes.is_explained(why) and lookalikes.is_explained(why_expression) and why_expression or why
+end
+
+--- Returns a message about a statement of `compile` with the true line numbers.
+-- @tparam string message
+-- @treturn string
+function M.with_line_numbers(message)
+  local offset <const> = tonumber(message:match "^stdin%+(%d+000):") or 0
+  return (message:gsub("stdin%+(%d+000):(%d+)", function(base, line) return ("stdin:%d"):format(base + line) end)
+    :gsub(" at line (%d%d?%d?%d?%d?)%) near ", function(line) return (" at line %d) near "):format(offset + line) end))
 end
 
 -- Returns the stack trace of the user's code, without the frames of kvserver. Returns nil if only one frame remains,
@@ -143,7 +200,8 @@ end
 -- @tparam string message such as "attempt to call a nil value (field 'list')"
 -- @treturn ?table action ("call"), type ("nil"), scope ("field") and name ("list"); nil for other errors
 function M.read_error(message)
-  local action, kind, scope, name = message:match "attempt to ([%a ]-) an? (%a+) value %((%a+) '([^']+)'%)"
+  local action, kind, scope, name = message:sub(1, SHORT_BYTES)
+    :match "attempt to ([%a ]-) an? (%a+) value %((%a+) '([^']+)'%)"
   return action and { action = action, type = kind, scope = scope, name = name }
 end
 
@@ -159,7 +217,7 @@ function M.hint(message, code, environment)
   if misuse.scope == "global" then
     near = types.nearest(name, names_of(environment))
   else -- the message names only the field, so the name of its table must be found in the code
-    for owner in code:gmatch("([%a_][%w_]*)%s*[.:]%s*" .. name:gsub("%W", "%%%0") .. "%f[^%w_]") do
+    for owner in code:gmatch("%f[%w_]([%a_][%w_]*)%s*[.:]%s*" .. name:gsub("%W", "%%%0") .. "%f[^%w_]") do
       local field <const> = types.nearest(name, names_of(environment[owner]))
       near = near or field and owner .. "." .. field
     end

@@ -11,6 +11,7 @@ local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
 local sessions = require "kvserver.tools.console.session"
 local terminal = require "kvserver.tools.console.terminal"
+local statement = require "kvserver.base.statement"
 local uv = require "luv"
 local version = require "kvserver.version"
 
@@ -38,16 +39,16 @@ end
 -- Reads statements from standard input. Calls `run` with each statement and the number of its first line, until `run`
 -- returns false.
 local function each_statement(session, run)
-  local input <const>, number = lines.open_stdin(), 0
-  local text, first
+  local input <const>, number, first = lines.open_stdin(), 0, 1
+  local join <const> = statement.joiner(function(text) return session:state(text) end)
   for line in input.next, input do
     number = number + 1
-    first, text = text and first or number, text and text .. "\n" .. line or line
-    local state <const> = session:state(text)
+    local state <const>, text <const> = join(line)
     if state == "complete" and not run(text, first) then return end
-    if state ~= "incomplete" then text = nil end
+    if text then first = number + 1 end
   end
-  if text then run(text, first) end -- runs an incomplete last statement, so that its syntax error is reported
+  local _, rest <const> = join()
+  if rest then run(rest, first) end -- runs an incomplete last statement, so that its syntax error is reported
 end
 
 -- The words on the command line are only data for scripts and statements. A user who takes them for a command must

@@ -138,7 +138,7 @@ local FOREIGN <const> = {
 function M.synonym(session, text)
   local foreign <const> = FOREIGN[text:match "^%s*(%S+)%s*$"]
   if foreign then return foreign end
-  local word <const>, rest = text:match "^%s*(%a+)%s*(.-)[%s;]*$"
+  local word <const>, rest = (text:match "^.*[^%s;]" or ""):match "^%s*(%a+)%s*(.*)$"
   if word == "help" and rest:find "^[%w_.]*$" and type(session.environment.help) == "function" then
     return "\\help " .. rest
   end
@@ -159,7 +159,7 @@ function M.run(session, text, name, line)
     return session:evaluate(text, name, line)
   end
   local ok <const>, outcome = pcall(function()
-    local row <const>, rest = find(text:match "^%s*(.-)%s*$")
+    local row <const>, rest = find(text:match "^%s*(.*%S)")
     if rest ~= "" and not row.argument then error(("%s: expected no argument, got %s"):format(row.name, rest), 0) end
     return row.run(session, rest)
   end)

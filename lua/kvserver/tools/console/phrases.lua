@@ -106,14 +106,14 @@ end
 
 -- Splits a line as a shell does, but without escapes. The dots in the first word separate words, too.
 local function words_of(line)
-  local first <const>, rest = line:match "^%s*([%a_][%w_.:-]*)(.*)$"
+  local first <const>, at = line:match "^%s*([%a_][%w_.:-]*)()"
   if not first then return {} end
   local words <const> = {}
   for word in first:gmatch "[^.:]+" do words[#words + 1] = word end
-  while rest:find "%S" do
-    local _, word, after = rest:match "^%s*([\"'])(.-)%1(.*)$"
-    if not word then word, after = rest:match "^%s*(%S+)(.*)$" end
-    words[#words + 1], rest = word, after
+  while line:find("%S", at) do
+    local _, word, after = line:match("^%s*([\"'])(.-)%1()", at)
+    if not word then word, after = line:match("^%s*(%S+)()", at) end
+    words[#words + 1], at = word, after
   end
   return words
 end

@@ -135,7 +135,7 @@ local function add_row(lines, columns, i, style)
   for n = 1, height do
     local cells <const> = {}
     for at, column in ipairs(columns) do cells[at] = pad(column[i][n] or "", column.width, column.right) end
-    local line <const> = (" " .. table.concat(cells, " | ")):gsub(" +$", "")
+    local line <const> = (" " .. table.concat(cells, " | ")):match "^.*[^ ]" or ""
     lines[#lines + 1] = i == 0 and style.colour and BOLD .. line .. NORMAL or line
   end
 end

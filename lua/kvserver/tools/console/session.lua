@@ -97,6 +97,8 @@ end
 --- Prints an error.
 -- @tparam table failure `message`; optional: `kind`, `err_code`, `traceback`, `hint`
 function Session:complain(failure)
+  failure.message = statement.with_line_numbers(failure.message)
+  failure.traceback = failure.traceback and statement.with_line_numbers(failure.traceback)
   local text
   if self.style.format == "json" and failure.kind then
     local object <const> = { ok = false }

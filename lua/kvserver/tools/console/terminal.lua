@@ -56,26 +56,29 @@ end
 
 -- Only the last statement of a pasted text can need more lines. As one chunk, a text that ends in an expression would
 -- look like the beginning of an assignment.
-local function is_incomplete(session, text)
-  if session:state(text) ~= "incomplete" then return false end
+local function state_of(session, text, is_pasted)
+  local state <const> = session:state(text)
+  if state ~= "incomplete" or not is_pasted then return state end
   local statements <const> = statement.split(text)
-  return session:state(statements[#statements]) == "incomplete"
+  return session:state(statements[#statements])
 end
 
 -- Reads the next statement. A blank line or `;;` ends an incomplete statement. After Ctrl-C or at the end of the input,
 -- returns nil and a reason, as read_line does.
 local function read_statement(self)
-  local text
+  local is_pasted = false
+  local join <const> = statement.joiner(function(text) return state_of(self.session, text, is_pasted) end)
+  self.continues = false
   while true do
     local about <const> = self.session.node.about
-    self.continues = text ~= nil
-    local line <const>, why = read_line(self, not text and prompt_of(self)
+    local line <const>, why = read_line(self, not self.continues and prompt_of(self)
       or (" "):rep(math.max(0, #tostring(about.id) + #tostring(about.role) - 1)) .. "..> ")
     if not line then return nil, why end
-    local is_blank <const> = text ~= nil and line:find "^%s*$" ~= nil
-    text = text and text .. "\n" .. line or line
-    local forced <const> = text:match "^(.*);;%s*$"
-    if forced or is_blank or not is_incomplete(self.session, text) then return forced or text end
+    is_pasted = is_pasted or line:find "\n" ~= nil
+    local forced <const> = line:match "^(.*);;%s*$" or self.continues and line:match "^%s*$"
+    local _, text <const> = join(forced or line)
+    if text or forced then return text or select(2, join()) end
+    self.continues = true
   end
 end
 
