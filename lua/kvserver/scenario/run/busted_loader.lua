@@ -3,8 +3,10 @@
 --   * A folder without specs stands for its scenario files.
 --   * `require` finds the modules beside a file that declares scenarios, and `arg[0]` is the scenario file.
 --   * An error gets the hint of kvserver.base.mistake, also before the first scenario or cluster of a file.
+--   * A failed task makes its test an error (kvserver.scenario.run.busted_tasks).
 --
 -- The command line loads this module when a script requires busted's loader, which is before any spec runs.
+local busted_tasks = require "kvserver.scenario.run.busted_tasks"
 local mistake = require "kvserver.base.mistake"
 local scenario_files = require "kvserver.scenario.run.scenario_files"
 local script_file = require "kvserver.base.script_file"
@@ -62,6 +64,7 @@ function M.load(name)
     local load_files <const>, load_file <const>, find_files <const> = new_loader(core, ...)
     follow_files(core)
     add_hints(core)
+    busted_tasks.attach(core)
     return function(roots, patterns, options)
       local all <const> = {}
       for _, root in ipairs(roots) do

@@ -73,6 +73,7 @@ end
 
 local function numbering_setmetatable(object, metatable)
   if current and type(object) == "table" then number_of(object) end
+  if getmetatable(object) then reveal(object) end
   return guarded("setmetatable", setmetatable, object, metatable)
 end
 

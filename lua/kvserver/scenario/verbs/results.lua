@@ -6,6 +6,7 @@
 -- response or a check tells what has become of the request. A refusal, such as that of a cas or an HTTP error, counts
 -- as a failure only if the scenario takes it for true and reads nothing of it. An unread failure that was given to
 -- `assert` fails the run. This happens only at its end, because the scenario may still read the outcome.
+-- The client of c:connect serves the user's modules, so only its server errors count, and only after an `assert`.
 --
 --     local result = results.watch(cluster, { ok = false, outcome = "fail", err_code = "connect" },
 --       "get k has failed", { op = "get", key = "k" })
@@ -17,6 +18,7 @@ local M = {}
 local next <const>, setmetatable <const> = next, setmetatable -- the sandbox has slower ones
 local running <const> = coroutine.running
 
+local SERVER_ERROR <const> = 500
 local TELLING <const> = {
   ok = true, outcome = true, err_code = true, err_msg = true, status = true, attempts = true, body = true,
   headers = true,
@@ -24,7 +26,8 @@ local TELLING <const> = {
 
 -- An unread result -> its note: `hidden` (the fields), `misread` (the name of an absent field that was read), and for a
 -- failure `text`, `request`, `cluster`, `place`, `number`, `is_refusal`, `is_tested` (it was taken for true),
--- `asserted_at` (a trace), `is_expected` and `set` (the unread failures that it belongs to).
+-- `asserted_at` (a trace), `is_expected` and `set` (the unread failures that it belongs to). A server error of
+-- c:connect has `thread` instead of a request, and no set until it is asserted.
 local notes <const> = setmetatable({}, { __mode = "k" })
 -- A coroutine -> "load", "background", or the unread failures of the condition that it evaluates.
 local scopes <const> = setmetatable({}, { __mode = "k" })
@@ -76,7 +79,7 @@ function Unread:__index(name)
     note.misread = name
     if note.is_refusal then
       note.set[note] = nil
-    elseif note.set then
+    elseif note.request and note.set then
       local request <const> = name_of(note.request)
       misread[request] = misread[request] or setmetatable({}, { __mode = "k" })
       misread[request][note] = true
@@ -137,6 +140,18 @@ local function unread_of(cluster)
   return set
 end
 
+-- Hides the telling fields of a result. Returns its note.
+local function hide(cluster, result, failure)
+  local note <const>, trace <const> = { hidden = {} }, failure and mistake.trace()
+  for name in next, TELLING do note.hidden[name], result[name] = result[name], nil end
+  notes[setmetatable(result, Unread)] = note
+  if not failure then return note end
+  count = count + 1
+  note.text = (trace[1] and ("%s:%d: "):format(trace[1].file, trace[1].line) or "") .. failure
+  note.cluster, note.place, note.number = cluster, place_of(trace), count
+  return note, trace
+end
+
 --- Prepares the result of a request for the scenario.
 -- @tparam table cluster
 -- @tparam table result a result of a client, or a response of n:http
@@ -146,20 +161,42 @@ end
 function M.watch(cluster, result, failure, request)
   local scope <const> = scopes[running()]
   if scope == "load" then return result end
-  local note <const> = { hidden = {}, request = request }
-  for name in next, TELLING do note.hidden[name], result[name] = result[name], nil end
+  local note <const>, trace <const> = hide(cluster, result, failure)
+  note.request = request
   if failure then
-    local trace <const> = mistake.trace()
-    note.text = (trace[1] and ("%s:%d: "):format(trace[1].file, trace[1].line) or "") .. failure
     note.is_refusal = not request or note.hidden.outcome == "ok"
     note.is_tested = request and source.is_tested(trace, request.op) -- `if n:http(...)` asks whether a node responds
-    count, note.cluster, note.place = count + 1, cluster, place_of(trace)
-    note.set, note.number = type(scope) == "table" and scope or unread_of(cluster), count
+    note.set = type(scope) == "table" and scope or unread_of(cluster)
     note.set[note], note.is_expected = note.is_tested or not note.is_refusal or nil, scope == "background"
     for _, attempt in ipairs(note.hidden.attempts or {}) do note.is_expected = note.is_expected or attempt.fault end
   end
-  notes[result] = note
-  return setmetatable(result, Unread)
+  return result
+end
+
+--- Prepares the results of a method of c:connect's client for the user's code, and returns them.
+-- @tparam table cluster
+-- @tparam string name the name of the method
+-- @param ... its results
+function M.watch_server_error(cluster, name, ...)
+  local result <const> = ...
+  local status <const> = type(result) == "table" and rawget(result, "status")
+  if math.type(status) and status >= SERVER_ERROR then
+    local code <const> = result.err_code and (" (%s)"):format(result.err_code) or ""
+    hide(cluster, result, ("%s: the result is %d%s"):format(name, status, code)).thread = running()
+  end
+  return ...
+end
+
+--- Returns a function that excuses the server errors which the calling task gets from now on, because it is polling.
+-- @tparam table cluster
+-- @treturn function
+function M.begin_poll(cluster)
+  local since <const> = count
+  return function()
+    for note in next, cluster.unread or {} do
+      if note.thread == running() and note.number > since then note.set[note] = nil end
+    end
+  end
 end
 
 --- Notes that the scenario has taken a value for true, or has returned it as its verdict.
@@ -176,6 +213,11 @@ end
 function M.note_asserted(result)
   local note <const> = notes[result]
   if not note then return end
+  if note.thread then
+    note.set, note.is_tested = unread_of(note.cluster), true
+    note.set[note] = true
+    return
+  end
   M.note_tested(result)
   -- The copy lacks the coroutine, because busted can write an error as JSON.
   if not note.is_refusal then note.asserted_at = { table.unpack(mistake.trace()) } end
@@ -204,7 +246,7 @@ end
 
 local function end_evaluation(set, ok, holds, why)
   local note <const> = ok and notes[holds]
-  if note then
+  if note and not note.thread then
     M.reveal(holds)
     holds, why = false, note.text or ("the result is %s"):format(holds.outcome)
   end
