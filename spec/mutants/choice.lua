@@ -18,7 +18,7 @@ end
 -- @treturn {table,...}
 function M.all()
   local bugs <const> = {}
-  for _, name in ipairs { "list", "syncs", "scenarios", "milestones", "external", "power" } do
+  for _, name in ipairs { "list", "syncs", "scenarios", "milestones", "external", "power", "verdicts" } do
     local list <const> = require("spec.mutants." .. name)
     table.move(list, 1, #list, #bugs + 1, bugs)
   end

@@ -2,10 +2,10 @@
 --
 --     make mutants ARGS="[--only NAME,...] [--tenth COMMIT] [--seeds N] [--jobs N] [--record] [--no-clean-run]"
 --
--- The bugs are in list.lua, syncs.lua, scenarios.lua, milestones.lua, external.lua and power.lua. Each bug names the
--- test that must find it (trials.lua). The unchanged source must pass all these tests. The source tree is not changed:
--- only the files with the bug are compiled, and linked with the other objects of the build. make passes its commands in
--- MUTANTS_COMPILE and MUTANTS_LINK. search.lua chooses the seeds.
+-- The bugs are in list.lua, syncs.lua, scenarios.lua, milestones.lua, external.lua, power.lua and verdicts.lua. Each
+-- bug names the test that must find it (trials.lua). The unchanged source must pass all these tests. The source tree is
+-- not changed: only the files with the bug are compiled, and linked with the other objects of the build. make passes
+-- its commands in MUTANTS_COMPILE and MUTANTS_LINK. search.lua chooses the seeds.
 --
 -- Prints a line for each bug as soon as its result is known. The exit code is 1 if a bug was not found as expected, or
 -- if the unchanged source failed a test.

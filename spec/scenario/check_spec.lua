@@ -142,6 +142,11 @@ describe("check.exactly_once for a cas", function()
       "read: get k by c2")
   end)
 
+  it("reports two concurrent cas that have both replaced the same value", function()
+    has(explanation(check.exactly_once, history(cas(10, true), cas(12, true, { client = "c2", value = "c" }))),
+      "cas k: a -> c replaced a value that another cas replaced, too")
+  end)
+
   it("ignores other keys, stale reads, and a cas with an unknown outcome", function()
     check.exactly_once(history(cas(10, nil, { outcome = "unknown" }), op("c2", "get", "k", 20, 25, { saw = "b" })))
     check.exactly_once(history(cas(10, true), op("c2", "get", "l", 20, 25, { saw = "a" })))

@@ -269,6 +269,24 @@ describe("a client in a scenario", function()
     end)
   end)
 
+  it("keeps an asynchronous write unknown if only the entry of its retry is replaced", function()
+    in_cluster(function(c, leader)
+      local client = c:client { via = leader }
+      c:fault { kind = "lose_response" }
+      kv.spawn(function()
+        kv.sleep "15ms" -- the first attempt is committed, and the client has not retried yet
+        c.net:isolate(leader)
+      end)
+      local written = client:put("k", "v", { mode = "async" })
+      local successor = c:wait_leader { among = c:others(leader) }
+      assert.equal("v", c:client({ via = successor }):get("k").value)
+      c.net:heal()
+      c:wait_converged()
+      local result = client:outcome(written)
+      assert.same({ "unknown", "not_leader", "unknown" }, { result.outcome, result.err_code, c.history[1].outcome })
+    end)
+  end)
+
   it("rejects an unknown mode, and a request for the result of a synchronous write", function()
     in_cluster(function(c)
       local client = c:client()

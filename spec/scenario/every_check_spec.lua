@@ -42,6 +42,10 @@ local CASES <const> = {
     { "fail", "not linearizable", function(c) put(c, "a") tamper(c, "PUT", "b") get(c) end },
     { "undecided", "the history is empty", function() end },
     { "undecided", "the history has no read", function(c) put(c, "a") end },
+    { "undecided", "the history has no read", function(c) -- this delete does not tell whether k has existed
+      put(c, "a")
+      c:client():delete_prefix "k"
+    end },
     { "undecided", "all reads are stale", function(c) put(c, "a") get(c, { read = "stale" }) end },
     { "undecided", "no read got a response", function(c) put(c, "a") lose_quorum(c) get(c) end },
     { "undecided", "no read is about a key that the check can judge", function(c) c:client():add "k" get(c) end },
@@ -134,6 +138,10 @@ local CASES <const> = {
       put(c, "a")
       put(c, "b")
       kv.sleep "3s"
+      check.no_acked_write_lost(c.history)
+    end },
+    { "fail", "at least two responses", function(c) -- nor do their responses count
+      put(c, "a")
       check.no_acked_write_lost(c.history)
     end },
   },

@@ -87,6 +87,15 @@ describe("a load", function()
     expect("undecided", "no request of the load got a response", fail_all)
     expect("pass", "0 answered", function(c) assert.equal(0, fail_all(c):stats().ok) end)
   end)
+
+  it("is undecided if only another client has got a response", function()
+    expect("undecided", "no request of the load got a response", function(c)
+      assert.is_true(c:client():put("k", "v").ok)
+      c:stop()
+      c:load { clients = 1, timeout = "100ms" }
+      kv.sleep "300ms"
+    end, { nodes = 1 })
+  end)
 end)
 
 describe("a fault that lasts", function()
@@ -195,6 +204,43 @@ describe("a condition", function()
     expect("fail", "returned a function", function(c)
       kv.eventually("two", "1s", function() return observer.watch(c).two_leaders end)
     end)
+  end)
+
+  it("is not proven by the assertions of another task", function()
+    expect("fail", "has reached no assertion", function(c)
+      kv.spawn(function()
+        while kv.sleep "5ms" do assert.is_table(c) end
+      end)
+      kv.eventually("n1 is down", "100ms", function()
+        kv.sleep "20ms"
+        if c:node(1):state() == "down" then assert.is_nil(c:leader()) end
+      end)
+    end, { nodes = 1 })
+  end)
+
+  it("is not proven by an assertion that has failed in an earlier evaluation", function()
+    expect("fail", "has reached no assertion", function()
+      local is_first = true
+      kv.eventually("it holds", "100ms", function()
+        if is_first then
+          is_first = false
+          assert.equal(1, 2)
+        end
+      end)
+    end, { nodes = 1 })
+  end)
+
+  it("stays undecided after a failed read has made it false, even if later failed reads do not", function()
+    expect("undecided", "has read its `value`", function(c)
+      local client <const>, is_needed = c:client { timeout = "50ms" }, true
+      assert.is_true(client:put("k", "v").ok)
+      kv.always("k exists while it is needed", function() return client:get("k").value == "v" or not is_needed end)
+      kv.sleep "50ms"
+      c:stop()
+      kv.sleep "200ms"
+      is_needed = false
+      kv.sleep "200ms"
+    end, { nodes = 1 })
   end)
 
   it("of observer.watch has watched the cluster, even if it is first called at the end", function()

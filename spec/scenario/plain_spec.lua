@@ -67,6 +67,15 @@ describe("a verdict", function()
     assert.matches("KVSERVER_STRICT: expected 0 or 1, got yes", busted(source, "yes").stdout)
   end)
 
+  it("blames an error of task.spawn that nobody has joined on only one test #long", function()
+    local source <const> = [[
+      local kv, task = require "kvserver.scenario", require "kvserver.task"
+      kv.cluster { nodes = 1 }
+      it("wrong", function() kv.spawn(function() task.spawn(error, "nobody joins") end) kv.sleep "1ms" end)
+      it("right", function() kv.sleep "1ms" end)]]
+    assert.matches("^not ok 1 .*nobody joins.*\nok 2 %- right\n1..2", busted(source, "0").stdout)
+  end)
+
   it("says that a condition has ended without a value", function()
     local function f() if kv.now() < 0 then return true end end
     expect("fail", "ended without returning a value", function() kv.eventually("it", "10ms", f) end)

@@ -59,6 +59,15 @@ describe("a seed", function()
       "--seed", "7").code)
   end)
 
+  it("fails a script with kv.cluster if a signal ends its process #long", function()
+    local done <const> = run(HEAD .. [[
+      local uv = require "luv"
+      kv.cluster { nodes = 1 }
+      uv.kill(uv.os_getpid(), "sigkill")]], "--seeds=1..2")
+    assert.equal(1, done.code)
+    assert.matches("^seed 1\nrun again: [^\n]* %-%-seed 1\n$", done.stdout)
+  end)
+
   it("reaches a simulator whose configuration has no seed", function()
     local done <const> = run(HEAD .. [[kv.scenario("s", { sim = function() return { nodes = 3 } end },
       function(c) assert.equal(7, c.world.config.seed) end)]], "--seed", "7")
@@ -100,8 +109,10 @@ describe("--strict", function()
     assert.equal(3, code(dir.path .. "/s.lua", "--strict"))
     assert.equal(3, code(dir.path .. "/s.lua", "--strict", "--seeds", "1..2"))
     assert.equal(3, code(dir.path, "--strict"))
-    dir:write("s.lua", undecided .. 'kv.scenario("t", { nodes = 1 }, error)')
-    assert.equal(1, code(dir.path .. "/s.lua", "--strict"))
+    dir:write("s.lua", undecided .. 'kv.scenario("t", { nodes = 1 }, function() error "no" end)')
+    local failed <const> = child.run({ "--script", dir.path .. "/s.lua", "--strict" }, nil, { TMPDIR = dir.path })
+    assert.matches("\n0 passed, 1 failed, 1 undecided", failed.stdout) -- a crash would have the same exit code
+    assert.equal(1, failed.code)
     dir:write("s.lua", HEAD .. "kv.cluster { nodes = 1 }:load()")
     assert.same({ 0, 3 }, { code(dir.path .. "/s.lua"), code(dir.path .. "/s.lua", "--strict") })
   end)

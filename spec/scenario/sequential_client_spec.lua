@@ -47,4 +47,14 @@ describe("the checks of a client that makes one call after the other", function(
       end)
     end)
   end
+
+  it("check.linearizable lets a key end with the first of several releases", function()
+    verdicts.expect("pass", "2 operations are linearizable", function(c)
+      local client <const> = c:client()
+      assert.is_true(client:release_lease(client:put("x", "1", { ttl = "10s" }).lease).ok)
+      assert.equal("not_found", client:get("x").err_code)
+      assert.is_true(client:release_lease(client:grant_lease(10000).lease).ok)
+      check.linearizable(c.history)
+    end, { nodes = 1 })
+  end)
 end)

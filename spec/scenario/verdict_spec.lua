@@ -75,6 +75,15 @@ describe("the failure of a scenario", function()
     assert.same({ "needless election" }, { result.rule, result.file })
   end)
 
+  it("is a violation in the simulator, even if no wait has raised it", function()
+    local result <const> = run("sim", function(c)
+      c.world.inner:expect "no_election"
+      c:leader():kill()
+      c.world.inner:run(5000) -- returns the violation, and raises no error
+    end, 3)
+    assert.same({ "fail", "needless election" }, { result.verdict, result.rule })
+  end)
+
   it("records the failed program, and the last operation of the task that failed", function()
     local _, records <const> = run("sim", function(c)
       c:client():put("mine", "1")
@@ -145,5 +154,15 @@ describe("the load of the simulator", function()
       if op.saw then assert.equal(op.key, written[op.saw]) end
     end
     assert.equal("k0", written[result.lines[#result.lines].text])
+  end)
+end)
+
+describe("an error that is a table", function()
+  it("fails a recorded run, even if its fields are no data", function()
+    local result <const> = execution.run("s", { nodes = 1 }, function(c)
+      error { failed = "lost", client = c:client(), to = c:node(1), rule = print }
+    end, { world = "sim", seed = 1, record = true })
+    local _ <close> = result.cluster
+    assert.same({ "fail", "lost" }, { result.verdict, result.why:match "lost$", result.rule })
   end)
 end)

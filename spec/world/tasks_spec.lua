@@ -69,6 +69,22 @@ describe("a failure in a scenario", function()
     assert.equal("first", why)
   end)
 
+  it("is still the first one when code outside the tasks waits", function()
+    local own <const> = tasks.new()
+    own:fail "first"
+    own:fail "second"
+    assert.has_error(function() own:sleep(LONG_MS) end, "first")
+  end)
+
+  it("ends no wait after `recover`, but the next failure does", function()
+    local own <const> = tasks.new()
+    own:fail "first"
+    own:recover()
+    assert.is_true((pcall(own.sleep, own, 1)))
+    own:fail "second"
+    assert.has_error(function() own:sleep(LONG_MS) end, "second")
+  end)
+
   it("contains the position of the error if a task raised an error", function()
     local own <const> = tasks.new()
     own:spawn(function() error "an error" end)
