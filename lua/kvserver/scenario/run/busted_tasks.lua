@@ -40,7 +40,7 @@ function M.attach(core)
   local publish <const>, held <const>, failed = core.publish, {}, {}
   loop.list_failures(failed)
   function core.publish(channel, ...)
-    if channel[1] == "test" and channel[2] == "end" then loop.real_yield() end -- lets the newest tasks begin
+    if channel[1] == "test" and channel[2] == "end" then loop.yield_to_ready() end -- lets the newest tasks begin
     if not OF_OUTPUT[channel[1]] or not (failed[1] or held[1]) then return publish(channel, ...) end
     local event <const> = table.pack(channel, ...)
     held[#held + 1], event.failures = event, {}

@@ -5,7 +5,7 @@
  *   resume(co, ...)                  a faster coroutine.resume, for the tasks of a simulation (task_resume_unhooked)
  *   waker([timeout_ms]) -> waker     waker:await() waits until waker:wake() is called, and returns true; or returns
  *                                    false after the timeout
- *   real_yield()                     a yield that no host replaces
+ *   yield_to_ready()                 yields if another task of the event loop is ready; no host replaces it
  *   list_failures(list)              collects the errors that nobody has joined (task_list_failures)
  *   wait_interrupt()                 waits for SIGINT, which then does not end the program
  *
@@ -142,6 +142,10 @@ static int loop_yield(lua_State *L) {
   return script_call_hosted(L, "yield", task_yield);
 }
 
+static int loop_yield_to_ready(lua_State *L) {
+  return list_empty(&script_vm_of(L)->ready) ? 0 : task_yield(L);
+}
+
 static int real_spawn(lua_State *L) {
   task_spawn(L, lua_gettop(L) - 1);
   return 1;
@@ -183,7 +187,7 @@ int luaopen_kvserver_loop(lua_State *L) {
   static const luaL_Reg functions[] = {{"spawn", loop_spawn},
                                        {"sleep", loop_sleep},
                                        {"yield", loop_yield},
-                                       {"real_yield", task_yield},
+                                       {"yield_to_ready", loop_yield_to_ready},
                                        {"now_ms", loop_now_ms},
                                        {"waker", loop_waker},
                                        {"wait_interrupt", loop_wait_interrupt},
