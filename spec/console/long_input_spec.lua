@@ -24,6 +24,8 @@ describe("a statement of many lines", function()
     ["a long string"] = { "s = [==[", "]] end } and more text, which is no code", "]==]" },
     ["a long comment"] = { "x = 1 + --[[", "it's no code ) but text of some length", "]] 2" },
     ["a function"] = { "function f()", "  if x then repeat y = 1 until true end", "end" },
+    ["a condition"] = { "x = y or", "  math.max(1000000000, 2000000000) or", "1." },
+    ["a block with a remark"] = { "do", "  x = math.max(1000000000, 2000000000)", "end --[[\n]]" },
     ["a sum"] = { "x = 0 +", "  math.max(1000000000, 2000000000) +", "1" },
   } do
     it("ends at its last line, and is compiled only a few times: " .. name, function()
@@ -52,16 +54,22 @@ describe("the tokens of Lua code", function()
 end)
 
 describe("the console", function()
-  local function console(input)
+  local function console(input, option)
     local node <close> = child.node { "--memory" }
-    return child.run({ "--console", node.address, "--keep-going" }, input)
+    return child.run({ "--console", node.address, option or "--keep-going" }, input)
   end
 
   it("names the right lines after thousands of others", function()
     local ended <const> = console("function early() error 'a' end" .. ("\n"):rep(2999)
-      .. "function late()\nerror 'b' end\nlate()\nearly()\nt = {\n1 2 }\n")
+      .. "function late()\nerror 'b' end\nlate()\nearly()\nt = {\n1 2 }\nbreak\n")
     assert.matches("stdin:3001: b\n.*stdin:3002:.*stdin:1: a\n", ended.stderr)
     assert.matches("stdin:3005: '}' expected (to close '{' at line 3004)", ended.stderr, 1, true)
+    assert.matches("break outside loop at line 3006", ended.stderr, 1, true)
+  end)
+
+  it("reports an error in a long statement that the end of the input cuts off, also at the prompt", function()
+    local ended <const> = console("do\n" .. ("x = 1\n"):rep(400) .. "x = = 1\n", "-i")
+    assert.matches("unexpected symbol near '='", ended.stderr, 1, true)
   end)
 
   it("reads lines of a million bytes #long", function()

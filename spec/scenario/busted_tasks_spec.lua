@@ -1,5 +1,6 @@
 -- Tests what busted reports if a task of the event loop fails.
 local directory = require "spec.support.directory"
+local json = require "kvserver.json"
 local process = require "kvserver.process"
 local uv = require "luv"
 
@@ -60,15 +61,28 @@ describe("under busted, a failed task that nobody joins", function()
       it("c", function() assert.equal("failed", kept[1]:status()) end)]]))
   end)
 
-  it("is an error of the block if it fails outside a test #long", function()
-    assert.same({ 1, "a: success, error, error" }, (run [[
+  it("is an error of the block if it fails outside a test, also in JSON #long", function()
+    local source <const> = [[
       setup(function() task.spawn(fail) task.sleep(1) end)
-      teardown(function() task.spawn(fail) task.sleep(1) end)
-      it("a", function() end)]]))
+      teardown(function() task.spawn(fail) end)
+      it("a", function() end)]]
+    assert.same({ 1, "a: success, error, error" }, (run(source)))
+    assert.equal(2, #json.decode((select(2, run(source, "json")))).errors)
+  end)
+
+  it("does not count again in a test that has failed #long", function()
+    assert.matches("\n0 successes / 1 failure / 0 errors", select(2, run([[
+      it("a", function() task.spawn(fail) task.sleep(1) assert.is_true(false) end)]], "plainTerminal")))
+  end)
+
+  it("is reported before the next test if its handle is gone #long", function()
+    assert.matches("^%*b\n", select(2, run([[
+      it("a", function() local _ = task.spawn(fail) task.sleep(1) end)
+      it("b", function() print "b" end)]], "plainTerminal")))
   end)
 end)
 
-describe("under busted, a failed task", function()
+describe("under busted, a task that would fail", function()
   it("is no error if the test, a hook or a later test joins it #long", function()
     assert.same({ 0, "a: success, b: success, c: success, d: success" }, (run [[
       local of_hook, of_later
@@ -77,5 +91,14 @@ describe("under busted, a failed task", function()
       it("b", function() of_later = task.spawn(fail) end)
       it("c", function() of_hook = task.spawn(fail) end)
       it("d", function() assert.has_error(function() of_later:join() end, "broken") end)]]))
+  end)
+
+  it("does not begin if after_each cancels it first #long", function()
+    assert.same({ 0, "a: success, b: success" }, (run [[
+      local handle
+      before_each(function() handle = task.spawn(fail) end)
+      after_each(function() handle:cancel() end)
+      it("a", function() end)
+      it("b", function() end)]]))
   end)
 end)

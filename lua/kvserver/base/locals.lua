@@ -54,7 +54,8 @@ local function declared_in(code)
   local candidates <const>, is_in_list = {}, false
   for word, _, depth in tokens.each(code:find("local", 1, true) and code or "") do
     if is_in_list and word:find "^[%a_]" then candidates[word] = true end
-    is_in_list = word == "local" and depth == 0 or is_in_list and word:find "^[%w_,<>]" ~= nil
+    local continues <const> = word == "function" or depth == 0 and word:find "^[%w_,<>]"
+    is_in_list = is_in_list and continues or word == "local" and depth == 0
   end
   candidates._ENV = nil
   for name in pairs(candidates) do candidates[name] = declares(code, name) or nil end

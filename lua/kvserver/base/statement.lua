@@ -12,6 +12,9 @@ local M = {}
 local SHORT_BYTES <const> = 2048 -- a statement up to this length is compiled after each of its lines
 local OFFSET_LINES <const> = 1000 -- see M.compile
 
+local CONTINUES <const> = {} -- the operators after which a statement needs more
+for word in ("and or .. + - * / % ^ & | ~ = , == ~= < <= >="):gmatch "%S+" do CONTINUES[word] = true end
+
 local function is_empty(code)
   for word in tokens.each(code) do
     if word ~= ";" then return false end
@@ -59,13 +62,11 @@ end
 
 -- Returns whether the newest line can be the last one of a statement. `lines` also is the state of tokens.each.
 local function can_end(lines)
-  local last
   for i = lines.scanned + 1, #lines do
-    last = ""
-    for word in tokens.each(lines[i], lines) do last = word end
+    for word in tokens.each(lines[i], lines) do lines.last = word end
   end
   lines.scanned = #lines
-  return lines.depth == 0 and not lines.unfinished and (last:find '^[%w_")%]};:]' or last == "...")
+  return lines.depth == 0 and not lines.unfinished and not CONTINUES[lines.last]
 end
 
 --- Creates a function that joins lines into statements.
@@ -127,7 +128,8 @@ function M.compile(code, name, line, environment, kept)
     if chunk and kept then return kept:load(text, name, environment) end
     return chunk, why
   end
-  if line > OFFSET_LINES then name = ("%s+%d"):format(name, (line - 1) // OFFSET_LINES * OFFSET_LINES) end
+  local offset <const> = (line - 1) // OFFSET_LINES * OFFSET_LINES
+  if offset > 0 then name = ("%s+%d"):format(name, offset) end
   code = ("\n"):rep((line - 1) % OFFSET_LINES) .. code:gsub("^%s*=", "", 1)
   if load("return " .. code, name, "t", environment) then
     -- Compiles the expression as the argument of a call. A plain `return f()` would be a tail call, so errors in f
@@ -138,20 +140,21 @@ function M.compile(code, name, line, environment, kept)
     if chunk then return function() return chunk(pass) end end
     return load_chunk("return " .. code)
   end
-  local chunk <const>, why = load_chunk(code)
+  local chunk, why = load_chunk(code)
   if chunk then return chunk end
   -- As a statement, `1 + x` fails at once. Only as an expression does it reach a typographic character.
   local why_expression <const> = select(2, lookalikes.load("return " .. code, name, "t"))
-  return nil, not lookalikes.is_explained(why) and lookalikes.is_explained(why_expression) and why_expression or why
+  if not lookalikes.is_explained(why) and lookalikes.is_explained(why_expression) then why = why_expression end
+  local head <const>, rest <const> = why:match "^(.-)( near .*)$" -- the rest quotes the code
+  return nil, (head or why):gsub("%f[%w]line (%d+)", function(number) return ("line %d"):format(offset + number) end)
+    .. (rest or "")
 end
 
 --- Returns a message about a statement of `compile` with the true line numbers.
 -- @tparam string message
 -- @treturn string
 function M.with_line_numbers(message)
-  local offset <const> = tonumber(message:match "^stdin%+(%d+000):") or 0
-  return (message:gsub("stdin%+(%d+000):(%d+)", function(base, line) return ("stdin:%d"):format(base + line) end)
-    :gsub(" at line (%d%d?%d?%d?%d?)%) near ", function(line) return (" at line %d) near "):format(offset + line) end))
+  return (message:gsub("stdin%+(%d+000):(%d+)", function(base, line) return ("stdin:%d"):format(base + line) end))
 end
 
 -- Returns the stack trace of the user's code, without the frames of kvserver. Returns nil if only one frame remains,

@@ -1,5 +1,5 @@
---- Shows `next` and the JSON encoders all fields of a failed result. These functions ignore metatables, so they would
--- miss the fields that kvserver.scenario.verbs.results hides.
+--- Shows `next`, `rawget`, `setmetatable` and the JSON encoders all fields of a failed result. These functions ignore
+-- or replace metatables, so they would miss the fields that kvserver.scenario.verbs.results hides.
 --
 --     raw_readers.install()
 --     print(cjson.encode(client:get "missing"))   --> {"ok":false,"err_code":"not_found",...}
@@ -24,9 +24,15 @@ local function wrap_encoder(module)
   return module
 end
 
---- Replaces the functions. In a simulation, the `next` of kvserver.scenario.run.sandbox does the same.
+--- Replaces the functions. In a simulation, those of kvserver.scenario.run.sandbox do the same.
 function M.install()
   for _, module in ipairs { cjson, safe_cjson, json } do wrap_encoder(module) end
+  for name, original in next, { rawget = rawget, setmetatable = setmetatable } do
+    _G[name] = function(...)
+      results.reveal((...))
+      return original(...)
+    end
+  end
   function _G.next(walked, key)
     if type(walked) ~= "table" then
       error(("bad argument #1 to 'next' (table expected, got %s)"):format(type(walked)), 2)

@@ -74,8 +74,9 @@ end
 local Unread <const> = {}
 
 function Unread:__index(name)
+  local note <const> = notes[self]
+  if not note then return nil end -- a copy that has kept the metatable
   if not TELLING[name] then
-    local note <const> = notes[self]
     note.misread = name
     if note.is_refusal then
       note.set[note] = nil
@@ -92,7 +93,7 @@ end
 
 function Unread:__pairs()
   M.reveal(self)
-  return pairs(self)
+  return pairs(setmetatable(self, nil))
 end
 
 -- Describes the earliest of some unread failures; with `only_used`, the earliest that was taken for data or for true.

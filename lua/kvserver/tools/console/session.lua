@@ -239,7 +239,7 @@ function Session:evaluate(code, name, line)
     return "failed"
   end
   local outcome <const> = run(self, code, chunk)
-  for variable in pairs(self.locals.cells) do self.assigned[variable] = true end
+  for word in code:gmatch "[%w_]+" do self.assigned[word] = self.assigned[word] or self.locals.cells[word] and true end
   if self.prompting then warn_of_lost_locals(self) end
   return outcome
 end

@@ -73,7 +73,11 @@ local function read_statement(self)
     local about <const> = self.session.node.about
     local line <const>, why = read_line(self, not self.continues and prompt_of(self)
       or (" "):rep(math.max(0, #tostring(about.id) + #tostring(about.role) - 1)) .. "..> ")
-    if not line then return nil, why end
+    if not line then -- a long statement can have a syntax error that is not known yet
+      local rest <const> = why == "end" and select(2, join())
+      if rest and state_of(self.session, rest, is_pasted) == "complete" then return rest end
+      return nil, why
+    end
     is_pasted = is_pasted or line:find "\n" ~= nil
     local forced <const> = line:match "^(.*);;%s*$" or self.continues and line:match "^%s*$"
     local _, text <const> = join(forced or line)

@@ -5,7 +5,8 @@
  *   resume(co, ...)                  a faster coroutine.resume, for the tasks of a simulation (task_resume_unhooked)
  *   waker([timeout_ms]) -> waker     waker:await() waits until waker:wake() is called, and returns true; or returns
  *                                    false after the timeout
- *   yield_to_ready()                 yields if another task of the event loop is ready; no host replaces it
+ *   has_ready()                      whether another task of the event loop can run
+ *   real_yield()                     a yield that no host replaces
  *   list_failures(list)              collects the errors that nobody has joined (task_list_failures)
  *   wait_interrupt()                 waits for SIGINT, which then does not end the program
  *
@@ -142,8 +143,9 @@ static int loop_yield(lua_State *L) {
   return script_call_hosted(L, "yield", task_yield);
 }
 
-static int loop_yield_to_ready(lua_State *L) {
-  return list_empty(&script_vm_of(L)->ready) ? 0 : task_yield(L);
+static int loop_has_ready(lua_State *L) {
+  lua_pushboolean(L, !list_empty(&script_vm_of(L)->ready));
+  return 1;
 }
 
 static int real_spawn(lua_State *L) {
@@ -187,7 +189,8 @@ int luaopen_kvserver_loop(lua_State *L) {
   static const luaL_Reg functions[] = {{"spawn", loop_spawn},
                                        {"sleep", loop_sleep},
                                        {"yield", loop_yield},
-                                       {"yield_to_ready", loop_yield_to_ready},
+                                       {"has_ready", loop_has_ready},
+                                       {"real_yield", task_yield},
                                        {"now_ms", loop_now_ms},
                                        {"waker", loop_waker},
                                        {"wait_interrupt", loop_wait_interrupt},
