@@ -79,6 +79,47 @@ describe("a member with a network delay of 40 ms", function()
     assert_catches_up(world, leader, far, 5000)
   end)
 
+  -- The window lets a transfer take longer than the writers need to fill the usual log for the member.
+  local NARROW <const> = { install_window = 1024, catch_up_bytes = 1 << 17 }
+
+  it("catches up under load after transfers in vain, and then the leader's log becomes short again #long", function()
+    for seed = 1, 3 do
+      local world <close>, leader, far = busy_world(seed, NARROW)
+      assert_catches_up(world, leader, far, 10000)
+      run(world, 2000)
+      local status <const> = world:status(leader)
+      assert.is_true(status.last_index - status.first_index < 600)
+    end
+  end)
+
+  local TOO_NARROW <const> = { install_bytes = 32, install_window = 32, catch_up_bytes = 1 << 16 }
+
+  -- Runs a member that can never catch up. Returns the most bytes on the leader's disk.
+  local function stay_too_slow(prepare)
+    local world <close>, leader, far = busy_world(1, TOO_NARROW)
+    if prepare then prepare(world, leader) end
+    local most = 0
+    run(world, 12000, function() most = math.max(most, world:status(leader).disk_bytes) end)
+    assert.same({ leader, 0 }, { world:leader(), world:stats().snapshots.installed })
+    assert.is_true(world:status(leader).last_applied - world:status(far).last_applied > 10000)
+    world:send({ method = "GET", target = "/metrics" }, leader)
+    assert.is_true(world:run(1000, "response"))
+    for count in world:responses()[1][2].body:gmatch "\nkvserver_raft_refused_total%b{} (%d+)" do
+      assert.equal("0", count)
+    end
+    return most
+  end
+
+  it("gets at most eight times the usual log if it is too slow for good, and no write is refused #long", function()
+    local most <const> = stay_too_slow()
+    assert.is_true(most > 8 << 16 and most < 16 << 16, most)
+  end)
+
+  it("gets less if the leader's disk is small, and no write is refused #long", function()
+    local most <const> = stay_too_slow(function(world, leader) world:set_free_space(leader, 200000) end)
+    assert.is_true(most < 8 << 16, most)
+  end)
+
   it("catches up after the clients stop, if it was too slow to catch up while they wrote #long", function()
     local world <close>, leader, far = busy_world(1, { install_window = 512, catch_up_bytes = 0 })
     run(world, 5000)

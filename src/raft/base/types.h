@@ -31,11 +31,12 @@ struct raft_node_snapshots {
    * earlier. */
   uint64_t threshold;
   uint64_t threshold_bytes;
-  uint64_t tail;           /* how many entries stay in the log although a snapshot covers them */
-  uint64_t tail_bytes;     /* maximum size of the entries that `tail` keeps */
-  uint64_t catch_up_bytes; /* maximum size of the log that a leader keeps for members that are catching up */
-  uint32_t install_bytes;  /* the size of one piece of a snapshot that is sent to another member */
-  uint32_t install_window; /* the sender pauses when this many bytes of a snapshot are unacknowledged */
+  uint64_t tail;               /* how many entries stay in the log although a snapshot covers them */
+  uint64_t tail_bytes;         /* maximum size of the entries that `tail` keeps */
+  uint64_t catch_up_bytes;     /* the usual size of the log that a leader keeps for members that are catching up */
+  uint64_t catch_up_bytes_max; /* that size does not grow beyond this one, because the log also needs memory */
+  uint32_t install_bytes;      /* the size of one piece of a snapshot that is sent to another member */
+  uint32_t install_window;     /* the sender pauses when this many bytes of a snapshot are unacknowledged */
 };
 
 /* Callbacks for specs and for the checks of the simulator. Both may be NULL. */

@@ -7,7 +7,10 @@
 #include "base/pace.h"
 #include "raft/health/damage.h"
 
-enum { WAIT_MS_MAX = 2000 /* maximum wait before a piece is sent again, if there is no progress */ };
+enum {
+  WAIT_MS_MAX = 2000, /* maximum wait before a piece is sent again, if there is no progress */
+  DOUBLINGS_MAX = 3   /* of the log that is kept for a member */
+};
 
 /* The transfer of one snapshot to one member. Once `reader` is open, the snapshot stays readable even if a newer one
  * replaces it. */
@@ -171,16 +174,39 @@ static uint64_t log_bytes_after(const struct raft_context *context, uint64_t ind
   return log->ops->bytes(log, index + 1 < first ? first : index + 1, log->ops->last_index(log));
 }
 
-/* Returns the maximum number of log bytes that are kept for a member that is catching up. */
-static uint64_t kept_bytes_max(const struct raft_context *context) {
+/* Returns the number of log bytes that are kept at first for a member that is catching up. */
+static uint64_t usual_kept_bytes(const struct raft_context *context) {
   uint64_t bytes_max = context->options.snapshots.catch_up_bytes;
   return bytes_max > context->snapshot_bytes ? bytes_max : context->snapshot_bytes;
 }
 
+/* Returns this number for the member at a position, after its transfers in vain. */
+static uint64_t kept_bytes_max(const struct snapshot_sender *sender, uint8_t position) {
+  const struct raft_context *context = sender->context;
+  const uint64_t usual = usual_kept_bytes(context), fitting = context->options.snapshots.catch_up_bytes_max;
+  const uint64_t grown = usual << sender->attempts[position].doublings;
+  if (grown <= fitting) return grown;
+  return usual > fitting ? usual : fitting;
+}
+
+/* Forgets the attempts of each member that no longer needs the log before the newest snapshot. */
+static void forget_attempts(struct snapshot_sender *sender) {
+  const struct raft_context *context = sender->context;
+  const struct raft *core = &context->core;
+  for (uint8_t i = 0; i < core->members.count; i++) {
+    struct attempts *attempts = &sender->attempts[i];
+    if (attempts->to == RAFT_NONE) continue;
+    if (core->role != RAFT_LEADER || attempts->to != core->members.list[i].number ||
+        core->peers[i].match_index >= core->commit_index ||
+        (core->peers[i].match_index >= context->snapshot.index && context->snapshot.index > attempts->index))
+      *attempts = (struct attempts){.to = RAFT_NONE};
+  }
+}
+
 /* Delays the next piece while clients write. Only a transfer to a learner pauses, because the learner's vote is not
- * needed yet. The transfer must end before the log reaches kept_bytes_max. */
+ * needed yet. The transfer must end before the log reaches usual_kept_bytes. */
 static void keep_pace(const struct raft_context *context, struct transfer *transfer) {
-  uint64_t log_bytes = log_bytes_after(context, transfer->mark.index), bytes_max = kept_bytes_max(context);
+  uint64_t log_bytes = log_bytes_after(context, transfer->mark.index), bytes_max = usual_kept_bytes(context);
   bool is_shorter = log_bytes < transfer->log_bytes; /* old entries were removed, so the transfer may be urgent */
   const struct member *to = members_find_number(&context->members, transfer->to);
   if (to->role != MEMBER_LEARNER || is_shorter || log_bytes >= bytes_max) return;
@@ -220,8 +246,14 @@ static void done(struct raft_work *work) {
   end(transfer);
 }
 
-static struct transfer *begin(struct snapshot_sender *sender, const struct member *to) {
+static struct transfer *begin(struct snapshot_sender *sender, uint8_t position) {
   const struct raft_context *context = sender->context;
+  const struct member *to = &context->members.list[position];
+  struct attempts *attempts = &sender->attempts[position];
+  struct log_store *log = context->storage->log;
+  const bool was_in_vain = attempts->index != 0 && attempts->index + 1 < log->ops->first_index(log);
+  if (was_in_vain && attempts->doublings < DOUBLINGS_MAX) attempts->doublings++;
+  *attempts = (struct attempts){.to = to->number, .doublings = attempts->doublings};
   struct transfer *transfer = xcalloc(1, sizeof *transfer);
   transfer->work = (struct raft_work){.run = run, .done = done};
   transfer->sender = sender;
@@ -255,6 +287,7 @@ static void advance(struct raft_context *context, struct transfer *transfer) {
 void snapshot_sender_run(struct snapshot_sender *sender) {
   struct raft_context *context = sender->context;
   struct list *next = sender->transfers.next;
+  forget_attempts(sender);
   while (next != &sender->transfers) {
     struct transfer *transfer = transfer_of(next);
     next = next->next;
@@ -265,7 +298,7 @@ void snapshot_sender_run(struct snapshot_sender *sender) {
     if (!is_wanted(context, to->number)) continue;
     struct transfer *transfer = find(sender, to->number);
     if (transfer == NULL && context->snapshot_is_damaged) continue;
-    if (transfer == NULL) transfer = begin(sender, to);
+    if (transfer == NULL) transfer = begin(sender, i);
     if (!transfer->reading) advance(context, transfer);
   }
 }
@@ -285,6 +318,8 @@ void snapshot_sender_receive(struct snapshot_sender *sender, const struct raft_m
   const struct raft_install_reply *reply = &message->as.install_reply;
   struct transfer *transfer = find(sender, message->from);
   if (transfer == NULL || reply->index != transfer->mark.index || reply->term != transfer->mark.term) return;
+  const int position = raft_position_of(&context->core.members, message->from);
+  if (position >= 0) sender->attempts[position].index = transfer->mark.index;
   if (reply->done) {
     context->metrics.snapshots.sent++;
     if (!transfer->reading) end(transfer); /* if the worker is reading a piece, the transfer ends after that read */
@@ -331,13 +366,12 @@ uint64_t snapshot_sender_needed_after(const struct snapshot_sender *sender) {
   if (core->role != RAFT_LEADER) return needed;
   struct log_store *log = context->storage->log;
   uint64_t base = log->ops->first_index(log) - 1, last = log->ops->last_index(log);
-  uint64_t bytes_max = kept_bytes_max(context);
   for (uint8_t i = 0; i < core->members.count; i++) {
     uint64_t number = core->members.list[i].number;
     if (!is_present(core, i)) continue;
     const struct transfer *transfer = find(sender, number);
     uint64_t held = transfer != NULL ? transfer->mark.index : core->peers[i].match_index;
-    if (held < base || held >= needed || log->ops->bytes(log, held + 1, last) > bytes_max) continue;
+    if (held < base || held >= needed || log->ops->bytes(log, held + 1, last) > kept_bytes_max(sender, i)) continue;
     needed = held;
   }
   return needed;

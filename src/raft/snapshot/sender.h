@@ -14,16 +14,25 @@
  * the file is damaged, missing or unreadable, the transfer ends, and the node replaces the file (raft/health/damage.h).
  * A transfer that continues another one is not checked. If the member refuses it, the next attempt begins at offset 0.
  *
- * The leader keeps only a limited amount of log for a member. So if clients write faster than the member receives
- * snapshots, the member cannot catch up until the write rate drops. */
+ * The leader keeps only a limited amount of log for a member. If the member then needs another snapshot, the transfer
+ * was in vain, and the limit doubles, up to three times. A short disk or memory takes precedence. A member that is even
+ * slower cannot catch up until the write rate drops. */
 #ifndef KV_RAFT_SNAPSHOT_SENDER_H
 #define KV_RAFT_SNAPSHOT_SENDER_H
 
 #include "raft/base/context.h"
 
+/* The transfers to a member since it was last up to date. */
+struct attempts {
+  uint64_t to;        /* the member number; RAFT_NONE: there were none */
+  uint64_t index;     /* the index of the newest transfer's snapshot, once the member has replied; before that, 0 */
+  uint32_t doublings; /* of the log that is kept for the member */
+};
+
 struct snapshot_sender {
   struct raft_context *context;
-  struct list transfers; /* struct transfer; at most one for each member, and those that have ended */
+  struct attempts attempts[MEMBERS_MAX]; /* in the order of members.list */
+  struct list transfers;                 /* struct transfer; at most one for each member, and those that have ended */
 };
 
 void snapshot_sender_init(struct snapshot_sender *sender, struct raft_context *context);
