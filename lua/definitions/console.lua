@@ -771,10 +771,12 @@ raft = {}
 ---@field inflight any
 ---@field last_contact_ms any
 ---@field trails_leader_by any
+---@field round_trip_ms any
 ---@field [string] any
 
 --- Lists the members of the cluster, and how much of the leader's log each has. Only the leader knows the progress of
---- the members. At other nodes, match_index and the following columns are empty.
+--- the members. At other nodes, match_index and the following columns are empty. round_trip_ms is the recent time from
+--- a heartbeat to its reply; a slow disk does not raise it.
 --- * returns a list of records
 --- * `raft.peers()`
 ---@return kvserver.raft.peers.record[], any

@@ -106,6 +106,19 @@ describe("messages", function()
     assert.is_true(counts(c, leader).delayed > 0)
   end)
 
+  it("show their delay in the round trip of their member, in either direction #long", function()
+    link(c, leader, { followers[1] }, { delay_ms = 60 })
+    link(c, followers[1], { leader }, { delay_ms = 60 })
+    local function round_trip_ms(id)
+      for _, peer in ipairs(c.servers[leader]:raft().peers) do
+        if peer.id == id then return peer.round_trip_ms or 0 end
+      end
+    end
+    wait_until(function() return round_trip_ms(followers[1]) > 110 and round_trip_ms(followers[2]) < 60 end)
+    link(c, leader, { followers[1] })
+    wait_until(function() return round_trip_ms(followers[1]) < 110 end)
+  end)
+
   it("are delayed by the given time even if they are replies", function()
     for _, id in ipairs(followers) do link(c, id, { leader }, { delay_ms = 120 }) end
     local start_ms <const> = task.now_ms()
@@ -237,6 +250,19 @@ describe("the queue of messages that are held back", function()
     assert.equal(WAITING_MAX, node:faults().links[to].waiting)
     node:fault_release(to)
     c:wait_applied(to, c:client(leader):put("k", "v").index)
+  end)
+end)
+
+describe("the faults for a member that has left the cluster", function()
+  it("can still be ended #long", function()
+    local c <close>, leader <const>, followers <const> = faulty_cluster()
+    local node <const>, gone <const> = c.servers[leader], followers[1]
+    node:fault_link(gone, { delay_ms = 1 })
+    assert.is_true(c:client(leader):remove_member(gone).ok)
+    node:fault_link(gone)
+    node:fault_drop_next(gone, "any", 0)
+    node:fault_release(gone)
+    assert.error_matches(function() node:fault_link("n9") end, "expected another member")
   end)
 end)
 

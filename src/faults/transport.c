@@ -318,6 +318,10 @@ void fault_transport_release(struct fault_transport *transport, const char *peer
 
 /* ---- status ---- */
 
+bool fault_transport_knows(const struct fault_transport *transport, const char *peer) {
+  return find_direction(transport, peer) != NULL;
+}
+
 void fault_transport_view(const struct fault_transport *transport, const char *peer, struct fault_link_view *out) {
   const struct direction *direction = find_direction(transport, peer);
   *out = (struct fault_link_view){.held = false};

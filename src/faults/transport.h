@@ -80,6 +80,8 @@ void fault_transport_drop_next(struct fault_transport *transport, const char *pe
 void fault_transport_hold(struct fault_transport *transport, const char *peer);
 void fault_transport_release(struct fault_transport *transport, const char *peer);
 
+/* Returns whether the transport has had a message or a fault for this peer. */
+bool fault_transport_knows(const struct fault_transport *transport, const char *peer);
 void fault_transport_view(const struct fault_transport *transport, const char *peer, struct fault_link_view *out);
 struct fault_counts fault_transport_counts(const struct fault_transport *transport);
 

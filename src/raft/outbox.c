@@ -36,6 +36,12 @@ static void deliver(struct outbox *outbox, const struct raft_message *message, v
       return;
     }
   }
+  struct raft_message timed;
+  if (message->type == RAFT_APPEND && raft_lane_of(message) == RAFT_LANE_CONTROL) {
+    timed = *message;
+    timed.sent_us = raft_context_clock_us(context);
+    message = &timed;
+  }
   transport->ops->send(transport, raft_context_address(context, to), message, buffer_view(&outbox->entries));
 }
 

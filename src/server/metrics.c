@@ -43,6 +43,7 @@ static void write_build(const struct config *config, struct buffer *out) {
 static void write_peers(const struct raft_status *raft, struct buffer *out) {
   static const char lag[] = "kvserver_raft_peer_match_lag_entries";
   static const char contact[] = "kvserver_raft_peer_last_contact_seconds";
+  static const char round_trip[] = "kvserver_raft_peer_round_trip_seconds";
   if (raft->peers_count == 0) return;
   metrics_family(out, lag, METRIC_GAUGE, "Leader only: entries that this peer has not yet acknowledged as durable.");
   for (uint32_t i = 0; i < raft->peers_count; i++)
@@ -51,6 +52,11 @@ static void write_peers(const struct raft_status *raft, struct buffer *out) {
   for (uint32_t i = 0; i < raft->peers_count; i++) {
     const struct metric_label labels[] = {{"peer", raft->peers[i].id}, {NULL, NULL}};
     metrics_seconds(out, contact, labels, raft->peers[i].last_contact_ms * US_PER_MS);
+  }
+  metrics_family(out, round_trip, METRIC_GAUGE, "Leader only: recent time from a heartbeat to the reply of this peer.");
+  for (uint32_t i = 0; i < raft->peers_count; i++) {
+    const struct metric_label labels[] = {{"peer", raft->peers[i].id}, {NULL, NULL}};
+    if (raft->peers[i].round_trip_us > 0) metrics_seconds(out, round_trip, labels, raft->peers[i].round_trip_us);
   }
 }
 

@@ -2,6 +2,8 @@
  * network. For incoming messages and broken connections, the transport calls functions of raft/node.h. Messages can be
  * lost, delayed, duplicated or reordered. Only the loop thread calls these functions.
  *
+ * A reply has the `sent_us` of its request. A transport that does not carry this field must remember it.
+ *
  * A node can be reachable at several addresses. So when the transport delivers a RAFT_IDENTITY, `entries` holds the
  * HOST:PORT to which the matching request was sent. If `entries` is empty, the node uses the address in the message. */
 #ifndef KV_RAFT_BASE_TRANSPORT_H

@@ -131,6 +131,7 @@ struct raft_message {
    * sender is a leader with a majority. */
   uint64_t term;
   uint64_t after_sync; /* outgoing: number of the sync that must complete before the message is sent; 0: none */
+  uint64_t sent_us;    /* a heartbeat and its reply: see raft/health/round_trips.h; 0: none. It is not on the wire */
   union {
     struct raft_append append;
     struct raft_append_reply append_reply;

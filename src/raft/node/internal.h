@@ -6,6 +6,7 @@
 #include "base/prng.h"
 #include "raft/flow/backlog.h"
 #include "raft/health/fitness.h"
+#include "raft/health/round_trips.h"
 #include "raft/health/status.h"
 #include "raft/members/member_request.h"
 #include "raft/members/rivals.h"
@@ -37,6 +38,7 @@ struct raft_node {
   struct readiness readiness;
   struct freshness freshness;
   struct fitness fitness;
+  struct round_trips round_trips;
 
   struct prng prng;
   struct raft_output out;         /* the output of the last step */

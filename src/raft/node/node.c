@@ -122,6 +122,7 @@ void raft_node_receive(struct raft_node *node, const struct raft_message *messag
     digests_receive(&node->digests, message);
     capacity_receive(&node->proposals.capacity, message);
     freshness_receive_reply(&node->freshness, message);
+    round_trips_receive(&node->round_trips, message);
     if (message->type == RAFT_INSTALL_REPLY) snapshot_sender_receive(&node->sender, message);
   }
 }
@@ -182,6 +183,7 @@ void raft_node_set_sizes(struct raft_node *node, uint64_t writes_bytes_max,
   own->threshold_bytes = snapshots->threshold_bytes;
   own->tail_bytes = snapshots->tail_bytes;
   own->catch_up_bytes = snapshots->catch_up_bytes;
+  own->catch_up_bytes_max = snapshots->catch_up_bytes_max;
 }
 
 uint64_t raft_node_memory_limit(const struct raft_node *node) {
@@ -340,6 +342,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   node->probes = (struct probes){.context = context, .freshness = &node->freshness};
   outbox_init(&node->outbox, context);
   node->digests.context = context;
+  node->round_trips.context = context;
   node->applier = (struct applier){.context = context, .proposals = &node->proposals, .digests = &node->digests};
   snapshot_sender_init(&node->sender, context);
   snapshot_taker_init(&node->taker, context, &node->sender);

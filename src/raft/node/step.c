@@ -118,6 +118,7 @@ const struct raft_output *step_core(struct raft_context *context, struct raft_ev
   for (uint32_t i = 0; i < out->messages_count; i++) {
     bool is_reply = raft_is_reply(&out->messages[i]);
     add_health_report(node, &out->messages[i]);
+    if (is_reply && event->type == RAFT_EVENT_MESSAGE) out->messages[i].sent_us = event->message->sent_us;
     outbox_send(&node->outbox, &out->messages[i], is_reply ? token : NULL);
     if (is_reply) token = NULL;
   }

@@ -38,6 +38,7 @@ static const char path_prefix[] = "/raft/";
 struct sent {
   enum raft_message_type type;
   size_t bytes;
+  uint64_t sent_us; /* of the message; the reply gets it back */
 };
 
 /* The connection for one lane to one address. */
@@ -158,6 +159,7 @@ static void on_response(void *context, enum status status, const struct http_mes
     char address[ADDRESS_CHARS_MAX];
     address[0] = '\0';
     if (dto.message.type == RAFT_IDENTITY) node_address_format(&link->peer->at, address);
+    dto.message.sent_us = sent.sent_us;
     link_succeed(link);
     transport->events.receive(transport->events.context, &dto.message, bytes_of(address), NULL, now_ms(transport));
   }
@@ -192,7 +194,8 @@ static void link_send(struct link *link, const struct raft_message *message, str
   else if (dto_json_encode(&dto, &transport->scratch) != STATUS_OK)
     return;
   size_t bytes = transport->scratch.len;
-  link->sent[(link->sent_first + link->sent_count) % HTTP_PIPELINE_MAX] = (struct sent){message->type, bytes};
+  link->sent[(link->sent_first + link->sent_count) % HTTP_PIPELINE_MAX] =
+      (struct sent){message->type, bytes, message->sent_us};
   link->sent_count++;
   link->sent_bytes += bytes;
   enum status status =

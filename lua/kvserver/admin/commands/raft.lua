@@ -56,17 +56,23 @@ local function spell_keys(command)
   end
 end
 
+local PEER_COLUMNS_OVER_HTTP <const> = {
+  "id", "address", "role", "match_index", "next_index", "inflight", "last_contact_ms", "trails_leader_by", "number",
+  "reachable", "version", "round_trip_ms",
+}
+
 return {
   {
     name = "raft.peers",
     takes = {},
     summary = "Lists the members of the cluster, and how much of the leader's log each has",
     help = "Only the leader knows the progress of the members. At other nodes, match_index and the following columns "
-      .. "are empty.",
+      .. "are empty. round_trip_ms is the recent time from a heartbeat to its reply; a slow disk does not raise it.",
     returns = "a list of records",
     example = "raft.peers()",
     columns = {
       "id", "address", "role", "match_index", "next_index", "inflight", "last_contact_ms", "trails_leader_by",
+      "round_trip_ms",
     },
     on_node = function(context)
       local now <const>, known = context.node:status(), {}
@@ -89,7 +95,7 @@ return {
         member.role = member.id == cluster.leader_id and "leader" or nil
         for name, value in pairs(member) do member[name] = value ~= json.null and value or nil end
       end
-      return cluster.members
+      return setmetatable(cluster.members, { columns = PEER_COLUMNS_OVER_HTTP })
     end,
     no_kvctl = "kvctl member ls shows the same",
   },

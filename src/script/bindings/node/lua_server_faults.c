@@ -65,6 +65,12 @@ static const char *check_peer(lua_State *L) {
   return id;
 }
 
+/* A fault can also be ended if its peer has left the cluster meanwhile. */
+static const char *check_former_peer(lua_State *L, const struct fault_transport *faults) {
+  const char *id = luaL_checkstring(L, 2);
+  return id[0] != '\0' && fault_transport_knows(faults, id) ? id : check_peer(L);
+}
+
 static uint32_t read_chance(lua_State *L) {
   return (uint32_t)(lua_tonumber(L, -1) * FAULT_MILLION + 0.5);
 }
@@ -94,10 +100,10 @@ static struct fault_link check_link(lua_State *L, int table) {
 
 static int fault_link(lua_State *L) {
   struct fault_transport *faults = check_transport(L);
-  const char *peer = check_peer(L);
   if (lua_isnoneornil(L, 3)) {
-    fault_transport_link(faults, peer, NULL);
+    fault_transport_link(faults, check_former_peer(L, faults), NULL);
   } else {
+    const char *peer = check_peer(L);
     struct fault_link link = check_link(L, 3);
     fault_transport_link(faults, peer, &link);
   }
@@ -115,9 +121,9 @@ static unsigned check_kind(lua_State *L, int arg) {
 
 static int fault_drop_next(lua_State *L) {
   struct fault_transport *faults = check_transport(L);
-  const char *peer = check_peer(L);
-  unsigned kind = check_kind(L, 3);
   lua_Integer count = luaL_optinteger(L, 4, 1);
+  const char *peer = count == 0 ? check_former_peer(L, faults) : check_peer(L);
+  unsigned kind = check_kind(L, 3);
   luaL_argcheck(L, count >= 0 && count <= UINT32_MAX, 4, "expected 0 or more");
   if (!lua_isnoneornil(L, 5)) {
     lua_check_signature(L, 5, "node:fault_drop_next");
@@ -138,7 +144,7 @@ static int fault_hold(lua_State *L) {
 
 static int fault_release(lua_State *L) {
   struct fault_transport *faults = check_transport(L);
-  fault_transport_release(faults, check_peer(L));
+  fault_transport_release(faults, check_former_peer(L, faults));
   return 0;
 }
 

@@ -1,7 +1,8 @@
 /* Methods of a server (kvserver.server) that show its internal state to operators.
  *
  *   node:raft() -> {voted_for =, last_term =, leader_silent_ms =, campaign_in_ms =, granted = {id, ...},
- *                   peers = {{id =, match_index =, next_index =, inflight =, last_contact_ms =}, ...}}
+ *                   peers = {{id =, match_index =, next_index =, inflight =, last_contact_ms =,
+ *                             round_trip_ms =}, ...}}
  *                                       see struct raft_status in distributedkv/consensus.h. `peers` is empty unless
  *                                       the node is the leader; `granted` is empty unless the node is the leader or a
  *                                       candidate
@@ -19,6 +20,7 @@
 #include <lua.h>
 #include <string.h>
 
+#include "base/time_units.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/node/lua_server.h"
 
@@ -34,6 +36,10 @@ static void push_peers(lua_State *L, const struct raft_status *status) {
     lua_set_integer(L, "next_index", peer->next_index);
     lua_set_integer(L, "inflight", peer->inflight);
     lua_set_integer(L, "last_contact_ms", peer->last_contact_ms);
+    if (peer->round_trip_us > 0) {
+      lua_pushnumber(L, (double)peer->round_trip_us / US_PER_MS);
+      lua_setfield(L, -2, "round_trip_ms");
+    }
     lua_rawseti(L, -2, (lua_Integer)i + 1);
   }
 }

@@ -1,0 +1,46 @@
+-- Tests that the round trips of a leader tell a slow link from a slow disk.
+local kv = require "kvserver.scenario"
+local metrics = require "spec.support.metrics"
+local verdicts = require "spec.support.verdicts"
+
+-- Returns the round trip from a node to another in milliseconds, or nil.
+local function round_trip_ms(from, to)
+  local page <const> = metrics.read(from:http("GET", "/metrics").body)
+  local seconds <const> = page:value(('kvserver_raft_peer_round_trip_seconds{peer="%s"}'):format(to.id))
+  return seconds and seconds * 1000
+end
+
+describe("the round trip to a member", function()
+  it("follows its link in both directions under load, but not its disk", function()
+    verdicts.expect("pass", nil, function(c)
+      local leader <const> = c:wait_leader()
+      local far <const>, slow <const> = table.unpack(c:others(leader))
+      local load <const> = c:load { clients = 2 }
+      c.net:link(leader, far, { delay = "30ms" })
+      c.net:link(far, leader, { delay = "10ms" })
+      slow.disk:slow "200ms"
+      kv.sleep "600ms"
+      assert.near(40, round_trip_ms(leader, far), 5)
+      assert.is_true(round_trip_ms(leader, slow) < 5)
+      assert.is_nil(round_trip_ms(far, leader))
+      assert.near(40, c:connect():cluster().members[tonumber(far.id:sub(2))].round_trip_ms, 5)
+      c.net:heal()
+      kv.sleep "400ms"
+      assert.is_true(round_trip_ms(leader, far) < 5)
+      load:stop()
+    end)
+  end)
+
+  it("is not taken over from an earlier term", function()
+    verdicts.expect("pass", nil, function(c)
+      local leader <const> = c:wait_leader()
+      local other <const>, dead <const> = table.unpack(c:others(leader))
+      kv.eventually("a round trip", "1s", function() return round_trip_ms(leader, dead) end)
+      dead:kill()
+      leader:transfer(other)
+      other:transfer(leader)
+      kv.eventually("a new round trip", "1s", function() return round_trip_ms(leader, other) end)
+      assert.is_nil(round_trip_ms(leader, dead))
+    end)
+  end)
+end)
