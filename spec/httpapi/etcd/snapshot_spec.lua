@@ -37,6 +37,14 @@ describe("Maintenance.Snapshot", function()
     end
   end)
 
+  it("says that bytes remain in each message but the last", function()
+    local c <close> = etcd.cluster()
+    for i = 1, 3 do c:put("k" .. i, ("v"):rep(100000)) end
+    local messages <const> = c:stream("maintenance/snapshot", { {} }):read(500)
+    assert.is_true(#messages > 3)
+    for i, message in ipairs(messages) do assert.equal(i < #messages, tonumber(message.remaining_bytes or 0) > 0) end
+  end)
+
   it("has the size that etcdctl demands, whatever the size of the data is", function()
     local c <close> = etcd.cluster()
     local fills <const> = {}
