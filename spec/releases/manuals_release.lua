@@ -53,7 +53,7 @@ local MANUALS <const> = {
     },
   },
 }
-MANUALS.bbd9bfc3 = MANUALS.bf8b7234
+MANUALS.bbd9bfc3, MANUALS["34f608cb"] = MANUALS.bf8b7234, MANUALS.bf8b7234
 
 -- ---- comparing an output ----
 

@@ -21,6 +21,7 @@ M.list = {
   { commit = "27483207", format = 2, has_kvctl = true },
   { commit = "bf8b7234", format = 2, has_kvctl = true },
   { commit = "bbd9bfc3", format = 2, has_kvctl = true },
+  { commit = "34f608cb", format = 2, has_kvctl = true },
 }
 for _, release in ipairs(M.list) do
   release.root = ("%s/build/releases/%s"):format(uv.cwd(), release.commit)

@@ -1,5 +1,7 @@
--- Uses a node of this version with the console and the kvctl of each release, and compares options and metrics.
+-- Uses a node of this version with the console and the kvctl of each release, and compares options, metrics and
+-- columns.
 local child = require "spec.support.child"
+local columns = require "spec.support.columns"
 local directory = require "spec.support.directory"
 local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
@@ -79,3 +81,11 @@ for _, release in ipairs(releases.list) do
     end)
   end)
 end
+
+describe("the columns of the last release", function()
+  it("are those of spec/releases/columns.lua, and have their places in this version", function()
+    local released <const> = columns.of(releases.list[#releases.list].kvserver)
+    assert.same(require "spec.releases.columns", released)
+    columns.assert_kept(released, columns.of(process.self()))
+  end)
+end)
