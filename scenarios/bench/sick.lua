@@ -121,7 +121,7 @@ end
 -- ---- the rows ----
 
 local FIGURES <const> = {
-  { "percent", "share of the healthy rate", "%", at_least = PERCENT_MIN },
+  { "percent", "percent of the healthy rate", "%", at_least = PERCENT_MIN },
   { "failed", "errors", "calls", at_most = 0 },
   { "failed_at_onset", "errors in the first 2 s", "calls", detail = true },
   { "wrong", "wrong reads", "calls", at_most = 0, detail = true },

@@ -42,7 +42,7 @@ describe("README.md, with the cluster of `make run`,", function()
         count = count + 1
       end
     end
-    assert.equal(3, count)
+    assert.equal(5, count)
   end)
 
   it("shows an actual session of the console, whichever node leads", function()
@@ -102,6 +102,7 @@ describe("README.md", function()
   it("names only verbs and options that exist", function()
     local reference <const>, count = examples.open("src/manual/reference/scenario-verbs.md").text, 0
     local text <const> = page:section("Run a failure scenario"):match "The nodes are simulated.*"
+      .. page:section "The usual verbs"
     for verb in text:gmatch "`([%l.]+:%l+)%(" do
       assert.truthy(reference:find("`" .. verb .. "[({]"), verb)
       count = count + 1
@@ -113,6 +114,29 @@ describe("README.md", function()
       for word in options:gmatch "%S+" do args[#args + 1] = word end
       assert.matches("^kvserver: %-%-only: no scenario matches", child.run(args).stderr)
     end
+  end)
+
+  it("has the figures of benchmarks.md, rounded", function()
+    local table_text <const> = examples.open("src/manual/benchmarks.md"):section "Results"
+    local text <const> = page.text:gsub("%s+", " ")
+    -- Each row has a pattern for a figure in the README, and one for its exact value in the table.
+    local FIGURES <const> = {
+      { "it is %[%*%*(%S+) times as fast", "geometric mean of these 15 factors | ([%d.]+)x" },
+      { "was %*%*(%S+) times as fast", "geometric mean of these 15 factors | ([%d.]+)x" },
+      { "renewals reach only (%S+) times", "4 ms more per sync: lease renewals[^|]*|[^|]*|[^|]*| ([%d.]+)x" },
+      { "wrote again in (%S+) ms", "from kill %-9 [^|]* 3 nodes[^|]*| ([%d.,]+) ms" },
+      { "with etcd, in (%S+) ms", "from kill %-9 [^|]* 3 nodes[^|]*|[^|]*| etcd: ([%d.,]+) ms" },
+      { "%*%*(%S+) writes per second", "PUT, three durable nodes, 64 connections | ([%d,]+)/s" },
+      { "connections: (%S+) times the rate", "| one Redis: [^|]*| ([%d.]+)x" },
+    }
+    local function number_in(within, pattern)
+      return tonumber((assert(within:match(pattern), pattern):gsub(",", "")))
+    end
+    for _, row in ipairs(FIGURES) do
+      local exact <const> = number_in(table_text, row[2])
+      assert.near(exact, number_in(text, row[1]), exact * 0.03, row[1])
+    end
+    assert.equal(require "kvserver.version", table_text:match "version (%d+%.%d+%.%d+)")
   end)
 
   it("shows the actual output of busted", function()
