@@ -92,6 +92,19 @@ describe("a member with a network delay of 40 ms", function()
     end
   end)
 
+  it("starts with the usual log again the next time that it needs a snapshot #long", function()
+    local world <close>, leader, far = busy_world(1, NARROW)
+    assert_catches_up(world, leader, far, 10000)
+    run(world, 1000)
+    world:crash(far)
+    run(world, 2000)
+    world:restart(far)
+    world:hold(leader, far, "install")
+    local most = 0
+    run(world, 6000, function() most = math.max(most, world:status(leader).disk_bytes) end)
+    assert.is_true(most < 4 << 17, most)
+  end)
+
   local TOO_NARROW <const> = { install_bytes = 32, install_window = 32, catch_up_bytes = 1 << 16 }
 
   -- Runs a member that can never catch up. Returns the most bytes on the leader's disk.

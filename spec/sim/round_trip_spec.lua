@@ -21,13 +21,31 @@ describe("the round trip to a member", function()
       slow.disk:slow "200ms"
       kv.sleep "600ms"
       assert.near(40, round_trip_ms(leader, far), 5)
-      assert.is_true(round_trip_ms(leader, slow) < 5)
+      for _ = 1, 10 do
+        kv.sleep "23ms"
+        assert.is_true(round_trip_ms(leader, slow) < 5)
+      end
       assert.is_nil(round_trip_ms(far, leader))
       assert.near(40, c:connect():cluster().members[tonumber(far.id:sub(2))].round_trip_ms, 5)
       c.net:heal()
       kv.sleep "400ms"
       assert.is_true(round_trip_ms(leader, far) < 5)
       load:stop()
+    end)
+  end)
+
+  it("ignores one late reply", function()
+    verdicts.expect("pass", nil, function(c)
+      local leader <const> = c:wait_leader()
+      local other <const> = c:others(leader)[1]
+      kv.sleep "300ms"
+      c.net:link(other, leader, { delay = "30ms" })
+      kv.sleep "50ms"
+      c.net:heal()
+      for _ = 1, 10 do
+        kv.sleep "25ms"
+        assert.is_true(round_trip_ms(leader, other) < 5)
+      end
     end)
   end)
 

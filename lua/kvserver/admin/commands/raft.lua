@@ -97,7 +97,7 @@ return {
       end
       return setmetatable(cluster.members, { columns = PEER_COLUMNS_OVER_HTTP })
     end,
-    no_kvctl = "kvctl member ls shows the same",
+    no_kvctl = "kvctl member ls shows the members and their progress",
   },
   {
     name = "raft.log",

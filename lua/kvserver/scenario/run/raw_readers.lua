@@ -30,7 +30,9 @@ function M.install()
   for name, original in next, { rawget = rawget, setmetatable = setmetatable } do
     _G[name] = function(...)
       results.reveal((...))
-      return original(...)
+      local ok <const>, result <const> = pcall(original, ...)
+      if not ok then error(result:gsub("'%?'", "'" .. name .. "'", 1), 2) end
+      return result
     end
   end
   function _G.next(walked, key)
