@@ -60,7 +60,7 @@ MANUALS.bbd9bfc3, MANUALS["34f608cb"] = MANUALS.bf8b7234, MANUALS.bf8b7234
 -- The fields and headers whose values depend on the run or the version, or are texts for people.
 local VARIES <const> = {
   err_msg = true, uptime_ms = true, expires_in_ms = true, state_digest = true, version = true, level = true,
-  command_level = true, ["Content-Length"] = true,
+  command_level = true, sync_p99_ms = true, ["Content-Length"] = true,
 }
 local RANDOM_ID <const> = ("%x"):rep(16)
 
