@@ -142,6 +142,7 @@ describe("the alert rules", function()
     local c <close> = nodes.cluster()
     local alone <close> = http.node { data = dir.path }
     alone:put("a", "1")
+    alone:ask "GET /no-such-path" -- a route appears in the metrics with its first request
     local served <const> = c:client((c:wait_leader())):http("GET", "/metrics").body .. alone:ask("GET /metrics").body
     local count = 0
     for expression in rules:gmatch "expr: (.-)labels:" do
