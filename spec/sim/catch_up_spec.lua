@@ -80,7 +80,7 @@ describe("a member with a network delay of 40 ms", function()
   end)
 
   -- The window lets a transfer take longer than the writers need to fill the usual log for the member.
-  local NARROW <const> = { install_window = 1024, catch_up_bytes = 1 << 17 }
+  local NARROW <const> = { install_window = 1024, catch_up_bytes = 1 << 16 }
 
   it("catches up under load after transfers in vain, and then the leader's log becomes short again #long", function()
     for seed = 1, 3 do
@@ -112,7 +112,7 @@ describe("a member with a network delay of 40 ms", function()
     local world <close>, leader, far = busy_world(1, TOO_NARROW)
     if prepare then prepare(world, leader) end
     local most = 0
-    run(world, 12000, function() most = math.max(most, world:status(leader).disk_bytes) end)
+    run(world, 30000, function() most = math.max(most, world:status(leader).disk_bytes) end)
     assert.same({ leader, 0 }, { world:leader(), world:stats().snapshots.installed })
     assert.is_true(world:status(leader).last_applied - world:status(far).last_applied > 10000)
     world:send({ method = "GET", target = "/metrics" }, leader)
