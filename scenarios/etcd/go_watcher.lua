@@ -16,7 +16,8 @@ Watcher.__index = Watcher
 local function create_next(self)
   local watch <const> = self.waiting[1]
   if not watch or not self.call then return end
-  self.given = self.client.ledger:given_by(self.node)
+  -- A watch with a revision is announced at the node's own state, which can be behind the responses that it has relayed.
+  self.given = watch.request.start_revision and 0 or self.client.ledger:given_by(self.node)
   self.call:send { create_request = watch.request }
 end
 

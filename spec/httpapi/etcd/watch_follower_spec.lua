@@ -4,6 +4,7 @@ local grpc = require "spec.support.grpc"
 
 local field <const> = grpc.field
 local WATCH <const>, START_REVISION <const>, COMPACT_REVISION <const> = "Watch/Watch", 3, 5
+local HEADER <const>, REVISION <const> = 1, 3
 
 describe("a follower", function()
   it("sends a watch to the other members for two seconds if its snapshot has replaced the events", function()
@@ -24,6 +25,22 @@ describe("a follower", function()
       assert.same({}, refused:read(0)) -- jetcd would resume at the revision of `created`
     end
     assert.equal(last + 1, field(watch("a"):read()[2], COMPACT_REVISION))
+  end)
+
+  it("that is behind announces a resumed watch at its own state, and a new one after the writes that it has relayed",
+  function()
+    local c <close> = etcd.cluster { nodes = 3, byte_ns = 0 }
+    local first <const> = c:put "a"
+    c:run(200)
+    local stream <const> = grpc.connect(c, c.follower):open(WATCH)
+    local function announced(request) return field(field(stream:send({ request }):read()[1], HEADER), REVISION) end
+    assert.equal(first, announced { "quiet" })
+    c.world:set_free_space(c.follower, 0)
+    for _ = 1, 20 do c:put("filler", ("v"):rep(100000)) end
+    c:run(3000)
+    local relayed <const> = tonumber(c:call("kv/put", { key = "b" }, { node = c.follower }).header.revision)
+    assert.is_true(announced { "b", [START_REVISION] = first } < relayed) -- jetcd would resume after the write
+    assert.equal(relayed, announced { "b" })
   end)
 
   it("that has just started does not end a watch that needs a leader", function()

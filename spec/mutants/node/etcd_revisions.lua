@@ -19,4 +19,10 @@ return {
     "contender.c", "etcd_begin_result(", "etcd_begin_message("),
   bug("before-finished-write", "a new watch at a follower begins before the writes that this node has relayed",
     "late start", "watch.c", "if (start <= 0 && stream->relayed_revision > now)", "if (false)"),
+  {
+    name = "revision-of-resumed-watch", seen = "this project",
+    bug = "a follower announces a resumed watch at a write that it has only relayed, so a client can skip events",
+    spec = "spec/httpapi/etcd/watch_follower_spec.lua", expect = { "announces a resumed watch at its own state" },
+    edits = { { ETCD .. "watch.c", "if (start <= 0 && stream->relayed_revision", "if (stream->relayed_revision" } },
+  },
 }
