@@ -20,7 +20,7 @@ describe("a member with a network delay of 40 ms", function()
 
   -- Returns a world with three nodes under load, its leader, and a follower with a slow link. The follower needs a
   -- snapshot of about 64 pieces. The leader takes several new snapshots per second.
-  local function busy_world(seed, options)
+  local function busy_world(seed, options, load)
     local config = { nodes = 3, seed = seed, segment_bytes = 65536, snapshot_threshold = 200, snapshot_tail = 20,
       install_bytes = 512, install_window = 8192, catch_up_bytes = 1 << 20 }
     for name, value in pairs(options or {}) do config[name] = value end
@@ -33,8 +33,8 @@ describe("a member with a network delay of 40 ms", function()
     end))
     local leader <const> = world:leader()
     local far <const> = leader % 3 + 1
-    world:load { clients = 16, nameless = 0, keys = 64, think_ms = 10, timeout_ms = 5000, value_bytes_max = 1000,
-      mix = { put = 1 } }
+    world:load(load or { clients = 16, nameless = 0, keys = 64, think_ms = 10, timeout_ms = 5000,
+      value_bytes_max = 1000, mix = { put = 1 } })
     run(world, 1000)
     world:crash(far)
     run(world, 3000)
@@ -131,6 +131,27 @@ describe("a member with a network delay of 40 ms", function()
   it("gets less if the leader's disk is small, and no write is refused #long", function()
     local most <const> = stay_too_slow(function(world, leader) world:set_free_space(leader, 200000) end)
     assert.is_true(most < 8 << 16, most)
+  end)
+
+  it("gets no more entries than fit into the leader's memory #long", function()
+    local world <close>, leader, far = busy_world(1,
+      { install_bytes = 32, install_window = 32, catch_up_bytes = 128 << 20, snapshot_threshold = 2000 },
+      { clients = 64, nameless = 0, keys = 64, think_ms = 0, value_bytes_max = 10, mix = { put = 1 } })
+    world:set_memory(leader, 24 << 20) -- the log of such a node may need 4 MiB, at 32 bytes for each entry
+    run(world, 500)
+    world:crash(far) -- this makes the first transfer one in vain
+    run(world, 1500)
+    world:restart(far)
+    world:hold(leader, far, "install")
+    run(world, 1000)
+    local first <const> = world:status(leader).first_index
+    local most = 0
+    run(world, 60000, function()
+      local status <const> = world:status(leader)
+      most = math.max(most, status.last_index - status.first_index)
+      return status.first_index > first or most > 140000
+    end)
+    assert.near((4 << 20) // 32, most, 3000)
   end)
 
   it("catches up after the clients stop, if it was too slow to catch up while they wrote #long", function()

@@ -61,4 +61,17 @@ describe("the round trip to a member", function()
       assert.is_nil(round_trip_ms(leader, dead))
     end)
   end)
+
+  it("is not taken over from a member that has left", function()
+    verdicts.expect("pass", nil, function(c)
+      local leader <const> = c:wait_leader()
+      local others <const> = c:others(leader)
+      local leaving <const>, dead <const> = others[3], others[4]
+      c.net:link(leader, leaving, { delay = "30ms" })
+      kv.sleep "600ms"
+      dead:kill()
+      leaving:leave()
+      assert.is_true((round_trip_ms(leader, dead) or 0) < 5)
+    end, { nodes = 5 })
+  end)
 end)
