@@ -92,6 +92,15 @@ describe("a member with a network delay of 40 ms", function()
     end
   end)
 
+  it("keeps the longer log after it has passed a newer snapshot, as long as it is still far behind #long", function()
+    local world <close>, leader, far = busy_world(1,
+      { install_window = 1024, catch_up_bytes = 1 << 16, snapshot_threshold = 1500, inflight_max = 2 })
+    world:net({ delay_us = 30000 }, leader, far) -- this link carries only a little more than the clients write
+    world:net({ delay_us = 30000 }, far, leader)
+    assert_catches_up(world, leader, far, 20000)
+    assert.is_true(world:stats().snapshots.installed <= 2, world:stats().snapshots.installed)
+  end)
+
   it("starts with the usual log again the next time that it needs a snapshot #long", function()
     local world <close>, leader, far = busy_world(1, NARROW)
     assert_catches_up(world, leader, far, 10000)

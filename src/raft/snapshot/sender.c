@@ -189,7 +189,15 @@ static uint64_t kept_bytes_max(const struct snapshot_sender *sender, uint8_t pos
   return usual > fitting ? usual : fitting;
 }
 
-/* Forgets the attempts of each member that no longer needs the log before the newest snapshot. */
+/* Returns whether a member that has installed the snapshot at `installed` can do with the usual log. It is not enough
+ * that the member has passed a newer snapshot, because the log after that one can be long, too. */
+static bool has_caught_up(const struct raft_context *context, uint8_t position, uint64_t installed) {
+  const uint64_t held = context->core.peers[position].match_index;
+  if (held >= context->core.commit_index) return true;
+  return held >= context->snapshot.index && context->snapshot.index > installed &&
+         log_bytes_after(context, held) <= usual_kept_bytes(context) / 2;
+}
+
 static void forget_attempts(struct snapshot_sender *sender) {
   const struct raft_context *context = sender->context;
   const struct raft *core = &context->core;
@@ -197,8 +205,7 @@ static void forget_attempts(struct snapshot_sender *sender) {
     struct attempts *attempts = &sender->attempts[i];
     if (attempts->to == RAFT_NONE) continue;
     if (core->role != RAFT_LEADER || attempts->to != core->members.list[i].number ||
-        core->peers[i].match_index >= core->commit_index ||
-        (core->peers[i].match_index >= context->snapshot.index && context->snapshot.index > attempts->index))
+        has_caught_up(context, i, attempts->index))
       *attempts = (struct attempts){.to = RAFT_NONE};
   }
 }
