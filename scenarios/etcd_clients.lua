@@ -4,7 +4,8 @@
 --   * a write were applied twice, or after an error that says that nothing was done
 --   * a watch missed a change, or ended although it would not have missed one
 --   * a session were lost at a healthy node, or the lock had two holders or were stuck
---   * a node responded with another member's id, or with a revision behind one that it has given out
+--   * a node responded with another member's id, or with a revision behind one that it has given out; for a resumed
+--     watch, behind an event that it has sent
 --   * a call failed during a clean restart or on a slow link, or later than 2 s after another fault
 --
 --     kvserver --script scenarios/etcd_clients.lua --seeds 1..2000

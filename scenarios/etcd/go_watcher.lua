@@ -16,8 +16,8 @@ Watcher.__index = Watcher
 local function create_next(self)
   local watch <const> = self.waiting[1]
   if not watch or not self.call then return end
-  -- A watch with a revision is announced at the node's own state, which can be behind the responses that it has relayed.
-  self.given = watch.request.start_revision and 0 or self.client.ledger:given_by(self.node)
+  local ledger <const> = self.client.ledger
+  self.given = watch.request.start_revision and ledger:applied_by(self.node) or ledger:given_by(self.node)
   self.call:send { create_request = watch.request }
 end
 
@@ -55,6 +55,7 @@ local function dispatch(self, op, response)
     remove(self, watch)
   elseif response.events then
     judge:notified(watch.part, response.events)
+    self.client.ledger:note_events(self.node, response.header.revision)
     watch.request.start_revision = watch.part.last_event + 1
   else
     judge:progressed(watch.part, response.header.revision)

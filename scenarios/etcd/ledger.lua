@@ -25,7 +25,8 @@ Ledger.__index = Ledger
 -- @tparam table judge see rules.lua
 -- @treturn table the ledger. The caller fills `member_ids`, by the id of the node
 function M.new(judge)
-  return setmetatable({ judge = judge, writes = {}, deletable = {}, member_ids = {}, given = {} }, Ledger)
+  return setmetatable({ judge = judge, writes = {}, deletable = {}, member_ids = {}, given = {}, applied = {} },
+    Ledger)
 end
 
 -- ---- headers ----
@@ -37,10 +38,25 @@ function Ledger:given_by(node)
   return self.given[node.id] or 0
 end
 
+--- Returns the highest revision of which a node has sent events since its start. A follower that is behind can have
+-- given out later ones, in the responses that it has relayed.
+-- @param node
+-- @treturn integer
+function Ledger:applied_by(node)
+  return self.applied[node.id] or 0
+end
+
+--- Notes that a node has sent the events up to a revision.
+-- @param node
+-- @tparam integer revision
+function Ledger:note_events(node, revision)
+  self.applied[node.id] = math.max(self:applied_by(node), revision)
+end
+
 --- Notes that a node starts again. It then knows only what its disk has.
 -- @param node
 function Ledger:forget(node)
-  self.given[node.id] = nil
+  self.given[node.id], self.applied[node.id] = nil, nil
 end
 
 --- Checks the header of a response.
