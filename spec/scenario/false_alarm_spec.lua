@@ -61,6 +61,17 @@ describe("the verbs", function()
   end)
 end)
 
+describe("a node that cannot catch up", function()
+  it("is named as the reason why it has not joined", function()
+    expect("fail", "n4 has not joined (it has not caught up) within 2s", function(c)
+      c:wait_leader()
+      c:node(4):start()
+      c:node(4).disk:slow "60s"
+      c:node(4):join { within = "2s" }
+    end, WITH_SPARE)
+  end)
+end)
+
 describe("a nemesis", function()
   local function output_of(spec, options, prepare)
     return expect("pass", nil, function(c)
@@ -92,6 +103,19 @@ describe("a nemesis", function()
       assert.same({ ["n1 n2"] = true }, c.net.cuts)
       assert.same({ "link n3 n1" }, require("kvserver.base.values").sorted_keys(c.net.endings))
     end)
+  end)
+
+  it("gives a node the time to fetch a long log when the faults end #long", function()
+    local slow <const> = { nodes = 2, founders = 1, snapshot_threshold = 0, inflight_max = 1, message_bytes_max = 128,
+      sync_us = 24000 }
+    expect("pass", "n2 has joined as a voter", function(c)
+      for _ = 1, 3000 do c.kv.put("k", ("v"):rep(128)) end
+      local nemesis <const> = c:nemesis { mixed = { every = "10ms" } }
+      kv.sleep "100ms"
+      local start <const> = kv.now()
+      nemesis:stop()
+      assert.is_true(kv.now() - start > 30000)
+    end, { timeout = "10m", sim = function() return slow end })
   end)
 
   it("keeps a majority of the voters, however many readers there are", function()
