@@ -93,12 +93,14 @@ describe("a member with a network delay of 40 ms", function()
   end)
 
   it("keeps the longer log after it has passed a newer snapshot, as long as it is still far behind #long", function()
-    local world <close>, leader, far = busy_world(1,
-      { install_window = 1024, catch_up_bytes = 1 << 16, snapshot_threshold = 1500, inflight_max = 2 })
-    world:net({ delay_us = 30000 }, leader, far) -- this link carries only a little more than the clients write
-    world:net({ delay_us = 30000 }, far, leader)
-    assert_catches_up(world, leader, far, 20000)
-    assert.is_true(world:stats().snapshots.installed <= 2, world:stats().snapshots.installed)
+    for seed = 1, 3 do
+      local world <close>, leader, far = busy_world(seed,
+        { install_window = 1024, catch_up_bytes = 1 << 16, snapshot_threshold = 1500, inflight_max = 2 })
+      world:net({ delay_us = 30000 }, leader, far) -- this link carries only a little more than the clients write
+      world:net({ delay_us = 30000 }, far, leader)
+      assert_catches_up(world, leader, far, 20000)
+      assert.is_true(world:stats().snapshots.installed <= 2, world:stats().snapshots.installed)
+    end
   end)
 
   it("starts with the usual log again the next time that it needs a snapshot #long", function()
