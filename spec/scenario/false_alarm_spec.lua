@@ -61,15 +61,23 @@ describe("the verbs", function()
   end)
 end)
 
-describe("a node that cannot catch up", function()
-  it("is named as the reason why it has not joined", function()
-    expect("fail", "n4 has not joined (it has not caught up) within 2s", function(c)
-      c:wait_leader()
-      c:node(4):start()
-      c:node(4).disk:slow "60s"
-      c:node(4):join { within = "2s" }
-    end, WITH_SPARE)
-  end)
+describe("a join that fails", function()
+  for _, reason in ipairs { "it has not caught up", "no leader" } do
+    it("names its last reason: " .. reason, function()
+      expect("fail", ("n4 has not joined (%s) within 2s"):format(reason), function(c)
+        local leader <const> = c:wait_leader()
+        c:node(4):start()
+        c:node(4).disk:slow "60s"
+        kv.spawn(function()
+          kv.sleep "1500ms"
+          if reason ~= "no leader" then return end
+          for _, node in ipairs(c:others(leader)) do node:pause() end
+          leader:kill()
+        end)
+        c:node(4):join { within = "2s" }
+      end, WITH_SPARE)
+    end)
+  end
 end)
 
 describe("a nemesis", function()
