@@ -4,6 +4,7 @@ local process = require "kvserver.process"
 local processes = require "kvserver.world.processes"
 local program = require "kvserver.program"
 local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -278,7 +279,8 @@ for fd in 99, 1: print(libc.fsync(fd), ctypes.get_errno(), end=" ")]])
 
   it("cannot watch another one, and gets the reason", function()
     local machine <close> = new_machine()
-    machine:start(([[echo 'print(require("kvserver.program").can_watch_syncs())' | '%s' -]]):format(process.self()))
+    machine:start(([[echo 'print(require("kvserver.program").can_watch_syncs())' | %s -]])
+      :format(texts.shell_word(process.self())))
     machine:finish()
     assert.matches("^false\tanother program already watches the system calls", machine.output)
   end)
