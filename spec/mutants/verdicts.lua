@@ -34,8 +34,11 @@ add("scan-covers-after", "a scan after a key claims that this key is missing",
 
 add("term-back-after-restart", "check.raft lets a term decrease in a restart",
   "scenario/safety", "reports a term that decreased, even after a restart",
-  LUA .. "check/raft.lua", "  if not last then return nil end\n",
-  "  if not last or status.starts ~= last.starts then return nil end\n")
+  LUA .. "check/raft.lua", " or seen.synced_terms[node.id] or 0", " or 0")
+
+add("unsynced-term-must-stay", "check.raft demands that a restart keeps a term that was not synced",
+  "scenario/safety", "lets a restart lose the terms that were not synced",
+  LUA .. "check/raft.lua", " and not status.term_unsynced then", " then")
 
 add("two-cas-same-value", "two cas can replace the same unique value",
   "scenario/check", "reports two concurrent cas that have both replaced the same value",

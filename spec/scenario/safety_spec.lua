@@ -1,5 +1,7 @@
 -- Tests check.raft outside of the simulator, where the check polls the status of the nodes and compares the responses.
 local check = require "kvserver.check"
+local kv = require "kvserver.scenario"
+local expect = require("spec.support.verdicts").expect
 
 -- Returns the status of a healthy node. The values in `fields` override the defaults.
 local function status_with(fields)
@@ -62,6 +64,19 @@ describe("check.raft outside of the simulator", function()
     finds("n2 went back from term 2 to 1", { { n2 = {} }, { n2 = { term = 1, starts = 2 } } })
   end)
 
+  it("lets a restart lose the terms that were not synced, and no other term", function()
+    local function restarted_in(term)
+      return { { n2 = {} }, { n2 = { term = 3, term_unsynced = true } }, { n2 = { term = 4, term_unsynced = true } },
+        { n2 = { term = term, starts = 2, term_unsynced = true } } }
+    end
+    assert.is_true(run_steps(restarted_in(2)))
+    finds("n2 went back from term 2 to 1", restarted_in(1))
+  end)
+
+  it("reports a term that decreased without a restart, even if it was not synced", function()
+    finds("n2 went back from term 3 to 2", { { n2 = { term = 3, term_unsynced = true } }, { n2 = {} } })
+  end)
+
   it("reports an index that decreased without a restart", function()
     for name, text in pairs {
       commit_index = "the commit_index of n1 went back from 7 to 6",
@@ -98,5 +113,44 @@ describe("check.raft outside of the simulator", function()
     local watch = check.raft { world = { violation = function() return "two leaders" end } }
     assert.same({ false, "two leaders" }, { watch() })
     assert.is_true(check.raft { world = { violation = function() end } }())
+  end)
+end)
+
+describe("check.raft with real nodes #long", function()
+  -- Restarts a node while the others are down, so that they cannot tell it the term again.
+  local function expect_lost_term(c, node, how, while_down)
+    local condition <const> = check.raft(c)
+    assert(condition())
+    for _, other in ipairs(c:others(node)) do other:kill() end
+    node:kill(how)
+    if while_down then while_down() end
+    node:start()
+    assert.is_true(node:status().term < node.last_status.term)
+    assert(condition())
+  end
+
+  for name, how in pairs { ["a kill"] = {}, ["a power cut"] = { lose_unsynced = true } } do
+    it("lets a node with a slow disk lose its newest term in " .. name, function()
+      expect("pass", nil, function(c)
+        c:wait_ready()
+        local node <const> = c:followers()[1]
+        local others <const> = c:others(node)
+        node.disk:slow "60s"
+        c.kv.put("a", "1") -- the next term waits in memory behind the sync of this entry
+        c:wait_applied()
+        local term <const> = node:status().term
+        for _, other in ipairs(others) do other:kill() end
+        for _, other in ipairs(others) do other:start() end
+        kv.eventually("the node has a new term", "10s", function() return node:status().term > term end)
+        expect_lost_term(c, node, how, function() node.disk:restore() end)
+      end, nil, "inproc")
+    end)
+  end
+
+  it("lets a node with the option `memory` lose its term in a restart", function()
+    expect("pass", nil, function(c)
+      c:wait_ready()
+      expect_lost_term(c, c:node(1))
+    end, { nodes = 3, config = { memory = true } }, "inproc")
   end)
 end)

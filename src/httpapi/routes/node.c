@@ -90,6 +90,7 @@ static void append_raft(struct buffer *out, const struct raft_status *raft, cons
   append_text_field(out, ",\"role\":", raft->role);
   append_number_field(out, ",\"term\":", raft->term);
   append_text_field(out, ",\"voted_for\":", raft->voted_for);
+  if (raft->is_term_unsynced) buffer_append_text(out, ",\"term_unsynced\":true");
   append_text_field(out, ",\"leader_hint\":{\"leader_id\":", hint->leader_id);
   append_text_field(out, ",\"leader_addr\":", hint->leader_addr);
   append_number_field(out, "},\"commit_index\":", raft->commit_index);
