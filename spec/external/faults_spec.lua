@@ -39,7 +39,11 @@ describe("a kill or a pause of another server", function()
       finally(function() program.descendants = descendants end)
       expect("pass", nil, mock.describe {}, function(c)
         local pid <const>, was_running = pid_of(c:node(1)), false
+        local keeper <const> = c.world.programs.n1.processes.pid
+        uv.kill(keeper, "sigstop") -- if the keeper of a killed node ends first, no search is needed
+        local _ <close> = setmetatable({}, { __close = function() uv.kill(keeper, "sigcont") end })
         function program.descendants(...)
+          uv.kill(keeper, "sigcont")
           program.descendants, was_running = descendants, true
           for _ = 1, 5000 do -- a signal takes a moment
             was_running = not is_stopped(pid) and not process.is_gone(pid)
