@@ -378,6 +378,21 @@ describe("a member that needs entries which are no longer in the leader's log", 
     assert.equal("v25", n[3]:get("k25"))
   end)
 
+  -- These nodes have no catch_up_bytes_max, like those with --memory.
+  it("finds the entries after its snapshot, even if the leader has no memory for a longer log than usual", function()
+    local function is_piece(message) return message.type == "install" end
+    local sent <const> = n[1]:status().snapshot_index
+    n.down[3] = nil
+    n[1]:peer_down(3)
+    n:heartbeat(1)
+    settle_all(n, is_piece)
+    assert.is_true(n[1]:create_snapshot())
+    settle_all(n, is_piece)
+    local status <const> = n[1]:status()
+    assert.is_true(status.snapshot_index > sent + 2) -- the tail alone does not reach back to the sent snapshot
+    assert.is_true(status.first_index <= sent + 1)
+  end)
+
   it("ignores delayed pieces of an older snapshot", function()
     local older
     n.down[3] = nil
