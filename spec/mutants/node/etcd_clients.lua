@@ -22,6 +22,9 @@ return {
     { "src/kvsm/gap.c", "!kvsm_view_has_change_indices(view) ||", "view != NULL ||" }),
   bug("watch-passes-deletion", "watch", "a watch behind the history continues although one of its keys was deleted",
     { "src/kvsm/gap.c", "if (range.index <= gap->after) continue;", "if (range.index <= gap->last) continue;" }),
+  bug("resumed-watch-in-past", "header", "a resumed watch is announced before events that its node has sent",
+    { API .. "watch.c", "announce(stream, now, id, NULL, out);",
+      "announce(stream, start > 1 ? (uint64_t)start - 1 : now, id, NULL, out);" }),
 
   bug("endless-throttle", "liveness", "the cancellations of a pause count as a flood, and the throttle causes more",
     { H2 .. "flood.c", "SAVED_MS_MAX = 60000", "SAVED_MS_MAX = 1000" },
