@@ -50,6 +50,20 @@ describe("the verbs", function()
     end)
   end
 
+  it("get the status of a node right after its start, although another task has asked it at its kill", function()
+    expect("pass", nil, function(c)
+      local node <const> = c:node(1)
+      local asker <const> = kv.spawn(function()
+        while node:status() do end
+      end)
+      kv.sleep "2ms"
+      node:kill()
+      node:start()
+      assert.equal(2, node:status().starts)
+      asker:cancel()
+    end, { nodes = 1, config = { memory = true } }, "inproc")
+  end)
+
   it("need no readers for a majority", function()
     expect("pass", nil, function(c)
       for i = 2, 3 do
