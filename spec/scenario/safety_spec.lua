@@ -153,4 +153,16 @@ describe("check.raft with real nodes #long", function()
       expect_lost_term(c, c:node(1))
     end, { nodes = 3, config = { memory = true } }, "inproc")
   end)
+
+  it("lets such nodes found a new cluster, which has other entries at the same indices", function()
+    expect("pass", nil, function(c)
+      local condition <const> = check.raft(c)
+      for _, value in ipairs { "old", "new" } do
+        c:node(1):restart()
+        c:wait_ready()
+        c.kv.put("a", value)
+        assert(condition())
+      end
+    end, { nodes = 1, config = { memory = true } }, "inproc")
+  end)
 end)
