@@ -38,7 +38,15 @@ add("term-back-after-restart", "check.raft lets a term decrease in a restart",
 
 add("unsynced-term-must-stay", "check.raft demands that a restart keeps a term that was not synced",
   "scenario/safety", "lets a restart lose the terms that were not synced",
-  LUA .. "check/raft.lua", " and not status.term_unsynced then", " then")
+  LUA .. "check/raft.lua", "if not status.term_unsynced then", "if true then")
+
+add("learned-term-counts-as-synced", "a status shows a term as synced unless the node is storing a vote",
+  "server/term_unsynced", "from a leader",
+  "src/raft/health/status.c", "core->term_sync > core->synced", "core->is_storing_vote")
+
+add("synced-term-counts-late", "a status shows a term as synced only after a later sync",
+  "server/term_unsynced", "from a candidate",
+  "src/raft/health/status.c", "core->term_sync > core->synced", "core->term_sync >= core->synced")
 
 add("two-cas-same-value", "two cas can replace the same unique value",
   "scenario/check", "reports two concurrent cas that have both replaced the same value",
