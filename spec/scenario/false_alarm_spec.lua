@@ -54,12 +54,16 @@ describe("the verbs", function()
     expect("pass", nil, function(c)
       local node <const> = c:node(1)
       local asker <const> = kv.spawn(function()
-        while node:status() do end
+        while true do
+          if not node:status() then kv.sleep "1ms" end
+        end
       end)
-      kv.sleep "2ms"
-      node:kill()
-      node:start()
-      assert.equal(2, node:status().starts)
+      for starts = 2, 10 do
+        kv.sleep "2ms"
+        node:kill()
+        node:start()
+        assert.equal(starts, node:status().starts)
+      end
       asker:cancel()
     end, { nodes = 1, config = { memory = true } }, "inproc")
   end)
@@ -167,6 +171,17 @@ describe("a request of n:http", function()
       end)
     end)
   end
+
+  it("has a known outcome if it begins just before its node starts", function()
+    expect("pass", nil, function(c)
+      local node <const> = c:node(1)
+      node:stop()
+      local writer <const> = kv.spawn(function() return node:http("PUT", "/v1/kv/k", { body = "1" }) end)
+      kv.spawn(function() node:start() end):join()
+      local response <const>, kind <const> = writer:join()
+      assert.is_true(response ~= nil or kind == "connect", kind)
+    end, { nodes = 1 }, "inproc")
+  end)
 end)
 
 describe("the output", function()

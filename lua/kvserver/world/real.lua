@@ -109,7 +109,7 @@ function World:start(id)
   if self:state(id) == "dead" then self:destroy(id, {}) end
   self.starts[id] = self.starts[id] + 1
   self.queued[id] = {}
-  self.requests:disconnect(id) -- a start can be so quick that a client has not seen the end of its connection yet
+  self.requests:disconnect_status(id) -- after a quick restart, a request to the old node can still be under way
   local ok, why = self:launch(id)
   if not ok then return false, why end
   self.active:apply(id)
