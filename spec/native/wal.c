@@ -9,7 +9,7 @@
  *   w:run_job()  w:job_done()    the two parts of w:step()
  *   w:step_spare()  w:spare_job()  w:run_spare_job()  w:spare_job_done()     the same for jobs that make spare segments
  *   w:take_completed() -> number, last index | nil     the newest completed sync; nil if there is no new one
- *   w:make_space()  w:disk_full() -> boolean  w:space() -> bytes  w:want_space(bytes)
+ *   w:make_space()  w:disk_full() -> boolean  w:full() -> boolean  w:space() -> bytes  w:want_space(bytes)
  *   w:reserve(bytes)  w:is_short(index) -> boolean
  *   w:check()                    runs a check of the files
  *   w:damaged_until() -> index
@@ -230,6 +230,12 @@ static int disk_full(lua_State *L) {
   return 1;
 }
 
+static int full(lua_State *L) {
+  struct raft_storage *base = wal_base(check_handle(L)->wal);
+  lua_pushboolean(L, base->ops->full(base));
+  return 1;
+}
+
 static int space(lua_State *L) {
   struct raft_storage *base = wal_base(check_handle(L)->wal);
   lua_pushinteger(L, (lua_Integer)base->ops->space(base));
@@ -272,6 +278,7 @@ static const luaL_Reg methods[] = {{"step", step},
                                    {"take_completed", take_completed},
                                    {"make_space", make_space},
                                    {"disk_full", disk_full},
+                                   {"full", full},
                                    {"space", space},
                                    {"want_space", want_space},
                                    {"reserve", reserve},

@@ -138,6 +138,42 @@ describe("a write-ahead log on a full disk", function()
   end)
 end)
 
+describe("a write-ahead log whose old segments a new snapshot covers", function()
+  -- Returns a log on a full disk. The record of the snapshot waits behind an entry that fits into no spare.
+  local function waiting_world()
+    local world <const> = wal_world.new { seed = 1 }
+    for _ = 1, 3 do write(world, 3000) end
+    fill(world)
+    write(world, 3000)
+    assert.is_true(world.w:disk_full())
+    world:append { term = 1, commands = { ("x"):rep(20000) } }
+    world:sync()
+    world:record_snapshot(3)
+    world:sync()
+    assert(world.w:truncate_prefix(3))
+    return world
+  end
+
+  it("is full while the snapshot's record waits behind entries for which the disk has no space", function()
+    local world <close> = waiting_world()
+    retry(world)
+    assert.same({ false, true }, { is_durable(world), world.w:full() })
+    world.disk:set_capacity(nil)
+    retry(world)
+    assert.same({ true, false }, { is_durable(world), world.w:full() })
+  end)
+
+  it("is not full before it has tried to make a spare for these entries, which can use the reserve", function()
+    local world <close> = waiting_world()
+    world.w:reserve(1 << 20)
+    world.disk:set_capacity(world.disk:used_bytes() + 30000)
+    world:settle()
+    assert.same({ false, false }, { is_durable(world), world.w:full() })
+    retry(world)
+    assert.is_true(is_durable(world))
+  end)
+end)
+
 describe("a write-ahead log on a full copy-on-write disk", function()
   it("stores the current batch in the space of the ballast, and is full until the ballast is whole again", function()
     for seed = 1, 4 do

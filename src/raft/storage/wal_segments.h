@@ -114,6 +114,7 @@ struct wal_segments {
   uint64_t reserve_bytes;
   uint64_t left_bytes; /* disk space for more spares after the last job */
   bool disk_full;      /* the last job found no disk space, so the next attempt waits for a retry */
+  bool blocks_batch;   /* a batch was waiting for that job, and found no space even in the reserve */
 
   bool batch_refused; /* the disk has refused the oldest batch, which is still not durable */
   enum wal_ballast ballast;

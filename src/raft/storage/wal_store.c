@@ -242,9 +242,12 @@ static bool storage_want_space(struct raft_storage *base, uint64_t bytes) {
   return !wal_disk_full(wal) && wal_entries_waiting_bytes(&wal->entries) + need < wal->segments.left_bytes / 4;
 }
 
+/* Covered segments are removed only once the record of their snapshot is durable. Behind a batch for which the disk has
+ * no space, that record frees nothing. */
 static bool storage_full(struct raft_storage *base) {
   const struct wal *wal = wal_of(base);
-  return wal_disk_full(wal) && !wal_segments_gives_back(&wal->segments, wal_covered(wal, &wal->now));
+  const struct wal_state *state = wal->segments.blocks_batch ? &wal->durable : &wal->now;
+  return wal_disk_full(wal) && !wal_segments_gives_back(&wal->segments, wal_covered(wal, state));
 }
 
 static void storage_reserve(struct raft_storage *base, uint64_t bytes) {
