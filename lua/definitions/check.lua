@@ -64,8 +64,8 @@ function check.same_state(c, options) end
 --- event. A term has at most one leader. A leader only appends to its log, and has all committed entries. The logs
 --- match. An index has only one command. No index decreases. Votes and acknowledgements are durable. Acknowledged
 --- writes are kept, and are applied once. If nobody calls the condition, the scenario checks it by itself. Another
---- server must show its terms. With the option `memory`, it compares only the statuses since the last start of any
---- node.
+--- server must show its terms. With the option `memory`, the condition compares only the statuses since the last start
+--- of any node.
 --- * returns function
 ---@param c kvserver.Cluster
 ---@return function
