@@ -139,32 +139,49 @@ describe("a write-ahead log on a full disk", function()
 end)
 
 describe("a write-ahead log whose old segments a new snapshot covers", function()
-  -- Returns a log on a full disk. The record of the snapshot waits behind an entry that fits into no spare.
-  local function waiting_world()
-    local world <const> = wal_world.new { seed = 1 }
+  -- Fills the disk, and puts the record of a snapshot behind an entry that fits into no spare.
+  local function queue_record(world, entry_bytes)
     for _ = 1, 3 do write(world, 3000) end
+    local covered <const> = world.w:last_index()
     fill(world)
     write(world, 3000)
     assert.is_true(world.w:disk_full())
-    world:append { term = 1, commands = { ("x"):rep(20000) } }
+    world:append { term = 1, commands = { ("x"):rep(entry_bytes) } }
     world:sync()
-    world:record_snapshot(3)
+    world:record_snapshot(covered)
     world:sync()
-    assert(world.w:truncate_prefix(3))
-    return world
+    assert(world.w:truncate_prefix(covered))
   end
 
-  it("is full while the snapshot's record waits behind entries for which the disk has no space", function()
-    local world <close> = waiting_world()
-    retry(world)
-    assert.same({ false, true }, { is_durable(world), world.w:full() })
-    world.disk:set_capacity(nil)
-    retry(world)
-    assert.same({ true, false }, { is_durable(world), world.w:full() })
-  end)
+  for name, new_world in pairs {
+    ["an ordinary disk"] = function(seed) return wal_world.new { seed = seed } end,
+    ["a copy-on-write disk"] = copy_on_write_world,
+  } do
+    it("is full while the snapshot's record waits behind entries without space, on " .. name, function()
+      local world <close> = new_world(1)
+      queue_record(world, 2 * BALLAST_BYTES)
+      retry(world)
+      for _ = 1, RETRIES do
+        world.w:make_space()
+        repeat
+          world:step()
+          world:step_spare()
+          assert.same({ false, true }, { is_durable(world), world.w:full() })
+        until not (world.w:job() or world.w:spare_job())
+      end
+      world.disk:set_capacity(nil)
+      retry(world)
+      assert.same({ true, false }, { is_durable(world), world.w:full() })
+    end)
+  end
 
   it("is not full before it has tried to make a spare for these entries, which can use the reserve", function()
-    local world <close> = waiting_world()
+    local world <close> = wal_world.new { seed = 1 }
+    fill(world)
+    write(world, 20000) -- an earlier lack of space does not count
+    world.disk:set_capacity(nil)
+    retry(world)
+    queue_record(world, 20000)
     world.w:reserve(1 << 20)
     world.disk:set_capacity(world.disk:used_bytes() + 30000)
     world:settle()

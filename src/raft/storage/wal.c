@@ -244,7 +244,7 @@ static void finish_job(struct wal *wal) {
   struct wal_batch *batch = wal_entries_oldest(&wal->entries);
   measure(wal, batch);
   wal->progress++;
-  wal->segments.batch_refused = false;
+  wal->segments.blocks_batch = wal->segments.batch_refused = false;
   wal->durable = batch->after;
   if (batch->sync.number > 0) wal->completed = batch->sync;
   wal_entries_durable(&wal->entries, wal->options.cache_bytes_max);

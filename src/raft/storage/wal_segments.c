@@ -468,7 +468,7 @@ enum status wal_segments_job_done(struct wal_segments *segments) {
     segments->ballast = job->status == STATUS_OK ? WAL_BALLAST_WHOLE : WAL_BALLAST_SHORT;
     break;
   }
-  segments->blocks_batch = segments->disk_full && job->waiting_bytes > 0;
+  if (segments->disk_full && job->waiting_bytes > 0) segments->blocks_batch = true;
   add_spare(segments, job->replaced); /* the old spare still exists if there was no space for a larger one */
   if (job->status == STATUS_OK) add_spare(segments, job->spare);
   return job->status;
