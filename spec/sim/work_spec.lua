@@ -85,6 +85,21 @@ describe("the memory of a simulated node", function()
     assert.is_true(world:status(1).memory_bytes_peak >= full)
   end)
 
+  it("does not grow by a copy of the leases for each member that gets a snapshot", function()
+    local c <close> = etcd.cluster { nodes = 5, snapshot_threshold = 10, snapshot_tail = 0, install_bytes = 2048 }
+    local away <const> = { c.leader % 5 + 1, (c.leader + 1) % 5 + 1 }
+    for _, node in ipairs(away) do c.world:kill(node) end
+    c:run(1000)
+    for i = 1, KEYS do
+      assert.equal(200, c:ask(("PUT /kv/k%d"):format(i), '{"value":"v","ttl_ms":600000}', { node = c.leader }).status)
+    end
+    local before <const> = c.world:status(c.leader).memory_bytes_peak
+    for _, node in ipairs(away) do c.world:restart(node) end
+    c:run(2000)
+    assert.equal(#away, c.world:stats().snapshots.installed)
+    assert.near(before, c.world:status(c.leader).memory_bytes_peak, before // 5)
+  end)
+
   it("leaves out the writes that the leader holds back, which are no data yet", function()
     local world <close> = filled { pending_work_max = 32 }
     local before <const> = world:status(1).memory_bytes

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/pace.h"
+#include "kvsm/kvsm_check.h"
 #include "raft/health/damage.h"
 
 enum {
@@ -22,7 +23,7 @@ struct transfer {
   struct snapshot_reader *reader; /* the reader of the snapshot; NULL: not open yet */
   uint64_t bytes;
   uint64_t written_bytes;       /* the size that the file must have; 0: unknown */
-  struct kvsm_restore *checker; /* has read the first `checked_bytes` of the file, without keeping its keys */
+  struct kvsm_restore *checker; /* has read the first `checked_bytes` of the file, without keeping its state */
   uint64_t checked_bytes;
   uint8_t *piece; /* owned; buffer for one piece; its size is raft_node_snapshots.install_bytes */
   size_t piece_bytes;
@@ -59,7 +60,7 @@ static enum status check_piece(struct transfer *transfer) {
   if (transfer->piece_offset == 0) {
     end_check(transfer);
     transfer->checker = kvsm_restore_begin();
-    kvsm_restore_skip_keys(transfer->checker);
+    kvsm_restore_only_check(transfer->checker);
     transfer->checked_bytes = 0;
   }
   if (transfer->checker == NULL || transfer->piece_offset != transfer->checked_bytes) return STATUS_OK;
