@@ -115,7 +115,7 @@ struct wal_segments {
   uint64_t left_bytes; /* disk space for more spares after the last job */
   bool disk_full;      /* the last job found no disk space, so the next attempt waits for a retry */
 
-  bool blocks_batch;  /* a job for the oldest batch has found no space, not even in the reserve or the ballast */
+  bool blocks_batch;  /* a job for the oldest batch has found no space, and this batch is still not durable */
   bool batch_refused; /* the disk has refused the oldest batch, which is still not durable */
   enum wal_ballast ballast;
   uint64_t release_bytes;       /* how much of the ballast a job must release; 0: no such job is due or running */
