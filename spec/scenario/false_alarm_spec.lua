@@ -131,17 +131,37 @@ describe("a nemesis", function()
     end)
   end)
 
-  it("gives a node the time to fetch a long log when the faults end #long", function()
-    local slow <const> = { nodes = 2, founders = 1, snapshot_threshold = 0, inflight_max = 1, message_bytes_max = 128,
+  -- Returns how long the nemesis needs to make n2 a voter, which gets about 40 entries per second.
+  local function join_slowly(c, entries, write_every)
+    for _ = 1, entries do c.kv.put("k", ("v"):rep(128)) end
+    kv.spawn(function()
+      while true do
+        kv.spawn(function() c:client():put("k", ("v"):rep(128)) end)
+        kv.sleep(write_every)
+      end
+    end)
+    local nemesis <const> = c:nemesis { mixed = { every = "10ms" } }
+    kv.sleep "100ms"
+    local start <const> = kv.now()
+    nemesis:stop()
+    return kv.now() - start
+  end
+  local SLOW <const> = { timeout = "10m", sim = function()
+    return { nodes = 2, founders = 1, snapshot_threshold = 0, inflight_max = 1, message_bytes_max = 128,
       sync_us = 24000 }
+  end }
+
+  it("waits for a node as long as it gains on the leader when the faults end #long", function()
     expect("pass", "n2 has joined as a voter", function(c)
-      for _ = 1, 3000 do c.kv.put("k", ("v"):rep(128)) end
-      local nemesis <const> = c:nemesis { mixed = { every = "10ms" } }
-      kv.sleep "100ms"
-      local start <const> = kv.now()
-      nemesis:stop()
-      assert.is_true(kv.now() - start > 30000)
-    end, { timeout = "10m", sim = function() return slow end })
+      local ms <const> = join_slowly(c, 1500, "20ms")
+      assert.is_true(ms > 60000, ms)
+    end, SLOW)
+  end)
+
+  it("does not wait for a node that gets entries, but falls further behind #long", function()
+    expect("fail", "n2 has not joined (it has not caught up) within 30s", function(c)
+      join_slowly(c, 1000, "8ms")
+    end, SLOW)
   end)
 
   it("keeps a majority of the voters, however many readers there are", function()

@@ -8,8 +8,6 @@ local nodes_of <const>, others <const> = shared.nodes, shared.others
 local M = {}
 
 local CHANGE_MS <const> = 1000 -- time to wait for the leader to commit a membership change
-local JOIN_MS <const> = 30000
-local JOIN_ENTRY_MS <const> = 10 -- with the smallest thresholds, a member gets one entry in each round trip
 local RETRANSMIT_US <const> = 400000
 
 --- The faults of the kind `mixed`. Each row has a name, a relative frequency, and the shortest and longest duration in
@@ -353,12 +351,16 @@ local function repair(self)
   end
 end
 
--- Returns the time that a node may need to join. It can have to fetch the leader's whole log, while clients add to it.
-local function time_to_join(self)
-  local leader <const> = self.sim:leader()
-  local status <const> = leader and self.sim:status(leader)
-  local entries <const> = status and status.last_index + 1 - status.first_index or 0
-  return ("%ds"):format((JOIN_MS + JOIN_ENTRY_MS * entries) // 1000)
+-- Makes a node a voter. The node can have to fetch the leader's whole log while clients add to it, and no fixed time is
+-- enough for that. So the wait continues as long as the node's lag shrinks.
+local function join(self, node)
+  local function lag_now() return self.sim:stats().commits - (self.sim:status(node.number).last_applied or 0) end
+  local lag = lag_now()
+  node:join_while("voter", nil, function()
+    local before <const> = lag
+    lag = lag_now()
+    return lag < before
+  end)
 end
 
 -- Turns every node into a voter. Checks the result and retries, because an earlier membership change can still take
@@ -369,7 +371,7 @@ local function make_all_voters(self)
     for _, node in ipairs(nodes_of(self)) do node:restart() end
   end
   while voters < #nodes_of(self) do
-    for _, node in ipairs(nodes_of(self)) do node:join { within = time_to_join(self) } end
+    for _, node in ipairs(nodes_of(self)) do join(self, node) end
     cluster.world:sleep(CHANGE_MS)
     voters = 0
     for _, role in pairs(cluster:members()) do voters = voters + (role == "voter" and 1 or 0) end
