@@ -130,11 +130,15 @@ describe("a write-ahead log on a full disk", function()
     local world <close> = wal_world.new { seed = 1 }
     write(world, 3000)
     world.disk:trace_start()
-    world.disk:fail { call = "sync", status = "disk_full", once = true }
-    write(world, 3000)
+    world:append { term = 1, commands = { ("x"):rep(3000) } }
+    world:sync()
+    world.disk:fail { after = 3, status = "disk_full" } -- the sync, and the first attempt to remove the spare
+    world:step()
+    world.disk:heal()
+    retry(world)
     local trace <const> = world.disk:trace()
     local spare <const> = trace:match "sync (%S+): disk_full"
-    assert.is_true(assert(trace:find("remove " .. spare, 1, true)) < trace:find "0000000000000002.wal")
+    assert.is_true(assert(trace:find("remove " .. spare .. "\n", 1, true)) < trace:find "0000000000000002.wal")
   end)
 end)
 
@@ -236,6 +240,36 @@ describe("a write-ahead log on a full copy-on-write disk", function()
     assert.same({ true, false }, { is_durable(world), world.w:disk_full() })
     assert.same({ true }, { world:crash() })
   end)
+
+  -- The kernel drops the head with the failed sync, so the next start could not tell this spare from a good one.
+  for moment, refuse in pairs {
+    ["at a start"] = function(world)
+      world:kill()
+      fill(world)
+      world:open()
+    end,
+    ["just before a kill"] = function(world)
+      fill(world)
+      world:append { term = 1, commands = { ("x"):rep(3000) } }
+      world:sync()
+      world:step()
+    end,
+  } do
+    it("does not keep a spare whose sync found no space " .. moment, function()
+      local refused = 0
+      for seed = 1, 12 do
+        local world <close> = copy_on_write_world(seed)
+        write(world, 3000)
+        assert(world.disk:remove "BALLAST")
+        world.disk:trace_start()
+        refuse(world)
+        local spare <const> = world.disk:trace():match "sync (wal/spare%S+): disk_full"
+        refused = refused + (spare and 1 or 0)
+        assert.is_nil(spare and world.disk:open(spare, "read"), spare)
+      end
+      assert.is_true(refused > 0)
+    end)
+  end
 
   it("opens again", function()
     local world <close> = copy_on_write_world(1)

@@ -336,6 +336,9 @@ enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head
     *out = file;
   else
     disk->ops->close(disk, file);
+  /* Later syncs of this file can lose data, and without its head, recovery would take it for a good spare. If the
+   * removal needs space, too, the caller repeats it after a release of the ballast. */
+  if (status == STATUS_DISK_FULL) (void)disk->ops->remove(disk, from.text, NULL);
   return status;
 }
 
