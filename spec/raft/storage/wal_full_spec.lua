@@ -140,6 +140,16 @@ describe("a write-ahead log on a full disk", function()
     local spare <const> = trace:match "sync (%S+): disk_full"
     assert.is_true(assert(trace:find("remove " .. spare .. "\n", 1, true)) < trace:find "0000000000000002.wal")
   end)
+
+  it("keeps its spare for the next start if only a write of a start found no space", function()
+    local world <close> = wal_world.new { seed = 1 }
+    write(world, 100)
+    world:kill()
+    world.disk:fail { call = "write", status = "disk_full", once = true }
+    assert.is_falsy(world:open())
+    fill(world)
+    assert.is_true(world:open())
+  end)
 end)
 
 describe("a write-ahead log whose old segments a new snapshot covers", function()

@@ -50,6 +50,8 @@
  *   If the disk has no space for the write or the fdatasync, a later job writes the batch to a new segment. The head of
  *   that segment refers to the last durable batch, so the refused copy does not belong to the log. If the refused job
  *   has already renamed its spare, the new segment replaces that file. A file that refused a batch is never reused.
+ *   The job itself removes a spare whose fdatasync found no space. If that fails too, the kernel has dropped the head,
+ *   and the node ends before a later job has removed the file, then recovery cannot tell it from a good spare.
  *   Only one job runs at a time, and none after any other error. So only the last batch of the log can be torn.
  *
  * REMOVING SEGMENTS

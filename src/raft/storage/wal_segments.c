@@ -329,6 +329,7 @@ enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head
   wal_head_encode(head, encoded);
   status = disk->ops->write(disk, file, 0, bytes_make(encoded, sizeof encoded), err);
   if (status == STATUS_OK && batch.len > 0) status = disk->ops->write(disk, file, WAL_HEAD_BYTES, batch, err);
+  const bool is_written = status == STATUS_OK;
   if (status == STATUS_OK) status = disk->ops->sync(disk, file, err);
   if (status == STATUS_OK) status = disk->ops->rename(disk, from.text, to.text, err);
   if (status == STATUS_OK) status = disk->ops->sync_directory(disk, WAL_DIRECTORY, err);
@@ -336,9 +337,9 @@ enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head
     *out = file;
   else
     disk->ops->close(disk, file);
-  /* Later syncs of this file can lose data, and without its head, recovery would take it for a good spare. If the
-   * removal needs space, too, the caller repeats it after a release of the ballast. */
-  if (status == STATUS_DISK_FULL) (void)disk->ops->remove(disk, from.text, NULL);
+  /* After a failed sync, later ones can lose data. The kernel may also have dropped the head, so that recovery would
+   * take the file for a good spare. */
+  if (is_written && status == STATUS_DISK_FULL) (void)disk->ops->remove(disk, from.text, NULL);
   return status;
 }
 
