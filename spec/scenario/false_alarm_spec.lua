@@ -158,9 +158,40 @@ describe("a nemesis", function()
     end, SLOW)
   end)
 
+  it("waits as long as another node gains, whose vote a change of the members needs #long", function()
+    expect("pass", nil, function(c)
+      local leader <const> = c:wait_leader()
+      local removed <const>, behind <const> = table.unpack(c:others(leader))
+      behind:kill()
+      for _ = 1, 4000 do c.kv.put("k", ("v"):rep(128)) end
+      behind:start()
+      kv.sleep "1s"
+      leader:http("DELETE", "/cluster/members/" .. removed.id)
+      local nemesis <const>, start <const> = c:nemesis { mixed = { every = "10ms" } }, kv.now()
+      kv.sleep "20ms"
+      nemesis:stop()
+      assert.is_true(kv.now() - start > 30000)
+    end, { timeout = "10m", sim = function()
+      return { nodes = 3, snapshot_threshold = 0, inflight_max = 1, message_bytes_max = 128, sync_us = 24000 }
+    end })
+  end)
+
   it("does not wait for a node that gets entries, but falls further behind #long", function()
     expect("fail", "n2 has not joined (it has not caught up) within 30s", function(c)
       join_slowly(c, 1000, "8ms")
+    end, SLOW)
+  end)
+
+  it("does not wait for a node that has gained at first, and then stalls in an idle cluster #long", function()
+    expect("fail", "n2 has not joined (it has not caught up) within 30s", function(c)
+      for _ = 1, 1000 do c.kv.put("k", ("v"):rep(128)) end
+      local nemesis <const> = c:nemesis { mixed = { every = "10ms" } }
+      kv.sleep "100ms"
+      kv.spawn(function()
+        kv.sleep "3s"
+        c.net:isolate(c:node(2))
+      end)
+      nemesis:stop()
     end, SLOW)
   end)
 

@@ -351,16 +351,20 @@ local function repair(self)
   end
 end
 
--- Makes a node a voter. The node can have to fetch the leader's whole log while clients add to it, and no fixed time is
--- enough for that. So the wait continues as long as the node's lag shrinks.
+-- Makes a node a voter. This node, or one that the change needs, can have to fetch the leader's whole log while clients
+-- add to it. No fixed time is enough for that, so the wait continues as long as the lag of any node reaches a new low.
 local function join(self, node)
-  local function lag_now() return self.sim:stats().commits - (self.sim:status(node.number).last_applied or 0) end
-  local lag = lag_now()
-  node:join_while("voter", nil, function()
-    local before <const> = lag
-    lag = lag_now()
-    return lag < before
-  end)
+  local lowest <const> = {}
+  local function has_advanced()
+    local commits <const>, has_gained = self.sim:stats().commits, false
+    for _, one in ipairs(nodes_of(self)) do
+      local lag <const> = commits - (self.sim:status(one.number).last_applied or 0)
+      if lag < (lowest[one] or math.huge) then lowest[one], has_gained = lag, true end
+    end
+    return has_gained
+  end
+  has_advanced()
+  node:join_while("voter", nil, has_advanced)
 end
 
 -- Turns every node into a voter. Checks the result and retries, because an earlier membership change can still take
