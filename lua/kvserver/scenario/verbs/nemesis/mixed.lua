@@ -1,4 +1,5 @@
 --- The faults of a nemesis that only the simulator can cause, and the kind `mixed`, which draws from them.
+local node_verbs = require "kvserver.scenario.verbs.node"
 local shared = require "kvserver.scenario.verbs.nemesis.shared"
 
 local claim <const>, draw <const>, draw_any <const> = shared.claim, shared.draw, shared.draw_any
@@ -364,7 +365,7 @@ local function join(self, node)
     return has_gained
   end
   has_advanced()
-  node:join_while("voter", nil, has_advanced)
+  node_verbs.join(node, "voter", nil, has_advanced)
 end
 
 -- Turns every node into a voter. Checks the result and retries, because an earlier membership change can still take
