@@ -48,7 +48,7 @@ local LARGE_SEGMENT <const> = "/wal/0000000000000003.wal"
 
 -- A starting node turns a spare segment into a new segment with the disk calls that have these numbers. Only calls
 -- that change names or sync a directory are counted.
-local START_CALLS <const> = { 4, 5, 6, 7 }
+local START_CALLS <const> = { 8, 9, 10, 11, 12 }
 
 local Case = {}
 Case.__index = Case
