@@ -6,7 +6,8 @@
 -- of a snapshot (wal_format.h, snapshot_files.h). The syncs of the ballast protect no data either (ballast.h).
 
 local WAL <const> = "src/raft/storage/"
-local SEGMENT_NAME <const> = "  if (status == STATUS_OK) status = disk->ops->rename(disk, from.text, to.text, err);\n"
+local SEGMENT_NAME <const> =
+  "  if (status == STATUS_OK) status = disk->ops->rename(disk, filling.text, to.text, err);\n"
 
 -- Returns a bug that removes a sync. The changed code continues as if the sync had succeeded.
 local function without(name, bug, path, from, to)

@@ -130,6 +130,22 @@ describe("a write-ahead log", function()
     end
   end)
 
+  it("does not use a spare whose sync failed in 0.6.0, which left its name unchanged", function()
+    for seed = 1, 8 do
+      local world <close> = wal_world.new { seed = seed }
+      world:settle()
+      world:kill()
+      world.disk:trace_start()
+      world.disk:fail { call = "sync", status = "io", once = true }
+      assert.is_falsy(world:open())
+      local number <const> = assert(world.disk:trace():match "sync wal/spare%-(%d+)%.wal: io")
+      assert(world.disk:rename(("wal/filling-%s.tmp"):format(number), ("wal/spare-%s.wal"):format(number)))
+      assert.is_true(world:open())
+      assert.is_true(world:adopt())
+      assert.same({ true }, { world:crash(seed) })
+    end
+  end)
+
   it("does not reuse a segment whose sync failed in an earlier process", function()
     local d <close> = disk.simulate { seed = 1 }
     local w

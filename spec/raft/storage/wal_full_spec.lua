@@ -126,19 +126,17 @@ describe("a write-ahead log on a full disk", function()
     assert.matches("remove wal/0000000000000001.wal", world.disk:trace(), 1, true)
   end)
 
-  it("removes a spare whose sync found no space before it starts the next segment", function()
-    local world <close> = wal_world.new { seed = 1 }
-    write(world, 3000)
-    world.disk:trace_start()
-    world:append { term = 1, commands = { ("x"):rep(3000) } }
-    world:sync()
-    world.disk:fail { after = 3, status = "disk_full" } -- the sync, and the first attempt to remove the spare
-    world:step()
-    world.disk:heal()
-    retry(world)
-    local trace <const> = world.disk:trace()
-    local spare <const> = trace:match "sync (%S+): disk_full"
-    assert.is_true(assert(trace:find("remove " .. spare .. "\n", 1, true)) < trace:find "0000000000000002.wal")
+  it("removes a spare that has refused a batch before it starts the next segment", function()
+    for call, name in pairs { write = "spare-%d.wal", sync = "filling-%d.tmp" } do
+      local world <close> = wal_world.new { seed = 1 }
+      write(world, 3000)
+      world.disk:trace_start()
+      world.disk:fail { call = call, status = "disk_full", once = true }
+      write(world, 3000)
+      local trace <const> = world.disk:trace()
+      local removal <const> = ("remove wal/" .. name .. "\n"):format(trace:match "spare%-(%d+)[^\n]*: disk_full")
+      assert.is_true(assert(trace:find(removal, 1, true), call) < trace:find "0000000000000002.wal")
+    end
   end)
 
   it("keeps its spare for the next start if only a write of a start found no space", function()
@@ -251,7 +249,7 @@ describe("a write-ahead log on a full copy-on-write disk", function()
     assert.same({ true }, { world:crash() })
   end)
 
-  -- The kernel drops the head with the failed sync, so the next start could not tell this spare from a good one.
+  -- The kernel drops the head with the failed sync, so only its name tells this file from a good spare.
   for moment, refuse in pairs {
     ["at a start"] = function(world)
       world:kill()
@@ -265,17 +263,23 @@ describe("a write-ahead log on a full copy-on-write disk", function()
       world:step()
     end,
   } do
-    it("does not keep a spare whose sync found no space " .. moment, function()
+    it("survives a power cut after the sync of a spare found no space, and its removal failed, " .. moment, function()
       local refused = 0
-      for seed = 1, 12 do
+      for seed = 1, 30 do
         local world <close> = copy_on_write_world(seed)
         write(world, 3000)
         assert(world.disk:remove "BALLAST")
         world.disk:trace_start()
+        world.disk:fail { call = "remove", status = "disk_full" }
         refuse(world)
-        local spare <const> = world.disk:trace():match "sync (wal/spare%S+): disk_full"
-        refused = refused + (spare and 1 or 0)
-        assert.is_nil(spare and world.disk:open(spare, "read"), spare)
+        if world.disk:trace():find "sync wal/%S+: disk_full" then refused = refused + 1 end
+        world:kill()
+        world.disk:heal()
+        world.disk:set_capacity(nil)
+        assert.is_true(world:open())
+        assert.same({ true }, { world:adopt() })
+        write(world, 3000)
+        assert.same({ true }, { world:crash(seed) }, "seed " .. seed)
       end
       assert.is_true(refused > 0)
     end)

@@ -318,7 +318,8 @@ describe("a write-ahead log's jobs", function()
     w:step()
     local calls = {}
     for call in d:trace():gmatch("(%S+)[^\n]*\n") do calls[#calls + 1] = call end
-    assert.same({ "open", "write", "write", "sync", "rename", "sync_directory" }, table.move(calls, 1, 6, 1, {}))
+    assert.same({ "open", "write", "write", "rename", "sync", "rename", "sync_directory" },
+      table.move(calls, 1, 7, 1, {}))
     assert.same({ 2, 2 }, { w:take_completed() })
   end)
 

@@ -6,7 +6,7 @@
  *   SEQUENCE.wal   a segment. SEQUENCE is its number in 16 lower-case hex digits. The numbers begin with 1 and have
  *                  no gaps.
  *   spare-N.wal    a spare: a prepared file that will become a segment. It contains zeros or old data.
- *   filling-N.tmp  an unfinished spare; recovery removes it
+ *   filling-N.tmp  an unfinished spare or segment; recovery removes it
  *   Any other file is an error. The file LOG_END is outside this directory; wal_end.h describes it.
  *
  * SEGMENTS. All integers are little endian. A segment begins with a head of 512 bytes:
@@ -45,13 +45,13 @@
  *   If a batch fits into the current segment, the job writes it and calls fdatasync. After a crash, this batch is
  *   complete, incomplete (torn) or missing. The write can include zeros up to the next multiple of 4,096 bytes in the
  *   file. They are not part of the batch, and the next batch overwrites them.
- *   If it does not fit, the job writes a new head and the batch to a spare, calls fdatasync, renames the spare to the
- *   next segment, and calls fsync for the directory. After a crash, the file is either a spare or a complete segment.
+ *   If it does not fit, the job writes a new head and the batch to a spare, renames it to filling-N.tmp, calls
+ *   fdatasync, renames it to the next segment, and calls fsync for the directory. So a segment is always complete, and
+ *   a file whose fdatasync has failed is no spare. A power cut can restore the old name, but it also empties the page
+ *   cache, which is what makes later syncs of this file unreliable.
  *   If the disk has no space for the write or the fdatasync, a later job writes the batch to a new segment. The head of
  *   that segment refers to the last durable batch, so the refused copy does not belong to the log. If the refused job
  *   has already renamed its spare, the new segment replaces that file. A file that refused a batch is never reused.
- *   The job itself removes a spare whose fdatasync found no space. If that fails too, the kernel has dropped the head,
- *   and the node ends before a later job has removed the file, then recovery cannot tell it from a good spare.
  *   Only one job runs at a time, and none after any other error. So only the last batch of the log can be torn.
  *
  * REMOVING SEGMENTS
@@ -76,14 +76,14 @@
  *
  *   1. It calls fsync for the directory. Without this, a power cut could undo the renaming of a segment to a spare,
  *      and the segment would then contain the data that was written to the spare.
- *   2. It removes unfinished spares, and spares whose head belongs to a missing segment. An fdatasync of such a spare
+ *   2. It removes unfinished files, and spares whose head belongs to a missing segment. An fdatasync of such a file
  *      may have failed, and the next fdatasync could report success although data is lost. For the same reason,
  *      segments that existed before the node started never become spares.
  *   3. It truncates each segment after its last batch, to save disk space. A power cut can undo this.
  *   4. It starts a new segment with a copy of the last batch, unless that batch is a seal. The copy is needed because
  *      the last batch may exist only in the page cache. previous_check in the new head refers to the second-to-last
  *      batch, which is certainly durable. The original of the copied batch no longer belongs to the log.
- *   After a crash before the rename in step 4, recovery starts again. After a later crash, the log is complete.
+ *   After a crash before the last rename in step 4, recovery starts again. After a later crash, the log is complete.
  *
  * VERSION 1 can be read, but not continued. Its heads begin with "KVWAL" 0 0 1, and only its hard state is different:
  *

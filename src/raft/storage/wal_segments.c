@@ -134,14 +134,19 @@ static enum status remove_if_there(struct disk *disk, struct wal_name name, stru
   return status == STATUS_OK || status == STATUS_NOT_FOUND ? STATUS_OK : error_set(err, status, "%s", why.text);
 }
 
-/* Releases a part of the ballast, and removes the spare that has refused a batch. The spare must be gone before the
- * next segment starts, because recovery recognizes it only by the sequence number in its head. */
+/* Removes a spare that has refused a batch, under either name that wal_segment_start can leave. */
+static enum status discard_spare(struct disk *disk, uint64_t number, struct error *err) {
+  enum status status = remove_if_there(disk, wal_name_of(WAL_FILE_SPARE, number), err);
+  return status == STATUS_OK ? remove_if_there(disk, wal_name_of(WAL_FILE_FILLING, number), err) : status;
+}
+
+/* Releases a part of the ballast, and removes the spare that has refused a batch. */
 static enum status run_release(struct wal_spare_job *job) {
   enum status status = ballast_release(job->disk, job->segment_bytes, job->release_bytes, &job->err);
   job->released = status == STATUS_OK;
   if (status != STATUS_OK && status != STATUS_DISK_FULL) return status;
   if (job->discarded.bytes == 0) return STATUS_OK;
-  return remove_if_there(job->disk, wal_name_of(WAL_FILE_SPARE, job->discarded.number), &job->err);
+  return discard_spare(job->disk, job->discarded.number, &job->err);
 }
 
 /* ---- making spares ---- */
@@ -321,7 +326,8 @@ bool wal_segments_take(struct wal_segments *segments, uint64_t bytes, struct wal
 
 enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head *head, struct bytes batch,
                               struct disk_file **out, struct error *err) {
-  struct wal_name from = wal_name_of(WAL_FILE_SPARE, spare), to = wal_name_of(WAL_FILE_SEGMENT, head->sequence);
+  struct wal_name from = wal_name_of(WAL_FILE_SPARE, spare), filling = wal_name_of(WAL_FILE_FILLING, spare);
+  struct wal_name to = wal_name_of(WAL_FILE_SEGMENT, head->sequence);
   struct disk_file *file;
   enum status status = disk->ops->open(disk, from.text, DISK_OPEN_WRITE, &file, err);
   if (status != STATUS_OK) return status;
@@ -329,17 +335,15 @@ enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head
   wal_head_encode(head, encoded);
   status = disk->ops->write(disk, file, 0, bytes_make(encoded, sizeof encoded), err);
   if (status == STATUS_OK && batch.len > 0) status = disk->ops->write(disk, file, WAL_HEAD_BYTES, batch, err);
-  const bool is_written = status == STATUS_OK;
+  /* After a failed sync, later ones can lose data. So the file must no longer look like a spare when the sync begins. */
+  if (status == STATUS_OK) status = disk->ops->rename(disk, from.text, filling.text, err);
   if (status == STATUS_OK) status = disk->ops->sync(disk, file, err);
-  if (status == STATUS_OK) status = disk->ops->rename(disk, from.text, to.text, err);
+  if (status == STATUS_OK) status = disk->ops->rename(disk, filling.text, to.text, err);
   if (status == STATUS_OK) status = disk->ops->sync_directory(disk, WAL_DIRECTORY, err);
   if (status == STATUS_OK)
     *out = file;
   else
     disk->ops->close(disk, file);
-  /* After a failed sync, later ones can lose data. The kernel may also have dropped the head, so that recovery would
-   * take the file for a good spare. */
-  if (is_written && status == STATUS_DISK_FULL) (void)disk->ops->remove(disk, from.text, NULL);
   return status;
 }
 
@@ -491,8 +495,8 @@ enum status wal_segments_keep_spares(struct wal_segments *segments, const struct
   for (size_t i = 0; i < scan->spares_count && status == STATUS_OK; i++) {
     struct wal_spare spare = {scan->spares[i].number, scan->spares[i].bytes};
     if (spare.number >= segments->next_number) segments->next_number = spare.number + 1;
-    /* The head of a spare can belong to a segment that was never completed. Then the fdatasync of this file may have
-     * failed, and the next fdatasync could report success although data is lost. So the file is removed. */
+    /* The head of a spare can belong to a segment that was never completed. Versions before 0.7.0 synced such a file
+     * under this name. That sync may have failed, and the next one could report success although data is lost. */
     bool bad = spare.bytes < wal_segments_least(segments) || scan->spares[i].sequence > sequence;
     if (bad || segments->spares_count == WAL_SPARES_MAX)
       status = disk->ops->remove(disk, wal_name_of(WAL_FILE_SPARE, spare.number).text, err);
@@ -561,7 +565,7 @@ enum status wal_segments_start_first(struct wal_segments *segments, struct wal_h
     if (status == STATUS_OK) wal_segments_add(segments, head, spare.bytes);
     if (status != STATUS_DISK_FULL) return status;
     status = ballast_release(disk, segments->usual_bytes, bytes, err);
-    if (status == STATUS_OK) status = remove_if_there(disk, wal_name_of(WAL_FILE_SPARE, spare.number), err);
+    if (status == STATUS_OK) status = discard_spare(disk, spare.number, err);
     if (status != STATUS_OK) return status;
     segments->ballast = WAL_BALLAST_SHORT;
   }
