@@ -20,8 +20,8 @@
 --   - Write 1 is made before a restart, so its segment is removed and not reused.
 --   - Write 2 is large. Its segment is reused after the snapshot at write 20.
 --   - Write 21 is also large, and fits only into the segment of write 2.
---   - The segment size grows with each start, up to the last interrupted start. So all other old and spare segments are
---     too small.
+--   - The segment size grows with each start, up to the last interrupted start. So all other old segments are too small
+--     to be reused.
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local own_address = require "spec.support.own_address"
@@ -46,8 +46,8 @@ local LARGE_VALUE <const> = ("v"):rep(12500) -- the value of a large write: more
 local IS_LARGE <const> = { [2] = true, [SNAPSHOT_THRESHOLD + 1] = true }
 local LARGE_SEGMENT <const> = "/wal/0000000000000003.wal"
 
--- A starting node turns a spare segment into a new segment with the disk calls that have these numbers. Only calls
--- that change names or sync a directory are counted.
+-- A starting node turns a spare segment into a new segment with the first three of these disk calls, or with all five
+-- if it must make the spare. Only calls that change names or sync a directory are counted.
 local START_CALLS <const> = { 8, 9, 10, 11, 12 }
 
 local Case = {}

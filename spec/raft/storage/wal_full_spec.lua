@@ -139,6 +139,27 @@ describe("a write-ahead log on a full disk", function()
     end
   end)
 
+  it("removes a spare whose sync found no space at a start, and starts with another one", function()
+    local world <close> = copy_on_write_world(1)
+    world:kill()
+    world.disk:trace_start()
+    world.disk:fail { call = "sync", status = "disk_full", once = true }
+    assert.is_true(world:open())
+    local trace <const> = world.disk:trace()
+    assert.matches(("remove wal/filling-%d.tmp\n"):format(trace:match "spare%-(%d+)%.wal: disk_full"), trace, 1, true)
+  end)
+
+  it("does not sync a spare that it could not rename", function()
+    local world <close> = wal_world.new { seed = 1 }
+    write(world, 3000)
+    world.disk:trace_start()
+    world.disk:fail { call = "rename", status = "disk_full", once = true }
+    write(world, 3000)
+    local trace <const> = world.disk:trace()
+    assert.not_matches("sync " .. trace:match "rename (wal/spare%S+) %S+: disk_full", trace, 1, true)
+    assert.is_true(is_durable(world))
+  end)
+
   it("keeps its spare for the next start if only a write of a start found no space", function()
     local world <close> = wal_world.new { seed = 1 }
     write(world, 100)

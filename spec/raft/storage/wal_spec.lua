@@ -308,7 +308,7 @@ describe("a write-ahead log's jobs", function()
     assert.is_false(w:job())
   end)
 
-  it("sync a new segment, rename it and sync its directory, in this order", function()
+  it("sync a new segment under a temporary name, rename it and sync its directory, in this order", function()
     w:append(entries(1, 1, ("a"):rep(3000)))
     w:sync(1)
     settle(w)

@@ -12,7 +12,7 @@
  *                  configurations = {{index =, cluster =, members =}, ...}}    see lua_push_members; nil if none
  *     report = {verdict =, state =, segments = {sequence, ...},
  *               spares = {number, ...},                   unused segment files, which the log will use later
- *               fillings = {number, ...},                 spares that were not completely written
+ *               fillings = {number, ...},                 spares and segments that were not completely written
  *               end_is_damaged =,                         whether the file LOG_END is damaged
  *               file =, offset =, cut_bytes =, what =,    if the log is torn or damaged: where, and what is wrong
  *               error =}                                  if the log is damaged: the startup error of a node
