@@ -40,16 +40,16 @@ static struct faulty_storage *of_faulty(struct raft_storage *base) {
 
 static struct mem_state copy_state(const struct mem_state *state) {
   struct mem_state copy = *state;
-  copy.log.bytes = copy.log.slots = (struct buffer){0};
-  buffer_append_bytes(&copy.log.bytes, buffer_view(&state->log.bytes));
+  copy.log.slots = (struct buffer){0};
   buffer_append_bytes(&copy.log.slots, buffer_view(&state->log.slots));
+  for (uint64_t index = copy.log.base_index + 1; index <= last_of(&copy.log); index++)
+    slot_at(&copy.log, index)->block->holders++;
   return copy;
 }
 
 /* Frees the content of *old and replaces it with `state`. Takes ownership of `state`. */
 static void replace_state(struct mem_state *old, struct mem_state state) {
-  buffer_deinit(&old->log.bytes);
-  buffer_deinit(&old->log.slots);
+  deinit_log(&old->log);
   *old = state;
 }
 

@@ -2,7 +2,9 @@
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
+local json = require "kvserver.json"
 local sanitizer = require "spec.support.sanitizer"
+local surroundings = require "spec.support.surroundings"
 local wait_until = require "spec.support.wait_until"
 
 describe("a node with too little memory", function()
@@ -53,6 +55,31 @@ if not sanitizer.name() then -- a sanitizer maps more memory than any limit allo
         for _, client in ipairs(clients) do assert.equal(200, client:receive().status) end
       end
       for _, client in ipairs(clients) do client.socket:close() end
+    end)
+  end)
+
+  describe("a leader with --memory that may map 128 MiB", function()
+    it("survives overwrites while it keeps its log for a follower whose disk hangs #long", function()
+      local root <close> = directory.new()
+      local around <close> = surroundings.new {}
+      local options <const> = { "--election-ms", "20000-40000", "--request-timeout-ms", "600000" }
+      local leader <close> = child.node({ "--memory", table.unpack(options) }, { prefix = "ulimit -d 131072; exec" })
+      local _ <close> = child.node({ "--id", "n2", "--data", root.path .. "/n2", "--join", leader.address,
+        "--segment-bytes", "1MiB", table.unpack(options) }, { env = around.env })
+      local client <close> = http.connect(leader.port)
+      local function ask(...)
+        client:send(http.request(...))
+        return client:receive()
+      end
+      wait_until(function() return ask("PUT /cluster/members/n2", '{"role":"reader"}').status == 200 end)
+      around:hang_disk()
+      local value <const>, most = ("v"):rep(500000), 0
+      for _ = 1, 400 do
+        assert.equal(200, ask("PUT /kv/k?raw", value).status)
+        local status <const> = json.decode(ask("GET /status").body)
+        most = math.max(most, status.last_index - status.first_index)
+      end
+      assert.is_true(most * #value < 80 << 20, most)
     end)
   end)
 end

@@ -13,7 +13,7 @@
 #include "types/config.h"
 #include "types/shares.h"
 
-enum { BUDGET_LOG_BYTES = 64 << 20 }; /* the full size of SHARE_LOG */
+enum { BUDGET_LOG_BYTES = 64 << 20 }; /* the full size of SHARE_LOG, if the log is on a disk */
 
 struct budget {
   const struct config *config;
