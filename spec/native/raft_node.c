@@ -283,6 +283,7 @@ void lua_raft_read_snapshots(lua_State *L, int table, struct raft_node_snapshots
   options->tail = lua_raft_integer_or(L, table, "snapshot_tail", options->tail);
   options->tail_bytes = lua_raft_integer_or(L, table, "snapshot_tail_bytes", options->tail_bytes);
   options->catch_up_bytes = lua_raft_integer_or(L, table, "catch_up_bytes", options->catch_up_bytes);
+  options->catch_up_bytes_max = lua_raft_integer_or(L, table, "catch_up_bytes_max", options->catch_up_bytes_max);
   options->install_bytes = (uint32_t)lua_raft_integer_or(L, table, "install_bytes", options->install_bytes);
   options->install_window = (uint32_t)lua_raft_integer_or(L, table, "install_window", options->install_window);
   if (options->install_bytes == 0 || options->install_bytes > RAFT_PIECE_BYTES_MAX)
@@ -683,9 +684,11 @@ static int node_jobs_count(lua_State *L) {
 static int node_work(lua_State *L) {
   struct node_handle *handle = check_node(L);
   struct raft_work *work;
-  lua_pushboolean(L, handle->jobs.len > 0);
-  if (handle->jobs.len == 0) return 1;
-  memcpy(&work, handle->jobs.data, sizeof work);
+  const size_t offset = (size_t)(luaL_optinteger(L, 2, 1) - 1) * sizeof work; /* by default, the oldest job runs */
+  lua_pushboolean(L, offset < handle->jobs.len);
+  if (offset >= handle->jobs.len) return 1;
+  memcpy(&work, handle->jobs.data + offset, sizeof work);
+  memmove(handle->jobs.data + sizeof work, handle->jobs.data, offset);
   buffer_consume(&handle->jobs, sizeof work);
   work->run(work);
   raft_node_work_done(handle->node, work);

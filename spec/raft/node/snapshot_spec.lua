@@ -393,6 +393,29 @@ describe("a member that needs entries which are no longer in the leader's log", 
     assert.is_true(status.first_index <= sent + 1)
   end)
 
+  it("gets the next snapshot, and no further attempt before, if that one has already replaced the file", function()
+    assert.is_true(n[1]:create_snapshot())
+    local status <const> = n[1]:status()
+    assert(n.storage[1]:save_snapshot(status.last_applied, status.term, "the job has published its file"))
+    n.down[3] = nil
+    n[1]:peer_down(3)
+    n:heartbeat(1)
+    assert.is_true(n[1]:work(2)) -- the transfer finds no file
+    for _ = 1, 3 do n:heartbeat(1) end
+    assert.equal(1, n[1]:jobs_count())
+    settle_all(n)
+    assert.equal(status.last_applied, n[3]:status().snapshot_index)
+  end)
+
+  it("gets its snapshot only once if it has no space for the entries that follow", function()
+    n.storage[3]:set_space(0, true)
+    come_back()
+    assert.same({ 1, 1 }, { counts(n, 1).sent, counts(n, 3).installed })
+    n.storage[3]:set_space(1 << 30, false)
+    n:run(200)
+    assert.equal("v25", n[3]:get "k25")
+  end)
+
   it("ignores delayed pieces of an older snapshot", function()
     local older
     n.down[3] = nil
@@ -657,6 +680,43 @@ describe("a member that needs entries which are no longer in the leader's log", 
       assert.is_true(status.last_index - status.first_index < 100)
     end
   end)
+end)
+
+describe("the log that a leader keeps for a member", function()
+  local USUAL_BYTES <const> = 20000
+
+  -- Overwrites a key while node 3 cannot catch up. Returns the largest size of the leader's log in the second half.
+  local function longest_log(n, drops)
+    local most = 0
+    for round = 1, 120 do
+      for _ = 1, 5 do n[1]:propose(put("k", ("v"):rep(1000))) end
+      n:run(50, drops)
+      settle_all(n, drops)
+      local status <const> = n[1]:status()
+      if round > 60 then most = math.max(most, n.storage[1]:bytes(status.first_index, status.last_index)) end
+    end
+    return most
+  end
+
+  local function is_later_piece_or_entry(message)
+    if message.type == "append" then return message.to == 3 and message.entries ~= "" end
+    return message.type == "install" and message.offset > 0
+  end
+
+  for cause, fill in pairs {
+    ["no space for entries"] = function(storage) storage:set_space(0, true) end,
+    ["space for only a part of the snapshot"] = function(storage) storage:set_snapshot_max(700) end,
+  } do
+    it("returns to the usual size when a slow member has " .. cause, function()
+      local n <close> = nodes.new(3, {
+        snapshot_threshold = 10, install_bytes = 500, catch_up_bytes = USUAL_BYTES, catch_up_bytes_max = 1 << 30,
+      })
+      n:elect(1)
+      assert.is_true(longest_log(n, is_later_piece_or_entry) > 4 * USUAL_BYTES)
+      fill(n.storage[3])
+      assert.is_true(longest_log(n) < 1.5 * USUAL_BYTES)
+    end)
+  end
 end)
 
 describe("a write whose index is covered by an installed snapshot", function()
