@@ -17,7 +17,7 @@ return {
     { API .. "errors.c", '"request timed out"', '"too many requests"' }),
 
   bug("ended-watch", "ended watch", "a watch gets the final error \"no leader\", although it has not asked for it",
-    { API .. "errors.c", "if (opens_watches && ", "if (opens_watches && false && " }),
+    { API .. "errors.c", "if (!must_end) row.text", "if (false) row.text" }),
   bug("ended-quiet-watch", "ended watch", "a watch behind the history ends although its keys have not changed",
     { "src/kvsm/gap.c", "!kvsm_view_has_change_indices(view) ||", "view != NULL ||" }),
   bug("watch-passes-deletion", "watch", "a watch behind the history continues although one of its keys was deleted",

@@ -144,8 +144,10 @@ static const struct dialect *dialect_of(const struct httpapi *api, const struct 
 /* A forwarded request does not wait at its receiver, where it would delay the other clients of its connection. */
 static bool wait_for_leader(struct httpapi *api, struct http_exchange *exchange) {
   const struct request *request = api->current;
-  return request != NULL && request->exchange == exchange && !request->is_forwarded &&
-         !http_exchange_lacks_body(exchange) && api_retry_later(api, exchange);
+  if (request == NULL || request->exchange != exchange || request->is_forwarded) return false;
+  const struct dialect *dialect = request->route->dialect;
+  if (dialect->can_move != NULL && dialect->can_move(request)) return false;
+  return !http_exchange_lacks_body(exchange) && api_retry_later(api, exchange);
 }
 
 void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,
