@@ -74,20 +74,28 @@ describe("a C module", function()
 
   it("calls its own functions that have the names of those of our shared libraries #long", function()
     local dir <close> = directory.new()
-    local names <const> = { "crc32", "readline", "SHA256_Init", "XXH32", "uv_now" }
+    local names <const> = { "crc32", "readline", "SHA256_Init", "XXH32", "uv_now", "lua_helper" }
     build(dir, names)
     assert_calls_its_own(dir, names, 'require "own"')
     assert_calls_its_own(dir, names, 'require "own.part"')
     assert_calls_its_own(dir, names, ('package.loadlib("%s/own.so", "luaopen_own")()'):format(dir.path))
   end)
 
-  it("uses the program's Lua, even if it is linked with another one #long", function()
-    local dir <close> = directory.new()
-    dir:write("other.c", "void lua_gettop(void) {} void lua_createtable(void) { __builtin_trap(); }")
-    shell(CC .. " -shared -fPIC -o libother.so other.c", dir.path)
-    build(dir, { "buffer_init" }, "-L. -lother -Wl,-rpath," .. dir.path)
-    assert_calls_its_own(dir, { "buffer_init" }, 'require "own"')
-  end)
+  -- With nodelete, the module cannot be unloaded, like most modules in C++.
+  for how, flags in pairs {
+    ["is linked with another one"] = "-lother", ["needs a library that is linked with another one #long"] = "-lmiddle",
+    ["contains another one #long"] = "other.c",
+  } do
+    it("uses the program's Lua, even if it " .. how, function()
+      local dir <close> = directory.new()
+      local linking <const> = (" -L. -Wl,-z,nodelete,--no-as-needed,-rpath,%s "):format(dir.path)
+      dir:write("other.c", "void lua_gettop(void) {} void lua_createtable(void) { __builtin_trap(); }")
+      shell(CC .. " -shared -fPIC -o libother.so other.c", dir.path)
+      shell(CC .. " -shared -o libmiddle.so" .. linking .. "-lother", dir.path)
+      build(dir, { "buffer_init" }, linking .. flags)
+      assert_calls_its_own(dir, { "buffer_init" }, 'require "own"')
+    end)
+  end
 
   it("gives Lua's own errors if it cannot be loaded", function()
     local dir <close> = directory.new()
