@@ -1,6 +1,7 @@
 -- Tests which ends of a run become undecided when the world external could not cause a fault, or see a state.
 local check = require "kvserver.check"
 local external = require "spec.support.external"
+local free_ports = require "kvserver.world.free_ports"
 local kv = require "kvserver.scenario"
 local mock = require "spec.support.mock_server"
 local socket_owners = require "kvserver.world.socket_owners"
@@ -36,6 +37,9 @@ describe("the verdict on another server", function()
     },
     ["a failed fault"] = { "pass late asserted cut_off unretried", function(world) world.trouble = "no pause" end },
     ["a failed relay"] = { "pass late asserted cut_off unretried", function(world) world.relays.trouble = "full" end },
+    ["a relay without its port"] = {
+      "pass late asserted cut_off proven unretried", function(world) world.relays.failure = "in use" end,
+    },
     ["a lost message"] = { "late asserted unretried", function(world) world.relays.lost_count = 1 end },
     ["11 lost messages"] = { "pass late asserted unretried", function(world) world.relays.lost_count = 11 end },
     ["a hidden status"] = { "late asserted unretried", function(world) world.hidden = "n1" end },
@@ -75,6 +79,45 @@ describe("the verdict on another server", function()
       assert.equal(row[1], table.concat(undecided, " "))
     end)
   end
+end)
+
+describe("a relay that cannot be opened", function()
+  local reserve <const>, rival = free_ports.reserve, nil
+
+  local function occupy(port)
+    rival = uv.new_tcp()
+    assert(rival:bind("127.0.0.1", port))
+    assert(rival:listen(1, function() end))
+  end
+
+  after_each(function()
+    free_ports.reserve = reserve
+    rival = rival and rival:close()
+  end)
+
+  it("leaves the run undecided before a node starts", function()
+    function free_ports.reserve(count)
+      local ports <const> = reserve(count)
+      occupy(ports[1]) -- the last one that the world takes, for the relay of the last node
+      return ports
+    end
+    local scenario <const> = spy.new(function() end)
+    expect("undecided", "the relay of n2 cannot listen", mock.describe {}, function() scenario() end, TWO)
+    assert.spy(scenario).was_not_called()
+  end)
+
+  it("leaves the run undecided at a restart", function()
+    expect("undecided", "the relay of n1 cannot listen", mock.describe {}, function(c)
+      c:node(1):kill()
+      occupy(tonumber(c.world.nodes.n1.address:match "%d+$"))
+      c:node(1):start()
+    end)
+  end)
+
+  it("leaves the run undecided if the machine has no free ports", function()
+    function free_ports.reserve() error "found no free ports" end
+    expect("undecided", "found no free ports", mock.describe {}, function() end)
+  end)
 end)
 
 describe("the kind of a failure", function()

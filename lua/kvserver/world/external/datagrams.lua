@@ -47,7 +47,7 @@ local function add(self, socket, host, port)
   self.by_port[socket.port], self.network.sockets_left = socket, self.network.sockets_left - 1
   local ok <const>, why <const> = socket.udp:bind(host, port)
   if not ok then
-    self.network.trouble = self.network.trouble or ("a relay of datagrams cannot be opened (%s)"):format(why)
+    self.network.failure = self.network.failure or ("a relay of datagrams cannot be opened (%s)"):format(why)
     return socket
   end
   socket.udp:recv_start(function(_, bytes, source)
