@@ -55,6 +55,34 @@ describe("a simulation with the user's Lua", function()
       assert.near(120000, task.now_ms() - before, 1)]])
   end)
 
+  it("shows the same clock to the scenario's own coroutines, whichever reads it first", function()
+    local body <const> = [[
+      local function direct() return (task.now_ms()) end
+      local function nested() return (coroutine.wrap(direct)()) end
+      local before = %s()
+      kv.sleep "2s"
+      assert.near(2000, %s() - before, 1)]]
+    assert.same({ 0, 0 }, remarks_of(body:format("direct", "nested"), body:format("nested", "direct")))
+  end)
+
+  it("runs a task that such a coroutine starts after the code has read the clock", function()
+    assert.same({ 0 }, remarks_of [[
+      local before, seen = task.now_ms(), nil
+      coroutine.wrap(function() task.spawn(function() seen = task.now_ms() end) end)()
+      kv.sleep "2s"
+      assert.near(before, seen, 1)]])
+  end)
+
+  it("gives a callback real time only during kv.eventually, if the code has read the clock", function()
+    assert.same({ 1 }, remarks_of [[
+      local _ <close> = process.spawn { args = { "sleep", "600" } }
+      local before, timer, has_rung = task.now_ms(), uv.new_timer(), false
+      timer:start(100, 0, function() has_rung = true timer:close() end)
+      kv.eventually("the timer rings", "60s", function() return has_rung end)
+      assert.is_true(task.now_ms() > before)
+      kv.sleep "2m"]])
+  end)
+
   it("lets this clock advance while the code waits for a process #long", function()
     assert.same({ 1 }, remarks_of [[
       local helper <close> = process.spawn { args = { "sleep", "600" } }
