@@ -136,12 +136,14 @@ describe("a transaction of Consul's API", function()
   end)
 
   it("deletes the guests of a lease at one moment for readers", function()
-    local sm <close>, apply = state_machine.open()
-    apply { op = "level", level = 5 }
-    apply { op = "put", key = "host", value = "v", ttl_ms = 5000 }
-    for i = 1, 1200 do apply { op = "put", key = "g" .. i, value = "v", lease = 2 } end
-    apply_in_parts(sm, txn { verb = "delete", key = "host" }, function() return sm:mget { "host", "g1" } end)
-    assert.equal(0, sm:stats().keys)
+    for _, verb in ipairs { "delete", "delete-cas" } do
+      local sm <close>, apply = state_machine.open()
+      apply { op = "level", level = 5 }
+      apply { op = "put", key = "host", value = "v", ttl_ms = 5000 }
+      for i = 1, 1200 do apply { op = "put", key = "g" .. i, value = "v", lease = 2 } end
+      apply_in_parts(sm, txn { verb = verb, key = "host", index = 2 }, function() return sm:mget { "host", "g1" } end)
+      assert.equal(0, sm:stats().keys)
+    end
   end)
 
   it("changes nothing if an operation fails because of an earlier one", function()

@@ -39,6 +39,7 @@ describe("require", function()
     dir:write("kvserver/version.lua", "return +")
     local broken <const> = child.run({ "--version" }, nil, { KVSERVER_LUA = dir.path })
     assert.equal(1, broken.code)
-    assert.matches(dir.path .. "/kvserver/version.lua:1: unexpected symbol", broken.stderr, 1, true)
+    -- Lua shortens a long path in a message to its end.
+    assert.matches(dir.path:match "[^/]*$" .. "/kvserver/version.lua:1: unexpected symbol", broken.stderr, 1, true)
   end)
 end)
