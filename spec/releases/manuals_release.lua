@@ -53,7 +53,7 @@ local MANUALS <const> = {
     },
   },
 }
-MANUALS.bbd9bfc3, MANUALS["34f608cb"] = MANUALS.bf8b7234, MANUALS.bf8b7234
+for _, commit in ipairs { "bbd9bfc3", "34f608cb", "068a9846" } do MANUALS[commit] = MANUALS.bf8b7234 end
 
 -- ---- comparing an output ----
 
