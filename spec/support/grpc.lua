@@ -90,6 +90,7 @@ function Client:run(ms)
     if kind == frames.DATA then stream.body = stream.body .. payload end
     if kind <= frames.HEADERS and flags & 1 == 1 then stream.ended = true end
     if kind == frames.WINDOW and stream then stream.credit = stream.credit + (">I4"):unpack(payload) end
+    if kind == frames.RESET and stream then stream.reset_code = (">I4"):unpack(payload) end
     if kind == frames.GOAWAY then self.goaway = payload end
   end)
 end

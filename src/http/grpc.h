@@ -27,6 +27,10 @@ enum grpc_code {
   GRPC_UNAUTHENTICATED = 16
 };
 
+/* For a call with this HTTP status, HTTP/2 sends REFUSED_STREAM instead of a response. The client's gRPC library then
+ * repeats the call once, at its next endpoint. So use it only for a call that has had no effect. */
+enum { GRPC_HTTP_MISDIRECTED = 421 };
+
 enum { GRPC_PREFIX_BYTES = 5 }; /* u8 is_compressed, u32 length in big endian */
 
 /* Returns whether a request is a POST of protobuf messages with the media type of gRPC. */

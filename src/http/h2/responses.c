@@ -198,7 +198,7 @@ static void abandon_exchanges(struct h2_stream *stream) {
   h2_drop_body(stream);
 }
 
-void h2_reset(struct h2_stream *stream, uint32_t error) {
+static void send_reset(struct h2_stream *stream, uint32_t error) {
   struct h2 *h2 = stream->connection->h2;
   if (!stream->is_closed) {
     nghttp2_submit_rst_stream(h2->session, NGHTTP2_FLAG_NONE, stream->id, error);
@@ -206,6 +206,10 @@ void h2_reset(struct h2_stream *stream, uint32_t error) {
   }
   stream->response = RESPONSE_ENDED;
   remove_unsent(stream, h2_unsent(stream));
+}
+
+void h2_reset(struct h2_stream *stream, uint32_t error) {
+  send_reset(stream, error);
   abandon_exchanges(stream);
 }
 
@@ -220,6 +224,10 @@ static void send_whole(struct h2_stream *stream, int status, const char *content
   if (!stream->head.is_grpc || (status == 200 && (body.len > 0 || !has_status(extra)))) {
     send_head(stream, status, content_type, extra, body.len);
     send_body(stream, body, stream->plan.input != HTTP_INPUT_EACH);
+    return;
+  }
+  if (status == GRPC_HTTP_MISDIRECTED) {
+    send_reset(stream, NGHTTP2_REFUSED_STREAM);
     return;
   }
   if (has_status(extra))
