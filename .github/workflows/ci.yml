@@ -1,9 +1,8 @@
-# Runs .ci/run on Debian 12, whose version of clang-format defines the format of the sources. Once a week, it also
-# runs the checks that take too long for each change.
+# For each change, runs .ci/run on Debian 12, whose version of clang-format defines the format of the sources, and
+# `make test` on Debian 13. Once a week and on demand, it also runs each step of `make release-check` as a job.
 name: CI
 on:
   push:
-    branches: [main]
   pull_request:
   schedule:
     - cron: "17 3 * * 1"
@@ -28,35 +27,53 @@ jobs:
         with:
           name: logs
           path: build/ci
-  weekly:
+  debian-13:
+    runs-on: ubuntu-latest
+    timeout-minutes: 40
+    container:
+      image: debian:13
+      options: --init --shm-size 2g --cap-add SYS_PTRACE
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
+      - uses: actions/checkout@v4
+      - run: make test
+  release-steps:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "names=$(.ci/release-check --list | jq --compact-output --null-input --raw-input '[inputs]')" >>"$GITHUB_OUTPUT"
+  release-check:
+    needs: release-steps
+    runs-on: ubuntu-latest
+    timeout-minutes: 250 # make release-check ends a step after four hours
     strategy:
       fail-fast: false
       matrix:
-        command:
-          - make test-fresh DEBIAN_SUITE=bookworm
-          - make test-fresh DEBIAN_SUITE=trixie
-          - make test-releases
-          - make fuzz
-          - make test-optimized
-          - make test-editor
+        step: ${{ fromJSON(needs.release-steps.outputs.names) }}
+        image: ["debian:12"]
         include:
-          - command: make test-long
+          - step: long
             image: debian:13
     container:
-      image: ${{ matrix.image || 'debian:12' }}
-      options: --init --privileged # test-fresh mounts file systems, and creates namespaces
+      image: ${{ matrix.image }}
+      options: --init --shm-size 2g --privileged # the bare Debians mount file systems, and create namespaces
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make npm
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # test-releases builds earlier commits
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
-        if: matrix.command == 'make test-editor'
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: ${{ matrix.command }}
+      - run: make release-check ARGS=${{ matrix.step }}
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs-${{ matrix.step }}-${{ strategy.job-index }}
+          path: build/release-check

@@ -1,15 +1,15 @@
 --- Chooses the mutants for a run of `make mutants`.
 --
 --     local choice = require "spec.mutants.choice"
---     local bugs = choice.tenth(choice.all(), "5b8ac32b")
+--     local bugs = choice.matching(choice.all(), "vote-not-stored")
 local trials = require "spec.mutants.trials"
 
 local M = {}
 
 local function those(bugs, is_wanted)
   local list <const> = {}
-  for number, mutant in ipairs(bugs) do
-    if is_wanted(mutant, number) then list[#list + 1] = mutant end
+  for _, mutant in ipairs(bugs) do
+    if is_wanted(mutant) then list[#list + 1] = mutant end
   end
   return list
 end
@@ -38,15 +38,6 @@ function M.matching(bugs, texts)
       if mutant.name:find(text, 1, true) or text:find "/" and file:find(text, 1, true) then return true end
     end
   end)
-end
-
---- Returns every tenth of the bugs whose test does not depend on luck. The commit decides which tenth.
--- @tparam {table,...} bugs
--- @tparam string commit hexadecimal digits
--- @treturn {table,...}
-function M.tenth(bugs, commit)
-  local certain <const> = those(bugs, function(mutant) return not (mutant.luck or trials.way_of(mutant).luck) end)
-  return those(certain, function(_, number) return number % 10 == tonumber(commit:sub(1, 8), 16) % 10 end)
 end
 
 return M

@@ -25,7 +25,7 @@ describe("the mutants", function()
     local outdated <const> = {}
     for _, mutant in ipairs(all) do
       local fits <const>, why <const> = pcall(edits.apply_all, mutant.edits, directory.read_file)
-      if not fits then outdated[#outdated + 1] = ("update %s: %s"):format(name_and_file(mutant), why) end
+      if not fits then outdated[#outdated + 1] = ("update or delete %s: %s"):format(name_and_file(mutant), why) end
       for _, edit in ipairs(mutant.edits) do assert.is_not_equal(edit[2], edit[3], mutant.name) end
     end
     assert(#outdated == 0, table.concat(outdated, "\n"))
@@ -48,19 +48,6 @@ describe("the mutants", function()
     end
     assert.is_true(#mutants >= 25)
     for name in pairs(require "spec.mutants.seeds") do assert.is_true(names[name], name) end
-  end)
-
-  it("are each in exactly one tenth, unless their test depends on luck", function()
-    local tenths <const> = {}
-    for commit = 0, 9 do
-      for _, mutant in ipairs(choice.tenth(all, ("%08xabc"):format(commit))) do
-        tenths[mutant] = (tenths[mutant] or 0) + 1
-      end
-    end
-    for _, mutant in ipairs(all) do
-      local needs_luck <const> = mutant.luck or mutant.torture or mutant.scenario and mutant.scenario.world ~= "sim"
-      assert.equal(needs_luck and 0 or 1, tenths[mutant] or 0, mutant.name)
-    end
   end)
 end)
 

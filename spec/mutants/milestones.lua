@@ -2,7 +2,7 @@
 -- status, and name the rule that is broken. A crash does not count.
 --
 -- The format is as in scenarios.lua. `scenario.server` is the description of the server, `scenario.env` configures it,
--- and `scenario.variant` tells the two runs apart. No tenth has these bugs, because their nodes run in real time.
+-- and `scenario.variant` tells the two runs apart.
 local list = require "spec.mutants.list"
 
 local CORE <const> = "src/raft/core/"

@@ -1,6 +1,6 @@
 --- Builds a program for each planted bug (mutant), and checks that the tests find the bug.
 --
---     make mutants ARGS="[--only NAME,...] [--tenth COMMIT] [--seeds N] [--jobs N] [--record] [--no-clean-run]"
+--     make mutants ARGS="[--only NAME,...] [--seeds N] [--jobs N] [--record] [--no-clean-run]"
 --
 -- The bugs are in list.lua, syncs.lua, scenarios.lua, milestones.lua, external.lua, power.lua and verdicts.lua. Each
 -- bug names the test that must find it (trials.lua). The unchanged source must pass all these tests. The source tree is
@@ -30,16 +30,9 @@ local SEEDS <const> = 1000 -- if one seed in 100 finds a bug, then one search in
 local SEEDS_FILE <const> = "spec/mutants/seeds.lua"
 local FORMAT <const> = "%-40s %-24s %-21s %5s %6s  %s"
 
-local function commit(text)
-  if text:find "^%x+$" then return text end
-  return nil, "expected the hexadecimal name of a commit"
-end
-
 local OPTIONS <const> = {
   { flag = "--only", argument = "NAME,...",
     help = "Test only bugs whose name contains one of these texts. A text with a slash selects by the test's file" },
-  { flag = "--tenth", argument = "COMMIT", parse = commit,
-    help = "Test a tenth of the bugs, which the commit chooses" },
   { flag = "--seeds", argument = "N", parse = options_table.integer(1, 1000000),
     help = "The number of seeds after which the search for a bug gives up (default: " .. SEEDS .. ")" },
   { flag = "--jobs", argument = "N", parse = options_table.integer(1, 1000),
@@ -136,6 +129,8 @@ local function with_bugs(options, bugs)
     local mutant <const>, finding <const> = result.mutant, result.finding or {}
     print_row(mutant.name, mutant.seen, finding.by or "-", finding.seed or "-", ("%.1f"):format(result.ms / 1000),
       result.failure and "<- failed: " .. result.failure or "")
+    local luck <const> = mutant.luck or trials.way_of(mutant).luck
+    if result.failure and luck then print(("  the test can miss this bug by chance: %s"):format(luck)) end
     if result.failure then return end
     finding.mutant = mutant
     findings[#findings + 1] = finding
@@ -174,7 +169,6 @@ local function main(...)
   options.seeds = options.seeds or SEEDS
   options.jobs = options.jobs or uv.available_parallelism() + 1 -- many specs wait for a timeout if they fail
   local bugs = choice.all()
-  if options.tenth then bugs = choice.tenth(bugs, options.tenth) end
   if options.only then bugs = choice.matching(bugs, options.only) end
   if #bugs == 0 then arguments.fail("--only: expected a part of the name of a bug", arguments.help(OPTIONS, USAGE)) end
   local started <const> = task.now_ms()

@@ -5,7 +5,8 @@
 --     for seed = 1, effort.choose(5, 40) do ... end
 --
 -- `make test-long` runs what it leaves out. The builds with sanitizers, `make mutants`, and files that the user names
--- do the full work. Choose the small amount as a part of the full one, so that these runs repeat its failures.
+-- do the full work, unless ARGS begins with --quick. Choose the small amount as a part of the full one, so that these
+-- runs repeat its failures.
 local M = {}
 
 --- The environment variable that spec/support/run.lua sets for a quick run.

@@ -1,13 +1,14 @@
 --- Runs the spec files in parallel, each in its own process. Files that mostly wait run beside the others, so that they
 -- leave no processor idle. The slowest files start first, so that all processors are busy until the end:
 --
---     kvserver spec/support/run.lua REPORT [--long] [FILE | FOLDER | OPTION of busted ...]
+--     kvserver spec/support/run.lua REPORT [--long | --quick] [FILE | FOLDER | OPTION of busted ...]
 --
 -- REPORT is the path of the combined JUnit report. The output has a line for each file, the failures in full,
 -- and the totals as the last line. (spec/support/report.lua prints the same for one process.)
 -- Exits with 1 if a spec failed. A file whose process ends without totals counts as a failure.
 -- Without a FILE or FOLDER, spec/support/plan.lua chooses the files for this build, and a build without a
--- sanitizer does a quick run (spec/support/effort.lua). With --long, it runs what a quick run leaves out.
+-- sanitizer does a quick run (spec/support/effort.lua). With --long, it runs what a quick run leaves out. With
+-- --quick, any run is a quick one.
 local effort = require "spec.support.effort"
 local plan = require "spec.support.plan"
 local process = require "kvserver.process"
@@ -22,6 +23,7 @@ local WAITING_AT_A_TIME <const> = 5 -- each needs about a sixth of a processor
 local HELPERS <const> = 2 -- so many of their workers go on with the other files, whose waits would leave gaps
 
 local is_long <const> = arg[2] == "--long" and table.remove(arg, 2)
+local is_quick = arg[2] == "--quick" and table.remove(arg, 2)
 
 -- ---- the files to run ----
 
@@ -75,10 +77,11 @@ local function split(arguments)
       if plan.runs_in(sanitizer.name(), file) then files[#files + 1] = file end
     end
     if sanitizer.name() == "tsan" then options[#options + 1] = "--exclude-tags=one_thread" end
-    if not sanitizer.name() and not is_long then
-      uv.os_setenv(effort.VARIABLE, "1")
-      options[#options + 1] = "--exclude-tags=long"
-    end
+    if not sanitizer.name() and not is_long then is_quick = true end
+  end
+  if is_quick then
+    uv.os_setenv(effort.VARIABLE, "1")
+    options[#options + 1] = "--exclude-tags=long"
   end
   local seen, distinct = {}, {}
   for _, file in ipairs(files) do
@@ -106,9 +109,9 @@ local function run_file(options, file, report)
   if not plan.needs_preemption(file) then table.move({ "-e", "debug.sethook()" }, 1, 2, #args + 1, args) end
   args[#args + 1] = file
   -- Many specs cause errors on purpose. A quick run shows their log only for a file that fails.
-  local is_quick <const>, log <const> = os.getenv(effort.VARIABLE), report .. ".log"
+  local hides_log <const>, log <const> = os.getenv(effort.VARIABLE), report .. ".log"
   os.remove(log)
-  local child <close> = process.spawn { args = args, stderr = is_quick and { path = log } or "inherit" }
+  local child <close> = process.spawn { args = args, stderr = hides_log and { path = log } or "inherit" }
   local result = child:wait(ENDLESS_MS)
   local text, passed, failed = result.stdout:match("^(.-)\n(%d+) passed, (%d+) failed\n$")
   local outcome = {

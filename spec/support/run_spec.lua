@@ -83,6 +83,14 @@ describe("the runner of the specs", function()
     assert.matches("\n5 passed, 0 failed\n$", result.stdout)
   end)
 
+  it("does a quick run with --quick, also of named files", function()
+    local dir <close> = directory.new()
+    dir:write("a_spec.lua", 'it("is large #' .. 'long", error) '
+      .. 'it("is quick", function() assert(os.getenv "KVSERVER_SPEC_QUICK") end)')
+    local args <const> = { process.self(), "spec/support/run.lua", dir.path .. "/report.xml", "--quick", dir.path }
+    assert.matches("\n1 passed, 0 failed\n$", process.run { args = args, env = { KVSERVER_SPEC_QUICK = false } }.stdout)
+  end)
+
   it("shows in a quick run the log of a file only if it fails", function()
     local dir <close> = directory.new()
     dir:write("a_spec.lua", passing .. 'io.stderr:write "of a;"')
