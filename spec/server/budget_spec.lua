@@ -279,3 +279,12 @@ describe("a connection of gRPC to a node with little memory", function()
     assert.equal(1000, statuses["0"] + statuses["14"] + statuses["8"]) -- no memory for the body, or a full queue
   end)
 end)
+
+describe("the log of a node with --memory", function()
+  it("may take 128 MiB for a member that catches up, if the memory is not short", function()
+    local node <close> = http.node()
+    node:ask("PUT /kv/k?raw", VALUE)
+    local ratio <const> = node:ask("GET /metrics").body:match '\nkvserver_share_used_ratio{share="log"} (%S+)'
+    assert.near(#VALUE / (128 * MIB), tonumber(ratio), 0.001)
+  end)
+end)

@@ -704,7 +704,10 @@ describe("the log that a leader keeps for a member", function()
   end
 
   for cause, fill in pairs {
-    ["no space for entries"] = function(storage) storage:set_space(0, true) end,
+    ["no space for entries"] = function(storage)
+      storage:set_space(0, true)
+      return is_later_piece_or_entry -- it stays slow
+    end,
     ["space for only a part of the snapshot"] = function(storage) storage:set_snapshot_max(700) end,
   } do
     it("returns to the usual size when a slow member has " .. cause, function()
@@ -713,8 +716,7 @@ describe("the log that a leader keeps for a member", function()
       })
       n:elect(1)
       assert.is_true(longest_log(n, is_later_piece_or_entry) > 4 * USUAL_BYTES)
-      fill(n.storage[3])
-      assert.is_true(longest_log(n) < 1.5 * USUAL_BYTES)
+      assert.is_true(longest_log(n, fill(n.storage[3])) < 1.5 * USUAL_BYTES)
     end)
   end
 end)
