@@ -39,8 +39,9 @@ local function build(dir, names, flags)
 end
 
 local function assert_calls_its_own(dir, names, loading)
-  local ended <const> = child.run_script(([[package.cpath = "%s/?.so"
-    for name, result in pairs((%s)) do io.write(result == 42 and "+" or name) end]]):format(dir.path, loading))
+  local ended <const> = child.run({ "-" }, ([[package.cpath = "%s/?.so"
+    for name, result in pairs((%s)) do io.write(result == 42 and "+" or name) end]]):format(dir.path, loading),
+    { LD_LIBRARY_PATH = dir.path .. ":" .. (os.getenv "LD_LIBRARY_PATH" or dir.path) })
   assert.same({ code = 0, signal = 0, stdout = ("+"):rep(#names), stderr = "" }, ended)
 end
 
@@ -72,13 +73,14 @@ describe("a C module", function()
   -- A sanitizer replaces parts of the C library, so the modules get the usual order of the dynamic linker.
   if has_sanitizer() then return end
 
-  it("calls its own functions that have the names of those of our shared libraries #long", function()
+  it("calls its own functions that have the names of those of our shared libraries", function()
     local dir <close> = directory.new()
-    local names <const> = { "crc32", "readline", "SHA256_Init", "XXH32", "uv_now", "lua_helper" }
+    local names <const> = { "crc32", "readline", "SHA256_Init", "XXH32", "uv_now", "luaL_testudata" }
     build(dir, names)
     assert_calls_its_own(dir, names, 'require "own"')
     assert_calls_its_own(dir, names, 'require "own.part"')
     assert_calls_its_own(dir, names, ('package.loadlib("%s/own.so", "luaopen_own")()'):format(dir.path))
+    assert_calls_its_own(dir, names, 'package.loadlib("own.so", "luaopen_own")()')
   end)
 
   -- With nodelete, the module cannot be unloaded, like most modules in C++.
@@ -88,8 +90,8 @@ describe("a C module", function()
   } do
     it("uses the program's Lua, even if it " .. how, function()
       local dir <close> = directory.new()
-      local linking <const> = (" -L. -Wl,-z,nodelete,--no-as-needed,-rpath,%s "):format(dir.path)
-      dir:write("other.c", "void lua_gettop(void) {} void lua_createtable(void) { __builtin_trap(); }")
+      local linking <const> = " -L. -Wl,-z,nodelete,--no-as-needed "
+      dir:write("other.c", "void lua_gettop(void) {} void lua_createtable(void) { lua_gettop(); __builtin_trap(); }")
       shell(CC .. " -shared -fPIC -o libother.so other.c", dir.path)
       shell(CC .. " -shared -o libmiddle.so" .. linking .. "-lother", dir.path)
       build(dir, { "buffer_init" }, linking .. flags)
