@@ -55,14 +55,21 @@ describe("a simulation with the user's Lua", function()
       assert.near(120000, task.now_ms() - before, 1)]])
   end)
 
-  it("shows the same clock to the scenario's own coroutines, whichever reads it first", function()
-    local body <const> = [[
-      local function direct() return (task.now_ms()) end
-      local function nested() return (coroutine.wrap(direct)()) end
-      local before = %s()
+  it("shows the clock that the scenario has read to its own coroutines, too", function()
+    assert.same({ 0 }, remarks_of [[
+      local before = task.now_ms()
       kv.sleep "2s"
-      assert.near(2000, %s() - before, 1)]]
-    assert.same({ 0, 0 }, remarks_of(body:format("direct", "nested"), body:format("nested", "direct")))
+      assert.near(2000, coroutine.wrap(function() return task.now_ms() - before end)(), 1)
+      assert.near(2000, coroutine.wrap(task.now_ms)() - before, 1)]])
+  end)
+
+  it("shows the real clock to such a coroutine if the scenario has read none", function()
+    assert.same({ 0 }, remarks_of [[
+      coroutine.wrap(function()
+        local before = task.now_ms()
+        uv.sleep(5)
+        assert.is_true(task.now_ms() > before)
+      end)()]])
   end)
 
   it("runs a task that such a coroutine starts after the code has read the clock", function()
