@@ -106,6 +106,18 @@ describe("a relay that cannot be opened", function()
     assert.spy(scenario).was_not_called()
   end)
 
+  it("leaves the run undecided if it is for datagrams", function()
+    function free_ports.reserve(count)
+      local ports <const> = reserve(count)
+      rival = uv.new_udp()
+      assert(rival:bind("127.0.0.1", ports[1]))
+      return ports
+    end
+    local server <const> = mock.describe {}
+    server.ports = { gossip = { udp = true } }
+    expect("undecided", "a relay of datagrams", server, function() error { failed = "lost", kind = "proven" } end)
+  end)
+
   it("leaves the run undecided at a restart", function()
     expect("undecided", "the relay of n1 cannot listen", mock.describe {}, function(c)
       c:node(1):kill()
