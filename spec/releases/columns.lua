@@ -10,7 +10,7 @@ return {
   ["HTTP: kv.scan()"] = "key,value,created,modified,expires_in_ms,lease",
   ["HTTP: lease.list()"] = "lease,ttl_ms,expires_in_ms,keys_count",
   ["HTTP: raft.peers()"] = "id,address,role,match_index,next_index,inflight,last_contact_ms,trails_leader_by,number,"
-    .. "reachable,version",
+    .. "reachable,version,round_trip_ms",
   ["HTTP: status('all')"] = "id,role,term,leader_id,applied,commit,last,trails_leader_by,snapshot_index,keys,"
     .. "sync_p99_ms,uptime_ms,version,response,command_level",
   ["HTTP: token.list()"] = "id,grants,admin,expires_in_ms,old_secret_expires_in_ms",
@@ -48,7 +48,8 @@ return {
   ["declared: ping"] = "id,role,term,leader_id,cluster,members,address,pid,version",
   ["declared: prune_backups"] = "deleted",
   ["declared: raft.log"] = "index,term,op,key,value,expected,entries,keys,cluster,members,client_id,seq",
-  ["declared: raft.peers"] = "id,address,role,match_index,next_index,inflight,last_contact_ms,trails_leader_by",
+  ["declared: raft.peers"] = "id,address,role,match_index,next_index,inflight,last_contact_ms,trails_leader_by,"
+    .. "round_trip_ms",
   ["declared: raft.snapshot"] = "snapshot_index",
   ["declared: raft.timers"] = "heartbeat_ms,election_ms,leader_silent_ms,campaign_in_ms",
   ["declared: raft.transfer"] = "leader_id,term",
@@ -99,7 +100,8 @@ return {
   ["socket: kv.scan()"] = "key,value,created,modified,expires_in_ms,lease",
   ["socket: lease.list()"] = "lease,ttl_ms,expires_in_ms,keys_count",
   ["socket: raft.log(1, 1)"] = "index,term,op,key,value,expected,entries,keys,cluster,members,client_id,seq",
-  ["socket: raft.peers()"] = "id,address,role,match_index,next_index,inflight,last_contact_ms,trails_leader_by",
+  ["socket: raft.peers()"] = "id,address,role,match_index,next_index,inflight,last_contact_ms,trails_leader_by,"
+    .. "round_trip_ms",
   ["socket: sessions()"] = "client_id,last_seq,last_index,reply,deleted",
   ["socket: status('all')"] = "id,role,term,leader_id,applied,commit,last,trails_leader_by,snapshot_index,keys,"
     .. "sync_p99_ms,uptime_ms,version,response,command_level",
