@@ -12,9 +12,9 @@ run() {
   printf '== %s: %s\n' "$name" "$*"
   timeout --kill-after=30 "$seconds" "$@" </dev/null >"$logs/$name.log" 2>&1 &
   # timeout starts a process group of its own, which Ctrl-C does not reach.
-  trap 'kill $!; exit 130' INT TERM
+  trap 'kill $!; exit 130' HUP INT TERM
   wait $! || code=$?
-  trap - INT TERM
+  trap - HUP INT TERM
   echo "$code $((SECONDS - start))" >"$logs/$name.end"
 }
 
