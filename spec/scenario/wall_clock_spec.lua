@@ -72,6 +72,16 @@ describe("a simulation with the user's Lua", function()
       end)()]])
   end)
 
+  it("leaves the real clock to the code that has created a kv.cluster, although a task reads the other", function()
+    local ended <const> = child.run_script [[
+      local kv, task = require "kvserver.scenario", require "kvserver.task"
+      local c <close> = kv.cluster { nodes = 1 }
+      local before = task.now_ms()
+      assert(kv.spawn(function() return (task.now_ms()) end):join() < before)
+      assert(task.now_ms() >= before)]]
+    assert.equal(0, ended.code, ended.stderr)
+  end)
+
   it("runs a task that such a coroutine starts after the code has read the clock", function()
     assert.same({ 0 }, remarks_of [[
       local before, seen = task.now_ms(), nil
@@ -84,8 +94,11 @@ describe("a simulation with the user's Lua", function()
     assert.same({ 1 }, remarks_of [[
       local _ <close> = process.spawn { args = { "sleep", "600" } }
       local before, timer, has_rung = task.now_ms(), uv.new_timer(), false
-      timer:start(100, 0, function() has_rung = true timer:close() end)
-      kv.eventually("the timer rings", "60s", function() return has_rung end)
+      kv.eventually("the timer rings", "60s", function()
+        if has_rung or timer:is_active() then return has_rung end
+        timer:start(100, 0, function() has_rung = true end)
+        return false
+      end)
       assert.is_true(task.now_ms() > before)
       kv.sleep "2m"]])
   end)
