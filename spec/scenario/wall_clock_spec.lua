@@ -78,7 +78,7 @@ describe("a simulation with the user's Lua", function()
       local c <close> = kv.cluster { nodes = 1 }
       local before = task.now_ms()
       assert(kv.spawn(function() return (task.now_ms()) end):join() < before)
-      assert(task.now_ms() >= before)]]
+      assert(task.now_ms() >= before and coroutine.wrap(task.now_ms)() >= before)]]
     assert.equal(0, ended.code, ended.stderr)
   end)
 
