@@ -59,8 +59,10 @@ describe("a node whose disk is full", function()
   it("answers writes with 507, still answers reads, and accepts writes again once there is space", function()
     local w <close> = world()
     local value <const> = ("v"):rep(10000)
+    -- A node that is still preparing a spare segment notices the full disk at once, and refuses even the next write.
+    assert.is_true(w.client:put("k0", value).ok)
     w.node:fault_disk { full = true }
-    local written = 0
+    local written = 1
     local refused = wait_until(function()
       local result = w.client:put("k" .. written, value)
       if not result.ok then return result end
