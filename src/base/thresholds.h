@@ -2,8 +2,9 @@
  * gives its nodes smaller ones (struct machine), so that a little data takes the paths of much data. The campaign draws
  * each value from `least` to `most`.
  *
- * All nodes of a simulation have the same values during the whole run. So a threshold may affect the replicated state;
- * its value for production is then part of the meaning of log entries, and must not change.
+ * All nodes of a simulation have the same values, and only the sizes of messages can change during a run. So another
+ * threshold may affect the replicated state; its value for production is then part of the meaning of log entries, and
+ * must not change.
  *
  * To add a threshold, add a row. Its name in lower case is a field of sim.world. Any thread may read a threshold. */
 #ifndef KV_BASE_THRESHOLDS_H
@@ -43,13 +44,17 @@
 enum threshold { THRESHOLD_ROWS(THRESHOLD_NAME) THRESHOLDS };
 #undef THRESHOLD_NAME
 
-/* Returns the value of a threshold for the machine of the calling thread. */
-static inline uint64_t threshold(enum threshold which) {
+static inline uint64_t threshold_of_production(enum threshold which) {
 #define THRESHOLD_PRODUCTION(name, production, least, most) production,
   static const uint64_t production[] = {THRESHOLD_ROWS(THRESHOLD_PRODUCTION)};
 #undef THRESHOLD_PRODUCTION
+  return production[which];
+}
+
+/* Returns the value of a threshold for the machine of the calling thread. */
+static inline uint64_t threshold(enum threshold which) {
   const struct machine *machine = machine_current();
-  return machine != NULL && machine->thresholds != NULL ? machine->thresholds[which] : production[which];
+  return machine != NULL && machine->thresholds != NULL ? machine->thresholds[which] : threshold_of_production(which);
 }
 
 /* Returns the first value of a counter that runs from `first` to `last`. A simulated node can start near the end, as if

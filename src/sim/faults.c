@@ -74,6 +74,19 @@ void sim_world_configure(struct sim_world *world, const struct config *options) 
   if (options->retry_window_ms < world->check.retry_window_ms) world->check.retry_window_ms = options->retry_window_ms;
 }
 
+void sim_world_use_production_sizes(struct sim_world *world) {
+  static const enum threshold sizes[] = {THRESHOLD_MESSAGE_BYTES_MAX, THRESHOLD_INSTALL_BYTES,
+                                         THRESHOLD_INSTALL_WINDOW};
+  uint64_t *values = world->config.thresholds;
+  for (size_t i = 0; i < sizeof sizes / sizeof *sizes; i++)
+    values[sizes[i]] = threshold_of_production(sizes[i]);
+  for (uint8_t i = 0; i < world->config.nodes_count; i++)
+    if (world->nodes[i].up)
+      raft_node_set_message_sizes(world->nodes[i].raft, values[THRESHOLD_MESSAGE_BYTES_MAX],
+                                  (uint32_t)values[THRESHOLD_INSTALL_BYTES],
+                                  (uint32_t)values[THRESHOLD_INSTALL_WINDOW]);
+}
+
 void sim_world_set_founders(struct sim_world *world, uint8_t number, uint8_t founders) {
   node_of(world, number)->founders = founders;
 }

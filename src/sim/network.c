@@ -9,7 +9,7 @@
  *   sends nothing for a while. Requests that were in flight can still arrive.
  *
  * In both modes, messages in flight survive a crash of their sender, and can reach a receiver that has restarted. HTTP
- * itself is not simulated: no bytes, no parser, no limits of the server. */
+ * itself is not simulated: no bytes, no parser, no limits of the server. bandwidth.c limits the rate of a link. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -25,7 +25,6 @@ enum {
   BACKOFF_MIN_US = 10000,      /* as in transporthttp.c */
   BACKOFF_MAX_US = 320000,     /* as in transporthttp.c */
   INFLIGHT_BYTES_FACTOR = 32,  /* limit for the entry bytes in flight, as a multiple of message_bytes_max */
-  REQUEST_HEAD_BYTES = 200,    /* size of a request without its entries */
   RESET_NOTICED_US = 2000,     /* longest time until a node notices a reset */
   RETRANSMIT_US_MAX = 1000000, /* longest time until packets continue after a cut */
   STILL_ARRIVES_PPM = 500000   /* fraction of requests on a broken connection that still arrive */
@@ -49,6 +48,7 @@ static struct sim_packet *make_packet(struct sim_world *world, uint8_t from, uin
   packet->from = from;
   packet->to = to;
   packet->is_empty = false;
+  packet->is_ordered = false;
   packet->record_id = 0;
   packet->message = *message;
   buffer_clear(&packet->entries);
@@ -63,7 +63,7 @@ void sim_packet_free(struct sim_world *world, struct sim_packet *packet) {
   world->packets_free = packet;
 }
 
-static void add_packet(struct sim_packets *packets, struct sim_packet *packet) {
+void sim_packets_add(struct sim_packets *packets, struct sim_packet *packet) {
   packet->next = NULL;
   if (packets->last == NULL) {
     packets->first = packet;
@@ -73,7 +73,7 @@ static void add_packet(struct sim_packets *packets, struct sim_packet *packet) {
   packets->last = packet;
 }
 
-static struct sim_packet *take_packet(struct sim_packets *packets) {
+struct sim_packet *sim_packets_take(struct sim_packets *packets) {
   struct sim_packet *packet = packets->first;
   if (packet == NULL) return NULL;
   packets->first = packet->next;
@@ -98,47 +98,65 @@ static struct sim_exchange *make_exchange(struct sim_world *world, struct sim_co
     exchange->next_all = world->exchanges_all;
     world->exchanges_all = exchange;
   } else {
-    world->exchanges_free = exchange->next_free;
+    world->exchanges_free = exchange->next;
   }
-  uint64_t timeout_us = (uint64_t)world->config.options.election_max_ms * 1000 * LINK_TIMEOUTS;
+  exchange->next = NULL;
   exchange->connection = connection;
   exchange->state = SIM_EXCHANGE_SENT;
-  exchange->deadline_us = world->now_us + timeout_us;
+  exchange->sent_us = world->now_us;
   exchange->bytes = bytes;
   exchange->response = NULL;
+  *(connection->first == NULL ? &connection->first : &connection->last->next) = exchange;
+  connection->last = exchange;
+  connection->count++;
+  if (connection->unanswered == NULL) connection->unanswered = exchange;
   return exchange;
 }
 
 static void free_exchange(struct sim_world *world, struct sim_exchange *exchange) {
-  exchange->next_free = world->exchanges_free;
+  exchange->next = world->exchanges_free;
   world->exchanges_free = exchange;
 }
 
-static struct sim_exchange *exchange_at(const struct sim_connection *connection, uint32_t position) {
-  return connection->exchanges[(connection->first + position) % HTTP_PIPELINE_MAX];
+/* Returns the arrival time of a message in the mode without connections. Messages can overtake each other, but
+ * `ordered` messages arrive in the order in which they were sent. */
+static uint64_t draw_arrival(struct sim_world *world, struct sim_direction *direction, uint64_t left_us, bool ordered) {
+  uint64_t at_us = left_us + draw_delay(world, direction);
+  if (ordered || !sim_chance(&world->net_random, direction->net.reorder_ppm)) {
+    if (at_us < direction->ordered_at_us) at_us = direction->ordered_at_us;
+    direction->ordered_at_us = at_us;
+  }
+  if (at_us < direction->newest_at_us) world->faults[SIM_FAULT_OVERTAKEN]++;
+  if (at_us > direction->newest_at_us) direction->newest_at_us = at_us;
+  return at_us;
 }
 
-static void travel(struct sim_world *world, struct sim_packet *packet, uint64_t left_us) {
+void sim_packet_travel(struct sim_world *world, struct sim_packet *packet) {
   const struct sim_exchange *exchange = packet->exchange;
-  bool is_answer = exchange->state == SIM_EXCHANGE_RETURNS;
-  uint64_t alone_us = 0;
-  uint64_t *newest_us = &alone_us;
-  if (exchange->connection != NULL) newest_us = &exchange->connection->newest_us[is_answer];
-  uint64_t at_us = left_us + packet->late_us + draw_delay(world, &world->directions[packet->from][packet->to]);
-  if (at_us < *newest_us) at_us = *newest_us;
-  *newest_us = at_us;
+  struct sim_direction *direction = &world->directions[packet->from][packet->to];
+  uint64_t at_us = world->now_us + packet->late_us;
+  at_us = exchange == NULL ? draw_arrival(world, direction, at_us, packet->is_ordered)
+                           : at_us + draw_delay(world, direction);
+  if (exchange != NULL && exchange->connection != NULL) {
+    struct sim_connection *connection = exchange->connection;
+    uint64_t *newest_us = &connection->newest_us[exchange->state == SIM_EXCHANGE_RETURNS];
+    if (at_us < *newest_us) at_us = *newest_us;
+    *newest_us = at_us;
+    if (exchange == connection->first) connection->progress_us = world->now_us;
+  }
   sim_push(world, at_us, SIM_MESSAGE, packet->to, 0, packet);
 }
 
 static void send_packet(struct sim_world *world, struct sim_packet *packet) {
   struct sim_direction *direction = &world->directions[packet->from][packet->to];
   if (!direction->is_cut) {
-    travel(world, packet, world->now_us + world->nodes[packet->from].spent_us);
+    packet->late_us += world->nodes[packet->from].spent_us;
+    sim_bandwidth_send(world, packet);
     return;
   }
   direction->sent++;
   world->faults[SIM_FAULT_BLOCKED]++;
-  add_packet(&direction->stopped, packet);
+  sim_packets_add(&direction->stopped, packet);
 }
 
 static void send_answer(struct sim_world *world, struct sim_packet *packet) {
@@ -151,11 +169,10 @@ static void send_answer(struct sim_world *world, struct sim_packet *packet) {
   exchange->state = SIM_EXCHANGE_ANSWERED;
   exchange->response = packet;
   struct sim_connection *connection = exchange->connection;
-  while (connection->returning < connection->count) {
-    exchange = exchange_at(connection, connection->returning);
-    if (exchange->state != SIM_EXCHANGE_ANSWERED) return;
+  while (connection->unanswered != NULL && connection->unanswered->state == SIM_EXCHANGE_ANSWERED) {
+    exchange = connection->unanswered;
     exchange->state = SIM_EXCHANGE_RETURNS;
-    connection->returning++;
+    connection->unanswered = exchange->next;
     send_packet(world, exchange->response);
   }
 }
@@ -175,7 +192,24 @@ static void lose_exchange(struct sim_world *world, struct sim_exchange *exchange
   if (exchange->connection == NULL) free_exchange(world, exchange);
 }
 
+void sim_packet_discard(struct sim_world *world, struct sim_packet *packet) {
+  world->faults[SIM_FAULT_LOST]++;
+  lose_exchange(world, packet->exchange);
+  sim_packet_free(world, packet);
+}
+
 /* ---- connections: timeouts and resets ---- */
+
+/* Returns when the oldest request times out. On the lanes for data, the timeout measures silence, so that a large
+ * request can cross a slow link. */
+static uint64_t deadline_us(const struct sim_world *world, const struct sim_connection *connection) {
+  uint64_t since_us = connection->first->sent_us;
+  if (connection->lane != RAFT_LANE_CONTROL) {
+    if (connection->progress_us > since_us) since_us = connection->progress_us;
+    if (sim_bandwidth_is_uploading(world, connection)) since_us = world->now_us;
+  }
+  return since_us + (uint64_t)world->config.options.election_max_ms * 1000 * LINK_TIMEOUTS;
+}
 
 static void look_at(struct sim_world *world, struct sim_connection *connection, uint64_t at_us) {
   struct sim_event event = {
@@ -193,14 +227,14 @@ static void reset_connection(struct sim_world *world, struct sim_connection *con
 /* Closes a connection and drops its exchanges. An exchange that a node or a packet still refers to is freed later. */
 static void close_connection(struct sim_world *world, struct sim_connection *connection) {
   for (; connection->count > 0; connection->count--) {
-    struct sim_exchange *exchange = exchange_at(connection, 0);
-    connection->first = (connection->first + 1) % HTTP_PIPELINE_MAX;
+    struct sim_exchange *exchange = connection->first;
+    connection->first = exchange->next;
     exchange->connection = NULL;
     if (exchange->state == SIM_EXCHANGE_ANSWERED) sim_packet_free(world, exchange->response);
     if (exchange->state == SIM_EXCHANGE_ANSWERED || exchange->state == SIM_EXCHANGE_LOST)
       free_exchange(world, exchange);
   }
-  connection->returning = 0;
+  connection->unanswered = NULL;
   connection->bytes = 0;
   connection->peer_start = 0;
   connection->is_reset = false;
@@ -213,8 +247,8 @@ bool sim_connection_look(struct sim_world *world, const struct sim_event *event)
   if (event->sequence != connection->look) return false;
   connection->look = 0;
   bool waits = connection->count > 0;
-  if (waits && !connection->is_reset && exchange_at(connection, 0)->deadline_us > world->now_us) {
-    look_at(world, connection, exchange_at(connection, 0)->deadline_us);
+  if (waits && !connection->is_reset && deadline_us(world, connection) > world->now_us) {
+    look_at(world, connection, deadline_us(world, connection));
     return false;
   }
   if (waits || connection->is_reset) close_connection(world, connection);
@@ -267,34 +301,16 @@ static void send_request(struct sim_world *world, struct sim_packet *packet) {
     return;
   }
   packet->exchange = make_exchange(world, connection, bytes);
-  connection->exchanges[(connection->first + connection->count++) % HTTP_PIPELINE_MAX] = packet->exchange;
   connection->bytes += bytes;
-  if (connection->look == 0) look_at(world, connection, packet->exchange->deadline_us);
-  if (connection->fatal_bytes != 0 && REQUEST_HEAD_BYTES + bytes >= connection->fatal_bytes)
-    connection->is_silent = true;
+  if (connection->look == 0) look_at(world, connection, deadline_us(world, connection));
+  if (connection->fatal_bytes != 0 && SIM_HEAD_BYTES + bytes >= connection->fatal_bytes) connection->is_silent = true;
   enum io_virtual_entry entry = world->nodes[packet->to].incoming;
   if (entry == IO_VIRTUAL_REFUSED) reset_connection(world, connection);
   if (entry != IO_VIRTUAL_OPEN) connection->is_silent = true;
-  if (connection->is_silent) {
-    world->faults[SIM_FAULT_LOST]++;
-    lose_exchange(world, packet->exchange);
-    sim_packet_free(world, packet);
-    return;
-  }
-  send_packet(world, packet);
-}
-
-/* Returns the arrival time of a message in the mode without connections. Messages can overtake each other, but
- * `ordered` messages arrive in the order in which they were sent. */
-static uint64_t draw_arrival(struct sim_world *world, struct sim_direction *direction, uint64_t left_us, bool ordered) {
-  uint64_t at_us = left_us + draw_delay(world, direction);
-  if (ordered || !sim_chance(&world->net_random, direction->net.reorder_ppm)) {
-    if (at_us < direction->ordered_at_us) at_us = direction->ordered_at_us;
-    direction->ordered_at_us = at_us;
-  }
-  if (at_us < direction->newest_at_us) world->faults[SIM_FAULT_OVERTAKEN]++;
-  if (at_us > direction->newest_at_us) direction->newest_at_us = at_us;
-  return at_us;
+  if (connection->is_silent)
+    sim_packet_discard(world, packet);
+  else
+    send_packet(world, packet);
 }
 
 static void post(struct sim_world *world, struct sim_packet *packet, bool ordered) {
@@ -305,9 +321,9 @@ static void post(struct sim_world *world, struct sim_packet *packet, bool ordere
       send_answer(world, packet);
     return;
   }
-  uint64_t left_us = world->now_us + world->nodes[packet->from].spent_us + packet->late_us;
-  uint64_t at_us = draw_arrival(world, &world->directions[packet->from][packet->to], left_us, ordered);
-  sim_push(world, at_us, SIM_MESSAGE, packet->to, 0, packet);
+  packet->late_us += world->nodes[packet->from].spent_us;
+  packet->is_ordered = ordered;
+  sim_bandwidth_send(world, packet);
 }
 
 /* Loses a message. Without connections, the sender notices some of these losses. */
@@ -373,7 +389,7 @@ static void send_message(struct sim_world *world, uint8_t from, uint8_t to, cons
   packet->late_us = take_delay(direction, message->type);
   if (packet->late_us > 0) sim_fault_count(world, SIM_FAULT_DELAYED, to, from, packet->late_us);
   if (is_held) {
-    add_packet(&direction->held, packet);
+    sim_packets_add(&direction->held, packet);
     sim_fault_count(world, SIM_FAULT_HELD, to, from, message->type);
     return;
   }
@@ -434,12 +450,13 @@ const struct raft_transport_ops sim_transport_ops = {.send = transport_send, .re
 static bool take_answer(struct sim_world *world, const struct sim_packet *packet) {
   struct sim_exchange *exchange = packet->exchange;
   struct sim_connection *connection = exchange->connection;
+  struct sim_exchange *next = exchange->next;
   free_exchange(world, exchange);
   if (connection == NULL) return false;
-  CHECK(exchange_at(connection, 0) == exchange);
-  connection->first = (connection->first + 1) % HTTP_PIPELINE_MAX;
+  CHECK(connection->first == exchange);
+  connection->first = next;
   connection->count--;
-  connection->returning--;
+  connection->progress_us = world->now_us;
   connection->bytes -= exchange->bytes;
   connection->failures = 0;
   return !packet->is_empty;
@@ -491,6 +508,7 @@ void sim_net_init(struct sim_world *world) {
       for (int lane = 0; lane < RAFT_LANES; lane++) {
         world->connections[from][to][lane].from = from;
         world->connections[from][to][lane].to = to;
+        world->connections[from][to][lane].lane = (enum raft_lane)lane;
       }
     }
   }
@@ -519,12 +537,14 @@ static struct sim_direction *direction_of(struct sim_world *world, uint8_t from,
 
 void sim_world_net(struct sim_world *world, uint8_t from, uint8_t to, const struct sim_net *net) {
   direction_of(world, from, to)->net = *net;
+  sim_bandwidth_update(world, from, to);
 }
 
 void sim_world_cut(struct sim_world *world, uint8_t from, uint8_t to) {
   struct sim_direction *direction = direction_of(world, from, to);
   if (!direction->is_cut) direction->cut_at_us = world->now_us;
   direction->is_cut = true;
+  sim_bandwidth_update(world, from, to);
   sim_fault_count(world, SIM_FAULT_CUT, to, from, 0);
 }
 
@@ -533,13 +553,15 @@ void sim_world_cut(struct sim_world *world, uint8_t from, uint8_t to) {
 void sim_world_reconnect(struct sim_world *world, uint8_t from, uint8_t to) {
   struct sim_direction *direction = direction_of(world, from, to);
   uint64_t cut_us = world->now_us - direction->cut_at_us;
-  uint64_t until_us =
-      world->now_us + sim_below(&world->net_random, cut_us < RETRANSMIT_US_MAX ? cut_us : RETRANSMIT_US_MAX);
-  struct sim_packet *packet;
-  while ((packet = take_packet(&direction->stopped)) != NULL)
-    travel(world, packet, until_us);
+  uint64_t late_us = sim_below(&world->net_random, cut_us < RETRANSMIT_US_MAX ? cut_us : RETRANSMIT_US_MAX);
   if (direction->is_cut) sim_record_fault(world, "reconnect", to, from, 0);
   direction->is_cut = false;
+  sim_bandwidth_update(world, from, to);
+  struct sim_packet *packet;
+  while ((packet = sim_packets_take(&direction->stopped)) != NULL) {
+    packet->late_us += late_us;
+    sim_bandwidth_send(world, packet);
+  }
   sim_node_schedule(&world->nodes[to]); /* forwarded requests can arrive now */
 }
 
@@ -571,7 +593,7 @@ void sim_world_release(struct sim_world *world, uint8_t from, uint8_t to) {
   struct sim_direction *direction = direction_of(world, from, to);
   struct sim_packet *packet;
   direction->held_types = 0;
-  while ((packet = take_packet(&direction->held)) != NULL)
+  while ((packet = sim_packets_take(&direction->held)) != NULL)
     post(world, packet, true);
 }
 

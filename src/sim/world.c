@@ -113,6 +113,8 @@ static bool handle_next(struct sim_world *world, uint64_t end_us) {
     sim_clients_turn(event.data);
   } else if (event.kind == SIM_CLIENT) {
     sim_load_wake(world, &event);
+  } else if (event.kind == SIM_BANDWIDTH) {
+    sim_bandwidth_event(world, &event);
   } else {
     sim_node_event(&world->nodes[event.node], &event);
   }

@@ -38,6 +38,7 @@ struct sim_net {
   uint32_t loss_ppm;
   uint32_t duplicate_ppm;
   uint32_t reorder_ppm; /* fraction of messages that can overtake others; ignored with connections */
+  uint32_t bandwidth;   /* bytes per second; 0: unlimited */
 };
 
 #define SIM_NET_DEFAULT ((struct sim_net){.delay_us = 200, .jitter_us = 800})
@@ -201,6 +202,8 @@ bool sim_world_crash(struct sim_world *world, uint8_t number, enum sim_last_work
 bool sim_world_stop(struct sim_world *world, uint8_t number);
 /* Replaces the options with which nodes start from now on. Borrows `options`. */
 void sim_world_configure(struct sim_world *world, const struct config *options);
+/* From now on, all nodes send messages and pieces of snapshots that are as large as those of real nodes. */
+void sim_world_use_production_sizes(struct sim_world *world);
 /* Sets the nodes in a node's --peers, one bit each, from its next start on. 0 stands for --join. */
 void sim_world_set_founders(struct sim_world *world, uint8_t number, uint8_t founders);
 /* Gives a node that is down another port. */

@@ -19,6 +19,7 @@ enum sim_event_kind {
   SIM_PEER_DOWN,  /* `node` notices that its link to node `number` broke */
   SIM_PEER_GONE,  /* `node` has lost a connection from node `number`, whose port refuses new ones */
   SIM_CONNECTION, /* `node` checks for a late response on a connection (`data`) to node `number` */
+  SIM_BANDWIDTH,  /* the link from `node` to node `number` has transmitted a packet */
   SIM_CLIENTS,    /* the loop of a machine of clients (`data`: struct sim_clients) may have work */
   SIM_CLIENT      /* a pause of client `number` of the load ends */
 };
@@ -54,9 +55,11 @@ struct sim_packet {
   uint8_t from;                  /* the node that sends the packet */
   uint8_t to;
   bool is_free;
-  bool is_empty;      /* a response without a Raft message */
-  uint64_t late_us;   /* an additional delay, from sim_world_delay_next */
-  uint64_t record_id; /* id of the packet in the recording (sim/recorder.h); 0: it has arrived, or is empty */
+  bool is_empty;              /* a response without a Raft message */
+  bool is_ordered;            /* without connections: the packet overtakes no other one */
+  uint64_t late_us;           /* an additional delay: from sim_world_delay_next, or until the packet can leave */
+  uint64_t unsent_microbytes; /* in a struct sim_bottleneck: the millionths of a byte that are left to transmit */
+  uint64_t record_id;         /* id of the packet in the recording (sim/recorder.h); 0: it has arrived, or is empty */
   struct raft_message message;
   struct buffer entries;
 };
@@ -75,11 +78,11 @@ enum sim_exchange_state {
 
 /* A request on a connection, and its response. The receiver gets the exchange as the token for its reply. */
 struct sim_exchange {
-  struct sim_exchange *next_free;
+  struct sim_exchange *next; /* the next exchange on the connection, or in the list of free exchanges */
   struct sim_exchange *next_all;
   struct sim_connection *connection; /* the connection that carries the exchange; NULL: the connection broke */
   enum sim_exchange_state state;
-  uint64_t deadline_us;
+  uint64_t sent_us;
   size_t bytes;
   struct sim_packet *response; /* the response; only valid in state SIM_EXCHANGE_ANSWERED */
 };
@@ -87,9 +90,11 @@ struct sim_exchange {
 struct sim_connection {
   uint8_t from;
   uint8_t to;
-  struct sim_exchange *exchanges[HTTP_PIPELINE_MAX]; /* ring buffer of open exchanges, in request order */
-  uint32_t first, count;
-  uint32_t returning; /* number of responses in flight; their exchanges are the oldest in the ring buffer */
+  enum raft_lane lane;
+  struct sim_exchange *first, *last; /* the open exchanges, in request order; NULL: none */
+  struct sim_exchange *unanswered;   /* the first of them whose response is not in flight yet; NULL: none */
+  uint32_t count;
+  uint64_t progress_us; /* when a request was last seen to advance, or a response arrived */
   size_t bytes;
   uint64_t newest_us[2]; /* arrival times of the newest request and of the newest response */
   uint64_t peer_start;   /* start number of `to` when the first request arrived; 0: none has arrived */
@@ -101,9 +106,23 @@ struct sim_connection {
   uint64_t retry_us;
 };
 
+enum {
+  SIM_HEAD_BYTES = 200,      /* size of a message without its entries */
+  SIM_FLOWS = RAFT_LANES + 1 /* the requests of each lane, and all replies */
+};
+
+/* The packets that wait for the bandwidth of a link (bandwidth.c). */
+struct sim_bottleneck {
+  struct sim_packets queues[SIM_FLOWS];
+  uint64_t updated_us;       /* the time up to which the first packets were transmitted */
+  uint64_t bytes_per_second; /* the rate since then; 0 during a cut */
+  uint64_t event;            /* sequence number of the next SIM_BANDWIDTH event; 0: none */
+};
+
 /* The link from one node to another. */
 struct sim_direction {
   struct sim_net net;
+  struct sim_bottleneck bottleneck;
   uint64_t entry_bytes;
   uint64_t sent; /* grows with each message, and with each packet that a cut blocks */
   bool is_cut;
@@ -122,6 +141,12 @@ void sim_net_init(struct sim_world *world);
 void sim_net_deinit(struct sim_world *world);
 extern const struct raft_transport_ops sim_transport_ops;
 void sim_packet_free(struct sim_world *world, struct sim_packet *packet);
+void sim_packets_add(struct sim_packets *packets, struct sim_packet *packet);
+struct sim_packet *sim_packets_take(struct sim_packets *packets); /* returns NULL if there is none */
+/* Lets a transmitted packet arrive after the delay of its link. */
+void sim_packet_travel(struct sim_world *world, struct sim_packet *packet);
+/* Loses a packet of a connection. */
+void sim_packet_discard(struct sim_world *world, struct sim_packet *packet);
 /* Returns false if the packet contains no message for the node. Sets *token for raft_node_receive. */
 bool sim_packet_receive(struct sim_node *node, struct sim_packet *packet, void **token);
 void sim_packet_drop(struct sim_world *world, struct sim_packet *packet);
@@ -132,6 +157,16 @@ void sim_connections_end(struct sim_world *world, uint8_t number);
 void sim_connections_refuse(struct sim_world *world, uint8_t number, uint8_t observer);
 /* Resets the connections from node `from` to node `to`. If `from` waits for a response, it soon notices the reset. */
 void sim_connections_reset(struct sim_world *world, uint8_t from, uint8_t to);
+
+/* ---- bandwidth.c ---- */
+
+/* Calls sim_packet_travel when the link has transmitted the packet. */
+void sim_bandwidth_send(struct sim_world *world, struct sim_packet *packet);
+/* Call this after the bandwidth of a link has changed, and after a cut has begun or ended. */
+void sim_bandwidth_update(struct sim_world *world, uint8_t from, uint8_t to);
+void sim_bandwidth_event(struct sim_world *world, const struct sim_event *event);
+/* Returns whether the link is transmitting the oldest request of a connection. */
+bool sim_bandwidth_is_uploading(const struct sim_world *world, const struct sim_connection *connection);
 
 /* ---- node.c ---- */
 

@@ -24,7 +24,7 @@ M.DROP_OPTIONS = { add = "boolean" }
 
 local NET <const> = {
   delay_us = "integer", jitter_us = "integer", tail_us = "integer", tail = "number", loss = "number",
-  duplicate = "number", reorder = "number",
+  duplicate = "number", reorder = "number", bandwidth = "integer",
 }
 local WORLD <const> = {
   nodes = "integer", founders = "integer", down = "boolean", seed = "integer", options = "table",

@@ -134,6 +134,14 @@ void step_begin_sync(struct raft_node *node) {
   node->sync_wanted = 0;
 }
 
+void raft_node_set_message_sizes(struct raft_node *node, uint64_t message_bytes_max, uint32_t install_bytes,
+                                 uint32_t install_window) {
+  struct raft_node_options *options = &node->context.options;
+  options->message_bytes_max = node->context.core.config.message_bytes_max = message_bytes_max;
+  options->snapshots.install_bytes = install_bytes;
+  options->snapshots.install_window = install_window;
+}
+
 /* ---- start ---- */
 
 static uint64_t log_first_index(void *log) {

@@ -52,8 +52,10 @@
  *                                from its first request of this size on, until world:heal()
  *   world:block_incoming(n, how [, clients])   the connections to node n are "refused", "silent" or "open" again: those
  *                                of the other nodes, and with `clients` also those of clients
- *   world:net{delay_us =, jitter_us =, tail =, tail_us =, loss =, duplicate =, reorder =}     between all nodes
- *   world:net({...}, from, to)                                                                in one direction
+ *   world:net{delay_us =, jitter_us =, tail =, tail_us =, loss =, duplicate =, reorder =, bandwidth =}
+ *                                between all nodes; `bandwidth` is in bytes per second
+ *   world:net({...}, from, to)   the same in one direction
+ *   world:use_production_sizes() makes messages, snapshot chunks and their windows as large as those of real nodes
  *   world:drop_next(from, to [, type])   drops the next message
  *   world:delay_next(from, to, ms [, type])   delays the next message
  *   world:pending(from, to [, type]) -> the drops that are left, whether a delay is left, whether messages are held,
@@ -340,6 +342,11 @@ static int world_net(lua_State *L) {
   return 0;
 }
 
+static int world_use_production_sizes(lua_State *L) {
+  sim_world_use_production_sizes(lua_sim_check(L));
+  return 0;
+}
+
 /* ---- files ---- */
 
 static void set_file(void *context, const char *name, uint64_t bytes) {
@@ -508,6 +515,7 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"silence", world_silence},
                                      {"block_incoming", world_block_incoming},
                                      {"net", world_net},
+                                     {"use_production_sizes", world_use_production_sizes},
                                      {NULL, NULL}};
   luaL_setfuncs(L, methods, 0);
 }
