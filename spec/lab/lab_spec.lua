@@ -60,7 +60,7 @@ describe("kvserver --lab", function()
 
   it("tells the page which records to remove when the user goes back to an earlier event", function()
     local lab <close> = open "--seed=7"
-    local state = lab:send { ["do"] = "run", ms = 100 }
+    local state = lab:send { ["do"] = "go", event = 20 }
     state = lab:send { ["do"] = "go", event = 5, revision = state.revision }
     assert.same({ 5, 5, 7 }, { state.event, state.truncated, state.seed })
     state = lab:send { ["do"] = "restart" }

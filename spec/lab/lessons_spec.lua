@@ -9,6 +9,10 @@ local RUNS_MAX <const> = 3000 -- maximum number of `run` commands while the spec
 local Reader = {}
 Reader.__index = Reader
 
+function Reader:__close()
+  self.lab:close()
+end
+
 local function open(lesson, seed)
   local self = setmetatable({ lab = assert(laboratory.new(laboratory.lesson(lesson), seed)) }, Reader)
   self:send { ["do"] = "look" }
@@ -27,10 +31,19 @@ function Reader:act(act, fields)
   assert.is_nil(self:send(command).message)
 end
 
+-- Runs for RUN_MS, or until the next explanation. A single `run` returns earlier if the machine stalls, and the reader
+-- would then act at another moment.
+function Reader:run()
+  local aim <const>, told <const> = self.state.at + RUN_MS, #self.state.marks
+  repeat
+    assert.is_nil(self:send({ ["do"] = "run", ms = aim - self.state.at }).message)
+  until self.state.at >= aim or #self.state.marks > told or self.state.verdict
+end
+
 function Reader:run_until(what, holds)
   for _ = 1, RUNS_MAX do
     if holds(self) then return end
-    assert.is_nil(self:send({ ["do"] = "run", ms = RUN_MS }).message)
+    self:run()
   end
   error(("%s: this did not happen, event %d, %s"):format(what, self.state.event, self.state.why or "no verdict"), 0)
 end
@@ -135,7 +148,7 @@ describe("the lesson", function()
     if number > 1 then
       it(name .. " can be solved, and its saved run passes", function()
         for seed = 1, effort.choose(1, 5) do
-          local reader <const> = open(name, seed)
+          local reader <close> = open(name, seed)
           SOLUTIONS[name](reader)
           reader:run_until("the end", function() return reader.state.verdict end)
           assert.same({ seed, "pass" }, { seed, reader.state.verdict }, reader.state.why)
