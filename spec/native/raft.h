@@ -70,4 +70,8 @@ void lua_raft_register_core(lua_State *L);
 void lua_raft_register_storage(lua_State *L);
 void lua_raft_register_node(lua_State *L);
 
+/* The names of the lanes, and "all" for RAFT_LANES. */
+extern const char *const lua_raft_lane_names[];
+enum raft_lane lua_raft_opt_lane(lua_State *L, int arg); /* the default is "all" */
+
 #endif

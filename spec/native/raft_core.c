@@ -66,6 +66,11 @@ static uint64_t log_batch_end(void *context, uint64_t lo, uint64_t last, uint64_
   return last - lo < fit ? last : lo + fit - 1;
 }
 
+static uint64_t log_bytes(void *context, uint64_t lo, uint64_t hi) {
+  const struct core_handle *core = context;
+  return lo > hi ? 0 : (hi - lo + 1) * core->entry_bytes;
+}
+
 static void log_append(struct core_handle *core, uint64_t term) {
   if (core->count == core->capacity) {
     core->capacity = core->capacity == 0 ? 16 : core->capacity * 2;
@@ -166,7 +171,7 @@ int lua_raft_core(lua_State *L) {
   luaL_setmetatable(L, CORE_TYPE);
   read_log(L, core);
   struct raft_start start = check_start(L, core);
-  config.log = (struct raft_log_view){core, log_first, log_term_at, log_batch_end};
+  config.log = (struct raft_log_view){core, log_first, log_term_at, log_batch_end, log_bytes};
   raft_init(&core->raft, &config, &start, now_ms, random);
   return 1;
 }
@@ -193,6 +198,13 @@ static enum raft_event_type check_event_type(lua_State *L) {
   int type = luaL_checkoption(L, -1, NULL, event_names);
   lua_pop(L, 1);
   return (enum raft_event_type)type;
+}
+
+static enum raft_lane check_event_lane(lua_State *L) {
+  lua_getfield(L, 2, "lane");
+  enum raft_lane lane = lua_raft_opt_lane(L, -1);
+  lua_pop(L, 1);
+  return lane;
 }
 
 /* Reads the field `terms` of an append. Pushes the userdata that keeps the terms alive. */
@@ -228,6 +240,8 @@ static void check_event(lua_State *L, const struct core_handle *core, struct raf
                                .random = lua_raft_integer(L, 2, "random"),
                                .count = (uint32_t)lua_raft_integer_or(L, 2, "count", 1),
                                .peer = lua_raft_integer(L, 2, "peer"),
+                               .lane = check_event_lane(L),
+                               .round_trip_ms = lua_raft_integer(L, 2, "round_trip_ms"),
                                .sync = lua_raft_integer(L, 2, "sync"),
                                .index = lua_raft_integer(L, 2, "index"),
                                .term = lua_raft_integer(L, 2, "term"),

@@ -94,6 +94,7 @@ static void push_install_reply(lua_State *L, const struct raft_install_reply *re
   lua_set_integer(L, "index", reply->index);
   lua_set_integer(L, "snapshot_term", reply->term);
   lua_set_integer(L, "offset", reply->offset);
+  if (reply->request_offset != 0) lua_set_integer(L, "request_offset", reply->request_offset);
   lua_set_boolean(L, "done", reply->done);
 }
 
@@ -232,7 +233,8 @@ static void check_body(lua_State *L, int table, struct raft_message *out) {
   case RAFT_INSTALL_REPLY:
     out->as.install_reply =
         (struct raft_install_reply){lua_raft_integer(L, table, "index"), lua_raft_integer(L, table, "snapshot_term"),
-                                    lua_raft_integer(L, table, "offset"), lua_raft_boolean(L, table, "done")};
+                                    lua_raft_integer(L, table, "offset"), lua_raft_boolean(L, table, "done"),
+                                    lua_raft_integer(L, table, "request_offset")};
     break;
   case RAFT_HELLO:
   case RAFT_IDENTITY:
@@ -363,4 +365,10 @@ void lua_raft_push_core(lua_State *L, const struct raft *raft) {
     lua_rawseti(L, -2, (lua_Integer)raft->settled.list[i].number);
   }
   lua_setfield(L, -2, "take_back");
+}
+
+const char *const lua_raft_lane_names[] = {"control", "entries", "snapshot", "all", NULL};
+
+enum raft_lane lua_raft_opt_lane(lua_State *L, int arg) {
+  return (enum raft_lane)luaL_checkoption(L, arg, "all", lua_raft_lane_names);
 }

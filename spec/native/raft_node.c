@@ -28,7 +28,7 @@
  *                                       - An append has the fields entries and entries_count.
  *                                       - A reply has the token of its request.
  *                                       - {type = "nothing", token =} means that the request gets no reply.
- *   node:peer_down(n)
+ *   node:peer_down(n [, lane])
  *
  * Disk and background work:
  *   node:synced() -> boolean            completes the oldest sync; false if there is none
@@ -424,7 +424,7 @@ static int node_synced(lua_State *L) {
 
 static int node_peer_down(lua_State *L) {
   struct node_handle *handle = check_node(L);
-  raft_node_peer_down(handle->node, (uint64_t)luaL_checkinteger(L, 2), handle->now_ms);
+  raft_node_peer_down(handle->node, (uint64_t)luaL_checkinteger(L, 2), lua_raft_opt_lane(L, 3), handle->now_ms);
   return 0;
 }
 

@@ -11,7 +11,7 @@
  *   transport:port()
  *   transport:send(message [, entries])         sends to the member with the number message.to
  *   transport:take()                            -> the oldest event, or nil. An event is {message =, entries =,
- *                                               token =} or {down = number of a peer}. Only requests have a token
+ *                                               token =} or {down = number of a peer, lane =}. Only requests have a token
  *   transport:reply(token [, message])          replies to a request; call it exactly once per token
  *
  * Messages are tables as in native.raft. Entries are a string from raft.encode_entries. */
@@ -181,7 +181,8 @@ static int decode(lua_State *L) {
 /* ---- the transport: received messages go to a queue, from which Lua takes them ---- */
 
 struct event {
-  struct list link; /* first member */
+  struct list link;    /* first member */
+  enum raft_lane lane; /* of a failure */
   bool down;
   uint64_t peer; /* if `down` */
   struct raft_message message;
@@ -227,11 +228,12 @@ static void on_receive(void *context, const struct raft_message *message, struct
   list_push_back(&transport->events, &event->link);
 }
 
-static void on_peer_down(void *context, uint64_t peer, uint64_t now_ms) {
+static void on_peer_down(void *context, uint64_t peer, enum raft_lane lane, uint64_t now_ms) {
   struct lua_transport *transport = context;
   (void)now_ms;
   struct event *event = xcalloc(1, sizeof *event);
   event->down = true;
+  event->lane = lane;
   event->peer = peer;
   list_push_back(&transport->events, &event->link);
 }
@@ -290,6 +292,7 @@ static int transport_take(lua_State *L) {
   lua_createtable(L, 0, 3);
   if (event->down) {
     lua_raft_set_disk(L, "down", event->peer);
+    lua_set_string(L, "lane", lua_raft_lane_names[event->lane]);
   } else {
     lua_raft_push_message(L, &event->message);
     lua_setfield(L, -2, "message");

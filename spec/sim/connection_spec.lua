@@ -102,7 +102,7 @@ describe("a connection between simulated nodes", function()
     local seen <const> = watch(world)
     world:kill(follower)
     world:run(60) -- waits longer than the heartbeat interval
-    assert.equal(1, #seen(leader, follower, "peer_down"))
+    assert.is_not_nil(seen(leader, follower, "peer_down")[1])
   end)
 
   it("is closed when a response times out", function()

@@ -199,7 +199,9 @@ static void ask_leader(struct reads *reads) {
 void reads_receive_reply(struct reads *reads, const struct raft_message *message) {
   const struct raft_read_reply *reply = &message->as.read_reply;
   const struct raft *core = &reads->context->core;
-  if (core->role == RAFT_LEADER || reply->to_start != core->start || !reply->ok) return;
+  if (core->role == RAFT_LEADER || reply->to_start != core->start) return;
+  if (reply->id > reads->replied_id && reply->id <= reads->request_id) reads->replied_id = reply->id;
+  if (!reply->ok) return;
   struct raft_event event = {.type = RAFT_EVENT_LEARN, .term = message->term, .index = reply->index};
   raft_context_step(reads->context, event);
   struct list *next = reads->sent.next;
@@ -229,7 +231,10 @@ void reads_start(struct reads *reads) {
     list_move_all(&reads->sent, &reads->unsent);
     reads->retry_ms = UINT64_MAX;
   }
-  if (!list_empty(&reads->unsent) && context->core.leader != RAFT_NONE) ask_leader(reads);
+  if (list_empty(&reads->unsent) || context->core.leader == RAFT_NONE) return;
+  /* With a full window, new reads wait for a reply or for the retry, and then share one request. */
+  bool is_window_full = reads->retry_ms != UINT64_MAX && reads->request_id - reads->replied_id >= RAFT_ROUNDS_MAX;
+  if (!is_window_full) ask_leader(reads);
 }
 
 static void refuse_remote(struct reads *reads, struct list *remote) {
@@ -241,6 +246,7 @@ void reads_restart(struct reads *reads) {
   for (struct list *link = reads->sent.next; link != &reads->sent; link = link->next)
     raft_wait_of(link)->request_id = 0;
   list_move_all(&reads->sent, &reads->unsent);
+  reads->replied_id = reads->request_id;
   reads->retry_ms = UINT64_MAX;
   refuse_remote(reads, &reads->remote_unsent);
   refuse_remote(reads, &reads->remote_sent);

@@ -23,6 +23,7 @@ struct reads {
   struct list ready;                    /* struct raft_wait: reads whose index is applied */
 
   uint64_t request_id; /* follower: id of the newest read request to the leader */
+  uint64_t replied_id; /* follower: id of the newest request with a reply, or from before a change of the leader */
   uint64_t retry_ms;   /* follower: when to ask the leader again; UINT64_MAX: no reply is expected */
 
   uint32_t remote_count;

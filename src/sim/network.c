@@ -5,8 +5,8 @@
  * - With connections, messages travel as in production (raft/transporthttp/, http/client/). Each pair of nodes has
  *   one connection per lane. Requests arrive in order, and responses are sent in the order of the requests. So a
  *   response that waits for a disk delays all later responses. While a link is cut, its packets wait. A connection
- *   breaks when a response is late, or when the receiver stops or restarts. The sender notices the break once, and then
- *   sends nothing for a while. Requests that were in flight can still arrive.
+ *   breaks when a response is late, or when the receiver stops or restarts. The sender notices the break once, and its
+ *   next requests wait for a while. Requests that were in flight can still arrive.
  *
  * In both modes, messages in flight survive a crash of their sender, and can reach a receiver that has restarted. HTTP
  * itself is not simulated: no bytes, no parser, no limits of the server. bandwidth.c limits the rate of a link. */
@@ -24,7 +24,6 @@ enum {
   /* With connections: */
   BACKOFF_MIN_US = 10000,      /* as in transporthttp.c */
   BACKOFF_MAX_US = 320000,     /* as in transporthttp.c */
-  INFLIGHT_BYTES_FACTOR = 32,  /* limit for the entry bytes in flight, as a multiple of message_bytes_max */
   RESET_NOTICED_US = 2000,     /* longest time until a node notices a reset */
   RETRANSMIT_US_MAX = 1000000, /* longest time until packets continue after a cut */
   STILL_ARRIVES_PPM = 500000   /* fraction of requests on a broken connection that still arrive */
@@ -91,7 +90,7 @@ static uint64_t draw_delay(struct sim_world *world, const struct sim_direction *
 
 /* ---- connections: exchanges ---- */
 
-static struct sim_exchange *make_exchange(struct sim_world *world, struct sim_connection *connection, size_t bytes) {
+static struct sim_exchange *make_exchange(struct sim_world *world, struct sim_connection *connection) {
   struct sim_exchange *exchange = world->exchanges_free;
   if (exchange == NULL) {
     exchange = xcalloc(1, sizeof *exchange);
@@ -104,11 +103,9 @@ static struct sim_exchange *make_exchange(struct sim_world *world, struct sim_co
   exchange->connection = connection;
   exchange->state = SIM_EXCHANGE_SENT;
   exchange->sent_us = world->now_us;
-  exchange->bytes = bytes;
   exchange->response = NULL;
   *(connection->first == NULL ? &connection->first : &connection->last->next) = exchange;
   connection->last = exchange;
-  connection->count++;
   if (connection->unanswered == NULL) connection->unanswered = exchange;
   return exchange;
 }
@@ -218,15 +215,16 @@ static void look_at(struct sim_world *world, struct sim_connection *connection, 
 }
 
 static void reset_connection(struct sim_world *world, struct sim_connection *connection) {
-  if (connection->count == 0) connection->peer_start = 0; /* the next request opens a new connection */
-  if (connection->is_reset || connection->count == 0) return;
+  if (connection->first == NULL) connection->peer_start = 0; /* the next request opens a new connection */
+  if (connection->is_reset || connection->first == NULL) return;
   connection->is_reset = true;
-  look_at(world, connection, world->now_us + prng_below(&world->net_random, RESET_NOTICED_US));
+  uint64_t sent_us = world->now_us > connection->retry_us ? world->now_us : connection->retry_us;
+  look_at(world, connection, sent_us + prng_below(&world->net_random, RESET_NOTICED_US));
 }
 
 /* Closes a connection and drops its exchanges. An exchange that a node or a packet still refers to is freed later. */
 static void close_connection(struct sim_world *world, struct sim_connection *connection) {
-  for (; connection->count > 0; connection->count--) {
+  while (connection->first != NULL) {
     struct sim_exchange *exchange = connection->first;
     connection->first = exchange->next;
     exchange->connection = NULL;
@@ -235,7 +233,6 @@ static void close_connection(struct sim_world *world, struct sim_connection *con
       free_exchange(world, exchange);
   }
   connection->unanswered = NULL;
-  connection->bytes = 0;
   connection->peer_start = 0;
   connection->is_reset = false;
   connection->is_silent = false;
@@ -246,7 +243,7 @@ bool sim_connection_look(struct sim_world *world, const struct sim_event *event)
   struct sim_connection *connection = event->data;
   if (event->sequence != connection->look) return false;
   connection->look = 0;
-  bool waits = connection->count > 0;
+  bool waits = connection->first != NULL;
   if (waits && !connection->is_reset && deadline_us(world, connection) > world->now_us) {
     look_at(world, connection, deadline_us(world, connection));
     return false;
@@ -292,16 +289,8 @@ void sim_connections_refuse(struct sim_world *world, uint8_t number, uint8_t obs
 static void send_request(struct sim_world *world, struct sim_packet *packet) {
   struct sim_connection *connection = &world->connections[packet->from][packet->to][raft_lane_of(&packet->message)];
   size_t bytes = packet->entries.len;
-  bool has_space = connection->count < HTTP_PIPELINE_MAX &&
-                   (bytes == 0 ||
-                    connection->bytes <= INFLIGHT_BYTES_FACTOR * world->config.thresholds[THRESHOLD_MESSAGE_BYTES_MAX]);
-  if (world->now_us < connection->retry_us || !has_space) {
-    world->faults[SIM_FAULT_LOST]++;
-    sim_packet_free(world, packet);
-    return;
-  }
-  packet->exchange = make_exchange(world, connection, bytes);
-  connection->bytes += bytes;
+  if (world->now_us < connection->retry_us) packet->late_us += connection->retry_us - world->now_us;
+  packet->exchange = make_exchange(world, connection);
   if (connection->look == 0) look_at(world, connection, deadline_us(world, connection));
   if (connection->fatal_bytes != 0 && SIM_HEAD_BYTES + bytes >= connection->fatal_bytes) connection->is_silent = true;
   enum io_virtual_entry entry = world->nodes[packet->to].incoming;
@@ -455,9 +444,7 @@ static bool take_answer(struct sim_world *world, const struct sim_packet *packet
   if (connection == NULL) return false;
   CHECK(connection->first == exchange);
   connection->first = next;
-  connection->count--;
   connection->progress_us = world->now_us;
-  connection->bytes -= exchange->bytes;
   connection->failures = 0;
   return !packet->is_empty;
 }

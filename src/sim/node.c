@@ -341,7 +341,9 @@ static void take(struct sim_node *node, const struct sim_event *event) {
   } else {
     sim_trace(node->world, (struct sim_trace_record){
                                .kind = SIM_TRACE_PEER_DOWN, .node = node->number, .peer = (uint8_t)event->number});
-    raft_node_peer_down(node->raft, node->world->nodes[event->number].disk, io_loop_now_ms(node->loop));
+    const struct sim_connection *connection = event->data;
+    raft_node_peer_down(node->raft, node->world->nodes[event->number].disk,
+                        connection != NULL ? connection->lane : RAFT_LANES, io_loop_now_ms(node->loop));
   }
   check_now(node);
 }

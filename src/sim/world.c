@@ -208,6 +208,10 @@ void sim_world_set_client_bandwidth(struct sim_world *world, uint32_t bytes_per_
   world->scripts.host.bytes_per_ms = bytes_per_ms;
 }
 
+void sim_world_set_node_bandwidth(struct sim_world *world, uint8_t number, uint32_t bytes_per_ms) {
+  world->nodes[number].host.bytes_per_ms = bytes_per_ms;
+}
+
 void sim_world_send(struct sim_world *world, uint8_t number, const struct sim_request *request, http_client_done *done,
                     void *context) {
   struct script_request *sent = xmalloc(sizeof *sent);

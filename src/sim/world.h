@@ -315,6 +315,8 @@ const struct linear_op *sim_world_history(struct sim_world *world, size_t *count
 struct sim_stream *sim_world_connect(struct sim_world *world, uint8_t number);
 /* Limits each connection between a script and a node, in each direction. 0 removes the limit. */
 void sim_world_set_client_bandwidth(struct sim_world *world, uint32_t bytes_per_ms);
+/* The same for each HTTP connection of a node, which includes those for forwarded requests. */
+void sim_world_set_node_bandwidth(struct sim_world *world, uint8_t number, uint32_t bytes_per_ms);
 /* Sends an HTTP request of a script to a node. Borrows `request`. `done` runs during a later run, or when the world is
  * destroyed. */
 void sim_world_send(struct sim_world *world, uint8_t number, const struct sim_request *request, http_client_done *done,

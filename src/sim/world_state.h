@@ -16,7 +16,7 @@ enum sim_event_kind {
   SIM_MESSAGE,    /* a packet (`data`) reaches `node` */
   SIM_JOB,        /* a job of `node` (`data`: struct io_virtual_job) is complete; `number` is the start of `node` */
   SIM_WAKE,       /* the loop of `node` may have work */
-  SIM_PEER_DOWN,  /* `node` notices that its link to node `number` broke */
+  SIM_PEER_DOWN,  /* `node` notices that a connection (`data`; NULL: all) to node `number` broke */
   SIM_PEER_GONE,  /* `node` has lost a connection from node `number`, whose port refuses new ones */
   SIM_CONNECTION, /* `node` checks for a late response on a connection (`data`) to node `number` */
   SIM_BANDWIDTH,  /* the link from `node` to node `number` has transmitted a packet */
@@ -83,7 +83,6 @@ struct sim_exchange {
   struct sim_connection *connection; /* the connection that carries the exchange; NULL: the connection broke */
   enum sim_exchange_state state;
   uint64_t sent_us;
-  size_t bytes;
   struct sim_packet *response; /* the response; only valid in state SIM_EXCHANGE_ANSWERED */
 };
 
@@ -93,15 +92,13 @@ struct sim_connection {
   enum raft_lane lane;
   struct sim_exchange *first, *last; /* the open exchanges, in request order; NULL: none */
   struct sim_exchange *unanswered;   /* the first of them whose response is not in flight yet; NULL: none */
-  uint32_t count;
-  uint64_t progress_us; /* when a request was last seen to advance, or a response arrived */
-  size_t bytes;
-  uint64_t newest_us[2]; /* arrival times of the newest request and of the newest response */
-  uint64_t peer_start;   /* start number of `to` when the first request arrived; 0: none has arrived */
-  uint64_t look;         /* sequence number of the SIM_CONNECTION event that checks for a late response; 0: none */
-  bool is_reset;         /* `to` has reset the connection; `from` notices this at the next SIM_CONNECTION event */
-  bool is_silent;        /* the open connection loses all further requests */
-  size_t fatal_bytes;    /* a request of this size makes any connection of this lane silent; 0: no size does */
+  uint64_t progress_us;              /* when a request was last seen to advance, or a response arrived */
+  uint64_t newest_us[2];             /* arrival times of the newest request and of the newest response */
+  uint64_t peer_start;               /* start number of `to` when the first request arrived; 0: none has arrived */
+  uint64_t look;      /* sequence number of the SIM_CONNECTION event that checks for a late response; 0: none */
+  bool is_reset;      /* `to` has reset the connection; `from` notices this at the next SIM_CONNECTION event */
+  bool is_silent;     /* the open connection loses all further requests */
+  size_t fatal_bytes; /* a request of this size makes any connection of this lane silent; 0: no size does */
   uint32_t failures;
   uint64_t retry_us;
 };

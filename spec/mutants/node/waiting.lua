@@ -39,8 +39,6 @@ return {
     "has not committed an entry", "!knows_commits ||", "!raft_leads(raft) ||"),
   of_commit("commit-waits-for-heartbeat", "a follower learns of the last commit from a heartbeat", "is sent at once",
     { "src/raft/core/replication.c", "    tell_commit(raft, i, out);\n", "" }),
-  of_commit("commit-told-each-time", "each of many writes costs a further message", "needs no message while",
-    { "src/raft/core/replication.c", "  if (raft->commit_index < raft->last_index) return;\n", "" }),
   {
     name = "live-leader-connects-late", seen = "this project",
     bug = "a leader whose connections break waits for its next heartbeat, and is taken for dead",

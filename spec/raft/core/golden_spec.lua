@@ -111,7 +111,6 @@ describe("a trace", function()
     c.trace = {}
     c:transfer(1, 2)
     c:heartbeat(1)
-    c:heartbeat(1)
     compare("transfer", c:text())
   end)
 end)

@@ -36,8 +36,7 @@ describe("a leadership transfer", function()
     c:heal()
     c:transfer(1, 2)
     assert.equal(0, #c:take { type = "timeout_now" })
-    c:heartbeat(1)
-    c:heartbeat(1) -- now the leader knows that entries were lost
+    c:heartbeat(1) -- the follower refuses the notice of the commit, so the leader knows that entries were lost
     assert.equal("leader", c:state(2).role)
     assert.same({ 1, 1, 1, 1, 1, 1, 2 }, c:log(2))
   end)

@@ -1,4 +1,4 @@
--- No time passes in these tests, so no heartbeat tells a follower of a commit.
+-- Less than a heartbeat interval passes in these tests, so no heartbeat tells a follower of a commit.
 local nodes = require "spec.raft.node.nodes"
 
 local PUT <const> = { op = "put", key = "k", value = "v" }
@@ -75,5 +75,36 @@ describe("a commit", function()
     n:settle(count)
     assert.same({ 2, 3 }, notices)
     for number = 2, 3 do assert.equal(4, n[number]:status().last_applied) end
+  end)
+
+  it("is sent after 2 ms if the later write stays in flight", function()
+    n[1]:propose(PUT)
+    n:deliver(n:turn(1))
+    n[1]:propose(PUT)
+    n:turn(1)
+    n:settle(count)
+    assert.equal(n.clock[1] + 2, n[1]:deadline())
+    n:advance(1, 2)
+    n:settle(count)
+    assert.same({ 2, 3 }, notices)
+    for number = 2, 3 do assert.equal(3, n[number]:status().last_applied) end
+    assert.is_true(n[1]:deadline() > n.clock[1] + 2)
+  end)
+
+  it("follows the entries to a distant follower, without waiting for its acknowledgement", function()
+    local on_the_way <const> = {}
+    local function delay(message)
+      if message.to == 3 then table.insert(on_the_way, message) end
+      return message.to == 3
+    end
+    n[1]:propose(PUT)
+    n:settle(delay)
+    n:advance(1, 2)
+    n:settle(delay)
+    assert.equal(2, #on_the_way)
+    assert.is_true(on_the_way[2].after_entries)
+    n:deliver(on_the_way)
+    n:turn(3)
+    assert.equal(3, n[3]:status().last_applied)
   end)
 end)

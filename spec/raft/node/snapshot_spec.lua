@@ -360,6 +360,90 @@ describe("a member that needs entries which are no longer in the leader's log", 
     assert.equal("v25", n[3]:get("k25"))
   end)
 
+  describe("behind a slow link", function()
+    local on_the_way, sent_bytes
+
+    -- Lets time pass while the pieces stay on their way. Other messages arrive, unless `drops` drops them.
+    local function wait(ms, drops)
+      for _ = 1, ms // 50 do
+        for number = 1, 3 do n:advance(number, 50) end
+        settle_all(n, function(message)
+          if message.type ~= "install" then return drops and drops(message) end
+          table.insert(on_the_way, message)
+          if #message.entries > 1 then sent_bytes = sent_bytes + #message.entries end
+          return true
+        end)
+      end
+    end
+
+    local function arrive()
+      local pieces <const> = on_the_way
+      on_the_way = {}
+      n:deliver(pieces)
+      wait(50)
+    end
+
+    -- The window of three pieces is on its way when a spec begins.
+    before_each(function()
+      on_the_way, sent_bytes = {}, 0
+      n.down[3] = nil
+      n[1]:peer_down(3)
+      wait(50)
+      arrive()
+      assert.equal(400, sent_bytes)
+      on_the_way = { table.unpack(on_the_way, #on_the_way - 2) } -- without the check of the first piece
+    end)
+
+    it("gets each piece once, however long it takes, and only a few checks of one byte", function()
+      wait(5000)
+      assert.equal(400, sent_bytes)
+      assert.is_true(#on_the_way > 3 and #on_the_way < 3 + 15, #on_the_way)
+      arrive()
+      assert.equal(700, sent_bytes)
+    end)
+
+    it("gets no copies because its disk is slow", function()
+      wait(100)
+      n:deliver(on_the_way)
+      for _ = 1, 10 do n:heartbeat(1) end -- no background job runs
+      on_the_way = {}
+      wait(50)
+      assert.equal(400, on_the_way[1].offset)
+    end)
+
+    it("gets no copies because the connection for heartbeats fails, or because heartbeats are late", function()
+      n[1]:peer_down(3, "control")
+      wait(3000, function(message) return message.from == 3 end)
+      wait(100)
+      assert.equal(400, sent_bytes)
+    end)
+
+    it("gets the pieces again, one at first, after their connection has failed", function()
+      on_the_way = {}
+      n[1]:peer_down(3, "snapshot")
+      wait(50)
+      assert.same({ 500, 100 }, { sent_bytes, on_the_way[1].offset })
+    end)
+
+    it("gets a lost piece again only once, although it refuses each later piece", function()
+      local late <const> = table.remove(on_the_way)
+      table.remove(on_the_way, 1)
+      arrive()
+      wait(50)
+      assert.same({ 500, 100 }, { sent_bytes, on_the_way[#on_the_way].offset })
+      n:deliver { late }
+      wait(500)
+      assert.equal(500, sent_bytes)
+    end)
+
+    it("gets nothing more once it has been silent for long", function()
+      wait(12100, function(message) return message.from == 3 end)
+      on_the_way = {}
+      wait(1000, function(message) return message.from == 3 end)
+      assert.same({}, on_the_way)
+    end)
+  end)
+
   it("installs the snapshot even if the member restarts during the transfer", function()
     n.down[3] = nil
     n[1]:peer_down(3)

@@ -29,41 +29,58 @@ describe("a link between two Raft nodes", function()
     for term = 1, 30 do assert.equal(term, rpc.take(a).message.term) end
   end)
 
-  it("drops messages while 64 requests are in flight, and resumes sending once the replies arrive", function()
+  it("delivers any number of requests, although the peer reads only 64 at a time", function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() })
-    for term = 1, PIPELINE_MAX + 20 do a:send { type = "vote", to = 2, term = term } end
-    local tokens = {}
-    for i = 1, PIPELINE_MAX do tokens[i] = rpc.take(b).token end
-    for i = 1, PIPELINE_MAX do b:reply(tokens[i], { type = "vote_reply", from = 2, to = 1, term = i }) end
-    for term = 1, PIPELINE_MAX do assert.equal(term, rpc.take(a).message.term) end
-    a:send { type = "vote", to = 2, term = 1000 }
-    assert.equal(1000, rpc.take(b).message.term) -- the 20 surplus messages were dropped
+    for term = 1, 3 * PIPELINE_MAX do a:send { type = "vote", to = 2, term = term } end
+    for term = 1, 3 * PIPELINE_MAX do
+      local came <const> = rpc.take(b)
+      assert.equal(term, came.message.term)
+      b:reply(came.token, { type = "vote_reply", from = 2, to = 1, term = term })
+      assert.equal(term, rpc.take(a).message.term)
+    end
   end)
 
-  it("drops entries while too many bytes are in flight", function()
+  it("delivers any number of bytes #long", function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() }, { timeout_ms = 60000 })
     local command = { op = "put", key = "k", value = ("v"):rep(1 << 20) }
     local entries = raft.encode_entries { { term = 1, command = command } }
     for index = 1, 40 do a:send({ type = "append", to = 2, term = 1, prev_index = index }, entries) end
-    a:send { type = "append", to = 2, term = 2, after_entries = true } -- a message without entries is not dropped
-    local count = 0
-    while rpc.take(b).message.term == 1 do count = count + 1 end
-    assert.equal(32, count) -- each message has a little more than 1 MiB, and the limit is 32 MiB
+    for index = 1, 40 do assert.equal(index, rpc.take(b).message.prev_index) end
   end)
 
-  it("sends a message that is larger than the in-flight byte limit, even if other messages are in flight #long",
-  function()
+  it("gives the reply to a piece of a snapshot the offset of that piece", function()
     local b <close> = rpc.serve "n2"
-    local a <close> = rpc.serve("n1", { n2 = b:port() }, { timeout_ms = 60000 })
-    local command = { op = "put", key = "k", value = ("v"):rep(1 << 20) }
-    local one, many = { { term = 1, command = command } }, {}
-    a:send({ type = "append", to = 2, term = 1, prev_index = 1 }, raft.encode_entries(one))
-    for i = 1, 33 do many[i] = { term = 1, command = command } end
-    a:send({ type = "append", to = 2, term = 1, prev_index = 2 }, raft.encode_entries(many))
-    assert.equal(1, rpc.take(b).message.prev_index)
-    assert.equal(2, rpc.take(b).message.prev_index)
+    local a <close> = rpc.serve("n1", { n2 = b:port() })
+    a:send({ type = "install", to = 2, term = 1, index = 5, snapshot_term = 1, offset = 700 }, rpc.piece)
+    b:reply(rpc.take(b).token, { type = "install_reply", from = 2, to = 1, term = 1, offset = 300 })
+    local reply <const> = rpc.take(a).message
+    assert.same({ 300, 700 }, { reply.offset, reply.request_offset })
+  end)
+
+  it("names the lane that has failed", function()
+    local a <close> = rpc.serve("n1", { n2 = closed_port.PORT })
+    a:send({ type = "append", to = 2, term = 6, prev_index = 7, prev_term = 1 }, rpc.entries)
+    assert.same({ down = 2, lane = "entries" }, rpc.take(a))
+    a:send(rpc.messages.vote)
+    assert.same({ down = 2, lane = "control" }, rpc.take(a))
+  end)
+
+  it("sends the requests of a backoff period at its end", function()
+    local connections = 0
+    local fake <close> = fake_server.start(function(connection)
+      connections = connections + 1
+      connection:close()
+    end)
+    local a <close> = rpc.serve("n1", { n2 = fake.port })
+    a:send(rpc.messages.vote)
+    assert.equal(2, rpc.take(a).down)
+    local failed_ms <const> = task.now_ms()
+    a:send(rpc.messages.vote)
+    assert.equal(2, rpc.take(a).down)
+    assert.equal(2, connections)
+    assert.is_true(task.now_ms() - failed_ms >= 5)
   end)
 
   it("sends heartbeats and votes without waiting for the replies to entries and snapshot pieces", function()

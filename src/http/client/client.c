@@ -36,7 +36,8 @@ struct http_client {
   void *broke_context;
   bool is_paused;
   bool times_silence;
-  struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
+  uint64_t delay_until_ms; /* see http_client_delay; 0: no delay */
+  struct tls *tls;         /* the TLS configuration; NULL: connections are not encrypted */
   char member[NODE_ID_BYTES_MAX + 1];
   bool tls_required;
   struct io_tcp *tcp;
@@ -92,6 +93,8 @@ static void arm_timer(struct http_client *client) {
     const struct request *request = (const struct request *)item;
     if (request->deadline_ms < nearest && !client->is_paused) nearest = request->deadline_ms;
   }
+  if (client->requests_count > 0 && client->delay_until_ms != 0 && client->delay_until_ms < nearest)
+    nearest = client->delay_until_ms;
   if (nearest == UINT64_MAX) {
     io_timer_disarm(client->timer);
     return;
@@ -110,12 +113,16 @@ static void restart_timeouts(struct http_client *client) {
   }
 }
 
+size_t http_client_unacknowledged_bytes(const struct http_client *client) {
+  return client->out.len - client->out_sent + (client->connected ? io_tcp_unacknowledged(client->tcp) : 0);
+}
+
 /* Restarts the timeouts if the upload of the oldest request has advanced. Later requests do not count, because the
  * kernel of a server that hangs acknowledges them, too. */
 static void check_upload(struct http_client *client) {
   if (!client->times_silence || !client->connected || list_empty(&client->requests)) return;
   struct request *request = first_request(client);
-  size_t all = client->out.len - client->out_sent + io_tcp_unacknowledged(client->tcp);
+  size_t all = http_client_unacknowledged_bytes(client);
   size_t later = client->requests_bytes - request->bytes, left = all > later ? all - later : 0;
   if (left >= request->unacknowledged_bytes) return;
   bool took_no_time = left == 0 && request->unacknowledged_bytes == request->bytes;
@@ -339,7 +346,7 @@ static void on_flush(struct io_hook *hook) {
   if (client->successor_works && client->requests_bytes == client->held_bytes &&
       client->out.len - client->out_sent == client->held_bytes)
     take_over(client);
-  if (client->out.len == 0) return;
+  if (client->out.len == 0 || io_loop_now_ms(client->loop) < client->delay_until_ms) return;
   if (client->tcp == NULL)
     connect_now(client, true);
   else
@@ -360,6 +367,7 @@ static void on_timeout(void *context) {
     connection_lost(client, STATUS_CLOSED, client->distrust);
     return;
   }
+  if (client->delay_until_ms != 0 && client->delay_until_ms <= now) http_client_delay(client, 0);
   arm_timer(client);
 }
 
@@ -419,6 +427,13 @@ bool http_client_is_connected(const struct http_client *client) {
 
 void http_client_abort(struct http_client *client, const char *why) {
   fail_all(client, client->connected ? STATUS_CLOSED : STATUS_IO, why);
+}
+
+void http_client_delay(struct http_client *client, uint64_t until_ms) {
+  client->delay_until_ms = until_ms;
+  if (client->requests_count == 0) return;
+  arm_timer(client);
+  if (list_empty(&client->flush.link)) io_defer(client->loop, &client->flush);
 }
 
 void http_client_on_break(struct http_client *client, void (*broke)(void *context), void *context) {

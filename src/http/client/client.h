@@ -51,6 +51,9 @@ void http_client_abort(struct http_client *client, const char *why);
  * restarts the timeouts of all requests, and so does each byte of the oldest request that the server acknowledges. */
 void http_client_time_silence(struct http_client *client);
 
+/* Keeps new requests queued until the loop's clock shows `until_ms`; 0 ends the delay. Their timeouts run meanwhile. */
+void http_client_delay(struct http_client *client, uint64_t until_ms);
+
 /* Sets a function that runs when a connection that has worked ends without notice, even an idle one. It runs before the
  * requests fail, and must not use the client. */
 void http_client_on_break(struct http_client *client, void (*broke)(void *context), void *context);
@@ -59,6 +62,8 @@ void http_client_on_break(struct http_client *client, void (*broke)(void *contex
 void http_client_set_requests_max(struct http_client *client, size_t requests_max);
 /* Returns the number of requests in flight. */
 size_t http_client_requests(const struct http_client *client);
+/* Returns how many bytes of these requests the server's machine has not acknowledged. */
+size_t http_client_unacknowledged_bytes(const struct http_client *client);
 
 /* The callback for the result of a request. It runs exactly once, never during http_client_send. It can send requests
  * and destroy the client. Borrows `response` and `why`. `response` is NULL unless the status is STATUS_OK. */

@@ -66,6 +66,12 @@ void raft_context_refuse(struct raft_context *context, const char *format, ...) 
   raft_context_fail(context);
 }
 
+uint64_t raft_context_log_bytes(const struct raft_context *context, uint64_t first, uint64_t last) {
+  struct log_store *log = context->storage->log;
+  uint64_t lowest = log->ops->first_index(log);
+  return log->ops->bytes(log, first < lowest ? lowest : first, last);
+}
+
 static void encode_visited(void *context, const struct log_entry *entry) {
   log_entry_encode(context, entry->term, entry->command);
 }

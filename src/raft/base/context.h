@@ -85,6 +85,8 @@ struct raft_message raft_context_message(const struct raft_context *context, enu
 void raft_context_reply(const struct raft_context *context, void *token, const struct raft_message *message);
 /* Stops the node permanently, because its storage has failed or its data directory must not be used (`refused`). */
 void raft_context_fail(struct raft_context *context);
+/* Returns the size of those entries from `first` to `last` that are still in the log. */
+uint64_t raft_context_log_bytes(const struct raft_context *context, uint64_t first, uint64_t last);
 /* Appends the encoded log entries first .. last to `out`. The errors are those of log_store_ops.read_range. */
 enum status raft_context_read_entries(struct raft_context *context, uint64_t first, uint64_t last, struct buffer *out);
 

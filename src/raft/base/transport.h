@@ -2,7 +2,11 @@
  * network. For incoming messages and broken connections, the transport calls functions of raft/node.h. Messages can be
  * lost, delayed, duplicated or reordered. Only the loop thread calls these functions.
  *
- * A reply has the `sent_us` of its request. A transport that does not carry this field must remember it.
+ * A transport has no window: the node limits what it sends. Unless a fault is injected, each request gets a response,
+ * or raft_node_peer_down reports its lane.
+ *
+ * A reply has the `sent_us` of its request, and the reply to a piece of a snapshot also its offset. A transport that
+ * does not carry these fields must remember them.
  *
  * A node can be reachable at several addresses. So when the transport delivers a RAFT_IDENTITY, `entries` holds the
  * HOST:PORT to which the matching request was sent. If `entries` is empty, the node uses the address in the message. */
@@ -15,7 +19,7 @@
 
 struct raft_transport;
 struct raft_transport_ops {
-  /* Sends a request to the node at the address `to`, or drops the request. Never blocks. Borrows all arguments. The
+  /* Sends a request to the node at the address `to`. Never blocks. Borrows all arguments. The
    * content of `entries` depends on the message type:
    * - RAFT_APPEND: the log entries, encoded as in raft/storage/storage.h.
    * - RAFT_INSTALL: a piece of 1 to RAFT_PIECE_BYTES_MAX bytes (types/limits.h). The last piece can be empty. */

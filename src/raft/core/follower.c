@@ -164,8 +164,9 @@ static struct raft_message *install_reply(struct raft *raft, const struct raft_m
   struct raft_message *reply = raft_send(raft, out, RAFT_INSTALL_REPLY, request->from);
   CHECK(reply != NULL);
   reply->after_sync = raft_unsynced(raft, raft_newest_sync(raft));
-  reply->as.install_reply =
-      (struct raft_install_reply){.index = request->as.install.index, .term = request->as.install.term};
+  reply->as.install_reply = (struct raft_install_reply){.index = request->as.install.index,
+                                                        .term = request->as.install.term,
+                                                        .request_offset = request->as.install.offset};
   return reply;
 }
 

@@ -77,9 +77,10 @@ void raft_peer_read(struct raft *raft, uint64_t peer, uint64_t term, struct raft
 
 struct raft_peer raft_new_peer(const struct raft *raft);
 void raft_probe(struct raft *raft, struct raft_peer *peer, uint64_t next_index);
-void raft_peer_down(struct raft *raft, uint64_t peer);
+void raft_peer_down(struct raft *raft, uint64_t peer, enum raft_lane lane);
 void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output *out);
-void raft_handle_append_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out);
+void raft_handle_append_reply(struct raft *raft, const struct raft_message *message, uint64_t round_trip_ms,
+                              struct raft_output *out);
 void raft_handle_install_reply(struct raft *raft, const struct raft_message *message);
 
 /* ---- membership.c ---- */
@@ -102,7 +103,7 @@ void raft_peer_caught_up(struct raft *raft, uint64_t peer);
 /* Notes what the reply to an AppendEntries says about its sender. */
 void raft_note_health(struct raft *raft, struct raft_peer *peer, const struct raft_message *message);
 void raft_give_up_leadership(struct raft *raft, struct raft_output *out);
-void raft_note_loss(struct raft *raft, uint8_t position);
+void raft_note_loss(struct raft *raft, uint8_t position, enum raft_lane lane);
 void raft_forget_losses(struct raft_peer *peer);
 /* Lets the others elect a leader if this one cannot deliver its entries. Returns whether it has stepped down. */
 bool raft_make_way(struct raft *raft, struct raft_output *out);

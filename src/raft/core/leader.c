@@ -24,24 +24,48 @@ bool raft_has_contact(const struct raft *raft) {
   return raft_can_decide(raft, members);
 }
 
-/* Returns the largest value that a majority of the voters has reached; 0 while a cluster is being founded. The value of
- * a voter is:
- * - for this node: `own`;
- * - for a peer, if `rounds` is true: the newest round to which the peer has replied;
- * - for a peer, if `rounds` is false: its match index. */
-static uint64_t decided_value(const struct raft *raft, uint64_t own, bool rounds) {
+static uint64_t match_index_of(const struct raft_peer *peer) {
+  return peer->match_index;
+}
+
+static uint64_t acked_round_of(const struct raft_peer *peer) {
+  return peer->acked_round;
+}
+
+static uint64_t received_index_of(const struct raft_peer *peer) {
+  return peer->received_index;
+}
+
+static uint64_t sent_index_of(const struct raft_peer *peer) {
+  return peer->state == RAFT_PEER_REPLICATE ? peer->next_index - 1 : peer->received_index;
+}
+
+/* Is larger for a nearer peer. A peer that gets no entries counts as the most distant one. */
+static uint64_t nearness_of(const struct raft_peer *peer) {
+  return peer->state == RAFT_PEER_REPLICATE ? UINT64_MAX - peer->round_trip_ms : 0;
+}
+
+/* Returns the largest value that a majority of the voters has reached; 0 while a cluster is being founded. `own` is the
+ * value of this node. */
+static uint64_t decided_value(const struct raft *raft, uint64_t own, uint64_t value_of(const struct raft_peer *)) {
   uint64_t values[MEMBERS_MAX]; /* sorted in descending order */
   uint32_t voters = 0;
   for (uint8_t i = 0; i < raft->members.count; i++) {
     if (raft->members.list[i].role != MEMBER_VOTER) continue;
-    const struct raft_peer *peer = &raft->peers[i];
-    uint64_t value = raft_is_self(raft, i) ? own : rounds ? peer->acked_round : peer->match_index;
+    uint64_t value = raft_is_self(raft, i) ? own : value_of(&raft->peers[i]);
     uint32_t position = voters++;
     for (; position > 0 && values[position - 1] < value; position--)
       values[position] = values[position - 1];
     values[position] = value;
   }
   return voters == 0 || raft_is_founding(raft) ? 0 : values[voters / 2];
+}
+
+struct raft_delivery raft_delivery(const struct raft *raft) {
+  const uint64_t nearness = decided_value(raft, UINT64_MAX, nearness_of);
+  return (struct raft_delivery){.sent_index = decided_value(raft, raft->last_index, sent_index_of),
+                                .received_index = decided_value(raft, raft->last_index, received_index_of),
+                                .round_trip_ms = nearness == 0 ? 0 : UINT64_MAX - nearness};
 }
 
 /* ---- appending and committing ---- */
@@ -91,7 +115,7 @@ void raft_try_commit(struct raft *raft, struct raft_output *out) {
     raft_complete_founding(raft, out);
     return;
   }
-  uint64_t index = decided_value(raft, raft->durable_index, false);
+  uint64_t index = decided_value(raft, raft->durable_index, match_index_of);
   if (raft->config.has_fixed_leader) index = raft_min(index, raft->durable_index);
   if (index < raft->term_first_index) return;
   raft_advance_commit(raft, index);
@@ -111,7 +135,7 @@ void raft_read(struct raft *raft, struct raft_output *out) {
 }
 
 void raft_confirm_rounds(struct raft *raft) {
-  raft->confirmed_round = raft_max(raft->confirmed_round, decided_value(raft, raft->round, true));
+  raft->confirmed_round = raft_max(raft->confirmed_round, decided_value(raft, raft->round, acked_round_of));
 }
 
 /* A follower's request shows that it was in this term after its reads had arrived, which is all that its reply to a

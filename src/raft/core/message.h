@@ -85,6 +85,8 @@ struct raft_install_reply {
   uint64_t term;
   uint64_t offset; /* position in the snapshot at which the leader should continue */
   bool done;       /* all entries up to `index` are durable on this node, in this snapshot or in the log */
+  /* The offset in the request. It is not on the wire: the transport of the leader remembers it. */
+  uint64_t request_offset;
 };
 
 struct raft_vote {
@@ -159,6 +161,11 @@ enum raft_lane {
   RAFT_LANE_SNAPSHOT,
   RAFT_LANES
 };
+
+/* Returns whether a reported failure concerns a lane. RAFT_LANES reports that all lanes have failed. */
+static inline bool raft_lane_has_failed(enum raft_lane failed, enum raft_lane lane) {
+  return failed == lane || failed == RAFT_LANES;
+}
 
 /* Returns the lane of a request. The reply uses the same lane. */
 static inline enum raft_lane raft_lane_of(const struct raft_message *request) {

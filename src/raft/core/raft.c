@@ -176,7 +176,8 @@ static bool term_is_possible(const struct raft *raft, uint64_t term) {
   return term <= RAFT_TERM_MAX && (term <= raft->hard_state.term || term - raft->hard_state.term <= RAFT_TERM_JUMP_MAX);
 }
 
-static void handle_message(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+static void handle_message(struct raft *raft, const struct raft_event *event, struct raft_output *out) {
+  const struct raft_message *message = event->message;
   CHECK(message->to == raft->config.self && message->from != raft->config.self && message->from != RAFT_NONE);
   if (!fixed_leader_allows(raft, message) || !cluster_allows(raft, message)) return;
   if (!term_is_possible(raft, message->term)) return;
@@ -190,7 +191,7 @@ static void handle_message(struct raft *raft, const struct raft_message *message
     raft_handle_append(raft, message, out);
     break;
   case RAFT_APPEND_REPLY:
-    raft_handle_append_reply(raft, message, out);
+    raft_handle_append_reply(raft, message, event->round_trip_ms, out);
     break;
   case RAFT_VOTE:
     raft_handle_vote(raft, message, out);
@@ -252,7 +253,7 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
     timeout(raft, out);
     break;
   case RAFT_EVENT_MESSAGE:
-    handle_message(raft, event->message, out);
+    handle_message(raft, event, out);
     break;
   case RAFT_EVENT_PROPOSE:
     raft_propose(raft, event->count, out);
@@ -276,7 +277,7 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
     synced(raft, event->sync, event->index, out);
     break;
   case RAFT_EVENT_PEER_DOWN:
-    raft_peer_down(raft, event->peer);
+    raft_peer_down(raft, event->peer, event->lane);
     break;
   case RAFT_EVENT_PEER_GONE:
     raft_peer_gone(raft, event->peer);

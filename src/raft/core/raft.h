@@ -39,6 +39,9 @@ enum {
   RAFT_INFLIGHT_MAX = 64, /* maximum number of unacknowledged non-empty AppendEntries per peer */
   /* Maximum number of non-empty AppendEntries per peer in one flush. The next flush sends more. */
   RAFT_BATCHES_MAX = 4,
+  /* Maximum number of unanswered read rounds per peer, and of a follower's unanswered requests for a read index. */
+  RAFT_ROUNDS_MAX = 1024,
+  RAFT_COMMIT_NOTICE_MS = 2, /* how long a new commit index waits for entries that would carry it to a peer */
   /* Maximum number of messages in one output: per peer, RAFT_BATCHES_MAX messages with entries and one without. */
   RAFT_MESSAGES_MAX = (RAFT_BATCHES_MAX + 1) * MEMBERS_MAX
 };
@@ -92,6 +95,8 @@ struct raft_log_view {
   /* Returns the largest index hi <= last for which the entries lo..hi have at most bytes_max bytes in total. The result
    * is at least lo. */
   uint64_t (*batch_end)(void *context, uint64_t lo, uint64_t last, uint64_t bytes_max);
+  /* Returns the total size of the entries lo..hi; 0 if lo > hi. */
+  uint64_t (*bytes)(void *context, uint64_t lo, uint64_t hi);
 };
 
 struct raft_config {
@@ -132,7 +137,7 @@ enum raft_event_type {
   RAFT_EVENT_READ,
   RAFT_EVENT_FLUSH,     /* the end of a turn: the leader sends the new entries */
   RAFT_EVENT_SYNCED,    /* all syncs up to `sync` are complete; the last one included the log up to `index` */
-  RAFT_EVENT_PEER_DOWN, /* the link to `peer` broke: messages in flight are lost */
+  RAFT_EVENT_PEER_DOWN, /* the connection to `peer` for `lane` broke: its messages in flight may be lost */
   RAFT_EVENT_TRANSFER,  /* transfer the leadership to `peer` (3.10) */
   RAFT_EVENT_LEARN,     /* a read reply has shown that the leader of `term` has committed `index` */
   RAFT_EVENT_SNAPSHOT,  /* a snapshot up to the entry (`index`, `term`) is durable on this node */
@@ -149,7 +154,9 @@ struct raft_event {
   const struct raft_message *message;
   const struct raft_members *members;
   uint32_t count;
-  uint64_t peer; /* the member number of the peer */
+  uint64_t peer;          /* the member number of the peer */
+  enum raft_lane lane;    /* PEER_DOWN; RAFT_LANES: all */
+  uint64_t round_trip_ms; /* MESSAGE: the recent round-trip time to the sender of a reply; 0: short, or unknown */
   uint64_t sync;
   uint64_t index;
   uint64_t term;
@@ -233,6 +240,9 @@ struct raft_peer {
   uint64_t probe_round; /* round of the newest probe; refusals from earlier rounds are ignored */
 
   uint64_t told_index; /* the commit index that the peer has once the sent messages have arrived */
+  uint64_t notice_ms;  /* when to send a later commit index in a message of its own; 0: there is none */
+
+  uint64_t round_trip_ms; /* as in the event of the peer's last reply */
 
   bool heartbeat_due;
   bool disk_full;                    /* the peer's last reply reported a full disk */
@@ -326,6 +336,15 @@ bool raft_has_replied_within(const struct raft *raft, uint8_t position, uint64_t
 bool raft_is_in_contact(const struct raft *raft, uint8_t position);
 /* Returns whether this leader is in contact with a majority. */
 bool raft_has_contact(const struct raft *raft);
+/* How far the entries of a leader have got on their way to a majority. */
+struct raft_delivery {
+  uint64_t sent_index;     /* a majority has been sent the log up to this index */
+  uint64_t received_index; /* a majority has received it up to this index, durably or not */
+  uint64_t round_trip_ms;  /* a majority replies within this time */
+};
+struct raft_delivery raft_delivery(const struct raft *raft);
+/* Returns when the owner must step RAFT_EVENT_FLUSH, even if nothing else happens; UINT64_MAX: never. */
+uint64_t raft_flush_deadline_ms(const struct raft *raft);
 /* Returns whether the voters that can connect to this leader are a majority, with the leader itself. */
 bool raft_is_reached(const struct raft *raft);
 /* Returns whether this leader should hand over, because the other voters can reach each other, but not it. */
@@ -335,7 +354,7 @@ bool raft_is_unreachable(const struct raft *raft);
  * - within the shortest election timeout, and
  * - to the read round `round` (0: any round).
  * Voters that can serve clients come first, then voters with free disk space. Among equals, the voter with the longest
- * log is chosen, and then the one that replied last. */
+ * log is chosen, and then the nearest one, unless that one has missed a heartbeat. */
 uint64_t raft_successor(const struct raft *raft, uint64_t round);
 /* Returns whether `peer` has told this leader that it could not serve clients, or that its disk is full. */
 bool raft_reports_unfit(const struct raft *raft, uint64_t peer);

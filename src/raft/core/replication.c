@@ -10,9 +10,10 @@
  *   disk. Heartbeats find the index up to which the logs agree.
  * - SNAPSHOT: the log no longer has the entries that the peer needs.
  *
- * The leader detects that entries were lost when the peer refuses later entries. If there are no later entries, the
- * leader checks with a message without entries (check_arrival). A slow disk or link alone never causes the leader to
- * resend entries. */
+ * This file alone limits the entries and read rounds in flight; the transport delivers a message or reports a failure.
+ * The leader resends entries only after such a report, or after a refusal, so a slow disk or link never causes a
+ * resend. An injected fault can lose entries without a report. The peer then refuses the next entries, or the message
+ * without entries that follows them (check_arrival). */
 #include "raft/core/internal.h"
 
 #include "base/check.h"
@@ -33,16 +34,21 @@ struct raft_peer raft_new_peer(const struct raft *raft) {
       .contact_ms = raft->now_ms, .next_index = raft->last_index + 1, .window = raft->config.inflight_max};
 }
 
-void raft_peer_down(struct raft *raft, uint64_t peer) {
+void raft_peer_down(struct raft *raft, uint64_t peer, enum raft_lane lane) {
   int position = raft_position_of(&raft->members, peer);
   if (raft->role != RAFT_LEADER || position < 0) return;
-  raft_note_loss(raft, (uint8_t)position);
+  raft_note_loss(raft, (uint8_t)position, lane);
   struct raft_peer *down = &raft->peers[position];
+  /* On a congested link, a heartbeat can time out while the other connections still deliver their data. */
+  bool has_entries_in_flight = down->state == RAFT_PEER_REPLICATE && down->received_index + 1 < down->next_index;
+  if (down->state == RAFT_PEER_SNAPSHOT || (has_entries_in_flight && !raft_lane_has_failed(lane, RAFT_LANE_ENTRIES))) {
+    down->heartbeat_due = true;
+    return;
+  }
   uint64_t next_index = down->received_index + 1;
   /* A peer that has acknowledged nothing in this term, such as the former leader, may still have most of the log. A
    * probe at the start of the log would succeed, and the peer would get all entries again. */
-  if (down->received_index == 0 && down->state != RAFT_PEER_SNAPSHOT)
-    next_index = raft_min(down->next_index, raft->term_first_index);
+  if (down->received_index == 0) next_index = raft_min(down->next_index, raft->term_first_index);
   raft_probe(raft, down, next_index);
 }
 
@@ -60,20 +66,34 @@ static struct raft_append *send_append(struct raft *raft, uint8_t position, uint
                                             .round = raft->round,
                                             .entries_count = (uint32_t)(last - prev)};
   struct raft_peer *peer = &raft->peers[position];
-  peer->told_index = raft_max(peer->told_index, raft_min(raft->commit_index, raft_max(last, peer->received_index)));
+  uint64_t told_index = raft_min(raft->commit_index, raft_max(last, peer->received_index));
+  if (told_index > peer->told_index) peer->notice_ms = 0;
+  peer->told_index = raft_max(peer->told_index, told_index);
   return &message->as.append;
 }
 
 /* Sends a heartbeat, a read round or a probe, if one is due. This message never contains entries, so that the peer can
- * reply without waiting for entries to be synced. */
+ * reply without waiting for entries to be synced. A peer with too many unanswered rounds gets only heartbeats. */
 static void send_control(struct raft *raft, uint8_t position, struct raft_output *out) {
   struct raft_peer *peer = &raft->peers[position];
-  if (!peer->heartbeat_due && raft->round <= peer->sent_round) return;
+  bool takes_round = raft->round > peer->sent_round && peer->sent_round < peer->acked_round + RAFT_ROUNDS_MAX;
+  if (!peer->heartbeat_due && !takes_round) return;
   uint64_t prev = peer->next_index - 1;
   if (peer->state == RAFT_PEER_REPLICATE) prev = peer->match_index >= raft_base_index(raft) ? peer->match_index : 0;
   if (send_append(raft, position, prev, prev, out) == NULL) return;
   peer->heartbeat_due = false;
   peer->sent_round = raft->round;
+}
+
+/* The window limits the messages in flight and their bytes, because one entry can be far larger than message_bytes_max.
+ * The oldest message does not count, so that even a huge entry leaves the link no pause. */
+static bool is_window_full(const struct raft *raft, const struct raft_peer *peer) {
+  if (peer->inflight_count >= peer->window) return true;
+  if (peer->inflight_count < 2) return false;
+  const struct raft_log_view *log = &raft->config.log;
+  const uint64_t first = raft_max(peer->inflight[peer->inflight_first], raft_base_index(raft)) + 1;
+  return log->bytes(log->context, first, peer->next_index - 1) >=
+         raft->config.inflight_max * raft->config.message_bytes_max;
 }
 
 static void send_entries(struct raft *raft, uint8_t position, uint64_t allowance, struct raft_output *out) {
@@ -82,7 +102,7 @@ static void send_entries(struct raft *raft, uint8_t position, uint64_t allowance
   uint64_t bytes_max = raft_min(allowance, raft->config.message_bytes_max);
   int batches_max = allowance == UINT64_MAX ? RAFT_BATCHES_MAX : allowance > 0;
   for (int sent = 0; sent < batches_max; sent++) {
-    if (peer->next_index > raft->last_index || peer->inflight_count >= peer->window) return;
+    if (peer->next_index > raft->last_index || is_window_full(raft, peer)) return;
     uint64_t last = log->batch_end(log->context, peer->next_index, raft->last_index, bytes_max);
     CHECK(last >= peer->next_index && last <= raft->last_index);
     if (send_append(raft, position, peer->next_index - 1, last, out) == NULL) return;
@@ -94,26 +114,42 @@ static void send_entries(struct raft *raft, uint8_t position, uint64_t allowance
   }
 }
 
-/* Checks for lost entries if the peer has not acknowledged the sent entries within a heartbeat interval. The check is a
- * message without entries; its prev_index is the index of the last sent entry. The peer refuses this message if entries
- * were lost. If the entries are only delayed, more checks do not help, so the interval between checks grows. */
+/* Sends a message without entries that arrives after the entries in flight. The peer refuses it if entries were lost. */
+static bool follow_entries(struct raft *raft, uint8_t position, struct raft_output *out) {
+  const uint64_t last_sent = raft->peers[position].next_index - 1;
+  struct raft_append *append = send_append(raft, position, last_sent, last_sent, out);
+  if (append != NULL) append->after_entries = true;
+  return append != NULL;
+}
+
+/* Checks for lost entries if the peer has not reported the sent entries within a heartbeat interval. If the entries are
+ * only delayed, more checks do not help, so the interval between checks grows. */
 static void check_arrival(struct raft *raft, uint8_t position, struct raft_output *out) {
   struct raft_peer *peer = &raft->peers[position];
   if (peer->received_index + 1 == peer->next_index || raft->now_ms <= peer->check_ms) return;
-  struct raft_append *append = send_append(raft, position, peer->next_index - 1, peer->next_index - 1, out);
-  if (append == NULL) return;
-  append->after_entries = true;
+  if (!follow_entries(raft, position, out)) return;
   peer->check_ms = raft->now_ms + raft_min(raft->now_ms - peer->entries_ms, raft->config.election_max_ms);
 }
 
 /* Sends a new commit index, so that the peer's clients see a write before the next heartbeat. While writes follow each
- * other, their entries carry the index, so only the last commit needs a message. */
+ * other closely, their entries carry the index, so a message of its own waits for a moment. A peer commits only entries
+ * that it has, so this message must not overtake them. */
 static void tell_commit(struct raft *raft, uint8_t position, struct raft_output *out) {
   struct raft_peer *peer = &raft->peers[position];
-  if (raft->commit_index < raft->last_index) return;
-  if (peer->received_index <= peer->told_index) return;
-  peer->heartbeat_due = true;
-  send_control(raft, position, out);
+  const uint64_t index = raft_min(raft->commit_index, peer->next_index - 1);
+  if (index <= peer->told_index) {
+    peer->notice_ms = 0;
+    return;
+  }
+  if (peer->notice_ms == 0) peer->notice_ms = raft->now_ms + RAFT_COMMIT_NOTICE_MS;
+  const bool has_entries = peer->received_index >= index;
+  if (raft->now_ms < peer->notice_ms && !(has_entries && raft->commit_index == raft->last_index)) return;
+  if (has_entries) {
+    peer->heartbeat_due = true;
+    send_control(raft, position, out);
+  } else {
+    follow_entries(raft, position, out);
+  }
 }
 
 void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output *out) {
@@ -135,6 +171,16 @@ void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output
     check_arrival(raft, i, out);
     tell_commit(raft, i, out);
   }
+}
+
+uint64_t raft_flush_deadline_ms(const struct raft *raft) {
+  uint64_t deadline_ms = UINT64_MAX;
+  for (uint8_t i = 0; i < raft->members.count && raft->role == RAFT_LEADER; i++) {
+    const struct raft_peer *peer = &raft->peers[i];
+    if (peer->state == RAFT_PEER_REPLICATE && peer->notice_ms != 0)
+      deadline_ms = raft_min(deadline_ms, peer->notice_ms);
+  }
+  return raft_max(deadline_ms, raft->quiet_until_ms);
 }
 
 /* ---- replies ---- */
@@ -205,12 +251,14 @@ static void restarted(struct raft *raft, struct raft_peer *peer, uint64_t start)
   raft_probe(raft, peer, peer->match_index + 1);
 }
 
-void raft_handle_append_reply(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+void raft_handle_append_reply(struct raft *raft, const struct raft_message *message, uint64_t round_trip_ms,
+                              struct raft_output *out) {
   int position = raft_position_of(&raft->members, message->from);
   if (raft->role != RAFT_LEADER || position < 0) return;
   struct raft_peer *peer = &raft->peers[position];
   const struct raft_append_reply *reply = &message->as.append_reply;
   peer->contact_ms = raft->now_ms;
+  peer->round_trip_ms = round_trip_ms;
   if (reply->round >= peer->acked_round) raft_note_health(raft, peer, message);
   if (reply->round <= raft->round) peer->acked_round = raft_max(peer->acked_round, reply->round);
   raft_confirm_rounds(raft);

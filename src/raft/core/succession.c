@@ -70,9 +70,13 @@ static enum rank rank_of(const struct raft_peer *peer) {
   return peer->state == RAFT_PEER_REPLICATE && peer->match_index > 0 ? RANK_SERVES : RANK_UNKNOWN;
 }
 
-static bool is_better_successor(const struct raft_peer *peer, const struct raft_peer *other) {
+/* A distant leader makes every write slow, so the nearer peer wins. But a peer that has missed a heartbeat may be down. */
+static bool is_better_successor(const struct raft *raft, const struct raft_peer *peer, const struct raft_peer *other) {
   if (rank_of(peer) != rank_of(other)) return rank_of(peer) > rank_of(other);
   if (peer->match_index != other->match_index) return peer->match_index > other->match_index;
+  const uint64_t silence_ms = raft->now_ms - raft_min(peer->contact_ms, other->contact_ms);
+  const bool both_reply = silence_ms < (uint64_t)2 * raft->config.heartbeat_ms;
+  if (both_reply && peer->round_trip_ms != other->round_trip_ms) return peer->round_trip_ms < other->round_trip_ms;
   return peer->contact_ms > other->contact_ms;
 }
 
@@ -87,7 +91,7 @@ uint64_t raft_successor(const struct raft *raft, uint64_t round) {
     const struct raft_peer *peer = &raft->peers[i];
     if (!raft_is_in_contact(raft, i) || raft->members.list[i].role != MEMBER_VOTER) continue;
     if (peer->acked_round < round) continue;
-    if (best == NULL || is_better_successor(peer, best)) best = peer;
+    if (best == NULL || is_better_successor(raft, peer, best)) best = peer;
   }
   return best == NULL ? RAFT_NONE : raft->members.list[best - raft->peers].number;
 }
@@ -162,11 +166,13 @@ void raft_forget_losses(struct raft_peer *peer) {
 
 /* Decides after a failed connection whether the peer is starved. Time alone is no evidence: a large entry can take long
  * on a slow link. A slow disk can cause timeouts, but then the replies to heartbeats show that the entries arrive. */
-void raft_note_loss(struct raft *raft, uint8_t position) {
+void raft_note_loss(struct raft *raft, uint8_t position, enum raft_lane lane) {
   struct raft_peer *peer = &raft->peers[position];
   bool lacks_entries = peer->received_index < raft->last_index && !peer->disk_full;
   if (!lacks_entries || !raft_is_in_contact(raft, position))
     raft_forget_losses(peer);
+  else if (lane == RAFT_LANE_CONTROL)
+    return;
   else if (peer->lost_ms == 0)
     peer->lost_ms = raft->now_ms;
   else

@@ -1,30 +1,23 @@
 #include "raft/flow/backlog.h"
 
-/* Returns the size of those entries from `first` to `last` that are in the log. */
-static uint64_t bytes_of_entries(struct log_store *log, uint64_t first, uint64_t last) {
-  uint64_t lowest = log->ops->first_index(log);
-  return log->ops->bytes(log, first < lowest ? lowest : first, last);
-}
-
 static uint64_t allowance_of(struct backlog *backlog, const struct raft_context *context, uint8_t position) {
   const struct member *member = &context->members.list[position];
   const struct raft_peer *peer = &context->core.peers[position];
-  struct log_store *log = context->storage->log;
   uint64_t last = context->core.last_index, piece_bytes = context->options.snapshots.install_bytes;
   bool learns = context->core.role == RAFT_LEADER && member->role == MEMBER_LEARNER;
   if (!learns || peer->state != RAFT_PEER_REPLICATE ||
-      bytes_of_entries(log, peer->next_index, context->core.commit_index) <= piece_bytes) {
+      raft_context_log_bytes(context, peer->next_index, context->core.commit_index) <= piece_bytes) {
     backlog->number = RAFT_NONE;
     return UINT64_MAX;
   }
   if (backlog->number != member->number)
     *backlog = (struct backlog){.number = member->number, .next_index = peer->next_index, .last_index = last};
   if (context->now_ms < backlog->pace.resume_ms) return 0;
-  backlog->sent_bytes += bytes_of_entries(log, backlog->next_index, peer->next_index - 1);
-  backlog->growth_bytes += bytes_of_entries(log, backlog->last_index + 1, last);
+  backlog->sent_bytes += raft_context_log_bytes(context, backlog->next_index, peer->next_index - 1);
+  backlog->growth_bytes += raft_context_log_bytes(context, backlog->last_index + 1, last);
   backlog->next_index = peer->next_index;
   backlog->last_index = last;
-  uint64_t total_bytes = backlog->sent_bytes + bytes_of_entries(log, peer->next_index, last);
+  uint64_t total_bytes = backlog->sent_bytes + raft_context_log_bytes(context, peer->next_index, last);
   struct pace_progress progress = {last, backlog->sent_bytes, total_bytes, backlog->growth_bytes,
                                    total_bytes / PACE_GROWTH_DIVISOR};
   return pace_pauses(&backlog->pace, context->now_ms, progress) ? piece_bytes : UINT64_MAX;

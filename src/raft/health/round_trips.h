@@ -22,8 +22,9 @@ struct round_trips {
   struct peer_round_trips peers[MEMBERS_MAX]; /* in the order of members.list */
 };
 
-/* Call this after the core has handled a message. */
-void round_trips_receive(struct round_trips *trips, const struct raft_message *message);
+/* Notes a message. For the reply to an AppendEntries, returns the round-trip time to its sender in microseconds.
+ * Returns 0 for other messages, and if the time is not known yet. */
+uint64_t round_trips_receive(struct round_trips *trips, const struct raft_message *message);
 /* Sets `round_trip_us` of the peers in a status. */
 void round_trips_fill_status(const struct round_trips *trips, struct raft_status *out);
 

@@ -161,6 +161,11 @@ static uint64_t log_batch_end(void *log, uint64_t lo, uint64_t last, uint64_t by
   return store->ops->batch_end(store, lo, last, bytes_max);
 }
 
+static uint64_t log_bytes(void *log, uint64_t lo, uint64_t hi) {
+  struct log_store *store = log;
+  return store->ops->bytes(store, lo, hi);
+}
+
 void step_start_core(struct raft_node *node) {
   struct raft_context *context = &node->context;
   const struct raft_node_options *options = &context->options;
@@ -173,7 +178,7 @@ void step_start_core(struct raft_node *node) {
                                .election_max_ms = options->election_max_ms,
                                .inflight_max = options->inflight_max,
                                .message_bytes_max = options->message_bytes_max,
-                               .log = {log, log_first_index, log_term_at, log_batch_end}};
+                               .log = {log, log_first_index, log_term_at, log_batch_end, log_bytes}};
   struct raft_start start = {.last_index = log->ops->last_index(log),
                              .snapshot_index = context->snapshot.index,
                              .unsynced = context->snapshot.index > 0, /* raft_restart may have written a record */

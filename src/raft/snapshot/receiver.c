@@ -59,12 +59,16 @@ static void run(struct raft_work *work) {
 
 /* ---- loop thread ---- */
 
-static void send_reply(struct snapshot_receiver *receiver, uint64_t to, void *token, uint64_t offset, bool installed) {
-  struct raft_message message = raft_context_message(receiver->context, RAFT_INSTALL_REPLY, to);
+static void send_reply(struct snapshot_receiver *receiver, const struct queued_piece *piece, uint64_t offset,
+                       bool installed) {
+  struct raft_message message = raft_context_message(receiver->context, RAFT_INSTALL_REPLY, piece->from);
   message.after_sync = receiver->context->core.sync_next - 1;
-  message.as.install_reply = (struct raft_install_reply){
-      .index = receiver->mark.index, .term = receiver->mark.term, .offset = offset, .done = installed};
-  outbox_send(receiver->outbox, &message, token);
+  message.as.install_reply = (struct raft_install_reply){.index = receiver->mark.index,
+                                                         .term = receiver->mark.term,
+                                                         .offset = offset,
+                                                         .done = installed,
+                                                         .request_offset = piece->offset};
+  outbox_send(receiver->outbox, &message, piece->token);
 }
 
 /* Replies to the processed pieces. After a failure, replies to all pieces, so that the leader sends them again. */
@@ -72,7 +76,7 @@ static void reply_to_pieces(struct snapshot_receiver *receiver, bool failed, boo
   size_t count = 0;
   while (count < receiver->pieces_count && (failed || receiver->pieces[count].end <= receiver->processed_bytes)) {
     const struct queued_piece *piece = &receiver->pieces[count++];
-    send_reply(receiver, piece->from, piece->token, failed ? receiver->processed_bytes : piece->end,
+    send_reply(receiver, piece, failed ? receiver->processed_bytes : piece->end,
                installed && piece->end == receiver->processed_bytes);
   }
   receiver->pieces_count -= count;
@@ -214,8 +218,13 @@ static bool awaits_space(const struct snapshot_receiver *receiver) {
   return receiver->taker->view != NULL && storage->ops->is_short(storage, receiver->context->last_applied);
 }
 
+/* Returns how many bytes of the snapshot this node has accepted. */
+static uint64_t accepted_bytes(const struct snapshot_receiver *receiver) {
+  return receiver->processed_bytes + receiver->processing.len + receiver->queue.len;
+}
+
 static bool fits(const struct snapshot_receiver *receiver, const struct raft_install *install, struct bytes piece) {
-  uint64_t end = receiver->processed_bytes + receiver->processing.len + receiver->queue.len;
+  uint64_t end = accepted_bytes(receiver);
   if (end == 0 && awaits_space(receiver)) return false;
   bool space = receiver->queue.len == 0 || receiver->queue.len + piece.len <= QUEUE_BYTES_MAX;
   bool complete = receiver->busy && (receiver->processing_last || receiver->queue_last);
@@ -239,8 +248,14 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
     receiver->term = message->term;
     receiver->processed_bytes = 0;
   }
+  /* The reply to the original follows. A refusal of the copy would make a slow disk look like a loss. */
+  if (install->offset >= receiver->processed_bytes && install->offset < accepted_bytes(receiver)) {
+    raft_context_reply(context, token, NULL);
+    return;
+  }
+  const struct queued_piece queued = {message->from, token, install->offset, install->offset + piece.len};
   if (stopping || !fits(receiver, install, piece)) {
-    send_reply(receiver, message->from, token, receiver->processed_bytes, false);
+    send_reply(receiver, &queued, receiver->processed_bytes, false);
     return;
   }
   /* Another snapshot may be smaller, because keys were deleted. */
@@ -249,7 +264,7 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
   buffer_append_bytes(&receiver->queue, piece);
   receiver->taker->receives_ms = context->now_ms + context->options.election_max_ms;
   receiver->queue_last = install->done;
-  receiver->pieces[receiver->pieces_count++] = (struct queued_piece){message->from, token, install->offset + piece.len};
+  receiver->pieces[receiver->pieces_count++] = queued;
   if (!receiver->busy) submit_queue(receiver);
 }
 

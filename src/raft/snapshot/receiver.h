@@ -30,7 +30,7 @@ enum {
 struct queued_piece {
   uint64_t from;
   void *token;
-  uint64_t end; /* position in the snapshot where the piece ends */
+  uint64_t offset, end; /* the positions in the snapshot where the piece begins and ends */
 };
 
 struct snapshot_receiver {

@@ -33,29 +33,29 @@ enum {
 
 static const char json_type[] = "application/json";
 static const char path_prefix[] = "/raft/";
+static const char *const lane_names[] = {
+    [RAFT_LANE_CONTROL] = "control", [RAFT_LANE_ENTRIES] = "entries", [RAFT_LANE_SNAPSHOT] = "snapshot"};
 
 /* An outgoing request that has no response yet. */
 struct sent {
+  struct link *link;
   enum raft_message_type type;
   size_t bytes;
-  uint64_t sent_us; /* of the message; the reply gets it back */
+  uint64_t sent_us, offset; /* of the message; the reply gets them back */
 };
 
 /* The connection for one lane to one address. */
 struct link {
   struct transporthttp *transport;
   const struct peer *peer;
-  const char *lane;
+  enum raft_lane lane;
   struct http_client *client;
-  struct sent sent[HTTP_PIPELINE_MAX]; /* a ring, oldest first */
-  uint32_t sent_first;
-  uint32_t sent_count;
-  size_t sent_bytes;
+  size_t sent_bytes; /* of the requests without a response */
   uint32_t failures; /* number of failures since the last success */
   uint64_t retry_ms; /* time of the next attempt; nothing is sent earlier */
 
   bool has_heartbeats; /* the last request other than a hello was an AppendEntries */
-  bool skips_backoff;  /* the next request ignores retry_ms */
+  bool skips_backoff;  /* the next request ends the backoff period */
   uint64_t skip_ms;    /* earliest time at which skips_backoff is set again */
 };
 
@@ -93,19 +93,26 @@ static uint64_t now_ms(const struct transporthttp *transport) {
 
 /* ---- outgoing requests ---- */
 
-/* Reports that messages may have been lost, and starts a backoff period. Failures during this period are ignored. */
+static void set_retry(struct link *link, uint64_t retry_ms) {
+  link->retry_ms = retry_ms;
+  http_client_delay(link->client, retry_ms);
+}
+
+/* Reports that messages may have been lost, and starts a backoff period. Nothing is sent during this period, so the
+ * report also covers the requests that fail in it. */
 static void link_fail(struct link *link, const char *why) {
   struct transporthttp *transport = link->transport;
   if (transport->closing || now_ms(transport) < link->retry_ms) return;
   if (link->failures == 0)
-    LOG_WARN("raft", "link_down", LOG_STR("peer", link->peer->at.id), LOG_STR("lane", link->lane), LOG_STR("why", why));
+    LOG_WARN("raft", "link_down", LOG_STR("peer", link->peer->at.id), LOG_STR("lane", lane_names[link->lane]),
+             LOG_STR("why", why));
   uint64_t delay_ms = BACKOFF_MIN_MS;
   for (uint32_t i = 0; i < link->failures && delay_ms < BACKOFF_MAX_MS; i++)
     delay_ms *= 2;
   link->failures++;
-  link->retry_ms = now_ms(transport) + delay_ms / 2 + 1 + prng_below(&transport->prng, delay_ms / 2);
+  set_retry(link, now_ms(transport) + delay_ms / 2 + 1 + prng_below(&transport->prng, delay_ms / 2));
   if (link->peer->number != RAFT_NONE)
-    transport->events.peer_down(transport->events.context, link->peer->number, now_ms(transport));
+    transport->events.peer_down(transport->events.context, link->peer->number, link->lane, now_ms(transport));
 }
 
 /* The follower may take a broken connection for the end of this process. So a leader shows at once that it is alive:
@@ -117,14 +124,14 @@ static void on_break(void *context) {
   if (transport->events.leader_left == NULL || !link->has_heartbeats || now_ms(transport) < link->skip_ms) return;
   link->skip_ms = now_ms(transport) + BACKOFF_MIN_MS;
   control->skips_backoff = true;
-  transport->events.peer_down(transport->events.context, link->peer->number, now_ms(transport));
+  transport->events.peer_down(transport->events.context, link->peer->number, link->lane, now_ms(transport));
 }
 
 static void link_succeed(struct link *link) {
   if (link->failures == 0) return;
   link->failures = 0;
-  link->retry_ms = 0;
-  LOG_INFO("raft", "link_up", LOG_STR("peer", link->peer->at.id), LOG_STR("lane", link->lane));
+  set_retry(link, 0);
+  LOG_INFO("raft", "link_up", LOG_STR("peer", link->peer->at.id), LOG_STR("lane", lane_names[link->lane]));
 }
 
 static enum status decode_reply(struct transporthttp *transport, struct bytes body, enum raft_message_type type,
@@ -134,15 +141,14 @@ static enum status decode_reply(struct transporthttp *transport, struct bytes bo
 }
 
 static void on_response(void *context, enum status status, const struct http_message *response, const char *why) {
-  struct link *link = context;
+  const struct sent sent = *(struct sent *)context;
+  free(context);
+  struct link *link = sent.link;
   struct transporthttp *transport = link->transport;
-  struct sent sent = link->sent[link->sent_first];
   const struct dto_shape *shape = dto_shape_of(sent.type);
   bool misdirected = status == STATUS_OK && response->status == STATUS_MISDIRECTED;
   struct dto dto;
   struct error err;
-  link->sent_first = (link->sent_first + 1) % HTTP_PIPELINE_MAX;
-  link->sent_count--;
   link->sent_bytes -= sent.bytes;
   if (status != STATUS_OK) {
     link_fail(link, why);
@@ -160,16 +166,10 @@ static void on_response(void *context, enum status status, const struct http_mes
     address[0] = '\0';
     if (dto.message.type == RAFT_IDENTITY) node_address_format(&link->peer->at, address);
     dto.message.sent_us = sent.sent_us;
+    if (dto.message.type == RAFT_INSTALL_REPLY) dto.message.as.install_reply.request_offset = sent.offset;
     link_succeed(link);
     transport->events.receive(transport->events.context, &dto.message, bytes_of(address), NULL, now_ms(transport));
   }
-}
-
-/* Returns whether another request can be sent. The size of the new request does not count towards
- * LINK_INFLIGHT_BYTES_MAX, so that even the largest message can be sent. */
-static bool has_space(const struct link *link, struct bytes entries) {
-  if (link->sent_count == HTTP_PIPELINE_MAX) return false;
-  return entries.len == 0 || link->sent_bytes <= LINK_INFLIGHT_BYTES_MAX;
 }
 
 static void fill(const struct transporthttp *transport, struct dto *dto, const struct raft_message *message,
@@ -184,25 +184,23 @@ static void link_send(struct link *link, const struct raft_message *message, str
   struct transporthttp *transport = link->transport;
   const struct transporthttp_options *options = &transport->options;
   struct dto dto;
-  if (link->skips_backoff) link->retry_ms = 0;
+  if (link->skips_backoff) set_retry(link, 0);
   link->skips_backoff = false;
   if (message->type != RAFT_HELLO) link->has_heartbeats = message->type == RAFT_APPEND;
-  if (now_ms(transport) < link->retry_ms || !has_space(link, entries)) return;
   fill(transport, &dto, message, entries);
   if (!options->json)
     dto_binary_encode(&dto, &transport->scratch);
   else if (dto_json_encode(&dto, &transport->scratch) != STATUS_OK)
     return;
-  size_t bytes = transport->scratch.len;
-  link->sent[(link->sent_first + link->sent_count) % HTTP_PIPELINE_MAX] =
-      (struct sent){message->type, bytes, message->sent_us};
-  link->sent_count++;
-  link->sent_bytes += bytes;
+  struct sent *sent = xmalloc(sizeof *sent);
+  *sent = (struct sent){link, message->type, transport->scratch.len, message->sent_us,
+                        message->type == RAFT_INSTALL ? message->as.install.offset : 0};
+  link->sent_bytes += sent->bytes;
   enum status status =
       http_client_send(link->client, "POST", bytes_of(dto_shape_of(message->type)->path),
                        bytes_of(options->json ? json_header : binary_header), buffer_view(&transport->scratch),
-                       options->timeout_ms + link->sent_bytes / LINK_BYTES_PER_MS_MIN, on_response, link);
-  CHECK(status == STATUS_OK); /* `sent` has as many elements as the client's pipeline */
+                       options->timeout_ms + link->sent_bytes / LINK_BYTES_PER_MS_MIN, on_response, sent);
+  CHECK(status == STATUS_OK);
   buffer_shrink(&transport->scratch, SCRATCH_KEEP_BYTES);
 }
 
@@ -213,8 +211,6 @@ static void close_peer(struct peer *peer) {
 }
 
 static void open_peer(struct transporthttp *transport, struct peer *peer, const struct node_address *at) {
-  static const char *const lanes[] = {
-      [RAFT_LANE_CONTROL] = "control", [RAFT_LANE_ENTRIES] = "entries", [RAFT_LANE_SNAPSHOT] = "snapshot"};
   transport->closing = true; /* close_peer ends the requests in flight; do not report them to the node */
   close_peer(peer);
   transport->closing = false;
@@ -223,8 +219,9 @@ static void open_peer(struct transporthttp *transport, struct peer *peer, const 
     struct link *link = &peer->links[lane];
     link->transport = transport;
     link->peer = peer;
-    link->lane = lanes[lane];
+    link->lane = (enum raft_lane)lane;
     link->client = http_client_create(transport->options.loop, at->host, at->port, RESPONSE_BYTES_MAX);
+    http_client_set_requests_max(link->client, SIZE_MAX);
     http_client_on_break(link->client, on_break, link);
     if (lane != RAFT_LANE_CONTROL) http_client_time_silence(link->client); /* a slow link is not a broken one */
     if (transport->options.tls != NULL)

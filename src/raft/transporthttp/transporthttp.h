@@ -2,8 +2,8 @@
  * contains the reply. dto.h describes the bodies.
  *
  * A node has one connection per lane (raft/core/message.h) to each member, and pipelines its requests. Sending never
- * blocks. Messages are dropped if the member cannot be reached, or if too many requests have no response yet. After a
- * failure, the transport waits before it connects again. This delay doubles with each failure, up to a limit.
+ * blocks. Each request gets a response, or its failure is reported. After a failure, new requests on that lane wait
+ * before they are sent. This delay doubles with each failure, up to a limit.
  *
  * The node and the transport refer to each other, so the order of the calls matters:
  *   - to start: transporthttp_create, raft_node_create, transporthttp_start;
@@ -20,11 +20,8 @@ struct io_loop;
 struct tls;
 struct transporthttp;
 
-enum {
-  /* no entries are sent on a connection while its unanswered requests exceed this total size */
-  LINK_INFLIGHT_BYTES_MAX = 33554432,
-  LINK_BYTES_PER_MS_MIN = 1024 /* lowest transfer rate between members that the timeouts tolerate */
-};
+/* A request to a member gets a millisecond of extra time for this many bytes, its own and those ahead of it. */
+enum { LINK_BYTES_PER_MS_MIN = 1024 };
 
 struct transporthttp_options {
   struct io_loop *loop; /* kept */
@@ -43,8 +40,8 @@ struct transporthttp_events {
   /* Called for each incoming message. For a request, the node must reply with `token`. For a reply, `token` is NULL. */
   void (*receive)(void *context, const struct raft_message *message, struct bytes entries, void *token,
                   uint64_t now_ms);
-  /* Called when requests to a peer fail, so messages may have been lost. `peer` is the peer's member number. */
-  void (*peer_down)(void *context, uint64_t peer, uint64_t now_ms);
+  /* Called when the requests on a lane fail, so they may have been lost. `peer` is the peer's member number. */
+  void (*peer_down)(void *context, uint64_t peer, enum raft_lane lane, uint64_t now_ms);
   uint64_t self; /* the member number of this node */
   /* the configuration in force, used to complete hand-written JSON messages (dto_identify); kept */
   const struct members *members;

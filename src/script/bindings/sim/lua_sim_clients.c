@@ -17,6 +17,7 @@
  *   world:load_headers(lines)            adds these header lines to the requests of the load
  *
  *   world:client_bandwidth(bytes_per_ms) limits each connection of `send` and `connect`; 0 removes the limit
+ *   world:node_bandwidth(n, bytes_per_ms)   the same for each HTTP connection of node n, also for forwarded requests
  *   world:send(request, n) -> number     sends an HTTP request (see kvserver.httpclient) to node n
  *   world:responses() -> {{number, response | nil, kind, message}, ...}
  *                                        the requests that have ended since the last call, in this order
@@ -333,6 +334,13 @@ static int world_client_bandwidth(lua_State *L) {
   return 0;
 }
 
+static int world_node_bandwidth(lua_State *L) {
+  uint64_t bytes_per_ms = lua_check_natural(L, 3);
+  luaL_argcheck(L, bytes_per_ms <= UINT32_MAX, 3, "expected at most 32 bits");
+  sim_world_set_node_bandwidth(lua_sim_check(L), lua_sim_check_node(L, 2), (uint32_t)bytes_per_ms);
+  return 0;
+}
+
 void lua_sim_add_clients(lua_State *L) {
   static const luaL_Reg stream_methods[] = {{"write", stream_write},     {"read", stream_read},
                                             {"control", stream_control}, {"__close", stream_close},
@@ -347,6 +355,7 @@ void lua_sim_add_clients(lua_State *L) {
                                      {"history", world_history},
                                      {"check_history", world_check_history},
                                      {"client_bandwidth", world_client_bandwidth},
+                                     {"node_bandwidth", world_node_bandwidth},
                                      {NULL, NULL}};
   luaL_setfuncs(L, methods, 0);
 }
