@@ -93,6 +93,13 @@ local function failover_of(seed)
   return seed % 7 >= 2 and "fast" or "timeout"
 end
 
+-- One seed in four limits the bandwidth of all links, to 200 kB/s to 3.2 MB/s. The draw has its own random numbers, so
+-- the rest of a seed's configuration does not depend on it.
+local function bandwidth_of(seed)
+  local random <const> = sim.prng(~seed)
+  return random(4) == 1 and 200000 << random(0, 4) or nil
+end
+
 -- Adds random storage options to `config`. With one seed in five, nodes take no snapshots. With the other seeds, they
 -- take snapshots often. Usually both the number and the size of the new log entries can trigger a snapshot; in some
 -- runs, only the size can.
@@ -119,7 +126,7 @@ local function draw_config(seed)
   local net = {
     delay_us = random(50, 3000), jitter_us = random(100, 10000), loss = random(2) == 1 and 0.02 * random() or 0,
     duplicate = random(2) == 1 and 0.05 * random() or 0, reorder = random(2) == 1 and random() or 0,
-    tail = random(3) == 1 and 0.01 * random() or 0, tail_us = 1000000,
+    tail = random(3) == 1 and 0.01 * random() or 0, tail_us = 1000000, bandwidth = bandwidth_of(seed),
   }
   local connections <const> = random(2) == 1
   if connections then net = nemesis.over_connections(net) end
@@ -615,6 +622,7 @@ local function check_coverage(run)
     ["a snapshot is installed"] = snapshots.installed, ["a snapshot transfer resumes"] = snapshots.resumed,
     ["old entries are removed from a log"] = snapshots.cut, ["a crash interrupts a write to a disk"] = faults.cut_short,
     ["a node finds more log entries on its disk than it knew to be durable"] = faults.untold,
+    ["the links have a limited bandwidth"] = run.config.net.bandwidth or 0,
     ["the power fails while a node starts"] = faults.start_cut,
     ["a node detects damage on its disk"] = faults.rot_found,
   } do

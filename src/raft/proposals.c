@@ -9,9 +9,9 @@ enum {
    * with a lease is not small while leases are overdue, because the entries before it would end these leases. */
   SMALL_WORK = 4,
   SMALL_FACTOR = 8,
-  /* Held writes do not take the space of a command of this size, so that they cannot lock out other clients. */
-  SMALL_BYTES = 1024,
-  SMALL_MARGIN_BYTES = 4 << 20, /* nor do large writes when memory is short */
+  /* Held writes do not take the space of a small command, so that they cannot lock out other clients. Nor do large
+   * writes when memory is short: small ones have this much more. */
+  SMALL_MARGIN_BYTES = 4 << 20,
   /* Thousands of writes can arrive at once, so estimating a held write must cost little. Its work is counted only up to
    * this fraction of the limit. It is estimated again when it enters the queue. */
   ROUGH_DIVISOR = 16,
@@ -24,6 +24,7 @@ void proposals_init(struct proposals *proposals, struct raft_context *context, s
   proposals->context = context;
   proposals->pending = pending;
   proposals->bytes_max = NODE_UNCOMMITTED_BYTES_MAX;
+  proposals->links.context = context;
   proposals->capacity.context = context;
   proposals->forgetting =
       (struct forgetting){.context = context, .capacity = &proposals->capacity, .clock = lease_clock};
@@ -91,7 +92,7 @@ uint64_t proposals_bytes(const struct proposals *proposals) {
 static bool has_space(const struct proposals *proposals, struct bytes command) {
   size_t queued = proposals->entries.len;
   if (queued > 0 && queued + command.len > NODE_PROPOSAL_BYTES_MAX) return false;
-  const bool is_small = command.len <= SMALL_BYTES;
+  const bool is_small = command.len <= LINK_SMALL_WRITE_BYTES;
   const uint64_t bytes = unfinished_bytes(proposals) + (is_small ? 0 : proposals->held.bytes);
   if (bytes + command.len > NODE_UNCOMMITTED_BYTES_MAX) return false;
   return bytes <= proposals->bytes_max / 4 ||
@@ -155,8 +156,23 @@ static void enqueue(struct proposals *proposals, struct bytes command, struct ra
   list_push_back(&proposals->queued, &wait->link);
 }
 
-static bool must_hold(const struct proposals *proposals, struct bytes command) {
-  if (proposals->held.count > 0) return true;
+static bool links_take(const struct proposals *proposals, size_t command_bytes) {
+  return command_bytes <= LINK_SMALL_WRITE_BYTES || links_have_room(&proposals->links, proposals->entries.len);
+}
+
+static void find_bottleneck(struct proposals *proposals) {
+  if (!takes_work(proposals, PENDING_WORK_MAX) || proposals->awaits_results)
+    proposals->links_are_bottleneck = false;
+  else if (!links_have_room(&proposals->links, proposals->entries.len))
+    proposals->links_are_bottleneck = true;
+}
+
+static bool must_hold(const struct proposals *proposals, struct bytes command, const struct raft_wait *wait) {
+  if (!links_take(proposals, command.len)) return true;
+  if (proposals->held.count > 0) {
+    bool may_pass = proposals->links_are_bottleneck && command.len <= LINK_SMALL_WRITE_BYTES;
+    if (!may_pass || held_writes_has_origin(&proposals->held, wait)) return true;
+  }
   if (takes_work(proposals, PENDING_WORK_MAX)) return false;
   bool is_small = work_of(proposals, command, SMALL_WORK + 1) <= SMALL_WORK &&
                   (command_leases_max(command) == 0 || !lease_clock_has_overdue(proposals->lease_clock, 0));
@@ -193,7 +209,7 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   if (status == STATUS_OK && !has_space(proposals, command)) status = STATUS_OVERLOADED;
   bool changes_tokens = command_is_tokens(command), is_held = false;
   if (status == STATUS_OK && !changes_tokens) {
-    is_held = must_hold(proposals, command);
+    is_held = must_hold(proposals, command, wait);
     if (!is_held) status = check_growth(proposals, command);
     if (proposals->awaits_results) is_held = true;
   }
@@ -212,6 +228,7 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
     wait->held->level = proposals->context->level;
     list_push_back(&proposals->holding, &wait->link);
     proposals->context->metrics.proposals_held++;
+    find_bottleneck(proposals);
   } else {
     enqueue(proposals, command, wait);
   }
@@ -222,16 +239,38 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   return STATUS_OK;
 }
 
+/* Returns the held write whose turn it is. Both orders keep the order of the writes of each origin. */
+static const struct held_write *next_held(const struct proposals *proposals) {
+  const struct held_write *fairest = held_writes_first(&proposals->held);
+  if (!proposals->links_are_bottleneck || fairest->command_bytes <= LINK_SMALL_WRITE_BYTES) return fairest;
+  return raft_wait_of(proposals->holding.next)->held;
+}
+
+/* Returns whether a held write is refused, because the links would not deliver it in time. */
+static bool is_too_late(const struct proposals *proposals, const struct held_write *write) {
+  if (!proposals->links_are_bottleneck || write->command_bytes <= LINK_SMALL_WRITE_BYTES) return false;
+  const uint64_t backlog_bytes = links_backlog_bytes(&proposals->links) + proposals->entries.len;
+  const uint64_t deadline_ms = write->wait->deadline_ms;
+  return link_meter_refuses(
+      &proposals->links.meter,
+      (struct link_write){.ahead_bytes = backlog_bytes + write->command_bytes,
+                          .behind_bytes = proposals->held.bytes - write->command_bytes,
+                          .waited_ms = proposals->context->now_ms - write->since_ms,
+                          .timeout_ms = deadline_ms > write->since_ms ? deadline_ms - write->since_ms : 0});
+}
+
 bool proposals_can_release(const struct proposals *proposals) {
   if (!list_empty(&proposals->refused)) return true;
   if (proposals->held.count == 0) return false;
   if (proposals->awaits_results && (has_writes_ahead(proposals) || capacity_awaits_reports(&proposals->capacity)))
     return false;
-  return takes_work(proposals, PENDING_WORK_MAX);
+  return takes_work(proposals, PENDING_WORK_MAX) && links_take(proposals, next_held(proposals)->command_bytes);
 }
 
 void proposals_release(struct proposals *proposals) {
+  links_update(&proposals->links, proposals->held.count > 0 && proposals->links_are_bottleneck);
   if (proposals->held.count == 0) return;
+  find_bottleneck(proposals);
   enum status status = proposals_admit(proposals);
   if (status != STATUS_OK && status != STATUS_OVERLOADED) refuse_held(proposals, status);
   raft_context_begin_slice(proposals->context);
@@ -242,11 +281,11 @@ void proposals_release(struct proposals *proposals) {
       proposals_end(proposals, raft_wait_of(proposals->refused.next), proposals->refusal, NULL);
       continue;
     }
-    const struct held_write *first = held_writes_first(&proposals->held);
+    const struct held_write *first = next_held(proposals);
     struct raft_wait *wait = first->wait;
     struct bytes command = bytes_make(first->command, first->command_bytes);
-    status = check_growth(proposals, command);
-    if (proposals->awaits_results) return;
+    status = is_too_late(proposals, first) ? STATUS_OVERLOADED : check_growth(proposals, command);
+    if (status == STATUS_OK && proposals->awaits_results) return;
     if (status != STATUS_OK) {
       count_refused(proposals, status, 1);
       proposals_end(proposals, wait, status, NULL);
@@ -255,6 +294,7 @@ void proposals_release(struct proposals *proposals) {
     list_remove(&wait->link);
     enqueue(proposals, command, wait);
     held_writes_remove(&proposals->held, wait);
+    find_bottleneck(proposals);
     if (wait->released != NULL) wait->released(wait);
   }
 }

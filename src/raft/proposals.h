@@ -10,7 +10,11 @@
  * While the log has too much work that is not applied yet, writes are held back in front of the queue, and enter it
  * in a fair order. So a client that sends many costly commands delays the write of another client by about one of
  * them. A write that is still held back at its deadline ends with STATUS_OVERLOADED. Writes are also held back if
- * only the results of earlier writes can show whether the store has room for them (raft/flow/capacity.h). */
+ * only the results of earlier writes can show whether the store has room for them (raft/flow/capacity.h).
+ *
+ * Large writes are also held back while the links to a majority have a backlog (raft/flow/links.h). Small writes of
+ * other origins pass them. The large ones leave in the order of their arrival, so each is complete no later than if it
+ * had waited in the log. One that would miss its deadline ends with STATUS_OVERLOADED. */
 #ifndef KV_RAFT_PROPOSALS_H
 #define KV_RAFT_PROPOSALS_H
 
@@ -19,6 +23,7 @@
 #include "raft/clock/lease_clock.h"
 #include "raft/flow/capacity.h"
 #include "raft/flow/held_writes.h"
+#include "raft/flow/links.h"
 
 /* The entries that were appended in one turn. Used to measure the commit latency. */
 struct timed_batch {
@@ -33,7 +38,9 @@ struct proposals {
   uint32_t waiting;   /* number of writes that have not ended */
 
   struct pending_work *pending;
+  struct links links;
   struct held_writes held;
+  bool links_are_bottleneck; /* the links, and not the pending work, were the last reason to hold writes back */
   /* struct raft_wait: the held writes. Those in `refused` never enter the log, and wait for their turn to end. */
   struct list holding, refused;
   enum status refusal; /* the status for `refused`: the newest reason to refuse held writes */
@@ -75,7 +82,7 @@ enum status proposals_not_leading(const struct raft_context *context);
 void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64_t index);
 /* Implements consensus_ops.propose. */
 enum status proposals_queue(struct proposals *proposals, struct bytes command, struct raft_wait *wait);
-/* Moves held writes to the queue, as far as the pending work allows. Refuses them if this node accepts no writes.
+/* Moves held writes to the queue, as far as the pending work and the links allow. Refuses them if this node accepts no writes.
  * Works for one time slice; proposals_can_release says whether there is more to do. */
 void proposals_release(struct proposals *proposals);
 bool proposals_can_release(const struct proposals *proposals);

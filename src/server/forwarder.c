@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "http/client/client.h"
 #include "raft/transporthttp/transporthttp.h"
+#include "server/uploads.h"
 #include "types/json.h"
 
 enum {
@@ -17,6 +18,8 @@ enum {
   SENDERS = 4096,             /* size of the table of senders */
   READS_KEEP_LINKS_MS = 1000, /* after a read that this node has passed on */
   REVIEW_MS = 25,             /* longest time between two turns while a link pauses, or leads to a replaced leader */
+  UPLOAD_POLL_MS = 2,         /* the same while writes wait; no event reports that bytes were acknowledged */
+  SMALL_WRITE_LINKS = 2,      /* the last places, which large writes leave alone */
   BYSTANDER_WAIT_MS = 100,    /* see must_pause */
   /* A link pauses only after a read, so the spools need space for the last reads of all links. */
   SPOOLS_MARGIN_BYTES = 2 * FORWARDER_LINKS * HTTP_STEP_BYTES
@@ -29,9 +32,12 @@ static const struct places {
   uint32_t first, end;
 } places_of[] = {[FORWARD_SHORT_READ] = {0, 3}, [FORWARD_LONG_READ] = {3, 8}, [FORWARD_WRITE] = {1, FORWARDER_LINKS}};
 
+static const char too_many_requests[] = "too many forwarded requests are in flight; nothing was done, try again";
+
 /* The client connections with the same hash. While they have writes in flight, further ones take the same link. */
 struct sender {
   uint32_t inflight;
+  uint32_t waiting;       /* their writes in target.uploads; further ones must not pass these */
   uint32_t place;         /* position in target.links */
   uint64_t long_until_ms; /* until then, their reads of one key count as long reads */
 };
@@ -42,13 +48,16 @@ struct link {
   struct list requests;       /* struct forwarded, oldest first */
   uint64_t heard_ms;          /* the last time at which a response advanced, or waited for its client */
   struct spool *spool;        /* of the last large response, until the link is idle; NULL: none */
+  size_t large_writes;        /* in `requests` */
+  size_t backlog_bytes;       /* the bytes of these writes that were last seen to be unacknowledged */
   uint64_t reader;            /* the sender_id of the client that reads `spool` */
 };
 
 /* The connections to one member. */
 struct target {
   struct node_address at;
-  size_t inflight;
+  size_t inflight; /* includes the writes that wait in `uploads` */
+  struct uploads uploads;
   uint64_t reads_until_ms; /* until then, writes leave the places of reads alone */
   bool has_led;            /* it has got a request for the leader since its links were closed */
   bool is_replaced;        /* another member leads */
@@ -82,7 +91,7 @@ struct forwarded {
   enum forward_kind kind;
   size_t bytes;
   uint64_t sent_ms;
-  bool is_for_leader, is_optional, is_repeatable, takes_spool;
+  bool is_for_leader, is_optional, is_repeatable, takes_spool, is_large;
   bool is_spooling; /* link.spool has its response */
 };
 
@@ -97,6 +106,8 @@ struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const 
   forwarder->config = config;
   forwarder->timer = io_timer_create(loop, on_timer, forwarder);
   spools_init(&forwarder->spools, 0);
+  for (size_t i = 0; i < MEMBERS_MAX; i++)
+    uploads_init(&forwarder->targets[i].uploads, (uint64_t)config->request_timeout_ms + TIMEOUT_MARGIN_MS);
   forwarder_resize(forwarder, config->connections_bytes);
   return forwarder;
 }
@@ -118,9 +129,14 @@ static void disconnect(struct target *target) {
   target->has_led = false;
 }
 
+static void refuse_waiting(struct forwarder *forwarder, struct target *target);
+static void start_waiting(struct forwarder *forwarder, struct target *target);
+
 void forwarder_destroy(struct forwarder *forwarder) {
-  for (size_t i = 0; i < MEMBERS_MAX; i++)
+  for (size_t i = 0; i < MEMBERS_MAX; i++) {
+    refuse_waiting(forwarder, &forwarder->targets[i]);
     disconnect(&forwarder->targets[i]);
+  }
   CHECK(forwarder->spools.bytes == 0);
   io_timer_destroy(forwarder->timer);
   free(forwarder);
@@ -193,16 +209,47 @@ static const char *on_piece(void *context, struct bytes piece) {
   return NULL;
 }
 
+static void uncount_request(struct forwarder *forwarder, struct target *target, struct http_client_usage *usage,
+                            size_t bytes) {
+  target->inflight--;
+  usage->forwarded_requests--;
+  usage->forwarded_bytes -= bytes;
+  forwarder->bytes -= bytes;
+}
+
+/* Notes which bytes of large writes have arrived at the member. */
+static void measure_uploads(const struct forwarder *forwarder, struct target *target) {
+  uint64_t delivered_bytes = 0;
+  for (size_t i = 0; i < FORWARDER_LINKS && target->uploads.backlog_bytes > 0; i++) {
+    struct link *link = &target->links[i];
+    if (link->backlog_bytes == 0) continue;
+    size_t left = http_client_unacknowledged_bytes(link->client);
+    if (left >= link->backlog_bytes) continue;
+    delivered_bytes += link->backlog_bytes - left;
+    link->backlog_bytes = left;
+  }
+  uploads_update(&target->uploads, io_loop_now_ms(forwarder->loop), delivered_bytes);
+  target->uploads.backlog_bytes -= delivered_bytes;
+}
+
+/* After the last large write of a link, the rest of its backlog has either arrived or is lost. */
+static void end_large_write(struct forwarded *request, bool has_arrived) {
+  struct link *link = request->link;
+  struct uploads *uploads = &request->target->uploads;
+  if (--link->large_writes > 0) return;
+  if (has_arrived) uploads_update(uploads, io_loop_now_ms(request->forwarder->loop), link->backlog_bytes);
+  uploads->backlog_bytes -= link->backlog_bytes;
+  link->backlog_bytes = 0;
+}
+
 static void on_response(void *context, enum status status, const struct http_message *response, const char *why) {
   struct forwarded *request = context;
   struct forwarder *forwarder = request->forwarder;
   struct link *link = request->link;
   list_remove(&request->item);
-  forwarder->bytes -= request->bytes;
-  request->usage->forwarded_bytes -= request->bytes;
-  request->usage->forwarded_requests--;
-  request->target->inflight--;
+  uncount_request(forwarder, request->target, request->usage, request->bytes);
   if (request->kind == FORWARD_WRITE) request->sender->inflight--;
+  if (request->is_large) end_large_write(request, status == STATUS_OK);
   link->heard_ms = io_loop_now_ms(forwarder->loop);
   if (request->is_spooling && status == STATUS_OK) spool_complete(link->spool);
   if (status != STATUS_OK || list_empty(&link->requests)) close_spool(forwarder, link);
@@ -293,11 +340,15 @@ void forwarder_turn(struct forwarder *forwarder, const char *leader, bool reache
   uint64_t now_ms = io_loop_now_ms(forwarder->loop);
   forwarder->spools.now_ms = now_ms;
   if (forwarder->bytes == 0) return;
+  bool has_waiting = false;
   for (struct target *target = forwarder->targets; target < forwarder->targets + MEMBERS_MAX; target++) {
     if (target->inflight == 0) continue;
     if (!reaches_leader) end_optional(target);
     if (!target->is_replaced) target->replaced_ms = now_ms;
     if (leader != NULL) target->is_replaced = strcmp(leader, target->at.id) != 0;
+    if (target->is_replaced) refuse_waiting(forwarder, target);
+    start_waiting(forwarder, target);
+    has_waiting |= !list_empty(&target->uploads.waiting);
     if (!target->is_replaced && forwarder->spooling_links == 0) continue;
     io_timer_arm(forwarder->timer, REVIEW_MS);
     for (struct link *link = target->links; link < target->links + FORWARDER_LINKS; link++) {
@@ -308,6 +359,7 @@ void forwarder_turn(struct forwarder *forwarder, const char *leader, bool reache
       if (target->is_replaced) leave_replaced(forwarder, target, link);
     }
   }
+  if (has_waiting) io_timer_arm(forwarder->timer, UPLOAD_POLL_MS);
 }
 
 /* ---- requests ---- */
@@ -333,13 +385,20 @@ static uint32_t least_loaded(const struct target *target, struct places places, 
 
 /* Chooses the link for a write. A link answers in order, so a write waits for all earlier ones on it. Each pair of a
  * client and a route may use only its own random half of the links (shuffle sharding), and takes the one with the
- * lowest load. So a flood of costly writes leaves links for other clients, and for the renewals of the same one. */
-static uint32_t choose_place(const struct target *target, const struct forward_origin *origin, uint64_t now_ms) {
+ * lowest load. So a flood of costly writes leaves links for other clients, and for the renewals of the same one. A
+ * large write can wait for seconds on a slow link, so small writes avoid it, and have a few links to themselves. */
+static uint32_t choose_place(const struct target *target, const struct forward_request *request, uint64_t now_ms) {
+  const struct forward_origin *origin = &request->origin;
   struct places places = places_of[FORWARD_WRITE];
   if (now_ms < target->reads_until_ms) places.first = places_of[FORWARD_LONG_READ].end;
   uint8_t pair[8];
   le_store(le_store(pair, origin->client, 4), origin->route, 4);
-  return least_loaded(target, places, hash64_of(bytes_make(pair, sizeof pair), 0));
+  uint64_t allowed = hash64_of(bytes_make(pair, sizeof pair), 0);
+  const uint64_t reserved = UINT64_MAX << (FORWARDER_LINKS - SMALL_WRITE_LINKS);
+  if (upload_is_large(request)) return least_loaded(target, places, allowed & ~reserved);
+  for (uint32_t place = places.first; place < places.end; place++)
+    if (target->links[place].large_writes > 0) allowed &= ~(UINT64_C(1) << place);
+  return least_loaded(target, places, allowed | reserved);
 }
 
 /* Returns the target for a member. If the member has none yet, reuses a target that has no requests in flight. Returns
@@ -354,6 +413,7 @@ static struct target *find_target(struct forwarder *forwarder, const struct node
   if (unused == NULL) return NULL;
   disconnect(unused);
   unused->at = *at;
+  uploads_init(&unused->uploads, unused->uploads.timeout_ms);
   return unused;
 }
 
@@ -377,8 +437,7 @@ static struct link *find_link(struct forwarder *forwarder, struct target *target
   if (request->is_optional) target->reads_until_ms = now_ms + READS_KEEP_LINKS_MS;
   bool is_write = kind == FORWARD_WRITE;
   uint64_t allowed = request->is_optional ? UINT64_MAX : 0; /* the few other reads share the first link */
-  if (is_write && !keeps_link(sender, target, &request->origin))
-    sender->place = choose_place(target, &request->origin, now_ms);
+  if (is_write && !keeps_link(sender, target, &request->origin)) sender->place = choose_place(target, request, now_ms);
   struct link *link = &target->links[is_write ? sender->place : least_loaded(target, places_of[kind], allowed)];
   if (request->to == NULL) target->has_led = true;
   if (link->client != NULL) return link;
@@ -403,49 +462,121 @@ static void refuse(struct forward_receiver *receiver, enum err_code code, const 
   receiver->done(receiver, &(struct forward_outcome){.failure = code, .why = why});
 }
 
-void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct forward_request *request,
-                    struct forward_receiver *receiver) {
-  const struct config *config = forwarder->config;
-  struct http_client_usage *usage = request->origin.usage;
-  struct target *target = find_target(forwarder, to);
-  struct sender *sender = find_sender(forwarder, &request->origin);
-  enum forward_kind kind = request->kind;
-  if (request->is_optional && io_loop_now_ms(forwarder->loop) < sender->long_until_ms) kind = FORWARD_LONG_READ;
-  struct link *link = target != NULL ? find_link(forwarder, target, request, kind, sender) : NULL;
-  size_t requests = link != NULL ? http_client_requests(link->client) : 0;
+static size_t bytes_of_request(const struct forward_request *request) {
+  return request->target.len + request->headers.len + request->body.len;
+}
+
+/* Refuses a request, and returns false, if it exceeds a limit. `requests` are in flight on its connection. */
+static bool admit(const struct forwarder *forwarder, const struct forward_request *request, size_t requests,
+                  struct forward_receiver *receiver) {
+  const struct http_client_usage *usage = request->origin.usage;
   if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, forwarder->bytes_max) ||
       exceeds_share(usage->forwarded_requests, requests, LINK_REQUESTS_MAX)) {
     refuse(receiver, ERR_TOO_MANY_REQUESTS,
            "your token or address has too many forwarded requests in flight; nothing was done, try again later");
-    return;
+    return false;
   }
-  if (link == NULL || requests == LINK_REQUESTS_MAX || !has_memory_for(forwarder, request->body.len)) {
-    refuse(receiver, ERR_OVERLOADED, "too many forwarded requests are in flight; nothing was done, try again");
-    return;
-  }
+  if (requests < LINK_REQUESTS_MAX && has_memory_for(forwarder, request->body.len)) return true;
+  refuse(receiver, ERR_OVERLOADED, too_many_requests);
+  return false;
+}
+
+/* Counts a request that waits or is in flight. */
+static void count_request(struct forwarder *forwarder, struct target *target, const struct forward_request *request) {
+  target->inflight++;
+  request->origin.usage->forwarded_requests++;
+  request->origin.usage->forwarded_bytes += bytes_of_request(request);
+  forwarder->bytes += bytes_of_request(request);
+}
+
+static void send_now(struct forwarder *forwarder, struct target *target, const struct forward_request *request,
+                     struct forward_receiver *receiver) {
+  const struct config *config = forwarder->config;
+  struct sender *sender = find_sender(forwarder, &request->origin);
+  enum forward_kind kind = request->kind;
+  if (request->is_optional && io_loop_now_ms(forwarder->loop) < sender->long_until_ms) kind = FORWARD_LONG_READ;
+  struct link *link = find_link(forwarder, target, request, kind, sender);
+  if (!admit(forwarder, request, http_client_requests(link->client), receiver)) return;
   struct forwarded *forwarded = xmalloc(sizeof *forwarded);
   *forwarded = (struct forwarded){.forwarder = forwarder,
                                   .target = target,
                                   .link = link,
-                                  .usage = usage,
+                                  .usage = request->origin.usage,
                                   .receiver = receiver,
                                   .sender = sender,
                                   .kind = kind,
-                                  .bytes = request->target.len + request->headers.len + request->body.len,
+                                  .bytes = bytes_of_request(request),
                                   .sent_ms = io_loop_now_ms(forwarder->loop),
                                   .sender_id = sender_id(&request->origin),
                                   .is_for_leader = request->to == NULL,
                                   .is_optional = request->is_optional,
                                   .is_repeatable = request->is_repeatable,
-                                  .takes_spool = request->takes_spool};
+                                  .takes_spool = request->takes_spool,
+                                  .is_large = upload_is_large(request)};
   uint64_t timeout_ms = config->request_timeout_ms + TIMEOUT_MARGIN_MS + request->body.len / LINK_BYTES_PER_MS_MIN;
   CHECK(http_client_send(link->client, request->method, request->target, request->headers, request->body, timeout_ms,
                          on_response, forwarded) == STATUS_OK);
   list_push_back(&link->requests, &forwarded->item);
   if (forwarded->is_for_leader) target->is_replaced = false;
-  target->inflight++;
   if (kind == FORWARD_WRITE) sender->inflight++;
-  usage->forwarded_requests++;
-  usage->forwarded_bytes += forwarded->bytes;
-  forwarder->bytes += forwarded->bytes;
+  count_request(forwarder, target, request);
+  if (!forwarded->is_large) return;
+  link->large_writes++;
+  link->backlog_bytes += request->body.len;
+  target->uploads.backlog_bytes += request->body.len;
+}
+
+void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct forward_request *request,
+                    struct forward_receiver *receiver) {
+  struct target *target = find_target(forwarder, to);
+  struct sender *sender = find_sender(forwarder, &request->origin);
+  if (target == NULL) {
+    refuse(receiver, ERR_OVERLOADED, too_many_requests);
+    return;
+  }
+  bool must_wait = request->kind == FORWARD_WRITE && request->origin.is_ordered && sender->waiting > 0;
+  if (upload_is_large(request)) {
+    measure_uploads(forwarder, target);
+    must_wait |= uploads_are_congested(&target->uploads);
+  }
+  if (!must_wait) {
+    send_now(forwarder, target, request, receiver);
+  } else if (admit(forwarder, request, 0, receiver)) {
+    uploads_add(&target->uploads, request, receiver, io_loop_now_ms(forwarder->loop));
+    if (request->to == NULL) target->is_replaced = false;
+    sender->waiting++;
+    count_request(forwarder, target, request);
+  }
+}
+
+/* ---- writes that wait for a slow link ---- */
+
+/* Returns owned. */
+static struct upload *take_waiting(struct forwarder *forwarder, struct target *target) {
+  struct upload *upload = uploads_take(&target->uploads);
+  find_sender(forwarder, &upload->request.origin)->waiting--;
+  uncount_request(forwarder, target, upload->request.origin.usage, bytes_of_request(&upload->request));
+  return upload;
+}
+
+static void refuse_waiting(struct forwarder *forwarder, struct target *target) {
+  while (!list_empty(&target->uploads.waiting)) {
+    struct upload *upload = take_waiting(forwarder, target);
+    refuse(upload->receiver, ERR_NO_LEADER, "the leader has changed; nothing was done, try again");
+    free(upload);
+  }
+}
+
+static void start_waiting(struct forwarder *forwarder, struct target *target) {
+  if (target->uploads.backlog_bytes > 0) measure_uploads(forwarder, target);
+  enum upload_turn turn;
+  while ((turn = uploads_next(&target->uploads, io_loop_now_ms(forwarder->loop))) != UPLOAD_WAITS) {
+    struct upload *upload = take_waiting(forwarder, target);
+    if (turn == UPLOAD_STARTS)
+      send_now(forwarder, target, &upload->request, upload->receiver);
+    else
+      refuse(upload->receiver, ERR_OVERLOADED,
+             "writes arrive faster than the link to the leader can carry them; nothing was done, try again later");
+    free(upload);
+  }
 }

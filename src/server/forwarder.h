@@ -3,6 +3,9 @@
  * The node opens up to FORWARDER_LINKS connections to each member. The writes that one HTTP/1.1 connection has in
  * flight use the same connection to the member, so they take effect in order. This module never sends a request twice.
  *
+ * A large write waits while the link to the member is congested (server/uploads.h). Small writes of other clients pass
+ * it, on connections without large ones.
+ *
  * A large response passes through a spool. If the spools fill up, its link pauses until the client has read more. The
  * rest of the response then waits at the member, as it would for a client of its own. */
 #ifndef KV_SERVER_FORWARDER_H

@@ -131,8 +131,8 @@ static void write_raft(const struct raft_node *node, struct buffer *out) {
   metrics_counter(out, "kvserver_raft_leader_changes_total", "Leader changes that this node has noticed.",
                   raft->leader_changes);
   metrics_counter(out, "kvserver_raft_proposals_total", "Writes that this node accepted as leader.", raft->proposals);
-  metrics_counter(out, "kvserver_raft_proposals_held_total", "Writes that had to wait until earlier ones were applied.",
-                  raft->proposals_held);
+  metrics_counter(out, "kvserver_raft_proposals_held_total",
+                  "Writes that had to wait until earlier ones were replicated or applied.", raft->proposals_held);
   metrics_counter(out, "kvserver_raft_applied_total", "Entries applied since the process started.", raft->applied);
   write_refused(raft, out);
   metrics_gauge(out, "kvserver_raft_writes_waiting", "Writes that wait for their result.",

@@ -198,7 +198,7 @@ describe("a proposal", function()
   it("is refused while 128 MB of entries are uncommitted, even if the clients that sent them have timed out #long",
   function()
     n:__close()
-    n = nodes.new(3, { message_bytes_max = 1 << 22 })
+    n = nodes.new(1) -- with followers, large writes would wait for the links
     n:elect(1)
     local large = put("k", ("v"):rep(8000)) -- a larger write would be held back
     local function fill()
@@ -214,7 +214,7 @@ describe("a proposal", function()
       n:advance(1, 40)
       n:turn(1) -- the clients time out
     end
-    n.down[2], n.down[3] = true, true
+    n.hung[1] = true
     local count, why = fill() -- proposes as many commands as the node accepts in one turn
     turn()
     count = count + fill()
@@ -225,15 +225,18 @@ describe("a proposal", function()
     turn()
     assert.equal(0, fill())
     assert.equal("leader", n[1]:status().role)
-    n.down[2] = nil
+    n.hung[1] = nil
     n:heartbeat(1)
     assert.equal(n[1]:status().last_index, n[1]:status().commit_index)
     assert.is_truthy(n[1]:propose(large))
   end)
 
   it("is held back while 32 MB wait to be applied, and is refused while 128 MB wait #long", function()
+    n:__close()
+    n = nodes.new(1) -- with followers, large writes would wait for the links
+    n:elect(1)
     local large, waits, last_index = put("k", ("v"):rep(1 << 20)), {}, n[1]:status().last_index
-    n.down[2], n.down[3] = true, true
+    n.hung[1] = true
     repeat
       local wait = n[1]:propose(large, n.clock[1] + 30)
       waits[#waits + 1] = wait

@@ -64,6 +64,10 @@ void held_writes_add(struct held_writes *held, struct raft_wait *wait, struct by
   wait->held = write;
 }
 
+bool held_writes_has_origin(const struct held_writes *held, const struct raft_wait *wait) {
+  return find_origin(held, wait).count > 0;
+}
+
 const struct held_write *held_writes_first(const struct held_writes *held) {
   struct kvmap_cursor cursor;
   struct bytes key, stored;

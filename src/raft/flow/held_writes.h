@@ -1,5 +1,6 @@
-/* The writes that a leader holds back, because its log has too much pending work (raft/flow/pending_work.h). A held
- * write is not in the log, so it can still be refused, and writes of other clients can overtake it.
+/* The writes that a leader holds back, because its log has too much pending work (raft/flow/pending_work.h), or
+ * because its links are slow (raft/flow/links.h). A held write is not in the log, so it can still be refused, and writes
+ * of other clients can overtake it.
  *
  * The order is that of weighted fair queueing (Demers, Keshav and Shenker, "Analysis and Simulation of a Fair Queueing
  * Algorithm", 1989). Imagine that the node worked on the writes of all origins (raft_wait.origin) at the same time and
@@ -35,6 +36,8 @@ void held_writes_deinit(struct held_writes *held); /* remove all writes first */
 void held_writes_add(struct held_writes *held, struct raft_wait *wait, struct bytes command, uint64_t work);
 /* Returns the write whose turn it is, borrowed; NULL if no write is held. */
 const struct held_write *held_writes_first(const struct held_writes *held);
+/* Returns whether a write with the same origin as `wait` is held. */
+bool held_writes_has_origin(const struct held_writes *held, const struct raft_wait *wait);
 /* Removes a held write, and clears wait->held. */
 void held_writes_remove(struct held_writes *held, struct raft_wait *wait);
 

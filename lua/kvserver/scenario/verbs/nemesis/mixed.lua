@@ -34,7 +34,7 @@ function M.over_connections(net)
   local loss <const> = net.loss or 0
   return {
     delay_us = net.delay_us, jitter_us = net.jitter_us, tail = loss + (1 - loss) * (net.tail or 0),
-    tail_us = net.tail_us or RETRANSMIT_US,
+    tail_us = net.tail_us or RETRANSMIT_US, bandwidth = net.bandwidth,
   }
 end
 

@@ -1,0 +1,283 @@
+-- Tests links with a limited bandwidth, and the writes that wait for them (src/base/link_meter.h). Sizes and rates
+-- are 25 times smaller than with values of 1 MB on a link of 20 Mbit/s.
+local consul = require "spec.support.consul"
+local http = require "spec.support.http"
+local sim = require "kvserver.sim"
+local sim_worlds = require "spec.support.sim_worlds"
+
+local BANDWIDTH <const>, LARGE <const> = 100000, ("v"):rep(40000) -- a large value takes 0.4 s
+local TIMEOUT_MS <const> = 5000
+
+local c
+
+local function start(election_ms)
+  c = consul.cluster {
+    nodes = 3, byte_ns = 0, snapshot_threshold = 0, link_backlog_bytes = 4096, message_bytes_max = 40000,
+    segment_bytes = 1 << 20,
+    options = { request_timeout_ms = TIMEOUT_MS, forward_writes = true, election_ms = election_ms or "600-1200" },
+  }
+end
+
+local function limit_links(bandwidth, delay_ms)
+  c.world:net { bandwidth = bandwidth, delay_us = (delay_ms or 30) * 1000, jitter_us = 0 }
+end
+
+local function put(key, value, options)
+  return c:send(("PUT /kv/%s?raw"):format(key), value, options)
+end
+
+-- Starts large writes together. Returns the functions that give their responses.
+local function burst(count, options)
+  local outcomes <const> = {}
+  for i = 1, count do
+    outcomes[i] = put("large" .. i, LARGE, options)
+    c:run(1)
+  end
+  return outcomes
+end
+
+-- Returns how many writes of a burst have got each status. Checks that exactly the successful ones were applied.
+local function count_statuses(outcomes)
+  local counts <const> = {}
+  for _, outcome in ipairs(outcomes) do c:await(outcome) end
+  for i, outcome in ipairs(outcomes) do
+    local response <const> = outcome()
+    counts[response.status] = (counts[response.status] or 0) + 1
+    assert.equal(response.status == 200, c:ask(("GET /kv/large%d?raw"):format(i)).status == 200)
+    if response.status == 503 then assert.matches('"overloaded".*writes arrive faster than', response.body) end
+  end
+  return counts
+end
+
+local function ms_of_put(value, options)
+  local response <const>, ms <const> = c:await(put("k", value, options))
+  assert.equal(200, response.status)
+  return ms
+end
+
+-- Pipelines writes of one key on one connection. Returns the statuses, and the value that remains.
+local function pipeline(node, values)
+  local stream <close>, received, statuses = c.world:connect(node), "", {}
+  for _, value in ipairs(values) do stream:write(http.request("PUT /kv/order?raw", value)) end
+  for _ = 1, 100 do
+    c:run(100)
+    received = received .. stream:read()
+    if select(2, received:gsub("HTTP/1.1 ", "")) == #values then break end
+  end
+  for status in received:gmatch "HTTP/1.1 (%d+)" do statuses[#statuses + 1] = tonumber(status) end
+  return statuses, c:ask("GET /kv/order?raw").body
+end
+
+for _, connections in ipairs { true, false } do
+  it(("a link with a bandwidth takes its time, %s connections"):format(connections and "with" or "without"), function()
+    local world <close> = sim.world { nodes = 3, connections = connections, byte_ns = 0 }
+    local leader <const> = sim_worlds.await_start(world)
+    world:net { bandwidth = BANDWIDTH, delay_us = 30000, jitter_us = 0 }
+    local start_ms <const> = world:now()
+    assert.is_true(sim_worlds.ask(world, leader, { op = "put", key = "k", value = LARGE }).ok)
+    assert.is_near(400 + 60 + 25, world:now() - start_ms, 25) -- heartbeats share the link
+  end)
+end
+
+describe("a simulated link with a bandwidth", function()
+  after_each(function() c:__close() end)
+
+  it("lets heartbeats pass a message that takes longer than all timeouts, and sends that message once", function()
+    start()
+    local term <const> = c.world:status(c.leader).term
+    local sent <const> = c.world:entry_bytes(c.leader, c.follower)
+    limit_links(BANDWIDTH // 10)
+    put("k", LARGE:rep(2))
+    c:run(20000)
+    assert.equal(term, c.world:status(c.follower).term)
+    assert.equal(c.world:status(c.leader).last_index, c.world:status(c.follower).last_applied)
+    assert.is_near(2 * #LARGE, c.world:entry_bytes(c.leader, c.follower) - sent, 100)
+  end)
+
+  it("transmits nothing during a cut, and everything at once when the limit ends", function()
+    start()
+    limit_links(BANDWIDTH)
+    local index <const> = c.world:status(c.follower).last_index
+    put("k", LARGE)
+    c:run(100)
+    c.world:cut(c.leader, c.follower)
+    c:run(450)
+    c.world:reconnect(c.leader, c.follower)
+    c:run(100)
+    assert.equal(index, c.world:status(c.follower).last_index)
+    c.world:net {}
+    c:run(5)
+    assert.equal(index + 1, c.world:status(c.follower).last_index)
+  end)
+end)
+
+describe("a leader with slow links", function()
+  before_each(function()
+    start()
+    limit_links(BANDWIDTH)
+  end)
+  after_each(function() c:__close() end)
+
+  it("serves a burst that the links can carry within the timeout", function()
+    assert.same({ [200] = 10 }, count_statuses(burst(10)))
+  end)
+
+  it("refuses the excess of a larger burst without applying it, and serves the next burst", function()
+    local counts <const> = count_statuses(burst(32))
+    assert.is_true(counts[200] >= 10, counts[200])
+    assert.equal(32, counts[200] + counts[503])
+    assert.same({ [200] = 10 }, count_statuses(burst(10)))
+  end)
+
+  it("forgets that the links were fast", function()
+    limit_links(nil, 1)
+    assert.same({ [200] = 32 }, count_statuses(burst(32)))
+    c:run(3000)
+    limit_links(BANDWIDTH)
+    burst(32)
+    assert.is_true(ms_of_put "small" < 1000)
+  end)
+
+  it("lets a small write of another connection pass, at the leader and through a follower", function()
+    burst(32)
+    burst(32, { node = c.follower })
+    for _, node in ipairs { c.leader, c.follower } do
+      assert.is_true(ms_of_put(("s"):rep(1024), { node = node }) < 1400)
+    end
+  end)
+
+  it("keeps the order of the writes of one connection", function()
+    burst(4)
+    assert.same({ { 200, 200, 200 }, "last" }, { pipeline(c.leader, { LARGE, LARGE, "last" }) })
+  end)
+
+  it("serves a very large write before the smaller ones that arrive later", function()
+    burst(2)
+    local very_large <const> = put("very", LARGE:rep(3))
+    c:run(10)
+    local later <const> = put("later", ("v"):rep(3000))
+    local function index_of(outcome) return tonumber(c:await(outcome).headers["x-raft-index"]) end
+    assert.is_true(index_of(very_large) < index_of(later))
+  end)
+
+  it("applies each asynchronous write that it has answered with 202", function()
+    local outcomes <const> = {}
+    for i = 1, 16 do outcomes[i] = c:send(("PUT /kv/async%d?raw&mode=async"):format(i), LARGE) end
+    for _, outcome in ipairs(outcomes) do assert.equal(202, c:await(outcome).status) end
+    c:run(2000)
+    for i = 1, 16 do assert.equal(200, c:ask(("GET /kv/async%d?raw"):format(i)).status) end
+  end)
+end)
+
+describe("a burst of large writes", function()
+  after_each(function() c:__close() end)
+
+  it("is not refused because disks are slow", function()
+    start()
+    for node = 1, 3 do c.world:sync_latency(node, 500) end
+    assert.same({ [200] = 16 }, count_statuses(burst(16)))
+  end)
+
+  it("is not refused because a round trip is longer than an election timeout", function()
+    start "300-600"
+    for delay_ms = 50, 350, 50 do
+      limit_links(nil, delay_ms)
+      c:run(500)
+    end
+    local outcomes <const> = {}
+    for i = 1, 50 do
+      outcomes[i] = put("large" .. i, LARGE)
+      c:run(100)
+    end
+    assert.is_true(ms_of_put(LARGE) < 800)
+    assert.same({ [200] = 50 }, count_statuses(outcomes))
+  end)
+
+  it("is not slowed down by a minority with a slow link", function()
+    start()
+    c.world:net({ bandwidth = BANDWIDTH }, c.leader, c.follower)
+    local start_ms <const> = c.world:now()
+    assert.same({ [200] = 32 }, count_statuses(burst(32)))
+    assert.is_true(c.world:now() - start_ms < 500)
+  end)
+end)
+
+describe("a follower with a slow link to the leader", function()
+  local at
+
+  -- The limit applies to each connection, so seven uploads run side by side before further ones wait.
+  local function limit_uploads(ms_per_write)
+    c.world:node_bandwidth(c.leader, #LARGE // ms_per_write)
+  end
+
+  before_each(function()
+    start()
+    at = { node = c.follower }
+  end)
+  after_each(function() c:__close() end)
+
+  it("forwards a burst that the link can carry within the timeout", function()
+    limit_uploads(400)
+    assert.same({ [200] = 32 }, count_statuses(burst(32, at)))
+  end)
+
+  it("refuses the excess of a larger burst without applying it, and lets a small write pass", function()
+    limit_uploads(4000)
+    local outcomes <const> = burst(32, at)
+    assert.is_true(ms_of_put("small", at) < 200)
+    local counts <const> = count_statuses(outcomes)
+    assert.is_true(counts[200] >= 7 and counts[503] > 0)
+    assert.equal(32, counts[200] + counts[503])
+  end)
+
+  it("keeps the order of the writes of one connection", function()
+    limit_uploads(1000)
+    burst(8, at)
+    assert.same({ { 200, 200 }, "last" }, { pipeline(c.follower, { LARGE, "last" }) })
+  end)
+
+  it("gives up the waiting writes when another member leads, and applies none of them", function()
+    limit_uploads(4000)
+    local last <const> = burst(10, at)[10]
+    assert.is_true(c.world:transfer(c.leader, 6 - c.leader - c.follower))
+    local response <const>, ms <const> = c:await(last)
+    assert.same({ 503, "no_leader" }, { response.status, response.json.err_code })
+    assert.is_true(ms < 200)
+    assert.equal(404, c:ask("GET /kv/large10", nil, at).status)
+  end)
+end)
+
+describe("a leader that stops", function()
+  after_each(function() c:__close() end)
+
+  local function place_far_away(node)
+    c.world:net({ delay_us = 20000 }, c.leader, node)
+    c.world:net({ delay_us = 20000 }, node, c.leader)
+    c:run(1000)
+  end
+
+  local function successor()
+    c.world:stop(c.leader)
+    c:run(300)
+    return (c.world:leader())
+  end
+
+  it("hands over to the nearest voter, whichever has replied last", function()
+    for phase_ms = 0, 40, 20 do
+      start()
+      local near <const> = 6 - c.leader - c.follower
+      place_far_away(c.follower)
+      c:run(phase_ms)
+      assert.equal(near, successor())
+      c:__close()
+    end
+  end)
+
+  it("hands over to a distant voter if the near one has missed heartbeats", function()
+    start()
+    place_far_away(c.follower)
+    c.world:pause(6 - c.leader - c.follower)
+    c:run(150)
+    assert.equal(c.follower, successor())
+  end)
+end)

@@ -1,0 +1,57 @@
+#include "base/link_meter.h"
+
+enum {
+  MEASURED_MS_MAX = 8000, /* at this duration, the measurement is halved, so that older deliveries count less */
+  MEASURED_DIVISOR = 4,   /* a rate is known after this fraction of a timeout; TCP is slower at first */
+  MARGIN_DIVISOR = 8      /* a prediction can be too short by this fraction */
+};
+
+/* The first delivery only starts the clock, because nobody knows when the link began to carry those bytes. */
+static void measure_rate(struct link_meter *meter, struct link_sample sample) {
+  if (!sample.is_saturated) {
+    meter->delivered_ms = 0;
+    if (sample.now_ms - meter->saturated_ms >= sample.horizon_ms) meter->measured_bytes = meter->measured_ms = 0;
+    return;
+  }
+  meter->saturated_ms = sample.now_ms;
+  if (sample.delivered_bytes == 0) return;
+  if (meter->measured_ms >= MEASURED_MS_MAX) {
+    meter->measured_bytes /= 2;
+    meter->measured_ms /= 2;
+  }
+  if (meter->delivered_ms != 0) {
+    meter->measured_bytes += sample.delivered_bytes;
+    meter->measured_ms += sample.now_ms - meter->delivered_ms;
+  }
+  meter->delivered_ms = sample.now_ms;
+}
+
+void link_meter_update(struct link_meter *meter, struct link_sample sample) {
+  const uint64_t passed_ms = sample.is_blocked ? 0 : sample.now_ms - meter->updated_ms;
+  if (passed_ms >= sample.horizon_ms)
+    meter->recent_bytes = 0;
+  else
+    meter->recent_bytes -= meter->recent_bytes * passed_ms / sample.horizon_ms;
+  meter->recent_bytes += sample.delivered_bytes;
+  meter->updated_ms = sample.now_ms;
+  measure_rate(meter, sample);
+}
+
+bool link_meter_has_room(const struct link_meter *meter, uint64_t backlog_bytes) {
+  return backlog_bytes <= LINK_BACKLOG_BYTES || backlog_bytes <= meter->recent_bytes;
+}
+
+bool link_meter_knows_rate(const struct link_meter *meter, uint64_t timeout_ms) {
+  const uint64_t needed_ms = timeout_ms < MEASURED_MS_MAX ? timeout_ms : MEASURED_MS_MAX;
+  return meter->measured_bytes > 0 && meter->measured_ms >= needed_ms / MEASURED_DIVISOR;
+}
+
+/* If the link cannot carry all waiting writes within a timeout, some must be refused. Serving each at its last moment
+ * would make all of them slow, and many late. So a write then gets only half of its timeout. */
+bool link_meter_refuses(const struct link_meter *meter, struct link_write write) {
+  if (!link_meter_knows_rate(meter, write.timeout_ms)) return false;
+  const uint64_t own_ms = write.ahead_bytes * meter->measured_ms / meter->measured_bytes;
+  const uint64_t all_ms = (write.ahead_bytes + write.behind_bytes) * meter->measured_ms / meter->measured_bytes;
+  const uint64_t allowed_ms = all_ms > write.timeout_ms ? write.timeout_ms / 2 : write.timeout_ms;
+  return write.waited_ms + own_ms + own_ms / MARGIN_DIVISOR > allowed_ms;
+}
