@@ -45,7 +45,7 @@ describe("make install", function()
     assert.same({ "bin/kvserver", "lib/systemd/system/kvserver.service",
       "share/bash-completion/completions/kvctl", "share/bash-completion/completions/kvserver",
       "share/doc/kvserver/backup-hooks.lua", "share/doc/kvserver/cluster.lua",
-      "share/man/man1/kvctl.1", "share/man/man1/kvserver.1",
+      "share/doc/kvserver/leader-hooks.lua", "share/man/man1/kvctl.1", "share/man/man1/kvserver.1",
     }, main_files())
     assert.equal("kvserver", require("luv").fs_readlink(home.path .. PREFIX .. "/bin/kvctl"))
   end)
