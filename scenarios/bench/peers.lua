@@ -144,6 +144,14 @@ function Server:timed_start(count, value_bytes)
   return seconds
 end
 
+--- Returns a durable server whose processes the caller starts, and adds to its field `processes`.
+-- @tparam string name "kvserver" or "etcd"
+-- @return a server without `url`; its `check` does not notice elections
+function M.without_processes(name)
+  if name == "etcd" then note_version("etcd", M.ETCD, "--version") end
+  return new_server(name, {}, true)
+end
+
 -- Calls `start`, and closes the server if the call fails.
 local function started(self, start)
   local ok <const>, why <const> = pcall(start)

@@ -11,10 +11,14 @@
 --   unit               the unit of `own` and `peer`
 --   own                the series of kvserver
 --   peer, peer_name    the series that `own` is compared with, and its name; both are optional
+--   limit              the series of the physical limit, in the same unit; optional
 --   at_least, at_most  the goal: for the ratio if the row has a peer, otherwise for `own`; both are optional
 --   cpu_us             the series of the servers' CPU time per call, and `peer_cpu_us` that of the peer; both optional
 --   broken             the reason why the run gave no result; such a row has no series
 local M = {}
+
+--- Stands in a series for a round that was given up at its time limit. It ranks above every number, and has no ratio.
+M.NOT_DONE = math.huge
 
 --- Returns the median, the lowest and the highest number of a list.
 -- @tparam {number,...} numbers
@@ -30,13 +34,13 @@ end
 --- Divides each round by the round of the same number, because the speed of a machine changes from minute to minute.
 -- @tparam ?{number,...} own
 -- @tparam ?{number,...} other
--- @treturn ?{number,...} nil if a series is missing or empty, or if a divisor is 0
+-- @treturn ?{number,...} nil if a series is missing or empty, if a divisor is 0, or if a round was not done
 function M.ratios(own, other)
   if not (own and own[1] and other and other[1]) then return nil end
   assert(#own == #other, "two series with different numbers of rounds cannot be compared")
   local ratios <const> = {}
   for round, value in ipairs(own) do
-    if other[round] == 0 then return nil end
+    if other[round] == 0 or math.max(value, other[round]) == M.NOT_DONE then return nil end
     ratios[round] = value / other[round]
   end
   return ratios
@@ -66,6 +70,7 @@ end
 -- @tparam number number
 -- @treturn string
 function M.number(number)
+  if number == M.NOT_DONE then return "not done" end
   local size <const> = math.abs(number)
   local text <const> = (size >= 99.95 and "%.0f" or size >= 9.995 and "%.1f" or "%.2f"):format(number)
   local sign <const>, whole <const>, fraction <const> = text:match "^(%-?)(%d+)(.*)$"
@@ -80,8 +85,9 @@ end
 local function summary(series, unit)
   if not series or not series[1] then return series and series.absent or "" end
   local median <const>, lowest <const>, highest <const> = M.median(series)
-  if lowest == highest then return with_unit(M.number(median), unit) end
-  return ("%s (%s to %s)"):format(with_unit(M.number(median), unit), M.number(lowest), M.number(highest))
+  local text <const> = median == M.NOT_DONE and M.number(median) or with_unit(M.number(median), unit)
+  if lowest == highest then return text end
+  return ("%s (%s to %s)"):format(text, M.number(lowest), M.number(highest))
 end
 
 --- Compares a row with its goal.
@@ -124,6 +130,7 @@ local function cells_of(row, is_summary)
   local cells <const> = {
     figure = row.figure, kvserver = summary(row.own, row.unit), ["CPU per call"] = row.cpu_us and cpu_cell(row),
     ["compared with"] = row.peer and row.peer_name .. ": " .. summary(row.peer, row.unit) or "",
+    ["physical limit"] = row.limit and summary(row.limit, row.unit),
   }
   if is_summary then
     cells.factor, cells.result = summary(factors(row), "x"), row.broken and M.verdict(row)
@@ -140,11 +147,12 @@ local function cells_of(row, is_summary)
 end
 
 local HEADINGS <const> = {
-  "figure", "kvserver", "compared with", "ratio", "factor", "CPU per call", "goal", "result", "before",
-  "ratio before", "kvserver to before",
+  "figure", "kvserver", "compared with", "physical limit", "ratio", "factor", "CPU per call", "goal", "result",
+  "before", "ratio before", "kvserver to before",
 }
 
---- Writes the table as Markdown. The columns about CPU time and another build appear only if a row has such a series.
+--- Writes the table as Markdown. The columns about the limit, CPU time and another build appear only if a row has
+-- such a series.
 -- @tparam {table,...} rows
 -- @tparam[opt] boolean is_summary true: the form for the manual, with factors instead of ratios and goals
 -- @treturn string

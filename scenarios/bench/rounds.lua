@@ -21,6 +21,7 @@ Bench.__index = Bench
 -- @tparam number settings.scale the factor for all numbers of keys
 -- @tparam {table,...} settings.builds this build of kvserver, and optionally another one; each is {name =, program =}
 -- @tparam boolean settings.is_summary true: contestants and rows with `detail = true` are left out
+-- @tparam table settings.given the command line, for the options of single benchmarks
 -- @tparam function settings.why_absent the name of a program -> nil if it can be used, otherwise the reason
 -- @tparam function settings.on_row is called after each new row, with the list of all rows
 -- @tparam function settings.log gets lines about the progress
@@ -106,14 +107,14 @@ end
 
 --- Adds a row to the table.
 -- @tparam table row {FIGURE, UNIT, SERIES, [PEER_NAME, PEER_SERIES,] at_least =, at_most =, cpu_us =, peer_cpu_us =,
--- detail =}
+-- limit =, detail =}
 -- @treturn ?table the row in the form of results.lua, unless it is left out
 function Bench:row(row)
   if self.is_summary and row.detail then return nil end
   assert(row[3] and (row[5] or not row[4]), "a series is missing for: " .. row[1])
   return add(self, {
     figure = row[1], unit = row[2], own = row[3], peer_name = row[4], peer = row[5], at_least = row.at_least,
-    at_most = row.at_most, cpu_us = row.cpu_us, peer_cpu_us = row.peer_cpu_us,
+    at_most = row.at_most, cpu_us = row.cpu_us, peer_cpu_us = row.peer_cpu_us, limit = row.limit,
   })
 end
 

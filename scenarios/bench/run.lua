@@ -16,7 +16,7 @@ local uv = require "luv"
 local BENCHMARKS <const> = {
   "workloads", "etcd_benchmark", "sick", "failover", "followers", "durable", "http", "restart", "members", "sizing",
   "cluster", "leases", "watch", "crowd", "catchup", "report", "tls", "streams", "consul", "transfer", "simulator",
-  "search",
+  "search", "network",
 }
 local SETS <const> = {
   main = { "durable", "restart", "members", "sizing" },
@@ -26,10 +26,22 @@ local SETS <const> = {
 }
 local USAGE <const> = "kvserver --script scenarios/bench/run.lua [OPTIONS]"
 
-local function parse_scale(text)
-  local scale <const> = tonumber(text)
-  if scale and scale > 0 and scale <= 100 then return scale end
-  return nil, "a number above 0, and at most 100"
+local function positive_number(max)
+  return function(text)
+    local number <const> = tonumber(text)
+    if number and number > 0 and number <= max then return number end
+    return nil, "a number above 0, and at most " .. max
+  end
+end
+
+local function parse_rates(text)
+  local rates <const> = {}
+  for item in (text .. ","):gmatch "(.-)," do
+    local rate <const>, expected <const> = positive_number(100)(item)
+    if not rate then return nil, "rates with commas, each " .. expected end
+    rates[#rates + 1] = rate
+  end
+  return rates
 end
 
 local function parse_program(text)
@@ -54,11 +66,23 @@ local OPTIONS <const> = {
       .. "main stands for durable, restart, members and sizing. scenarios/bench/NAME.lua describes each of these:\n"
       .. list_benchmarks() },
   { flag = "--before", argument = "PROGRAM", parse = parse_program,
-    help = "Another build of kvserver, which takes part in summary, main, sick, followers, search and simulator" },
+    help = "Another build of kvserver, which takes part in summary, main, sick, followers, search, simulator "
+      .. "and network" },
   { flag = "--rounds", argument = "N", parse = options.integer(1, 100), help = "Number of rounds (default: 5)" },
   { flag = "--seconds", argument = "N", parse = options.integer(1, 60),
     help = "Duration of a round that measures a rate (default: 2)" },
-  { flag = "--scale", argument = "FACTOR", parse = parse_scale, help = "Multiplies the numbers of keys (default: 1)" },
+  { flag = "--scale", argument = "FACTOR", parse = positive_number(100),
+    help = "Multiplies the numbers of keys (default: 1)" },
+  { flag = "--join-mbit", argument = "RATE,...", parse = parse_rates, is_list = true,
+    help = "network: the rates of a joining member's link, in Mbit/s (default: 5)" },
+  { flag = "--join-mb", argument = "SIZE", parse = positive_number(1000),
+    help = "network: the data of a joining member, in MB (default: what TCP carries in about 30 s)" },
+  { flag = "--link-loss", argument = "PERCENT", parse = positive_number(10),
+    help = "network: the share of the packets that are lost in each direction (default: none)" },
+  { flag = "--link-queue-ms", argument = "N", parse = options.integer(1, 10000),
+    help = "network: the longest wait of a packet for a link with a limited rate (default: 1000 in network_join, "
+      .. "60 in network_flood)" },
+  { flag = "--link-tls", help = "network: members and clients use TLS" },
   { flag = "--no-peers", help = "Do not run nginx, etcd, Consul and Redis" },
   { flag = "--output", argument = "PATH",
     help = "Write the table to PATH.md, and all rounds to PATH.json (default: build/bench)" },
@@ -102,7 +126,7 @@ end
 local selected <const>, start_ns <const> = select_parts(), uv.hrtime()
 local b <const> = rounds.new {
   count = given.rounds or 5, seconds = given.seconds or 2, scale = given.scale or 1,
-  is_summary = given.only == "summary",
+  is_summary = given.only == "summary", given = given,
   builds = { { name = "own", program = process.self() }, given.before and { name = "before", program = given.before } },
   why_absent = function(program)
     if given.no_peers then return "left out by --no-peers" end
@@ -124,13 +148,19 @@ end
 
 function b.on_row(rows)
   local raw <const> = json.array {}
-  local function list(series) return series and json.array(table.move(series, 1, #series, 1, {})) end
+  local function list(series)
+    if not series then return nil end
+    local items <const> = json.array {}
+    for i, number in ipairs(series) do items[i] = number == results.NOT_DONE and "not done" or number end
+    return items
+  end
   for i, row in ipairs(rows) do
     raw[i] = {
       part = row.part, figure = row.figure, unit = row.unit, result = results.verdict(row), peer_name = row.peer_name,
       own = list(row.own), own_before = list(row.own and row.own.before), peer = list(row.peer),
       peer_before = list(row.peer and row.peer.before), cpu_us = list(row.cpu_us),
       cpu_us_before = list(row.cpu_us and row.cpu_us.before), peer_cpu_us = list(row.peer_cpu_us),
+      limit = list(row.limit),
     }
   end
   replace(output .. ".md", text_of(rows))

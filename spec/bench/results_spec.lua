@@ -61,6 +61,23 @@ describe("the table of the benchmarks", function()
     assert.is_nil(results.mean_factor(rows))
   end)
 
+  it("has a column for the physical limit, if a row has one", function()
+    local rows <const> = { { figure = "Put", unit = "ms", own = { 61 }, limit = { 60 } }, { figure = "other" } }
+    assert.equal("| figure | kvserver | compared with | physical limit | factor |\n|---|---|---|---|---|\n"
+      .. "| Put | 61.0 ms |  | 60.0 ms |  |\n| other |  |  |  |  |\n", results.markdown(rows, true))
+  end)
+
+  it("shows rounds that were not done as the slowest, and has no ratio for them", function()
+    local never <const> = results.NOT_DONE
+    local function line(own, peer)
+      return line_of { figure = "join", unit = "s", own = own, peer_name = "etcd", peer = peer }
+    end
+    assert.equal("| join | not done | etcd: 30.0 s |  |  |  |", line({ never }, { 30 }))
+    assert.equal("| join | 30.0 s | etcd: not done |  |  |  |", line({ 30 }, { never }))
+    assert.equal("| join | 40.0 s (30.0 to not done) | etcd: not done (50.0 to not done) |  |  |  |",
+      line({ 30, never, 40 }, { never, never, 50 }))
+  end)
+
   it("shows a broken run in the summary, too", function()
     assert.matches("BROKEN: no leader", results.markdown({ { figure = "put", broken = "no leader" } }, true))
   end)
