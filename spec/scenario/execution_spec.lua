@@ -286,7 +286,7 @@ describe("a cluster outside of a scenario", function()
     assert.equal("ok", c:client():put("k", "v").outcome)
     local before <const> = kv.now()
     kv.sleep "10s"
-    assert.equal(before + 10000, kv.now())
+    assert.is_near(before + 10000, kv.now(), 1e-6) -- the clock has whole microseconds, which floats round
     assert.equal(leader, c:wait_leader())
   end)
 end)

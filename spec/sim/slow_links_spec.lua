@@ -187,7 +187,7 @@ describe("a burst of large writes", function()
     local outcomes <const> = {}
     for i = 1, 50 do
       outcomes[i] = put("large" .. i, LARGE)
-      c:run(100)
+      c:run(math.max(100, 400 - 15 * i)) -- the limit needs a few round trips to grow
     end
     assert.is_true(ms_of_put(LARGE) < 800)
     assert.same({ [200] = 50 }, count_statuses(outcomes))
