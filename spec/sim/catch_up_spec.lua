@@ -167,10 +167,14 @@ describe("a member with a network delay of 40 ms", function()
 
   it("catches up after the clients stop, if it was too slow to catch up while they wrote #long", function()
     local world <close>, leader, far = busy_world(1, { install_window = 512, catch_up_bytes = 0 })
-    run(world, 5000)
+    local first_index <const> = world:status(leader).last_index
+    -- The log grows during each transfer, and is cut when the leader gives that transfer up.
+    run(world, 5000, function()
+      local status <const> = world:status(leader)
+      assert.is_true(status.last_index - status.first_index < 1500)
+    end)
+    assert.is_true(world:status(leader).last_index - first_index > 5000)
     assert.equal(0, world:stats().snapshots.installed)
-    local status <const> = world:status(leader)
-    assert.is_true(status.last_index - status.first_index < 600)
     world:stop_load()
     assert.is_true(run(world, 10000, function()
       return world:status(far).last_applied == world:status(leader).last_applied
