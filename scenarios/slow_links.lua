@@ -127,8 +127,8 @@ kv.scenario("leases and small writes survive an overload of the links", options 
   assert.is_true(#refused > 0, "the links were not overloaded")
   assert.equal("held", holder:get("lock").value)
   assert.same({ leader, term }, { c:leader() })
-  local stored <const> = {}
-  for key in leader:http("GET", "/kv?prefix=large-&keys_only=true&limit=10000").body:gmatch '"(large%-[%d-]+)"' do stored[key] = true end
+  local listing <const>, stored <const> = leader:http("GET", "/kv?prefix=large-&keys_only=true&limit=10000").body, {}
+  for key in listing:gmatch '"(large%-[%d-]+)"' do stored[key] = true end
   assert.is_not_nil(next(stored))
   for _, key in ipairs(refused) do expect(not stored[key], "overload", "%s was refused, but is stored", key) end
 end)
