@@ -3,7 +3,9 @@
 enum {
   MEASURED_MS_MAX = 8000, /* at this duration, the measurement is halved, so that older deliveries count less */
   MEASURED_DIVISOR = 4,   /* a rate is known after this fraction of a timeout; TCP is slower at first */
-  MARGIN_DIVISOR = 8      /* a prediction can be too short by this fraction */
+  SATURATED_DIVISOR = 8,  /* of LINK_BACKLOG_BYTES, for which a very slow link would need seconds */
+  MARGIN_DIVISOR = 8,     /* a prediction can be too short by this fraction */
+  RESERVE_DIVISOR = 32 /* this fraction of a timeout is left for the disks, and for acknowledgements that come late */
 };
 
 /* The first delivery only starts the clock, because nobody knows when the link began to carry those bytes. */
@@ -38,7 +40,8 @@ void link_meter_update(struct link_meter *meter, struct link_sample sample) {
 }
 
 bool link_meter_has_room(const struct link_meter *meter, uint64_t backlog_bytes) {
-  return backlog_bytes <= LINK_BACKLOG_BYTES || backlog_bytes <= meter->recent_bytes;
+  const uint64_t least_bytes = LINK_BACKLOG_BYTES / (meter->measured_bytes > 0 ? SATURATED_DIVISOR : 1);
+  return backlog_bytes <= least_bytes || backlog_bytes <= meter->recent_bytes;
 }
 
 bool link_meter_knows_rate(const struct link_meter *meter, uint64_t timeout_ms) {
@@ -53,5 +56,5 @@ bool link_meter_refuses(const struct link_meter *meter, struct link_write write)
   const uint64_t own_ms = write.ahead_bytes * meter->measured_ms / meter->measured_bytes;
   const uint64_t all_ms = (write.ahead_bytes + write.behind_bytes) * meter->measured_ms / meter->measured_bytes;
   const uint64_t allowed_ms = all_ms > write.timeout_ms ? write.timeout_ms / 2 : write.timeout_ms;
-  return write.waited_ms + own_ms + own_ms / MARGIN_DIVISOR > allowed_ms;
+  return write.waited_ms + own_ms + own_ms / MARGIN_DIVISOR + write.timeout_ms / RESERVE_DIVISOR > allowed_ms;
 }

@@ -16,7 +16,7 @@
 
 #include "base/thresholds.h"
 
-/* A link always has room for a write while its backlog is at most this size. */
+/* A link that was not saturated lately has room for a write while its backlog is at most this size. */
 #define LINK_BACKLOG_BYTES threshold(THRESHOLD_LINK_BACKLOG_BYTES)
 
 /* A write of at most this size never waits for a link. It fits a value of 1 KiB, with its key and in base64. */

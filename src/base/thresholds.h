@@ -39,7 +39,7 @@
   ROW(OUTPUT_BYTES_MAX, 1 << 22, 1 << 10, 1 << 17)                                                                     \
   /* The pieces in which a spare segment is filled with zeros. */                                                      \
   ROW(SPARE_PIECE_BYTES, 1 << 18, 1 << 9, 1 << 14)                                                                     \
-  /* The backlog that any link may have before large writes wait for it (base/link_meter.h). */                        \
+  /* The backlog that an idle link may get before large writes wait for it (base/link_meter.h). */                     \
   ROW(LINK_BACKLOG_BYTES, 1 << 17, 1 << 8, 1 << 16)
 
 #define THRESHOLD_NAME(name, production, least, most) THRESHOLD_##name,

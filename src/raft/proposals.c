@@ -249,14 +249,7 @@ static const struct held_write *next_held(const struct proposals *proposals) {
 /* Returns whether a held write is refused, because the links would not deliver it in time. */
 static bool is_too_late(const struct proposals *proposals, const struct held_write *write) {
   if (!proposals->links_are_bottleneck || write->command_bytes <= LINK_SMALL_WRITE_BYTES) return false;
-  const uint64_t backlog_bytes = links_backlog_bytes(&proposals->links) + proposals->entries.len;
-  const uint64_t deadline_ms = write->wait->deadline_ms;
-  return link_meter_refuses(
-      &proposals->links.meter,
-      (struct link_write){.ahead_bytes = backlog_bytes + write->command_bytes,
-                          .behind_bytes = proposals->held.bytes - write->command_bytes,
-                          .waited_ms = proposals->context->now_ms - write->since_ms,
-                          .timeout_ms = deadline_ms > write->since_ms ? deadline_ms - write->since_ms : 0});
+  return links_refuse(&proposals->links, proposals->entries.len, write, proposals->held.bytes - write->command_bytes);
 }
 
 bool proposals_can_release(const struct proposals *proposals) {

@@ -1,12 +1,21 @@
 #include "raft/flow/links.h"
 
+static uint64_t min_u64(uint64_t a, uint64_t b) {
+  return a < b ? a : b;
+}
+
+/* Returns a - b, but at least 0. */
+static uint64_t excess(uint64_t a, uint64_t b) {
+  return a > b ? a - b : 0;
+}
+
 static uint64_t term_with_links(const struct raft_context *context) {
   const struct raft *core = &context->core;
   if (context->failed || !raft_leads(core) || raft_can_decide(core, raft_own_bit(core))) return 0;
   return core->hard_state.term;
 }
 
-uint64_t links_backlog_bytes(const struct links *links) {
+static uint64_t backlog_bytes(const struct links *links) {
   const struct raft_context *context = links->context;
   if (links->term == 0 || links->term != context->core.hard_state.term) return 0;
   return raft_context_log_bytes(context, links->received_index + 1, context->core.last_index);
@@ -31,12 +40,27 @@ void links_update(struct links *links, bool has_waiting) {
   } else { /* if all sent entries have arrived, the others wait for a window that a disk keeps full */
     sample.is_blocked = delivery.sent_index == delivery.received_index && delivery.sent_index < core->last_index;
   }
-  if (links_backlog_bytes(links) <= LINK_BACKLOG_BYTES) links->round_trip_ms = delivery.round_trip_ms;
+  if (backlog_bytes(links) <= LINK_BACKLOG_BYTES) links->round_trip_ms = delivery.round_trip_ms;
   /* A longer backlog could fill the queue of a router, and delay heartbeats until a follower starts an election. */
   sample.horizon_ms = context->options.election_min_ms + links->round_trip_ms;
   link_meter_update(&links->meter, sample);
 }
 
 bool links_have_room(const struct links *links, uint64_t queued_bytes) {
-  return links->term == 0 || link_meter_has_room(&links->meter, links_backlog_bytes(links) + queued_bytes);
+  return links->term == 0 || link_meter_has_room(&links->meter, backlog_bytes(links) + queued_bytes);
+}
+
+bool links_refuse(const struct links *links, uint64_t queued_bytes, const struct held_write *write,
+                  uint64_t behind_bytes) {
+  const struct raft_context *context = links->context;
+  const uint64_t earlier_bytes = backlog_bytes(links) + queued_bytes;
+  /* A follower takes a message as a whole, so the write also waits for the later ones that will share its message. */
+  const uint64_t room_bytes = min_u64(excess(links->meter.recent_bytes, earlier_bytes),
+                                      excess(context->options.message_bytes_max, write->command_bytes));
+  const uint64_t sharing_bytes = min_u64(behind_bytes, room_bytes);
+  return link_meter_refuses(&links->meter,
+                            (struct link_write){.ahead_bytes = earlier_bytes + write->command_bytes + sharing_bytes,
+                                                .behind_bytes = behind_bytes - sharing_bytes,
+                                                .waited_ms = context->now_ms - write->since_ms,
+                                                .timeout_ms = excess(write->wait->deadline_ms, write->since_ms)});
 }

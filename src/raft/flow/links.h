@@ -8,6 +8,7 @@
 
 #include "base/link_meter.h"
 #include "raft/base/context.h"
+#include "raft/flow/held_writes.h"
 
 struct links {
   const struct raft_context *context;
@@ -19,9 +20,10 @@ struct links {
 
 /* Call this in each turn. `has_waiting`: writes have waited for the links since the last call. */
 void links_update(struct links *links, bool has_waiting);
-/* Returns the size of the backlog in the log. */
-uint64_t links_backlog_bytes(const struct links *links);
 /* Returns whether a large write may follow the log and `queued_bytes` of further commands. */
 bool links_have_room(const struct links *links, uint64_t queued_bytes);
+/* Returns whether such a write would be late. `behind_bytes` is the size of the other held writes. */
+bool links_refuse(const struct links *links, uint64_t queued_bytes, const struct held_write *write,
+                  uint64_t behind_bytes);
 
 #endif
