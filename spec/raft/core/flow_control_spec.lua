@@ -36,6 +36,18 @@ describe("a leader", function()
     assert.equal(1030, c:state(1).confirmed_round)
   end)
 
+  it("sends no new entries to a peer whose heartbeats have failed, until the peer replies", function()
+    local c <const> = cluster.new()
+    c:elect(1)
+    c:step(1, { type = "peer_down", peer = 2, lane = "control" })
+    c:propose(1, 3)
+    local messages <const> = c:take { to = 2 }
+    assert.equal(0, count_entries(messages))
+    c:give(messages[1])
+    c:deliver()
+    assert.same(c:log(1), c:log(2))
+  end)
+
   for lane, resent in pairs { control = 0, snapshot = 0, entries = 3 } do
     it(("resends %d of 3 entries in flight if the lane `%s` fails"):format(resent, lane), function()
       local c <const> = cluster.new()

@@ -91,6 +91,23 @@ describe("a commit", function()
     assert.is_true(n[1]:deadline() > n.clock[1] + 2)
   end)
 
+  it("leaves no timer behind if the follower must first get earlier entries again", function()
+    n:__close()
+    n = nodes.new(3, { message_bytes_max = 1 })
+    n:elect(1)
+    local function loses_entries(message) return message.to == 3 and message.entries_count > 0 end
+    local function commit_without_follower()
+      n[1]:propose(PUT)
+      n:settle(loses_entries)
+    end
+    for _ = 1, 2 do commit_without_follower() end
+    n[1]:peer_down(3)
+    n:settle(loses_entries)
+    n:advance(1, 2)
+    n:settle(loses_entries)
+    assert.is_true(n[1]:deadline() > n.clock[1])
+  end)
+
   it("follows the entries to a distant follower, without waiting for its acknowledgement", function()
     local on_the_way <const> = {}
     local function delay(message)

@@ -215,6 +215,17 @@ describe("a link between two Raft nodes", function()
     end)
   end
 
+  it("reports a failure that follows a success in the same backoff period", function()
+    local forbidden <const> = "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
+    local empty <const> = "HTTP/1.1 204 No Content\r\n\r\n"
+    local fake <close> = fake_server.start(function(connection, input)
+      if requests_in(input) == 3 then connection:write(forbidden .. empty .. forbidden) end
+    end)
+    local a <close> = rpc.serve("n1", { n2 = fake.port })
+    for _ = 1, 3 do a:send(rpc.messages.vote) end
+    for _ = 1, 2 do assert.equal(2, rpc.take(a).down) end
+  end)
+
   it("keeps the connection if the peer sends a response without a Raft message", function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() })
