@@ -231,6 +231,19 @@ describe("a proposal", function()
     assert.is_truthy(n[1]:propose(large))
   end)
 
+  it("is refused while 128 MB of small entries are durable, but not committed #long", function()
+    local small <const>, accepted = put("k", ("v"):rep(2000)), 0 -- a larger write would wait for the links
+    n.down[2], n.down[3] = true, true
+    for _ = 1, 4 do
+      while n[1]:propose(small, n.clock[1] + 30) do accepted = accepted + 1 end
+      n:turn(1)
+      n:advance(1, 40)
+      n:turn(1) -- the clients time out
+    end
+    assert.is_true(accepted > 60000 and accepted < 67000, accepted)
+    assert.same({ nil, "overloaded" }, { n[1]:propose(small) })
+  end)
+
   it("is held back while 32 MB wait to be applied, and is refused while 128 MB wait #long", function()
     n:__close()
     n = nodes.new(1) -- with followers, large writes would wait for the links
