@@ -160,6 +160,22 @@ describe("a leader with slow links", function()
     assert.is_true(index_of(very_large) < index_of(later))
   end)
 
+  it("serves a large write while small ones keep the links busy", function()
+    local small <const>, outcomes <const> = ("s"):rep(1000), {}
+    local function run_writers(ms) -- each of their writes takes about two seconds
+      for _ = 1, ms // 20 do
+        for i = 1, 200 do
+          if not outcomes[i] or outcomes[i]() then outcomes[i] = put("small" .. i, small) end
+        end
+        c:run(20)
+      end
+    end
+    run_writers(1000)
+    local large <const> = put("large", small:rep(4))
+    run_writers(4000)
+    assert.equal(200, (large() or {}).status)
+  end)
+
   it("applies each asynchronous write that it has answered with 202", function()
     local outcomes <const> = {}
     for i = 1, 16 do outcomes[i] = c:send(("PUT /kv/async%d?raw&mode=async"):format(i), LARGE) end
