@@ -183,11 +183,16 @@ void reads_confirm(struct reads *reads) {
 
 /* ---- follower ---- */
 
+static uint64_t next_request_ms(const struct reads *reads) {
+  return raft_next_round_ms(reads->request_id - reads->replied_id, reads->request_ms, reads->freshness->round_trip_ms);
+}
+
 static void ask_leader(struct reads *reads) {
   const struct raft_context *context = reads->context;
   const struct member *leader = members_find_number(&context->members, context->core.leader);
   if (leader == NULL) return; /* this node is new, and does not know the leader's address yet */
   freshness_ask(reads->freshness, leader, ++reads->request_id);
+  reads->request_ms = context->now_ms;
   for (struct list *link = reads->unsent.next; link != &reads->unsent; link = link->next)
     if (raft_wait_of(link)->request_id == 0) raft_wait_of(link)->request_id = reads->request_id;
   list_move_all(&reads->unsent, &reads->sent);
@@ -231,10 +236,14 @@ void reads_start(struct reads *reads) {
     list_move_all(&reads->sent, &reads->unsent);
     reads->retry_ms = UINT64_MAX;
   }
-  if (list_empty(&reads->unsent) || context->core.leader == RAFT_NONE) return;
-  /* With a full window, new reads wait for a reply or for the retry, and then share one request. */
-  bool is_window_full = reads->retry_ms != UINT64_MAX && reads->request_id - reads->replied_id >= RAFT_ROUNDS_MAX;
-  if (!is_window_full) ask_leader(reads);
+  bool is_due = context->now_ms >= next_request_ms(reads);
+  if (!list_empty(&reads->unsent) && context->core.leader != RAFT_NONE && is_due) ask_leader(reads);
+}
+
+uint64_t reads_deadline_ms(const struct reads *reads) {
+  const uint64_t request_ms = next_request_ms(reads);
+  const bool waits = !list_empty(&reads->unsent) && request_ms > reads->context->now_ms;
+  return waits && request_ms < reads->retry_ms ? request_ms : reads->retry_ms;
 }
 
 static void refuse_remote(struct reads *reads, struct list *remote) {

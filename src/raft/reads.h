@@ -23,6 +23,7 @@ struct reads {
   struct list ready;                    /* struct raft_wait: reads whose index is applied */
 
   uint64_t request_id; /* follower: id of the newest read request to the leader */
+  uint64_t request_ms; /* follower: when it was sent */
   uint64_t replied_id; /* follower: id of the newest request with a reply, or from before a change of the leader */
   uint64_t retry_ms;   /* follower: when to ask the leader again; UINT64_MAX: no reply is expected */
 
@@ -41,6 +42,8 @@ void reads_receive_request(struct reads *reads, const struct raft_message *messa
 void reads_receive_reply(struct reads *reads, const struct raft_message *message);
 /* Begins one round, or sends one request to the leader, for all new reads together. */
 void reads_start(struct reads *reads);
+/* Returns when reads_start must be called again; UINT64_MAX: never. */
+uint64_t reads_deadline_ms(const struct reads *reads);
 /* Handles the reads whose round is confirmed:
  * - Reads of this node begin to wait until their read index is applied.
  * - Requests of followers get a reply. */

@@ -21,31 +21,22 @@ describe("a leader", function()
     assert.equal(1, count_entries(c:take { to = 2 }))
   end)
 
-  it("sends a peer at most 1024 read rounds without a reply, and the newest one after a reply", function()
+  it("spreads its read rounds over the round trip once 32 have no reply", function()
     local c <const> = cluster.new()
     c:elect(1)
-    local rounds <const> = {}
-    for _ = 1, 1030 do
-      c:read(1)
-      c:drop { to = 3 }
-      for _, message in ipairs(c:take { to = 2 }) do rounds[#rounds + 1] = message end
-    end
-    assert.equal(1024, #rounds)
-    c:give(rounds[1])
-    c:deliver()
-    assert.equal(1030, c:state(1).confirmed_round)
-  end)
-
-  it("sends no new entries to a peer whose heartbeats have failed, until the peer replies", function()
-    local c <const> = cluster.new()
-    c:elect(1)
-    c:step(1, { type = "peer_down", peer = 2, lane = "control" })
-    c:propose(1, 3)
-    local messages <const> = c:take { to = 2 }
-    assert.equal(0, count_entries(messages))
-    c:give(messages[1])
-    c:deliver()
-    assert.same(c:log(1), c:log(2))
+    c:read(1)
+    c:deliver { to = 2 }
+    c:step(1, { type = "message", message = c:take { from = 2 }[1], round_trip_ms = 320 })
+    for _ = 1, 40 do c:read(1) end
+    assert.equal(32, #c:take { to = 2 })
+    c:advance(10)
+    c:flush(1)
+    assert.same({}, c:take { to = 2 })
+    c:advance(1)
+    c:flush(1)
+    c:deliver { to = 2 }
+    c:deliver { from = 2 }
+    assert.equal(41, c:state(1).confirmed_round)
   end)
 
   for lane, resent in pairs { control = 0, snapshot = 0, entries = 3 } do

@@ -39,8 +39,7 @@ enum {
   RAFT_INFLIGHT_MAX = 64, /* maximum number of unacknowledged non-empty AppendEntries per peer */
   /* Maximum number of non-empty AppendEntries per peer in one flush. The next flush sends more. */
   RAFT_BATCHES_MAX = 4,
-  /* Maximum number of unanswered read rounds per peer, and of a follower's unanswered requests for a read index. */
-  RAFT_ROUNDS_MAX = 1024,
+  RAFT_ROUNDS_PER_TRIP = 32, /* see raft_next_round_ms */
   RAFT_COMMIT_NOTICE_MS = 2, /* how long a new commit index waits for entries that would carry it to a peer */
   /* Maximum number of messages in one output: per peer, RAFT_BATCHES_MAX messages with entries and one without. */
   RAFT_MESSAGES_MAX = (RAFT_BATCHES_MAX + 1) * MEMBERS_MAX
@@ -237,6 +236,7 @@ struct raft_peer {
   uint64_t contact_ms;  /* time of the last reply in this term; moved forward after a pause of this node */
   uint64_t acked_round; /* the newest read round to which the peer has replied */
   uint64_t sent_round;  /* the newest read round that was sent to the peer */
+  uint64_t round_ms;    /* when it was sent */
   uint64_t probe_round; /* round of the newest probe; refusals from earlier rounds are ignored */
 
   uint64_t told_index; /* the commit index that the peer has once the sent messages have arrived */
@@ -343,6 +343,13 @@ struct raft_delivery {
   uint64_t round_trip_ms;  /* a majority replies within this time */
 };
 struct raft_delivery raft_delivery(const struct raft *raft);
+/* Returns when the next read round, or a follower's next request for a read index, may be sent. The previous one was sent
+ * at `sent_ms`. One message serves any number of reads, and a message for each would fill a slow link. So beyond
+ * RAFT_ROUNDS_PER_TRIP unanswered ones, they are spread over the round trip. A fixed limit would stop them instead, and
+ * double the latency. */
+static inline uint64_t raft_next_round_ms(uint64_t unanswered, uint64_t sent_ms, uint64_t round_trip_ms) {
+  return unanswered < RAFT_ROUNDS_PER_TRIP ? 0 : sent_ms + round_trip_ms / RAFT_ROUNDS_PER_TRIP + 1;
+}
 /* Returns when the owner must step RAFT_EVENT_FLUSH, even if nothing else happens; UINT64_MAX: never. */
 uint64_t raft_flush_deadline_ms(const struct raft *raft);
 /* Returns whether the voters that can connect to this leader are a majority, with the leader itself. */

@@ -72,17 +72,25 @@ static struct raft_append *send_append(struct raft *raft, uint8_t position, uint
   return &message->as.append;
 }
 
+/* Returns when a peer should get the newest read round; UINT64_MAX if it has got it. */
+static uint64_t next_round_ms(const struct raft *raft, const struct raft_peer *peer) {
+  if (raft->round <= peer->sent_round) return UINT64_MAX;
+  const uint64_t unanswered = peer->sent_round - raft_min(peer->acked_round, peer->sent_round);
+  return raft_next_round_ms(unanswered, peer->round_ms, peer->round_trip_ms);
+}
+
 /* Sends a heartbeat, a read round or a probe, if one is due. This message never contains entries, so that the peer can
- * reply without waiting for entries to be synced. A peer with too many unanswered rounds gets only heartbeats. */
+ * reply without waiting for entries to be synced. */
 static void send_control(struct raft *raft, uint8_t position, struct raft_output *out) {
   struct raft_peer *peer = &raft->peers[position];
-  bool takes_round = raft->round > peer->sent_round && peer->sent_round < peer->acked_round + RAFT_ROUNDS_MAX;
+  bool takes_round = raft->now_ms >= next_round_ms(raft, peer);
   if (!peer->heartbeat_due && !takes_round) return;
   uint64_t prev = peer->next_index - 1;
   if (peer->state == RAFT_PEER_REPLICATE) prev = peer->match_index >= raft_base_index(raft) ? peer->match_index : 0;
   if (send_append(raft, position, prev, prev, out) == NULL) return;
   peer->heartbeat_due = false;
   peer->sent_round = raft->round;
+  peer->round_ms = raft->now_ms;
 }
 
 /* The window limits the messages in flight and their bytes, because one entry can be far larger than message_bytes_max.
@@ -177,6 +185,8 @@ uint64_t raft_flush_deadline_ms(const struct raft *raft) {
   uint64_t deadline_ms = UINT64_MAX;
   for (uint8_t i = 0; i < raft->members.count && raft->role == RAFT_LEADER; i++) {
     const struct raft_peer *peer = &raft->peers[i];
+    if (raft_is_self(raft, i)) continue;
+    deadline_ms = raft_min(deadline_ms, next_round_ms(raft, peer));
     if (peer->state == RAFT_PEER_REPLICATE && peer->notice_ms != 0)
       deadline_ms = raft_min(deadline_ms, peer->notice_ms);
   }
