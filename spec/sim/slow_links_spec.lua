@@ -129,6 +129,29 @@ describe("a leader with slow links", function()
     assert.same({ [200] = 10 }, count_statuses(burst(10)))
   end)
 
+  it("gives each write half of its timeout under a lasting overload", function()
+    local outcomes <const>, sent_ms <const>, slowest_ms = {}, {}, 0
+    for step = 1, 120 do
+      for i = 1, 32 do
+        local response <const> = outcomes[i] and outcomes[i]()
+        if response and response.status == 200 and step > 90 then
+          slowest_ms = math.max(slowest_ms, c.world:now() - sent_ms[i])
+        end
+        if response or not outcomes[i] then outcomes[i], sent_ms[i] = put("large" .. i, LARGE), c.world:now() end
+      end
+      c:run(100)
+    end
+    assert.is_true(slowest_ms > 0 and slowest_ms < 0.7 * TIMEOUT_MS, slowest_ms)
+  end)
+
+  it("serves a burst if the links speed up during it", function()
+    limit_links(BANDWIDTH // 2)
+    local outcomes <const> = burst(36)
+    c:run(2500)
+    limit_links(8 * BANDWIDTH)
+    assert.same({ [200] = 36 }, count_statuses(outcomes))
+  end)
+
   it("forgets that the links were fast", function()
     limit_links(nil, 1)
     assert.same({ [200] = 32 }, count_statuses(burst(32)))
@@ -250,6 +273,17 @@ describe("a follower with a slow link to the leader", function()
     limit_uploads(1000)
     burst(8, at)
     assert.same({ { 200, 200 }, "last" }, { pipeline(c.follower, { LARGE, "last" }) })
+  end)
+
+  it("lets the small writes of all other connections pass, however many writes wait", function()
+    limit_uploads(4000)
+    burst(8, at)
+    for i = 1, 200 do put("medium" .. i, LARGE:sub(1, 3000), at) end
+    c:run(50)
+    local start_ms <const>, outcomes <const> = c.world:now(), {}
+    for i = 1, 100 do outcomes[i] = put("small" .. i, "s", at) end
+    for _, outcome in ipairs(outcomes) do assert.equal(200, c:await(outcome).status) end
+    assert.is_true(c.world:now() - start_ms < 1000)
   end)
 
   it("gives up the waiting writes when another member leads, and applies none of them", function()

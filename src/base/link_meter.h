@@ -25,7 +25,10 @@ enum { LINK_SMALL_WRITE_BYTES = 2048 };
 struct link_meter {
   uint64_t updated_ms;
   uint64_t recent_bytes; /* the delivered bytes; they decay exponentially, within about link_sample.horizon_ms */
-  uint64_t saturated_ms; /* when the link was last saturated */
+  uint64_t horizon_ms;
+  uint64_t pause_ms; /* the longest time between two deliveries of the saturated link; it decays in the same way */
+  uint64_t measured_since_ms; /* when the measurement began */
+  uint64_t saturated_ms;      /* when the link was last saturated */
   uint64_t delivered_ms; /* when the saturated link last delivered bytes; 0: it has not, since it became saturated */
   uint64_t measured_bytes, measured_ms; /* their ratio is the rate of the saturated link */
 };
@@ -50,6 +53,8 @@ void link_meter_update(struct link_meter *meter, struct link_sample sample);
 bool link_meter_has_room(const struct link_meter *meter, uint64_t backlog_bytes);
 /* Returns whether the rate is known well enough for writes with this timeout. */
 bool link_meter_knows_rate(const struct link_meter *meter, uint64_t timeout_ms);
+/* Returns how long the link needs for these bytes; 0 if it has no measured rate. */
+uint64_t link_meter_duration_ms(const struct link_meter *meter, uint64_t bytes);
 /* Returns whether a write should be refused, because it would only keep the link from writes that can succeed. */
 bool link_meter_refuses(const struct link_meter *meter, struct link_write write);
 

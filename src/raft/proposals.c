@@ -149,6 +149,7 @@ static bool takes_work(const struct proposals *proposals, uint64_t limit) {
 
 static void enqueue(struct proposals *proposals, struct bytes command, struct raft_wait *wait) {
   log_entry_encode(&proposals->entries, 0, command);
+  if (command.len > LINK_SMALL_WRITE_BYTES) proposals->queued_large_bytes += command.len;
   proposals->lease_clock->has_writer = true;
   proposals->leases_max += command_leases_max(command);
   proposals->queued_work += work_of(proposals, command, PENDING_WORK_MAX);
@@ -157,13 +158,13 @@ static void enqueue(struct proposals *proposals, struct bytes command, struct ra
 }
 
 static bool links_take(const struct proposals *proposals, size_t command_bytes) {
-  return command_bytes <= LINK_SMALL_WRITE_BYTES || links_have_room(&proposals->links, proposals->entries.len);
+  return command_bytes <= LINK_SMALL_WRITE_BYTES || links_have_room(&proposals->links, proposals->queued_large_bytes);
 }
 
 static void find_bottleneck(struct proposals *proposals) {
   if (!takes_work(proposals, PENDING_WORK_MAX) || proposals->awaits_results)
     proposals->links_are_bottleneck = false;
-  else if (!links_have_room(&proposals->links, proposals->entries.len))
+  else if (!links_have_room(&proposals->links, proposals->queued_large_bytes))
     proposals->links_are_bottleneck = true;
 }
 
@@ -300,6 +301,7 @@ static void drop_queued(struct proposals *proposals, uint32_t count, size_t byte
   buffer_shrink(&proposals->entries, 1 << 20);
   proposals->leases_max = 0;
   proposals->queued_work = 0;
+  proposals->queued_large_bytes = 0;
 }
 
 /* Removes the commands for which no write waits from the queue. */
@@ -402,7 +404,10 @@ bool proposals_append(struct proposals *proposals) {
     list_remove(&wait->link);
     list_push_back(&proposals->appended, &wait->link);
   }
-  if (count == proposals->queued_count) pending_work_add(proposals->pending, proposals->queued_work);
+  if (count == proposals->queued_count) {
+    pending_work_add(proposals->pending, proposals->queued_work);
+    links_add_large(&proposals->links, proposals->queued_large_bytes);
+  }
   drop_queued(proposals, count, bytes);
   proposals->last_write_index = first + count - 1;
   proposals->last_write_ms = context->now_ms;

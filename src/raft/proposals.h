@@ -13,8 +13,8 @@
  * only the results of earlier writes can show whether the store has room for them (raft/flow/capacity.h).
  *
  * Large writes are also held back while the links to a majority have a backlog (raft/flow/links.h). Small writes of
- * other origins pass them. The large ones leave in the order of their arrival, so each is complete no later than if it
- * had waited in the log. One that would miss its deadline ends with STATUS_OVERLOADED. */
+ * other origins pass them. The large ones leave in the order of their arrival, as they would in the log, so a very
+ * large one does not wait for ever. One that would miss its deadline ends with STATUS_OVERLOADED. */
 #ifndef KV_RAFT_PROPOSALS_H
 #define KV_RAFT_PROPOSALS_H
 
@@ -54,10 +54,11 @@ struct proposals {
   struct list queued;    /* struct raft_wait: the queued writes, except cancelled ones; sorted by queue_number */
   struct buffer entries; /* the queued commands, including cancelled ones, encoded as log entries */
   uint32_t queued_count;
-  uint64_t queued_first; /* queue_number of the first command */
-  bool has_ended;        /* `entries` contains the command of a write that has ended */
-  uint64_t leases_max;   /* sum of command_leases_max for the commands since the queue was last empty */
-  uint64_t queued_work;  /* the same for kvsm_command_work */
+  uint64_t queued_first;       /* queue_number of the first command */
+  bool has_ended;              /* `entries` contains the command of a write that has ended */
+  uint64_t leases_max;         /* sum of command_leases_max for the commands since the queue was last empty */
+  uint64_t queued_work;        /* the same for kvsm_command_work */
+  uint64_t queued_large_bytes; /* the same for the size of the large commands */
   struct lease_clock *lease_clock;
 
   struct list appended;  /* struct raft_wait, sorted by index: writes whose entries are in the log */

@@ -15,7 +15,7 @@ enum {
   WHY_BYTES_MAX = 256,
   LINK_REQUESTS_MAX = 1024,   /* maximum number of requests in flight on one connection to a member */
   LINK_BUSY_REQUESTS = 64,    /* fewer writes stay on one link, where they share system calls */
-  SENDERS = 4096,             /* size of the table of senders */
+  SENDERS = 4096,             /* size of the tables of senders */
   READS_KEEP_LINKS_MS = 1000, /* after a read that this node has passed on */
   REVIEW_MS = 25,             /* longest time between two turns while a link pauses, or leads to a replaced leader */
   UPLOAD_POLL_MS = 2,         /* the same while writes wait; no event reports that bytes were acknowledged */
@@ -34,12 +34,14 @@ static const struct places {
 
 static const char too_many_requests[] = "too many forwarded requests are in flight; nothing was done, try again";
 
-/* The client connections with the same hash. While they have writes in flight, further ones take the same link. */
+/* A client connection, or in HTTP/2 a connection and a route, while it has writes that wait or are in flight. Further
+ * writes follow these. Strangers must not share a sender: a renewal would then wait behind their large writes. */
 struct sender {
+  struct sender *next; /* in its bucket of forwarder.senders */
+  uint64_t id;
   uint32_t inflight;
-  uint32_t waiting;       /* their writes in target.uploads; further ones must not pass these */
-  uint32_t place;         /* position in target.links */
-  uint64_t long_until_ms; /* until then, their reads of one key count as long reads */
+  uint32_t waiting; /* in target.uploads */
+  uint32_t place;   /* position in target.links */
 };
 
 /* A connection to a member. */
@@ -75,8 +77,8 @@ struct forwarder {
   struct spools spools;
   size_t spooling_links;
   struct target targets[MEMBERS_MAX];
-  struct sender senders[SENDERS];
-  struct sender unordered[SENDERS]; /* for HTTP/2: by connection and route; they leave a link that is busy */
+  struct sender *senders[SENDERS]; /* a hash table; owned */
+  uint64_t long_until_ms[SENDERS]; /* by the hash of a sender: until then, its reads of one key count as long reads */
 };
 
 struct forwarded {
@@ -86,7 +88,7 @@ struct forwarded {
   struct link *link;
   struct http_client_usage *usage;
   struct forward_receiver *receiver; /* NULL: it has got its outcome */
-  struct sender *sender;
+  struct sender *sender;             /* NULL for a read */
   uint64_t sender_id;
   enum forward_kind kind;
   size_t bytes;
@@ -142,6 +144,36 @@ void forwarder_destroy(struct forwarder *forwarder) {
   free(forwarder);
 }
 
+/* ---- senders ---- */
+
+static uint64_t sender_id(const struct forward_origin *origin) {
+  return origin->connection + (origin->is_ordered ? 0 : origin->route);
+}
+
+/* Returns the pointer to a sender in its bucket, or the NULL at the end of the bucket. */
+static struct sender **find_sender(struct forwarder *forwarder, uint64_t id) {
+  struct sender **at = &forwarder->senders[id % SENDERS];
+  while (*at != NULL && (*at)->id != id)
+    at = &(*at)->next;
+  return at;
+}
+
+/* Creates the sender if it does not exist. The caller must count a write for it. */
+static struct sender *add_sender(struct forwarder *forwarder, uint64_t id) {
+  struct sender **at = find_sender(forwarder, id);
+  if (*at == NULL) {
+    *at = xmalloc(sizeof **at);
+    **at = (struct sender){.id = id};
+  }
+  return *at;
+}
+
+static void forget_if_idle(struct forwarder *forwarder, struct sender *sender) {
+  if (sender->inflight > 0 || sender->waiting > 0) return;
+  *find_sender(forwarder, sender->id) = sender->next;
+  free(sender);
+}
+
 /* ---- responses ---- */
 
 static struct forwarded *first_request(const struct link *link) {
@@ -191,7 +223,7 @@ static const char *on_piece(void *context, struct bytes piece) {
   if (request->receiver == NULL) return NULL;
   /* A pause would hold up the small reads on this link. So the value is dropped, and the retry takes another link. */
   if (request->kind == FORWARD_SHORT_READ && request->is_optional && forwarder_is_congested(forwarder)) {
-    request->sender->long_until_ms = link->heard_ms + READS_KEEP_LINKS_MS;
+    forwarder->long_until_ms[request->sender_id % SENDERS] = link->heard_ms + READS_KEEP_LINKS_MS;
     report_failure(request, true, "this node had no room for the response");
     return NULL;
   }
@@ -236,6 +268,7 @@ static void measure_uploads(const struct forwarder *forwarder, struct target *ta
 static void end_large_write(struct forwarded *request, bool has_arrived) {
   struct link *link = request->link;
   struct uploads *uploads = &request->target->uploads;
+  uploads->started_bytes -= request->bytes;
   if (--link->large_writes > 0) return;
   if (has_arrived) uploads_update(uploads, io_loop_now_ms(request->forwarder->loop), link->backlog_bytes);
   uploads->backlog_bytes -= link->backlog_bytes;
@@ -248,7 +281,10 @@ static void on_response(void *context, enum status status, const struct http_mes
   struct link *link = request->link;
   list_remove(&request->item);
   uncount_request(forwarder, request->target, request->usage, request->bytes);
-  if (request->kind == FORWARD_WRITE) request->sender->inflight--;
+  if (request->sender != NULL) {
+    request->sender->inflight--;
+    forget_if_idle(forwarder, request->sender);
+  }
   if (request->is_large) end_large_write(request, status == STATUS_OK);
   link->heard_ms = io_loop_now_ms(forwarder->loop);
   if (request->is_spooling && status == STATUS_OK) spool_complete(link->spool);
@@ -417,28 +453,25 @@ static struct target *find_target(struct forwarder *forwarder, const struct node
   return unused;
 }
 
-/* Unlike a struct sender, this id is not shared with strangers. */
-static uint64_t sender_id(const struct forward_origin *origin) {
-  return origin->connection + (origin->is_ordered ? 0 : origin->route);
-}
-
-static struct sender *find_sender(struct forwarder *forwarder, const struct forward_origin *origin) {
-  return &(origin->is_ordered ? forwarder->senders : forwarder->unordered)[sender_id(origin) % SENDERS];
-}
-
+/* In HTTP/2, a sender leaves a link that is busy. */
 static bool keeps_link(const struct sender *sender, const struct target *target, const struct forward_origin *origin) {
+  if (sender == NULL) return false;
   return sender->inflight > 0 && (origin->is_ordered || load_of(&target->links[sender->place]) < LINK_BUSY_REQUESTS);
 }
 
 /* Returns the connection for a request. */
 static struct link *find_link(struct forwarder *forwarder, struct target *target, const struct forward_request *request,
-                              enum forward_kind kind, struct sender *sender) {
+                              enum forward_kind kind) {
   uint64_t now_ms = io_loop_now_ms(forwarder->loop);
   if (request->is_optional) target->reads_until_ms = now_ms + READS_KEEP_LINKS_MS;
-  bool is_write = kind == FORWARD_WRITE;
   uint64_t allowed = request->is_optional ? UINT64_MAX : 0; /* the few other reads share the first link */
-  if (is_write && !keeps_link(sender, target, &request->origin)) sender->place = choose_place(target, request, now_ms);
-  struct link *link = &target->links[is_write ? sender->place : least_loaded(target, places_of[kind], allowed)];
+  const struct sender *sender = *find_sender(forwarder, sender_id(&request->origin));
+  uint32_t place;
+  if (kind != FORWARD_WRITE)
+    place = least_loaded(target, places_of[kind], allowed);
+  else
+    place = keeps_link(sender, target, &request->origin) ? sender->place : choose_place(target, request, now_ms);
+  struct link *link = &target->links[place];
   if (request->to == NULL) target->has_led = true;
   if (link->client != NULL) return link;
   list_init(&link->requests);
@@ -492,10 +525,11 @@ static void count_request(struct forwarder *forwarder, struct target *target, co
 static void send_now(struct forwarder *forwarder, struct target *target, const struct forward_request *request,
                      struct forward_receiver *receiver) {
   const struct config *config = forwarder->config;
-  struct sender *sender = find_sender(forwarder, &request->origin);
+  const uint64_t id = sender_id(&request->origin);
   enum forward_kind kind = request->kind;
-  if (request->is_optional && io_loop_now_ms(forwarder->loop) < sender->long_until_ms) kind = FORWARD_LONG_READ;
-  struct link *link = find_link(forwarder, target, request, kind, sender);
+  if (request->is_optional && io_loop_now_ms(forwarder->loop) < forwarder->long_until_ms[id % SENDERS])
+    kind = FORWARD_LONG_READ;
+  struct link *link = find_link(forwarder, target, request, kind);
   if (!admit(forwarder, request, http_client_requests(link->client), receiver)) return;
   struct forwarded *forwarded = xmalloc(sizeof *forwarded);
   *forwarded = (struct forwarded){.forwarder = forwarder,
@@ -503,25 +537,31 @@ static void send_now(struct forwarder *forwarder, struct target *target, const s
                                   .link = link,
                                   .usage = request->origin.usage,
                                   .receiver = receiver,
-                                  .sender = sender,
+                                  .sender = kind == FORWARD_WRITE ? add_sender(forwarder, id) : NULL,
                                   .kind = kind,
                                   .bytes = bytes_of_request(request),
                                   .sent_ms = io_loop_now_ms(forwarder->loop),
-                                  .sender_id = sender_id(&request->origin),
+                                  .sender_id = id,
                                   .is_for_leader = request->to == NULL,
                                   .is_optional = request->is_optional,
                                   .is_repeatable = request->is_repeatable,
                                   .takes_spool = request->takes_spool,
                                   .is_large = upload_is_large(request)};
-  uint64_t timeout_ms = config->request_timeout_ms + TIMEOUT_MARGIN_MS + request->body.len / LINK_BYTES_PER_MS_MIN;
+  /* The member's own timeout begins when the request has arrived, and the uploads in flight share the link. */
+  uint64_t upload_bytes = request->body.len + (forwarded->is_large ? target->uploads.backlog_bytes : 0);
+  uint64_t timeout_ms = config->request_timeout_ms + TIMEOUT_MARGIN_MS + upload_bytes / LINK_BYTES_PER_MS_MIN;
   CHECK(http_client_send(link->client, request->method, request->target, request->headers, request->body, timeout_ms,
                          on_response, forwarded) == STATUS_OK);
   list_push_back(&link->requests, &forwarded->item);
   if (forwarded->is_for_leader) target->is_replaced = false;
-  if (kind == FORWARD_WRITE) sender->inflight++;
+  if (forwarded->sender != NULL) {
+    forwarded->sender->inflight++;
+    forwarded->sender->place = (uint32_t)(link - target->links);
+  }
   count_request(forwarder, target, request);
   if (!forwarded->is_large) return;
   link->large_writes++;
+  target->uploads.started_bytes += forwarded->bytes;
   link->backlog_bytes += request->body.len;
   target->uploads.backlog_bytes += request->body.len;
 }
@@ -529,12 +569,13 @@ static void send_now(struct forwarder *forwarder, struct target *target, const s
 void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct forward_request *request,
                     struct forward_receiver *receiver) {
   struct target *target = find_target(forwarder, to);
-  struct sender *sender = find_sender(forwarder, &request->origin);
+  const struct sender *sender = *find_sender(forwarder, sender_id(&request->origin));
   if (target == NULL) {
     refuse(receiver, ERR_OVERLOADED, too_many_requests);
     return;
   }
-  bool must_wait = request->kind == FORWARD_WRITE && request->origin.is_ordered && sender->waiting > 0;
+  bool must_wait =
+      request->kind == FORWARD_WRITE && request->origin.is_ordered && sender != NULL && sender->waiting > 0;
   if (upload_is_large(request)) {
     measure_uploads(forwarder, target);
     must_wait |= uploads_are_congested(&target->uploads);
@@ -544,7 +585,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   } else if (admit(forwarder, request, 0, receiver)) {
     uploads_add(&target->uploads, request, receiver, io_loop_now_ms(forwarder->loop));
     if (request->to == NULL) target->is_replaced = false;
-    sender->waiting++;
+    add_sender(forwarder, sender_id(&request->origin))->waiting++;
     count_request(forwarder, target, request);
   }
 }
@@ -554,7 +595,9 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
 /* Returns owned. */
 static struct upload *take_waiting(struct forwarder *forwarder, struct target *target) {
   struct upload *upload = uploads_take(&target->uploads);
-  find_sender(forwarder, &upload->request.origin)->waiting--;
+  struct sender *sender = *find_sender(forwarder, sender_id(&upload->request.origin));
+  sender->waiting--;
+  forget_if_idle(forwarder, sender);
   uncount_request(forwarder, target, upload->request.origin.usage, bytes_of_request(&upload->request));
   return upload;
 }

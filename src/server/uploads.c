@@ -56,7 +56,10 @@ enum upload_turn uploads_next(const struct uploads *uploads, uint64_t now_ms) {
   const struct upload *first = (const struct upload *)uploads->waiting.next;
   const uint64_t bytes = first->request.body.len, waited_ms = now_ms - first->since_ms;
   if (!upload_is_large(&first->request)) return UPLOAD_STARTS; /* it has only waited for its own connection */
-  if (!has_room(uploads)) return waited_ms >= uploads->timeout_ms / 2 ? UPLOAD_IS_LATE : UPLOAD_WAITS;
+  if (!has_room(uploads)) return waited_ms >= uploads->timeout_ms ? UPLOAD_IS_LATE : UPLOAD_WAITS;
+  /* If the link can carry all large writes within a timeout, each is answered in time, however long it has waited. */
+  const uint64_t all_bytes = uploads->started_bytes + uploads->waiting_bytes;
+  if (link_meter_duration_ms(&uploads->meter, all_bytes) <= uploads->timeout_ms) return UPLOAD_STARTS;
   /* Later uploads take their share of the link, and the leader must send the write on. So the bytes count twice. */
   const struct link_write write = {.ahead_bytes = 2 * (uploads->backlog_bytes + bytes),
                                    .behind_bytes = uploads->waiting_bytes - bytes,

@@ -18,6 +18,7 @@ struct upload {
 struct uploads {
   uint64_t timeout_ms;    /* of a forwarded write */
   uint64_t backlog_bytes; /* the owner keeps this up to date */
+  uint64_t started_bytes; /* the same for the size of the large writes that have started, and have no response */
   struct list waiting;    /* struct upload, oldest first, owned */
   uint64_t waiting_bytes;
   struct link_meter meter;

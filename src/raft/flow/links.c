@@ -21,6 +21,32 @@ static uint64_t backlog_bytes(const struct links *links) {
   return raft_context_log_bytes(context, links->received_index + 1, context->core.last_index);
 }
 
+static struct large_batch *batch_at(struct links *links, uint32_t position) {
+  return &links->batches[(links->batches_first + position) % LINKS_BATCHES_MAX];
+}
+
+void links_add_large(struct links *links, uint64_t bytes) {
+  if (links->term == 0 || bytes == 0) return;
+  if (links->batches_count < LINKS_BATCHES_MAX) batch_at(links, links->batches_count++)->bytes = 0;
+  struct large_batch *newest = batch_at(links, links->batches_count - 1);
+  newest->last_index = links->context->core.last_index;
+  newest->bytes += bytes;
+  links->large_bytes += bytes;
+}
+
+static void forget_received(struct links *links) {
+  while (links->batches_count > 0 && batch_at(links, 0)->last_index <= links->received_index) {
+    links->large_bytes -= batch_at(links, 0)->bytes;
+    links->batches_first = (links->batches_first + 1) % LINKS_BATCHES_MAX;
+    links->batches_count--;
+  }
+}
+
+/* The oldest batch may have arrived in part. */
+static uint64_t large_backlog_bytes(const struct links *links) {
+  return min_u64(links->large_bytes, backlog_bytes(links));
+}
+
 void links_update(struct links *links, bool has_waiting) {
   const struct raft_context *context = links->context;
   const struct raft *core = &context->core;
@@ -37,6 +63,7 @@ void links_update(struct links *links, bool has_waiting) {
   if (delivery.received_index > links->received_index) {
     sample.delivered_bytes = raft_context_log_bytes(context, links->received_index + 1, delivery.received_index);
     links->received_index = delivery.received_index;
+    forget_received(links);
   } else { /* if all sent entries have arrived, the others wait for a window that a disk keeps full */
     sample.is_blocked = delivery.sent_index == delivery.received_index && delivery.sent_index < core->last_index;
   }
@@ -47,7 +74,7 @@ void links_update(struct links *links, bool has_waiting) {
 }
 
 bool links_have_room(const struct links *links, uint64_t queued_bytes) {
-  return links->term == 0 || link_meter_has_room(&links->meter, backlog_bytes(links) + queued_bytes);
+  return links->term == 0 || link_meter_has_room(&links->meter, large_backlog_bytes(links) + queued_bytes);
 }
 
 bool links_refuse(const struct links *links, uint64_t queued_bytes, const struct held_write *write,

@@ -98,8 +98,8 @@ static void set_retry(struct link *link, uint64_t retry_ms) {
   http_client_delay(link->client, retry_ms);
 }
 
-/* Reports that messages may have been lost, and starts a backoff period. Nothing is sent during this period, so the
- * report also covers the requests that fail in it. */
+/* Reports that messages may have been lost, and starts a backoff period. New requests wait for its end, so the
+ * report also covers the requests that fail during it. */
 static void link_fail(struct link *link, const char *why) {
   struct transporthttp *transport = link->transport;
   if (transport->closing || now_ms(transport) < link->retry_ms) return;
