@@ -297,6 +297,16 @@ describe("a follower with a slow link to the leader", function()
   end)
 end)
 
+it("a forwarded small write gets as much time as the upload before it on its connection", function()
+  c = consul.cluster { nodes = 3, byte_ns = 0, options = { request_timeout_ms = 500, forward_writes = true } }
+  local _ <close> = c
+  local value <const> = LARGE:rep(8) -- takes 2.7 s; the uploads before it add 1.9 s to the timeout of 1.5 s
+  c.world:node_bandwidth(c.leader, 120)
+  for i = 1, 5 do put("large" .. i, value, { node = c.follower }) end
+  c:run(10)
+  assert.same({ 200, 200 }, (pipeline(c.follower, { value, "last" })))
+end)
+
 describe("a leader that stops", function()
   after_each(function() c:__close() end)
 

@@ -1,5 +1,7 @@
 #include "base/link_meter.h"
 
+#include "base/time_units.h"
+
 enum {
   MEASURED_MS_MAX = 4000, /* at this duration, the measurement is halved, so that older deliveries count less */
   MEASURED_DIVISOR = 4,   /* a rate is known after this fraction of a timeout; TCP is slower at first */
@@ -26,7 +28,7 @@ static void measure_rate(struct link_meter *meter, struct link_sample sample) {
     const uint64_t pause_ms = sample.now_ms - meter->delivered_ms;
     meter->measured_bytes += sample.delivered_bytes;
     meter->measured_ms += pause_ms;
-    if (pause_ms > meter->pause_ms) meter->pause_ms = pause_ms;
+    if (pause_ms * US_PER_MS > meter->pause_us) meter->pause_us = pause_ms * US_PER_MS;
   }
   meter->delivered_ms = sample.now_ms;
 }
@@ -38,7 +40,7 @@ static uint64_t decayed(uint64_t value, uint64_t passed_ms, uint64_t horizon_ms)
 void link_meter_update(struct link_meter *meter, struct link_sample sample) {
   const uint64_t passed_ms = sample.is_blocked ? 0 : sample.now_ms - meter->updated_ms;
   meter->recent_bytes = decayed(meter->recent_bytes, passed_ms, sample.horizon_ms) + sample.delivered_bytes;
-  meter->pause_ms = decayed(meter->pause_ms, passed_ms, sample.horizon_ms);
+  meter->pause_us = decayed(meter->pause_us, passed_ms, sample.horizon_ms);
   meter->horizon_ms = sample.horizon_ms;
   meter->updated_ms = sample.now_ms;
   measure_rate(meter, sample);
@@ -60,7 +62,7 @@ uint64_t link_meter_duration_ms(const struct link_meter *meter, uint64_t bytes) 
   if (meter->measured_bytes == 0) return 0;
   const uint64_t average_ms = bytes * meter->measured_ms / meter->measured_bytes;
   if (meter->recent_bytes == 0) return average_ms;
-  const uint64_t recent_ms = bytes * (meter->horizon_ms + meter->pause_ms) / meter->recent_bytes;
+  const uint64_t recent_ms = bytes * (meter->horizon_ms + meter->pause_us / US_PER_MS) / meter->recent_bytes;
   return recent_ms < average_ms ? recent_ms : average_ms;
 }
 

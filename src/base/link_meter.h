@@ -26,7 +26,7 @@ struct link_meter {
   uint64_t updated_ms;
   uint64_t recent_bytes; /* the delivered bytes; they decay exponentially, within about link_sample.horizon_ms */
   uint64_t horizon_ms;
-  uint64_t pause_ms; /* the longest time between two deliveries of the saturated link; it decays in the same way */
+  uint64_t pause_us; /* the longest time between two deliveries of the saturated link; it decays in the same way */
   uint64_t measured_since_ms; /* when the measurement began */
   uint64_t saturated_ms;      /* when the link was last saturated */
   uint64_t delivered_ms; /* when the saturated link last delivered bytes; 0: it has not, since it became saturated */

@@ -52,6 +52,7 @@ struct link {
   struct spool *spool;        /* of the last large response, until the link is idle; NULL: none */
   size_t large_writes;        /* in `requests` */
   size_t backlog_bytes;       /* the bytes of these writes that were last seen to be unacknowledged */
+  uint64_t deadline_ms;       /* of the newest request; an overdue request would end all others on the link */
   uint64_t reader;            /* the sender_id of the client that reads `spool` */
 };
 
@@ -550,6 +551,9 @@ static void send_now(struct forwarder *forwarder, struct target *target, const s
   /* The member's own timeout begins when the request has arrived, and the uploads in flight share the link. */
   uint64_t upload_bytes = request->body.len + (forwarded->is_large ? target->uploads.backlog_bytes : 0);
   uint64_t timeout_ms = config->request_timeout_ms + TIMEOUT_MARGIN_MS + upload_bytes / LINK_BYTES_PER_MS_MIN;
+  if (!list_empty(&link->requests) && link->deadline_ms > forwarded->sent_ms + timeout_ms)
+    timeout_ms = link->deadline_ms - forwarded->sent_ms;
+  link->deadline_ms = forwarded->sent_ms + timeout_ms;
   CHECK(http_client_send(link->client, request->method, request->target, request->headers, request->body, timeout_ms,
                          on_response, forwarded) == STATUS_OK);
   list_push_back(&link->requests, &forwarded->item);

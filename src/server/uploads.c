@@ -14,11 +14,17 @@ void uploads_init(struct uploads *uploads, uint64_t timeout_ms) {
   list_init(&uploads->waiting);
 }
 
+/* A very slow link needs seconds for the end of its backlog, and must not forget its rate meanwhile. */
+static bool is_saturated(const struct uploads *uploads) {
+  if (uploads->backlog_bytes > LINK_BACKLOG_BYTES) return true;
+  return link_meter_duration_ms(&uploads->meter, uploads->backlog_bytes) > uploads->timeout_ms / HORIZON_DIVISOR / 2;
+}
+
 void uploads_update(struct uploads *uploads, uint64_t now_ms, uint64_t delivered_bytes) {
   link_meter_update(&uploads->meter, (struct link_sample){.now_ms = now_ms,
                                                           .delivered_bytes = delivered_bytes,
                                                           .horizon_ms = uploads->timeout_ms / HORIZON_DIVISOR,
-                                                          .is_saturated = uploads->backlog_bytes > LINK_BACKLOG_BYTES});
+                                                          .is_saturated = is_saturated(uploads)});
 }
 
 static bool has_room(const struct uploads *uploads) {
