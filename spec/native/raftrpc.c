@@ -11,7 +11,7 @@
  *   transport:port()
  *   transport:send(message [, entries])         sends to the member with the number message.to
  *   transport:take()                            -> the oldest event, or nil. An event is {message =, entries =,
- *                                               token =} or {down = number of a peer, lane =}. Only requests have a token
+ *                                               token =} or {down = number of a peer, lane =}. A request has a token
  *   transport:reply(token [, message])          replies to a request; call it exactly once per token
  *
  * Messages are tables as in native.raft. Entries are a string from raft.encode_entries. */

@@ -4,7 +4,7 @@
  * large writes wait in front of the link, where small writes can pass them, and where they can still be refused.
  *
  * The link has room while its backlog is at most what it has recently delivered. Like the slow start of TCP, this limit
- * doubles with each round trip until the link is the bottleneck. It needs no configuration, and follows any change.
+ * nearly doubles with each round trip until the link is the bottleneck. It needs no configuration.
  *
  * While the link is saturated, the meter also measures its rate. That predicts whether a waiting write would be late.
  * Only one thread may use a meter. A zeroed struct is a meter of an idle link. */

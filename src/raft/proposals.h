@@ -83,8 +83,8 @@ enum status proposals_not_leading(const struct raft_context *context);
 void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64_t index);
 /* Implements consensus_ops.propose. */
 enum status proposals_queue(struct proposals *proposals, struct bytes command, struct raft_wait *wait);
-/* Moves held writes to the queue, as far as the pending work and the links allow. Refuses them if this node accepts no writes.
- * Works for one time slice; proposals_can_release says whether there is more to do. */
+/* Moves held writes to the queue, as far as the pending work and the links allow. Refuses them if this node accepts no
+ * writes. Works for one time slice; proposals_can_release says whether there is more to do. */
 void proposals_release(struct proposals *proposals);
 bool proposals_can_release(const struct proposals *proposals);
 /* Returns until when the queued writes should wait for further ones; UINT64_MAX if none should. */

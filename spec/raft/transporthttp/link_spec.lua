@@ -174,7 +174,8 @@ describe("a link between two Raft nodes", function()
       assert.equal(2, a:take().down)
       verdict = nil
       a:send(heartbeat)
-      assert.equal("append", rpc.take(b).message.type)
+      task.sleep(1) -- the shortest backoff is 6 ms
+      assert.equal("append", b:take().message.type)
     end)
   end
 

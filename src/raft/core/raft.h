@@ -343,8 +343,8 @@ struct raft_delivery {
   uint64_t round_trip_ms;  /* a majority replies within this time */
 };
 struct raft_delivery raft_delivery(const struct raft *raft);
-/* Returns when the next read round, or a follower's next request for a read index, may be sent. The previous one was sent
- * at `sent_ms`. One message serves any number of reads, and a message for each would fill a slow link. So beyond
+/* Returns when the next read round, or a follower's next request for a read index, may be sent. The previous one was
+ * sent at `sent_ms`. One message serves any number of reads, and a message for each would fill a slow link. So beyond
  * RAFT_ROUNDS_PER_TRIP unanswered ones, they are spread over the round trip. A fixed limit would stop them instead, and
  * double the latency. */
 static inline uint64_t raft_next_round_ms(uint64_t unanswered, uint64_t sent_ms, uint64_t round_trip_ms) {

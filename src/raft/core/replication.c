@@ -122,7 +122,8 @@ static void send_entries(struct raft *raft, uint8_t position, uint64_t allowance
   }
 }
 
-/* Sends a message without entries that arrives after the entries in flight. The peer refuses it if entries were lost. */
+/* Sends a message without entries that arrives after the entries in flight. The peer refuses it if entries were
+ * lost. */
 static bool follow_entries(struct raft *raft, uint8_t position, struct raft_output *out) {
   const uint64_t last_sent = raft->peers[position].next_index - 1;
   struct raft_append *append = send_append(raft, position, last_sent, last_sent, out);

@@ -70,7 +70,8 @@ static enum rank rank_of(const struct raft_peer *peer) {
   return peer->state == RAFT_PEER_REPLICATE && peer->match_index > 0 ? RANK_SERVES : RANK_UNKNOWN;
 }
 
-/* A distant leader makes every write slow, so the nearer peer wins. But a peer that has missed a heartbeat may be down. */
+/* A distant leader makes every write slow, so the nearer peer wins. But a peer that has missed a heartbeat may be
+ * down. */
 static bool is_better_successor(const struct raft *raft, const struct raft_peer *peer, const struct raft_peer *other) {
   if (rank_of(peer) != rank_of(other)) return rank_of(peer) > rank_of(other);
   if (peer->match_index != other->match_index) return peer->match_index > other->match_index;

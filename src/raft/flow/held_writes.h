@@ -1,6 +1,6 @@
 /* The writes that a leader holds back, because its log has too much pending work (raft/flow/pending_work.h), or
- * because its links are slow (raft/flow/links.h). A held write is not in the log, so it can still be refused, and writes
- * of other clients can overtake it.
+ * because its links are slow (raft/flow/links.h). A held write is not in the log, so it can still be refused, and
+ * writes of other clients can overtake it.
  *
  * The order is that of weighted fair queueing (Demers, Keshav and Shenker, "Analysis and Simulation of a Fair Queueing
  * Algorithm", 1989). Imagine that the node worked on the writes of all origins (raft_wait.origin) at the same time and
