@@ -151,7 +151,9 @@ describe("a member with a network delay of 40 ms", function()
     world:set_memory(leader, 24 << 20) -- the log of such a node may need 4 MiB, at 32 bytes for each entry
     run(world, 500)
     world:crash(far) -- this makes the first transfer one in vain
-    run(world, 1500)
+    run(world, 700)
+    world:link_down(leader, far) -- as the timeout of a real connection would
+    run(world, 800)
     world:restart(far)
     world:hold(leader, far, "install")
     run(world, 1000)
