@@ -31,7 +31,7 @@ for _, release in ipairs(releases.list) do
     end
 
     -- A seed has another run in each version, so only the verdicts are compared. An example that fails on
-    -- purpose can need another seed for this.
+    -- purpose passes with some seeds, so it must fail with at least one of 40 in both versions.
     it("shows scenarios in its manual that get the same verdict as with the release", function()
       local dir <close> = directory.new()
       local function exit_code(program, seeds)
@@ -46,8 +46,11 @@ for _, release in ipairs(releases.list) do
           local text <const> = table.concat(block.lines, "\n")
           if text:find 'require "kvserver.scenario".*\nkv%.scenario%(' then
             dir:write("example.lua", text)
-            local code <const> = exit_code(release.kvserver, "1..1")
-            assert.equal(code, exit_code(process.self(), code == 0 and "1..1" or "1..40"), name .. ":" .. block.line)
+            local code, own_code = exit_code(release.kvserver, "1..1"), exit_code(process.self(), "1..1")
+            if code ~= own_code then
+              code, own_code = exit_code(release.kvserver, "1..40"), exit_code(process.self(), "1..40")
+            end
+            assert.equal(code, own_code, name .. ":" .. block.line)
             if code == 0 then passed = passed + 1 end
           end
         end
