@@ -1,67 +1,139 @@
--- Tests the queue of a follower's large writes (src/server/uploads.h) on a model of one link, whose bandwidth the
--- started writes share equally. spec/sim/slow_links_spec.lua has the whole follower.
-local uploads = require "native.uploads"
+-- Tests the memory of uploads that wait in their sockets (SHARE_UPLOADS).
+local child = require "spec.support.child"
+local directory = require "spec.support.directory"
+local etcd = require "spec.support.etcd"
+local grpc = require "spec.support.grpc"
+local http = require "spec.support.http"
+local uv = require "luv"
+local wait_until = require "spec.support.wait_until"
 
-local TIMEOUT_MS <const>, STEP_MS <const> = 6000, 20
+local MIB <const>, SOCKET_BYTES <const> = 1 << 20, 128 << 10
+local BODY <const> = ("v"):rep(200000)
 
--- Each writer begins its next write as soon as the previous one has arrived or was refused. Returns the number of
--- refusals, and for the second half of the run, the longest successful write and the used fraction of the link.
-local function run(given)
-  local queue <const>, waiting <const>, started <const> = uploads.open(TIMEOUT_MS), {}, {}
-  local refused, slowest_ms, arrived_bytes, idle = 0, 0, 0, given.writers
-  local end_ms <const> = given.seconds * 1000
-  for now_ms = STEP_MS, end_ms, STEP_MS do
-    local share <const> = given.bytes_per_ms * STEP_MS // math.max(#started, 1)
-    local delivered, backlog = 0, 0
-    for i = #started, 1, -1 do
-      local write <const> = started[i]
-      local bytes <const> = math.min(share, write.left)
-      write.left, delivered = write.left - bytes, delivered + bytes
-      backlog = backlog + write.left
-      if write.left == 0 then
-        table.remove(started, i)
-        idle = idle + 1
-        if write.since_ms > end_ms / 2 then slowest_ms = math.max(slowest_ms, now_ms - write.since_ms) end
-        if now_ms > end_ms / 2 then arrived_bytes = arrived_bytes + given.bytes end
-      end
-    end
-    queue:update(now_ms, delivered, backlog, #started * given.bytes)
-    for _ = 1, idle do
-      queue:add(now_ms, given.bytes)
-      waiting[#waiting + 1] = { since_ms = now_ms, left = given.bytes }
-    end
-    idle = 0
-    for turn in function() return queue:take(now_ms) end do
-      local write <const> = table.remove(waiting, 1)
-      if turn == "starts" then
-        started[#started + 1], backlog = write, backlog + given.bytes
-        queue:update(now_ms, 0, backlog, #started * given.bytes)
-      else
-        refused, idle = refused + 1, idle + 1
-      end
-    end
-  end
-  return refused, slowest_ms, arrived_bytes / (given.bytes_per_ms * end_ms / 2)
+local function head(key)
+  return ("PUT /kv/%s?raw HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n\r\n"):format(key, #BODY)
 end
 
-describe("a follower's queue of large writes", function()
-  it("refuses nothing while the link can carry all writes within the timeout", function()
-    for writers, bytes_per_ms in pairs { [3] = 600, [6] = 1200, [12] = 2400 } do
-      assert.equal(0, (run { writers = writers, bytes = 1000000, bytes_per_ms = bytes_per_ms, seconds = 30 }))
+describe("a crowd of uploads", function()
+  local c
+
+  local function start(memory_bytes, values, nodes)
+    c = etcd.cluster { nodes = nodes, byte_ns = 0, options = { request_timeout_ms = 60000 } }
+    c.world:set_memory(c.leader, memory_bytes)
+    c:run(1500)
+    for i = 1, values do assert.equal(200, c:ask("PUT /kv/data/" .. i .. "?raw", ("v"):rep(1000000)).status) end
+  end
+
+  -- Sends only the heads. Returns the sockets that have not been refused.
+  local function begin_uploads(count)
+    local sockets <const>, waiting <const> = {}, {}
+    for i = 1, count do
+      sockets[i] = c.world:connect(c.leader)
+      sockets[i]:write(head("k" .. i % 2))
     end
+    c:run(200)
+    for _, socket in ipairs(sockets) do
+      local response <const> = socket:read()
+      if response == "" then
+        waiting[#waiting + 1] = socket
+      else
+        assert.matches("^HTTP/1.1 503 .*Retry%-After.*too many uploads wait for memory; nothing was done", response)
+      end
+    end
+    return waiting
+  end
+
+  local function finish_uploads(sockets)
+    for _, socket in ipairs(sockets) do socket:write(BODY) end
+    c:run(10000)
+    for _, socket in ipairs(sockets) do assert.matches("^HTTP/1.1 200 ", (socket:read())) end
+  end
+
+  local function used_ratio()
+    return tonumber(c:ask "GET /metrics".body:match '\nkvserver_share_used_ratio{share="uploads"} (%S+)')
+  end
+
+  after_each(function() c:__close() end)
+
+  it("is refused as far as it exceeds the memory, until the others have ended", function()
+    start(64 * MIB, 10)
+    local waiting <const> = begin_uploads(400)
+    assert.is_true(#waiting > 50 and #waiting * SOCKET_BYTES < 32 * MIB, #waiting)
+    assert.is_true(used_ratio() > 0.9)
+    assert.equal(200, c:ask("PUT /kv/small?raw", "v").status)
+    finish_uploads(waiting)
+    assert.equal(#waiting, c:get "k0".version + c:get "k1".version)
+    assert.equal(0, used_ratio())
+    assert.equal(50, #begin_uploads(50))
   end)
 
-  for _, case in ipairs {
-    { name = "a slight overload", writers = 18, bytes = 1000000, bytes_per_ms = 2400 },
-    { name = "a heavy overload", writers = 40, bytes = 200000, bytes_per_ms = 500 },
-    { name = "an overload of a very slow link", writers = 100, bytes = 10000, bytes_per_ms = 40 },
-  } do
-    it("keeps the link busy with writes that arrive in time under " .. case.name, function()
-      case.seconds = 80
-      local refused <const>, slowest_ms <const>, used <const> = run(case)
-      assert.is_true(refused > 0)
-      assert.is_true(slowest_ms > 0 and slowest_ms <= TIMEOUT_MS, slowest_ms)
-      assert.is_true(used > 0.9, used)
-    end)
-  end
+  it("frees its room when its clients disconnect", function()
+    start(64 * MIB, 0)
+    for _, socket in ipairs(begin_uploads(400)) do socket:__close() end
+    c:run(1000)
+    assert.equal(0, used_ratio())
+  end)
+
+  it("of 300 fits into 128 MiB beside 36 MB of data", function()
+    start(128 * MIB, 36)
+    assert.equal(300, #begin_uploads(300))
+  end)
+
+  it("also counts in HTTP/2, where only the stream is refused", function()
+    start(64 * MIB, 10)
+    local waiting <const> = begin_uploads(400)
+    local status, client, waiters <const> = "open", nil, {}
+    while status == "open" and #waiters < 20 do
+      client = grpc.connect(c)
+      waiters[#waiters + 1] = client:open "KV/Put":write((">BI4"):pack(0, #BODY))
+      status = waiters[#waiters]:status(10)
+    end
+    assert.matches("^14 too many uploads wait for memory", status)
+    assert.equal("0", client:call("KV/Put", { "small", "v" }):status())
+    finish_uploads(waiting)
+  end)
+
+  it("does not close the link on which a follower forwards the writes of many clients", function()
+    start(64 * MIB, 10, 3)
+    local at <const> = { node = c.follower }
+    assert.equal(200, c:ask("PUT /v1/kv/a", "v", at).status)
+    local waiting <const> = begin_uploads(400)
+    local forwarded <const> = c:send("PUT /v1/kv/a", BODY, at)
+    c:run(200)
+    finish_uploads(waiting)
+    assert.equal(200, c:await(forwarded).status)
+  end)
+end)
+
+describe("a node with little memory", function()
+  local major <const>, minor <const> = uv.os_uname().release:match "(%d+)%.(%d+)"
+  local it_with_kernel <const> = major * 100 + minor >= 514 and it or pending -- an older Linux lacks SO_BUF_LOCK
+
+  it_with_kernel("lets the kernel keep little of a body whose head it has not read yet", function()
+    local root <close> = directory.new()
+    local node <close> = child.node {
+      "--data", root.path .. "/n1", "--max-memory-bytes", "64MiB", "--request-timeout-ms", "600000",
+    }
+    local function unread_bytes()
+      local sum = 0
+      for line in io.lines "/proc/net/tcp" do
+        local port <const>, bytes <const> = line:match ": %x+:(%x+) %S+ 01 %x+:(%x+)"
+        if port and tonumber(port, 16) == node.port then sum = sum + tonumber(bytes, 16) end
+      end
+      return sum
+    end
+    local first <close> = http.connect(node.port)
+    for _ = 1, 2 do -- the second response comes after the end of a turn
+      first:send(http.request("PUT /kv/a?raw", "v"))
+      assert.equal(200, first:receive().status)
+    end
+    node:kill "sigstop"
+    local client <close> = http.connect(node.port)
+    client:send(head "a" .. BODY)
+    wait_until(function() return unread_bytes() > 0 end)
+    local bytes <const> = unread_bytes()
+    node:kill "sigcont"
+    assert.equal(200, client:receive().status)
+    assert.is_true(bytes <= 32768, bytes)
+  end)
 end)

@@ -1,0 +1,67 @@
+-- Tests the queue of a follower's large writes (src/server/uploads.h) on a model of one link, whose bandwidth the
+-- started writes share equally. spec/sim/slow_links_spec.lua has the whole follower.
+local uploads = require "native.uploads"
+
+local TIMEOUT_MS <const>, STEP_MS <const> = 6000, 20
+
+-- Each writer begins its next write as soon as the previous one has arrived or was refused. Returns the number of
+-- refusals, and for the second half of the run, the longest successful write and the used fraction of the link.
+local function run(given)
+  local queue <const>, waiting <const>, started <const> = uploads.open(TIMEOUT_MS), {}, {}
+  local refused, slowest_ms, arrived_bytes, idle = 0, 0, 0, given.writers
+  local end_ms <const> = given.seconds * 1000
+  for now_ms = STEP_MS, end_ms, STEP_MS do
+    local share <const> = given.bytes_per_ms * STEP_MS // math.max(#started, 1)
+    local delivered, backlog = 0, 0
+    for i = #started, 1, -1 do
+      local write <const> = started[i]
+      local bytes <const> = math.min(share, write.left)
+      write.left, delivered = write.left - bytes, delivered + bytes
+      backlog = backlog + write.left
+      if write.left == 0 then
+        table.remove(started, i)
+        idle = idle + 1
+        if write.since_ms > end_ms / 2 then slowest_ms = math.max(slowest_ms, now_ms - write.since_ms) end
+        if now_ms > end_ms / 2 then arrived_bytes = arrived_bytes + given.bytes end
+      end
+    end
+    queue:update(now_ms, delivered, backlog, #started * given.bytes)
+    for _ = 1, idle do
+      queue:add(now_ms, given.bytes)
+      waiting[#waiting + 1] = { since_ms = now_ms, left = given.bytes }
+    end
+    idle = 0
+    for turn in function() return queue:take(now_ms) end do
+      local write <const> = table.remove(waiting, 1)
+      if turn == "starts" then
+        started[#started + 1], backlog = write, backlog + given.bytes
+        queue:update(now_ms, 0, backlog, #started * given.bytes)
+      else
+        refused, idle = refused + 1, idle + 1
+      end
+    end
+  end
+  return refused, slowest_ms, arrived_bytes / (given.bytes_per_ms * end_ms / 2)
+end
+
+describe("a follower's queue of large writes", function()
+  it("refuses nothing while the link can carry all writes within the timeout", function()
+    for writers, bytes_per_ms in pairs { [3] = 600, [6] = 1200, [12] = 2400 } do
+      assert.equal(0, (run { writers = writers, bytes = 1000000, bytes_per_ms = bytes_per_ms, seconds = 30 }))
+    end
+  end)
+
+  for _, case in ipairs {
+    { name = "a slight overload", writers = 18, bytes = 1000000, bytes_per_ms = 2400 },
+    { name = "a heavy overload", writers = 40, bytes = 200000, bytes_per_ms = 500 },
+    { name = "an overload of a very slow link", writers = 100, bytes = 10000, bytes_per_ms = 40 },
+  } do
+    it("keeps the link busy with writes that arrive in time under " .. case.name, function()
+      case.seconds = 80
+      local refused <const>, slowest_ms <const>, used <const> = run(case)
+      assert.is_true(refused > 0)
+      assert.is_true(slowest_ms > 0 and slowest_ms <= TIMEOUT_MS, slowest_ms)
+      assert.is_true(used > 0.9, used)
+    end)
+  end
+end)
