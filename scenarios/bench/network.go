@@ -154,7 +154,9 @@ func stamp() {
 // watch prints the median age of the events of stamp.
 func watch() {
 	var times []time.Duration
-	for r := range connect().Watch(ctx, "stamp", v3.WithCreatedNotify()) {
+	c := connect()
+	must(c.Get(ctx, "stamp")) // a follower may not yet have applied the deletion that ended the previous watch
+	for r := range c.Watch(ctx, "stamp", v3.WithCreatedNotify()) {
 		check(r.Err())
 		if r.Created {
 			fmt.Println("ready 1")
