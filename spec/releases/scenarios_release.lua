@@ -30,8 +30,8 @@ for _, release in ipairs(releases.list) do
       end)
     end
 
-    -- A seed has another run in each version, so only the verdicts are compared. An example that fails on
-    -- purpose passes with some seeds, so it must fail with at least one of 40 in both versions.
+    -- A seed has another run in each version, so only the verdicts are compared. The example for `--shrink` fails on
+    -- purpose, but passes with some seeds, so it must fail with at least one of 40 in both versions.
     it("shows scenarios in its manual that get the same verdict as with the release", function()
       local dir <close> = directory.new()
       local function exit_code(program, seeds)
@@ -46,11 +46,9 @@ for _, release in ipairs(releases.list) do
           local text <const> = table.concat(block.lines, "\n")
           if text:find 'require "kvserver.scenario".*\nkv%.scenario%(' then
             dir:write("example.lua", text)
-            local code, own_code = exit_code(release.kvserver, "1..1"), exit_code(process.self(), "1..1")
-            if code ~= own_code then
-              code, own_code = exit_code(release.kvserver, "1..40"), exit_code(process.self(), "1..40")
-            end
-            assert.equal(code, own_code, name .. ":" .. block.line)
+            local seeds <const> = text:find "clients never wait for long" and "1..40" or "1..1"
+            local code <const> = exit_code(release.kvserver, seeds)
+            assert.equal(code, exit_code(process.self(), seeds), name .. ":" .. block.line)
             if code == 0 then passed = passed + 1 end
           end
         end
