@@ -51,6 +51,14 @@ describe("a follower's queue of large writes", function()
     end
   end)
 
+  it("refuses a write that has waited for a timeout behind a link that delivers nothing", function()
+    local queue <const>, backlog <const> = uploads.open(TIMEOUT_MS), 1 << 30
+    queue:update(STEP_MS, 0, backlog, backlog)
+    queue:add(STEP_MS, 1000000)
+    assert.is_nil(queue:take(STEP_MS + TIMEOUT_MS - 1))
+    assert.equal("late", queue:take(STEP_MS + TIMEOUT_MS))
+  end)
+
   for _, case in ipairs {
     { name = "a slight overload", writers = 18, bytes = 1000000, bytes_per_ms = 2400 },
     { name = "a heavy overload", writers = 40, bytes = 200000, bytes_per_ms = 500 },

@@ -193,6 +193,7 @@ describe("a leader with slow links", function()
         c:run(20)
       end
     end
+    assert.same({ [200] = 10 }, count_statuses(burst(10))) -- large writes that have arrived must no longer count
     run_writers(1000)
     local large <const> = put("large", small:rep(4))
     run_writers(4000)
