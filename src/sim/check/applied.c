@@ -146,9 +146,9 @@ void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, co
   struct history_record record;
   bool has_changes = history_read(history, history_find(history, index - 1), &record) && record.index == index;
   struct bytes changes = has_changes ? record.changes : bytes_make(NULL, 0);
-  uint64_t hash = hash64_of(changes, time_ms);
+  uint64_t hash = history_start(history) < index ? hash64_of(changes, time_ms) : 0;
   if (index <= check->changes_last) {
-    if (check->committed[index].changes != hash)
+    if (hash != 0 && check->committed[index].changes != 0 && check->committed[index].changes != hash)
       sim_check_fail(check, SIM_RULE_WATCH, node,
                      "watch: the node's changes at index %llu differ from the changes on other nodes",
                      (unsigned long long)index);
@@ -156,11 +156,12 @@ void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, co
   }
   check->changes_last = index;
   check->committed[index].changes = hash;
-  if (!apply_changes(check, history, index, changes))
+  if (hash == 0) check->lacks_changes = true;
+  if (!check->lacks_changes && !apply_changes(check, history, index, changes))
     sim_check_fail(check, SIM_RULE_WATCH, node,
                    "watch: a previous entry at index %llu differs from the entry that the key had",
                    (unsigned long long)index);
-  else if (check->keys_digest != keys_digest.low)
+  else if (!check->lacks_changes && check->keys_digest != keys_digest.low)
     sim_check_fail(check, SIM_RULE_WATCH, node,
                    "watch: replaying the changes up to index %llu does not produce the node's keys",
                    (unsigned long long)index);

@@ -59,7 +59,7 @@ struct sim_committed {
   struct hash128 state;
   uint64_t request;    /* sim_request_hash of the command; valid up to applied_last */
   uint64_t elapsed_ms; /* sim_check.elapsed_ms after this entry, if it has a command */
-  uint64_t changes;    /* hash of the changes of keys; valid up to changes_last */
+  uint64_t changes;    /* hash of the changes of keys; valid up to changes_last; 0: too large for the history */
 };
 
 struct sim_checked_node {
@@ -109,6 +109,7 @@ struct sim_check {
   /* hash of a key -> low 64 bits of the key's contribution to keys_digest (kvsm/kvsm_state.h); 0: deleted */
   struct sim_table keys;
   uint64_t keys_digest;     /* the sum of all values in `keys` */
+  bool lacks_changes;       /* a command was too large for a history, so `keys` is incomplete */
   uint64_t time_ms;         /* the cluster time after the entry at changes_last */
   uint64_t elapsed_ms;      /* the sum of all OP_TIME up to applied_last */
   uint64_t forgotten_index; /* the highest mark of an OP_FORGET */
