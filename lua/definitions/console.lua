@@ -273,6 +273,7 @@ function kv.cas(key, expected, value) end
 
 ---@class kvserver.kv.scan.prefix
 ---@field after? string|number
+---@field all? boolean
 ---@field at? integer|string
 ---@field keys_only? boolean
 ---@field limit? integer|string
@@ -281,11 +282,12 @@ function kv.cas(key, expected, value) end
 ---@field read? string
 ---@field [string] kvserver.unknown_option
 
---- Lists keys and values in byte order. limit is 100 by default, and 10000 at most. If the list is cut, the console
---- says so on standard error. created and modified: the log indices at which the key was created and last written. at:
---- list the state at this log index.
+--- Lists keys and values in byte order. With all=true, the list has every matching key, as of one log index. Otherwise
+--- it is cut after limit keys: 100 by default, and 10000 at most. A note on standard error tells you about a cut list.
+--- created and modified: the log indices at which the key was created and last written. at: list the state at this log
+--- index.
 --- * returns a list of records. If there are more keys, also the last key: pass it as after= in the next call
---- * `kv.scan('greet')`
+--- * `kv.scan { prefix = 'greet', all = true }`
 ---@param prefix? string|kvserver.kv.scan.prefix
 ---@return kvserver.Entry[], string?
 function kv.scan(prefix) end

@@ -181,6 +181,21 @@ function show(...) end
 ---@return boolean
 function confirm(question) end
 
+-- ---- your own commands ----
+
+---The commands of the file in KVSERVER_COMMANDS.
+---@type table<string, fun(...: string|number): ...>
+my = {}
+
+---An item of the list that the file in KVSERVER_COMMANDS returns.
+---@class kvserver.Command
+---@field name string the command is `my.NAME` in the console, and `kvctl my NAME`
+---@field summary string one line for the help
+---@field arguments? string[] their names; an optional one is in brackets, as in { "from", "[to]" }
+---@field writes? boolean true: the console needs --rw
+---@field columns? string[] the order of the fields in the output
+---@field run fun(...: string): ... returns the result, or nil and an error message
+
 -- ---- hooks ----
 
 ---@class kvserver.Event

@@ -46,7 +46,8 @@ local PREPARE <const> = {
     assert(uv.fs_mkdir(dir.path .. "/build", 448))
     dir:write("build/nc", "#!/usr/bin/env kvserver\n" .. NC)
     assert(uv.fs_chmod(dir.path .. "/build/nc", 448))
-    return node_with_greeting(dir, "kvdata")
+    local node <const> = node_with_greeting(dir, "kvdata")
+    return node, { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }
   end,
   ["src/manual/data-directory.md"] = function(dir)
     -- On a busy machine, the alarm that limits a stop could end the node before it has sealed its log.

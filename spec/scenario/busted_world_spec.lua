@@ -48,6 +48,19 @@ describe("KVSERVER_WORLD", function()
     end)
   end
 
+  it("has a warning for a kv.cluster outside a spec file, unless this cluster is in that world", function()
+    local dir <close> = directory.new()
+    dir:write("helper.lua", HEAD .. "kv.cluster { nodes = 1 }")
+    dir:write("my_spec.lua", 'it("runs", function() end)')
+    for world, is_warned in pairs { child = true, sim = false } do
+      local done <const> = process.run {
+        args = { uv.fs_realpath(process.self()), arg[0], "--ignore-lua", "--helper=helper.lua", "my_spec.lua" },
+        cwd = dir.path, timeout_ms = 120000, env = { LUA_CPATH = ";;", TMPDIR = dir.path, KVSERVER_WORLD = world },
+      }
+      assert.same({ 0, is_warned }, { done.code, done.stderr:find "KVSERVER_WORLD: has no effect" ~= nil })
+    end
+  end)
+
   it("is named by a test that is pending because of its world", function()
     local done <const> = busted("inproc", [[
       kv.scenario("a", { nodes = 1, worlds = { "sim" } }, error)

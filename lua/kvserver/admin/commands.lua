@@ -20,6 +20,8 @@
 --     output      the first argument is a file that the command writes. If it is standard output, the console prints
 --                 nothing else there afterwards. "whole": the file allows no text before it, either; "part": it does
 --     shows       true: the command shows results while it runs, so `in_console` gets the session after the node
+--     is_of_user  true: the row is not in this table, but comes from kvserver.tools.console.user_commands. It has no
+--                 `returns` and no `example`
 --
 -- It has `on_node`, `in_console`, or both. They get checked arguments, and raise errors as strings:
 --
@@ -27,7 +29,9 @@
 --     in_console  function(node, ...) -> results; runs in the console, in kvctl and in hooks. node:http() is a
 --                 kvserver.client, and node:call(name, ...) reaches `on_node` of a command. The default is node:call
 --     cut         function(results, ...) -> the name of a listing and, if it is incomplete, a note for the user. The
---                 next page of a listing has the same name, and so replaces the note
+--                 next page of a listing has the same name, and so replaces the note (kvserver.admin.cuts). If a
+--                 default limit has caused the cut, a third result is a function(results, ...) that tells whether a
+--                 later listing of this name is the next page
 --
 -- kvctl and a console with a URL have no admin socket. So a row with `on_node` also has one of these:
 --

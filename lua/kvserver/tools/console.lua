@@ -9,9 +9,9 @@ local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
-local sessions = require "kvserver.tools.console.session"
 local terminal = require "kvserver.tools.console.terminal"
 local statement = require "kvserver.base.statement"
+local user_commands = require "kvserver.tools.console.user_commands"
 local uv = require "luv"
 local version = require "kvserver.version"
 
@@ -115,7 +115,7 @@ function M.run(list)
       :format(node.about.version, version))
   end
   local to_terminal <const> = is_terminal(STDOUT)
-  local session <const> = sessions.new(node, {
+  local session <const> = user_commands.open_session(node, {
     format = given.format, terminal = to_terminal, columns = editline.size(), stderr_terminal = is_terminal(STDERR),
     colour = to_terminal and not environment.get "NO_COLOR" and environment.get "TERM" ~= "dumb",
     timeout_s = given.timeout_s, rw = given.rw, yes = given.yes, words = given.words, ca = given.ca,

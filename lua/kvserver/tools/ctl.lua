@@ -17,6 +17,7 @@ local sessions = require "kvserver.tools.console.session"
 local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
+local user_commands = require "kvserver.tools.console.user_commands"
 local uv = require "luv"
 local verbs = require "kvserver.tools.ctl.verbs"
 local version = require "kvserver.version"
@@ -46,6 +47,7 @@ end
 local function help_text(name)
   local verb <const> = verbs.by_name[name]
   if verb then return arguments.help(rows_of(verb), ("kvctl %s"):format(verbs.usage(verb)), verb.help) .. "\n" end
+  if name == "" then verbs.add_user_rows(user_commands.rows()) end
   local lines <const> = { "Usage: kvctl COMMAND [ARG...] [OPTIONS]", "", "Commands:" }
   for _, one in ipairs(verbs.list) do
     if name == "" or one.name:match "^%S+" == name then
@@ -69,6 +71,7 @@ local function take_name(list)
       wants_help = table.remove(list, i) ~= nil
     else
       name = (name == "" and "" or name .. " ") .. table.remove(list, i)
+      if name == user_commands.GROUP then verbs.add_user_rows(user_commands.rows()) end
     end
   end
   return name, wants_help
@@ -77,6 +80,7 @@ end
 -- Returns the message for an unknown verb, which may be a command of etcdctl or redis-cli. `first` is the first
 -- argument of the command line.
 local function unknown(name, rest, first)
+  if name == user_commands.GROUP then return name .. ": your own commands need a valid file in KVSERVER_COMMANDS" end
   local row <const> = phrases.command(name .. " " .. (rest[1] or "")) or phrases.command(name)
   for _, verb in ipairs(row and verbs.list or {}) do
     if verb.row == row then return ("%s: unknown command (did you mean %s?)"):format(name, verb.name) end

@@ -8,8 +8,9 @@ local optional <const>, required <const> = signature.optional, signature.require
 local function help_of(row)
   local needs <const> = (row.writes and "\nNeeds a console with --rw." or "")
     .. (row.faults and "\nNeeds a node with --enable-faults." or "")
-  return ("%s(%s)\n%s.\n%s%s\nReturns %s.\nExample: %s"):format(row.name, row.arguments, row.summary, row.help, needs,
-    row.returns, row.example)
+  local text <const> = ("%s(%s)\n%s.\n%s%s"):format(row.name, row.arguments, row.summary, row.help, needs)
+  if row.is_of_user then return text end
+  return ("%s\nReturns %s.\nExample: %s"):format(text, row.returns, row.example)
 end
 
 return {

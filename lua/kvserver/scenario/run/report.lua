@@ -17,6 +17,7 @@ local histories = require "kvserver.scenario.history"
 local json = require "kvserver.json"
 local mistake = require "kvserver.base.mistake"
 local released = require "kvserver.base.released"
+local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
 local ui = require "kvserver.ui"
 local uv = require "luv"
@@ -232,6 +233,12 @@ function M.junit(path, options, results)
   for _, result in ipairs(results) do lines[#lines + 1] = test_case(result, options) end
   lines[#lines + 1] = "</testsuite>"
   write_lines(path, lines)
+end
+
+--- Prints the warning of a run, if it has one, on standard error.
+-- @tparam table result `name` and `warning` (see kvserver.scenario.run.execution)
+function M.warn(result)
+  if result.warning then io.stderr:write(texts.terminal(("%s: note: %s"):format(result.name, result.warning)), "\n") end
 end
 
 return M

@@ -53,6 +53,7 @@ function Node:connect(timeout_ms)
   self:close()
   admin.timeout_ms = nil -- no timeout: the user can cancel with Ctrl-C
   self.admin, self.commands, self.about = admin, about.commands, {}
+  for _, row in ipairs(self.user_rows or {}) do table.insert(self.commands, row) end
   self.access = about.access or {}
   self.access.token = client.default_token() or not self.access.ca and self.access.token
   self.access.user = user_name()
@@ -67,7 +68,7 @@ end
 -- @tparam[opt] string ca the file with the certificate authorities for https (see kvserver.tools.console.remote)
 -- @return the node; or nil and an error message. The node is a `<close>` value with these fields:
 --   - `about`: `id`, `role`, `term`, `leader_id`, `address`, ...
---   - `commands`: rows of kvserver.admin.commands
+--   - `commands`: rows of kvserver.admin.commands. If the caller sets `user_rows`, each new connection adds these
 --   - `path`: the argument `path`
 --   - `access`: options for kvserver.client that grant full access
 function M.attach(path, timeout_ms, ca)

@@ -28,6 +28,15 @@ local function as_prefix(words) -- of the patterns of Redis, only PREFIX* has an
   return prefix and not words[2] and { prefix ~= "" and prefix or nil } or nil
 end
 
+local function with_prefix(words)
+  return not words[2] and { { prefix = words[1], all = true } } or nil
+end
+
+local function as_all_keys(words)
+  local prefix <const> = as_prefix(words)
+  return prefix and with_prefix(prefix)
+end
+
 local function without_cursor(words) -- `scan 0` begins a scan of Redis
   return as_prefix(words[1] == "0" and { table.unpack(words, words[2] and 3 or 2) } or words)
 end
@@ -71,7 +80,8 @@ local ROWS <const> = {
   { "kv.mdelete", "mdelete, mdel", as_list },
   { "kv.add", "incr, incrby, increment" },
   { "kv.add", "decr, decrby, decrement", negated },
-  { "kv.scan", "keys, range", as_prefix },
+  { "kv.scan", "keys, range", as_all_keys },
+  { "kv.scan", "ls, list", with_prefix },
   { "kv.scan", "scan", without_cursor },
   { "kv.count", "dbsize" },
   { "kv.txn", "multi, txn", unknown },
@@ -146,7 +156,7 @@ local function arguments_of(meaning, words)
     if word == "--prefix" then has_prefix = true else plain[#plain + 1] = word end
   end
   if has_prefix and #plain ~= 1 then return row end
-  if has_prefix and row.name == "kv.get" then return admin_commands.by_name["kv.scan"], plain end
+  if has_prefix and row.name == "kv.get" then return admin_commands.by_name["kv.scan"], with_prefix(plain) end
   if has_prefix and row.name == "kv.delete" then return row, { { prefix = plain[1] } } end
   if meaning.convert then return row, meaning.convert(plain) end
   for i, word in ipairs(plain) do

@@ -196,6 +196,15 @@ for _, verb in ipairs(M.list) do
   end
 end
 
+--- Adds the verbs of the user's own commands, unless they were added before.
+-- @tparam {table,...} rows see kvserver.tools.console.user_commands
+function M.add_user_rows(rows)
+  for _, row in ipairs(rows) do
+    local verb <const> = derive(row)
+    if not M.by_name[verb.name] then add(verb) end
+  end
+end
+
 --- Returns a verb with its positional arguments, such as "add KEY [N]".
 -- @tparam table verb
 -- @treturn string

@@ -1,0 +1,141 @@
+--- Checks a condition in every committed state of the keys with a prefix.
+--
+--     c:invariant("money is conserved", "account/", function(keys)
+--       return keys["account/a"] + keys["account/b"] == 100
+--     end)
+--
+-- An invariant is a condition of the run (kvserver.scenario.run.execution), like that of kv.always. It has a copy of
+-- the keys. Each time the run checks it, it applies the changes that a feed (kvserver.scenario.history.feed) has
+-- collected, one write after the other, and calls the user's function after each.
+local assertions = require "kvserver.scenario.run.assertions"
+local common = require "kvserver.admin.commands.common"
+local conditions = require "kvserver.scenario.run.conditions"
+local failure = require "kvserver.world.failure"
+local feeds = require "kvserver.scenario.history.feed"
+local mistake = require "kvserver.base.mistake"
+local spelling = require "kvserver.base.spelling"
+local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
+
+local M = {}
+
+local next <const> = next -- the sandbox has a slower one
+
+local SHOWN_MAX <const> = 20
+local KEY_BYTES_MAX <const> = 100
+
+local Invariant = {}
+Invariant.__index = Invariant
+
+-- ---- the message of a failure ----
+
+local function key_text(key)
+  return texts.terminal(texts.short(spelling.to_word(key), KEY_BYTES_MAX, KEY_BYTES_MAX - 3))
+end
+
+local function change_text(change)
+  return common.change_text {
+    op = change.op, key = key_text(change.key), reason = change.reason,
+    value = change.value and values.quote(change.value), previous = change.was and { value = values.quote(change.was) },
+  }
+end
+
+local function write_text(event)
+  if not event.changes then return "the keys as they were read" end
+  local parts <const> = {}
+  for i = 1, math.min(#event.changes, SHOWN_MAX) do parts[i] = change_text(event.changes[i]) end
+  if #event.changes > SHOWN_MAX then parts[#parts + 1] = ("and %d more"):format(#event.changes - SHOWN_MAX) end
+  return table.concat(parts, ", ")
+end
+
+-- Lists some keys in byte order. If there are too many, those of the write take precedence.
+local function state_text(keys, event)
+  local all <const>, shown <const>, count = values.sorted_keys(keys), {}, 0
+  local function show(key)
+    if count < SHOWN_MAX and keys[key] and not shown[key] then shown[key], count = true, count + 1 end
+  end
+  for _, change in ipairs(event.changes or {}) do show(change.key) end
+  for _, key in ipairs(all) do show(key) end
+  local parts <const> = {}
+  for i, key in ipairs(values.sorted_keys(shown)) do parts[i] = key_text(key) .. " = " .. values.quote(keys[key]) end
+  if #all > count then parts[#parts + 1] = ("and %d more"):format(#all - count) end
+  return parts[1] and table.concat(parts, ", ") or "none"
+end
+
+-- ---- checking ----
+
+local function apply(self, event)
+  if event.entries then self.keys = {} end
+  for _, change in ipairs(event.entries or event.changes) do
+    change.was, self.keys[change.key] = self.keys[change.key], change.value
+  end
+  self.unchecked = event
+end
+
+function Invariant:__close()
+  self.turn[1] = true
+end
+
+--- Checks the states that the feed has collected so far. The user's function can wait, so a second caller waits for
+-- the first one; otherwise the run could end before the verdict on a state.
+-- @treturn ?table the error with which the run fails
+function Invariant:check()
+  if not self.unchecked and self.feed:count() == 0 then return nil end
+  while not table.remove(self.turn) do self.world:sleep(self.world.poll_ms) end
+  local _ <close> = self
+  for _ = 1, self.feed:count() + (self.unchecked and 1 or 0) do
+    if not self.unchecked then apply(self, self.feed:take()) end
+    local why <const>, event <const> = conditions.check(self.condition), self.unchecked
+    self.unchecked, self.count = nil, self.count + 1
+    if why then
+      why.failed = ("%s\nlog index %d: %s\nkeys: %s"):format(why.failed, event.index, write_text(event),
+        state_text(self.keys, event))
+      return why
+    end
+  end
+end
+
+--- Collects all states that are committed now, so that the next check includes them.
+-- @tparam string reason "end": the invariant ends; "stop": all nodes are about to stop; "test": a test of busted ends,
+-- but not the invariant
+function Invariant:catch_up(reason)
+  self.feed:catch_up(reason)
+end
+
+local function conclude(self)
+  local gap <const> = self.feed:gap()
+  self.feed:close()
+  self.cluster.log("%s: checked states: %d", self.name, self.count)
+  return gap and ("%s: %s"):format(self.name, gap) or conditions.doubt(self.condition)
+end
+
+--- Declares a condition on the keys with a prefix. It is checked now, and after every committed write or expiry that
+-- changes one of them, until the scenario ends. A transaction or batch is one change. The run is undecided if a state
+-- may have been missed, so it must end with a leader, or with c:stop.
+-- @verb c:invariant(name, prefix, f)
+-- @tparam table cluster
+-- @tparam string name
+-- @tparam string prefix
+-- @tparam function f gets a new table from each key to its value, a string. It returns or asserts, as in kv.always
+function M.start(cluster, name, prefix, f)
+  cluster:need "kvserver"
+  if not cluster.run or cluster.is_gone then mistake.raise "c:invariant: the cluster has ended" end
+  assertions.note()
+  local self <const> = setmetatable({
+    cluster = cluster, world = cluster.world, name = name, condition = conditions.new("always", name, f), count = 0,
+    turn = { true }, -- empty while a task checks states
+    unchecked = nil, -- the event that `keys` includes, while the user's function has not returned for it
+  }, Invariant)
+  function self.condition.f()
+    local copy <const> = {}
+    for key, value in next, self.keys do copy[key] = value end
+    return f(copy)
+  end
+  self.feed = feeds.open(cluster, prefix)
+  cluster:add_doubt(function() return conclude(self) end)
+  local why <const> = self:check()
+  cluster.run:add_condition(self)
+  if why then failure.raise(why) end
+end
+
+return M
