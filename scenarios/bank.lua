@@ -7,6 +7,7 @@ local ACCOUNTS <const>, BALANCE <const> = 10, 100
 
 local function transfer(client)
   local from <const>, to <const> = "account/" .. math.random(ACCOUNTS), "account/" .. math.random(ACCOUNTS)
+  if from == to then return end
   local amount <const> = math.random(BALANCE)
   -- With two calls of client:add instead, the invariant fails at the first one.
   client:txn { ["then"] = { { add = from, by = -amount, min = 0 }, { add = to, by = amount } } }

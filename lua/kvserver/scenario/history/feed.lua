@@ -94,9 +94,15 @@ local function ask(self, node, wait_ms)
   return false
 end
 
+-- A follower is not asked while another node delivers the changes, because that would triple the cost of each write.
 local function follow(self, node)
   while true do
-    if self.world:state(node.id) ~= "up" or not ask(self, node, WAIT_MS) then self.world:sleep(PAUSE_MS) end
+    if self.world:state(node.id) ~= "up" or not ask(self, node, WAIT_MS) then
+      repeat
+        local last <const> = self.last
+        self.world:sleep(PAUSE_MS)
+      until self.last == last or node == self.cluster.last_leader
+    end
   end
 end
 
