@@ -15,6 +15,7 @@ local M = {}
 local WAIT_MS <const> = 2000 -- of a watch request without changes
 local RESPONSE_MS <const> = 2000
 local PAUSE_MS <const> = 50 -- after a request that has failed, or whose changes another node has sent first
+local QUIET_MS <const> = 250 -- all nodes are asked after this time without a change; an election takes longer
 local LEADER_MS <const> = 10000
 local UNLISTED <const> = -1 -- the index of a feed before its first listing
 
@@ -94,14 +95,16 @@ local function ask(self, node, wait_ms)
   return false
 end
 
--- A follower is not asked while another node delivers the changes, because that would triple the cost of each write.
+-- A follower is not asked while the leader delivers the changes, because that would triple the cost of each write.
 local function follow(self, node)
   while true do
-    if self.world:state(node.id) ~= "up" or not ask(self, node, WAIT_MS) then
+    if self.world:state(node.id) == "up" and ask(self, node, WAIT_MS) then
+      self.source, self.quiet_at_ms = node, self.world:now() + QUIET_MS
+    else
+      if self.source == node then self.source = nil end
       repeat
-        local last <const> = self.last
         self.world:sleep(PAUSE_MS)
-      until self.last == last or node == self.cluster.last_leader
+      until not self.source or node == self.cluster.last_leader or self.world:now() >= self.quiet_at_ms
     end
   end
 end
@@ -193,6 +196,7 @@ function M.open(cluster, prefix)
   local self <const> = setmetatable({
     cluster = cluster, world = cluster.world, prefix = prefix, events = {}, taken = 0, last = 0, tasks = {},
     index = UNLISTED, -- the log index up to which the feed has all changes
+    source = nil, -- the node that has sent the last changes, until a request to it brings none
     lacks_after = {}, -- a node -> the index after which it has said that it lacks changes
   }, Feed)
   local has_listed <const> = self.world:wait_until(function()
