@@ -90,7 +90,7 @@ describe("the note about a cut listing", function()
         assert(load("local kv = ... " .. FILL .. code))(c.kv)
         kv.mark "listed"
       end, { nodes = 1 })
-      assert.equal(is_noted, result.warning ~= nil and result.warning:find "all = true" ~= nil)
+      assert.equal(is_noted, table.concat(result.warnings):find "all = true" ~= nil)
     end)
   end
 

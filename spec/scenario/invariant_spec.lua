@@ -123,6 +123,16 @@ describe("c:invariant", function()
     expect("undecided", "positive: its function has no `return`, and has reached no assertion", scenario "other")
   end)
 
+  it("passes with a warning if no key has ever had its prefix", function()
+    for prefix, warnings in pairs { a = {}, b = { 'any: no key has had the prefix "b"' } } do
+      assert.same(warnings, expect("pass", nil, function(c)
+        c:invariant("any", prefix, function() return true end)
+        c.kv.put("a", "1")
+        c.kv.delete "a"
+      end).warnings)
+    end
+  end)
+
   it("reads more keys than one page has, and shows 20 of them, with those of the write", function()
     local result <const> = expect("fail", 'k/00019 = "1", k/10400 = "2", and 10480 more', function(c)
       for first = 1, 10500, 500 do

@@ -89,9 +89,11 @@ function M.cut(results, what)
   local options <const>, last <const> = options_of(what), results[2]
   local prefix <const> = tostring(options.prefix or "")
   if not last then return prefix end
+  local advice = "use all = true for all keys"
+  if options.limit then advice = #results[1] == PAGE_KEYS and "replace limit with all = true" or "raise limit" end
   local note <const> = ("the list is cut after %d keys; %s, or continue with kv.scan { prefix = %s, after = %s%s }")
-    :format(#results[1], options.limit and "raise limit" or "use all = true for all keys", texts.lua_string(prefix),
-      texts.lua_string(last), options.at and ", at = " .. options.at or "")
+    :format(#results[1], advice, texts.lua_string(prefix), texts.lua_string(last),
+      options.at and ", at = " .. options.at or "")
   if options.limit then return prefix, note end
   -- A loop that deletes the keys of each page needs no `after`: its next page begins behind this one.
   return prefix, note, function(later_results, later_what)

@@ -19,9 +19,9 @@ local QUIET_MS <const> = 250 -- all nodes are asked after this time without a ch
 local LEADER_MS <const> = 10000
 local UNLISTED <const> = -1 -- the index of a feed before its first listing
 
-local NO_LEADER <const> = "the cluster had no leader at the end; end with a leader, as after c:calm(), or with c:stop()"
+local NO_LEADER <const> = "the cluster had no leader at the end; call c:calm() before the end, or before c:stop()"
 local NO_HISTORY <const> = "no running member has them in its history; a crash or a snapshot from the leader shortens "
-  .. "a history, and so does a small watch_history_bytes"
+  .. "a history, so raise snapshot_threshold, or watch_history_bytes if the writes are large"
 local REPLACED <const> = "the nodes have lost their data, and have formed another cluster"
 
 local Feed = {}

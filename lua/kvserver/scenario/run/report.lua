@@ -235,10 +235,12 @@ function M.junit(path, options, results)
   write_lines(path, lines)
 end
 
---- Prints the warning of a run, if it has one, on standard error.
--- @tparam table result `name` and `warning` (see kvserver.scenario.run.execution)
+--- Prints the warnings of a run on standard error.
+-- @tparam table result `name` and `warnings` (see kvserver.scenario.run.execution)
 function M.warn(result)
-  if result.warning then io.stderr:write(texts.terminal(("%s: note: %s"):format(result.name, result.warning)), "\n") end
+  for _, text in ipairs(result.warnings or {}) do
+    io.stderr:write(texts.terminal(("%s: note: %s"):format(result.name, text)), "\n")
+  end
 end
 
 return M

@@ -69,7 +69,7 @@ local function apply(self, event)
   for _, change in ipairs(event.entries or event.changes) do
     change.was, self.keys[change.key] = self.keys[change.key], change.value
   end
-  self.unchecked = event
+  self.unchecked, self.has_seen_key = event, self.has_seen_key or next(self.keys) ~= nil
 end
 
 function Invariant:__close()
@@ -106,6 +106,9 @@ local function conclude(self)
   local gap <const> = self.feed:gap()
   self.feed:close()
   self.cluster.log("%s: checked states: %d", self.name, self.count)
+  if not self.has_seen_key then -- this can be the point of the invariant, or a mistake in its prefix
+    table.insert(self.cluster.warnings, ("%s: no key has had the prefix %s"):format(self.name, values.quote(self.prefix)))
+  end
   return gap and ("%s: %s"):format(self.name, gap) or conditions.doubt(self.condition)
 end
 
@@ -122,7 +125,8 @@ function M.start(cluster, name, prefix, f)
   if not cluster.run or cluster.is_gone then mistake.raise "c:invariant: the cluster has ended" end
   assertions.note()
   local self <const> = setmetatable({
-    cluster = cluster, world = cluster.world, name = name, condition = conditions.new("always", name, f), count = 0,
+    cluster = cluster, world = cluster.world, name = name, prefix = prefix, count = 0,
+    condition = conditions.new("always", name, f),
     turn = { true }, -- empty while a task checks states
     unchecked = nil, -- the event that `keys` includes, while the user's function has not returned for it
   }, Invariant)

@@ -63,7 +63,7 @@ local ROWS <const> = {
   { "c.kv", "kv store db", "c: kv." },
   { "n.disk", "disk storage", "c: n:" },
   { "c.history", "history get_history ops", "c: kv. load: client: check." },
-  { "c.kv.scan { prefix = prefix, all = true }", "list ls keys range", "c.kv. client: kv. c:" },
+  { "c.kv.scan { prefix = prefix, all = true }", "scan list ls keys range", "c.kv. client: kv. c:" },
   { "#c.kv.scan { prefix = prefix, all = true }", "count size dbsize", "c.kv. client:" },
   { "client:watch(prefix), with a client of c:client()", "watch subscribe", "c: c.kv. kv." },
   { "client:lock(name), with a client of c:client()", "lock", "c: c.kv. kv." },
@@ -101,6 +101,7 @@ local ROWS <const> = {
 local MESSAGES <const> = {
   { ': expected a duration [^\n]*, got (%d[%d.]*)$', 'did you mean "%1s" or "%1ms"?' },
   { "value: expected a string, got (%-?%d[%d.]*)$", 'did you mean "%1"? tostring converts a number' },
+  { "kv%.scan: argument 2: [^\n;]*$", "write the prefix into the table: c.kv.scan { prefix = prefix, all = true }" },
   { "c:stop: argument 1: expected no arguments, got [^\n;]*$", "c:stop() stops all nodes, and n:stop() one" },
   { "c:start: clock: unknown option; [%a ,]*$", "c:start() starts all nodes, and n:start() one" },
   { "c%.net:partition: groups[^\n;]*$", "it takes a list of lists: c.net:partition { { n }, c:others(n) }" },
