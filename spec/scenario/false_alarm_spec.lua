@@ -305,3 +305,20 @@ describe("a fault that has ended", function()
     end)
   end)
 end)
+
+describe("a partition beside a node that has not joined", function()
+  for _, world in ipairs { "inproc", "child" } do
+    it("does not fail, and cuts the link when this node joins, in " .. world .. " #long", function()
+      expect("pass", nil, function(c)
+        c.net:isolate(c:node(1))
+        c:wait_leader { among = c:others(c:node(1)) }
+        c.net:heal()
+        c.world:cut("n2", "n4")
+        kv.spawn(function() c:node(4):join() end) -- it cannot catch up if n2 leads
+        kv.eventually("n2 has the cut", "60s", function()
+          return (c.world:faults_of("n2").links.n4 or {}).cut
+        end)
+      end, WITH_SPARE, world)
+    end)
+  end
+end)

@@ -30,6 +30,7 @@ M.FIRST_PORT = 7001
 
 -- Size of a log segment; smaller than the default, because each node preallocates a segment.
 local SEGMENT_BYTES <const> = 4 << 20
+local RESEND_MS <const>, UNKNOWN_PEER <const> = 50, "expected another member of the cluster"
 local READYZ_TIMEOUT_MS <const> = 1000
 local FLIP_SEED_OFFSET <const> = 11 -- gives `flip` its own sequence of random numbers
 local GIVEN_BY_WORLD <const> = {
@@ -121,12 +122,34 @@ function World:stop(id)
   if self:is_running(id) then self:halt(id) end
 end
 
+local function has_effect(link)
+  for _, value in pairs(link) do
+    if value then return true end
+  end
+  return false
+end
+
+-- A node refuses the fault of a link to a node that it does not know, such as one that has not joined yet. A lasting
+-- fault is then sent again until it ends, so that it takes effect if that node joins meanwhile.
+local function send_fault(self, id, what, peer, ...)
+  local ok <const>, why = pcall(self.send_fault, self, id, what, peer, ...)
+  if ok then return end
+  if what == "drop_next" or not tostring(why):find(UNKNOWN_PEER, 1, true) then error(why, 0) end
+  local key <const> = what .. " " .. peer
+  local refused <const> = self.active:command(id, key)
+  if not refused or what == "link" and not has_effect(refused[3]) then return end
+  self:spawn(function()
+    self:sleep(RESEND_MS)
+    if self.active:command(id, key) == refused then self:pass_on(id, table.unpack(refused)) end
+  end)
+end
+
 -- Sends a fault command to a running node. If the node is paused, stores the command until the node resumes.
 -- Returns false if the node is not running.
 function World:pass_on(id, ...)
   local state <const> = self:state(id)
   if state == "up" then
-    self:send_fault(id, ...)
+    send_fault(self, id, ...)
   elseif state == "paused" then
     table.insert(self.queued[id], table.pack(...))
   end
@@ -136,7 +159,7 @@ end
 function World:pass_on_queued(id)
   local list <const> = self.queued[id]
   self.queued[id] = {}
-  for _, what in ipairs(list) do self:send_fault(id, table.unpack(what, 1, what.n)) end
+  for _, what in ipairs(list) do send_fault(self, id, table.unpack(what, 1, what.n)) end
 end
 
 --- Returns the response to GET /status. An added field, `starts`, counts how many times the node has been started.
