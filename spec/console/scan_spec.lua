@@ -70,7 +70,18 @@ describe("a listing of all keys", function()
     assert.same({ 100, 150, 156 },
       { c:run '#kv.scan "a/", #kv.scan { prefix = "a/", all = true }, #kv.scan { all = true }' })
     assert.equal(1, c:run 'select("#", kv.scan { prefix = "b/", all = true, min_index = 1, read = "stale" })')
+    assert.matches("kv.scan: compacted: at", c:fail "kv.scan { all = true, at = 1000000 }")
     assert.matches("kv.scan: all and limit: expected only one of them", c:fail "kv.scan { all = true, limit = 5 }")
+  end)
+end)
+
+describe("kv.scan", function()
+  it("reads linearizably, even if the nodes prefer stale reads", function()
+    expect("pass", nil, function(c)
+      c.kv.put("a", "1")
+      for _, node in ipairs(c:others(c:node(1))) do node:kill() end
+      assert.error_matches(function() c.kv.scan { all = true } end, "gave up")
+    end, { nodes = 3, config = { read_policy = "stale" } })
   end)
 end)
 

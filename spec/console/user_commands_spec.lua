@@ -67,7 +67,9 @@ describe("the commands of KVSERVER_COMMANDS", function()
   end)
 
   it("fail after an error, and after nil with a reason", function()
-    for code, message in pairs { ["error 'no'"] = "code:1: no", ["return nil, 'why'"] = "why" } do
+    for code, message in pairs {
+      ["error 'no'"] = "code:1: no", ["return nil, 'why'"] = "why", ["return false, 'why'"] = "why",
+    } do
       assert_fails(1, "my.run: " .. message, statement("-e", ("my.run %q"):format(code)))
       assert_fails(1, "kvctl: my run: " .. message, ctl("my", "run", code))
     end
@@ -80,6 +82,8 @@ describe("the commands of KVSERVER_COMMANDS", function()
   it("have the functions of an admin script, whatever the variables of the prompt are", function()
     assert.same({ 0, "n1\n", "" }, statement("-e", "status = 5", "-e", 'my.run "return status().id"'))
     assert.same({ 0, "n1\ttrue\n", "" }, ctl("my", "run", "--yes", "print(about.id, confirm 'Sure?')"))
+    assert_fails(1, "use --yes", run("setsid", "--wait", kvctl.PATH, "--endpoints", url_of(w), "--timeout", "1m", "my",
+      "run", "confirm 'Sure?'"))
     assert.same({ 0, "z,b\nstring x,nil\n", "" }, ctl("my", "run", "-o", "csv", "return my.echo 'x'"))
     local fill <const> = "for i = 1, 101 do kv.put('k' .. i, '') end return #kv.scan 'k'"
     assert.matches("^kvctl: kv.scan: the list is cut after 100 keys; use all = true", ctl("my", "run", fill)[3])

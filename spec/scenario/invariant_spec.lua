@@ -64,7 +64,9 @@ describe("c:invariant", function()
         for round = 1, 3 do
           for _ = 1, 20 do c.kv.add "n" end
           if round == 1 then c.net:isolate(c:wait_leader()) end
-          if round == 2 then cut_power(c) end
+          if round == 2 and kv.eventually("it has caught up", "60s", function() return #seen == 41 end) then
+            cut_power(c)
+          end
           c:calm()
         end
         c:stop()
@@ -185,7 +187,7 @@ describe("c:invariant", function()
     assert.same(numbers(35), seen)
   end)
 
-  it("sends no request that the history has, or that a c:fault counts", function()
+  it("sends no request that the history has", function()
     expect("pass", nil, function(c)
       open_bank(c)
       local before <const> = #c.history
@@ -205,6 +207,81 @@ describe("c:invariant", function()
       c:stop()
       c:start()
       transfer_in_two_writes(c)
+    end)
+  end)
+
+  it("sees the states that are committed while c:stop stops the nodes", function()
+    for delay_ms = 0, 9 do
+      local seen, sum = nil, 0
+      expect("pass", nil, function(c)
+        open_bank(c)
+        seen = note_states(c)
+        c:load { clients = 4, mix = { count = function(client)
+          sum = math.max(sum, tonumber(client:add("n").value) or 0)
+        end } }
+        kv.sleep((50 + delay_ms) .. "ms")
+        c:stop()
+      end)
+      assert.is_true(sum > 0 and tonumber(seen[#seen]) >= sum)
+    end
+  end)
+
+  it("is undecided if a single node has acknowledged a write while it stopped", function()
+    expect("undecided", "stop the load before c:stop()", function(c)
+      note_states(c)
+      c:node(1).disk:slow "50ms"
+      c:load { clients = 8, mix = { count = function(client) client:add "n" end } }
+      kv.sleep "300ms"
+      c:stop()
+    end, { nodes = 1 })
+  end)
+
+  it("counts although the scenario ends while a task still declares it", function()
+    expect("fail", "never: does not hold", function(c)
+      kv.spawn(function() c:invariant("never", "", function() return false end) end)
+      kv.sleep "0ms"
+    end)
+  end)
+
+  it("begins with the committed state, and not with that of a leader that was cut off", function()
+    expect("pass", nil, function(c)
+      local old <const> = c:wait_leader()
+      c.net:isolate(old)
+      old:pause()
+      c:wait_leader { among = c:others(old) }
+      c.kv.put("n", "1")
+      c.net:partition { { c:node(1) }, { c:node(2) }, { c:node(3) } }
+      kv.spawn(function()
+        kv.sleep "2s"
+        c:calm()
+      end)
+      kv.sleep "1s"
+      old:resume()
+      c:invariant("present", "n", function(keys) return keys.n == "1" end)
+    end)
+  end)
+
+  it("takes the changes from another node if the first one that answers lacks them", function()
+    local seen
+    expect("pass", nil, function(c)
+      seen = note_states(c)
+      local leader <const> = c:wait_leader()
+      c.kv.add "n"
+      leader:pause()
+      c:wait_leader { among = c:others(leader) }
+      for _ = 1, 40 do c.kv.add "n" end
+      kv.sleep "300ms"
+      cut_power(c)
+      c:start()
+    end, SNAPSHOTS)
+    assert.same(numbers(41), seen)
+  end)
+
+  it("refuses a prefix that is not a key, and skips another server", function()
+    expect("fail", "c:invariant: bad_request: prefix", function(c) c:invariant("bytes", "\xff", next) end)
+    expect("skipped", "kvserver", function(c)
+      function c.world.can() return false, "this needs kvserver's own nodes" end
+      c:invariant("other", "", next)
     end)
   end)
 
@@ -263,6 +340,22 @@ describe("c:invariant", function()
     expect("fail", 'put n = "9" (was "1")', scenario "9", options)
   end)
 
+  it("is undecided if a member that is down may have the missing changes", function()
+    expect("undecided", "may be unchecked: no running member", function(c)
+      note_states(c)
+      c:others(c:wait_leader())[1]:kill()
+      c.kv.put("n", ("x"):rep(100000))
+    end, { nodes = 3, config = { watch_history_bytes = 65536 } })
+  end)
+
+  it("forgets a key that was deleted among the missing changes", function()
+    expect("undecided", "are unchecked", function(c)
+      c.kv.put("n/old", "1")
+      c:invariant("one key", "n/", function(keys) return not (keys["n/old"] and keys["n/new"]) end)
+      c.kv.txn({}, { { delete = "n/old" }, { put = "n/new", value = ("x"):rep(100000) } })
+    end, { nodes = 3, config = { watch_history_bytes = 65536 } })
+  end)
+
   it("is undecided if the nodes form another cluster, whose log is already longer", function()
     expect("undecided", "have formed another cluster", function(c)
       open_bank(c)
@@ -284,9 +377,14 @@ describe("c:invariant", function()
     dir:write("my_spec.lua", [[
       local kv = require "kvserver.scenario"
       local c = kv.cluster { nodes = 3 }
-      local function flash(key) c.kv.put(key, "1") c.kv.delete(key) end
+      local function flash(key) c.kv.put(key, "1") c.kv.put(key, "2") c.kv.put(key, "3") c.kv.delete(key) end
       describe("shared", function()
-        setup(function() c:invariant("of setup", "a", function(keys) return not keys.a end) end)
+        setup(function()
+          c:invariant("of setup", "a", function(keys)
+            if keys.a == "1" then kv.sleep "1s" end -- the test ends meanwhile, and its later states wait
+            return not keys.a
+          end)
+        end)
         it("first", function() flash "a" end)
         it("second", function() c:invariant("of test", "b", function(keys) return not keys.b end) end)
         it("third", function() flash "b" end)

@@ -1,6 +1,7 @@
 --- Collects the committed changes of the keys with a prefix, in the order of the log, while nodes fail.
 --
 --     local feed <const> = feeds.open(cluster, "account/")
+--     feed:await_listing()
 --     feed:catch_up "end"
 --     for _ = 1, feed:count() do print(feed:take().index) end
 --     print(feed:gap() or "complete")
@@ -8,6 +9,7 @@
 -- A feed lists the keys once, and then watches them. It watches every node, because a node that has crashed has only
 -- the changes since its last snapshot: while a single watch waited at a silent node, the others could lose them. Its
 -- requests belong to no client, so they neither enter the history nor use up a c:fault.
+local errors = require "kvserver.errors"
 local scan = require "kvserver.admin.commands.scan"
 
 local M = {}
@@ -16,12 +18,14 @@ local WAIT_MS <const> = 2000 -- of a watch request without changes
 local RESPONSE_MS <const> = 2000
 local PAUSE_MS <const> = 50 -- after a request that has failed, or whose changes another node has sent first
 local QUIET_MS <const> = 250 -- all nodes are asked after this time without a change; an election takes longer
+local SETTLE_MS <const> = 200
 local LEADER_MS <const> = 10000
 local UNLISTED <const> = -1 -- the index of a feed before its first listing
 
 local NO_LEADER <const> = "the cluster had no leader at the end; call c:calm() before the end, or before c:stop()"
 local NO_HISTORY <const> = "no running member has them in its history; a crash or a snapshot from the leader shortens "
   .. "a history, so raise snapshot_threshold, or watch_history_bytes if the writes are large"
+local WRITES_DURING_STOP <const> = "the node has acknowledged writes while it stopped; stop the load before c:stop()"
 local REPLACED <const> = "the nodes have lost their data, and have formed another cluster"
 
 local Feed = {}
@@ -67,8 +71,10 @@ end
 -- Lists the keys at the leader, and continues from there. If the keys were listed before, states are missing.
 local function start_anew(self)
   local leader <const>, from <const> = self.cluster:leader(), self.index
-  local listing <const> = leader and scan.all({ op = "scan", prefix = self.prefix, read = "readindex" },
+  if not leader then return end
+  local listing <const>, why = scan.all({ op = "scan", prefix = self.prefix, read = "readindex" },
     function(request) return send(self, leader, request) end)
+  if errors.kind_of(why) == "bad_request" then self.refusal = why.message end
   if not listing or self.index ~= from then return end
   if from ~= UNLISTED and not self.missed then
     self.missed = ("states after log index %d are unchecked: %s"):format(from, NO_HISTORY)
@@ -152,6 +158,22 @@ function Feed:catch_up(reason)
   if reason == "end" then self:close() end
 end
 
+--- Collects the changes that a node has committed, even if it no longer has a majority.
+-- @param node
+function Feed:drain(node)
+  local target = 0
+  self.world:wait_until(function() -- acknowledgements can still be on their way, or the node's own sync
+    local status <const> = self.world:status(node.id)
+    target = status and status.commit_index or target
+    return not status or target >= status.last_index
+  end, SETTLE_MS)
+  self.world:wait_until(function()
+    if self.index < target then ask(self, node, 0) end
+    return self.index >= target
+  end, self.is_complete and RESPONSE_MS + self.cluster.slack_ms or 0)
+  self.is_complete = self.is_complete and self.index >= target
+end
+
 --- Returns why the feed may have missed states. Call `catch_up` first.
 -- @treturn ?string
 function Feed:gap()
@@ -161,8 +183,10 @@ function Feed:gap()
     why = REPLACED
   elseif not self.is_complete then
     why = self.has_leader and NO_HISTORY or NO_LEADER
+  elseif self.starts_at_stop == count_starts(self) and self.cluster.acknowledged_index > self.index then
+    why = WRITES_DURING_STOP
   end
-  return why and ("states after log index %d may be unchecked: %s"):format(self.index, why)
+  return why and ("states after log index %d may be unchecked: %s"):format(math.max(0, self.index), why)
 end
 
 --- Takes no further changes.
@@ -188,24 +212,31 @@ function Feed:take()
   return event
 end
 
---- Lists the keys, and starts to follow their changes.
+--- Waits for the first listing. If no leader answers, the feed has a gap, and lists the keys later.
+-- @treturn ?string why the cluster has refused the prefix
+function Feed:await_listing()
+  local has_listed <const> = self.world:wait_until(function()
+    if self.index == UNLISTED then start_anew(self) end
+    return self.index ~= UNLISTED or self.refusal
+  end, patience_ms(self))
+  if not has_listed then self.missed = "the first states are unchecked: the cluster had no leader at the call" end
+  for i, node in ipairs(self.is_closed and {} or self.cluster.list) do
+    self.tasks[i] = self.world:spawn(follow, self, node)
+  end
+  return self.refusal
+end
+
+--- Creates a feed, without waiting.
 -- @tparam table cluster
 -- @tparam string prefix
 -- @return the feed
 function M.open(cluster, prefix)
-  local self <const> = setmetatable({
+  return setmetatable({
     cluster = cluster, world = cluster.world, prefix = prefix, events = {}, taken = 0, last = 0, tasks = {},
     index = UNLISTED, -- the log index up to which the feed has all changes
     source = nil, -- the node that has sent the last changes, until a request to it brings none
     lacks_after = {}, -- a node -> the index after which it has said that it lacks changes
   }, Feed)
-  local has_listed <const> = self.world:wait_until(function()
-    start_anew(self)
-    return self.index ~= UNLISTED
-  end, patience_ms(self))
-  if not has_listed then self.missed = "the first states are unchecked: the cluster had no leader at the call" end
-  for i, node in ipairs(cluster.list) do self.tasks[i] = self.world:spawn(follow, self, node) end
-  return self
 end
 
 return M

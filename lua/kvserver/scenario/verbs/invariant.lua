@@ -95,26 +95,20 @@ function Invariant:check()
   end
 end
 
---- Collects all states that are committed now, so that the next check includes them.
--- @tparam string reason "end": the invariant ends; "stop": all nodes are about to stop; "test": a test of busted ends,
--- but not the invariant
-function Invariant:catch_up(reason)
-  self.feed:catch_up(reason)
-end
-
 local function conclude(self)
   local gap <const> = self.feed:gap()
   self.feed:close()
   self.cluster.log("%s: checked states: %d", self.name, self.count)
   if not self.has_seen_key then -- this can be the point of the invariant, or a mistake in its prefix
-    table.insert(self.cluster.warnings, ("%s: no key has had the prefix %s"):format(self.name, values.quote(self.prefix)))
+    local warning <const> = ("%s: no key has had the prefix %s"):format(self.name, values.quote(self.prefix))
+    table.insert(self.cluster.warnings, warning)
   end
   return gap and ("%s: %s"):format(self.name, gap) or conditions.doubt(self.condition)
 end
 
 --- Declares a condition on the keys with a prefix. It is checked now, and after every committed write or expiry that
 -- changes one of them, until the scenario ends. A transaction or batch is one change. The run is undecided if a state
--- may have been missed, so it must end with a leader, or with c:stop.
+-- may have been missed, so it needs a leader at its end, or at a final c:stop.
 -- @verb c:invariant(name, prefix, f)
 -- @tparam table cluster
 -- @tparam string name
@@ -137,8 +131,13 @@ function M.start(cluster, name, prefix, f)
   end
   self.feed = feeds.open(cluster, prefix)
   cluster:add_doubt(function() return conclude(self) end)
+  cluster.run:add_condition(self) -- before the first wait, during which the scenario can end
+  local refusal <const> = self.feed:await_listing()
+  if refusal then
+    self.feed:close()
+    mistake.raise("c:invariant: " .. refusal)
+  end
   local why <const> = self:check()
-  cluster.run:add_condition(self)
   if why then failure.raise(why) end
 end
 
