@@ -229,7 +229,7 @@ describe("c:invariant", function()
   it("is undecided if a single node has acknowledged a write while it stopped", function()
     expect("undecided", "stop the load before c:stop()", function(c)
       note_states(c)
-      c:node(1).disk:slow "50ms"
+      c:node(1).disk:slow "400ms"
       c:load { clients = 8, mix = { count = function(client) client:add "n" end } }
       kv.sleep "300ms"
       c:stop()
