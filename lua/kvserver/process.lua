@@ -144,7 +144,20 @@ end
 --- Sends a signal to the child, if it has not ended.
 -- @tparam[opt="sigkill"] string signal "sigterm", "sigint", ...
 function Process:kill(signal)
-  if not self.exit_status then self.handle:kill(signal or "sigkill") end
+  if self.exit_status then return end
+  if signal == "sigstop" then M.pause(self.pid) else self.handle:kill(signal or "sigkill") end
+end
+
+--- Sends SIGSTOP to a process, and to each of its threads. The kernel gives the signal of a process to one thread, and
+-- the others keep running until that thread has handled it. A thread that waits for a disk does so only afterwards.
+-- @tparam integer pid
+-- @treturn boolean false if the process has not got the signal
+function M.pause(pid)
+  if not uv.kill(pid, "sigstop") then return false end
+  local threads <const> = uv.fs_scandir(("/proc/%d/task"):format(pid))
+  if not threads then return true end
+  for thread in uv.fs_scandir_next, threads do program.stop_thread(pid, tonumber(thread)) end
+  return true
 end
 
 --- Returns whether a process has released its ports and files. This is the case if the process no longer exists, or is
