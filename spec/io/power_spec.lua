@@ -179,6 +179,18 @@ os.link(f"/proc/self/fd/{fd}", "a", dst_dir_fd=folder); os.fsync(folder)]], "a=1
     assert.equal("False\nTrue\n", machine.output)
   end)
 
+  -- A rename anywhere makes openat2 fail with EAGAIN if it is resolving "..". Each rename spoils at most one attempt.
+  it("follows a path with `..` while another process renames files #long", function()
+    local machine <close> = new_machine "mkdir d; : >a; : >../outside/0"
+    machine:run_and_cut(python [[import time
+path = os.getcwd() + "/d/.." * 700 + "/a"
+if os.fork() == 0:
+    for i in range(300): os.rename("../outside/%d" % i, "../outside/%d" % (i + 1)); time.sleep(0.0005)
+    os._exit(0)
+while os.waitpid(-1, os.WNOHANG)[0] == 0: os.close(os.open(path, os.O_WRONLY | os.O_SYNC))]])
+    assert.is_nil(machine.watch:state().problem)
+  end)
+
   it("does not count deleted files towards its limit #long", function()
     local machine <close> = new_machine()
     machine:run_and_cut "for i in 1 2 3; do head -c 180M /dev/zero >big; sync big; rm big; done; sync ."

@@ -25,6 +25,7 @@ enum {
   BUCKETS = 1024,
   TICK_MS = 20,  /* more than the resolution of the times of files; 2 s if they have only seconds */
   LOOKS_MAX = 5, /* other threads of the program can change a file or a folder meanwhile, so two looks must agree */
+  OPEN_ATTEMPTS_MAX = 1000,
   PERMISSIONS = 07777
 };
 
@@ -99,7 +100,11 @@ static void exceed(struct image *image, int limit, const char *unit) {
 
 int image_open_at(int folder, const char *path, int flags, unsigned mode, uint64_t resolve) {
   struct open_how how = {.flags = (unsigned)flags | O_CLOEXEC, .mode = mode, .resolve = resolve};
-  return (int)syscall(SYS_openat2, folder, path, &how, sizeof how);
+  /* With RESOLVE_IN_ROOT or RESOLVE_BENEATH, a rename or a mount anywhere on the machine can make ".." fail. */
+  for (int attempt = 1;; attempt++) {
+    int fd = (int)syscall(SYS_openat2, folder, path, &how, sizeof how);
+    if (fd >= 0 || errno != EAGAIN || attempt == OPEN_ATTEMPTS_MAX) return fd;
+  }
 }
 
 static int open_beneath(int folder, const char *path, int flags) {

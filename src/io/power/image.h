@@ -53,7 +53,7 @@ const struct image_state *image_state(const struct image *image);
 /* Gives the folder its durable content, and reports each change. Call it once, when no process uses the folder. */
 void image_restore(struct image *image, image_report *report, void *context);
 
-/* Calls openat2 with the given RESOLVE_ flags, and with O_CLOEXEC. */
+/* Calls openat2 with the given RESOLVE_ flags, and with O_CLOEXEC. Retries EAGAIN a bounded number of times. */
 int image_open_at(int folder, const char *path, int flags, unsigned mode, uint64_t resolve);
 
 #endif
