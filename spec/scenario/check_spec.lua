@@ -186,6 +186,39 @@ describe("check.no_acked_write_lost", function()
       "the final value of k is nothing")
   end)
 
+  local function unknown_put(key)
+    return op("c1", "put", key, 0, nil, { value = "a", outcome = "unknown" })
+  end
+
+  -- Returns the keys that the check reads in a history in which each key has the value "a".
+  local function keys_read(list)
+    local keys <const> = {}
+    local function get(_, key)
+      keys[#keys + 1] = key
+      return { outcome = "ok", value = "a" }
+    end
+    list.cluster = { client = function() return { get = get } end }
+    check.no_acked_write_lost(list)
+    return keys
+  end
+
+  it("does not read a key that has only writes with an unknown outcome", function()
+    assert.same({ "k" }, keys_read(history(unknown_put "j", op("c2", "put", "k", 0, 10, { value = "a" }))))
+  end)
+
+  it("reads such a key if a read has shown it, or if a write was refused, for the checks that follow", function()
+    assert.same({ "k", "refused", "shown" }, keys_read(history(
+      op("c2", "put", "k", 0, 10, { value = "a" }),
+      unknown_put "shown", op("c2", "get", "shown", 20, 30, { saw = "a" }),
+      unknown_put "refused", op("c2", "put", "refused", 40, 50, { value = "b", outcome = "fail" }))))
+  end)
+
+  it("fails for a cluster that answers nothing, even if it has acknowledged no write", function()
+    local list <const> = history(unknown_put "k")
+    list.cluster = { client = function() return { get = function() return { outcome = "fail" } end } end }
+    has(explanation(check.no_acked_write_lost, list), "the final value of k cannot be read")
+  end)
+
   it("does not expect a value after a rejected write or a delete", function()
     check.no_acked_write_lost(with_end(history(
       op("c1", "put", "k", 0, 10, { value = "a", outcome = "fail" }),
