@@ -62,7 +62,7 @@ kv.scenario("milestone 2: a silent leader is replaced, and steps down", steps.op
         .. 'return "redirect"')
       return true
     end
-    rule(c, "a leader that sees a higher term becomes a follower (Raft, section 5.1)", function()
+    rule(c, steps.STEP_DOWN, function()
       kv.eventually(old.id .. " steps down", test:within(), function()
         -- It can also have won another election.
         return follows(old) or follows(new) and first_response(test, old) == "ok"
