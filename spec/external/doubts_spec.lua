@@ -26,6 +26,14 @@ local function read_stale(c)
 end
 
 describe("the verdict on another server", function()
+  -- Cuts have stopped 1000 messages. Returns a cause in which some were lost, and some of these during stalls.
+  local function losses(count, in_stalls, stalls_count)
+    return function(world)
+      world.relays.stopped_count, world.relays.lost_count = 1000, count
+      world.relays.stall_losses = { count = in_stalls, stalls_count = stalls_count }
+    end
+  end
+
   -- A cause -> the ends that it makes undecided. The causes are set by hand here; the other specs bring them about.
   local UNDECIDED <const> = {
     nothing = { "unretried", function() end },
@@ -42,6 +50,17 @@ describe("the verdict on another server", function()
     },
     ["a lost message"] = { "late asserted unretried", function(world) world.relays.lost_count = 1 end },
     ["11 lost messages"] = { "pass late asserted unretried", function(world) world.relays.lost_count = 11 end },
+    ["a few losses during one stall"] = { "asserted unretried", losses(6, 6, 1) },
+    ["one loss without a stall among many stopped messages"] = { "late asserted unretried", losses(1, 0, 0) },
+    ["losses during a stall and beside it"] = { "late asserted unretried", losses(6, 5, 1) },
+    ["losses during many stalls"] = { "late asserted unretried", losses(6, 6, 4) },
+    ["a stall that loses most messages"] = { "pass late asserted unretried", losses(500, 500, 1) },
+    ["a port that opens after a reset"] = {
+      "late asserted unretried", function(world) world.relays.late_node = "n1" end,
+    },
+    ["a port that has not opened"] = {
+      "pass unretried", function(world) world.programs.n1 = { is_starting = true } end,
+    },
     ["a hidden status"] = { "late asserted unretried", function(world) world.hidden = "n1" end },
     ["lost files"] = {
       "pass late asserted cut_off proven unretried", function(world) world.disks.lost_track = "too large" end,
@@ -53,9 +72,10 @@ describe("the verdict on another server", function()
   }
 
   local function new_world()
-    local world <const> = { ids = { "n1" }, starts = { n1 = 1 }, server = {}, stall_ms = 2000 }
+    local world <const> = { ids = { "n1" }, starts = { n1 = 1 }, server = {}, programs = {}, stall_ms = 2000 }
     world.bypass, world.requests_of_server = {}, { errors = {}, channel = { answered_ms = { n1 = 0 } } }
-    world.relays = { has_cut = true, is_used = true, lost_count = 0, datagrams = {} }
+    world.relays = { has_cut = true, is_used = true, lost_count = 0, stopped_count = 0, datagrams = {} }
+    world.relays.stall_losses = { count = 0, stalls_count = 0 }
     world.statuses = { hidden_at = function() return world.hidden end }
     world.disks = {
       idle_cut = function() return world.idle_cut end, slow_copies = function() return world.slow_copies end,

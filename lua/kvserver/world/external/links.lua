@@ -64,14 +64,16 @@ end
 --- Notes that bytes were stopped. They count as lost if they can have come on a healthy link.
 -- @tparam string from
 -- @tparam string to
+-- @treturn boolean whether they count as lost
 function Links:note_loss(from, to)
-  if from ~= M.GONE then return end
+  if from ~= M.GONE then return false end
   for id in pairs(self.senders) do
     if id ~= to and not self:is_cut(id, to) then
       self.lost_count = self.lost_count + 1
-      return
+      return true
     end
   end
+  return false
 end
 
 return M
