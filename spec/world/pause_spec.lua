@@ -8,9 +8,11 @@ local socket_owners = require "kvserver.world.socket_owners"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
--- posix_spawn waits in the kernel until its child has opened the FIFO, and only SIGKILL interrupts this wait.
+-- posix_spawn waits in the kernel until its child has opened the FIFO, and only SIGKILL interrupts this wait. The
+-- child's SIGCHLD would wake the other thread, which would then take the pending SIGSTOP.
 local COMMAND <const> = { "python3", "-Sc", [[
-import _thread, os, time
+import _thread, os, signal, time
+signal.signal(signal.SIGCHLD, signal.SIG_IGN)
 _thread.start_new_thread(time.sleep, (600,))
 os.mkfifo("fifo")
 print(os.getpid(), flush=True)
