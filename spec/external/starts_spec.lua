@@ -51,6 +51,15 @@ describe("a node that does not open its port without its peer", function()
       function(c) expect_answer(c:node(1)) end, TWO)
   end)
 
+  it("does not fit its description if the run fails before the port has ever opened #long", function()
+    local result <const> = external.expect("fail", "the server was not tested: n1 does not listen on", mock.describe {},
+      function(c)
+        c.world.programs.n1.is_starting = true -- as in a kv.cluster whose spec starts only this node
+        error "an assertion"
+      end, TWO)
+    assert.is_true(result.is_misfit)
+  end)
+
   it("answers when all nodes have started again #long", function()
     external.expect("pass", nil, describe_server(2), function(c)
       kill_all(c)

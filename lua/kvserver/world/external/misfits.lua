@@ -91,6 +91,9 @@ function M.at_start(world)
   local channel <const>, first <const> = world.requests_of_server.channel, world.ids[1]
   local has_written <const> = world.requests_of_server.last_write ~= nil
   for _, id in ipairs(world.ids) do
+    if world.faults_count == 0 and world.starts[id] == 1 and (world.programs[id] or {}).is_starting then
+      return M.message(world, id, "command", M.closed_port(world, id, world:start_within()))
+    end
     local field <const>, silence <const> = channel:never_answered(id)
     if not has_written and not channel.answered_ms[id] and world:state(id) == "dead" then
       return M.message(world, id, "command", id .. " has ended before it answered a request; if it cannot take one "
