@@ -9,6 +9,7 @@
 --
 -- A child is killed when its handle is closed. If this program ends without closing the handle, for example after a
 -- SIGKILL, the children keep running. Only children that run the same kvserver program end with their parent.
+local files = require "kvserver.base.files"
 local loop = require "kvserver.loop"
 local mistake = require "kvserver.base.mistake"
 local program = require "kvserver.program"
@@ -154,9 +155,7 @@ end
 -- @treturn boolean false if the process has not got the signal
 function M.pause(pid)
   if not uv.kill(pid, "sigstop") then return false end
-  local threads <const> = uv.fs_scandir(("/proc/%d/task"):format(pid))
-  if not threads then return true end
-  for thread in uv.fs_scandir_next, threads do program.stop_thread(pid, tonumber(thread)) end
+  for _, thread in ipairs(files.names(("/proc/%d/task"):format(pid))) do program.stop_thread(pid, tonumber(thread)) end
   return true
 end
 
