@@ -216,10 +216,11 @@ describe("c:invariant", function()
       expect("pass", nil, function(c)
         open_bank(c)
         seen = note_states(c)
+        if delay_ms % 2 == 0 then c:wait_leader().disk:slow "150ms" end -- it commits after the followers have stopped
         c:load { clients = 4, mix = { count = function(client)
           sum = math.max(sum, tonumber(client:add("n").value) or 0)
         end } }
-        kv.sleep((50 + delay_ms) .. "ms")
+        kv.sleep((200 + 7 * delay_ms) .. "ms")
         c:stop()
       end)
       assert.is_true(sum > 0 and tonumber(seen[#seen]) >= sum)
