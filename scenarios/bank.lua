@@ -1,5 +1,6 @@
---- Clients move money between accounts while nodes are killed and links are cut. Each transfer is one transaction, so
--- the sum of the accounts is the same in every committed state.
+-- Clients move money between accounts while nodes are killed and links are cut. Each transfer is one transaction.
+--
+-- The scenario would fail if any committed state had another sum of the accounts, as after half a transfer.
 local check = require "kvserver.check"
 local kv = require "kvserver.scenario"
 
