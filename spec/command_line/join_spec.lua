@@ -12,7 +12,7 @@ local function failure(status, code)
 end
 
 -- Runs the join of a node whose configuration has `members`. Returns the number of requests, and the results.
-local function run(members, responses, before)
+local function run(members, responses, before, listen)
   local member <close>, asked = assert(httpserver.open { port = 0 }), 0
   local serving <const> = task.spawn(function()
     while true do
@@ -27,7 +27,7 @@ local function run(members, responses, before)
     port = function() return closed_port.PORT end,
   }
   local joined <const>, why = join.run(node, {
-    id = "n2", listen = closed_port.ADDRESS, election_ms = "30000-60000",
+    id = "n2", listen = listen or closed_port.ADDRESS, election_ms = "30000-60000",
     join = (before and before .. "," or "") .. "127.0.0.1:" .. member:port(),
   })
   serving:cancel()
@@ -52,6 +52,16 @@ describe("a node with --join", function()
       "127.0.0.1:" .. silent:port())
     assert.is_nil(joined)
     assert.matches("this node has run alone", why)
+  end)
+
+  it("does not ask itself, so that all nodes can have the same list", function()
+    local own <close> = assert(httpserver.open { port = 0 }) -- it never answers
+    local address <const> = "127.0.0.1:" .. own:port()
+    local asked = false
+    local listening <const> = task.spawn(function() asked = own:accept() ~= nil end)
+    assert.same({ 1, true }, { run(nil, { OK }, address, address) })
+    listening:cancel()
+    assert.is_false(asked)
   end)
 
   it("retries a temporary error", function()

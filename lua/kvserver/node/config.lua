@@ -214,13 +214,21 @@ function M.check_memory(config, system_bytes, least_bytes)
     (bytes * 10 >> 20) / 10, is_given and "--max-memory-bytes" or "the limit of the container, the cgroup or ulimit")
 end
 
+--- Returns whether the user has given an option.
+-- @tparam table config the result of M.complete
+-- @tparam string key
+-- @treturn boolean
+function M.is_given(config, key)
+  return (sources[config] or config)[key] ~= nil
+end
+
 --- Returns whether an option has a default that shrinks when memory is short. The same value would be fixed if it were
 -- given, so whatever passes a configuration on must leave this option out.
 -- @tparam table config the result of M.complete
 -- @tparam table row of kvserver.node.options
 -- @treturn boolean
 function M.may_shrink(config, row)
-  return row.gives_way == true and (sources[config] or config)[row.key] == nil
+  return row.gives_way == true and not M.is_given(config, row.key)
 end
 
 --- Returns the subset of the options that kvserver.server accepts, without those that may shrink.

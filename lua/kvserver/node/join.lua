@@ -4,6 +4,7 @@
 --
 -- A node that is alone in a cluster of its own asks, too. If the listed members belong to another cluster, they refuse
 -- it, and it stops. If it was restored from a backup, they are its future members.
+local addresses = require "kvserver.node.addresses"
 local client = require "kvserver.client"
 local errors = require "kvserver.errors"
 local log = require "kvserver.log"
@@ -43,14 +44,28 @@ local function serves_other_cluster(http, node)
   return (http:readyz() or {}).ok and http.last_cluster ~= nil and http.last_cluster ~= node:members().cluster
 end
 
--- Asks one member to add the node. Returns true; or nil, an error message, and whether the node must stop. A node that
--- has data may be a member already, so a refusal of its token, for example, does not stop it.
+-- Returns why the cluster of a member must not get the default address of the node, or nil. The member's own address
+-- counts only if it lists no members, because it can be a proxy for a cluster on this machine.
+local function check_default_address(http, member, config)
+  if not addresses.joins_with_default(config) then return nil end
+  local others <const> = {}
+  for _, listed in ipairs((http:cluster() or {}).members or {}) do
+    if listed.id ~= config.id then table.insert(others, listed.address) end
+  end
+  return addresses.check_default(config, others[1] and others or { member })
+end
+
+-- Asks one member to add the node. Returns true; or nil, an error message, and whether the node must stop ("usage": its
+-- options are wrong). A node that has data may be a member already, so a refusal of its token, for example, does not
+-- stop it.
 local function ask(member, node, config)
   local election_ms <const> = tonumber(config.election_ms:match "%d+$")
   local http <close> = client.connect(member, {
     timeout_ms = REQUEST_TIMEOUTS * election_ms + REQUEST_MS,
     ca = config.tls_ca, cert = config.tls_cert, key = config.tls_key,
   })
+  local unreachable <const> = check_default_address(http, member, config)
+  if unreachable then return nil, unreachable, "usage" end
   local reply <const>, kind, text = http:add_member { id = config.id, address = address_of(node, config) }
   if not reply then return nil, ("%s: %s"):format(kind, text), false end
   if reply.ok then return true end
@@ -72,7 +87,8 @@ local function ask_in_turn(members, node, config)
   while standing_of(node) ~= "member" do
     for _, member in ipairs(members) do
       local added <const>, why, final = ask(member, node, config)
-      if final then return nil, ("--join: %s refuses this node: %s"):format(member, why) end
+      if final == "usage" then return nil, why, "usage" end
+      if final then return nil, ("--join: %s refuses this node: %s"):format(member, why), "refused" end
       if added then
         log.write("info", "join", "added", { by = member })
         return true
@@ -88,19 +104,22 @@ end
 --- Joins the cluster. Returns at once if the node is a member already.
 -- @param node the new node (see kvserver.server)
 -- @tparam table config the result of kvserver.node.config.complete
--- @treturn ?boolean true; or nil and a message if the cluster does not accept the node
+-- @treturn ?boolean true; or nil, a message, and "refused" (by the cluster) or "usage" (the options are wrong)
 function M.run(node, config)
   local members <const> = {}
-  for member in config.join:gmatch "[^,]+" do members[#members + 1] = member end
+  for member in config.join:gmatch "[^,]+" do
+    -- All nodes can have the same list. A restored node would accept itself, and then not ask the others.
+    if member ~= address_of(node, config) or member == config.join then members[#members + 1] = member end
+  end
   if standing_of(node) ~= "alone" then return ask_in_turn(members, node, config) end
   -- This node serves as soon as it has listened for a cluster, so a silent member must not delay the others.
   local over <const>, askers = task.event(), {}
   for i, member in ipairs(members) do
     askers[i] = task.spawn(function() over:set(ask_in_turn({ member }, node, config)) end)
   end
-  local _, joined, why = over:wait()
+  local _, joined, why, kind = over:wait()
   for _, asker in ipairs(askers) do asker:cancel() end
-  return joined, why
+  return joined, why, kind
 end
 
 return M

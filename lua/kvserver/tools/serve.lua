@@ -1,4 +1,5 @@
 --- Runs a node (`kvserver [OPTIONS]`) until a signal or an admin command stops it, or until it fails.
+local addresses = require "kvserver.node.addresses"
 local admin = require "kvserver.admin.socket"
 local certificates = require "kvserver.node.certificates"
 local configuration = require "kvserver.node.config"
@@ -26,6 +27,8 @@ local RELEASE_MS_MAX <const> = 1000
 -- Practically unlimited, because reading and applying a large log can take a long time on a slow disk.
 local RECOVERY_TIMEOUT_MS <const> = 1000000000
 local SEND_RETRY_MS <const> = 100
+local CODES <const> = { refused = EXIT.REFUSED, usage = EXIT.USAGE } -- the kind of a failure -> the exit code
+local OPTIONS_OF_TRIAL <const> = { "id", "listen", "tls_cert", "tls_key", "tls_ca", "tls_client_ca", "tokens" }
 
 -- Makes sure that the process ends in time, with this exit code. Returns how long it may still run.
 local function limit_end(code)
@@ -58,18 +61,47 @@ local function fail(why, code)
   os.exit(code, true)
 end
 
--- Starts the node. Returns nil if a signal arrives before the data directory is open.
-local function start(config, over)
+-- Starts a node, and waits for it. `check` gets the node before its first turn, and can return why it must not run.
+-- Returns the results of kvserver.server.start; nothing if a signal arrives before the data directory is open.
+local function start(node_options, over, check)
   local started = task.event()
-  local starting = task.spawn(function() started:set(server.start(configuration.of_node(config))) end)
+  local starting = task.spawn(function()
+    local node <const>, why, kind = server.start(node_options)
+    local mistake <const> = node and coroutine.wrap(check)(node) -- a coroutine is not preempted
+    if mistake then started:set(nil, mistake, "usage") else started:set(node, why, kind) end
+  end)
   task.wait_until(function() return started:is_set() or over:is_set() end, RECOVERY_TIMEOUT_MS)
   if not started:is_set() then
     starting:cancel()
     return nil
   end
-  local _, node, why, kind = started:wait()
-  if not node then fail(why, kind == "refused" and EXIT.REFUSED or EXIT.FAILED) end
-  return node
+  return select(2, started:wait())
+end
+
+-- A node claims its data directory before it listens. So a first start that cannot listen, as with the address of
+-- another machine after a forgotten --id, would leave a directory with the wrong id. This function first tries
+-- the address and the certificates with a node that has no data and never gets a turn.
+local function try_first_start(config, over)
+  if not config.data or uv.fs_lstat(config.data .. "/FORMAT") then return true end
+  local trial <const> = {}
+  for _, key in ipairs(OPTIONS_OF_TRIAL) do trial[key] = config[key] end
+  log.configure("none", config.log_format)
+  local node <const>, why = start(trial, over, function(node) node:close() end)
+  log.configure(config.log_level, config.log_format)
+  if why and config.peers and not configuration.is_given(config, "id") then
+    why = ("%s; without --id, this node is %s"):format(why, config.id)
+  end
+  return node, why
+end
+
+local function start_node(config, over)
+  local can_start <const>, problem = try_first_start(config, over)
+  if not can_start then return nil, problem end
+  return start(configuration.of_node(config), over, function(node)
+    local why <const> = addresses.check_member(node, config)
+    if why then node:close() end
+    return why
+  end)
 end
 
 -- In a single-node cluster, waits until the node is leader and has applied its log. In a larger one, returns at once.
@@ -154,8 +186,8 @@ end
 
 -- Joins the cluster. Stops the node if the cluster refuses it.
 local function join_cluster(node, config, over)
-  local joined <const>, why = join.run(node, config)
-  if not joined then over:set(why, "refused") end
+  local joined <const>, why, kind = join.run(node, config)
+  if not joined then over:set(why, kind) end
 end
 
 local function is_same_file(one, other)
@@ -190,7 +222,9 @@ function M.run(config, executable)
     uv.new_signal():start("sighup", function() end)
   end
   local over = stop_signal()
-  local node <close> = start(config, over)
+  local started <const>, problem, problem_kind = start_node(config, over)
+  if problem then fail(problem, CODES[problem_kind] or EXIT.FAILED) end
+  local node <close> = started
   if not node then return end
   local first_status <const> = node:status() -- the log can change before the hooks have started
   local socket <close> = open_admin_socket(node, config, over, executable)
@@ -212,7 +246,7 @@ function M.run(config, executable)
   if not restart and not failure then limit_end(0) end
   if running_hooks then running_hooks:stop() end
   if socket then socket:close(restart and "the node restarts" or "the node stops") end
-  if failure then fail(failure, kind == "refused" and EXIT.REFUSED or EXIT.FAILED) end
+  if failure then fail(failure, CODES[kind] or EXIT.FAILED) end
   notify_end(restart)
   program.leave_memory()
   node:stop(restart and GRACE_MS or math.max(0, limit_end(0) - CLOSE_MS))

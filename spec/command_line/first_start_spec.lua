@@ -1,0 +1,117 @@
+-- Tests the mistakes that an operator can make when a node first starts on its own machine.
+local child = require "spec.support.child"
+local directory = require "spec.support.directory"
+local files = require "kvserver.base.files"
+local hosts = require "spec.support.hosts"
+local json = require "kvserver.json"
+local kvctl = require "spec.support.kvctl"
+local process = require "kvserver.process"
+local server = require "kvserver.server"
+local task = require "kvserver.task"
+local uv = require "luv"
+
+local TIMEOUT_MS <const> = 60000
+
+describe("a first start that fails before the node listens", function()
+  it("leaves no directory, so another id can follow", function()
+    local dir <close> = directory.new()
+    local data <const> = dir.path .. "/data"
+    local other <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local taken <const> = "127.0.0.1:" .. other:port()
+    local result <const> = child.run { "--data", data, "--peers", ("n1=%s,n2=127.0.0.1:1"):format(taken) }
+    assert.equal(1, result.code)
+    assert.matches("^kvserver: [^\n]*in use[^\n]*; without %-%-id, this node is n1\n$", result.stderr)
+    assert.is_nil(uv.fs_lstat(data))
+    local node <close> = child.node { "--data", data, "--id", "n2" }
+    assert.matches("n2 ready", node.stdout)
+  end)
+
+  it("leaves an existing directory empty if a certificate is missing", function()
+    local dir <close> = directory.new()
+    local result <const> = child.run {
+      "--data", dir.path, "--listen", "127.0.0.1:0", "--tls-cert", "none.pem", "--tls-key", "k", "--tls-ca", "c",
+    }
+    assert.equal(1, result.code)
+    assert.matches("none.pem", result.stderr)
+    assert.same({}, files.names(dir.path))
+  end)
+end)
+
+describe("a node with --join and without --listen #long", function()
+  local net, dir
+
+  before_each(function()
+    local why
+    dir, net, why = directory.new(), hosts.open(3)
+    if not net then pending(why) end
+  end)
+
+  after_each(function()
+    if net then net:close() end
+    dir:remove()
+  end)
+
+  local function address(host) return hosts.ip(host) .. ":7001" end
+
+  local function start(host, id, ...)
+    return net:spawn(host, { args = { process.self(), "--insecure", "--id", id, "--data", dir.path .. "/" .. id, ... } })
+  end
+
+  local function ctl(host, ...)
+    return net:run(host, { args = { kvctl.PATH, "--timeout", "1m", ... }, timeout_ms = 2 * TIMEOUT_MS })
+  end
+
+  local function wait_ready(host, at)
+    assert(task.wait_until(function() return ctl(host, "health", "--node", at).code == 0 end, TIMEOUT_MS), at)
+  end
+
+  local function addresses()
+    local list <const> = {}
+    for i, member in ipairs(json.decode(ctl(1, "member", "ls", "-o", "json", "--endpoints", address(1)).stdout)) do
+      list[i] = member.address
+    end
+    return list
+  end
+
+  local function assert_refused(node)
+    local result <const> = assert(node:wait(TIMEOUT_MS))
+    assert.equal(2, result.code)
+    assert.matches("kvserver: %-%-listen: required with %-%-join, because the member [%d.:]+ is on another machine",
+      result.stderr)
+  end
+
+  it("exits if its cluster is on other machines, as a new node and as a member", function()
+    assert_refused(start(2, "n2", "--join", address(1))) -- nobody answers yet
+    start(1, "n1", "--listen", address(1))
+    wait_ready(1, address(1))
+    assert_refused(start(2, "n2", "--join", address(1)))
+    for host = 2, 3 do
+      local node <const> = start(host, "n" .. host, "--join", address(1), "--listen", address(host))
+      wait_ready(host, address(host))
+      if host == 3 then
+        node:kill "sigterm"
+        node:wait(TIMEOUT_MS)
+      end
+    end
+    assert_refused(start(3, "n3", "--join", address(1)))
+    assert_refused(start(1, "n4", "--join", address(1))) -- this member is on the same machine, but the others are not
+    assert.same({ address(1), address(2), address(3) }, addresses())
+  end)
+
+  it("joins a cluster on its own machine, whatever its addresses are", function()
+    start(1, "n1", "--listen", address(1))
+    local node <const> = start(1, "n2", "--join", address(1))
+    wait_ready(1, "127.0.0.1:7000")
+    node:kill "sigterm"
+    node:wait(TIMEOUT_MS)
+    start(1, "n2", "--join", address(2)) -- a member does not use its --join
+    wait_ready(1, "127.0.0.1:7000")
+    assert.same({ address(1), "127.0.0.1:7000" }, addresses())
+  end)
+
+  it("starts behind a proxy, with --advertise", function()
+    local node <const> = start(2, "n2", "--join", address(1), "--advertise", address(2))
+    assert(task.wait_until(function() return node.stderr:find "not_added" end, TIMEOUT_MS))
+    assert.is_nil(node:wait(0))
+  end)
+end)
