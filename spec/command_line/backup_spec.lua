@@ -120,6 +120,12 @@ Then start the others, each with an empty data directory:
     result = child.run { "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/b", "--join", "127.0.0.1:7002" }
     assert.equal(0, result.code)
     assert.matches("the other nodes in --join (127.0.0.1:7002) are not members", result.stderr, 1, true)
+    dir:write("join.lua", 'return { join = "127.0.0.1:7002" }')
+    result = child.run {
+      "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/c", "--config", dir.path .. "/join.lua",
+    }
+    assert.same({ 0, "" }, { result.code, result.stderr })
+    assert.matches("a service can start the node with [^\n]*join.lua.*Do not restore the other nodes", result.stdout)
   end)
 
   it("never stores a wildcard address, and never tells other nodes to join one", function()

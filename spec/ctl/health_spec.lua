@@ -36,6 +36,18 @@ describe("kvctl health", function()
     assert.same({ 1, "n1 ready, n2 ready, n3 other_node" }, (health { endpoints = c.addresses.n1 }))
   end)
 
+  it("names an endpoint whose node is not a member, but not another name of a member", function()
+    local member <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local stranger <close> = kvctl.node_without_leader()
+    local proxy <close> = kvctl.proxy(member:port())
+    local endpoints <const> = ("127.0.0.1:%d,%s"):format(member:port(), proxy.address)
+    assert.equal(0, kvctl.run({ endpoints = endpoints }, "put", "a", "1").code)
+    assert.same({ { 0, "n1 ready" }, "" }, { health { endpoints = endpoints } })
+    assert.same({ { 0, "n1 ready" }, ("kvctl: health: n1 (%s) runs, but is not a member of this cluster; for the "
+      .. "reason, run kvctl health --node %s\n"):format(stranger.address, stranger.address) },
+      { health { endpoints = endpoints .. "," .. stranger.address } })
+  end)
+
   it("exits with 1 and names the endpoints if they belong to different clusters #long", function()
     local a <close> = assert(server.start { listen = "127.0.0.1:0" })
     local other <close> = assert(server.start { id = "x", listen = "127.0.0.1:0" })

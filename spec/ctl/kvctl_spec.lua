@@ -50,6 +50,7 @@ describe("the command line of kvctl", function()
   it("refuses every word and option that it would not use", function()
     for line, message in pairs {
       [""] = "expected a command", ["pt a b"] = "pt: unknown command (did you mean put?)",
+      ["restore f"] = "run kvserver --restore FILE", ["snapshot restore f"] = "run kvserver --restore FILE",
       member = "member: expected one of ls, add", ["member ad"] = "(did you mean member add?)",
       ["put a"] = "put: expected KEY VALUE", ["put a b c"] = '"c": unexpected word',
       ["put a b --tll 1s"] = "(did you mean --ttl?)", ["put a b --ttl 30"] = "--ttl: expected a duration",

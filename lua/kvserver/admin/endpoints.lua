@@ -15,36 +15,43 @@ local TIMEOUT_SHARE <const> = 4
 local MEMBERS_MS <const> = 1000 -- for the list of another endpoint
 local OLD_LIST <const> = "the list of members can be old: it is from a node that knows no leader, or that was removed"
 
-local function cluster_of(node, address)
+-- Returns the `id` and the `cluster` of the node at an address; nil if none responds.
+local function identify(node, address)
   local http <close> = client.connect(address, node.access)
-  http:healthz { timeout_ms = math.min(ANSWER_MS, (node.timeout_ms or math.huge) / TIMEOUT_SHARE), retry_ms = 0 }
-  return http.last_cluster
+  local own <const> = http:healthz {
+    timeout_ms = math.min(ANSWER_MS, (node.timeout_ms or math.huge) / TIMEOUT_SHARE), retry_ms = 0,
+  }
+  if own and type(own.id) == "string" then return { id = own.id, cluster = http.last_cluster } end
+  return nil
 end
 
 --- Asks all endpoints for their cluster. This needs no token.
 -- @param node the connection of a console (see kvserver.tools.console.node)
 -- @treturn ?string a message if the clusters differ
 -- @treturn ?string in that case, the endpoints of the cluster that has most of those that have told theirs
+-- @treturn table the position of an endpoint -> the `id` of its node, and its `cluster` if it has one
 function M.compare(node)
   local list <const>, asked <const> = endpoint.parse_list(node.about.address), {}
-  if #list == 1 then return nil end
-  for i, one in ipairs(list) do asked[i] = task.spawn(cluster_of, node, one.address) end
+  local nodes <const> = {}
+  if #list == 1 then return nil, nil, nodes end
+  for i, one in ipairs(list) do asked[i] = task.spawn(identify, node, one.address) end
   local clusters <const>, by_id <const>, count = {}, {}, 0
   for i, one in ipairs(list) do
-    local id <const> = asked[i]:join()
+    nodes[i] = asked[i]:join()
+    local id <const> = nodes[i] and nodes[i].cluster
     if id then
       if not by_id[id] then clusters[#clusters + 1] = { id = id } end
       by_id[id], count = by_id[id] or clusters[#clusters], count + 1
       table.insert(by_id[id], one.address)
     end
   end
-  if #clusters < 2 then return nil end
+  if #clusters < 2 then return nil, nil, nodes end
   local parts <const>, majority = {}, nil
   for i, cluster in ipairs(clusters) do
     parts[i] = ("%s has %s"):format(cluster.id, table.concat(cluster, ","))
     if 2 * #cluster > count then majority = table.concat(cluster, ",") end
   end
-  return "the endpoints belong to different clusters: " .. table.concat(parts, "; "), majority
+  return "the endpoints belong to different clusters: " .. table.concat(parts, "; "), majority, nodes
 end
 
 -- Only a list from the leader has the field `reachable`.

@@ -30,6 +30,8 @@ local ATTEMPT_MS <const> = 5000 -- after this silence, a request that is safe go
 local PROBE_MS <const> = 1000 -- the first wait for a sign of life of a node; it doubles in each round
 local REFUSED_MS <const>, PAUSE_MS <const> = 1000, 50 -- a node that is just starting refuses connections for a moment
 local USAGE_WIDTH <const> = 42
+local RESTORE <const> = "restore: unknown command; a restore creates a new cluster, so run kvserver --restore FILE --data "
+  .. "DIR on the machine of its first node. To copy keys into a running cluster, use kvctl import"
 local UNKNOWN_OUTCOME <const> = { bad_response = true, closed = true, timeout = true }
 
 local function usage_error(why, name)
@@ -80,6 +82,7 @@ end
 -- Returns the message for an unknown verb, which may be a command of etcdctl or redis-cli. `first` is the first
 -- argument of the command line.
 local function unknown(name, rest, first)
+  if name == "restore" or name == "snapshot" and rest[1] == "restore" then return RESTORE end
   if name == user_commands.GROUP then return name .. ": your own commands need a valid file in KVSERVER_COMMANDS" end
   local row <const> = phrases.command(name .. " " .. (rest[1] or "")) or phrases.command(name)
   for _, verb in ipairs(row and verbs.list or {}) do

@@ -134,6 +134,10 @@ local function warn_about_owner(data)
 end
 
 local function warn_about_others(complete)
+  if complete.config and complete.join then
+    return io.stdout:write(("\nInstead of these commands, a service can start the node with %s and this data directory.\n"
+      .. "Do not restore the other nodes: start them with `join` and an empty data directory.\n"):format(complete.config))
+  end
   local others <const> = complete.join or table.concat(other_peers(complete), ", ")
   if others == "" then return end
   warn("the other nodes in %s (%s) are not members of the new cluster. Do not restore them, because each restore "

@@ -6,6 +6,7 @@ local endpoint = require "kvserver.base.endpoint"
 local compare_clusters = require("kvserver.admin.endpoints").compare
 local errors = require "kvserver.errors"
 local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
 
 local checked <const> = common.checked
 
@@ -90,6 +91,22 @@ local function ask_member(access, member, cluster, timeout_ms)
     next_action = ("the store is full; %s; delete keys (see kvctl du), or raise this limit"):format(now.store_full) }
 end
 
+-- Warns of each endpoint at which a node runs that is not a member, such as one that waits for a cluster that another
+-- node has already bootstrapped alone. An endpoint can be another name of a member, so the ids are compared.
+local function warn_of_strangers(endpoints, nodes, found)
+  local addresses <const> = {}
+  for _, member in ipairs(found.members) do addresses[member.id] = member.address end
+  if #endpoints == 1 then nodes = { { id = found.endpoint_id, cluster = found.cluster } } end
+  for i, one in ipairs(endpoints) do
+    local node <const> = nodes[i]
+    local address <const> = node and addresses[node.id]
+    if node and not (address == one.address or address and node.cluster == found.cluster) then
+      arguments.warn(texts.terminal(("health: %s (%s) runs, but is not a member of this cluster; for the reason, run "
+        .. "kvctl health --node %s"):format(node.id, one.address, one.address)))
+    end
+  end
+end
+
 -- Runs kvctl health. Half of the time is for finding the members, so that the rest is enough to ask them.
 local function run(shell, call)
   local access <const>, timeout_ms <const> = shell.node.access, shell.node.access.retry_ms
@@ -118,7 +135,9 @@ local function run(shell, call)
     end
   end
   shell:show(rows)
-  local mixed <const> = comparing and comparing:join()
+  local mixed, _, nodes
+  if comparing then mixed, _, nodes = comparing:join() end
+  if found.members then warn_of_strangers(endpoints, nodes, found) end
   if mixed then error(mixed, 0) end
   if problems[1] then
     error(errors.failure(not is_led and "no_leader" or nil, "not ready: " .. table.concat(problems, ", ") .. hint))
