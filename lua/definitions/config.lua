@@ -52,7 +52,8 @@
 --- Cannot be used together with --peers
 ---@field join? string|table
 --- Address on which the node accepts clients and other members. With port 0, the system chooses a free port. With
---- --peers, the default is the address of this node in --peers
+--- --peers, the default is the address of this node in --peers. Required with --join, unless the cluster is on this
+--- machine
 ---@field listen? string|number
 --- Format of the log on stderr: logfmt or json
 ---@field log_format? "logfmt"|"json"
@@ -179,7 +180,8 @@
 --- Cannot be used together with --peers
 ---@field join? string|table
 --- Address on which the node accepts clients and other members. With port 0, the system chooses a free port. With
---- --peers, the default is the address of this node in --peers
+--- --peers, the default is the address of this node in --peers. Required with --join, unless the cluster is on this
+--- machine
 ---@field listen? string|number
 --- Format of the log on stderr: logfmt or json
 ---@field log_format? "logfmt"|"json"

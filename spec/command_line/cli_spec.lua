@@ -19,6 +19,17 @@ describe("kvserver --help and --version", function()
       assert.matches(row.help, help, 1, true)
     end
   end)
+
+  it("begin with the four uses and the common options", function()
+    assert.matches("^Usage: [^\n]*curl [^\n]*/kv[^\n]*\n[^\n]*%-%-console[^\n]*\n +busted [^\n]*\n[^\n]*%-%-script .*"
+      .. "\nCommon options:\n +%-%-id .*\nTLS and access control:\n", child.run({ "--help" }).stdout)
+  end)
+
+  it("list the options of scenarios after --script", function()
+    local result <const> = child.run { "--script", "--help" }
+    assert.same({ 0, "" }, { result.code, result.stderr })
+    assert.matches("^Usage: kvserver %-%-script FILE.*%-%-seeds A%.%.B", result.stdout)
+  end)
 end)
 
 describe("a usage error", function()

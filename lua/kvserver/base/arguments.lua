@@ -172,7 +172,7 @@ function M.describe(row)
 end
 
 --- Generates the help text.
--- @tparam table rows
+-- @tparam table rows the options; or a list of groups, each with `title` and `rows`
 -- @tparam string usage the synopsis, such as "kvserver [OPTIONS]"; several lines are possible
 -- @tparam[opt] string description
 -- @tparam[opt] string epilog
@@ -180,9 +180,18 @@ end
 function M.help(rows, usage, description, epilog)
   local parser <const> = argparse("kvserver", description, epilog):help_max_width(HELP_WIDTH):add_help(false)
     :usage("Usage: " .. usage)
-  for _, row in ipairs(rows) do
+  local function add(row)
     local option <const> = row.argument and parser:option(row.flag):argname(row.argument) or parser:flag(row.flag)
-    option:description(M.describe(row)):hidden(row.hidden == true)
+    return option:description(M.describe(row)):hidden(row.hidden == true)
+  end
+  for _, item in ipairs(rows) do
+    if item.title then
+      local added <const> = {}
+      for i, row in ipairs(item.rows) do added[i] = add(row) end
+      parser:group(item.title, table.unpack(added))
+    else
+      add(item)
+    end
   end
   return parser:get_help()
 end

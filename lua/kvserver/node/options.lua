@@ -208,7 +208,8 @@ M.rows = {
     help = "Id of the node (1 to 63 characters: a-z A-Z 0-9 . _ -)" },
   { name = "listen", argument = "HOST:PORT", parse = M.address, default = "127.0.0.1:7000",
     help = "Address on which the node accepts clients and other members. With port 0, the system chooses a free port. "
-      .. "With --peers, the default is the address of this node in --peers" },
+      .. "With --peers, the default is the address of this node in --peers. Required with --join, unless the cluster "
+      .. "is on this machine" },
   { name = "advertise", argument = "HOST:PORT", parse = reachable,
     help = "Address to which the other members connect (default: the address of this node in --peers, otherwise "
       .. "--listen). To change the address, restart the node, which then sends the new address to the cluster" },
@@ -382,6 +383,27 @@ for _, row in ipairs(M.rows) do
   if not row.flag_only and not row.of_process then M.of_node[row.key] = row end
 end
 M.of_node.async_ops_max = { parse = values.integer(1, 1000000), default = 1000000 } -- an option for specs only
+
+--- The groups of the options, in the order of the help and the manual: `title` and `rows`.
+M.groups = {
+  { title = "Common options", names = "id listen peers join data memory config script console test version help" },
+  { title = "Cluster and elections", names = "advertise datacenter heartbeat-ms election-ms failover fixed-leader" },
+  { title = "TLS and access control",
+    names = "tls-cert tls-key tls-ca tls-required tokens insecure tls-client-ca prefer-http1 host-names" },
+  { title = "Requests",
+    names = "read-policy write-mode forward-writes async-result-ttl retry-window-ms request-timeout-ms idle-timeout-ms" },
+  { title = "Request limits", names = "max-body-bytes max-key-bytes max-value-bytes max-txn-ops max-connections" },
+  { title = "Memory and disk",
+    names = "max-data-bytes max-memory-bytes connections-bytes watch-history-bytes snapshot-threshold segment-bytes" },
+  { title = "Logging, administration and hooks",
+    names = "log-level log-format slow-request-ms admin-socket hooks script-memory-bytes" },
+  { title = "Tools", names = "print-config inspect json records restore revisions pki" },
+  { title = "Testing", names = "lab seed enable-faults command-level" },
+}
+for _, group in ipairs(M.groups) do
+  group.rows = {}
+  for name in group.names:gmatch "%S+" do table.insert(group.rows, M.by_key[name:gsub("-", "_")]) end
+end
 
 --- The modes of the program. The option `key` selects a mode; without such an option, the program runs a node.
 --

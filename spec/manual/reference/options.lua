@@ -15,9 +15,6 @@ local INTRODUCTION <const> = [[
 
 These are the options of `kvserver`. [Configuring a node](../configuration.md#options) says how to write them on the
 command line and in a file.
-
-| option | default | meaning |
-|---|---|---|
 ]]
 local MIB <const> = 1024 * 1024
 
@@ -38,9 +35,12 @@ end
 -- @treturn string
 function M.text()
   local rows <const> = {}
-  for i, row in ipairs(options.rows) do
-    local flag <const> = "--" .. row.name .. (row.argument and " " .. row.argument or "")
-    rows[i] = ("| `%s` | %s | %s |\n"):format(cell(flag), default_of(row), cell(row.help)):gsub("  ", " ")
+  for _, group in ipairs(options.groups) do
+    rows[#rows + 1] = ("\n## %s\n\n| option | default | meaning |\n|---|---|---|\n"):format(group.title)
+    for _, row in ipairs(group.rows) do
+      local flag <const> = "--" .. row.name .. (row.argument and " " .. row.argument or "")
+      rows[#rows + 1] = ("| `%s` | %s | %s |\n"):format(cell(flag), default_of(row), cell(row.help)):gsub("  ", " ")
+    end
   end
   return INTRODUCTION .. table.concat(rows)
 end
