@@ -243,6 +243,11 @@ describe("an access token", function()
     assert.same({ 401, "Bearer" }, { refused.status, refused.headers["www-authenticate"] })
   end)
 
+  it("is asked for with a word on redirects, if a write lacks it", function()
+    assert.matches("drop Authorization when a follower redirects", node:ask("PUT /kv/a", '{"value":"1"}').body)
+    assert.not_matches("redirect", node:ask("GET /kv/a").body)
+  end)
+
   it("is not hidden by the credentials of a proxy", function()
     local secret <const> = console:create_token({ id = "a", grants = { [""] = "r" } }).secret
     local tokens <const> = { "X-Token: ", "Cookie: a=1; kvserver=", "Authorization: Bearer  " }
