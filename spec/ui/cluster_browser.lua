@@ -23,7 +23,7 @@ describe("the page of a cluster", function()
     b:wait "% full"
     for i = 1, 40 do node:ask("PUT /v1/kv/junk/" .. i, ("x"):rep(500000)) end
     b:wait "The store is full"
-    b:wait "is limited by its quota, --max-data-bytes. Writes that add data are refused."
+    b:wait "is set by its quota, --max-data-bytes. Writes that add data are refused."
     node:ask "DELETE /kv?prefix=junk/"
     b:wait_gone "Find the cause"
   end)

@@ -10,7 +10,7 @@ import { showSessions } from "./sessions.js";
 const INTERVAL_MS = 500;
 const TIMEOUT_MS = 1500;
 const STORE_WARNING_PERCENT = 80;
-const STORE_LIMITS = { quota: "its quota, --max-data-bytes", memory: "memory", disk: "disk space" };
+const STORE_LIMITS = { quota: "its quota, --max-data-bytes", memory: "its memory", disk: "its disk space" };
 const find = id => document.getElementById(id);
 
 // The latest responses of the node. `cluster` keeps its value when the leader does not answer.
@@ -38,8 +38,8 @@ function showStore({ id, role, store_used_ratio: ratio, store_limited_by: limit 
   find("store-state").className = `state ${kind}`;
   setText(find("store-state"), isFull ? "The store is full" : `The store is ${percent} % full`);
   find("store-meter").value = percent / 100;
-  const subject = role === "leader" ? "The fullest voter" : id;
-  setText(find("store-limit"), `${subject} is limited by ${STORE_LIMITS[limit] ?? limit}.`
+  const subject = role === "leader" ? "the fullest voter" : id;
+  setText(find("store-limit"), `The capacity of ${subject} is set by ${STORE_LIMITS[limit] ?? limit}.`
     + (isFull ? " Writes that add data are refused. Reads and deletions work." : ""));
   find("store-advice").hidden = kind === "good";
 }
