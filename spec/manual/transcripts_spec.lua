@@ -49,7 +49,7 @@ local PREPARE <const> = {
     local node <const> = node_with_greeting(dir, "kvdata")
     return node, { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }
   end,
-  ["src/manual/data-directory.md"] = function(dir)
+  ["src/manual/reference/data-directory.md"] = function(dir)
     -- On a busy machine, the alarm that limits a stop could end the node before it has sealed its log.
     local node <const> = node_with_greeting(dir, "kvdata", "exec env --block-signal=ALRM")
     node:kill "sigterm"

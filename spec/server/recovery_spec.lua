@@ -1,5 +1,5 @@
--- Runs the commands of src/manual/recovery.md in a shell. They must repair a cluster of real processes that has lost
--- some of its data.
+-- Repairs a cluster of real processes that has lost some of its data, with commands in a shell. These are the steps of
+-- src/manual/recovery.md on one machine; spec/install/deployment.lua runs the page itself on separate machines.
 local cluster = require "kvserver.cluster"
 local examples = require "spec.support.examples"
 local json = require "kvserver.json"
@@ -38,11 +38,18 @@ curl -sfL -X PUT http://127.0.0.1:7001/kv/greeting -d '{"value":"hello"}'
 for id in n1 n2 n3; do curl -sf http://127.0.0.1:700${id#n}/kv/greeting; done
 ]]
 
--- Starts a cluster, runs the command `loss`, and then runs the commands in the section `title` of recovery.md. Checks
--- that the recovered cluster has all data, and that its voters are the nodes in the list `voters`.
-local function recover(title, loss, voters)
-  local lines = { START, loss }
-  table.move(commands("src/manual/recovery.md", title), 1, 9, #lines + 1, lines)
+local NODE <const> = [[
+node() {
+  build/kvserver --id n$1 --listen 127.0.0.1:700$1 --data "${@:2}" &
+  until build/kvctl health --node 127.0.0.1:700$1; do sleep 1; done
+}
+restore() { build/kvserver --restore $1 --data kvdata-new --id n1 --listen 127.0.0.1:7001; node 1 kvdata-new; }
+]]
+
+-- Starts a cluster, and runs the commands `loss` and `repair`. Checks that the recovered cluster has all data, and that
+-- its voters are the nodes in the list `voters`.
+local function recover(loss, repair, voters)
+  local lines = { START, NODE, loss, repair }
   lines[#lines + 1] = "echo; curl -sf http://127.0.0.1:7001/kv/greeting; echo; curl -sf http://127.0.0.1:7001/cluster"
   local greeting <const>, members <const> = run(lines):match "([^\n]*)\n([^\n]*)$"
   assert.equal("hello", json.decode(greeting).value)
@@ -64,21 +71,29 @@ describe("src/manual/upgrade.md", function()
   end)
 end)
 
-describe("src/manual/recovery.md", function()
-  it("has commands that work after the loss of one disk", function()
-    recover("One disk is lost", "crash kvdata-n3/LOCK; echo damaged >kvdata-n3/FORMAT", { "n1", "n2", "n3" })
+describe("a cluster", function()
+  local JOIN <const> = " --join 127.0.0.1:7001,127.0.0.1:7002"
+
+  it("recovers from the loss of one disk", function()
+    recover("crash kvdata-n3/LOCK; echo damaged >kvdata-n3/FORMAT", "mv kvdata-n3 bad; node 3 kvdata-n3" .. JOIN,
+      { "n1", "n2", "n3" })
   end)
 
-  it("has commands that work after the loss of a machine #long", function()
-    recover("A machine is lost", "crash kvdata-n3/LOCK; rm -r kvdata-n3", { "n1", "n2", "n4" })
+  it("recovers from the loss of a machine #long", function()
+    recover("crash kvdata-n3/LOCK; rm -r kvdata-n3",
+      "node 4 kvdata-n4" .. JOIN .. "; build/kvctl member rm n3 --endpoints 127.0.0.1:7001", { "n1", "n2", "n4" })
   end)
 
-  it("has commands that work after the loss of the quorum #long", function()
-    recover("The quorum is lost", "crash kvdata-n[23]/LOCK; rm -r kvdata-n[23]", { "n1", "n2", "n3" })
+  it("recovers from the loss of the quorum #long", function()
+    recover("crash kvdata-n[23]/LOCK; rm -r kvdata-n[23]", [[
+      kill %1; wait %1
+      build/kvserver --inspect kvdata-n1 | grep 'last term'
+      restore kvdata-n1
+      for i in 2 3; do node $i kvdata-n$i --join 127.0.0.1:7001; done]], { "n1", "n2", "n3" })
   end)
 
-  it("has commands that work if only a backup is left", function()
-    local backup <const> = table.concat(commands("src/manual/recovery.md", "Making backups"))
-    recover("Only a backup is left", backup .. "crash kvdata-n?/LOCK; rm -r kvdata-n?", { "n1" })
+  it("recovers if only a backup is left", function()
+    recover("build/kvctl backup kv.backup --endpoints 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003\n"
+      .. "crash kvdata-n?/LOCK; rm -r kvdata-n?", "build/kvserver --inspect kv.backup; restore kv.backup", { "n1" })
   end)
 end)

@@ -1,4 +1,4 @@
-/* Opens data directories (src/manual/data-directory.md). This module owns two files: LOCK
+/* Opens data directories (src/manual/reference/data-directory.md). This module owns two files: LOCK
  * prevents another process from using the directory, and FORMAT names the node that owns the directory. FORMAT is one
  * line of JSON:
  *

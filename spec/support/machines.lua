@@ -1,0 +1,82 @@
+--- Test machines: Debian containers with a real systemd and sshd, one on each test host (spec.support.hosts).
+--
+--     local site <close> = machines.open(3, "build/debian-machine")
+--     print(site:run(1, "systemctl is-system-running").stdout)
+--     site:power_off(2)
+--
+-- Each machine starts from the same root directory, and keeps its changes in memory. root can log in from every machine
+-- to every other one. The machines have no route to anything else. This module needs root and systemd-nspawn.
+local hosts = require "spec.support.hosts"
+local process = require "kvserver.process"
+local task = require "kvserver.task"
+
+local M = {}
+
+local BOOT_MS <const>, COMMAND_MS <const> = 120000, 300000
+local PATH <const> = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+local Machines = {}
+Machines.__index = Machines
+
+--- Starts machines, and waits until they have booted.
+-- @tparam integer count
+-- @tparam string root the result of spec/support/machine.sh make
+-- @return the machines, a `<close>` value; the field `net` has their hosts
+function M.open(count, root)
+  local self <const> = setmetatable({ net = assert(hosts.open(count)), containers = {}, pids = {} }, Machines)
+  local is_open = false
+  local _ <close> = setmetatable({}, { __close = function() return is_open or self:close() end })
+  for host = 1, count do
+    self.containers[host] = process.spawn {
+      args = { "spec/support/machine.sh", "boot", root, self.net.namespaces[host], "host" .. host }, keeps_stdin = true,
+    }
+  end
+  for host, container in ipairs(self.containers) do
+    local has_started <const>, pid = pcall(container.wait_line, container, "systemd has the pid (%d+)\n", BOOT_MS)
+    self.pids[host] = has_started and pid or error("a machine does not start: " .. container.stderr, 0)
+    assert(task.wait_until(function() return self:run(host, "systemctl is-active ssh").code == 0 end, BOOT_MS),
+      "a machine does not boot: " .. container.stderr)
+  end
+  is_open = true
+  return self
+end
+
+--- Returns the arguments of a program that runs shell commands as root on a machine, in /root. The shell exits at the
+-- first command that fails.
+-- @tparam integer host
+-- @tparam string commands
+-- @treturn {string,...}
+function Machines:shell(host, commands)
+  return {
+    "nsenter", "--target", self.pids[host], "--all", "env", "-i", "-C", "/root", PATH, "HOME=/root", "LANG=C.UTF-8",
+    "DEBIAN_FRONTEND=noninteractive", "bash", "-e", "-o", "pipefail", "-c", commands,
+  }
+end
+
+--- Runs shell commands on a machine.
+-- @tparam integer host
+-- @tparam string commands
+-- @tparam[opt] string stdin
+-- @treturn table the result of kvserver.process.run
+function Machines:run(host, commands, stdin)
+  return process.run { args = self:shell(host, commands), stdin = stdin, timeout_ms = COMMAND_MS }
+end
+
+--- Kills all processes of a machine, and discards its files.
+-- @tparam integer host
+function Machines:power_off(host)
+  local container <const> = self.containers[host]
+  if container:wait(0) then return end
+  container:write "off\n"
+  container:wait(BOOT_MS)
+end
+
+--- Powers all machines off, and removes the hosts.
+function Machines:close()
+  for host in ipairs(self.containers) do self:power_off(host) end
+  self.net:close()
+end
+
+Machines.__close = Machines.close
+
+return M
