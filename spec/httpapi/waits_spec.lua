@@ -1,6 +1,6 @@
 -- Tests the metrics that show what requests wait for (src/httpapi/request/waits.h), and whether a node is behind.
-local directory = require "spec.support.directory"
 local etcd = require "spec.support.etcd"
+local examples = require "spec.support.examples"
 
 local c, at
 
@@ -32,7 +32,7 @@ end
 -- Returns the names in the first column of the table below a heading.
 local function documented(heading)
   local names <const> = {}
-  local section <const> = directory.read_file "src/manual/monitoring.md":match("\n## " .. heading .. "\n(.-)\n## ")
+  local section <const> = examples.open("src/manual/reference/metrics.md"):section(heading)
   for name in section:gmatch "\n| `([%w_]+)` |" do names[#names + 1] = name end
   return names
 end
@@ -161,7 +161,7 @@ describe("kvserver_share_used_ratio", function()
   it("has the shares of the manual, and grows with their use", function()
     start {}
     local before <const>, names <const> = series "kvserver_share_used_ratio"
-    assert.same(documented "The shares of the memory", names)
+    assert.same(documented "Memory pools", names)
     local creations <const> = {}
     for i = 1, 1311 do creations[i] = { create_request = { key = "a" } } end
     local stream <const> = c:stream("watch", creations)

@@ -1,4 +1,4 @@
--- Compares the tables of src/manual/monitoring.md and of its references with the program.
+-- Compares the tables of src/manual/troubleshooting.md, and those of the metrics and log events, with the program.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local http = require "spec.support.http"
@@ -29,7 +29,8 @@ describe("the manual on monitoring", function()
 
   it("lists all reasons why a node is not ready, and no others", function()
     local listed, given = {}, {}
-    for reason in page("monitoring.md"):section("Health"):gmatch "\n| `([%w_]+)` |" do listed[reason] = true end
+    local section <const> = page("troubleshooting.md"):section "A node is not ready"
+    for reason in section:gmatch "\n| `([%w_]+)` |" do listed[reason] = true end
     for _, path in ipairs { "src/raft/health/status.c", "src/httpapi/routes/node.c" } do
       local file <close> = assert(io.open(path))
       for reason in file:read("a"):gmatch 'struct raft_unready [%w_]+ = {%s*"([%w_]+)"' do given[reason] = true end
