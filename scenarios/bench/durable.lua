@@ -39,10 +39,10 @@ local function put(b)
   }
   local figure <const> = "PUT, three durable nodes, 64 connections"
   b:row { figure, "/s", got.own.rate, "etcd, JSON gateway", got.json.rate, at_least = 8,
-    cpu_us = got.own.cpu_us, peer_cpu_us = got.json.cpu_us }
+    cpu_us = got.own.cpu_us, peer_cpu_us = got.json.cpu_us, group = "Throughput" }
   b:row { figure, "/s", got.own.rate, "Consul", got.consul.rate, detail = true }
-  b:row { figure, "/s", got.own.rate, "one Redis", got.redis.rate }
-  b:row { "p99 of these PUTs", "ms", got.own.p99_ms, "etcd, JSON gateway", got.json.p99_ms }
+  b:row { figure, "/s", got.own.rate, "one Redis", got.redis.rate, group = "Throughput" }
+  b:row { "p99 of a " .. figure, "ms", got.own.p99_ms, "etcd, JSON gateway", got.json.p99_ms, group = "Latency" }
   b:row { "CPU of the three nodes per PUT", "us", got.own.cpu_us, "nginx", got.nginx.cpu_us, at_most = 3,
     detail = true }
 end
@@ -95,7 +95,7 @@ local function latency(b)
     { "bare", run = function(seconds, build) return append(nodes_of(b)(build).directory, seconds) end },
   }
   b:row { "PUT, one connection, median", "ms", got.own.p50_ms, "three appenders with fdatasync", got.bare.p50_ms,
-    at_most = 1.3 }
+    at_most = 1.3, group = "Latency" }
 end
 
 return { { "put", put }, { "grpc", grpc }, { "latency", latency } }

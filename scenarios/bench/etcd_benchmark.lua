@@ -26,7 +26,8 @@ end
 
 local function etcd_benchmark(b)
   if not go.has_etcd_3_5() then
-    b:row { "etcd's benchmark", "/s", { absent = "the Go libraries of etcd 3.5 are not installed" } }
+    b:row { "etcd's benchmark", "/s", { absent = "the Go libraries of etcd 3.5 are not installed" },
+      group = "Throughput" }
     return
   end
   peers.execute("scenarios/bench/etcd_source.sh", SOURCE)
@@ -60,6 +61,7 @@ local function etcd_benchmark(b)
     b:row {
       ("etcd's benchmark %s, 100 connections, 1,000 clients"):format(name), "/s", got.own[name], "etcd", got.etcd[name],
       cpu_us = got.own[name .. "_cpu_us"], peer_cpu_us = got.etcd[name .. "_cpu_us"], at_least = FACTOR_MIN,
+      group = "Throughput",
     }
   end
 end

@@ -53,7 +53,8 @@ local function compare(b, signal, event, size, goal_ms)
     { "kvctl", per_build = true, detail = true, run = runner(peers.kvserver, with_kvctl) },
   }
   local figure <const> = ("from %s of the leader to the next write, %d nodes, "):format(event, size)
-  b:row { figure .. "Go client", "ms", got.go.ms, "etcd", got.etcd.ms }
+  b:row { figure .. "Go client", "ms", got.go.ms, "etcd", got.etcd.ms, group = "Failover",
+    is_headline = signal == "sigkill" and size == 3 }
   b:row { figure .. "kvctl", "ms", got.kvctl.ms, at_most = goal_ms, detail = true }
 end
 

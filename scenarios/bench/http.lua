@@ -16,7 +16,7 @@ local function throughput(b)
       { "nginx", needs = { "nginx" }, run = wrk.runner(nginx, options) },
     }
     b:row { method .. ", one node in memory", "/s", got.own.rate, "nginx", got.nginx.rate, at_least = 0.7,
-      cpu_us = got.own.cpu_us, peer_cpu_us = got.nginx.cpu_us }
+      cpu_us = got.own.cpu_us, peer_cpu_us = got.nginx.cpu_us, group = "Throughput" }
   end
 end
 

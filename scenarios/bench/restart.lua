@@ -49,16 +49,19 @@ local function recovery(b)
   }
   local figure <const> = "restart after kill -9, %s keys of 16 + 100 bytes"
   local large <const> = figure:format(results.number(many))
-  b:row { figure:format(results.number(few)), "s", got.few.seconds, "Redis", got.redis_few.seconds }
+  b:row { figure:format(results.number(few)), "s", got.few.seconds, "Redis", got.redis_few.seconds,
+    group = "Failover" }
   b:row { large, "s", got.many.seconds, "Redis", got.redis.seconds, at_most = 1, detail = true }
   b:row { large, "s", got.many.seconds, "a tenth of the keys", got.few.seconds, at_most = 11, detail = true }
   local own <const>, redis <const> = b.is_summary and got.few or got.many, b.is_summary and got.redis_few or got.redis
-  b:row { "peak memory with these keys, before the restart", "MB", own.filled_mb, "Redis", redis.filled_mb,
-    at_most = 0.85 }
-  b:row { "peak memory with these keys, after the restart", "MB", own.restarted_mb, "Redis", redis.restarted_mb,
+  local peak <const> = ("peak memory with %s keys, "):format(results.number(b.is_summary and few or many))
+  b:row { peak .. "before a restart", "MB", own.filled_mb, "Redis", redis.filled_mb,
+    at_most = 0.85, group = "Footprint", is_headline = true }
+  b:row { peak .. "after a restart", "MB", own.restarted_mb, "Redis", redis.restarted_mb,
     at_most = 0.85, detail = true }
-  b:row { "memory per key, once the restart is over", "bytes", own.memory_bytes, "Redis", redis.memory_bytes }
-  b:row { "disk per key", "bytes", own.disk_bytes, "Redis", redis.disk_bytes }
+  b:row { "memory per key, after a restart", "bytes", own.memory_bytes, "Redis", redis.memory_bytes,
+    group = "Footprint" }
+  b:row { "disk per key", "bytes", own.disk_bytes, "Redis", redis.disk_bytes, group = "Footprint" }
 end
 
 local function replay(b)

@@ -14,6 +14,8 @@
 --   limit              the series of the physical limit, in the same unit; optional
 --   at_least, at_most  the goal: for the ratio if the row has a peer, otherwise for `own`; both are optional
 --   cpu_us             the series of the servers' CPU time per call, and `peer_cpu_us` that of the peer; both optional
+--   group              the row's table in the summary: "Throughput", "Latency", "Failover" or "Footprint"; optional
+--   is_headline        true: the summary also shows the row in its first table
 --   broken             the reason why the run gave no result; such a row has no series
 local M = {}
 
@@ -170,6 +172,31 @@ function M.markdown(rows, is_summary)
     lines[#lines + 1] = "| " .. table.concat(texts, " | ") .. " |"
   end
   return table.concat(lines, "\n") .. "\n"
+end
+
+local GROUPS <const> = { "Throughput", "Latency", "Failover", "Footprint" }
+
+--- Writes the tables of the manual as Markdown: the headline figures, then each group under its heading. Rows without
+-- a group, such as broken ones, come first in the first table. Empty tables are left out.
+-- @tparam {table,...} rows
+-- @treturn string
+function M.grouped_markdown(rows)
+  local headlines <const>, rows_of <const> = {}, {}
+  for _, group in ipairs(GROUPS) do rows_of[group] = {} end
+  for _, row in ipairs(rows) do
+    if row.group then table.insert(assert(rows_of[row.group], "unknown group: " .. row.group), row) end
+    if row.is_headline or not row.group then
+      table.insert(headlines, row.group and #headlines + 1 or 1, { -- without the CPU times
+        figure = row.figure, unit = row.unit, own = row.own, peer_name = row.peer_name, peer = row.peer,
+        broken = row.broken,
+      })
+    end
+  end
+  local tables <const> = { headlines[1] and M.markdown(headlines, true) }
+  for _, group in ipairs(GROUPS) do
+    if rows_of[group][1] then tables[#tables + 1] = ("### %s\n\n%s"):format(group, M.markdown(rows_of[group], true)) end
+  end
+  return table.concat(tables, "\n")
 end
 
 return M

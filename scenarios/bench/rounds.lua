@@ -107,7 +107,7 @@ end
 
 --- Adds a row to the table.
 -- @tparam table row {FIGURE, UNIT, SERIES, [PEER_NAME, PEER_SERIES,] at_least =, at_most =, cpu_us =, peer_cpu_us =,
--- limit =, detail =}
+-- limit =, detail =, group =, is_headline =}
 -- @treturn ?table the row in the form of results.lua, unless it is left out
 function Bench:row(row)
   if self.is_summary and row.detail then return nil end
@@ -115,6 +115,7 @@ function Bench:row(row)
   return add(self, {
     figure = row[1], unit = row[2], own = row[3], peer_name = row[4], peer = row[5], at_least = row.at_least,
     at_most = row.at_most, cpu_us = row.cpu_us, peer_cpu_us = row.peer_cpu_us, limit = row.limit,
+    group = row.group, is_headline = row.is_headline,
   })
 end
 

@@ -1,4 +1,4 @@
---- Runs the benchmarks, and prints one table. The exit code is 1 if a run is broken. See src/manual/benchmarks.md.
+--- Runs the benchmarks, and prints the results. The exit code is 1 if a run is broken. See src/manual/benchmarks.md.
 --
 --     build/kvserver --script scenarios/bench/run.lua --only main --before ../old/build/kvserver
 local arguments = require "kvserver.base.arguments"
@@ -62,8 +62,9 @@ end
 
 local OPTIONS <const> = {
   { flag = "--only", argument = "NAME,...", is_list = true,
-    help = "Benchmarks, or parts of them (default: all). summary, which must stand alone, is the table of the manual. "
-      .. "main stands for durable, restart, members and sizing. scenarios/bench/NAME.lua describes each of these:\n"
+    help = "Benchmarks, or parts of them (default: all). summary, which must stand alone, prints the tables of the "
+      .. "manual. main stands for durable, restart, members and sizing. "
+      .. "scenarios/bench/NAME.lua describes each of these:\n"
       .. list_benchmarks() },
   { flag = "--before", argument = "PROGRAM", parse = parse_program,
     help = "Another build of kvserver, which takes part in summary, main, sick, followers, search, simulator "
@@ -141,8 +142,9 @@ local function text_of(rows)
   local versions <const> = {}
   for name, version in pairs(peers.versions) do versions[#versions + 1] = name .. " " .. version end
   table.sort(versions)
+  local tables <const> = b.is_summary and results.grouped_markdown(rows) or results.markdown(rows)
   return ("%s\nRounds: %d, of %d s for a rate. Scale of the data: %g. Processors: %d, %s.\n%s"):format(
-    results.markdown(rows, b.is_summary), b.count, b.seconds, b.scale, #uv.cpu_info(), uv.cpu_info()[1].model,
+    tables, b.count, b.seconds, b.scale, #uv.cpu_info(), uv.cpu_info()[1].model,
     versions[1] and ("Versions: %s.\n"):format(table.concat(versions, ", ")) or "")
 end
 

@@ -140,7 +140,7 @@ local function part(setup)
       for _, figure in ipairs(FIGURES) do
         local name <const>, text <const>, unit <const> = table.unpack(figure)
         local row <const> = { ("%s with %s: %s"):format(setup.name, fault.name, text), unit, got.own[name],
-          detail = figure.detail }
+          detail = figure.detail, group = "Failover" }
         if setup.has_peer then
           append(row, "etcd", got.etcd[name])
         else

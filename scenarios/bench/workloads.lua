@@ -9,21 +9,22 @@ local usage = require "scenarios.bench.usage"
 local SETTLE_MS <const> = 1000
 local CLOUD_SYNC_MS <const>, LEAST_MIB <const> = 4, 48
 local LEAD_MIN <const>, MEAN_LEAD_MIN <const> = 1.3, 3
+local GROUP_OF_UNIT <const> = { ["/s"] = "Throughput", ms = "Latency" }
 
 local WORKLOADS <const> = {
   { "watch_at_leader", "ms", "from a Put to its event at the leader" },
-  { "watch_at_follower", "ms", "from a Put to its event at a follower", waits_for_syncs = true },
+  { "watch_at_follower", "ms", "from a Put to its event at a follower", waits_for_syncs = true, is_headline = true },
   { "watch_1000", "ms", "from a Put to the last of 1,000 watchers" },
   { "lock_handover", "/s", "handovers of a lock among three programs" },
   { "put_1", "/s", "Put, one caller", waits_for_syncs = true },
-  { "put_256", "/s", "Put, 256 callers", waits_for_syncs = true },
+  { "put_256", "/s", "Put, 256 callers", waits_for_syncs = true, is_headline = true },
   { "put_256_at_leader", "/s", "Put, 256 callers at the leader" },
   { "put_256_at_follower", "/s", "Put, 256 callers at a follower" },
   { "put_2000", "/s", "Put, 2,000 callers" },
   { "get_1", "/s", "Get, one caller" },
   { "get_256", "/s", "Get, 256 callers" },
   { "update_64", "/s", "compare and put 2 kB, 64 callers", waits_for_syncs = true },
-  { "keepalive_16", "/s", "lease renewals, 16 callers", waits_for_syncs = true },
+  { "keepalive_16", "/s", "lease renewals, 16 callers", waits_for_syncs = true, is_cloud_headline = true },
   { "pages_50000", "ms", "listing 50,000 keys in pages of 500" },
   { "put_100kB", "/s", "Put of 100 kB, 16 callers" },
 }
@@ -58,11 +59,12 @@ local function workloads(b)
     local name <const>, unit <const>, figure <const> = table.unpack(workload)
     rows[i] = b:row {
       figure, unit, got.own[name], "etcd", got.etcd[name],
+      group = GROUP_OF_UNIT[unit], is_headline = workload.is_headline,
       cpu_us = got.own[name .. "_cpu_us"], peer_cpu_us = got.etcd[name .. "_cpu_us"],
       at_least = unit == "/s" and LEAD_MIN or nil, at_most = unit == "ms" and 1 / LEAD_MIN or nil,
     }
   end
-  b:row { ("geometric mean of these %d factors"):format(#rows), "x", { results.mean_factor(rows) },
+  b:row { ("geometric mean of %d workloads with etcd's Go client"):format(#rows), "x", { results.mean_factor(rows) },
     at_least = MEAN_LEAD_MIN }
 end
 
@@ -72,22 +74,24 @@ local function cloud_disk(b)
   local got <const> = b:rounds(contestants(chosen, { sync_ms = CLOUD_SYNC_MS }))
   for _, workload in ipairs(chosen) do
     local name <const>, unit <const>, figure <const> = table.unpack(workload)
-    b:row { ("%d ms more per sync: %s"):format(CLOUD_SYNC_MS, figure), unit, got.own[name], "etcd", got.etcd[name] }
+    b:row { ("%d ms more per sync: %s"):format(CLOUD_SYNC_MS, figure), unit, got.own[name], "etcd", got.etcd[name],
+      group = GROUP_OF_UNIT[unit], is_headline = workload.is_cloud_headline }
   end
 end
 
 local function kept_leases(b)
   local got <const> = b:rounds(contestants({ { "beside_leases" } }, {}))
   b:row { "p99 of a Put, while 100 streams keep 10,000 leases alive", "ms", got.own.beside_leases, "etcd",
-    got.etcd.beside_leases }
+    got.etcd.beside_leases, group = "Latency" }
 end
 
 local function least_memory(b)
   local options <const> = { "--max-memory-bytes", LEAST_MIB .. "MiB" }
   local got <const> = b:rounds(contestants({ { "put_256" } }, { options = options }))
   b:row { ("with the least memory, %d MiB: Put, 256 callers"):format(LEAST_MIB), "/s", got.own.put_256,
-    "etcd, unlimited", got.etcd.put_256 }
-  b:row { "peak memory of a node during these Puts", "MB", got.own.peak_mb, "etcd, unlimited", got.etcd.peak_mb }
+    "etcd, unlimited", got.etcd.put_256, group = "Throughput" }
+  b:row { ("peak memory of a node limited to %d MiB: Put, 256 callers"):format(LEAST_MIB), "MB", got.own.peak_mb,
+    "etcd, unlimited", got.etcd.peak_mb, group = "Footprint" }
 end
 
 return {

@@ -61,6 +61,27 @@ describe("the table of the benchmarks", function()
     assert.is_nil(results.mean_factor(rows))
   end)
 
+  it("is split into the headline figures and the groups of the manual, in the manual's order", function()
+    local b <const> = new_bench { is_summary = true }
+    b:row { "disk", "MB", { 4 }, group = "Footprint" }
+    b:row { "crash", "ms", { 3 }, group = "Failover" }
+    b:row { "event", "ms", { 2 }, group = "Latency" }
+    b:row { "Put", "/s", { 1 }, group = "Throughput", is_headline = true, cpu_us = { 5 } }
+    b:row { "mean", "x", { 6 } }
+    local header <const> = "| figure | kvserver | compared with | factor |\n|---|---|---|---|\n"
+    assert.equal(header .. "| mean | 6.00x |  |  |\n| Put | 1.00/s |  |  |\n"
+      .. "\n### Throughput\n\n| figure | kvserver | compared with | factor | CPU per call |\n|---|---|---|---|---|\n"
+      .. "| Put | 1.00/s |  |  | 5.00 us |\n"
+      .. "\n### Latency\n\n" .. header .. "| event | 2.00 ms |  |  |\n"
+      .. "\n### Failover\n\n" .. header .. "| crash | 3.00 ms |  |  |\n"
+      .. "\n### Footprint\n\n" .. header .. "| disk | 4.00 MB |  |  |\n", results.grouped_markdown(b.rows))
+  end)
+
+  it("leaves out empty groups, and rejects an unknown group", function()
+    assert.equal("", results.grouped_markdown {})
+    assert.error_matches(function() results.grouped_markdown { { group = "Speed" } } end, "unknown group: Speed")
+  end)
+
   it("has a column for the physical limit, if a row has one", function()
     local rows <const> = { { figure = "Put", unit = "ms", own = { 61 }, limit = { 60 } }, { figure = "other" } }
     assert.equal("| figure | kvserver | compared with | physical limit | factor |\n|---|---|---|---|---|\n"
@@ -79,7 +100,7 @@ describe("the table of the benchmarks", function()
   end)
 
   it("shows a broken run in the summary, too", function()
-    assert.matches("BROKEN: no leader", results.markdown({ { figure = "put", broken = "no leader" } }, true))
+    assert.matches("BROKEN: no leader", results.grouped_markdown { { figure = "put", broken = "no leader" } })
   end)
 
   it("keeps the reason of a broken run in its cell", function()

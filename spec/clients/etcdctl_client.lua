@@ -28,7 +28,7 @@ describe("etcdctl", function()
   lazy_teardown(function() site:__close() end)
 
   it("runs the commands of the manual", function()
-    assert.equal("OK\n/app/colour\nred\nalone", shell(site:configuration("etcdctl", "etcd")))
+    assert.equal("OK\n/app/colour\nred\nalone", shell(site:configuration("Getting started", "etcd")))
   end)
 
   it("saves a snapshot that kvserver restores, with the commands of the manual", function()

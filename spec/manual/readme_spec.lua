@@ -121,8 +121,8 @@ describe("README.md", function()
     local text <const> = page.text:gsub("%s+", " ")
     -- Each row has a pattern for a figure in the README, and one for its exact value in the table.
     local FIGURES <const> = {
-      { "it is %[%*%*(%S+) times as fast", "geometric mean of these 15 factors | ([%d.]+)x" },
-      { "was %*%*(%S+) times as fast", "geometric mean of these 15 factors | ([%d.]+)x" },
+      { "it is %[%*%*(%S+) times as fast", "geometric mean of 15 workloads[^|]*| ([%d.]+)x" },
+      { "was %*%*(%S+) times as fast", "geometric mean of 15 workloads[^|]*| ([%d.]+)x" },
       { "renewals reach only (%S+) times", "4 ms more per sync: lease renewals[^|]*|[^|]*|[^|]*| ([%d.]+)x" },
       { "wrote again in (%S+) ms", "from kill %-9 [^|]* 3 nodes[^|]*| ([%d.,]+) ms" },
       { "with etcd, in (%S+) ms", "from kill %-9 [^|]* 3 nodes[^|]*|[^|]*| etcd: ([%d.,]+) ms" },
