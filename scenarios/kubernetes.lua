@@ -1,5 +1,5 @@
 --- Runs nodes with the configuration of the pods in Kubernetes (lua/install/kubernetes/pod.lua), and follows the steps
--- of src/manual/installation.md while a client writes: the cluster grows from three pods to five, gets new volumes,
+-- of src/manual/kubernetes.md while a client writes: the cluster grows from three pods to five, gets new volumes,
 -- shrinks, restarts, and is backed up and restored. The script fails if a pod does not become ready, or if an
 -- acknowledged write is lost or applied twice.
 --

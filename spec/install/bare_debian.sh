@@ -44,9 +44,9 @@ use() {
     $(block "The systemd unit" 1)
     kvserver --script $2/share/doc/kvserver/examples/scenarios/failover.lua
     export KVSERVER_BACKUP_EVERY=1s
-    $(block "Backups under systemd" 1 recovery | sed "s#/usr/share/#$2/share/#")
+    $(block "Backups under systemd" 1 backups | sed "s#/usr/share/#$2/share/#")
     wait_for compgen -G '/var/lib/kvserver/backups/*.backup'
-    $(block "Backups under systemd" 2 recovery)
+    $(block "Backups under systemd" 2 backups)
     wait_for compgen -G '/mnt/backups/kvserver/*.backup'
     echo 'print \"loaded again\"' >/etc/kvserver-hooks.lua
     systemctl reload kvserver

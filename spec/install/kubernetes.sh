@@ -1,7 +1,7 @@
 #!/bin/bash
-# kubernetes.sh KVSERVER TOOLS: runs the commands of the section "Kubernetes" in src/manual/installation.md against a
-# real API server, for `make test-kubernetes`. TOOLS is the directory with etcd, kube-apiserver, kube-controller-manager
-# and kubectl. The controllers create pods and claims, but no kubelet runs them. This script marks them as ready.
+# kubernetes.sh KVSERVER TOOLS: runs the commands of src/manual/kubernetes.md against a real API server, for
+# `make test-kubernetes`. TOOLS is the directory with etcd, kube-apiserver, kube-controller-manager and kubectl.
+# The controllers create pods and claims, but no kubelet runs them. This script marks them as ready.
 #
 # Everything runs in a network namespace that has only a loopback device, and in a namespace of processes that ends with
 # this script.
@@ -11,7 +11,7 @@ if [ $$ != 1 ]; then
 fi
 ip link set lo up
 PATH=$(realpath "$2"):$(dirname "$(realpath "$1")"):$PATH
-page=$PWD/src/manual/installation.md
+page=$PWD/src/manual/kubernetes.md
 work=$(mktemp -d)
 trap '[ $? = 0 ] || tail -n 5 "$work"/*.log; kill -9 $(jobs -p); wait 2>/dev/null; rm -rf "$work"' EXIT
 cp lua/install/kubernetes/* "$work"
@@ -64,11 +64,12 @@ while sleep 1; do
     done || true # a pod can be deleted meanwhile
 done >kubelet.log 2>&1 &
 
-# Runs the ```sh block with this number, without the commands that need a running container.
+# run_block SECTION [NUMBER]: runs a ```sh block, without the commands that need a running container.
 run_block() {
-  awk -v wanted="$1" '/^## / { inside = $0 == "## Kubernetes" } /^```/ { number += inside && /sh$/; open = /sh$/; next }
+  awk -v title="## $1" -v wanted="${2:-1}" '/^## / { inside = $0 == title }
+    /^```/ { number += inside && /sh$/; open = /sh$/; next }
     inside && open && number == wanted && !/^kubectl exec /' "$page" >block.sh
-  [ -s block.sh ] || { echo "the page has no block $1"; exit 1; }
+  [ -s block.sh ] || { echo "the section $1 has no block ${2:-1}"; exit 1; }
   timeout 600 bash -e -o pipefail block.sh
 }
 # expect_pods COUNT: waits until the StatefulSet has this number of pods and claims.
@@ -79,14 +80,14 @@ expect_pods() {
 field() { kubectl get "$1" -o "jsonpath={$2}"; }
 has_new_claim() { [ "$(field pvc/data-kvserver-1 .metadata.uid)" != "$old_claim" ] && echo yes; }
 
-run_block 1
-run_block 2
+run_block Deploying 1
+run_block Deploying 2
 expect_pods 3
 expect 3 field pdb/kvserver .status.expectedPods
 expect kvserver-0.kvserver-members field pod/kvserver-0 '.spec.hostname}.{.spec.subdomain'
 config=$(field pod/kvserver-0 '.spec.volumes[?(@.name=="config")].configMap.name')
 field "configmap/$config" '.data.pod\.lua' | cmp - pod.lua
-run_block 1 # renews the certificates
+run_block Deploying 1 # renews the certificates
 field secret/kvserver-tls '.data.kvserver-4\.pem' | base64 -d | cmp - tls/kvserver-4.pem
 
 # An update begins while two pods are down. It must not stop a ready pod until both are back.
@@ -95,7 +96,7 @@ touch down/kvserver-0 down/kvserver-1
 expect 1 field pdb/kvserver .status.currentHealthy
 all=$(uids) others=$(uids kvserver-0 kvserver-2)
 echo '-- a change' >>pod.lua
-run_block 3 >rollout.log &
+run_block Updating >rollout.log &
 rollout=$!
 expect "Waiting: the disruption budget does not allow a restart of kvserver-1." tail -n 1 rollout.log
 [ "$(uids)" = "$all" ]
@@ -116,13 +117,13 @@ kubectl apply -k .
 expect RollingUpdate field statefulset/kvserver .spec.updateStrategy.type
 mv kvserver.yaml.whole kvserver.yaml
 
-run_block 5
+run_block "Scaling up"
 expect OnDelete field statefulset/kvserver .spec.updateStrategy.type
 expect_pods 5
-run_block 6
+run_block "Scaling down"
 expect_pods 3
 old_claim=$(field pvc/data-kvserver-1 .metadata.uid)
-run_block 7
+run_block "Replacing a volume"
 expect yes has_new_claim
 expect_pods 3
 
@@ -134,7 +135,7 @@ claims=$(kubectl get pvc -o 'jsonpath={.items[*].metadata.uid}')
 (
   kubectl() { [ "$1" = exec ] || command kubectl "$@"; }
   export -f kubectl
-  run_block 8
+  run_block Restoring
 )
 expect_pods 3
 expect "$claims" kubectl get pvc -o 'jsonpath={.items[*].metadata.uid}'
@@ -146,6 +147,6 @@ done
 
 limits() { kubectl get pods -o 'jsonpath={.items[*].spec.containers[0].resources.limits.memory}'; }
 [ -z "$(limits)" ]
-run_block 9
+run_block "Limiting the memory"
 expect "512Mi 512Mi 512Mi" limits
 echo "$(kube-apiserver --version) accepts the manifests."

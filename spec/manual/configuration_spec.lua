@@ -14,12 +14,21 @@ describe("src/manual/scripts.md", function()
 end)
 
 describe("src/manual/configuration.md", function()
-  it("has a valid configuration file, and quotes the actual error message for a misspelled option", function()
-    local section = examples.open("src/manual/configuration.md").text
+  it("begins with the file that src/manual/deploying.md writes on n2", function()
+    local example = examples.open("src/manual/configuration.md").text:match "\n```lua\n(.-)```"
+    local deployed = examples.open("src/manual/deploying.md").text:match "<<END\n(.-\n)END\n"
+    assert.same(config_file.run((deployed:gsub("%$(%u+)", { ID = "n2", IP = "10.0.0.2" }))), config_file.run(example))
+    local file <close> = child.file(example)
+    local result = child.run { "--config", file.path, "--print-config" }
+    assert.equal(0, result.code, result.stderr)
+  end)
+
+  it("has a valid shared file, and quotes the actual error message for a misspelled option", function()
+    local section = examples.open("src/manual/configuration.md"):section "One file for all nodes"
     local example = section:match "\n```lua\n(.-)```"
     local file <close> = child.file(example)
     assert.same({
-      peers = { n1 = "10.0.0.1:7001", n2 = "10.0.0.2:7001", n3 = "10.0.0.3:7001" }, max_value_bytes = 4194304,
+      peers = { n1 = "10.0.0.1:7000", n2 = "10.0.0.2:7000", n3 = "10.0.0.3:7000" }, max_value_bytes = 4194304,
       tls_cert = "cert.pem", tls_key = "key.pem", tls_ca = "ca.pem", tls_required = true, tokens = true,
       data = "kvdata-n2", log_level = "debug",
     }, config_file.load(file.path, { id = "n2" }))

@@ -1,5 +1,5 @@
--- Checks src/manual/installation.md and the files that it describes, as far as this needs no other programs. The
--- targets test-package, test-kubernetes and test-alerts of the Makefile run the remaining commands of the page.
+-- Checks src/manual/installation.md, kubernetes.md and the files that they describe, as far as this needs no other
+-- programs. The targets test-package, test-kubernetes and test-alerts of the Makefile run the remaining commands.
 local child = require "spec.support.child"
 local config_file = require "kvserver.node.config_file"
 local directory = require "spec.support.directory"
@@ -11,7 +11,7 @@ local uv = require "luv"
 local version = require "kvserver.version"
 
 local POD <const> = uv.fs_realpath "lua/install/kubernetes/pod.lua"
-local page <const> = examples.open "src/manual/installation.md"
+local page <const> = examples.open "src/manual/kubernetes.md"
 
 describe("the configuration of the pods", function()
   local function print_config(name)
@@ -52,7 +52,7 @@ describe("the configuration of the pods", function()
 
   it("starts a node with the certificates from the commands of the page", function()
     local shell <close> = examples.shell()
-    shell:run('PATH=$PWD/build:$PATH\n' .. page:blocks("Kubernetes")[1]:gsub("\nkubectl [^\n]*", ""))
+    shell:run('PATH=$PWD/build:$PATH\n' .. page:blocks("Deploying")[1]:gsub("\nkubectl [^\n]*", ""))
     local node <close> = process.spawn { -- with --peers, so that the node looks up no host names
       args = { process.self(), "--config", POD, "--listen", shell.host .. ":7000", "--advertise", shell.host .. ":7000",
         "--peers", ("kvserver-4=%s:7000"):format(shell.host) },
@@ -83,14 +83,14 @@ describe("the manifests", function()
     local dir <close> = directory.new()
     dir:write("kvserver.yaml", directory.read_file "lua/install/kubernetes/kvserver.yaml")
     assert.not_matches("limits:", dir:read "kvserver.yaml")
-    local commands <const> = page.text:match "### Limiting the memory.-```sh\n(.-)kubectl"
+    local commands <const> = page.text:match "## Limiting the memory.-```sh\n(.-)kubectl"
     process.run { args = { "sh", "-ec", commands }, cwd = dir.path }
     assert.matches("memory: 512Mi}, limits: {memory: 512Mi}}\n", dir:read "kvserver.yaml")
   end)
 
   it("leave the restarts of an update to rollout.sh, which obeys the disruption budget", function()
     assert.matches("\n  updateStrategy: {type: OnDelete,", directory.read_file "lua/install/kubernetes/kvserver.yaml")
-    assert.matches("### Updating\n.-```sh\nkubectl apply %-k %.\nbash rollout%.sh\n", page.text)
+    assert.matches("## Updating\n.-```sh\nkubectl apply %-k %.\nbash rollout%.sh\n", page.text)
     assert.not_matches("kubectl rollout", page.text, 1, true) -- it refuses this strategy
   end)
 
@@ -108,23 +108,26 @@ describe("the systemd unit", function()
   it("waits for the data disk at the place that the page names", function()
     local unit <const> = directory.read_file "lua/install/kvserver.service.in"
     assert.matches("\nRequiresMountsFor=%S/private/kvserver\n", unit, 1, true)
-    assert.matches("`/var/lib/private/kvserver`", page:section "The systemd unit", 1, true)
+    local section <const> = examples.open("src/manual/installation.md"):section "The systemd unit"
+    assert.matches("`/var/lib/private/kvserver`", section, 1, true)
   end)
 end)
 
 describe("the configuration of the package", function()
-  it("keeps its backups and its TLS through the commands that add the other", function()
-    local function command_of(name)
-      return examples.open("src/manual/" .. name).text:match "\n(sed %-i.- /etc/kvserver%.lua)\n":gsub("%S+$", "k.lua")
+  it("keeps its options, or those of a deployment, through the command that adds the backups", function()
+    local command <const> = examples.open("src/manual/backups.md").text:match "\n(sed %-i.- )/etc/kvserver%.lua\n"
+    local texts <const> = { directory.read_file "lua/install/debian/kvserver.lua" }
+    for text in examples.open("src/manual/deploying.md").text:gmatch "\ncat >/etc/kvserver%.lua <<END\n(.-\n)END\n" do
+      texts[#texts + 1] = text
     end
-    for _, order in ipairs { { "recovery.md", "security.md" }, { "security.md", "recovery.md" } } do
+    assert.equal(3, #texts)
+    for _, text in ipairs(texts) do
       local dir <close> = directory.new()
-      dir:write("k.lua", directory.read_file "lua/install/debian/kvserver.lua")
-      for _, name in ipairs(order) do process.run { args = { "sh", "-c", (command_of(name)) }, cwd = dir.path } end
-      assert.same({
-        listen = "10.0.0.1:7000", tls_required = true, tokens = true, tls_cert = "tls/cert.pem",
-        tls_key = "tls/key.pem", tls_ca = "tls/ca.pem", hooks = "/etc/kvserver-hooks.lua",
-      }, config_file.run(dir:read "k.lua"))
+      dir:write("k.lua", text)
+      process.run { args = { "sh", "-c", command .. "k.lua" }, cwd = dir.path }
+      local expected <const> = assert(config_file.run(text))
+      expected.hooks = "/etc/kvserver-hooks.lua"
+      assert.same(expected, config_file.run(dir:read "k.lua"))
     end
   end)
 

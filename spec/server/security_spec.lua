@@ -1,4 +1,4 @@
--- Runs the commands of src/manual/security.md that start a cluster on a network and replace its certificates.
+-- Runs the commands of src/manual/security.md that start a secure cluster and replace its certificates.
 local client = require "kvserver.client"
 local examples = require "spec.support.examples"
 local task = require "kvserver.task"
@@ -66,11 +66,13 @@ wc -l <secrets]]
 
 -- The specs share one cluster. They pass in any order.
 describe("src/manual/security.md", function()
-  local blocks, shell, first_output
+  local blocks, remote_blocks, shell, first_output
   lazy_setup(function()
     local page <const> = examples.open "src/manual/security.md"
-    blocks = page:blocks "A cluster on a network"
-    for _, block in ipairs(page:blocks "Replacing certificates") do blocks[#blocks + 1] = block end
+    blocks, remote_blocks = page:blocks "A secure cluster on one machine", {}
+    for _, block in ipairs(page:blocks "Replacing certificates") do
+      table.insert(block:find "^# On " and remote_blocks or blocks, block)
+    end
     shell = examples.shell()
     -- With a fixed leader and these timeouts, a stall of the machine costs neither an election nor the majority.
     shell:run((blocks[1]:gsub("%-%-tokens", "%0 --fixed-leader n1 --election-ms 5000-6000 --log-level debug")))
@@ -81,6 +83,15 @@ describe("src/manual/security.md", function()
   it("has commands that start a cluster with TLS and tokens", function()
     assert.equal(6, #blocks)
     assert.matches("| true [ |]*\nhello$", first_output, 1, false, shell.process.stderr)
+  end)
+
+  it("renews the certificates of real machines with the commands that install them in deploying.md", function()
+    local bootstrap <const> = examples.open("src/manual/deploying.md"):section "Bootstrap"
+    local commands <const> = bootstrap:gsub(" kvserver_%*%.deb", ""):gsub(" IP=[%d.]+", "")
+    assert.equal(2, #remote_blocks)
+    for _, block in ipairs(remote_blocks) do
+      for line in block:gmatch "\n[^\n]+" do assert.matches(line .. "\n", commands, 1, true) end
+    end
   end)
 
   it("starts nodes that never write a secret to their data, logs, metrics, backups or responses", function()

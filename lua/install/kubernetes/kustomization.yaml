@@ -1,4 +1,4 @@
-# A cluster in Kubernetes: `kubectl apply -k` with this folder. installation.md in the manual has all steps.
+# A cluster in Kubernetes: `kubectl apply -k` with this folder. kubernetes.md in the manual has all steps.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -39,7 +39,7 @@ metadata:
   name: kvserver
   labels: {app.kubernetes.io/name: kvserver}
 spec:
-  # At least 3. Before you lower this number, remove the members: see installation.md in the manual.
+  # At least 3. Before you lower this number, remove the members: see kubernetes.md in the manual.
   replicas: 3
   serviceName: kvserver-members
   # The first start needs all founders before any of them is ready.
@@ -105,7 +105,7 @@ spec:
           # The Service learns of a stopping pod with a delay. The node serves the requests that still arrive.
           lifecycle:
             preStop: {exec: {command: [sleep, "5"]}}
-          # All data is in memory, so only you can choose a memory limit: see installation.md in the manual. A CPU limit
+          # All data is in memory, so only you can choose a memory limit: see kubernetes.md in the manual. A CPU limit
           # would delay heartbeats.
           resources: {requests: {cpu: 250m, memory: 512Mi}}
           securityContext:
