@@ -177,7 +177,7 @@ describe("Patroni with #etcd3, TLS and a token", function() define_specs("etcd",
 
 describe("kvserver --test finds that Patroni", function()
   it("does not bootstrap after a lost response", function()
-    local found <close> = findings.show("testing-programs.md", "Patroni", {
+    local found <close> = findings.show("findings.md", "Patroni", {
       user = AS_USER.user, edit = function(text) return (text:gsub("/usr/lib/postgresql/15/bin", BIN)) end,
     })
     assert.matches("failed to acquire initialize lock.*waiting for leader to bootstrap", found:log "patroni")

@@ -79,7 +79,7 @@ end)
 
 describe("kvserver --test finds that OpenTofu", function()
   it("panics after a failed write, in a group of its own", function()
-    local found <close> = findings.show("testing-programs.md", "A real program")
+    local found <close> = findings.show("findings.md", "OpenTofu")
     assert.equal(1, select(2, found.output:gsub("\ngroup [^\n]*panic", "")), found.output)
   end)
 end)

@@ -90,7 +90,7 @@ end
 
 describe("kvserver --test finds that Vault", function()
   it("cannot repeat its initialization after a lost response", function()
-    local found <close> = findings.show("testing-programs.md", "Vault")
+    local found <close> = findings.show("findings.md", "Vault")
     assert.matches("Error initializing", found:log "your-program")
   end)
 end)

@@ -72,7 +72,7 @@ end
 describe("lua-language-server", function()
   it("finds nothing in the examples of the manual", function()
     local sources <const> = {}
-    local names <const> = "../../README scenarios busted console hooks configuration reference/request-faults testing-servers"
+    local names <const> = "../../README scenarios busted console hooks configuration testing-programs testing-servers"
     for name in names:gmatch "%S+" do
       for code in examples.open("src/manual/" .. name .. ".md").text:gmatch "\n```lua\n(.-)```" do
         sources[#sources + 1] = code

@@ -11,7 +11,7 @@ local TIMEOUT_MS <const> = 60000
 -- Reads the table of worlds. Returns the cells of each row, indexed by feature. Skips rows that describe only a part of
 -- a feature.
 local function features()
-  local section <const>, list = examples.open("src/manual/scenarios.md"):section "Worlds", {}
+  local section <const>, list = examples.open("src/manual/reference/worlds.md"):section "Features", {}
   for row in section:gmatch "\n(| `[^\n]+)" do
     local cells = {}
     for cell in row:gmatch "| ([^|]+) " do cells[#cells + 1] = cell end

@@ -26,6 +26,7 @@ describe("the shipped scenarios", function()
 
   it("are listed in the manual, and begin with a comment on when they fail", function()
     local guide <const> = directory.read_file("src/manual/scenarios.md"):match "\n## Example scenarios\n.*"
+      .. directory.read_file("src/manual/reference/worlds.md"):match "\n## Campaigns\n.*"
     local names <const> = shipped()
     assert.is_true(#names >= 13)
     for _, name in ipairs(names) do

@@ -1,6 +1,6 @@
 --- Repeats a finding of `kvserver --test` in a real program, as a section of the manual shows it.
 --
---     local found <close> = findings.show("testing-programs.md", "Vault")
+--     local found <close> = findings.show("findings.md", "Vault")
 --     assert.matches("Error initializing", found:log "your-program")
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
