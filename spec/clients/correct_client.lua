@@ -8,12 +8,12 @@ local uv = require "luv"
 
 local TIMEOUT_MS <const> = 900000
 
--- The function `kv`, and the blocks of the recipes, in the order of the page.
+-- The function `kv`, and the blocks of the recipes with curl, in the order of the page.
 local blocks <const> = {}
 for block in examples.open("src/manual/recipes.md").text:gmatch "\n```sh\n(.-)```" do
-  blocks[#blocks + 1] = block:gsub("http://localhost:7000", "$KVSERVER_URL")
+  if not block:find "kvctl " then blocks[#blocks + 1] = block:gsub("http://localhost:7000", "$KVSERVER_URL") end
 end
-local KV <const>, PUBLISH <const>, FOLLOW <const>, _, LOCK <const>, ELECT <const>, READ_LEADER <const>,
+local KV <const>, PUBLISH <const>, FOLLOW <const>, LOCK <const>, ELECT <const>, READ_LEADER <const>,
   REGISTER <const>, LIST <const>, COUNT <const>, ALLOW <const>, ADD_JOB <const>, WORK <const> = table.unpack(blocks)
 
 local function wait_for(condition)

@@ -1,4 +1,4 @@
--- Tests `kvctl watch` (lua/kvserver/tools/ctl/watch.lua), and runs the loop of src/manual/kvctl.md. No test depends
+-- Tests `kvctl watch` (lua/kvserver/tools/ctl/watch.lua), and runs the loop of src/manual/recipes.md. No test depends
 -- on the length of a pause: a burst either is in the history already, or ends with --count.
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
@@ -16,7 +16,7 @@ local KVCTL <const> = process.self():match "^.*/" .. "kvctl"
 local TIMEOUT_MS <const> = 120000
 local SHOW <const> = 'echo "$KVSERVER_OP $KVSERVER_KEY $(cat)"'
 
-local page <const> = examples.open "src/manual/kvctl.md"
+local page <const> = examples.open "src/manual/recipes.md"
 
 -- Starts a shell in a directory. Its kvctl has this --timeout.
 local function start_shell(script, dir, address, timeout)
@@ -28,7 +28,7 @@ local function start_shell(script, dir, address, timeout)
   }
 end
 
-describe("the loop of src/manual/kvctl.md", function()
+describe("the loop of src/manual/recipes.md", function()
   it("keeps its file while the cluster has no leader, and then follows the key", function()
     local dir <close> = directory.new()
     local nodes <close> = cluster.start { size = 2, data = dir.path .. "/data" }
@@ -36,7 +36,7 @@ describe("the loop of src/manual/kvctl.md", function()
     assert(c:put("config/app", "port=1").ok)
     nodes:kill "n2"
     dir:write("app.conf", "port=0")
-    local loop <const> = start_shell(page.text:match "```sh\n(.-)```", dir, c.host .. ":" .. c.port, "1s")
+    local loop <const> = start_shell(page:blocks("Configuration with reload")[1], dir, c.host .. ":" .. c.port, "1s")
     finally(function() uv.kill(-loop.pid, "sigkill") end)
     loop:wait_line "kvctl: "
     assert.equal("port=0", dir:read "app.conf")

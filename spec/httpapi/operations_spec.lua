@@ -57,9 +57,9 @@ for row, sample in operations.each() do
     end)
 
     if is_native and row.rights ~= "admin" then
-      it("has its request in src/manual/http-api.md", function()
+      it("has its request in src/manual/reference/http.md", function()
         local path <const> = sample.request[1]:match(" ([^?]*)"):gsub("/k$", "/{key}"):gsub("LEASE", "{lease}")
-        assert.is_truthy(directory.read_file("src/manual/http-api.md"):find(path, 1, true), path)
+        assert.is_truthy(directory.read_file("src/manual/reference/http.md"):find(path, 1, true), path)
       end)
 
       it("is asynchronous with --write-mode async, unless the client needs its outcome", function()

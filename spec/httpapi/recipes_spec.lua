@@ -13,10 +13,12 @@ local SOON_MS <const> = 120000 -- the recipes start hundreds of processes, which
 
 local page <const> = examples.open "src/manual/recipes.md"
 
--- Returns the ```sh blocks of a text.
+-- Returns the ```sh blocks of a text that use curl. spec/ctl/watch_spec.lua runs the block with kvctl.
 local function blocks_of(text)
   local blocks = {}
-  for block in text:gmatch "\n```sh\n(.-)```" do blocks[#blocks + 1] = block end
+  for block in text:gmatch "\n```sh\n(.-)```" do
+    if not block:find "kvctl " then blocks[#blocks + 1] = block end
+  end
   return blocks
 end
 
@@ -149,7 +151,7 @@ end)
 
 describe("the lock of src/manual/recipes.md", function()
   it("is not used if its lease has ended before the response arrived", function()
-    local done <const> = run_with_responses(blocks_of(page:section "Lock")[2], {
+    local done <const> = run_with_responses(blocks_of(page:section "Lock")[1], {
       { "200 OK", '{"ok":true,"lease":16}' }, { "404 Not Found", '{"ok":false}' },
       { "200 OK", '{"ok":true,"lease":20}' }, { "200 OK", '{"ok":true}' }, { "200 OK", '{"ok":true}' },
     })
@@ -170,7 +172,7 @@ describe("the lock of src/manual/recipes.md, after the cluster was replaced,", f
       return node
     end
     local old <close> = start_node()
-    local block <const> = blocks_of(page:section "Lock")[2]
+    local block <const> = blocks_of(page:section "Lock")[1]
       :gsub("echo [^\n]+", "%0; until [ -e go ]; do sleep 0.01; done")
     local job <close> = process.spawn {
       args = { "bash", "--norc", "-c", FUNCTION:gsub("localhost:7000", address) .. block }, cwd = home.path,
@@ -216,7 +218,7 @@ describe("a recipe of src/manual/recipes.md, while the Raft leader is killed, #l
   end)
 
   recipe("runs one command at a time under a lock", function()
-    local block <const> = blocks_of(page:section "Lock")[2]
+    local block <const> = blocks_of(page:section "Lock")[1]
     local workers = {}
     w:kill_leader_after(function()
       for i = 1, 4 do workers[i] = w:start(block, "host" .. i) end

@@ -3,8 +3,20 @@ local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 
 describe("src/manual/http-api.md", function()
-  it("shows the responses of a new node", function()
-    assert.is_true(examples.open("src/manual/http-api.md"):check_requests() > 20)
+  -- While a lease exists, the leader appends entries as time passes, so later log indices would depend on the speed of
+  -- the machine. One run therefore stops after the section on leases, and the other skips it.
+  local page <const> = examples.open "src/manual/http-api.md"
+  local text <const>, leases <const> = page.text, page:section "Keys that expire"
+  local first <const>, last <const> = text:find(leases, 1, true)
+
+  it("shows the responses of a new node, up to the end of the section on leases", function()
+    page.text = text:sub(1, last)
+    assert.is_true(page:check_requests() > 20)
+  end)
+
+  it("shows the responses of a new node in all other sections", function()
+    page.text = text:sub(1, first - 1) .. leases:gsub("[^\n]", "") .. text:sub(last + 1) -- keeps the line numbers
+    assert.is_true(page:check_requests() > 40)
   end)
 end)
 
@@ -12,7 +24,7 @@ describe("src/manual/reference/http.md", function()
   local page <const> = examples.open "src/manual/reference/http.md"
 
   it("shows the responses of a new node", function()
-    assert.equal(10, page:check_requests())
+    assert.equal(13, page:check_requests())
   end)
 
   it("lists all routes for Raft messages, and no others", function()

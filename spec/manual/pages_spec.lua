@@ -49,9 +49,9 @@ describe("src/manual/contents.md", function()
   end)
 end)
 
-describe("src/manual/guarantees.md", function()
+describe("spec/GUARANTEES.md", function()
   it("names in each row a scenario or a spec, and only those that exist", function()
-    local text <const> = examples.open("src/manual/guarantees.md").text
+    local text <const> = examples.open("spec/GUARANTEES.md").text
     for row in text:gmatch "\n(| [^\n]+)" do assert(row:find "%.lua` |$" or row:find "| checked by |$", row) end
     for path in text:gmatch "`([%w_/]+%.lua)`" do assert(uv.fs_stat(path)) end
   end)

@@ -67,6 +67,10 @@ local PREPARE <const> = {
     local node <const> = http.node()
     return node, { KVSERVER_ENDPOINTS = node:url() }
   end,
+  ["src/manual/recipes.md"] = function()
+    local node <const> = http.node()
+    return node, { KVSERVER_ENDPOINTS = node:url() }
+  end,
   ["src/manual/busted.md"] = function(dir)
     dir:write("bank.lua", examples.open("src/manual/scenarios.md").text:match "`bank.lua`:\n\n```lua\n(.-)```")
   end,
