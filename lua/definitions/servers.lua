@@ -9,74 +9,78 @@
 ---@class kvserver.Server
 ---@field cas? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
 ---@field command? fun(node: kvserver.ServerNode): any[]
---- true: the server applies a write with the same `client_id` and `seq` only once, so clients retry it
+--- If true, the server applies a write with the same `client_id` and `seq` only once, so clients retry writes.
 ---@field deduplicates? boolean
 ---@field delete? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
---- more environment variables; false removes one. Those for HTTP proxies are removed
+--- Additional environment variables; false removes one. HTTP proxy variables are removed.
 ---@field env? table<string, string|number|boolean>
 ---@field get? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
---- true: the server has the routes and redirects of the specification
+--- If true, the server implements the routes and redirects of the specification.
 ---@field kv_api? boolean
 ---@field local_get? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
 ---@field mdelete? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
---- true: a node loses its data when it ends. A scenario that restarts one is skipped, and a nemesis pauses it instead
+--- If true, a node loses its data when it exits. Scenarios that restart nodes are skipped, and a nemesis pauses them
+--- instead.
 ---@field memory? boolean
 ---@field mget? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
 ---@field mput? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
---- further ports, such as `{ raft = {} }`. Each has `host`, `port` and `address` in `node.ports.raft`, and `address` in
---- `peer.ports.raft`. With `same_port = true`, only the host of `address` differs; with `udp = true`, datagrams to this
---- port are relayed, too
+--- Additional ports, such as `{ raft = {} }`. `node.ports.raft` then contains `host`, `port` and `address`, and
+--- `peer.ports.raft` contains `address`. With `same_port = true`, `address` differs only in its host. With `udp =
+--- true`, datagrams are relayed too.
 ---@field ports? table<string, kvserver.Server.ports>
---- true: a [power cut](#power-cuts) takes what was not synced, and disks can be slow. `memory` turns it off
+--- If true, a [power cut](#power-cuts) discards unsynced data, and disks can be slowed down. `memory` turns this off.
 ---@field power_cuts? boolean
 ---@field put? (fun(http: kvserver.ServerHttp, op: kvserver.ServerOperation): kvserver.ServerOutcome, any?)|false
---- `"stale"`: a read can return an old value, so the checks ignore it. `c.kv` and the final reads of checks first write
---- a key, and wait until the node shows it
+--- With `"stale"`, reads may return old values, so checks ignore them. `c.kv` and the final reads of checks first write
+--- a key and wait until the node returns it.
 ---@field reads? "linearizable"|"stale"
 ---@field ready? (fun(http: kvserver.ServerHttp): boolean)|false
---- added to each time limit, as with `--slack`; for a server with slow elections
+--- Time added to every time limit, like `--slack`. Use it if elections are slow.
 ---@field slack? kvserver.duration
---- the time until a node must listen
+--- How long a node may take to start listening. For a node that waits for its peers, the timeout restarts when it can
+--- reach a majority or, at its first start, when all nodes have started.
 ---@field start_within? kvserver.duration
 ---@field status? (fun(http: kvserver.ServerHttp): table|false|nil)|false
---- true: a node can return with an empty folder, after `n:wipe()`
+--- If true, a node can rejoin with an empty data directory after `n:wipe()`.
 ---@field wipe? boolean
 ---@field [string] kvserver.unknown_option
 
 ---@class kvserver.CliServer
 ---@field cas? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
 ---@field command? fun(node: kvserver.ServerNode): any[]
---- true: the server applies a write with the same `client_id` and `seq` only once, so clients retry it
+--- If true, the server applies a write with the same `client_id` and `seq` only once, so clients retry writes.
 ---@field deduplicates? boolean
 ---@field delete? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
---- more environment variables; false removes one. Those for HTTP proxies are removed
+--- Additional environment variables; false removes one. HTTP proxy variables are removed.
 ---@field env? table<string, string|number|boolean>
 ---@field get? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
---- true: the server has the routes and redirects of the specification
+--- If true, the server implements the routes and redirects of the specification.
 ---@field kv_api? boolean
 ---@field local_get? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
 ---@field mdelete? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
---- true: a node loses its data when it ends. A scenario that restarts one is skipped, and a nemesis pauses it instead
+--- If true, a node loses its data when it exits. Scenarios that restart nodes are skipped, and a nemesis pauses them
+--- instead.
 ---@field memory? boolean
 ---@field mget? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
 ---@field mput? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
---- further ports, such as `{ raft = {} }`. Each has `host`, `port` and `address` in `node.ports.raft`, and `address` in
---- `peer.ports.raft`. With `same_port = true`, only the host of `address` differs; with `udp = true`, datagrams to this
---- port are relayed, too
+--- Additional ports, such as `{ raft = {} }`. `node.ports.raft` then contains `host`, `port` and `address`, and
+--- `peer.ports.raft` contains `address`. With `same_port = true`, `address` differs only in its host. With `udp =
+--- true`, datagrams are relayed too.
 ---@field ports? table<string, kvserver.Server.ports>
---- true: a [power cut](#power-cuts) takes what was not synced, and disks can be slow. `memory` turns it off
+--- If true, a [power cut](#power-cuts) discards unsynced data, and disks can be slowed down. `memory` turns this off.
 ---@field power_cuts? boolean
 ---@field put? (fun(run: kvserver.ServerRun, op: kvserver.ServerOperation, node: kvserver.ServerNode): kvserver.ServerOutcome, any?)|false
---- `"stale"`: a read can return an old value, so the checks ignore it. `c.kv` and the final reads of checks first write
---- a key, and wait until the node shows it
+--- With `"stale"`, reads may return old values, so checks ignore them. `c.kv` and the final reads of checks first write
+--- a key and wait until the node returns it.
 ---@field reads? "linearizable"|"stale"
 ---@field ready? (fun(run: kvserver.ServerRun, node: kvserver.ServerNode): boolean)|false
---- added to each time limit, as with `--slack`; for a server with slow elections
+--- Time added to every time limit, like `--slack`. Use it if elections are slow.
 ---@field slack? kvserver.duration
---- the time until a node must listen
+--- How long a node may take to start listening. For a node that waits for its peers, the timeout restarts when it can
+--- reach a majority or, at its first start, when all nodes have started.
 ---@field start_within? kvserver.duration
 ---@field status? (fun(run: kvserver.ServerRun, node: kvserver.ServerNode): table|false|nil)|false
---- true: a node can return with an empty folder, after `n:wipe()`
+--- If true, a node can rejoin with an empty data directory after `n:wipe()`.
 ---@field wipe? boolean
 ---@field [string] kvserver.unknown_option
 
