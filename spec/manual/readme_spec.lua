@@ -95,6 +95,14 @@ describe("README.md", function()
     assert.matches("\n1 passed, 0 failed, 0 undecided", child.run { "--script", file.path, "--seed", "1" }.stdout)
   end)
 
+  it("shows a valid configuration, and a script that starts a node", function()
+    local section <const> = page:section "Configure and embed a node"
+    local config <const>, script <const> = section:match "```lua\n(.-)```.-```lua\n(.-)```"
+    local file <close> = child.file(config)
+    assert.matches('data = "kvdata"', child.run { "--config", file.path, "--print-config" }.stdout)
+    assert.equal("true\n", child.run_script(script).stdout)
+  end)
+
   it("shows the actual output of its scenario, and the actual finding of --test", function()
     assert.equal(2, page:check_transcripts { only = "^build/kvserver " })
   end)
@@ -136,6 +144,8 @@ describe("README.md", function()
       local exact <const> = number_in(table_text, row[2])
       assert.near(exact, number_in(text, row[1]), exact * 0.03, row[1])
     end
+    local distant <const> = examples.open("src/manual/benchmarks.md"):section "Distant members and slow links"
+    assert.equal(number_in(distant, "Put at the leader[^|]*| 60 ms | ([%d.]+);"), number_in(text, "took (%S+) ms%*%*"))
     assert.equal(require "kvserver.version", table_text:match "version (%d+%.%d+%.%d+)")
   end)
 
