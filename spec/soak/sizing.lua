@@ -1,4 +1,4 @@
---- The rules of "Sizing a cluster" in src/manual/sizing.md, as formulas.
+--- The rules of src/manual/reference/capacity.md, as formulas.
 --
 --     sizing.memory_bytes { keys = 1000000, bytes = 116000000, leases = 0, sessions = 0, clients = 0 }
 local M = {}

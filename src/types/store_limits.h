@@ -1,4 +1,4 @@
-/* How much data a node can hold. M and S are the sizes in the sizing rules (manual/sizing.md). */
+/* How much data a node can hold. M and S are the sizes in the sizing rules (manual/reference/capacity.md). */
 #ifndef KV_TYPES_STORE_LIMITS_H
 #define KV_TYPES_STORE_LIMITS_H
 

@@ -1,5 +1,5 @@
 /* Names what a request waits for, so that an operator can tell why it is slow. The log (`slow_request`), the metrics and
- * the table in src/manual/monitoring.md use these names. Only the loop thread may use this module.
+ * the table in src/manual/reference/metrics.md use these names. Only the loop thread may use this module.
  *
  * Code that makes a request wait calls wait_begin first; spec/lint/waits.lua checks this. Waits with the same remedy
  * share a name. A response that waits for a change, such as a watch, is no such wait. */

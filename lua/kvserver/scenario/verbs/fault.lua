@@ -311,7 +311,7 @@ end
 
 -- ---- the verbs ----
 
---- Injects a fault between a client and a node, for programs and for the clients of c:client. testing-programs.md lists
+--- Injects a fault between a client and a node, for programs and for the clients of c:client. request-faults.md lists
 -- the kinds. Requests count from now on, except those that a follower redirects or that go to a node that is down. If
 -- the fault never happens, the scenario is undecided.
 -- @verb c:fault{kind=, method=, path=, key=, count=1, times=1, client=, after=, lasts=, node=}
