@@ -1,5 +1,6 @@
 /* The size of the data by the sizing rules (manual/reference/capacity.md), and how much a command would add to it.
- * A leader uses these estimates to refuse writes before they enter the log (raft/flow/capacity.h). They never affect the state. */
+ * A leader uses these estimates to refuse writes before they enter the log (raft/flow/capacity.h).
+ * They never affect the state. */
 #ifndef KV_KVSM_GROWTH_H
 #define KV_KVSM_GROWTH_H
 
