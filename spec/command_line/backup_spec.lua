@@ -124,8 +124,8 @@ Then start the others, each with an empty data directory:
     result = child.run {
       "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/c", "--config", dir.path .. "/join.lua",
     }
-    assert.same({ 0, "" }, { result.code, result.stderr })
-    assert.matches("a service can start the node with [^\n]*join.lua.*Do not restore the other nodes", result.stdout)
+    assert.equal(0, result.code)
+    assert.matches("\nkvserver: if a service runs [^\n]*join.lua with this id", result.stderr)
   end)
 
   it("never stores a wildcard address, and never tells other nodes to join one", function()

@@ -1,4 +1,5 @@
 -- Tests the mistakes that an operator can make when a node first starts on its own machine.
+local addresses_of_node = require "kvserver.node.addresses"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
@@ -37,6 +38,29 @@ describe("a first start that fails before the node listens", function()
   end)
 end)
 
+describe("a first start", function()
+  it("reads its key from a pipe", function()
+    local dir <close> = directory.new()
+    child.run { "--pki", dir.path, "n1=127.0.0.1" }
+    local node <close> = process.spawn { cwd = dir.path, args = {
+      "bash", "-c", 'exec "$0" --listen 127.0.0.1:0 --tls-cert n1/cert.pem --tls-ca ca.pem --tls-key <(cat n1/key.pem)',
+      process.self(),
+    } }
+    assert.truthy(node:wait_line("ready on", TIMEOUT_MS))
+  end)
+end)
+
+describe("an address", function()
+  it("is local if it is a loopback address, in any form", function()
+    for _, address in ipairs { "127.0.0.9:1", "localhost:1", "[::1]:1", "0.0.0.0:1" } do
+      assert.is_true(addresses_of_node.is_local(address), address)
+    end
+    for _, address in ipairs { "192.0.2.1:1", "[2001:db8::1]:1" } do
+      assert.is_false(addresses_of_node.is_local(address), address)
+    end
+  end)
+end)
+
 describe("a node with --join and without --listen #long", function()
   local net, dir
 
@@ -54,7 +78,8 @@ describe("a node with --join and without --listen #long", function()
   local function address(host) return hosts.ip(host) .. ":7001" end
 
   local function start(host, id, ...)
-    return net:spawn(host, { args = { process.self(), "--insecure", "--id", id, "--data", dir.path .. "/" .. id, ... } })
+    local data <const> = dir.path .. "/" .. id
+    return net:spawn(host, { args = { process.self(), "--insecure", "--id", id, "--data", data, ... } })
   end
 
   local function ctl(host, ...)
@@ -81,10 +106,12 @@ describe("a node with --join and without --listen #long", function()
   end
 
   it("exits if its cluster is on other machines, as a new node and as a member", function()
-    assert_refused(start(2, "n2", "--join", address(1))) -- nobody answers yet
+    local early <const> = start(2, "n2", "--join", address(1))
+    assert(task.wait_until(function() return early.stderr:find "also needs %-%-listen" end, TIMEOUT_MS), early.stderr)
     start(1, "n1", "--listen", address(1))
-    wait_ready(1, address(1))
-    assert_refused(start(2, "n2", "--join", address(1)))
+    assert_refused(early)
+    assert_refused(start(2, "wrong", "--join", address(1)))
+    assert.is_nil(uv.fs_lstat(dir.path .. "/wrong"))
     for host = 2, 3 do
       local node <const> = start(host, "n" .. host, "--join", address(1), "--listen", address(host))
       wait_ready(host, address(host))
@@ -93,6 +120,7 @@ describe("a node with --join and without --listen #long", function()
         node:wait(TIMEOUT_MS)
       end
     end
+    net:run(3, { args = { "sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind" } })
     assert_refused(start(3, "n3", "--join", address(1)))
     assert_refused(start(1, "n4", "--join", address(1))) -- this member is on the same machine, but the others are not
     assert.same({ address(1), address(2), address(3) }, addresses())
@@ -107,6 +135,32 @@ describe("a node with --join and without --listen #long", function()
     start(1, "n2", "--join", address(2)) -- a member does not use its --join
     wait_ready(1, "127.0.0.1:7000")
     assert.same({ address(1), "127.0.0.1:7000" }, addresses())
+  end)
+
+  it("learns the members with its certificate", function()
+    child.run { "--pki", dir.path .. "/certs", "n1=" .. hosts.ip(1), "n2=" .. hosts.ip(2), "n3=127.0.0.1" }
+    local function secure(host, id, ...)
+      local certs <const> = ("%s/certs/%s/"):format(dir.path, id)
+      return start(host, id, "--tokens", "--tls-required", "--tls-cert", certs .. "cert.pem", "--tls-key",
+        certs .. "key.pem", "--tls-ca", certs .. "ca.pem", ...)
+    end
+    local peers <const> = ("n1=%s,n2=%s"):format(address(1), address(2))
+    for host = 1, 2 do secure(host, "n" .. host, "--peers", peers) end
+    assert_refused(secure(1, "n3", "--join", address(1)))
+  end)
+
+  it("joins a node on its own machine that advertises another address", function()
+    start(1, "n1", "--listen", address(1), "--advertise", address(2))
+    local node <const> = start(1, "n2", "--join", address(1))
+    assert(task.wait_until(function() return node.stderr:find "event=added" end, TIMEOUT_MS), node.stderr)
+  end)
+
+  it("exits if it was restored with another address", function()
+    start(1, "n1", "--listen", address(1))
+    wait_ready(1, address(1))
+    assert.equal(0, ctl(1, "backup", dir.path .. "/backup", "--endpoints", address(1)).code)
+    assert.equal(0, start(2, "n2", "--restore", dir.path .. "/backup", "--listen", address(2)):wait(TIMEOUT_MS).code)
+    assert_refused(start(2, "n2", "--join", address(3)))
   end)
 
   it("starts behind a proxy, with --advertise", function()

@@ -8,17 +8,23 @@ local uv = require "luv"
 
 local M = {}
 
--- Returns whether a HOST:PORT belongs to this machine; nil if its name cannot be resolved. The lookup blocks.
-local function is_local(address)
-  if options.is_loopback(address) then return true end
-  local host <const> = address:match("^(.+):%d+$"):gsub("^%[(.*)%]$", "%1")
-  local found <const> = uv.getaddrinfo(host, nil, { socktype = "dgram" })
+local function host_of(address)
+  return (address:match("^(.+):%d+$"):gsub("^%[(.*)%]$", "%1"))
+end
+
+--- Returns whether an address belongs to this machine. The lookup of a name blocks.
+-- @tparam string address HOST:PORT
+-- @treturn ?boolean nil if the name cannot be resolved
+function M.is_local(address)
+  if options.is_loopback(address) or options.is_wildcard(address) then return true end
+  local found <const> = uv.getaddrinfo(host_of(address), nil, { socktype = "stream" })
   if not found then return nil end
+  local own <const> = {}
+  for _, interface in pairs(uv.interface_addresses()) do
+    for _, one in ipairs(interface) do own[one.ip] = true end
+  end
   for _, one in ipairs(found) do
-    local socket <const> = uv.new_udp()
-    local is_bound <const> = socket:bind(one.addr, 0)
-    socket:close()
-    if is_bound then return true end
+    if own[one.addr] or one.addr:find "^127%." then return true end
   end
   return false
 end
@@ -30,15 +36,14 @@ function M.joins_with_default(config)
   return config.join ~= nil and not config.advertise and not configuration.is_given(config, "listen")
 end
 
---- Checks that the default address suits a cluster.
+--- Checks that the default address suits a cluster. A name that cannot be resolved counts as another machine.
 -- @tparam table config
 -- @tparam {string,...} others the addresses of the other members
--- @tparam[opt] boolean is_strict true: a name that cannot be resolved counts as another machine
+-- @tparam[opt] string alias an address whose host stands for this machine, such as its public address behind a NAT
 -- @treturn ?string the error message
-function M.check_default(config, others, is_strict)
+function M.check_default(config, others, alias)
   for _, address in ipairs(others) do
-    local is_here <const> = is_local(address)
-    if is_here == false or is_here == nil and is_strict then
+    if not (alias and host_of(address) == host_of(alias) or M.is_local(address)) then
       return ("--listen: required with --join, because the member %s is on another machine, and cannot connect to the "
         .. "default, %s; set --listen (`listen` in a configuration file) to the address of this machine")
         :format(address, config.listen)
@@ -54,19 +59,15 @@ end
 -- @treturn ?string the error message
 function M.check_member(node, config)
   if not M.joins_with_default(config) then return nil end
-  local others <const>, is_moved = {}, false
+  local others <const>, own = {}, nil
   for _, member in ipairs((node:members() or { members = {} }).members) do
-    if member.id == config.id then
-      is_moved = not options.is_loopback(member.address)
-    else
-      table.insert(others, member.address)
-    end
+    if member.id == config.id then own = member.address else table.insert(others, member.address) end
   end
-  if not is_moved then return nil end
+  if not own or options.is_loopback(own) then return nil end
   if not others[1] then -- a restored node; --join names its future members
     for address in config.join:gmatch "[^,]+" do table.insert(others, address) end
   end
-  return M.check_default(config, others, true)
+  return M.check_default(config, others, own)
 end
 
 return M

@@ -15,6 +15,7 @@ local M = {}
 local REQUEST_TIMEOUTS <const> = 2 -- the leader waits for this many election timeouts before it refuses a request
 local REQUEST_MS <const> = 2000 -- additional time for a request; after it, the node asks the next member
 local RETRY_MS <const> = 500
+local FIRST_CHECK_MS <const> = 500
 
 -- These errors show that the members belong to another cluster than the node's data directory.
 local OTHER_CLUSTER <const> = { foreign = true, id_used = true }
@@ -44,15 +45,44 @@ local function serves_other_cluster(http, node)
   return (http:readyz() or {}).ok and http.last_cluster ~= nil and http.last_cluster ~= node:members().cluster
 end
 
--- Returns why the cluster of a member must not get the default address of the node, or nil. The member's own address
--- counts only if it lists no members, because it can be a proxy for a cluster on this machine.
+local function connect(member, config, timeout_ms)
+  return client.connect(member, {
+    timeout_ms = timeout_ms, ca = config.tls_ca, cert = config.tls_cert, key = config.tls_key,
+  })
+end
+
+-- Asks a member whether its cluster can reach the default address of the node. Returns true; or nil, a message, and
+-- "usage" if it cannot. The members count, and not the address that was asked, which can be a proxy.
 local function check_default_address(http, member, config)
-  if not addresses.joins_with_default(config) then return nil end
-  local others <const> = {}
-  for _, listed in ipairs((http:cluster() or {}).members or {}) do
-    if listed.id ~= config.id then table.insert(others, listed.address) end
+  if not addresses.joins_with_default(config) then return true end
+  local own <const>, kind, text = http:healthz()
+  if not own then
+    return nil, ("%s: %s; if the cluster is on other machines, this node also needs --listen"):format(kind, text)
   end
-  return addresses.check_default(config, others[1] and others or { member })
+  local reply <const>, others <const>, alias = http:cluster() or {}, {}, nil
+  for _, listed in ipairs(reply.members or {}) do
+    if listed.id ~= config.id then table.insert(others, listed.address) end
+    if listed.id == own.id and addresses.is_local(member) then alias = listed.address end
+  end
+  if not others[1] and reply.err_code ~= "unauthorized" then
+    return nil, reply.err_msg or "that node does not belong to a cluster yet; the first nodes start without --join"
+  end
+  -- An older node shows its members only to a client with a token.
+  local why <const> = addresses.check_default(config, others[1] and others or { member }, alias)
+  if why then return nil, why, "usage" end
+  return true
+end
+
+--- Asks the members of --join once whether their cluster can reach the node, before its data directory is created.
+-- @tparam table config the result of kvserver.node.config.complete
+-- @treturn ?string why the node must not start
+function M.check_address(config)
+  for member in (addresses.joins_with_default(config) and config.join or ""):gmatch "[^,]+" do
+    local http <close> = connect(member, config, FIRST_CHECK_MS)
+    local is_reachable <const>, why, kind = check_default_address(http, member, config)
+    if is_reachable or kind then return why end
+  end
+  return nil
 end
 
 -- Asks one member to add the node. Returns true; or nil, an error message, and whether the node must stop ("usage": its
@@ -60,12 +90,9 @@ end
 -- stop it.
 local function ask(member, node, config)
   local election_ms <const> = tonumber(config.election_ms:match "%d+$")
-  local http <close> = client.connect(member, {
-    timeout_ms = REQUEST_TIMEOUTS * election_ms + REQUEST_MS,
-    ca = config.tls_ca, cert = config.tls_cert, key = config.tls_key,
-  })
-  local unreachable <const> = check_default_address(http, member, config)
-  if unreachable then return nil, unreachable, "usage" end
+  local http <close> = connect(member, config, REQUEST_TIMEOUTS * election_ms + REQUEST_MS)
+  local is_reachable <const>, problem, final = check_default_address(http, member, config)
+  if not is_reachable then return nil, problem, final end
   local reply <const>, kind, text = http:add_member { id = config.id, address = address_of(node, config) }
   if not reply then return nil, ("%s: %s"):format(kind, text), false end
   if reply.ok then return true end

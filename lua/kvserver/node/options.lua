@@ -391,7 +391,8 @@ M.groups = {
   { title = "TLS and access control",
     names = "tls-cert tls-key tls-ca tls-required tokens insecure tls-client-ca prefer-http1 host-names" },
   { title = "Requests",
-    names = "read-policy write-mode forward-writes async-result-ttl retry-window-ms request-timeout-ms idle-timeout-ms" },
+    names = "read-policy write-mode forward-writes async-result-ttl retry-window-ms request-timeout-ms "
+      .. "idle-timeout-ms" },
   { title = "Request limits", names = "max-body-bytes max-key-bytes max-value-bytes max-txn-ops max-connections" },
   { title = "Memory and disk",
     names = "max-data-bytes max-memory-bytes connections-bytes watch-history-bytes snapshot-threshold segment-bytes" },

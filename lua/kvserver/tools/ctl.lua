@@ -30,8 +30,8 @@ local ATTEMPT_MS <const> = 5000 -- after this silence, a request that is safe go
 local PROBE_MS <const> = 1000 -- the first wait for a sign of life of a node; it doubles in each round
 local REFUSED_MS <const>, PAUSE_MS <const> = 1000, 50 -- a node that is just starting refuses connections for a moment
 local USAGE_WIDTH <const> = 42
-local RESTORE <const> = "restore: unknown command; a restore creates a new cluster, so run kvserver --restore FILE --data "
-  .. "DIR on the machine of its first node. To copy keys into a running cluster, use kvctl import"
+local RESTORE <const> = "restore: unknown command; a restore creates a new cluster, so run kvserver --restore FILE "
+  .. "--data DIR on the machine of its first node. To copy keys into a running cluster, use kvctl import"
 local UNKNOWN_OUTCOME <const> = { bad_response = true, closed = true, timeout = true }
 
 local function usage_error(why, name)

@@ -134,15 +134,15 @@ local function warn_about_owner(data)
 end
 
 local function warn_about_others(complete)
-  if complete.config and complete.join then
-    return io.stdout:write(("\nInstead of these commands, a service can start the node with %s and this data directory.\n"
-      .. "Do not restore the other nodes: start them with `join` and an empty data directory.\n"):format(complete.config))
-  end
   local others <const> = complete.join or table.concat(other_peers(complete), ", ")
   if others == "" then return end
   warn("the other nodes in %s (%s) are not members of the new cluster. Do not restore them, because each restore "
     .. "makes a separate cluster. Start all nodes with the printed commands", complete.join and "--join" or "--peers",
     others)
+  if complete.config and complete.join then
+    log.say(("kvserver: if a service runs %s with this id, address and data directory, start the service instead, and "
+      .. "then those of the other nodes"):format(complete.config))
+  end
 end
 
 --- Writes the data directory of a new cluster, and prints how to start the nodes of this cluster.

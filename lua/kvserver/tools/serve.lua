@@ -28,7 +28,7 @@ local RELEASE_MS_MAX <const> = 1000
 local RECOVERY_TIMEOUT_MS <const> = 1000000000
 local SEND_RETRY_MS <const> = 100
 local CODES <const> = { refused = EXIT.REFUSED, usage = EXIT.USAGE } -- the kind of a failure -> the exit code
-local OPTIONS_OF_TRIAL <const> = { "id", "listen", "tls_cert", "tls_key", "tls_ca", "tls_client_ca", "tokens" }
+local TLS_FILES <const> = { "tls_cert", "tls_key", "tls_ca", "tls_client_ca" }
 
 -- Makes sure that the process ends in time, with this exit code. Returns how long it may still run.
 local function limit_end(code)
@@ -83,8 +83,14 @@ end
 -- the address and the certificates with a node that has no data and never gets a turn.
 local function try_first_start(config, over)
   if not config.data or uv.fs_lstat(config.data .. "/FORMAT") then return true end
-  local trial <const> = {}
-  for _, key in ipairs(OPTIONS_OF_TRIAL) do trial[key] = config[key] end
+  local unreachable <const> = join.check_address(config)
+  if unreachable then return nil, unreachable, "usage" end
+  local trial = { id = config.id, listen = config.listen, tokens = config.tokens }
+  for _, key in ipairs(TLS_FILES) do trial[key] = config[key] end
+  for _, key in ipairs(TLS_FILES) do
+    local file <const> = config[key] and uv.fs_stat(config[key])
+    if file and file.type ~= "file" then trial = { id = config.id, listen = config.listen } end -- a pipe is read once
+  end
   log.configure("none", config.log_format)
   local node <const>, why = start(trial, over, function(node) node:close() end)
   log.configure(config.log_level, config.log_format)
@@ -95,8 +101,8 @@ local function try_first_start(config, over)
 end
 
 local function start_node(config, over)
-  local can_start <const>, problem = try_first_start(config, over)
-  if not can_start then return nil, problem end
+  local can_start <const>, problem, kind = try_first_start(config, over)
+  if not can_start then return nil, problem, kind end
   return start(configuration.of_node(config), over, function(node)
     local why <const> = addresses.check_member(node, config)
     if why then node:close() end

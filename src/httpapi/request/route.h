@@ -141,8 +141,9 @@ struct route {
   const char *sends;
   /* The body decides whether a request writes. So a follower decodes it before it forwards the request. */
   bool may_only_read;
-  bool is_repeatable; /* the write does no harm if it is applied twice, so a follower can send it again */
-  bool is_local;      /* the response waits for events, or is a backup; so even a follower that is behind makes it */
+  bool is_repeatable;  /* the write does no harm if it is applied twice, so a follower can send it again */
+  bool is_local;       /* the response waits for events, or is a backup; so even a follower that is behind makes it */
+  bool is_for_joining; /* with ACCESS_TOKEN: a node that is not a member yet can use its certificate instead */
   enum http_input input;
   const void *details; /* further columns that only the dialect reads */
 };
