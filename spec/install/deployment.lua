@@ -1,5 +1,5 @@
--- Runs the commands of src/manual/deploying.md and src/manual/recovery.md on separate machines with a real systemd, under
--- write load, for `make test-deployment`. KVSERVER_SPEC_MACHINE is the root directory of the machines, and
+-- Runs the commands of src/manual/deploying.md and src/manual/recovery.md on separate machines with a real systemd,
+-- under write load, for `make test-deployment`. KVSERVER_SPEC_MACHINE is the root directory of the machines, and
 -- KVSERVER_SPEC_PACKAGE the Debian package. The cluster begins with KVSERVER_SPEC_OLD_PACKAGE.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
@@ -29,8 +29,8 @@ describe("a deployment on separate machines", function()
 
   -- Runs commands in the shell of a machine, whose variables last until its next commands.
   local function run(host, commands)
-    local script <const> = ("[ ! -e /run/shell ] || . /run/shell\n%s\ndeclare -p ID IP ${!KVSERVER_@} >/run/shell "
-      .. "2>/dev/null || true"):format(commands):gsub("10%.0%.0%.", hosts.ip "")
+    local script <const> = ("[ ! -e /run/shell ] || . /run/shell\n%s\ndeclare -p ID IP ${!KVSERVER_@} >/run/new "
+      .. "2>/dev/null || true\nmv /run/new /run/shell"):format(commands):gsub("10%.0%.0%.", hosts.ip "")
     local result <const> = site:run(host, script)
     if result.code ~= 0 then
       error(("host %d: exit code %d\n%s\n%s%s%s"):format(host, result.code, commands, result.stdout, result.stderr,
@@ -41,12 +41,12 @@ describe("a deployment on separate machines", function()
 
   -- Runs a block on the machines that its first line names, or on the given ones. Returns the last output.
   local function run_block(block, given)
-    local place <const>, list = assert(block:match "^# On ([^\n]+)", block), {}
+    local place <const>, list = given and "" or assert(block:match "^# On ([^\n]+)", block), {}
     if place == "the workstation" then list[1] = WORKSTATION end
     for number in place:gmatch "%f[%w]n(%d)" do table.insert(list, math.tointeger(tonumber(number))) end
     local output
     for _, host in ipairs(given or list) do
-      output = run(host, (block:gsub("\nID=n1 IP=10.0.0.1\n", ("\nID=n%d IP=10.0.0.%d\n"):format(host, host))))
+      output = run(host, (block:gsub("\nID=n1[^\n]*\n", ("\nID=n%d IP=10.0.0.%d\n"):format(host, host))))
     end
     return output
   end
@@ -90,8 +90,8 @@ describe("a deployment on separate machines", function()
     local expected <const>, found <const> = {}, {}
     for i, number in ipairs(numbers) do
       expected[i] = ("n%d %s:7000 voter"):format(number, hosts.ip(number))
-      local missing <const> = run(WORKSTATION, ("sort %s >expected; kvctl ls load/ --endpoints 10.0.0.%d:7000 | sort >found"
-        .. "\ncomm -23 expected found"):format(file or "acknowledged", number))
+      local missing <const> = run(WORKSTATION, ("sort %s >expected; kvctl ls load/ --endpoints 10.0.0.%d:7000 >found"
+        .. "\nsort found | comm -23 expected -"):format(file or "acknowledged", number))
       assert.equal("", missing, "n" .. number .. " lacks acknowledged writes")
     end
     for i, member in ipairs(json.decode(run(WORKSTATION, "kvctl member ls -o json"))) do
@@ -150,8 +150,14 @@ describe("a deployment on separate machines", function()
 
   it("recovers from the loss of a disk, of the quorum and of a machine", function()
     bootstrap "KVSERVER_SPEC_PACKAGE"
-    run(3, "systemctl kill --signal KILL kvserver; systemctl stop kvserver; echo damaged >/var/lib/kvserver/kvdata/FORMAT")
+    run(3, "systemctl kill --signal KILL kvserver; systemctl stop kvserver")
+    run(3, "echo damaged >/var/lib/kvserver/kvdata/FORMAT")
     follow(RECOVERY, "One disk is lost")
+    run_block(examples.open("src/manual/backups.md"):blocks("Making backups")[1], { WORKSTATION })
+    follow(examples.open "src/manual/backups.md", "A nightly timer")
+    run(WORKSTATION, "systemctl is-active kvserver-backup.timer; kvserver --inspect /var/backups/kvserver/*.backup")
+    follow(examples.open "src/manual/security.md", "Replacing certificates", 1, 2)
+    for host = 1, 3 do run(host, "until journalctl -u kvserver | grep certificates_read; do sleep 0.2; done") end
     stop_load()
     assert_cluster { 1, 2, 3 }
 

@@ -34,6 +34,7 @@ boot() {
     mkdir "$group/kvserver-machine-$$"
     groups+=("$group/kvserver-machine-$$")
   done
+  if [ ${#groups[@]} = 0 ]; then echo "machine.sh: found no hierarchy of control groups" >&2; exit 1; fi
   (
     for group in "${groups[@]}"; do echo "$BASHPID" >"$group/cgroup.procs"; done
     exec systemd-nspawn --quiet --boot --directory "$1" --volatile=overlay --network-namespace-path "$2" --machine "$3-$$" \

@@ -9,6 +9,7 @@
 local hosts = require "spec.support.hosts"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
+local uv = require "luv"
 
 local M = {}
 
@@ -47,6 +48,8 @@ end
 -- @tparam string commands
 -- @treturn {string,...}
 function Machines:shell(host, commands)
+  local root <const> = uv.fs_stat(("/proc/%s/root"):format(self.pids[host]))
+  assert(root and root.dev ~= uv.fs_stat("/").dev, "the machine is off") -- its pid can belong to another process now
   return {
     "nsenter", "--target", self.pids[host], "--all", "env", "-i", "-C", "/root", PATH, "HOME=/root", "LANG=C.UTF-8",
     "DEBIAN_FRONTEND=noninteractive", "bash", "-e", "-o", "pipefail", "-c", commands,

@@ -93,7 +93,9 @@ local CAUSES <const> = {
   end },
   ["no token"] = { options = TOKENS, call(PUT, { KEY }) },
   ["an unknown token"] = { options = TOKENS, call(PUT, { KEY }, "token", "wrong") },
-  ["a missing permission"] = { options = TOKENS, function(c) return call(PUT, { KEY }, "token", create_token(c))(c) end },
+  ["a missing permission"] = { options = TOKENS, function(c)
+    return call(PUT, { KEY }, "token", create_token(c))(c)
+  end },
   ["a revision before the history"] = { function(c)
     c:call("kv/compaction", { revision = c:put("other", "") })
     return call(RANGE, { KEY, [4] = 1 })(c)
