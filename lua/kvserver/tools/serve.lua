@@ -91,7 +91,7 @@ local function try_first_start(config, over)
     local file <const> = config[key] and uv.fs_stat(config[key])
     if file and file.type ~= "file" then trial = { id = config.id, listen = config.listen } end -- a pipe is read once
   end
-  log.configure("none", config.log_format)
+  log.configure(config.log_level == "error" and "error" or "warn", config.log_format) -- it may wait for a name server
   local node <const>, why = start(trial, over, function(node) node:close() end)
   log.configure(config.log_level, config.log_format)
   if why and config.peers and not configuration.is_given(config, "id") then
