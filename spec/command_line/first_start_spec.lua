@@ -137,6 +137,15 @@ describe("a node with --join and without --listen #long", function()
     assert.same({ address(1), "127.0.0.1:7000" }, addresses())
   end)
 
+  it("exits with 4 if the only member has its id", function()
+    start(1, "n1", "--listen", address(1))
+    wait_ready(1, address(1))
+    local node <const> = net:spawn(1, { args = { process.self(), "--memory", "--id", "n1", "--join", address(1) } })
+    assert(task.wait_until(function() return node.stderr:find "a running member has this id" end, TIMEOUT_MS),
+      node.stderr)
+    assert.equal(4, node:wait(TIMEOUT_MS).code)
+  end)
+
   it("learns the members with its certificate", function()
     child.run { "--pki", dir.path .. "/certs", "n1=" .. hosts.ip(1), "n2=" .. hosts.ip(2), "n3=127.0.0.1" }
     local function secure(host, id, ...)

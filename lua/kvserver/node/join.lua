@@ -17,6 +17,8 @@ local REQUEST_MS <const> = 2000 -- additional time for a request; after it, the 
 local RETRY_MS <const> = 500
 local FIRST_CHECK_MS <const> = 500
 
+local NO_CLUSTER <const> = "that node does not belong to a cluster yet; the first nodes of a cluster start without "
+  .. "--join"
 -- These errors show that the members belong to another cluster than the node's data directory.
 local OTHER_CLUSTER <const> = { foreign = true, id_used = true }
 -- Advice that is appended to the error message, by error code.
@@ -59,15 +61,16 @@ local function check_default_address(http, member, config)
   if not own then
     return nil, ("%s: %s; if the cluster is on other machines, this node also needs --listen"):format(kind, text)
   end
-  local reply <const>, others <const>, alias = http:cluster() or {}, {}, nil
+  local reply <const>, failure, detail = http:cluster()
+  if not reply then return nil, ("%s: %s"):format(failure, detail) end
+  if errors.can_retry(reply) then return nil, reply.err_msg or ("HTTP status %d"):format(reply.status) end
+  if reply.members and not reply.members[1] then return nil, NO_CLUSTER end
+  local others <const>, alias = {}, nil
   for _, listed in ipairs(reply.members or {}) do
     if listed.id ~= config.id then table.insert(others, listed.address) end
     if listed.id == own.id and addresses.is_local(member) then alias = listed.address end
   end
-  if not others[1] and reply.err_code ~= "unauthorized" then
-    return nil, reply.err_msg or "that node does not belong to a cluster yet; the first nodes start without --join"
-  end
-  -- An older node shows its members only to a client with a token.
+  -- If no other member is known, the one that was asked counts. An older node lists its members only for a token.
   local why <const> = addresses.check_default(config, others[1] and others or { member }, alias)
   if why then return nil, why, "usage" end
   return true
@@ -97,7 +100,7 @@ local function ask(member, node, config)
   if not reply then return nil, ("%s: %s"):format(kind, text), false end
   if reply.ok then return true end
   if reply.err_code == "no_leader" and (http:readyz() or {}).reason == "founding" then
-    return nil, "that node does not belong to a cluster yet; the first nodes of a cluster start without --join", false
+    return nil, NO_CLUSTER, false
   end
   local why <const> = (reply.err_msg or ("HTTP status %d"):format(reply.status)) .. (ADVICE[reply.err_code] or "")
   if standing_of(node) == "alone" and (OTHER_CLUSTER[reply.err_code] or serves_other_cluster(http, node)) then
@@ -136,8 +139,9 @@ function M.run(node, config)
   local members <const> = {}
   for member in config.join:gmatch "[^,]+" do
     -- All nodes can have the same list. A restored node would accept itself, and then not ask the others.
-    if member ~= address_of(node, config) or member == config.join then members[#members + 1] = member end
+    if member ~= address_of(node, config) then members[#members + 1] = member end
   end
+  members[1] = members[1] or address_of(node, config)
   if standing_of(node) ~= "alone" then return ask_in_turn(members, node, config) end
   -- This node serves as soon as it has listened for a cluster, so a silent member must not delay the others.
   local over <const>, askers = task.event(), {}
