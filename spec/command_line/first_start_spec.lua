@@ -1,6 +1,7 @@
 -- Tests the mistakes that an operator can make when a node first starts on its own machine.
 local addresses_of_node = require "kvserver.node.addresses"
 local child = require "spec.support.child"
+local closed_port = require "spec.support.closed_port"
 local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
 local hosts = require "spec.support.hosts"
@@ -19,7 +20,7 @@ describe("a first start that fails before the node listens", function()
     local data <const> = dir.path .. "/data"
     local other <close> = assert(server.start { listen = "127.0.0.1:0" })
     local taken <const> = "127.0.0.1:" .. other:port()
-    local result <const> = child.run { "--data", data, "--peers", ("n1=%s,n2=127.0.0.1:1"):format(taken) }
+    local result <const> = child.run { "--data", data, "--peers", ("n1=%s,n2=%s"):format(taken, closed_port.ADDRESS) }
     assert.equal(1, result.code)
     assert.matches("^kvserver: [^\n]*in use[^\n]*; without %-%-id, this node is n1\n$", result.stderr)
     assert.is_nil(uv.fs_lstat(data))

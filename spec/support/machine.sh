@@ -20,9 +20,9 @@ make_root() {
     exec chroot "$0" env DEBIAN_FRONTEND=noninteractive bash -ec "$1" - "$2"' "$root" '
     apt-get update -qq
     apt-get satisfy -qq --no-install-recommends "systemd, dbus, openssh-server, curl, $1" >/dev/null
-    ssh-keygen -q -t ed25519 -N "" -f /root/.ssh/id_ed25519
-    cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
-    printf "StrictHostKeyChecking no\nLogLevel error\n" >/root/.ssh/config' "$depends"
+    ssh-keygen -q -t ed25519 -N "" -f ~root/.ssh/id_ed25519
+    cp ~root/.ssh/id_ed25519.pub ~root/.ssh/authorized_keys
+    printf "StrictHostKeyChecking no\nLogLevel error\n" >~root/.ssh/config' "$depends"
   rm -f "$root/usr/sbin/policy-rc.d" "$root/etc/hostname"
   : >"$root/etc/machine-id"
 }
