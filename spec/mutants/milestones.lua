@@ -36,7 +36,8 @@ local BELIEVES_FOLLOWERS <const> = {
 -- ---- bugs that list.lua lacks ----
 
 local HALF_COMMITS <const> = {
-  { CORE .. "leader.c", "? 0 : values[voters / 2];", "? 0 : values[voters / 2 - (!rounds && voters > 1)];" },
+  { CORE .. "leader.c", "? 0 : values[voters / 2];",
+    "? 0 : values[voters / 2 - (value_of == match_index_of && voters > 1)];" },
 }
 local ONLY_LEADER_REMEMBERS <const> = {
   { "src/raft/applier.c", "  if (entry->command.len == 0) {\n",
