@@ -427,6 +427,12 @@ static void run_connection(struct bytes in, uint32_t random) {
   buffer_deinit(&world.sent);
 }
 
+/* Such input switches the connection to HTTP/2, which fuzz_h2.c tests. The checks here only understand HTTP/1. */
+static bool starts_http_2(struct bytes in) {
+  const struct bytes preface = bytes_of("PRI * HTTP/2.0");
+  return in.len >= preface.len && bytes_equal(bytes_make(in.data, preface.len), preface);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
   if (size < 2) return 0;
   struct bytes in = bytes_make(data + 1, size - 1);
@@ -434,7 +440,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     check_cuts(HTTP_RESPONSES, in, data[0]);
   } else {
     check_cuts(HTTP_REQUESTS, in, data[0]);
-    run_connection(in, data[0]);
+    if (!starts_http_2(in)) run_connection(in, data[0]);
   }
   return 0;
 }
