@@ -254,6 +254,7 @@ describe("a forged segment", function()
     { "a record of an unknown type", "\99", "a valid batch contains a malformed record" },
     { "an incomplete record", HARD_STATE:sub(1, -2), "a valid batch contains a malformed record" },
     { "a record after the seal", SEAL .. HARD_STATE, "a record follows the seal" },
+    { "only zeros", ("\0"):rep(255), "a valid batch contains a malformed record", before = "" },
   } do
     local title <const>, records <const>, why <const> = table.unpack(case)
     it("is refused if a batch with a correct checksum has " .. title, function()
@@ -261,7 +262,8 @@ describe("a forged segment", function()
       world:kill()
       local head <const> = read(world.disk, segment(1), 0, 512)
       local segment_id <const> = ("<i8"):unpack(head, 9)
-      local payload <const> = HARD_STATE:rep(15) .. records -- above 240 bytes, XXH3-64 is the low half of XXH3-128
+      -- Above 240 bytes, XXH3-64 is the low half of XXH3-128.
+      local payload <const> = (case.before or HARD_STATE:rep(15)) .. records
       local checked <const> = ("<I4I4c8"):pack(#payload, segment_id & 0xffffffff, head:sub(-8)) .. payload
       local batch <const> = ("<i8"):pack(tonumber(types.hash_hex(checked, segment_id):sub(17), 16)) .. checked
       overwrite(world.disk, segment(1), #head, batch)

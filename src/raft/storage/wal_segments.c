@@ -42,7 +42,8 @@ struct wal_segment *wal_segments_add(struct wal_segments *segments, const struct
 }
 
 void wal_segments_note_batch(struct wal_segments *segments, uint64_t offset, uint64_t check, struct bytes payload) {
-  while (payload.data[payload.len - 1] == 0) /* the first byte is the type of a record, which is never 0 */
+  /* Recovery notes a batch before it parses the records. It then refuses a payload of zeros, which has no record type. */
+  while (payload.len > 1 && payload.data[payload.len - 1] == 0)
     payload.len--;
   segments->list[segments->count - 1].newest =
       (struct wal_landmark){offset, check, offset + WAL_BATCH_HEAD_BYTES + payload.len - 1};
