@@ -28,6 +28,27 @@ describe("a first start that fails before the node listens", function()
     assert.matches("n2 ready", node.stdout)
   end)
 
+  it("leaves a new file system untouched, and does not blame a missing --id that was given", function()
+    local dir <close> = directory.new()
+    assert(uv.fs_mkdir(dir.path .. "/lost+found", tonumber("700", 8)))
+    local other <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local peers <const> = ("n1=127.0.0.1:%d,n2=%s"):format(other:port(), closed_port.ADDRESS)
+    local result <const> = child.run { "--data", dir.path, "--id", "n1", "--peers", peers }
+    assert.equal(1, result.code)
+    assert.matches("in use", result.stderr)
+    assert.not_matches("without --id", result.stderr, 1, true)
+    assert.same({ "lost+found" }, files.names(dir.path))
+  end)
+
+  it("exits with 4 if the directory is also unsuitable", function()
+    local dir <close> = directory.new()
+    assert(uv.fs_mkdir(dir.path .. "/photos", tonumber("700", 8)))
+    local other <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local result <const> = child.run { "--data", dir.path, "--listen", "127.0.0.1:" .. other:port() }
+    assert.equal(4, result.code)
+    assert.matches("it contains other files (photos)", result.stderr, 1, true)
+  end)
+
   it("leaves an existing directory empty if a certificate is missing", function()
     local dir <close> = directory.new()
     local result <const> = child.run {
@@ -40,6 +61,18 @@ describe("a first start that fails before the node listens", function()
 end)
 
 describe("a first start", function()
+  it("logs each warning once, and only for its own options", function()
+    local dir <close> = directory.new()
+    local node <close> = child.node({ "--data", dir.path, "--max-connections", "500" },
+      { prefix = "ulimit -n 256; exec" })
+    node:kill "sigterm"
+    local wanted <const> = {}
+    for count in assert(node:wait(TIMEOUT_MS)).stderr:gmatch "few_descriptors [^\n]* wanted=(%d+)" do
+      table.insert(wanted, count)
+    end
+    assert.same({ "500" }, wanted)
+  end)
+
   it("reads its key from a pipe", function()
     local dir <close> = directory.new()
     child.run { "--pki", dir.path, "n1=127.0.0.1" }

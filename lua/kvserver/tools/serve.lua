@@ -5,6 +5,7 @@ local certificates = require "kvserver.node.certificates"
 local configuration = require "kvserver.node.config"
 local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
+local files = require "kvserver.base.files"
 local hooks = require "kvserver.node.hooks.supervisor"
 local join = require "kvserver.node.join"
 local log = require "kvserver.log"
@@ -78,11 +79,18 @@ local function start(node_options, over, check)
   return select(2, started:wait())
 end
 
+local function has_files(directory)
+  for _, name in ipairs(files.names(directory)) do
+    if name ~= "lost+found" then return true end
+  end
+  return false
+end
+
 -- A node claims its data directory before it listens. So a first start that cannot listen, as with the address of
 -- another machine after a forgotten --id, would leave a directory with the wrong id. This function first tries
 -- the address and the certificates with a node that has no data and never gets a turn.
 local function try_first_start(config, over)
-  if not config.data or uv.fs_lstat(config.data .. "/FORMAT") then return true end
+  if not config.data or has_files(config.data) then return true end
   local unreachable <const> = join.check_address(config)
   if unreachable then return nil, unreachable, "usage" end
   local trial = { id = config.id, listen = config.listen, tokens = config.tokens }
@@ -91,9 +99,9 @@ local function try_first_start(config, over)
     local file <const> = config[key] and uv.fs_stat(config[key])
     if file and file.type ~= "file" then trial = { id = config.id, listen = config.listen } end -- a pipe is read once
   end
-  log.configure(config.log_level == "error" and "error" or "warn", config.log_format) -- it may wait for a name server
+  log.select_module "io" -- reports a silent name server; other warnings would not apply to the real node, or repeat
   local node <const>, why = start(trial, over, function(node) node:close() end)
-  log.configure(config.log_level, config.log_format)
+  log.select_module ""
   if why and config.peers and not configuration.is_given(config, "id") then
     why = ("%s; without --id, this node is %s"):format(why, config.id)
   end
