@@ -2,6 +2,7 @@
 local addresses_of_node = require "kvserver.node.addresses"
 local child = require "spec.support.child"
 local closed_port = require "spec.support.closed_port"
+local configuration = require "kvserver.node.config"
 local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
 local hosts = require "spec.support.hosts"
@@ -92,6 +93,35 @@ describe("an address", function()
     for _, address in ipairs { "192.0.2.1:1", "[2001:db8::1]:1" } do
       assert.is_false(addresses_of_node.is_local(address), address)
     end
+  end)
+
+  it("is local if its name resolves to a loopback address, as the host name does on Debian", function()
+    local lookup <const> = stub(uv, "getaddrinfo", { { addr = "127.0.1.1" } })
+    finally(function() lookup:revert() end)
+    assert.is_true(addresses_of_node.is_local "kv1:7000")
+  end)
+
+  it("does not count as local if its name cannot be resolved", function()
+    local lookup <const> = stub(uv, "getaddrinfo")
+    finally(function() lookup:revert() end)
+    assert.is_falsy(addresses_of_node.is_local "kv1:7000")
+  end)
+end)
+
+describe("a member that restarts with --join and without --listen", function()
+  local function check(own, other)
+    local members <const> = { { id = "n1", address = other }, { id = "n2", address = own } }
+    return addresses_of_node.check_member({ members = function() return { members = members } end },
+      assert(configuration.complete { id = "n2", join = other }))
+  end
+
+  it("starts if the cluster already stores a loopback address for it", function()
+    assert.is_nil(check("127.0.0.1:7000", "203.0.113.1:7000"))
+  end)
+
+  it("starts only if the other members share its stored host, which can be the address of a NAT", function()
+    assert.is_nil(check("203.0.113.1:7002", "203.0.113.1:7001"))
+    assert.matches("--listen: required", check("203.0.113.2:7002", "203.0.113.1:7001"), 1, true)
   end)
 end)
 
