@@ -1,11 +1,13 @@
 -- Tests kvctl health.
 local certificates = require "spec.support.certificates"
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local directory = require "spec.support.directory"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
 local server = require "kvserver.server"
 local steady_cluster = require "spec.support.steady_cluster"
+local task = require "kvserver.task"
 local uv = require "luv"
 
 -- Returns the exit code, and for each row its id and "ready" or the reason.
@@ -46,6 +48,29 @@ describe("kvctl health", function()
     assert.same({ { 0, "n1 ready" }, ("kvctl: health: n1 (%s) runs, but is not a member of this cluster; for the "
       .. "reason, run kvctl health --node %s\n"):format(stranger.address, stranger.address) },
       { health { endpoints = endpoints .. "," .. stranger.address } })
+  end)
+
+  it("names a removed node that still runs, also if it is the only endpoint #long", function()
+    local home <close> = directory.new()
+    local c <close> = steady_cluster { size = 3, data = home.path }
+    local http <close> = client.connect(c.addresses.n1, { timeout_ms = 60000, retry_ms = 60000 })
+    assert(http:remove_member("n3").ok)
+    local warning <const> = ("n3 (%s) runs, but is not a member"):format(c.addresses.n3)
+    assert.matches(warning, select(2, health { endpoints = c.addresses.n1 .. "," .. c.addresses.n3 }), 1, true)
+    assert(task.wait_until(function()
+      return select(2, health { endpoints = c.addresses.n3 }):find(warning, 1, true)
+    end, 20000))
+  end)
+
+  it("does not name a member that waits for its cluster with an empty directory #long", function()
+    local home <close> = directory.new()
+    local c <close> = steady_cluster { size = 3, data = home.path }
+    c:kill "n3"
+    local peers <const> = { n3 = c.addresses.n3, absent = closed_port.ADDRESS }
+    local _ <close> = assert(server.start { id = "n3", listen = peers.n3, peers = peers })
+    local outcome <const>, message <const> = health { endpoints = c.addresses.n1 .. "," .. c.addresses.n3 }
+    assert.equal(1, outcome[1])
+    assert.not_matches("is not a member", message)
   end)
 
   it("exits with 1 and names the endpoints if they belong to different clusters #long", function()
