@@ -43,7 +43,7 @@
 --   lease             the lease or session that a program's request has created, renewed or used: id, ttl_ms (the time
 --                     from a renewal to its end), and for a session delay_ms (its lock delay)
 --   ends_lease        the id of the lease or session that a program's request has given up
---   range             what a watch or a filtered range of etcd's API asks for (src/manual/reports.md)
+--   range             what a watch or a filtered range of etcd's API asks for (src/manual/reference/recording.md)
 --   unchecked         true for a request that has changed keys in an unknown way
 --   unchecked_prefix  the prefix below which a request may have written a key whose name the node has chosen
 --
