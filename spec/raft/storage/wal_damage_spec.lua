@@ -254,6 +254,7 @@ describe("a forged segment", function()
     { "a record of an unknown type", "\99", "a valid batch contains a malformed record" },
     { "an incomplete record", HARD_STATE:sub(1, -2), "a valid batch contains a malformed record" },
     { "a record after the seal", SEAL .. HARD_STATE, "a record follows the seal" },
+    { "a record before the seal", SEAL, "the seal is not alone in its batch" },
     { "only zeros", ("\0"):rep(255), "a valid batch contains a malformed record", before = "" },
   } do
     local title <const>, records <const>, why <const> = table.unpack(case)

@@ -65,7 +65,7 @@
  *   - A segment is missing, or a head is invalid.
  *   - The last batch or the final state of a segment does not match the next head.
  *   - In the last segment, a valid batch follows an invalid one. So the invalid batch was once durable.
- *   - A batch or a record follows a seal.
+ *   - A batch follows a seal, or a seal is not alone in its batch.
  *   - A record in a valid batch is malformed, or contradicts the state before it.
  *   - Entries between the newest snapshot and the first segment are missing.
  *   - The log ends before the position in LOG_END.

@@ -199,6 +199,9 @@ static enum status replay(struct reader *reader, uint64_t offset, struct bytes p
     if (wrong != NULL) return damaged(reader, reader->head.sequence, at, wrong);
     if (record.type == WAL_SEAL && payload.data != whole.data + whole.len)
       return damaged(reader, reader->head.sequence, at, "a record follows the seal");
+    /* Recovery does not copy a sealed batch to the new segment, so other records in it would be lost. */
+    if (record.type == WAL_SEAL && at != offset + WAL_BATCH_HEAD_BYTES)
+      return damaged(reader, reader->head.sequence, at, "the seal is not alone in its batch");
     reader->sealed = record.type == WAL_SEAL;
     if (visitor->record != NULL)
       visitor->record(visitor->context, reader->head.sequence, at, &record, &reader->scan->end.state);
