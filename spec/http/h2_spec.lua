@@ -23,6 +23,15 @@ describe("a connection in HTTP/2", function()
     assert.equal("one", c:read().ended[1])
   end)
 
+  it("fails without handling a request if any byte of the preface after its first line is wrong", function()
+    for at = #"PRI * HTTP/2.0" + 1, #"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" do
+      local c <close> = open { hello = "" }
+      c:send(frames.HELLO:sub(1, at - 1) .. "x" .. frames.HELLO:sub(at + 1) .. get(1))
+      assert.same({}, c.requests)
+      assert.is_true(c.connection:failed(), at)
+    end
+  end)
+
   it("refuses a head that HTTP/1.1 would read differently, or that is too large, and stays open", function()
     local c <close>, fields <const> = open(), {}
     for i = 1, 2 * 102 do fields[i] = "a" end
