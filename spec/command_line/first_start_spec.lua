@@ -9,6 +9,7 @@ local hosts = require "spec.support.hosts"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
+local program = require "kvserver.program"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -48,6 +49,8 @@ describe("a first start that fails before the node listens", function()
     local result <const> = child.run { "--data", dir.path, "--listen", "127.0.0.1:" .. other:port() }
     assert.equal(4, result.code)
     assert.matches("it contains other files (photos)", result.stderr, 1, true)
+    dir:write("file", "")
+    assert.equal(4, child.run { "--data", dir.path .. "/file", "--listen", "127.0.0.1:" .. other:port() }.code)
   end)
 
   it("leaves an existing directory empty if a certificate is missing", function()
@@ -96,15 +99,15 @@ describe("an address", function()
   end)
 
   it("is local if its name resolves to a loopback address, as the host name does on Debian", function()
-    local lookup <const> = stub(uv, "getaddrinfo", { { addr = "127.0.1.1" } })
+    local lookup <const> = stub(program, "look_up", { "127.0.1.1" })
     finally(function() lookup:revert() end)
     assert.is_true(addresses_of_node.is_local "kv1:7000")
   end)
 
-  it("does not count as local if its name cannot be resolved", function()
-    local lookup <const> = stub(uv, "getaddrinfo")
+  it("is neither local nor remote if its name cannot be resolved", function()
+    local lookup <const> = stub(program, "look_up")
     finally(function() lookup:revert() end)
-    assert.is_falsy(addresses_of_node.is_local "kv1:7000")
+    assert.is_nil(addresses_of_node.is_local "kv1:7000")
   end)
 end)
 
@@ -117,6 +120,18 @@ describe("a member that restarts with --join and without --listen", function()
 
   it("starts if the cluster already stores a loopback address for it", function()
     assert.is_nil(check("127.0.0.1:7000", "203.0.113.1:7000"))
+  end)
+
+  it("does not start if the name of another member cannot be resolved", function()
+    local lookup <const> = stub(uv, "getaddrinfo")
+    finally(function() lookup:revert() end)
+    assert.matches("kv1:7000 has a name that cannot be resolved", check("203.0.113.2:7000", "kv1:7000"), 1, true)
+  end)
+
+  it("starts if the name of the other member belongs to this machine", function()
+    local lookup <const> = stub(uv, "getaddrinfo", { { addr = "127.0.1.1" } })
+    finally(function() lookup:revert() end)
+    assert.is_nil(check("203.0.113.2:7000", "kv1:7000"))
   end)
 
   it("starts only if the other members share its stored host, which can be the address of a NAT", function()

@@ -5,6 +5,7 @@ local configuration = require "kvserver.node.config"
 local httpserver = require "kvserver.httpserver"
 local join = require "kvserver.node.join"
 local json = require "kvserver.json"
+local program = require "kvserver.program"
 local task = require "kvserver.task"
 
 local TIMEOUT_MS <const> = 20000
@@ -135,6 +136,21 @@ describe("a node with --join and without --listen", function()
     local is_local <const> = stub(addresses, "is_local", false)
     finally(function() is_local:revert() end)
     assert.equal("usage", select(3, run_with_default(nil, { HEALTHY, failure(401, "unauthorized"), OK })))
+  end)
+
+  it("joins a cluster on its own machine although the name of a member cannot be resolved", function()
+    local lookup <const> = stub(program, "look_up")
+    finally(function() lookup:revert() end)
+    assert.is_true(run_with_default(nil, { HEALTHY, listing(HERE, { id = "n3", address = "kv3:7000" }), OK }))
+  end)
+
+  it("judges a name that cannot be resolved by the address that it asks", function()
+    local is_local <const> = stub(addresses, "is_local", function(address)
+      if address ~= "kv3:7000" then return false end
+    end)
+    finally(function() is_local:revert() end)
+    local _, why <const> = run_with_default(nil, { HEALTHY, listing { id = "n3", address = "kv3:7000" }, OK })
+    assert.matches("the member kv3:7000 is on another machine", why, 1, true)
   end)
 
   it("reports a usage error if it is alone, and the cluster is on other machines", function()

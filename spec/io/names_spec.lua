@@ -63,6 +63,16 @@ describe("while a name server does not answer", function()
     end
   end)
 
+  it("the check whether a member is on this machine gives up, and still resolves other names #long", function()
+    run({ kv1 = "", kv2 = "127.0.1.1", kv3 = "203.0.113.3 2001:db8::3" }, [[
+      local addresses = require "kvserver.node.addresses"
+      assert(addresses.is_local "kv1:7000" == nil)
+      assert(addresses.is_local "kv2:7000" == true)
+      assert(addresses.is_local "kv3:7000" == false)
+      assert(table.concat(require("kvserver.program").look_up "kv3", " ") == "203.0.113.3 2001:db8::3")
+    ]])
+  end)
+
   it("snapshots are written, other names are resolved, and the program can exit", function()
     run({ silent1 = "", silent2 = "", silent3 = "", silent4 = "", silent5 = "", kv1 = "127.0.0.1" }, [[
       for i = 1, 5 do httpclient.open({ host = "silent" .. i, port = 1 }):start { target = "/" } end

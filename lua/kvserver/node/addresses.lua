@@ -1,32 +1,56 @@
 --- Keeps a node with --join from giving its default address, which is a loopback address, to a cluster on other
 -- machines. The other members could not reach it there, and the cluster would lose a member without any error.
 --
---     local why <const> = addresses.check_default(config, { "10.0.0.1:7000" })
+--     local why <const> = addresses.check_default(config, { "10.0.0.1:7000" }, nil, addresses.is_local)
 local configuration = require "kvserver.node.config"
 local options = require "kvserver.node.options"
+local program = require "kvserver.program"
+local task = require "kvserver.task"
 local uv = require "luv"
 
 local M = {}
+
+local LOOKUP_MS <const> = 500
 
 local function host_of(address)
   return (address:match("^(.+):%d+$"):gsub("^%[(.*)%]$", "%1"))
 end
 
---- Returns whether an address belongs to this machine. The lookup of a name blocks.
--- @tparam string address HOST:PORT
--- @treturn ?boolean nil if the name cannot be resolved
-function M.is_local(address)
+-- Returns the IP addresses of a host, or nil if the name server has none, or does not respond in time.
+local function look_up(host)
+  local done <const> = task.event()
+  local asking <const> = task.spawn(function() done:set((program.look_up(host))) end)
+  local is_done <const>, found = done:wait(LOOKUP_MS)
+  asking:cancel()
+  return is_done and found or nil
+end
+
+-- Does the same without letting the event loop run, so that a node does not get its first turn meanwhile.
+local function look_up_blocking(host)
+  local found <const> = uv.getaddrinfo(host, nil, { socktype = "stream" })
+  for i, one in ipairs(found or {}) do found[i] = one.addr end
+  return found
+end
+
+local function resolves_to_own(address, resolve)
   if options.is_loopback(address) or options.is_wildcard(address) then return true end
-  local found <const> = uv.getaddrinfo(host_of(address), nil, { socktype = "stream" })
+  local found <const> = resolve(host_of(address))
   if not found then return nil end
   local own <const> = {}
   for _, interface in pairs(uv.interface_addresses()) do
     for _, one in ipairs(interface) do own[one.ip] = true end
   end
-  for _, one in ipairs(found) do
-    if own[one.addr] or one.addr:find "^127%." then return true end
+  for _, ip in ipairs(found) do
+    if own[ip] or ip:find "^127%." then return true end
   end
   return false
+end
+
+--- Returns whether an address belongs to this machine. The calling task waits for the lookup of a name.
+-- @tparam string address HOST:PORT
+-- @treturn ?boolean nil if the name cannot be resolved
+function M.is_local(address)
+  return resolves_to_own(address, look_up)
 end
 
 --- Returns whether a node joins a cluster without being told its own address.
@@ -36,17 +60,20 @@ function M.joins_with_default(config)
   return config.join ~= nil and not config.advertise and not configuration.is_given(config, "listen")
 end
 
---- Checks that the default address suits a cluster. A name that cannot be resolved counts as another machine.
+--- Checks that the default address suits a cluster.
 -- @tparam table config
 -- @tparam {string,...} others the addresses of the other members
--- @tparam[opt] string alias an address whose host stands for this machine, such as its public address behind a NAT
+-- @tparam ?string alias an address whose host stands for this machine, such as its public address behind a NAT
+-- @tparam function is_local tests an address, like M.is_local
 -- @treturn ?string the error message
-function M.check_default(config, others, alias)
+function M.check_default(config, others, alias, is_local)
   for _, address in ipairs(others) do
-    if not (alias and host_of(address) == host_of(alias) or M.is_local(address)) then
-      return ("--listen: required with --join, because the member %s is on another machine, and cannot connect to the "
+    local is_here <const> = alias and host_of(address) == host_of(alias) or is_local(address)
+    if not is_here then
+      local where <const> = is_here == nil and "has a name that cannot be resolved, so it may be" or "is"
+      return ("--listen: required with --join, because the member %s %s on another machine, and cannot connect to the "
         .. "default, %s; set --listen (`listen` in a configuration file) to the address of this machine")
-        :format(address, config.listen)
+        :format(address, where, config.listen)
     end
   end
   return nil
@@ -67,7 +94,7 @@ function M.check_member(node, config)
   if not others[1] then -- a restored node; --join names its future members
     for address in config.join:gmatch "[^,]+" do table.insert(others, address) end
   end
-  return M.check_default(config, others, own)
+  return M.check_default(config, others, own, function(address) return resolves_to_own(address, look_up_blocking) end)
 end
 
 return M

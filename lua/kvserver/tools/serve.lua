@@ -79,18 +79,21 @@ local function start(node_options, over, check)
   return select(2, started:wait())
 end
 
-local function has_files(directory)
+-- Returns whether a path is missing, or is an empty directory or file system.
+local function is_unused(directory)
+  local found <const> = uv.fs_stat(directory)
+  if found and found.type ~= "directory" then return false end
   for _, name in ipairs(files.names(directory)) do
-    if name ~= "lost+found" then return true end
+    if name ~= "lost+found" then return false end
   end
-  return false
+  return true
 end
 
 -- A node claims its data directory before it listens. So a first start that cannot listen, as with the address of
 -- another machine after a forgotten --id, would leave a directory with the wrong id. This function first tries
 -- the address and the certificates with a node that has no data and never gets a turn.
 local function try_first_start(config, over)
-  if not config.data or has_files(config.data) then return true end
+  if not config.data or not is_unused(config.data) then return true end
   local unreachable <const> = join.check_address(config)
   if unreachable then return nil, unreachable, "usage" end
   local trial = { id = config.id, listen = config.listen, tokens = config.tokens }
