@@ -8,6 +8,8 @@ local files = require "kvserver.base.files"
 local hosts = require "spec.support.hosts"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
+local log = require "kvserver.log"
+local match = require "luassert.match"
 local process = require "kvserver.process"
 local program = require "kvserver.program"
 local server = require "kvserver.server"
@@ -104,6 +106,22 @@ describe("an address", function()
     assert.is_true(addresses_of_node.is_local "kv1:7000")
   end)
 
+  it("is judged after a slow lookup, and a lookup is cancelled with its caller", function()
+    local running = 0
+    local lookup <const> = stub(program, "look_up", function()
+      running = running + 1
+      local _ <close> = setmetatable({}, { __close = function() running = running - 1 end })
+      task.sleep(20)
+      return { "127.0.1.1" }
+    end)
+    finally(function() lookup:revert() end)
+    assert.is_true(addresses_of_node.is_local "kv1:7000")
+    local caller <const> = task.spawn(addresses_of_node.is_local, "kv1:7000")
+    repeat task.yield() until running == 1
+    caller:cancel()
+    assert.equal(0, running)
+  end)
+
   it("is neither local nor remote if its name cannot be resolved", function()
     local lookup <const> = stub(program, "look_up")
     finally(function() lookup:revert() end)
@@ -112,20 +130,27 @@ describe("an address", function()
 end)
 
 describe("a member that restarts with --join and without --listen", function()
-  local function check(own, other)
+  local function check(own, other, join)
     local members <const> = { { id = "n1", address = other }, { id = "n2", address = own } }
     return addresses_of_node.check_member({ members = function() return { members = members } end },
-      assert(configuration.complete { id = "n2", join = other }))
+      assert(configuration.complete { id = "n2", join = join or other }))
   end
 
   it("starts if the cluster already stores a loopback address for it", function()
     assert.is_nil(check("127.0.0.1:7000", "203.0.113.1:7000"))
   end)
 
-  it("does not start if the name of another member cannot be resolved", function()
-    local lookup <const> = stub(uv, "getaddrinfo")
-    finally(function() lookup:revert() end)
-    assert.matches("kv1:7000 has a name that cannot be resolved", check("203.0.113.2:7000", "kv1:7000"), 1, true)
+  it("starts with a warning if a name cannot be resolved, unless --join names another machine", function()
+    local lookup <const> = stub(uv, "getaddrinfo", function(host) return host ~= "kv1" and { { addr = host } } end)
+    local write <const> = stub(log, "write")
+    finally(function()
+      lookup:revert()
+      write:revert()
+    end)
+    assert.matches("203.0.113.1:7000 is on another", check("kv2:7000", "kv1:7000", "203.0.113.1:7000"), 1, true)
+    assert.stub(write).was_not_called()
+    assert.is_nil(check("kv2:7000", "kv1:7000"))
+    assert.stub(write).was_called_with("warn", "join", "address_unchecked", match.is_table())
   end)
 
   it("starts if the name of the other member belongs to this machine", function()

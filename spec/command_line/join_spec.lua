@@ -144,13 +144,13 @@ describe("a node with --join and without --listen", function()
     assert.is_true(run_with_default(nil, { HEALTHY, listing(HERE, { id = "n3", address = "kv3:7000" }), OK }))
   end)
 
-  it("judges a name that cannot be resolved by the address that it asks", function()
+  it("judges by the addresses in --join if the name of a member cannot be resolved", function()
     local is_local <const> = stub(addresses, "is_local", function(address)
       if address ~= "kv3:7000" then return false end
     end)
     finally(function() is_local:revert() end)
     local _, why <const> = run_with_default(nil, { HEALTHY, listing { id = "n3", address = "kv3:7000" }, OK })
-    assert.matches("the member kv3:7000 is on another machine", why, 1, true)
+    assert.matches("the member 127.0.0.1:%d+ is on another machine", why)
   end)
 
   it("reports a usage error if it is alone, and the cluster is on other machines", function()

@@ -3,6 +3,7 @@
 --
 --     local why <const> = addresses.check_default(config, { "10.0.0.1:7000" }, nil, addresses.is_local)
 local configuration = require "kvserver.node.config"
+local log = require "kvserver.log"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
 local task = require "kvserver.task"
@@ -16,12 +17,18 @@ local function host_of(address)
   return (address:match("^(.+):%d+$"):gsub("^%[(.*)%]$", "%1"))
 end
 
+local function join_list(config)
+  local list <const> = {}
+  for address in config.join:gmatch "[^,]+" do table.insert(list, address) end
+  return list
+end
+
 -- Returns the IP addresses of a host, or nil if the name server has none, or does not respond in time.
 local function look_up(host)
   local done <const> = task.event()
   local asking <const> = task.spawn(function() done:set((program.look_up(host))) end)
+  local _ <close> = setmetatable({}, { __close = function() asking:cancel() end })
   local is_done <const>, found = done:wait(LOOKUP_MS)
-  asking:cancel()
   return is_done and found or nil
 end
 
@@ -60,21 +67,33 @@ function M.joins_with_default(config)
   return config.join ~= nil and not config.advertise and not configuration.is_given(config, "listen")
 end
 
---- Checks that the default address suits a cluster.
+--- Checks that the default address suits a cluster. If the name of a member cannot be resolved, the addresses in --join
+-- decide. A failure of the name server must not stop a cluster on one machine, so a doubt only causes a warning.
 -- @tparam table config
 -- @tparam {string,...} others the addresses of the other members
 -- @tparam ?string alias an address whose host stands for this machine, such as its public address behind a NAT
 -- @tparam function is_local tests an address, like M.is_local
 -- @treturn ?string the error message
 function M.check_default(config, others, alias, is_local)
-  for _, address in ipairs(others) do
-    local is_here <const> = alias and host_of(address) == host_of(alias) or is_local(address)
-    if not is_here then
-      local where <const> = is_here == nil and "has a name that cannot be resolved, so it may be" or "is"
-      return ("--listen: required with --join, because the member %s %s on another machine, and cannot connect to the "
-        .. "default, %s; set --listen (`listen` in a configuration file) to the address of this machine")
-        :format(address, where, config.listen)
+  local function find_remote(list)
+    local unresolved
+    for _, address in ipairs(list) do
+      local is_here <const> = alias and host_of(address) == host_of(alias) or is_local(address)
+      if is_here == false then return address end
+      if is_here == nil then unresolved = address end
     end
+    return nil, unresolved
+  end
+  local remote, unresolved <const> = find_remote(others)
+  if unresolved then remote = find_remote(join_list(config)) end
+  if remote then
+    return ("--listen: required with --join, because the member %s is on another machine, and cannot connect to the "
+      .. "default, %s; set --listen (`listen` in a configuration file) to the address of this machine")
+      :format(remote, config.listen)
+  end
+  if unresolved then
+    log.write("warn", "join", "address_unchecked", { member = unresolved, listen = config.listen,
+      why = "the member's name cannot be resolved; if the member is on another machine, set --listen" })
   end
   return nil
 end
@@ -86,14 +105,12 @@ end
 -- @treturn ?string the error message
 function M.check_member(node, config)
   if not M.joins_with_default(config) then return nil end
-  local others <const>, own = {}, nil
+  local others, own = {}, nil
   for _, member in ipairs((node:members() or { members = {} }).members) do
     if member.id == config.id then own = member.address else table.insert(others, member.address) end
   end
   if not own or options.is_loopback(own) then return nil end
-  if not others[1] then -- a restored node; --join names its future members
-    for address in config.join:gmatch "[^,]+" do table.insert(others, address) end
-  end
+  if not others[1] then others = join_list(config) end -- a restored node; --join names its future members
   return M.check_default(config, others, own, function(address) return resolves_to_own(address, look_up_blocking) end)
 end
 

@@ -65,18 +65,13 @@ local function check_default_address(http, member, config)
   if not reply then return nil, ("%s: %s"):format(failure, detail) end
   if errors.can_retry(reply) then return nil, reply.err_msg or ("HTTP status %d"):format(reply.status) end
   if reply.members and not reply.members[1] then return nil, NO_CLUSTER end
-  local is_asked_local <const> = addresses.is_local(member)
   local others <const>, alias = {}, nil
   for _, listed in ipairs(reply.members or {}) do
     if listed.id ~= config.id then table.insert(others, listed.address) end
-    if listed.id == own.id and is_asked_local then alias = listed.address end
+    if listed.id == own.id and addresses.is_local(member) then alias = listed.address end
   end
   -- If no other member is known, the one that was asked counts. An older node lists its members only for a token.
-  local why <const> = addresses.check_default(config, others[1] and others or { member }, alias, function(address)
-    local is_local <const> = addresses.is_local(address)
-    if is_local == nil then return is_asked_local end -- a failure of the name server must not stop a local cluster
-    return is_local
-  end)
+  local why <const> = addresses.check_default(config, others[1] and others or { member }, alias, addresses.is_local)
   if why then return nil, why, "usage" end
   return true
 end
