@@ -106,16 +106,22 @@ describe("an address", function()
     assert.is_true(addresses_of_node.is_local "kv1:7000")
   end)
 
-  it("is judged after a slow lookup, and a lookup is cancelled with its caller", function()
+  it("needs no lookup, which could time out, if it is an IP address", function()
+    local found
+    local asking <const> = task.spawn(function() found = program.look_up "203.0.113.1" end)
+    local next_task <const> = task.spawn(function() return found end) -- runs as soon as the first task waits
+    assert.same({ "203.0.113.1" }, next_task:join())
+    asking:join()
+  end)
+
+  it("is no longer looked up once the caller is cancelled", function()
     local running = 0
     local lookup <const> = stub(program, "look_up", function()
       running = running + 1
       local _ <close> = setmetatable({}, { __close = function() running = running - 1 end })
-      task.sleep(20)
-      return { "127.0.1.1" }
+      task.event():wait()
     end)
     finally(function() lookup:revert() end)
-    assert.is_true(addresses_of_node.is_local "kv1:7000")
     local caller <const> = task.spawn(addresses_of_node.is_local, "kv1:7000")
     repeat task.yield() until running == 1
     caller:cancel()

@@ -59,6 +59,7 @@ static int look_up(lua_State *L) {
   script_check_wait(L);
   struct query *query = lua_newuserdatauv(L, sizeof *query, 0);
   *query = (struct query){.lookup = NULL};
+  if (io_address_read(host, &query->found)) return push_addresses(L, query);
   luaL_setmetatable(L, query_type);
   lua_toclose(L, -1);
   query->pending = script_pending_push(L);
