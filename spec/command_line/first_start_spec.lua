@@ -129,9 +129,7 @@ describe("an address", function()
   end)
 
   it("is neither local nor remote if its name cannot be resolved", function()
-    local lookup <const> = stub(program, "look_up")
-    finally(function() lookup:revert() end)
-    assert.is_nil(addresses_of_node.is_local "kv1:7000")
+    assert.is_nil(addresses_of_node.is_local "no-such-host..invalid:7000") -- asks no name server
   end)
 end)
 
