@@ -75,3 +75,22 @@ describe("the round trip to a member", function()
     end, { nodes = 5 })
   end)
 end)
+
+describe("the delay of a link", function()
+  for delay_forwarded, expected_ms in pairs { [false] = 0, [true] = 40 } do
+    it(("adds %d ms to a forwarded write if delay_forwarded is %s"):format(expected_ms, delay_forwarded), function()
+      verdicts.expect("pass", nil, function(c)
+        local leader <const> = c:wait_leader()
+        local far <const> = c:others(leader)[1]
+        local function write() assert.equal(200, far:http("PUT", "/kv/a", { body = '{"value":"1"}' }).status) end
+        kv.sleep "200ms"
+        write()
+        c.net:link(leader, far, { delay = "30ms" })
+        c.net:link(far, leader, { delay = "10ms" })
+        local began <const> = kv.now()
+        write()
+        assert.near(expected_ms, kv.now() - began, 9)
+      end, { sim = function() return { delay_forwarded = delay_forwarded, options = { forward_writes = true } } end })
+    end)
+  end
+end)

@@ -34,7 +34,8 @@ static void wake_at(struct io_host *host, uint64_t at_us) {
   sim_push(clients->world, at_us, SIM_CLIENTS, SIM_NO_NODE, 0, clients);
 }
 
-static uint64_t delay_us(struct io_host *host) {
+static uint64_t delay_us(struct io_host *host, const struct io_host *to) {
+  (void)to;
   struct sim_clients *clients = CONTAINER_OF(host, struct sim_clients, host);
   struct prng *random = &clients->world->load_random;
   uint64_t us = prng_below(random, DELAY_US);

@@ -123,8 +123,11 @@ void sim_node_schedule(struct sim_node *node) {
 }
 
 /* The delay is not random, so that a script gets the response to its write before a watch reports the write. */
-static uint64_t delay_us(struct io_host *host) {
-  return spent_us(node_of(host)) + PACKET_US;
+static uint64_t delay_us(struct io_host *host, const struct io_host *to) {
+  const struct sim_node *node = node_of(host);
+  const bool uses_link = node->world->config.delay_forwarded && to->delay_us == delay_us;
+  return spent_us(node) +
+         (uses_link ? node->world->directions[node->number][node_of(to)->number].net.delay_us : PACKET_US);
 }
 
 /* The cuts between nodes also block the requests that they forward. Clients reach every node. */

@@ -66,6 +66,9 @@ struct sim_config {
   uint32_t backlog_ms;   /* the time that a leader may need to apply what it has committed; 0: any */
   uint32_t sync_us;      /* upper bound for the random time of a sync; other disk jobs take longer */
   bool connections;      /* messages travel over connections, as in production: see network.c */
+  /* Forwarded requests and their responses take the `delay_us` of their link, as Raft messages do. Its other settings do
+   * not apply to them. A connection has at most 128 KiB on its way (io/virtual/sockets.c). */
+  bool delay_forwarded;
   struct sim_net net;
 };
 

@@ -77,7 +77,7 @@ static uint64_t earlier(uint64_t a, uint64_t b) {
 
 /* Returns the time at which something that `sender` sends to `socket` now will arrive, and wakes the receiver then. */
 static uint64_t transmit(struct io_host *sender, struct virtual_socket *socket) {
-  uint64_t at_us = now_us(socket) + sender->delay_us(sender);
+  uint64_t at_us = now_us(socket) + sender->delay_us(sender, socket->loop->host);
   socket->is_quiet = socket->loop->is_quiet = false;
   if (at_us > socket->newest_us) socket->newest_us = at_us;
   socket->loop->host->wake_at(socket->loop->host, socket->newest_us);

@@ -38,8 +38,8 @@ struct io_host {
   enum io_virtual_turn next_turn;
   void (*wake_at)(struct io_host *host, uint64_t at_us); /* asks for a turn at this time of the network */
   void (*poll)(struct io_host *host);                    /* runs the host's own callbacks; may be NULL */
-  /* Returns how long the bytes that the host sends now will take. */
-  uint64_t (*delay_us)(struct io_host *host);
+  /* Returns how long the bytes that the host sends now will take to reach `to`. */
+  uint64_t (*delay_us)(struct io_host *host, const struct io_host *to);
   /* Returns whether bytes from `from` reach this host at the moment. If not, they wait. May be NULL: all arrive. */
   bool (*hears)(struct io_host *host, const struct io_host *from);
   /* Decides on a connection that `from` opens to this host. May be NULL: all are open. */
