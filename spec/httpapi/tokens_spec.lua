@@ -7,18 +7,22 @@ local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
 local routes = require "native.routes"
 local task = require "kvserver.task"
+local tls = require "kvserver.tls"
 local virtual_time = require "spec.support.virtual_time"
 
 local NO_TOKEN <const>, FORBIDDEN <const> = 401, 403
-local MEMBER <const> = ('{"id":"n1","address":"%s"}'):format(closed_port.ADDRESS)
+local MEMBER <const> = '{"id":"n9","address":"invalid"}' -- n9 must not become a member
 local SESSION <const> = "11111111-2222-3333-4444-555555555555"
 
 -- Requests for each route of the API. The first element of each request is the permission that it needs:
 --   - "nothing": no token
---   - "token": any token
+--   - "optional": no token, but an unknown one is refused
+--   - "holder": any token
+--   - "token": any token, or a member that forwards the request
 --   - "read", "write", "both": the right to read, to write, or to read and write the prefix app/
 --   - "writer": the right to write at least one key
 --   - "admin": an admin token
+--   - "cluster", "join": like "token" and "admin", but the certificate of the joining node n9 is enough
 local REQUESTS <const> = {
   ["GET /kv/{key}"] = { { "read", "GET /kv/app%2Fa" }, { "read", "HEAD /kv/app/a" } },
   ["PUT /kv/{key}"] = {
@@ -58,8 +62,8 @@ local REQUESTS <const> = {
   ["GET /readyz"] = { { "nothing", "GET /readyz" } },
   ["GET /status"] = { { "token", "GET /status" } },
   ["GET /metrics"] = { { "token", "GET /metrics" } },
-  ["GET /cluster"] = { { "token", "GET /cluster" } },
-  ["POST /cluster/members"] = { { "admin", "POST /cluster/members", MEMBER } },
+  ["GET /cluster"] = { { "cluster", "GET /cluster" } },
+  ["POST /cluster/members"] = { { "join", "POST /cluster/members", MEMBER } },
   ["PUT /cluster/members/{id}"] = { { "admin", "PUT /cluster/members/n9", '{"role":"voter"}' } },
   ["DELETE /cluster/members/{id}"] = { { "admin", "DELETE /cluster/members/n9" } },
   ["POST /cluster/dry-run/members"] = {
@@ -93,9 +97,9 @@ local REQUESTS <const> = {
   ["PUT /v1/session/create"] = { { "writer", "PUT /v1/session/create", '{"TTL":"1h"}' } },
   ["PUT /v1/session/renew/{id}"] = { { "writer", "PUT /v1/session/renew/" .. SESSION } },
   ["PUT /v1/session/destroy/{id}"] = { { "writer", "PUT /v1/session/destroy/" .. SESSION } },
-  ["GET /v1/session/info/{id}"] = { { "token", "GET /v1/session/info/" .. SESSION } },
-  ["GET /v1/session/list"] = { { "token", "GET /v1/session/list" } },
-  ["GET /v1/session/node/{node}"] = { { "token", "GET /v1/session/node/n1" } },
+  ["GET /v1/session/info/{id}"] = { { "holder", "GET /v1/session/info/" .. SESSION } },
+  ["GET /v1/session/list"] = { { "holder", "GET /v1/session/list" } },
+  ["GET /v1/session/node/{node}"] = { { "holder", "GET /v1/session/node/n1" } },
   ["GET /v1/status/leader"] = { { "nothing", "GET /v1/status/leader" } },
   ["GET /v1/status/peers"] = { { "nothing", "GET /v1/status/peers" } },
   ["GET /v1/agent/self"] = { { "token", "GET /v1/agent/self" } },
@@ -125,14 +129,14 @@ for call, bodies in pairs {
     both = '{"compare":[{KEY}],"success":[{"request_delete_range":{KEY}}]}',
   },
   ["kv/compaction"] = { admin = '{"revision":1}' }, -- no other token below may write all keys
-  ["watch"] = { token = "{}" }, -- a watch is refused inside the stream: etcd/tokens_spec.lua
+  ["watch"] = { holder = "{}" }, -- a watch is refused inside the stream: etcd/tokens_spec.lua
   ["lease/grant"] = { writer = '{"TTL":60}' },
   ["lease/keepalive"] = { writer = '{"ID":1}' },
   ["lease/revoke"] = { writer = '{"ID":1}' },
-  ["lease/timetolive"] = { token = '{"ID":1}' },
+  ["lease/timetolive"] = { holder = '{"ID":1}' },
   ["lease/leases"] = { token = "{}" },
   ["cluster/member/list"] = { nothing = "{}" },
-  ["maintenance/status"] = { nothing = "{}" },
+  ["maintenance/status"] = { optional = "{}" },
   ["maintenance/transfer-leadership"] = { admin = "{}" },
   ["maintenance/snapshot"] = { admin = "{}" },
   ["auth/status"] = { nothing = "{}" },
@@ -149,7 +153,7 @@ for call, bodies in pairs {
   ["election/proclaim"] = { both = '{"leader":{KEY,"rev":1}}' },
   ["election/resign"] = { both = '{"leader":{KEY,"rev":1}}' },
   ["election/leader"] = { read = '{"name":"YXBw"}' },
-  ["election/observe"] = { token = "[]" }, -- a valid stream has no end: etcd/locks_spec.lua
+  ["election/observe"] = { holder = "[]" }, -- a valid stream has no end: etcd/locks_spec.lua
 } do
   local route <const> = "POST /v3/" .. call
   REQUESTS[route] = {}
@@ -158,61 +162,119 @@ for call, bodies in pairs {
   end
 end
 
+local ANY <const> = "optional holder token cluster "
+local ALL <const> = ANY .. "read write both writer join admin"
+local UNKNOWN_SECRET <const> = ("A"):rep(43)
+
 local TOKENS <const> = {
-  { name = "no token" },
-  { name = "a token for another prefix", grants = { ["app/ab"] = "rw", other = "rw" }, token = true, writer = true },
-  { name = "a read-only token", grants = { ["app/"] = "r" }, token = true, read = true },
-  { name = "a write-only token", grants = { ["app/"] = "w" }, token = true, write = true, writer = true },
-  { name = "a token with both rights", grants = { ["app/"] = "rw" }, token = true, read = true, write = true,
-    both = true, writer = true },
-  { name = "an admin token", admin = true, token = true, read = true, write = true, both = true, writer = true },
+  { id = "other", grants = { ["app/ab"] = "rw", other = "rw" } },
+  { id = "reader", grants = { ["app/"] = "r" } },
+  { id = "writer", grants = { ["app/"] = "w" } },
+  { id = "app", grants = { ["app/"] = "rw" } },
+  { id = "ops", admin = true },
+}
+
+-- The kinds of identity. The node n1 is the only member, and n9 has a certificate from the same authority.
+--   - `token`: the token whose secret is sent
+--   - `certificate`: the name in the certificate of the connection
+--   - `by_member`, `for_member`: the headers of a forwarded request
+--   - `may`: the permissions
+--   - `refusal`: the status of all other requests (default: FORBIDDEN)
+local IDENTITIES <const> = {
+  { "no token", may = "optional", refusal = NO_TOKEN },
+  { "an unknown token", token = "unknown", may = "", refusal = NO_TOKEN },
+  { "a token for another prefix", token = "other", may = ANY .. "writer" },
+  { "a read-only token", token = "reader", may = ANY .. "read" },
+  { "a write-only token", token = "writer", may = ANY .. "write writer" },
+  { "a token with both rights", token = "app", may = ANY .. "read write both writer" },
+  { "an admin token", token = "ops", may = ALL },
+  { "the secret of the console", token = "console", may = ALL },
+  { "the certificate of a token", certificate = "reader", may = ANY .. "read" },
+  { "the certificate of an unknown token", certificate = "unknown", may = "", refusal = NO_TOKEN },
+  { "a member's certificate", certificate = "n1", may = ALL },
+  { "a member's certificate and a token", certificate = "n1", token = "reader", may = ANY .. "read" },
+  { "a member's certificate and an unknown token", certificate = "n1", token = "unknown", may = "",
+    refusal = NO_TOKEN },
+  { "the certificate of a joining node", certificate = "n9", may = "optional cluster join", refusal = NO_TOKEN },
+  { "no token, forwarded by a member", certificate = "n1", by_member = "1", may = "optional token cluster",
+    refusal = NO_TOKEN },
+  { "a token's name, forwarded by a member", certificate = "n1", by_member = "certificate=reader",
+    may = ANY .. "read" },
+  { "an unknown name, forwarded by a member", certificate = "n1", by_member = "certificate=unknown", may = "",
+    refusal = NO_TOKEN },
+  { "a member's id, forwarded by a member", certificate = "n1", for_member = "n1", may = ALL },
+  { "a token's name, forwarded by a joining node", certificate = "n9", by_member = "certificate=ops", may = "optional",
+    refusal = NO_TOKEN },
+  { "a member's id, forwarded by a joining node", certificate = "n9", for_member = "n1", may = "optional",
+    refusal = NO_TOKEN },
+  { "forwarding headers, but no certificate", by_member = "certificate=ops", for_member = "n1", may = "optional",
+    refusal = NO_TOKEN },
 }
 
 virtual_time.use()
 
 describe("with --tokens,", function()
-  local node
+  local pki, node, console, secrets
   lazy_setup(function()
-    node = http.node { tokens = true }
-    local console <close> = client.connect(node:url(), { token = node.server:console_secret() })
-    for i, token in ipairs(TOKENS) do
-      if token.token then
-        token.secret = console:create_token({ id = "t" .. i, grants = token.grants or {}, admin = token.admin }).secret
-      end
-    end
+    pki = certificates.new { "n1", "n9" }
+    local authority <const> = tls.client_authority()
+    pki.directory:write("clients.pem", authority.cert)
+    for _, name in ipairs { "reader", "unknown" } do pki:issue(name, authority) end
+    node = http.node(pki:options("n1", { tokens = true, tls_client_ca = pki:path "clients.pem" }))
+    secrets = { console = node.server:console_secret(), unknown = UNKNOWN_SECRET }
+    console = client.connect(node:url(), { token = secrets.console })
+    for _, token in ipairs(TOKENS) do secrets[token.id] = assert(console:create_token(token).secret) end
   end)
-  lazy_teardown(function() node:__close() end)
+  lazy_teardown(function()
+    console:close()
+    node:__close()
+    pki:__close()
+  end)
+
+  local function connect(identity)
+    local name <const> = identity.certificate
+    if not name then return client.connect(node:url()) end
+    return client.connect((node:url():gsub("^http", "https")),
+      { ca = pki:path "ca.pem", cert = pki:path(name .. ".pem"), key = pki:path(name .. ".key") })
+  end
 
   -- Sends a request, and returns the status of the response. Replaces LEASE in the path with the number of a new lease.
   -- The lease belongs to the token. If the token may not create leases, the lease belongs to the console.
-  local function status(request, secret)
+  local function status(connection, identity, request)
     local _ <const>, line, body, header = table.unpack(request, 1, 4)
+    local secret <const> = secrets[identity.token]
     if line:find "LEASE" then
       local own <close> = client.connect(node:url(), { token = secret })
-      local console <close> = client.connect(node:url(), { token = node.server:console_secret() })
-      local lease <const> = own:grant_lease(60000).lease or console:grant_lease(60000).lease
-      line = line:gsub("LEASE", lease)
+      line = line:gsub("LEASE", own:grant_lease(60000).lease or console:grant_lease(60000).lease)
     end
-    local headers <const> = { header }
-    if secret then headers[#headers + 1] = "Authorization: Bearer " .. secret end
-    local response <const> = node:ask(line, body, headers)
+    local headers <const> = {
+      Authorization = secret and "Bearer " .. secret,
+      ["X-Forwarded-By-Member"] = identity.by_member, ["X-Forwarded-For-Member"] = identity.for_member,
+    }
+    if header then headers[header:match "^[^:]+"] = header:match ": (.*)" end
+    local method <const>, target <const> = line:match "(%S+) (.*)"
+    local options <const> = { body = body, headers = headers, follow = false }
+    local response <const> = assert(connection:http(method, target, options))
     local lacks_token <const> = response.status == 400 and response.body:find "etcdserver: user name is empty"
     return lacks_token and NO_TOKEN or response.status
   end
 
-  for _, token in ipairs(TOKENS) do
-    it(("every route checks the rights of a request with %s"):format(token.name), function()
+  for _, identity in ipairs(IDENTITIES) do
+    it("every route checks the rights of a request with " .. identity[1], function()
+      local connection <close> = connect(identity)
+      local may <const>, wrong <const> = { nothing = true }, {}
+      for permission in identity.may:gmatch "%S+" do may[permission] = true end
       for _, route in ipairs(routes.list(node.server)) do
+        local refusal = identity.refusal or FORBIDDEN
+        if route:find " /v1/" then refusal = FORBIDDEN end -- Consul has no 401
         for _, request in ipairs(REQUESTS[route] or error("the table REQUESTS has no row for " .. route)) do
-          local needs <const> = request[1]
-          local got <const> = status(request, token.secret)
-          if needs == "nothing" or token[needs] then
-            assert(got ~= NO_TOKEN and got ~= FORBIDDEN, request[2])
-          else
-            assert.equal((token.token or route:find " /v1/") and FORBIDDEN or NO_TOKEN, got, request[2])
-          end
+          local got <const> = status(connection, identity, request)
+          local is_right = got == refusal
+          if may[request[1]] then is_right = got ~= NO_TOKEN and got ~= FORBIDDEN end
+          if not is_right then wrong[#wrong + 1] = request[2] .. ": " .. got end
         end
       end
+      assert.same({}, wrong)
     end)
   end
 end)
