@@ -314,6 +314,21 @@ describe("a leader", function()
     assert.equal(1, sent)
   end)
 
+  it("repeats a lost probe at once, and sends nothing to the other peers", function()
+    local c = cluster.new { logs = { { 1, 1, 1 }, { 1, 1 }, { 1, 1, 1 } } }
+    c:crash(2)
+    c:elect(1)
+    c:step(1, { type = "peer_down", peer = 2 })
+    c:flush(1)
+    c:deliver()
+    c:step(1, { type = "peer_down", peer = 2, lane = "control" })
+    c:restart(2)
+    c:flush(1)
+    assert.same({}, c:take { to = 3 })
+    c:deliver()
+    assert.same(c:log(1), c:log(2))
+  end)
+
   it("resends entries that a peer had received, but lost in a restart", function()
     local c = cluster.new { inflight_max = 1 }
     c:elect(1)

@@ -39,9 +39,10 @@ void raft_peer_down(struct raft *raft, uint64_t peer, enum raft_lane lane) {
   if (raft->role != RAFT_LEADER || position < 0) return;
   raft_note_loss(raft, (uint8_t)position, lane);
   struct raft_peer *down = &raft->peers[position];
-  /* On a congested link, a heartbeat can time out while the other connections still deliver their data. */
-  bool has_entries_in_flight = down->state == RAFT_PEER_REPLICATE && down->received_index + 1 < down->next_index;
-  if (down->state == RAFT_PEER_SNAPSHOT || (has_entries_in_flight && !raft_lane_has_failed(lane, RAFT_LANE_ENTRIES))) {
+  /* On a congested link, a heartbeat can time out while the other connections still deliver their data. The
+   * next heartbeat also repeats a lost probe. */
+  bool is_unconfirmed = down->received_index + 1 < down->next_index;
+  if (down->state == RAFT_PEER_SNAPSHOT || (is_unconfirmed && !raft_lane_has_failed(lane, RAFT_LANE_ENTRIES))) {
     down->heartbeat_due = true;
     return;
   }
