@@ -136,3 +136,29 @@ describe("a leadership transfer", function()
     assert.equal("follower", c:state(4).role)
   end)
 end)
+
+describe("a leader that chooses between two successors with the same log", function()
+  -- One peer answers a heartbeat after `delay_ms`, and the other 10 ms later. The leader chooses two heartbeats later.
+  for _, case in ipairs {
+    { "prefers the nearer one", round_trips_ms = { 5, 20 }, delay_ms = 1, chosen = 1 },
+    { "prefers the later reply if both are equally near", round_trips_ms = { 5, 5 }, delay_ms = 1, chosen = 2 },
+    { "avoids the nearer one after two silent intervals", round_trips_ms = { 5, 20 }, delay_ms = 0, chosen = 2 },
+  } do
+    it(case[1], function()
+      for _, peers in ipairs { { 2, 3 }, { 3, 2 } } do
+        local c <const> = cluster.new()
+        c:elect(1)
+        c:timeout(1)
+        c:deliver { from = 1 }
+        for i, peer in ipairs(peers) do
+          c:advance(i == 1 and case.delay_ms or 10)
+          c:step(1, { type = "message", message = c:take({ from = peer })[1], round_trip_ms = case.round_trips_ms[i] })
+        end
+        c:timeout(1) -- this heartbeat gets no reply
+        c:step(1, { type = "disk", disk_full = true })
+        c:timeout(1)
+        assert.equal(peers[case.chosen], c:state(1).transfer_to)
+      end
+    end)
+  end
+end)

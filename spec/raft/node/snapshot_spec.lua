@@ -425,6 +425,20 @@ describe("a member that needs entries which are no longer in the leader's log", 
       assert.same({ 500, 100 }, { sent_bytes, on_the_way[1].offset })
     end)
 
+    it("gets the next piece as soon as the pause after a failure ends, even between two heartbeats", function()
+      n:advance(1, 20)
+      n[1]:peer_down(3, "snapshot")
+      local resume_ms <const> = n.clock[1] + 50
+      n:advance(1, 30)
+      settle_all(n)
+      assert.equal(resume_ms, n[1]:deadline())
+      n:advance(1, 20)
+      n:turn(1)
+      run_jobs(n[1])
+      assert.equal(100, n:turn(1)[1].offset)
+      assert.is_true(n[1]:deadline() > resume_ms) -- a deadline in the past would keep the leader's loop busy
+    end)
+
     it("gets a lost piece again only once, although it refuses each later piece", function()
       local late <const> = table.remove(on_the_way)
       table.remove(on_the_way, 1)

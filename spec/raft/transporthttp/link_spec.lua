@@ -179,6 +179,19 @@ describe("a link between two Raft nodes", function()
     end)
   end
 
+  for kind, reports in pairs { append = true, vote = false } do
+    it(("%s an idle connection that breaks after its %s"):format(reports and "reports" or "ignores", kind), function()
+      local b <close> = rpc.serve "n2"
+      local a <close> = rpc.serve("n1", { n2 = b:port() }, { fast_failover = true })
+      a:send { type = kind, to = 2, term = 1 }
+      b:reply(rpc.take(b).token, { type = kind .. "_reply", from = 2, to = 1, term = 1 })
+      rpc.take(a)
+      b:close()
+      task.sleep(1)
+      assert.same(reports and { down = 2, lane = "control" } or nil, (a:take()))
+    end)
+  end
+
   it("closes a connection if a reply does not arrive before the timeout", function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() }, { timeout_ms = 50 })
