@@ -43,6 +43,50 @@ describe("a follower", function()
     assert.equal(relayed, announced { "b" })
   end)
 
+  describe("whose entries arrive late", function()
+    local c, stream, first
+    before_each(function()
+      c = etcd.cluster { nodes = 3, options = { tokens = true, election_ms = "1000-2000" } }
+      local secret <const> = c:ask("POST /tokens", '{"id":"app","grants":{"":"r"}}').json.secret
+      first, stream = c:put "a", grpc.connect(c, c.follower):open(WATCH, "token", secret)
+      assert.equal(1, #stream:send({ { "quiet" } }):read(20))
+      c.world:cut(c.leader, c.follower)
+    end)
+    after_each(function() c:__close() end)
+
+    -- Returns the revisions in the headers of the next messages.
+    local function revisions(ms)
+      local list <const> = stream:read(ms)
+      for i, message in ipairs(list) do list[i] = field(message, HEADER, REVISION) end
+      return list
+    end
+
+    it("resumes a watch at once, and lets the new one behind it wait for the acknowledged writes", function()
+      local second <const> = c:put "a"
+      stream:write(grpc.message { { "a", [START_REVISION] = first } } .. grpc.message { { "a" } })
+      assert.same({ first, first }, revisions(20)) -- `created`, and an event
+      c.world:heal()
+      assert.same({ second, second }, revisions(1000)) -- an event of the first watch, and `created`
+    end)
+
+    it("announces no watch at a revision before the one that its client has seen", function()
+      local second <const> = c:put "a"
+      stream:send { { "a", [START_REVISION] = second + 1 } }
+      assert.same({}, revisions(20))
+      c.world:heal()
+      assert.same({ second }, revisions(1000))
+    end)
+
+    it("resumes no watch for a token whose removal was acknowledged", function()
+      assert.equal(200, c:ask("DELETE /tokens/app").status)
+      stream:send { { "a", [START_REVISION] = first } }
+      assert.same({}, revisions(20))
+      c.world:heal()
+      assert.same({}, revisions(1000))
+      assert.equal("16 etcdserver: invalid auth token", stream:status())
+    end)
+  end)
+
   it("that has just started does not end a watch that needs a leader", function()
     local c <close> = etcd.cluster { nodes = 3 }
     for node = 1, 3 do c.world:kill(node) end
