@@ -74,6 +74,33 @@ describe("the previous entries", function()
   end)
 end)
 
+describe("the key filter", function()
+  it("is freed with the changes", function()
+    local sm <close>, apply = machine(100000)
+    local batch <const> = fill(1000, ("x"):rep(20))
+    for _ = 0, 11 do apply(batch) end
+    assert.same({ false, true }, { past.has_filter(sm, 1), past.has_filter(sm, 9) })
+    apply(fill(1000, ("x"):rep(100)))
+    assert.is_false(past.has_filter(sm, 11))
+    for _ = 12, 13 do apply(batch) end
+    assert.is_true(past.has_filter(sm, 13))
+    assert(sm:restore(sm:snapshot()))
+    assert.is_false(past.has_filter(sm, 13))
+  end)
+
+  it("does not lead a read into a command that is still being applied", function()
+    local sm <close>, apply = machine(1 << 20)
+    apply(fill(2000, "old"))
+    apply(fill(600, ("x"):rep(100)))
+    local parts = 0
+    while not sm:apply_part(4, fill(2000, ("y"):rep(100))) do
+      assert.equal("k1000=old 2 2 1 0", past.read(sm, { at = 2, first = "k1000", before = "" }).first)
+      parts = parts + 1
+    end
+    assert.is_true(parts > 1)
+  end)
+end)
+
 describe("a read at an index", function()
   it("takes several steps, and is exact or compacted if writes come between them", function()
     local sm <close>, apply = machine(1 << 20)

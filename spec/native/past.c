@@ -4,6 +4,7 @@
  *   past.info(sm) -> {last_change =, mark =, map_bytes =}; with a history also start, past_start, bytes, previous_bytes
  *   past.work(sm, encoded_command) -> its estimated work
  *   past.previous(sm, after [, meanwhile]) -> for each change, the previous entry, or false if it is lost
+ *   past.has_filter(sm, number) -> whether the key filter describes this record
  *   past.read(sm, options) -> {ascending = entries, descending = entries, count =, first = entry | nil, steps =}
  *                             | nil, "compacted" | "memory"
  *
@@ -67,6 +68,12 @@ static int past_previous(lua_State *L) {
   return 1;
 }
 
+static int past_has_filter(lua_State *L) {
+  struct history_cursor cursor = {.number = (uint64_t)luaL_checkinteger(L, 2)};
+  lua_pushboolean(L, history_skip(kvsm_history(lua_kvsm_check(L)), NULL, 0, &cursor, &(size_t){0}));
+  return 1;
+}
+
 /* The bounds borrow from the table. */
 static struct key_range range_of(lua_State *L, int table) {
   struct key_range range = {bytes_of(""), KEY_RANGE_NO_END};
@@ -112,11 +119,12 @@ static int past_read(lua_State *L) {
   struct kvsm_view *view = lua_getfield(L, 2, "is_before") != LUA_TNIL ? kvsm_view_take_before(sm) : kvsm_view_take(sm);
   enum rewind_progress progress = REWIND_DONE;
   uint64_t steps = 0;
+  struct catalog *catalog = catalog_create();
   if (lua_getfield(L, 2, "hidden") != LUA_TNIL)
     for (lua_Integer at = 1; lua_geti(L, -1, at) != LUA_TNIL; at++, lua_pop(L, 1))
       overlay_hide(&overlay, range_of(L, lua_gettop(L)));
   if (lua_getfield(L, 2, "at") != LUA_TNIL) {
-    struct rewind rewind = rewind_begin(kvsm_history(sm), view, (uint64_t)lua_tointeger(L, -1), range);
+    struct rewind rewind = rewind_begin(kvsm_history(sm), catalog, view, (uint64_t)lua_tointeger(L, -1), range);
     for (progress = REWIND_MORE; progress == REWIND_MORE; steps++) {
       lua_settop(L, 2);
       if (lua_getfield(L, 2, "meanwhile") != LUA_TNIL) lua_call(L, 0, 0);
@@ -130,6 +138,7 @@ static int past_read(lua_State *L) {
     lua_pushnil(L);
     lua_pushstring(L, progress == REWIND_COMPACTED ? "compacted" : "memory");
   }
+  catalog_destroy(catalog);
   overlay_deinit(&overlay);
   read_memory_deinit(&memory); /* checks that all memory was released */
   kvsm_view_release(sm, view);
@@ -137,8 +146,12 @@ static int past_read(lua_State *L) {
 }
 
 int luaopen_native_past(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"info", past_info}, {"work", past_work}, {"previous", past_previous}, {"read", past_read}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"info", past_info},
+                                       {"work", past_work},
+                                       {"previous", past_previous},
+                                       {"read", past_read},
+                                       {"has_filter", past_has_filter},
+                                       {NULL, NULL}};
   luaL_newlib(L, functions);
   return 1;
 }

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "kvsm/key_filter.h"
 #include "kvsm/map/kvmap.h"
 #include "kvsm/ring.h"
 #include "types/command.h"
@@ -21,7 +22,8 @@ static const struct bytes no_bytes;
 struct history {
   struct ring changes;
   struct ring previous;
-  uint64_t previous_bytes; /* what the current command has added to `previous`, even if it did not fit */
+  struct key_filter filter; /* of `changes` */
+  uint64_t previous_bytes;  /* what the current command has added to `previous`, even if it did not fit */
   uint64_t last;
   uint64_t snapshot_start; /* where the history has started after the last snapshot */
   struct kvmap *deletions; /* owned; of this snapshot; NULL: there was none */
@@ -37,12 +39,14 @@ struct history *history_create(uint64_t bytes_max) {
 void history_destroy(struct history *history) {
   ring_deinit(&history->changes);
   ring_deinit(&history->previous);
+  key_filter_clear(&history->filter);
   if (history->deletions != NULL) kvmap_destroy(history->deletions);
   free(history);
 }
 
 void history_resize(struct history *history, uint64_t bytes_max) {
   ring_resize(&history->changes, bytes_max);
+  key_filter_trim(&history->filter, history->changes.first_number);
   ring_resize(&history->previous, bytes_max);
   ring_remove_until(&history->previous, history->changes.start);
 }
@@ -74,13 +78,20 @@ void history_add(struct history *history, const struct change *change, const str
   at = varint_store(at, previous != NULL ? 1 + history->previous_bytes : 0);
   if (change->kind == CHANGE_PUT)
     at = varint_store(store_versions(at, change->created, change->writes, change->lease), change->value.len);
-  ring_add(&history->changes, bytes_make(head, (size_t)(at - head)), change->key, change->value);
+  struct ring *ring = &history->changes;
+  const struct change_place place = {ring->next_number, ring->pending_bytes};
+  ring_add(ring, bytes_make(head, (size_t)(at - head)), change->key, change->value);
+  if (ring->is_too_large)
+    key_filter_clear(&history->filter);
+  else
+    key_filter_add(&history->filter, change->key, place, ring->pending_bytes - place.at);
   if (previous != NULL) add_previous(history, previous);
 }
 
 void history_commit(struct history *history, uint64_t index) {
   history->last = index;
   ring_commit(&history->changes, index);
+  key_filter_trim(&history->filter, history->changes.first_number);
   ring_remove_until(&history->previous, history->changes.start); /* no reader finds an entry without its change */
   if (history->previous_bytes > 0) ring_commit(&history->previous, index);
   history->previous_bytes = 0;
@@ -91,6 +102,7 @@ void history_restart(struct history *history, uint64_t last_change, uint64_t ind
   history->previous_bytes = 0;
   ring_restart(&history->changes, last_change);
   ring_restart(&history->previous, last_change);
+  key_filter_clear(&history->filter);
   history_set_deletions(history, deletions);
 }
 
@@ -102,6 +114,17 @@ void history_set_deletions(struct history *history, struct kvmap *deletions) {
 
 struct ring *history_ring(struct history *history, bool of_previous) {
   return of_previous ? &history->previous : &history->changes;
+}
+
+void history_fill_filter(struct history *history) {
+  struct history_record record;
+  struct change change;
+  for (uint64_t number = history->changes.first_number; history_read(history, number, &record); number++) {
+    struct bytes rest = record.changes;
+    for (size_t left = rest.len; change_next(&rest, &change); left = rest.len)
+      key_filter_add(&history->filter, change.key, (struct change_place){number, record.changes.len - left},
+                     left - rest.len);
+  }
 }
 
 /* ---- reading ---- */
@@ -217,5 +240,14 @@ bool history_next(const struct history *history, struct history_cursor *cursor, 
   cursor->at = rest.len > 0 ? record.changes.len - rest.len : 0;
   cursor->passed = rest.len > 0 ? record.index - 1 : record.index;
   if (rest.len == 0) cursor->number++;
+  return true;
+}
+
+bool history_skip(const struct history *history, const uint64_t *names, size_t count, struct history_cursor *cursor,
+                  size_t *work_bytes) {
+  struct change_place place = {cursor->number, cursor->at};
+  if (!key_filter_skip(&history->filter, names, count, &place, work_bytes)) return false;
+  *cursor = place.number < history->changes.next_number ? history_seek_change(history, place.number, place.at)
+                                                        : history_seek(history, history->last);
   return true;
 }

@@ -53,6 +53,8 @@ void history_restart(struct history *history, uint64_t last_change, uint64_t ind
 /* ---- for kvsm/history_copy.c ---- */
 
 struct ring *history_ring(struct history *history, bool of_previous); /* borrowed */
+/* Prepares history_skip for the records that were copied into the rings of an empty history. */
+void history_fill_filter(struct history *history);
 /* Notes that the history starts at a snapshot with these deletions. Takes `deletions`. */
 void history_set_deletions(struct history *history, struct kvmap *deletions);
 
@@ -93,5 +95,9 @@ struct history_cursor history_seek(const struct history *history, uint64_t after
 struct history_cursor history_seek_change(const struct history *history, uint64_t number, size_t at);
 /* Returns the next change, unless there is none up to the index `until`. */
 bool history_next(const struct history *history, struct history_cursor *cursor, uint64_t until, struct change *out);
+/* Moves a cursor over changes that have none of these names (kvsm/key_filter.h). Returns whether it has moved. Call this
+ * after history_next has returned a change. Adds its cost to *work_bytes. */
+bool history_skip(const struct history *history, const uint64_t *names, size_t count, struct history_cursor *cursor,
+                  size_t *work_bytes);
 
 #endif

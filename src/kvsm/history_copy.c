@@ -134,6 +134,7 @@ bool history_copy_read(struct kvsm *sm, history_source *source, void *context) {
     ring_restart(previous, last_change);
   }
   ring_remove_until(previous, changes->start);
+  history_fill_filter(history);
   if (deletions != NULL && changes->start == start && start < last_change)
     history_set_deletions(history, deletions);
   else if (deletions != NULL)

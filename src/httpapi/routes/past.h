@@ -29,6 +29,7 @@ struct past {
   const struct kvsm_view *view;
   struct overlay overlay;
   struct rewind rewind; /* only the keys of rewind.range may be read */
+  struct buffer names;  /* rewind.wanted_names */
 
   struct page page;     /* a listing sets `limit` and `keys_only`; the search for the end of the page does the rest */
   struct key_walk walk; /* the position of this search */
@@ -40,6 +41,8 @@ struct past {
 /* Keeps the view and the bounds. Returns owned. */
 struct past *past_create(struct httpapi *api, const struct kvsm_view *view, uint64_t at, struct key_range range);
 void past_destroy(struct past *past); /* takes; `past` can be NULL */
+/* Lists all keys that rewind.wants accepts, so that the changes of other keys can be skipped. Borrows `keys`. */
+void past_name_keys(struct past *past, const struct bytes *keys, size_t count);
 /* Like rewind_step. An index that the view has not reached counts as compacted. */
 enum rewind_progress past_step(struct past *past, size_t *work_bytes);
 /* Appends the body of the 410 for REWIND_COMPACTED. */

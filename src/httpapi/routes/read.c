@@ -178,6 +178,9 @@ static enum http_next rewind_piece(struct pieces *pieces, struct buffer *out) {
   pieces->work_bytes = 0;
   if (pieces->items.len > 0) { /* an mget rewinds only its own keys, and must be able to search them */
     sort_run(pieces);
+    const size_t count = pieces->keys.len / sizeof(struct bytes);
+    if (count < RUN_KEYS && pieces->past != NULL) /* these are all keys */
+      past_name_keys(pieces->past, (const void *)pieces->keys.data, count);
     return HTTP_NEXT_MORE;
   }
   switch (pieces->past != NULL ? past_step(pieces->past, &pieces->work_bytes) : REWIND_NO_MEMORY) {
