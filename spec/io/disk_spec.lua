@@ -2,6 +2,7 @@
 -- src/faults/disk.h, which treats all data as durable once the sync function has returned success.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
+local process = require "kvserver.process"
 local surroundings = require "spec.support.surroundings"
 local uv = require "luv"
 
@@ -20,6 +21,25 @@ describe("the real disk", function()
     assert.same({ 0, "" }, { result.code, result.stderr })
     assert.same({ "fsync " .. parent, "fdatasync " .. parent .. "/data/a", "fsync " .. parent .. "/data" },
       around:syncs())
+  end)
+
+  -- Not all kernels and file systems have large folios, so this counts the system calls.
+  it("writes zeros page by page, so that a small write over them dirties one page, and other data at once", function()
+    local dir <close> = directory.new()
+    local disk <close> = assert(require("native.disk").open(dir.path))
+    local file <close> = assert(disk:open("a", "create"))
+    local page_bytes <const> = tonumber(process.run { args = { "getconf", "PAGESIZE" } }.stdout)
+    local function calls() return tonumber(directory.read_file("/proc/thread-self/io"):match "syscw: (%d+)") end
+    if not pcall(calls) then pending "the kernel does not count system calls" end
+    local zeros <const> = ("\0"):rep(3 * page_bytes)
+    for _, case in ipairs { { zeros .. "x", 1 }, { ("x"):rep(#zeros + 1), 1 }, { zeros .. "\0", 4 } } do
+      assert.equal(case[2], coroutine.wrap(function() -- not preempted
+        local before <const> = calls()
+        assert(file:write(0, case[1]))
+        return calls() - before
+      end)())
+      assert.is_true(dir:read "a" == case[1])
+    end
   end)
 
   -- Runs `code` with the disk `d`, which has the file "a" of 5 MiB. Returns the names of the synced files. The steps
