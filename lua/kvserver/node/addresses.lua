@@ -39,16 +39,19 @@ local function look_up_blocking(host)
   return found
 end
 
+-- Removes the zone of an IPv6 address, and the prefix of a mapped IPv4 address.
+local function plain(ip)
+  return ip:match "^::ffff:(%d+%..*)$" or ip:match "^[^%%]*"
+end
+
 local function resolves_to_own(address, resolve)
   if options.is_loopback(address) or options.is_wildcard(address) then return true end
   local found <const> = resolve(host_of(address))
   if not found then return nil end
   local own <const> = {}
-  for _, interface in pairs(uv.interface_addresses()) do
-    for _, one in ipairs(interface) do own[one.ip] = true end
-  end
+  for _, ip in ipairs(program.own_addresses()) do own[plain(ip)] = true end
   for _, ip in ipairs(found) do
-    if own[ip] or ip:find "^127%." then return true end
+    if own[plain(ip)] or plain(ip):find "^127%." then return true end
   end
   return false
 end

@@ -1,12 +1,15 @@
-/* The function of kvserver.program that resolves host names (io/names.h).
+/* The functions of kvserver.program for host names and addresses (io/names.h).
  *
  *   look_up(host) -> {address, ...}   the IP addresses, or nil and a message. The calling task waits for as long as the
- *                                     name server is silent; cancel the task to end the wait */
+ *                                     name server is silent; cancel the task to end the wait
+ *   own_addresses() -> {address, ...} the IP addresses of this machine. Unlike uv.interface_addresses, this includes
+ *                                     interfaces without carrier, such as an idle bridge */
 #include "io/names.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/process/lua_program.h"
 #include "script/vm/task.h"
 
+#include <ifaddrs.h>
 #include <lauxlib.h>
 
 static const char *const query_type = "kvserver.program.query";
@@ -67,9 +70,27 @@ static int look_up(lua_State *L) {
   return script_await(L, query->pending);
 }
 
+static int own_addresses(lua_State *L) {
+  struct ifaddrs *list;
+  lua_newtable(L);
+  if (getifaddrs(&list) != 0) return 1;
+  for (const struct ifaddrs *one = list; one != NULL; one = one->ifa_next) {
+    struct sockaddr_storage address = {.ss_family = one->ifa_addr != NULL ? one->ifa_addr->sa_family : AF_UNSPEC};
+    char text[IO_ADDRESS_CHARS];
+    if (address.ss_family != AF_INET && address.ss_family != AF_INET6) continue;
+    memcpy(&address, one->ifa_addr, io_address_bytes(&address));
+    lua_pushstring(L, io_address_text(&address, text));
+    lua_rawseti(L, -2, luaL_len(L, -2) + 1);
+  }
+  freeifaddrs(list);
+  return 1;
+}
+
 void lua_program_add_names(lua_State *L) {
   static const luaL_Reg methods[] = {{"__gc", close_query}, {"__close", close_query}, {NULL, NULL}};
   lua_register_type(L, query_type, methods);
   lua_pushcfunction(L, look_up);
   lua_setfield(L, -2, "look_up");
+  lua_pushcfunction(L, own_addresses);
+  lua_setfield(L, -2, "own_addresses");
 }
