@@ -74,6 +74,13 @@ describe("kvctl get --prefix", function()
     end
   end)
 
+  it("prints the same JSON as ls, and escapes the neighbours of printable ASCII", function()
+    local w <close> = world { a = "first", b = "old", c = "\31", d = "\127", e = '"/\u{e9}', f = "\255" }
+    assert(w.client:put("b", " ~").ok)
+    assert.equal('a = first\nb =  ~\nc = \\x1f\nd = \\x7f\ne = "/\u{e9}\nf = \\xff\n', w:output("get", "--prefix", ""))
+    assert.equal(w:output("ls", "-o", "json"), w:output("get", "--prefix", "", "-o", "json"))
+  end)
+
   it("takes the prefix literally", function()
     local w <close> = world { ["a/1"] = "1", ["/a/2"] = "2", ["a?b %#"] = "3" }
     assert.equal("[]\n", w:output("get", "--prefix", "a//", "-o", "json"))

@@ -5,8 +5,10 @@
 --     for line in stream:items() do print(line, stream:value().key) end
 --
 -- Between these values, the file can have comments (# or //), and a comma before the closing bracket.
+local json = require "kvserver.json"
 local jsonreader = require "kvserver.jsonreader"
 local source = require "kvserver.admin.transfer.source"
+local types = require "kvserver.types"
 
 local M = {}
 
@@ -123,15 +125,21 @@ function Stream:fields()
   end
 end
 
---- Reads the next item of a response to GET /v1/kv?recurse, if it has the usual form and is completely in memory. Call
--- this function after an item.
--- @treturn ?string the key; nil if the caller must continue with `items`
--- @treturn ?string the value
--- @treturn ?string the flags
-function Stream:usual_entry()
-  local key <const>, value, flags, after = read_entry(self.text, self.at)
-  self.at = after or self.at
-  return key, value, flags
+--- Walks through a response to GET /v1/kv?recurse.
+-- @treturn function an iterator that returns a key and its value; then its flags, `created` and `modified`, as digits
+function Stream:entries()
+  local next_item <const> = self:items()
+  return function()
+    local after <const>, key, value, flags, created, modified = read_entry(self.text, self.at)
+    if after then
+      self.at = after
+      return key, value, flags, created, modified
+    end
+    if not next_item() then return nil end
+    local entry <const> = self:value()
+    value = entry.Value ~= json.null and types.base64_decode(entry.Value) or ""
+    return entry.Key, value, entry.Flags, entry.CreateIndex, entry.ModifyIndex
+  end
 end
 
 --- Skips a comma, if one follows.

@@ -67,15 +67,9 @@ end
 function M.entries(file, on_block)
   local input <const> = source.of(file:rewind(), "the response of the node")
   input.on_block = on_block
-  local stream <const> = json_stream.open(input)
-  local next_item <const> = stream:items()
+  local next_entry <const> = json_stream.open(input):entries()
   return function()
-    local key, value, flags = stream:usual_entry()
-    if not key then
-      if not next_item() then return nil end
-      local entry <const> = stream:value()
-      key, value, flags = entry.Key, entry.Value ~= json.null and types.base64_decode(entry.Value) or "", entry.Flags
-    end
+    local key <const>, value, flags = next_entry()
     return key, value, flags ~= "0" and flags or nil
   end
 end
