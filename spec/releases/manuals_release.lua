@@ -53,7 +53,7 @@ local MANUALS <const> = {
     },
   },
 }
-for _, commit in ipairs { "bbd9bfc3", "34f608cb", "068a9846" } do MANUALS[commit] = MANUALS.bf8b7234 end
+for _, commit in ipairs { "bbd9bfc3", "34f608cb", "068a9846", "d9835891" } do MANUALS[commit] = MANUALS.bf8b7234 end
 
 -- ---- comparing an output ----
 

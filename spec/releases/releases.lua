@@ -23,6 +23,7 @@ M.list = {
   { commit = "bbd9bfc3", format = 2, has_kvctl = true },
   { commit = "34f608cb", format = 2, has_kvctl = true },
   { commit = "068a9846", format = 2, has_kvctl = true },
+  { commit = "d9835891", format = 2, has_kvctl = true },
 }
 for _, release in ipairs(M.list) do
   release.root = ("%s/build/releases/%s"):format(uv.cwd(), release.commit)
