@@ -13,6 +13,7 @@ local match = require "luassert.match"
 local process = require "kvserver.process"
 local program = require "kvserver.program"
 local server = require "kvserver.server"
+local surroundings = require "spec.support.surroundings"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -44,6 +45,12 @@ describe("a first start that fails before the node listens", function()
     assert.same({ "lost+found" }, files.names(dir.path))
   end)
 
+  it("leaves no directory if its name has no address", function()
+    local dir <close> = directory.new()
+    local node, why, kind = server.start_first { data = dir.path .. "/data", listen = "no-such-host..invalid:1" }
+    assert.same({ nil, "failed", {} }, { node, kind, files.names(dir.path) }, why)
+  end)
+
   it("exits with 4 if the directory is also unsuitable", function()
     local dir <close> = directory.new()
     assert(uv.fs_mkdir(dir.path .. "/photos", tonumber("700", 8)))
@@ -67,6 +74,18 @@ describe("a first start that fails before the node listens", function()
 end)
 
 describe("a first start", function()
+  for _, host in ipairs { "127.0.0.1", "kv1" } do
+    it("opens its port only once, at " .. host, function()
+      local dir <close> = directory.new()
+      local around <close> = surroundings.new { names = { kv1 = "::1 127.0.0.1" } }
+      local node <close> = process.spawn { env = around.env, args = {
+        process.self(), "--data", dir.path, "--insecure", "--listen", host .. ":0", "--segment-bytes", "1MiB",
+      } }
+      assert(node:wait_line("ready on", TIMEOUT_MS))
+      assert.equal(1, around:ports_opened())
+    end)
+  end
+
   it("logs each warning once, and only for its own options", function()
     local dir <close> = directory.new()
     local node <close> = child.node({ "--data", dir.path, "--max-connections", "500" },
@@ -92,12 +111,30 @@ end)
 
 describe("an address", function()
   it("is local if it is a loopback address, in any form", function()
-    for _, address in ipairs { "127.0.0.9:1", "localhost:1", "[::1]:1", "0.0.0.0:1" } do
+    for _, address in ipairs { "127.0.0.9:1", "localhost:1", "[::1]:1", "0.0.0.0:1", "[::ffff:127.0.0.9]:1" } do
       assert.is_true(addresses_of_node.is_local(address), address)
     end
     for _, address in ipairs { "192.0.2.1:1", "[2001:db8::1]:1" } do
       assert.is_false(addresses_of_node.is_local(address), address)
     end
+  end)
+
+  it("is local on an interface without carrier, but not merely because it can be bound", function()
+    local dir <close> = directory.new()
+    dir:write("check.lua", [[
+      local addresses = require "kvserver.node.addresses"
+      for _, host in ipairs(arg) do io.write(addresses.is_local(host .. ":1") and "y" or "n") end
+    ]])
+    local result <const> = process.run { cwd = dir.path, timeout_ms = TIMEOUT_MS, args = { "sh", "-c", [[
+      exec unshare -rn sh -ec '
+        ip link add v0 type veth peer name v1; ip link set v0 up
+        for ip in 10.77.0.1/24 10.77.0.2/24 "fd77::1/64 nodad" "fe80::1/64 nodad"; do ip address add $ip dev v0; done
+        for family in ipv4 ipv6; do echo 1 >/proc/sys/net/$family/ip_nonlocal_bind; done
+        echo ready; exec "$0" --script check.lua "$@"' "$0" "$@"]], process.self(),
+      "10.77.0.1", "10.77.0.2", "[::ffff:10.77.0.1]", "[fd77:0::1]", "[fe80::1%v0]", "10.77.0.3", "[fd77::2]",
+    } }
+    if not result.stdout:find "^ready" then pending("needs a network namespace with IPv6: " .. result.stderr) end
+    assert.equal("ready\nyyyyynn", result.stdout, result.stderr)
   end)
 
   it("is local if its name resolves to a loopback address, as the host name does on Debian", function()

@@ -10,6 +10,7 @@
  *   SURROUNDINGS_SLOW=FILE    while this file exists, each fsync or fdatasync takes as many more milliseconds as the
  *                             file has bytes
  *   SURROUNDINGS_SYNCS=FILE   each fsync or fdatasync appends a line to this file: the function name and the path
+ *   SURROUNDINGS_PORTS=FILE   each listen on an IPv4 socket appends one byte to this file
  *   SURROUNDINGS_NICE=FILE    setpriority creates this file
  *   SURROUNDINGS_NO_IPV6=1    the kernel has no IPv6
  *   SURROUNDINGS_STILL=1      the monotonic clock stands still, so nothing seems to take time
@@ -245,6 +246,21 @@ ssize_t pwrite(int fd, const void *data, size_t len, off_t offset) {
     return -1;
   }
   return real(fd, data, len, offset);
+}
+
+/* ---- ports ---- */
+
+int listen(int fd, int backlog) {
+  int (*real)(int, int), family = AF_UNSPEC;
+  *(void **)&real = next_of("listen");
+  getsockopt(fd, SOL_SOCKET, SO_DOMAIN, &family, &(socklen_t){sizeof family});
+  const char *path = getenv("SURROUNDINGS_PORTS");
+  FILE *file = path != NULL && family == AF_INET ? fopen(path, "ae") : NULL;
+  if (file != NULL) {
+    fputc('.', file);
+    fclose(file);
+  }
+  return real(fd, backlog);
 }
 
 /* ---- names ---- */

@@ -45,6 +45,12 @@ function Surroundings:syncs()
   return calls
 end
 
+--- Returns how often the child processes have opened an IPv4 port.
+-- @treturn integer
+function Surroundings:ports_opened()
+  return #self.dir:read "ports"
+end
+
 --- Returns whether a thread has asked for another priority. Under `nice`, the priority itself might not show this.
 -- @treturn boolean
 function Surroundings:has_set_priority()
@@ -71,7 +77,7 @@ function M.new(options)
     SURROUNDINGS_HANG = dir.path .. "/hang", SURROUNDINGS_SYNCS = dir.path .. "/syncs",
     SURROUNDINGS_SLOW = dir.path .. "/slow", SURROUNDINGS_STILL = options.still_clock and "1" or nil,
     SURROUNDINGS_FULL = options.copy_on_write and dir.path .. "/full" or nil, SURROUNDINGS_NICE = dir.path .. "/nice",
-    SURROUNDINGS_NO_IPV6 = options.no_ipv6 and "1" or nil,
+    SURROUNDINGS_NO_IPV6 = options.no_ipv6 and "1" or nil, SURROUNDINGS_PORTS = dir.path .. "/ports",
   }
   return self
 end

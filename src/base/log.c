@@ -36,8 +36,7 @@ static atomic_uint_fast64_t dropped_total;
 static atomic_uint_fast64_t suppressed_total;
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static char selected_module[32]; /* "": all */
-static uint64_t dropped;         /* number of dropped lines that were not yet reported in a `dropped_lines` field */
+static uint64_t dropped; /* number of dropped lines that were not yet reported in a `dropped_lines` field */
 
 /* ---- writing without blocking ----
  *
@@ -358,12 +357,6 @@ void log_configure(enum log_level level, enum log_format format) {
   atomic_store(&line_format, format);
 }
 
-void log_select_module(const char *module) {
-  pthread_mutex_lock(&lock);
-  snprintf(selected_module, sizeof selected_module, "%s", module);
-  pthread_mutex_unlock(&lock);
-}
-
 uint64_t log_dropped_total(void) {
   return atomic_load(&dropped_total);
 }
@@ -394,8 +387,7 @@ static void log_event(enum log_level level, bool is_limited, const char *module,
   if (level < atomic_load_explicit(&level_min, memory_order_relaxed)) return;
   int errno_before = errno; /* the caller may need errno after logging a failure */
   pthread_mutex_lock(&lock);
-  bool is_selected = selected_module[0] == '\0' || strcmp(selected_module, module) == 0;
-  bool passes = is_selected && pass(level, is_limited, module, event);
+  bool passes = pass(level, is_limited, module, event);
   pthread_mutex_unlock(&lock);
   if (passes) {
     struct line line;

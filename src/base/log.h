@@ -45,8 +45,6 @@ static inline struct log_field log_field_of_bytes(const char *key, struct bytes 
 }
 
 void log_configure(enum log_level level, enum log_format format);
-/* From now on, writes only the lines of this module; "" selects all modules again. Copies `module`. */
-void log_select_module(const char *module);
 void log_write(enum log_level level, const char *module, const char *event, const struct log_field *fields,
                size_t fields_count);
 

@@ -86,7 +86,8 @@ struct io_backend {
   uint64_t (*allow_descriptors)(uint64_t count);
   /* The socket becomes writable when the attempt has ended; then `error` has the result. */
   struct io_socket *(*connect)(struct io_loop *loop, const struct sockaddr_storage *address);
-  bool (*is_taken)(struct io_loop *loop, const struct sockaddr_storage *address);
+  /* Returns the errno with which `listen` would fail, or 0. Does not open the port. */
+  int (*bind_error)(struct io_loop *loop, const struct sockaddr_storage *address);
   struct io_socket *(*listen)(struct io_loop *loop, const struct sockaddr_storage *address, uint16_t *port);
   struct io_socket *(*accept)(struct io_socket *listener, struct sockaddr_storage *peer);
   void (*watch)(struct io_socket *socket, int events);

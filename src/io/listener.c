@@ -64,40 +64,41 @@ static void on_connections(void *context, bool has_error, int events) {
     continue;
 }
 
-/* Listens on the first usable address. Returns NULL and sets errno if no address is usable. Names such as localhost
- * often have an IPv4 and an IPv6 address. IPv4 comes first, because some clients try only IPv4. If the port is taken on
- * one address, it is taken on all, because clients of the name would reach two servers. */
-static struct io_socket *listen_at_any(struct io_loop *loop, struct io_addresses *addresses, uint16_t *port) {
-  static const int families[] = {AF_INET, AF_INET6};
-  for (size_t i = 0; i < addresses->count; i++) {
-    io_address_set_port(&addresses->list[i], *port);
-    if (*port == 0 || !loop->backend->is_taken(loop, &addresses->list[i])) continue;
-    errno = EADDRINUSE;
-    return NULL;
-  }
-  /* [::] means all addresses of both families, so it also works if the kernel has no IPv6. */
-  struct sockaddr_in6 first;
-  memcpy(&first, &addresses->list[0], sizeof first);
-  if (first.sin6_family == AF_INET6 && IN6_IS_ADDR_UNSPECIFIED(&first.sin6_addr)) {
-    struct sockaddr_storage any = {.ss_family = AF_INET};
-    io_address_set_port(&any, *port);
-    struct io_socket *socket = loop->backend->listen(loop, &addresses->list[0], port);
-    return socket == NULL && errno == EAFNOSUPPORT ? loop->backend->listen(loop, &any, port) : socket;
-  }
-  errno = EADDRNOTAVAIL;
-  for (size_t family = 0; family < 2; family++) {
-    for (size_t i = 0; i < addresses->count; i++) {
-      if (addresses->list[i].ss_family != families[family]) continue;
-      struct io_socket *socket = loop->backend->listen(loop, &addresses->list[i], port);
-      if (socket != NULL || errno == EADDRINUSE) return socket;
-    }
-  }
-  return NULL;
-}
-
 static enum status listen_failed(const char *host, uint16_t port, const char *why, struct error *err) {
   bool ipv6 = strchr(host, ':') != NULL;
   return error_set(err, STATUS_IO, "listen %s%s%s:%u: %s", ipv6 ? "[" : "", host, ipv6 ? "]" : "", (unsigned)port, why);
+}
+
+/* Finds the first usable address of a host. Names such as localhost often have an IPv4 and an IPv6 address. IPv4 comes
+ * first, because some clients try only IPv4. If the port is taken on one address, it is taken on all, because clients of
+ * the name would reach two servers. */
+static enum status choose_address(struct io_loop *loop, const char *host, uint16_t port, struct sockaddr_storage *out,
+                                  struct error *err) {
+  struct io_addresses addresses;
+  if (!io_name_known(loop, host, &addresses)) return listen_failed(host, port, "the name has no known address", err);
+  /* [::] means all addresses of both families, so it also works if the kernel has no IPv6. */
+  struct sockaddr_in6 first;
+  memcpy(&first, &addresses.list[0], sizeof first);
+  if (first.sin6_family == AF_INET6 && IN6_IS_ADDR_UNSPECIFIED(&first.sin6_addr) &&
+      loop->backend->bind_error(loop, &addresses.list[0]) == EAFNOSUPPORT)
+    addresses.list[0] = (struct sockaddr_storage){.ss_family = AF_INET};
+  const struct sockaddr_storage *chosen = NULL;
+  int error = EADDRNOTAVAIL;
+  for (size_t i = 0; i < addresses.count && error != EADDRINUSE; i++) {
+    struct sockaddr_storage *address = &addresses.list[i];
+    io_address_set_port(address, port);
+    error = loop->backend->bind_error(loop, address);
+    if (error != 0) continue;
+    if (chosen == NULL || (chosen->ss_family != AF_INET && address->ss_family == AF_INET)) chosen = address;
+  }
+  if (chosen == NULL || error == EADDRINUSE) return listen_failed(host, port, io_error_text(error), err);
+  *out = *chosen;
+  return STATUS_OK;
+}
+
+enum status io_check_listen(struct io_loop *loop, const char *host, uint16_t port, struct error *err) {
+  struct sockaddr_storage address;
+  return choose_address(loop, host, port, &address, err);
 }
 
 static uint64_t smaller(uint64_t a, uint64_t b) {
@@ -116,9 +117,10 @@ uint64_t io_allow_connections(struct io_loop *loop, uint64_t count, uint64_t out
 enum status io_listen(struct io_loop *loop, const char *host, uint16_t port,
                       void (*accept)(void *context, struct io_tcp *tcp), void *context, struct io_listener **out,
                       struct error *err) {
-  struct io_addresses addresses;
-  if (!io_name_known(loop, host, &addresses)) return listen_failed(host, port, "the name has no known address", err);
-  struct io_socket *socket = listen_at_any(loop, &addresses, &port);
+  struct sockaddr_storage address;
+  enum status status = choose_address(loop, host, port, &address, err);
+  if (status != STATUS_OK) return status;
+  struct io_socket *socket = loop->backend->listen(loop, &address, &port);
   if (socket == NULL) return listen_failed(host, port, io_error_text(errno), err);
   struct io_listener *listener = xmalloc(sizeof *listener);
   *listener = (struct io_listener){.loop = loop, .accept = accept, .context = context, .socket = socket, .port = port};

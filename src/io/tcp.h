@@ -56,6 +56,8 @@ enum {
 enum status io_listen(struct io_loop *loop, const char *host, uint16_t port,
                       void (*accept)(void *context, struct io_tcp *tcp), void *context, struct io_listener **out,
                       struct error *err);
+/* Fails as io_listen would, but does not open the port. */
+enum status io_check_listen(struct io_loop *loop, const char *host, uint16_t port, struct error *err);
 /* Raises the limit of the process, as far as possible, so that it can accept `count` connections beside its files
  * and its lingering and `outgoing` connections. Returns how many of them fit. */
 uint64_t io_allow_connections(struct io_loop *loop, uint64_t count, uint64_t outgoing);

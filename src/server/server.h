@@ -35,6 +35,8 @@ enum status server_open(struct server *server, struct error *err);
 void server_stop_opening(struct server *server);
 uint64_t server_opening_bytes(const struct server *server);
 
+/* Reads the TLS files, and fails as server_serve would, but does not open the port. Optional, before server_open. */
+enum status server_prepare(struct server *server, struct error *err);
 /* Starts serving. STATUS_INVALID: the peers or the TLS files are not valid. STATUS_IO: the address cannot be bound.
  * After an error, call server_destroy. */
 enum status server_serve(struct server *server, struct error *err);

@@ -89,12 +89,4 @@ return {
     luck = "the request must arrive in the short time in which the node listens",
     edits = { { "src/httpapi/access/trust.c", "if (api->trust->is_starting) return", "if (false) return" } },
   },
-  {
-    name = "port-taken-on-other-address", seen = "this project",
-    bug = "two nodes listen on one name and port, each on another address of the name",
-    spec = "spec/integration/one_cluster_spec.lua",
-    expect = { "does not listen on a name if its port is taken on one address of the name" },
-    edits = { { "src/io/listener.c", "*port == 0 || !loop->backend->is_taken(",
-      "true || !loop->backend->is_taken(" } },
-  },
 }

@@ -202,8 +202,8 @@ static struct io_socket *connect_to(struct io_loop *loop, const struct sockaddr_
   return &socket->base;
 }
 
-static bool is_taken(struct io_loop *loop, const struct sockaddr_storage *address) {
-  return find_listener(loop, address) != NULL;
+static int bind_error(struct io_loop *loop, const struct sockaddr_storage *address) {
+  return find_listener(loop, address) != NULL ? EADDRINUSE : 0;
 }
 
 static struct io_socket *listen_at(struct io_loop *loop, const struct sockaddr_storage *address, uint16_t *port) {
@@ -379,7 +379,7 @@ void io_network_init(struct io_network *network, const uint64_t *now) {
 
 void io_virtual_add_sockets(struct io_backend *backend) {
   backend->connect = connect_to;
-  backend->is_taken = is_taken;
+  backend->bind_error = bind_error;
   backend->listen = listen_at;
   backend->accept = accept_from;
   backend->watch = watch;

@@ -70,7 +70,7 @@ static int push_serving(lua_State *L, struct server **server) {
   return push_failure(L, err.text);
 }
 
-/* ---- opening a node: first a thread reads the data directory, then the host name to listen on is looked up ---- */
+/* ---- opening a node: a thread reads the data directory, and the host name to listen on is looked up ---- */
 
 /* A node that is being opened. This struct is owned by the guard, a userdata on the stack of the waiting task. So an
  * error in the task, or its cancellation, aborts the opening. When the opening is complete, ownership passes to the
@@ -84,6 +84,7 @@ struct opening {
   struct opening **guard;   /* address of the guard's pointer to this struct */
   struct script_pending *pending;
   struct server *server; /* the server that is being opened; owned; NULL after it was handed to Lua */
+  bool is_first;         /* see start_first: the lookup comes before the thread, instead of after it */
   uint64_t start_ns;
   enum status status;
   struct error err;
@@ -110,7 +111,7 @@ static int push_opened(lua_State *L, void *data) {
   return 3;
 }
 
-static int push_no_address(lua_State *L, void *data) {
+static int push_cannot_serve(lua_State *L, void *data) {
   struct opening *opening = data;
   return push_failure(L, opening->err.text);
 }
@@ -120,22 +121,27 @@ static void finish_opening(struct opening *opening, script_push_results *push) {
   script_pending_complete(opening->pending, push, opening, opening_free);
 }
 
+static void start_thread(struct opening *opening);
+
 static void on_found(void *context, const struct io_addresses *addresses, const char *why) {
   struct opening *opening = context;
   const struct config *config = server_config(opening->server);
   opening->lookup = NULL;
   if (addresses == NULL)
     error_set(&opening->err, STATUS_IO, "listen %s:%u: %s", config->listen_host, (unsigned)config->listen_port, why);
-  finish_opening(opening, addresses != NULL ? push_opened : push_no_address);
+  if (addresses == NULL || server_prepare(opening->server, &opening->err) != STATUS_OK)
+    finish_opening(opening, push_cannot_serve);
+  else if (opening->is_first)
+    start_thread(opening);
+  else
+    finish_opening(opening, push_opened);
 }
 
-/* Looks up the host name in `listen`. If `listen` has a numeric address, or the data directory cannot be used,
- * completes the opening without this step. */
 static void look_up_host(struct opening *opening) {
   const char *host = server_config(opening->server)->listen_host;
   struct io_addresses literal;
-  if (opening->status != STATUS_OK || io_address_read(host, &literal))
-    finish_opening(opening, push_opened);
+  if (io_address_read(host, &literal))
+    on_found(opening, &literal, NULL);
   else
     opening->lookup = io_lookup_start(opening->loop, host, on_found, opening);
 }
@@ -163,7 +169,10 @@ static void on_opened(struct io_job *job) {
   struct opening *opening = (struct opening *)(void *)job;
   end_thread(opening);
   if (opening->status == STATUS_OK) log_opened(opening);
-  look_up_host(opening);
+  if (opening->status != STATUS_OK || opening->is_first)
+    finish_opening(opening, push_opened);
+  else
+    look_up_host(opening);
 }
 
 static void log_progress(void *context) {
@@ -202,7 +211,7 @@ static void open_in_memory(struct server *server) {
   CHECK(server_open(server, &err) == STATUS_OK); /* this cannot fail without a data directory */
 }
 
-static int open_and_wait(lua_State *L, const struct config *config) {
+static int open_and_wait(lua_State *L, const struct config *config, bool is_first) {
   script_check_wait(L);
   struct io_loop *loop = script_loop(L);
   struct opening **guard = lua_newuserdatauv(L, sizeof(struct opening *), 0);
@@ -216,25 +225,29 @@ static int open_and_wait(lua_State *L, const struct config *config) {
   opening->pending = pending;
   opening->server = server_create(loop, config, NULL);
   *guard = opening;
-  if (data_of(opening)[0] != '\0') {
-    start_thread(opening);
-  } else {
+  if (data_of(opening)[0] == '\0') {
     open_in_memory(opening->server);
     look_up_host(opening);
+  } else if (is_first) {
+    opening->is_first = true;
+    look_up_host(opening);
+  } else {
+    start_thread(opening);
   }
   return script_await(L, pending);
 }
 
 /* start(config) -> server; or nil, a message, and "refused" (the data directory cannot be used) or "failed" (any other
  * reason). Blocks the calling task while the data directory is read or the host name is looked up. */
-static int start(lua_State *L) { /* upvalue 1 is the version of the program */
+static int start(lua_State *L) { /* the upvalues are the version of the program, and true for start_first */
   lua_settop(L, 1);
   lua_check_signature(L, 1, "server.start");
   struct config config = {.id = ""};
   lua_node_config_read(L, 1, &config);
   snprintf(config.version, sizeof config.version, "%s", lua_tostring(L, lua_upvalueindex(1)));
   struct io_addresses literal;
-  if (config.data[0] != '\0' || !io_address_read(config.listen_host, &literal)) return open_and_wait(L, &config);
+  if (config.data[0] != '\0' || !io_address_read(config.listen_host, &literal))
+    return open_and_wait(L, &config, lua_toboolean(L, lua_upvalueindex(2)));
   struct server *server = server_create(script_loop(L), &config, NULL);
   open_in_memory(server);
   return push_serving(L, &server);
@@ -541,6 +554,11 @@ int luaopen_kvserver_server(lua_State *L) {
   lua_getglobal(L, "require");
   lua_pushliteral(L, "kvserver.version");
   lua_call(L, 1, 1);
+  /* start_first is like start, but leaves the data directory untouched if the node could not serve. */
+  lua_pushvalue(L, -1);
+  lua_pushboolean(L, true);
+  lua_pushcclosure(L, start, 2);
+  lua_setfield(L, -3, "start_first");
   lua_pushcclosure(L, start, 1);
   lua_setfield(L, -2, "start");
   return 1;

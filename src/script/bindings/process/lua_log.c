@@ -5,7 +5,6 @@
  *                                                  or non-negative integers
  *   audit(event, {key = value...})                 records an administrative action in the audit log
  *   disable_audit()                                turns the audit log off (log_disable_audit)
- *   select_module(module)                          writes only the lines of this module, or of all with ""
  *   say(text)                                      writes a message to the user (log_say)
  *   print(line) -> false when stdout is full       writes `line`, which must end with a newline, to stdout
  *   recent([count [, pattern]]) -> {line, ...}     the newest lines in memory that match the Lua pattern, oldest first,
@@ -29,11 +28,6 @@ static int configure(lua_State *L) {
   enum log_level level = levels[luaL_checkoption(L, 1, NULL, names)];
   enum log_format format = (enum log_format)luaL_checkoption(L, 2, NULL, format_names);
   log_configure(level, format);
-  return 0;
-}
-
-static int select_module(lua_State *L) {
-  log_select_module(luaL_checkstring(L, 1));
   return 0;
 }
 
@@ -151,15 +145,9 @@ static int recent(lua_State *L) {
 }
 
 int luaopen_kvserver_log(lua_State *L) {
-  static const luaL_Reg functions[] = {{"configure", configure},
-                                       {"write", write_line},
-                                       {"recent", recent},
-                                       {"say", say},
-                                       {"audit", audit},
-                                       {"disable_audit", disable_audit},
-                                       {"select_module", select_module},
-                                       {"print", print_line},
-                                       {NULL, NULL}};
+  static const luaL_Reg functions[] = {
+      {"configure", configure},         {"write", write_line}, {"recent", recent}, {"say", say}, {"audit", audit},
+      {"disable_audit", disable_audit}, {"print", print_line}, {NULL, NULL}};
   luaL_newlib(L, functions);
   return 1;
 }
