@@ -52,8 +52,17 @@ local MANUALS <const> = {
       ["manual/transcripts"] = "past.md",
     },
   },
+  d9835891 = {
+    http = "src/manual/http-api.md", kvctl = "src/manual/kvctl.md",
+    aside = "Keys that expire", -- the later sections show the indices of a node that has skipped this one
+    specs = {
+      ["manual/console"] = ".", ["manual/configuration"] = ".", ["manual/cluster"] = ".", ["ctl/watch"] = "recipes.md",
+      ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
+      ["manual/transcripts"] = "past.md",
+    },
+  },
 }
-for _, commit in ipairs { "bbd9bfc3", "34f608cb", "068a9846", "d9835891" } do MANUALS[commit] = MANUALS.bf8b7234 end
+for _, commit in ipairs { "bbd9bfc3", "34f608cb", "068a9846" } do MANUALS[commit] = MANUALS.bf8b7234 end
 
 -- ---- comparing an output ----
 
@@ -95,14 +104,17 @@ local function shift_indices(output, shift)
 end
 
 -- Runs the commands of a page at a new node. An output may have more fields and headers than the page shows.
-local function follow(release, path, program)
+-- `text` can replace the content of the page.
+local function follow(release, path, program, text)
   local node <close> = child.node { "--memory" }
   local dir <close> = directory.new()
   local address <const>, failures <const>, start = "127.0.0.1:" .. node.port, {}, nil
   dir:write("kvctl", ('#!/bin/sh\nexec "%s" --timeout 1m --endpoints %s "$@"\n'):format(program, address))
   assert(uv.fs_chmod(dir.path .. "/kvctl", tonumber("700", 8)))
   dir:write(".curlrc", "silent\n")
-  local steps <const> = examples.open(release.root .. "/" .. path):commands()
+  local page <const> = examples.open(release.root .. "/" .. path)
+  page.text = text or page.text
+  local steps <const> = page:commands()
   assert(#steps > 20)
   for _, step in ipairs(steps) do
     local command <const> = step.command:gsub("127%.0%.0%.1:7000", address):gsub("n1%-" .. RANDOM_ID, start or "%0")
@@ -131,7 +143,14 @@ for _, release in ipairs(releases.list) do
   describe("the manual of " .. release.commit, function()
     local manual <const> = MANUALS[release.commit]
 
-    it("shows the responses of this version", function() follow(release, manual.http, kvctl.PATH) end)
+    it("shows the responses of this version", function()
+      if not manual.aside then return follow(release, manual.http, kvctl.PATH) end
+      local page <const> = examples.open(release.root .. "/" .. manual.http)
+      local text <const>, aside <const> = page.text, page:section(manual.aside)
+      local first <const>, last <const> = text:find(aside, 1, true)
+      follow(release, manual.http, kvctl.PATH, text:sub(1, last))
+      follow(release, manual.http, kvctl.PATH, text:sub(1, first - 1) .. aside:gsub("[^\n]", "") .. text:sub(last + 1))
+    end)
     if manual.kvctl then
       it("shows the output of its own kvctl", function() follow(release, manual.kvctl, release.kvctl) end)
       it("shows the output of this kvctl", function() follow(release, manual.kvctl, kvctl.PATH) end)
