@@ -19,14 +19,14 @@ describe("a read at an old index", function()
   local function times_after(batches, restarts)
     local c <close> = etcd.cluster { copy_ns = 100 }
     local times <const>, at = {}, nil
-    for key in ("quiet early late gone anew hot dir/a dir/b/c pre-a"):gmatch "%S+" do at = c:put("k/" .. key, "old") end
+    for key in ("quiet early late gone anew hot dir/a dir/b/c"):gmatch "%S+" do at = c:put("k/" .. key, "old") end
     c:put "k/early"
     for i = 1, batches do
       c:fill(i % 2 == 0 and "k/a" or "k/z", 500)
       c:put "k/hot"
       if i == batches // 2 then delete(c, "k/anew") end
     end
-    for key in ("late anew new dir/b/c pre-a"):gmatch "%S+" do c:put("k/" .. key) end
+    for key in ("late anew new dir/b/c"):gmatch "%S+" do c:put("k/" .. key) end
     delete(c, "k/gone")
     if restarts then restart(c) end
     local function measure(name, expected, read)
@@ -49,22 +49,36 @@ describe("a read at an old index", function()
       local reply <const> = c:call("kv/txn", { success = { { request_range = { key = "k/late", revision = at } } } })
       return etcd.shown(reply.responses[1].response_range.kvs)
     end)
-    for _, name in ipairs { "first", "repeated" } do
-      measure(name, "k/pre-a=old", function() return c:list(etcd.prefix("k/pre-", { revision = at })) end)
-    end
     return times
   end
 
   for title, restarts in pairs { [""] = false, [", also after a restart #long"] = true } do
     it("takes at most twice as long after ten times the changes of other keys" .. title, function()
       local few <const>, many <const> = times_after(4, restarts), times_after(40, restarts)
-      assert.is_true(many.repeated < many.first / 2) -- a range within a folder needs the catalog
-      few.first, few.repeated = nil, nil
       for name, time in pairs(few) do
         assert.is_true(many[name] <= 2 * time, ("%s: %s, then %s"):format(name, time, many[name]))
       end
     end)
   end
+
+  it("builds the catalog for a range within a folder only if such reads are repeated", function()
+    local c <close> = etcd.cluster { copy_ns = 100, step_bytes = 16384 }
+    local at <const> = c:put("k/pre-a", "old")
+    for i = 1, 40 do c:fill(i % 2 == 0 and "k/a" or "k/z", 500) end
+    c:put "k/pre-a"
+    for _ = 1, 2 do
+      local times <const>, is_fast <const> = {}, {}
+      c:run(12000) -- the catalog expires
+      for i = 1, 4 do
+        local begun <const> = c.world:now()
+        assert.equal("k/pre-a=old", c:list(etcd.prefix("k/pre-", { revision = at })))
+        times[i] = c.world:now() - begun
+        is_fast[i] = times[i] < times[1] / 2
+        c:run(1500)
+      end
+      assert.same({ false, false, false, true }, is_fast, table.concat(times, " "))
+    end
+  end)
 
   for title, rounds in pairs { [""] = 60, [" #long"] = 1000 } do
     it("agrees with the read that was made then, while the history overflows" .. title, seeded.run(function(random)

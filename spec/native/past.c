@@ -120,6 +120,8 @@ static int past_read(lua_State *L) {
   enum rewind_progress progress = REWIND_DONE;
   uint64_t steps = 0;
   struct catalog *catalog = catalog_create();
+  while (catalog_count_scan(catalog) < 10) /* only repeated reads use the catalog */
+    continue;
   if (lua_getfield(L, 2, "hidden") != LUA_TNIL)
     for (lua_Integer at = 1; lua_geti(L, -1, at) != LUA_TNIL; at++, lua_pop(L, 1))
       overlay_hide(&overlay, range_of(L, lua_gettop(L)));

@@ -29,6 +29,7 @@ struct catalog {
   uint64_t tail_last;
   bool is_used; /* since the last call of catalog_expire */
   uint64_t used_ms;
+  uint64_t scans; /* see catalog_count_scan */
 };
 
 static struct page *page_at(const struct catalog *catalog, size_t position) {
@@ -53,10 +54,17 @@ void catalog_destroy(struct catalog *catalog) {
   free(catalog);
 }
 
+uint64_t catalog_count_scan(struct catalog *catalog) {
+  catalog->is_used = true;
+  return ++catalog->scans;
+}
+
 void catalog_expire(struct catalog *catalog, uint64_t now_ms) {
   if (catalog->is_used) catalog->used_ms = now_ms;
   catalog->is_used = false;
-  if (now_ms >= catalog->used_ms + IDLE_MS) drop_pages_before(catalog, UINT64_MAX);
+  if (now_ms < catalog->used_ms + IDLE_MS) return;
+  drop_pages_before(catalog, UINT64_MAX);
+  catalog->scans = 0;
 }
 
 /* ---- places ---- */

@@ -21,6 +21,8 @@ void catalog_destroy(struct catalog *catalog);
  * takes a bounded time. Adds its cost to *work_bytes. */
 void catalog_skip(struct catalog *catalog, const struct history *history, struct key_range range,
                   struct history_cursor *cursor, size_t *work_bytes);
+/* Counts a reader that could use the catalog. Returns the number of such readers since it last expired. */
+uint64_t catalog_count_scan(struct catalog *catalog);
 /* Frees the pages when no reader has used them for some seconds. Call this regularly. */
 void catalog_expire(struct catalog *catalog, uint64_t now_ms);
 
