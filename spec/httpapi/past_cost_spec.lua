@@ -80,6 +80,15 @@ describe("a read at an old index", function()
     end
   end)
 
+  it("finds the change of the last key of an mget that is sorted in several runs", function()
+    local c <close> = etcd.cluster {}
+    local at <const> = c:put("last", "old")
+    for _ = 1, 6 do c:fill("other/", 500) end
+    c:put("last", "new")
+    local body <const> = ('{"keys":[%s"last"]}'):format(('"a",'):rep(2048))
+    assert.same({ last = "old" }, c:ask("POST /kv/mget?at=" .. at, body).json.values)
+  end)
+
   for title, rounds in pairs { [""] = 60, [" #long"] = 1000 } do
     it("agrees with the read that was made then, while the history overflows" .. title, seeded.run(function(random)
       local c <close> = etcd.cluster { step_bytes = 1024, options = { watch_history_bytes = 65536 } }
