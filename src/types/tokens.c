@@ -3,6 +3,8 @@
  *   u16 grants, then grants x (u8 rights   u16 n, prefix) */
 #include "types/tokens.h"
 
+#include <stdlib.h>
+
 #include "base/check.h"
 #include "types/members.h"
 
@@ -94,16 +96,51 @@ bool tokens_find(struct bytes list, struct bytes id, struct token *out) {
   return false;
 }
 
+static bool is_unexpired(const struct token_secret *secret, uint64_t now_ms) {
+  return secret->expires_ms == 0 || secret->expires_ms > now_ms;
+}
+
 bool tokens_find_secret(struct bytes list, const uint8_t hash[SECRET_HASH_BYTES], uint64_t now_ms, struct token *out) {
   while (tokens_next(&list, out)) {
     for (uint8_t i = 0; i < out->secrets_count; i++) {
       const struct token_secret *secret = &out->secrets[i];
       /* memcmp need not run in constant time here: knowing a part of the hash does not reveal the secret. */
       if (memcmp(secret->hash, hash, SECRET_HASH_BYTES) != 0) continue;
-      return secret->expires_ms == 0 || secret->expires_ms > now_ms;
+      return is_unexpired(secret, now_ms);
     }
   }
   return false;
+}
+
+static bool keeps_secrets(const struct token *before, const struct token *after, uint64_t now_ms) {
+  for (uint8_t i = 0; i < before->secrets_count; i++) {
+    bool is_kept = false;
+    for (uint8_t j = 0; j < after->secrets_count; j++)
+      is_kept |= memcmp(before->secrets[i].hash, after->secrets[j].hash, SECRET_HASH_BYTES) == 0;
+    if (!is_kept && is_unexpired(&before->secrets[i], now_ms)) return false;
+  }
+  return true;
+}
+
+static int compare_numbers(const void *left, const void *right) {
+  const uint64_t a = *(const uint64_t *)left, b = *(const uint64_t *)right;
+  return (a > b) - (a < b);
+}
+
+void tokens_find_revoked(struct bytes before, struct bytes after, uint64_t now_ms, struct token_numbers *out) {
+  struct token token, match = {0};
+  out->count = 0;
+  while (tokens_next(&before, &token)) {
+    for (struct token next; bytes_compare(match.id, token.id) < 0 && tokens_next(&after, &next);)
+      match = next;
+    if (match.number != token.number || !keeps_secrets(&token, &match, now_ms))
+      out->sorted[out->count++] = token.number;
+  }
+  qsort(out->sorted, out->count, sizeof out->sorted[0], compare_numbers);
+}
+
+bool token_numbers_have(const struct token_numbers *numbers, uint64_t number) {
+  return bsearch(&number, numbers->sorted, numbers->count, sizeof number, compare_numbers) != NULL;
 }
 
 bool tokens_valid(struct bytes list) {

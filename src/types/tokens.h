@@ -57,6 +57,15 @@ bool tokens_find(struct bytes list, struct bytes id, struct token *out);
 /* Finds the token that has a secret with this hash. Returns false if there is no such token, or if the secret has
  * expired. */
 bool tokens_find_secret(struct bytes list, const uint8_t hash[SECRET_HASH_BYTES], uint64_t now_ms, struct token *out);
+
+struct token_numbers {
+  size_t count;
+  uint64_t sorted[TOKENS_MAX];
+};
+/* Finds the tokens of the list `before` that the list `after` lacks, or of which it lacks an unexpired secret. */
+void tokens_find_revoked(struct bytes before, struct bytes after, uint64_t now_ms, struct token_numbers *out);
+bool token_numbers_have(const struct token_numbers *numbers, uint64_t number);
+
 /* Returns whether the bytes are a valid encoded list of tokens: sorted by id, and within the limits above. */
 bool tokens_valid(struct bytes list);
 /* These functions write a changed copy of the list to `out`. tokens_put adds or replaces a token. */
