@@ -436,7 +436,7 @@ static int node_leave(lua_State *L) {
 static int node_transfer(lua_State *L) {
   struct node_handle *handle = check_node(L);
   struct node_address target = address_of((uint64_t)luaL_checkinteger(L, 2));
-  return lua_raft_push_status(L, raft_node_transfer(handle->node, target.id, handle->now_ms));
+  return lua_raft_push_status(L, raft_node_transfer(handle->node, target.id, handle->now_ms, UINT64_MAX));
 }
 
 /* ---- waits ---- */

@@ -1,7 +1,7 @@
 /* native.uploads: the queue of a follower's large writes (server/uploads.h). The spec is the link and the clock.
  *
  *   local queue = require "native.uploads".open(timeout_ms)
- *   queue:update(now_ms, delivered_bytes, backlog_bytes, started_bytes)
+ *   queue:update(now_ms, delivered_bytes, started_bytes)
  *   queue:add(now_ms, bytes)            lets a write wait; at most 1 MiB
  *   queue:take(now_ms) -> "starts" or "late"; nothing if the oldest write must wait, or if there is none */
 #include <lauxlib.h>
@@ -33,10 +33,8 @@ static int queue_close(lua_State *L) {
 }
 
 static int queue_update(lua_State *L) {
-  struct uploads *uploads = check(L);
-  uploads_update(uploads, lua_check_natural(L, 2), lua_check_natural(L, 3));
-  uploads->backlog_bytes = lua_check_natural(L, 4);
-  uploads->started_bytes = lua_check_natural(L, 5);
+  uploads_update(check(L), lua_check_natural(L, 2), lua_check_natural(L, 3));
+  check(L)->started_bytes = lua_check_natural(L, 4);
   return 0;
 }
 
@@ -52,7 +50,9 @@ static int queue_add(lua_State *L) {
 static int queue_take(lua_State *L) {
   const enum upload_turn turn = uploads_next(check(L), lua_check_natural(L, 2));
   if (turn == UPLOAD_WAITS) return 0;
-  free(uploads_take(check(L)));
+  struct upload *upload = uploads_take(check(L));
+  if (turn == UPLOAD_STARTS) uploads_start(check(L), lua_check_natural(L, 2), upload->request.body.len);
+  free(upload);
   lua_pushstring(L, turn == UPLOAD_STARTS ? "starts" : "late");
   return 1;
 }

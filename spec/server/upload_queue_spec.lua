@@ -12,12 +12,11 @@ local function run(given)
   local end_ms <const> = given.seconds * 1000
   for now_ms = STEP_MS, end_ms, STEP_MS do
     local share <const> = given.bytes_per_ms * STEP_MS // math.max(#started, 1)
-    local delivered, backlog = 0, 0
+    local delivered = 0
     for i = #started, 1, -1 do
       local write <const> = started[i]
       local bytes <const> = math.min(share, write.left)
       write.left, delivered = write.left - bytes, delivered + bytes
-      backlog = backlog + write.left
       if write.left == 0 then
         table.remove(started, i)
         idle = idle + 1
@@ -25,7 +24,7 @@ local function run(given)
         if now_ms > end_ms / 2 then arrived_bytes = arrived_bytes + given.bytes end
       end
     end
-    queue:update(now_ms, delivered, backlog, #started * given.bytes)
+    queue:update(now_ms, delivered, #started * given.bytes)
     for _ = 1, idle do
       queue:add(now_ms, given.bytes)
       waiting[#waiting + 1] = { since_ms = now_ms, left = given.bytes }
@@ -34,8 +33,7 @@ local function run(given)
     for turn in function() return queue:take(now_ms) end do
       local write <const> = table.remove(waiting, 1)
       if turn == "starts" then
-        started[#started + 1], backlog = write, backlog + given.bytes
-        queue:update(now_ms, 0, backlog, #started * given.bytes)
+        started[#started + 1] = write
       else
         refused, idle = refused + 1, idle + 1
       end
@@ -52,9 +50,9 @@ describe("a follower's queue of large writes", function()
   end)
 
   it("refuses a write that has waited for a timeout behind a link that delivers nothing", function()
-    local queue <const>, backlog <const> = uploads.open(TIMEOUT_MS), 1 << 30
-    queue:update(STEP_MS, 0, backlog, backlog)
-    queue:add(STEP_MS, 1000000)
+    local queue <const> = uploads.open(TIMEOUT_MS)
+    queue:update(STEP_MS, 0, 0)
+    repeat queue:add(STEP_MS, 1000000) until not queue:take(STEP_MS)
     assert.is_nil(queue:take(STEP_MS + TIMEOUT_MS - 1))
     assert.equal("late", queue:take(STEP_MS + TIMEOUT_MS))
   end)

@@ -8,7 +8,7 @@ local sim_worlds = require "spec.support.sim_worlds"
 local BANDWIDTH <const>, LARGE <const> = 100000, ("v"):rep(40000) -- a large value takes 0.4 s
 local TIMEOUT_MS <const> = 5000
 
-local c
+local c, writing
 
 local function start(election_ms)
   c = consul.cluster {
@@ -16,6 +16,7 @@ local function start(election_ms)
     segment_bytes = 1 << 20,
     options = { request_timeout_ms = TIMEOUT_MS, forward_writes = true, election_ms = election_ms or "600-1200" },
   }
+  writing = {}
 end
 
 local function limit_links(bandwidth, delay_ms)
@@ -45,6 +46,20 @@ local function count_statuses(outcomes)
     counts[response.status] = (counts[response.status] or 0) + 1
     assert.equal(response.status == 200, c:ask(("GET /kv/large%d?raw"):format(i)).status == 200)
     if response.status == 503 then assert.matches('"overloaded".*writes arrive faster than', response.body) end
+  end
+  return counts
+end
+
+-- Runs writers that each wait for a response before their next write. Returns the number of responses by status.
+local function keep_writing(writers, value, ms)
+  local counts <const> = {}
+  for _ = 1, ms // 50 do
+    for i = 1, writers do
+      local response <const> = writing[i] and writing[i]()
+      if response then counts[response.status] = (counts[response.status] or 0) + 1 end
+      if response or not writing[i] then writing[i] = put("large" .. i, value) end
+    end
+    c:run(50)
   end
   return counts
 end
@@ -144,6 +159,45 @@ describe("a leader with slow links", function()
     assert.is_true(slowest_ms > 0 and slowest_ms < 0.7 * TIMEOUT_MS, slowest_ms)
   end)
 
+  it("serves impatient clients throughout a mild overload", function()
+    local pending <const>, served <const> = {}, {}
+    for step = 1, 1300 do -- 1.3 times the bandwidth, for longer than one overload is remembered
+      pending[step] = put("k", LARGE:sub(1, 10000))
+      c:run(77)
+      local outcome <const> = pending[step - 25] -- its client gives up after 2 s
+      if outcome and (outcome() or {}).status == 200 then served[step // 130] = (served[step // 130] or 0) + 1 end
+    end
+    for period = 2, 9 do assert.is_true((served[period] or 0) >= 80, served[period]) end -- of 100 in 10 s
+  end)
+
+  it("stops refusing when an overload gives way to a long queue that the links can carry", function()
+    assert.is_true(keep_writing(32, LARGE, 8000)[503] > 0)
+    keep_writing(9, LARGE, 8000)
+    assert.is_nil(keep_writing(9, LARGE, 10000)[503])
+  end)
+
+  for name, bytes in pairs { ["much smaller"] = 4000, larger = 80000 } do
+    it(("leaves the links no pause between writes that are %s than the window"):format(name), function()
+      c.world:use_production_sizes()
+      limit_links(BANDWIDTH, 80)
+      c:run(1000)
+      local value <const>, writers <const> = ("v"):rep(bytes), 240000 // bytes
+      keep_writing(writers, value, 3000)
+      local used <const> = keep_writing(writers, value, 12000)[200] * bytes / (12 * BANDWIDTH)
+      assert.is_true(used > 0.88, used)
+    end)
+  end
+
+  it("remembers only what the links have carried in about two round trips", function()
+    local value <const> = LARGE:sub(1, 4000)
+    c:run(1000)
+    keep_writing(40, value, 3000)
+    c:run(3000)
+    limit_links(BANDWIDTH // 5)
+    keep_writing(40, value, 500)
+    assert.is_true(ms_of_put "small" < 1200)
+  end)
+
   it("serves a burst if the links speed up during it", function()
     limit_links(BANDWIDTH // 2)
     local outcomes <const> = burst(36)
@@ -216,6 +270,33 @@ describe("a burst of large writes", function()
     start()
     for node = 1, 3 do c.world:sync_latency(node, 500) end
     assert.same({ [200] = 16 }, count_statuses(burst(16)))
+  end)
+
+  it("is not throttled while slow disks fill the window of messages", function()
+    start "300-600"
+    for node = 1, 3 do c.world:sync_latency(node, 700) end
+    local outcomes <const> = {}
+    for i = 1, 700 do
+      outcomes[i] = put("k", i % 4 == 0 and LARGE:sub(1, 3000) or "small")
+      c:run(10)
+    end
+    for _, outcome in ipairs(outcomes) do assert.equal(200, c:await(outcome).status) end
+  end)
+
+  it("takes one round trip when it is repeated after a pause", function()
+    start "300-600"
+    limit_links(nil)
+    local function ms_of_burst()
+      c:run(3000)
+      local start_ms <const>, outcomes <const> = c.world:now(), {}
+      for i = 1, 20 do outcomes[i] = put("large" .. i, LARGE:sub(1, 3000)) end
+      for _, outcome in ipairs(outcomes) do assert.equal(200, c:await(outcome).status) end
+      return c.world:now() - start_ms
+    end
+    assert.is_true(ms_of_burst() > 120)
+    ms_of_burst()
+    ms_of_put(LARGE:sub(1, 3000)) -- a single write does not show that the links have become slower
+    assert.is_true(ms_of_burst() < 80)
   end)
 
   it("is not refused because a round trip is longer than an election timeout", function()

@@ -47,7 +47,7 @@ enum status server_reload_tls(struct server *server, struct error *err);
 /* Returns whether the certificate of this node gives the rights of a member at this time. */
 bool server_is_certified(const struct server *server);
 
-/* Stops the server. A leader first tries to transfer its leadership, for at most one election timeout. Then the
+/* Stops the server. A leader first tries to transfer its leadership (raft/handover.h). Then the
  * server answers the requests in flight, and accepts no new requests. `stopped` runs after `grace_ms` at the latest,
  * and never inside this call. After `stopped` has run, call server_destroy. */
 void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void *context), void *context);

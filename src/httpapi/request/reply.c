@@ -146,6 +146,8 @@ static bool wait_for_leader(struct httpapi *api, struct http_exchange *exchange)
   const struct request *request = api->current;
   if (request == NULL || request->exchange != exchange || request->is_forwarded) return false;
   const struct dialect *dialect = request->route->dialect;
+  /* Other dialects report a missing leader, but a write that this node would forward can outwait its handover. */
+  if (!dialect->hides_leader && !(request->params.forwards && dkv_freshness(api->dkv).awaits_successor)) return false;
   if (dialect->can_move != NULL && dialect->can_move(request)) return false;
   return !http_exchange_lacks_body(exchange) && api_retry_later(api, exchange);
 }
@@ -153,7 +155,7 @@ static bool wait_for_leader(struct httpapi *api, struct http_exchange *exchange)
 void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,
                           const struct leader_hint *hint, const char *header, struct bytes value) {
   const struct dialect *dialect = dialect_of(api, exchange);
-  if (dialect->hides_leader && api_is_leaderless(code) && wait_for_leader(api, exchange)) return;
+  if (api_is_leaderless(code) && wait_for_leader(api, exchange)) return;
   struct api_error error = {code, text, hint, header, value};
   bool is_passing = api_is_leaderless(code) || code == ERR_TOO_MANY_REQUESTS || api_http_status(code) >= 500;
   if (is_passing && http_exchange_is_in_doubt(exchange))

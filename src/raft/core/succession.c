@@ -104,9 +104,13 @@ void raft_try_timeout_now(struct raft *raft, struct raft_output *out) {
   if (raft_send(raft, out, RAFT_TIMEOUT_NOW, raft->transfer_to) != NULL) raft->transfer_sent = true;
 }
 
+bool raft_can_transfer(const struct raft *raft) {
+  return raft_leads(raft) && raft->transfer_to == RAFT_NONE && !raft->config.has_fixed_leader;
+}
+
 void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out) {
   int position = raft_position_of(&raft->members, peer);
-  if (!raft_leads(raft) || raft->transfer_to != RAFT_NONE || raft->config.has_fixed_leader) return;
+  if (!raft_can_transfer(raft)) return;
   if (position < 0 || peer == raft->config.self || raft->members.list[position].role != MEMBER_VOTER) return;
   raft->transfer_to = peer;
   raft->transfer_sent = false;

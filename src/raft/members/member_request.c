@@ -18,9 +18,11 @@ static void succeed(struct member_request *request) {
   proposals_end(request->proposals, wait_of(request), STATUS_OK, &(struct apply_result){.ok = true, .err_msg = ""});
 }
 
-void member_request_init(struct member_request *request, struct raft_context *context, struct proposals *proposals) {
+void member_request_init(struct member_request *request, struct raft_context *context, struct proposals *proposals,
+                         struct handover *handover) {
   request->context = context;
   request->proposals = proposals;
+  request->handover = handover;
   list_init(&request->waits);
 }
 
@@ -235,8 +237,7 @@ static void hand_over(struct member_request *request, const struct member *self)
   } else if (request->change.is_dry_run) {
     if (can_do_without(request, self)) succeed(request);
   } else if (can_do_without(request, self)) {
-    uint64_t successor = raft_successor(core, request->round);
-    raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = successor});
+    handover_begin(request->handover, raft_successor(core, request->round), wait_of(request)->deadline_ms);
     request->round = 0; /* if this transfer fails, the next one needs new replies */
   }
 }
@@ -253,7 +254,7 @@ static void make_leader(struct member_request *request, const struct member *mem
   if (member == NULL || member->role != MEMBER_VOTER) {
     refuse(request, ERR_NOT_FOUND, "id: expected the id of a voter");
   } else if (!request->has_transferred && is_running(request, member) && !is_unfit_target(request)) {
-    raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = member->number});
+    handover_begin(request->handover, member->number, wait_of(request)->deadline_ms);
     request->has_transferred = true;
     set_deadline(request);
   }
@@ -341,6 +342,10 @@ void member_request_run(struct member_request *request) {
     return; /* waits for a new leader, so that the client can be redirected to it */
   if (context->failed || !raft_leads(&context->core)) {
     proposals_end(request->proposals, wait, proposals_not_leading(context), NULL);
+    return;
+  }
+  if (handover_waits(request->handover) && context->now_ms < wait->deadline_ms) {
+    set_deadline(request); /* the wait for writes must not use up the time for replies */
     return;
   }
   struct members next = context->members;

@@ -19,11 +19,13 @@
 #ifndef KV_RAFT_MEMBERS_MEMBER_REQUEST_H
 #define KV_RAFT_MEMBERS_MEMBER_REQUEST_H
 
+#include "raft/handover.h"
 #include "raft/members/changes.h"
 
 struct member_request {
   struct raft_context *context;
   struct proposals *proposals;
+  struct handover *handover;
   struct list waits;           /* struct raft_wait: the request that is being handled; empty: none */
   struct member_change change; /* the requested change; its client_id is not valid, so use `client` instead */
   struct client_request client;
@@ -34,7 +36,8 @@ struct member_request {
   uint64_t deadline_ms; /* time at which the request fails if other nodes have not replied */
 };
 
-void member_request_init(struct member_request *request, struct raft_context *context, struct proposals *proposals);
+void member_request_init(struct member_request *request, struct raft_context *context, struct proposals *proposals,
+                         struct handover *handover);
 void member_request_deinit(struct member_request *request);
 /* Implements consensus_ops.change_members. */
 enum status member_request_begin(struct member_request *request, const struct member_change *change,

@@ -26,6 +26,7 @@ struct raft_node {
   struct pending_work pending;
   struct lease_clock lease_clock;
   struct proposals proposals;
+  struct handover handover;
   struct reads reads;
   struct probes probes;
   struct outbox outbox;
@@ -49,6 +50,7 @@ struct raft_node {
   struct buffer terms;     /* uint64_t: terms of the entries in an incoming message */
   struct buffer batch;     /* struct log_entry: the entries that are being appended */
   struct list works_done;  /* struct raft_work */
+  bool is_leaving;         /* see raft_node_leave */
   bool unsupported_logged; /* this node has logged that it does not understand a command from the leader */
   uint64_t last_leader;    /* the last known leader, for the metrics; RAFT_NONE: there was none yet */
   struct node_address founders[MEMBERS_MAX];

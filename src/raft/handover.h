@@ -1,0 +1,29 @@
+/* Begins a planned transfer of the leadership at a moment at which it fails no accepted write.
+ *
+ * A leader appends nothing during a transfer, so it must refuse the writes that it has held back (raft/proposals.h).
+ * A handover therefore first waits until the leader has drained them. The leader keeps accepting writes meanwhile, so
+ * the wait does not lengthen the pause for clients. Under overload, the wait ends at a deadline. */
+#ifndef KV_RAFT_HANDOVER_H
+#define KV_RAFT_HANDOVER_H
+
+#include "raft/proposals.h"
+
+struct handover {
+  struct raft_context *context;
+  struct proposals *proposals;
+  uint64_t successor;     /* RAFT_NONE: no handover waits */
+  uint64_t deadline_ms;   /* the transfer begins in the first turn from then on; each heartbeat causes a turn */
+  uint64_t elected_by_ms; /* by this time, the last transfer should have given the cluster a leader */
+};
+
+/* Transfers the leadership to the voter `successor`, at once if possible. The caller needs the outcome by `due_ms`, so
+ * the wait may take half of the time until then. Returns false if this node cannot begin a transfer. If a handover
+ * already waits, it keeps its successor, and gets the earlier deadline. */
+bool handover_begin(struct handover *handover, uint64_t successor, uint64_t due_ms);
+void handover_run(struct handover *handover); /* call this in each turn, after proposals_release */
+
+static inline bool handover_waits(const struct handover *handover) {
+  return handover->successor != RAFT_NONE;
+}
+
+#endif
