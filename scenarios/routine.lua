@@ -1,0 +1,231 @@
+-- An ordinary day: an administrator performs each routine operation, while clients write and never retry. The seed
+-- chooses the load for each operation. The scenario prints all errors, even the permitted ones. It would fail if:
+--
+--   * a write failed that had reached the leader when the operation began
+--   * any other write failed, except during a handover or at a node that is leaving
+--   * an acknowledged write were missing, or a refused write were stored
+--   * a clean stop took 2 s
+--
+--     kvserver --script scenarios/routine.lua [--world sim|child]
+local kv = require "kvserver.scenario"
+
+local STOP_MS <const> = 2000
+local BURST_WRITES <const>, BURST_BYTES <const> = 40, 1200000 -- the limits of one burst
+local REFUSALS <const> = { no_leader = true, not_leader = true, removed = true, connect = true }
+
+-- A load is a number of batches at fixed intervals. The operation begins after the batch `before`.
+local SHAPES <const> = {
+  { name = "steady", batches = 30, every_ms = 15, before = 8, writes = 1 },
+  { name = "bursts", batches = 4, every_ms = 120, before = 2 },
+  { name = "first burst of a term", batches = 2, every_ms = 200, before = 1, new_term = true },
+  { name = "burst after a pause", batches = 2, every_ms = 2000, before = 2 },
+}
+
+local as_admin, as_writer -- the headers with their tokens
+
+local function admin(node, method, path, body)
+  return kv.eventually(method .. " " .. path, "10s", function()
+    local response <const> = node:http(method, path, { headers = as_admin, body = body })
+    return response and response.status == 200 and response.body
+  end)
+end
+
+local function transfer(round)
+  admin(round.leader, "POST", "/cluster/leader", ('{"id":"%s"}'):format(round.successor.id))
+end
+
+local function stop(round)
+  local start_ms <const> = kv.now()
+  round.leaving:stop()
+  if kv.now() - start_ms >= STOP_MS then round.fail("the stop took %.0f ms", kv.now() - start_ms) end
+end
+
+local function add(round, c)
+  local id <const> = round.operation.joining
+  if c.world.name == "child" then assert(c.world:start_with(id, { env = { KVSERVER_TOKEN = as_admin["X-Token"] } })) end
+  c:node(id):join()
+end
+
+local function request(method, path, body) return function(round) admin(round.leader, method, path, body) end end
+local function remove(round) round.leaving:leave() end
+
+-- Clients write to the `leader`, or to the follower `forwarder`. `follower` is another follower.
+local OPERATIONS <const> = {
+  { name = "stop the leader", run = stop, leaving = "leader", hands_over = true },
+  { name = "stop the forwarder", run = stop, leaving = "forwarder", via = "forwarder" },
+  { name = "stop a follower", run = stop, leaving = "follower" },
+  { name = "add a member", run = add, joining = "n4" },
+  { name = "remove a follower", run = remove, leaving = "follower" },
+  { name = "add a member", run = add, joining = "n5" },
+  { name = "remove the leader", run = remove, leaving = "leader", hands_over = true },
+  { name = "transfer", run = transfer, hands_over = true },
+  { name = "create a token", run = request("POST", "/tokens", '{"id":"other","grants":{"":"r"}}') },
+  { name = "rotate a token", run = request("POST", "/tokens/writer/rotate", "{}") }, -- the old secret stays valid
+  { name = "remove a token", run = request("DELETE", "/tokens/other") },
+  { name = "snapshot", run = request("POST", "/snapshot") },
+  { name = "backup", run = request("GET", "/backup") },
+  { name = "remove the forwarder", run = remove, leaving = "forwarder", via = "forwarder" },
+}
+
+local function pick(list) return list[math.random(#list)] end
+
+local function draw_round(operation)
+  return {
+    operation = operation, shape = pick(SHAPES), bytes = pick { 100, 2000, 20000, 50000, 100000 },
+    via = operation.via or pick { "leader", "forwarder" }, round_trip_ms = pick { 0, 60 },
+    to = pick { "forwarder", "follower" }, -- the target of a transfer
+    lag_ms = pick { false, math.random(20) }, -- from the batch to the operation; false: until the leader has the batch
+    writes = {},
+  }
+end
+
+-- Waits until all running members follow one leader, and returns it.
+local function settle(c)
+  return kv.eventually("all members know the leader", "10s", function()
+    local leader <const> = c:leader()
+    if not leader then return false end
+    for _, node in ipairs(c:followers()) do
+      local status <const> = node:status()
+      if not status or status.leader_hint.leader_id ~= leader.id then return false end
+    end
+    return leader
+  end)
+end
+
+-- Real nodes control only their links to members, so the links to a new or removed node stay fast.
+local function delay_links(c, round)
+  local nodes <const>, nearby = { round.leader, table.unpack(c:followers()) }, nil
+  if c.world.virtual and round.operation.joining then table.insert(nodes, c:node(round.operation.joining)) end
+  if not c.world.virtual and round.operation.run == remove then nearby = round.leaving end
+  for _, from in ipairs(nodes) do
+    for _, to in ipairs(nodes) do
+      if to ~= from and to ~= nearby then c.net:link(from, to, { delay = round.round_trip_ms // 2 .. "ms" }) end
+    end
+  end
+end
+
+local function prepare(c, round)
+  if round.shape.new_term then transfer { leader = settle(c), successor = c:followers()[1] } end
+  round.leader = settle(c)
+  round.forwarder, round.follower = table.unpack(c:followers())
+  round.target, round.successor, round.leaving = round[round.via], round[round.to], round[round.operation.leaving]
+  c:wait_converged()
+  if round.round_trip_ms > 0 then delay_links(c, round) end
+end
+
+-- Starts a write, and does not wait for its response. Unlike n:http, c.world:http keeps the value out of the history.
+local function send(c, round)
+  local write <const> = { key = "k" .. #round.writes + 1, is_late = round.has_ended }
+  table.insert(round.writes, write)
+  write.task = kv.spawn(function()
+    local response <const>, why = c.world:http(round.target.id, "PUT", ("/kv/%s?raw&forward=true"):format(write.key),
+      { headers = as_writer, body = round.value, timeout_ms = 10000 })
+    if response and response.status == 200 then return end
+    write.error = why or response.body:match '"err_code":"(.-)"'
+    write.overlaps = round.has_begun and not write.is_late
+  end)
+end
+
+-- Returns the number of writes that a leader has accepted. With a token, this question would take a round trip.
+local function accepted_by(leader)
+  return tonumber(leader.world.requests:metrics(leader.id):match "\nkvserver_raft_proposals_total (%d+)")
+end
+
+local function operate(c, round, accepted_before)
+  local wanted <const> = round.lag_ms and 0 or #round.writes
+  kv.sleep((round.lag_ms or 0) .. "ms")
+  kv.eventually("the writes reach the leader", "10s", function()
+    round.reached = accepted_by(round.leader) - accepted_before
+    return round.reached >= wanted
+  end)
+  round.sent, round.has_begun = #round.writes, true
+  round.operation.run(round, c)
+  local leader <const> = settle(c)
+  if round.target == round.leaving then round.target = leader end
+  round.has_ended = true
+  send(c, round)
+end
+
+local function play(c, round)
+  local shape <const>, accepted_before <const> = round.shape, accepted_by(round.leader)
+  local operator
+  round.value = ("v"):rep(round.bytes)
+  for batch = 1, shape.batches do
+    if batch > 1 then kv.sleep(shape.every_ms .. "ms") end
+    for _ = 1, shape.writes or math.min(BURST_WRITES, BURST_BYTES // round.bytes) do send(c, round) end
+    if batch == shape.before then operator = kv.spawn(operate, c, round, accepted_before) end
+  end
+  operator:join()
+  for _, write in ipairs(round.writes) do write.task:join() end
+end
+
+local function is_permitted(round, write)
+  if not write.overlaps then return false end
+  if not round.operation.hands_over and round.operation.leaving ~= round.via then return false end
+  if write.error == "closed" then return round.operation.leaving == round.via end
+  return REFUSALS[write.error]
+end
+
+-- Checks the outcomes of the writes, and returns the number of errors.
+local function judge(c, round)
+  local stored <const>, counts <const>, errors, served = {}, {}, 0, 0
+  for _, entry in ipairs(c.kv.scan { keys_only = true, limit = 1000 }) do stored[entry.key] = true end
+  for i, write in ipairs(round.writes) do
+    if write.error then
+      errors, counts[write.error] = errors + 1, (counts[write.error] or 0) + 1
+      if not is_permitted(round, write) then round.fail("a write failed with %s", write.error) end
+      if REFUSALS[write.error] and stored[write.key] then round.fail "a refused write is stored" end
+    else
+      if i <= round.sent then served = served + 1 end
+      if not stored[write.key] then round.fail "an acknowledged write is missing" end
+    end
+  end
+  -- The leader only counts its writes. Those that it had are among the first `sent`, and usually all of them.
+  if served < round.reached then
+    round.fail("%d of the %d writes that had reached the leader failed", round.reached - served, round.reached)
+  end
+  for kind, count in pairs(counts) do kv.mark("errors: %s: %d %s", round.operation.name, count, kind) end
+  return errors
+end
+
+local function ordinary_day(c)
+  local rounds <const>, failures <const>, errors, writes = {}, {}, 0, 0
+  for i, operation in ipairs(OPERATIONS) do rounds[i] = draw_round(operation) end
+  as_admin = { ["X-Token"] = c:create_token { id = "admin", admin = true } }
+  as_writer = { ["X-Token"] = c:create_token { id = "writer", grants = { [""] = "rw" } } }
+  c:wait_converged()
+  for _, round in ipairs(rounds) do
+    local title <const> = ("%s (%s, %d B, at the %s, round trip %d ms)"):format(round.operation.name,
+      round.shape.name, round.bytes, round.via, round.round_trip_ms)
+    function round.fail(text, ...)
+      local line <const> = title .. ": " .. text:format(...)
+      if failures[#failures] ~= line then table.insert(failures, line) end
+    end
+    prepare(c, round)
+    kv.mark("%s", title)
+    play(c, round)
+    c.net:heal()
+    errors, writes = errors + judge(c, round), writes + #round.writes
+    c.kv.delete { prefix = "k" }
+    c:start()
+  end
+  kv.mark("%d errors in %d writes", errors, writes)
+  assert(#failures == 0, table.concat(failures, "\n"))
+end
+
+-- By default, simulated nodes are too slow for this load. These have the speed and the message sizes of real ones.
+kv.scenario("routine operations fail no write on simulated nodes", {
+  worlds = { "sim" }, founders = 3,
+  sim = function()
+    return {
+      nodes = 5, founders = 3, connections = true, options = { tokens = true, watch_history_bytes = "1MiB" },
+      byte_ns = 4, segment_bytes = 4 << 20, cache_bytes = 4 << 20,
+      message_bytes_max = 1 << 20, install_bytes = 1 << 18, install_window = 4 << 20,
+    }
+  end,
+}, ordinary_day)
+
+-- The long election timeout keeps a busy machine from causing an election.
+kv.scenario("routine operations fail no write on real nodes", {
+  worlds = { "child" }, nodes = 5, founders = 3, config = { tokens = true, election_ms = "1000-1500" },
+}, ordinary_day)

@@ -1,0 +1,17 @@
+-- Runs scenarios/routine.lua. These seeds write little data, but change a token and the leader during large bursts.
+local process = require "kvserver.process"
+
+local TIMEOUT_MS <const> = 120000
+
+describe("routine operations", function()
+  for _, seed in ipairs { "7", "46" } do
+    it("fail no write that has reached the leader, with seed " .. seed, function()
+      local done <const> = process.run {
+        args = { process.self(), "--script", "scenarios/routine.lua", "--seed", seed, "--quiet", "--strict" },
+        timeout_ms = TIMEOUT_MS,
+      }
+      assert.equal(0, done.code, done.stdout .. done.stderr)
+      assert.matches("\n1 passed, 0 failed", done.stdout)
+    end)
+  end
+end)
