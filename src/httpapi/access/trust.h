@@ -42,6 +42,8 @@ bool trust_admit_async(const struct request *request);
 bool trust_admit_change(const struct request *request);
 /* Returns whether the state has all writes that were acknowledged before the request arrived. */
 bool trust_is_confirmed(const struct httpapi *api, const struct http_exchange *exchange);
+/* Returns whether the request is being admitted after a linearizable read of its own. This relies on no clock. */
+bool trust_has_just_confirmed(const struct httpapi *api, const struct http_exchange *exchange);
 /* Ends the wait of all held requests. Call this when the node has stopped following the log (api->contact). */
 void trust_give_up(struct httpapi *api);
 /* Admits those held requests again that the leader can judge. Call this in each turn in which the node is behind. */
