@@ -49,6 +49,16 @@ describe("a follower's queue of large writes", function()
     end
   end)
 
+  it("may grow while no write has been late, also right after the clock has started", function()
+    local queue <const>, bytes <const> = uploads.open(TIMEOUT_MS), 1000000
+    queue:update(0, 0, 0)
+    for now_ms = 100, TIMEOUT_MS, 100 do -- twice as many writes as the link delivers
+      for _ = 1, 2 do queue:add(now_ms, bytes) end
+      for turn in function() return queue:take(now_ms) end do assert.equal("starts", turn) end
+      queue:update(now_ms + 100, bytes, 0)
+    end
+  end)
+
   it("refuses a write that has waited for a timeout behind a link that delivers nothing", function()
     local queue <const> = uploads.open(TIMEOUT_MS)
     queue:update(STEP_MS, 0, 0)

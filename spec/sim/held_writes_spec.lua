@@ -78,6 +78,17 @@ describe("a handover", function()
     assert.equal(c.follower, (c.world:leader()))
   end)
 
+  it("is forgotten if the leader steps down while it waits", function()
+    start()
+    burst(6000)
+    assert.is_true(c.world:transfer(c.leader, c.follower))
+    for node = 1, 3 do c.world:cut(c.leader, node); c.world:cut(node, c.leader) end
+    assert.equal(503, c:ask("PUT /kv/held?raw", VALUE).status)
+    local response <const>, ms <const> = c:ask("PUT /kv/a?raw&forward=true", "v")
+    assert.equal("no_leader", response.json.err_code)
+    assert.is_true(ms < 50, ms) -- it has not waited for a successor
+  end)
+
   it("forwards a write that arrives during the transfer to the successor, if the client allows that", function()
     start()
     assert.is_true(c.world:transfer(c.leader, c.follower))

@@ -144,7 +144,7 @@ describe("a leader with slow links", function()
     assert.same({ [200] = 10 }, count_statuses(burst(10)))
   end)
 
-  it("gives each write half of its timeout under a lasting overload", function()
+  it("serves writes well before their timeout under a lasting overload", function()
     local outcomes <const>, sent_ms <const>, slowest_ms = {}, {}, 0
     for step = 1, 120 do
       for i = 1, 32 do
@@ -174,6 +174,23 @@ describe("a leader with slow links", function()
     assert.is_true(keep_writing(32, LARGE, 8000)[503] > 0)
     keep_writing(9, LARGE, 8000)
     assert.is_nil(keep_writing(9, LARGE, 10000)[503])
+  end)
+
+  it("refuses early if a queue is far too long soon after an overload", function()
+    count_statuses(burst(32))
+    local response <const>, ms <const> = c:await(burst(32)[16])
+    assert.equal(503, response.status)
+    assert.is_true(ms < TIMEOUT_MS / 2, ms)
+  end)
+
+  it("does not mistake separate bursts after an overload for a growing queue", function()
+    assert.is_true(count_statuses(burst(32))[503] > 0)
+    for _, count in ipairs { 1, 6 } do
+      c:run(500)
+      put("first", LARGE:rep(3)) -- so that no write of the burst has a short wait
+      c:run(10)
+      assert.same({ [200] = count }, count_statuses(burst(count)))
+    end
   end)
 
   for name, bytes in pairs { ["much smaller"] = 4000, larger = 80000 } do
