@@ -10,11 +10,13 @@ local TIMEOUT_MS <const> = 5000
 
 local c, writing
 
-local function start(election_ms)
+local function start(election_ms, timeout_ms)
   c = consul.cluster {
     nodes = 3, byte_ns = 0, snapshot_threshold = 0, link_backlog_bytes = 4096, message_bytes_max = 40000,
     segment_bytes = 1 << 20,
-    options = { request_timeout_ms = TIMEOUT_MS, forward_writes = true, election_ms = election_ms or "600-1200" },
+    options = {
+      request_timeout_ms = timeout_ms or TIMEOUT_MS, forward_writes = true, election_ms = election_ms or "600-1200",
+    },
   }
   writing = {}
 end
@@ -159,7 +161,7 @@ describe("a leader with slow links", function()
     assert.is_true(slowest_ms > 0 and slowest_ms < 0.7 * TIMEOUT_MS, slowest_ms)
   end)
 
-  it("serves impatient clients throughout a mild overload", function()
+  it("serves impatient clients throughout a mild overload #long", function()
     local pending <const>, served <const> = {}, {}
     for step = 1, 1300 do -- 1.3 times the bandwidth, for longer than one overload is remembered
       pending[step] = put("k", LARGE:sub(1, 10000))
@@ -191,6 +193,15 @@ describe("a leader with slow links", function()
       c:run(10)
       assert.same({ [200] = count }, count_statuses(burst(count)))
     end
+  end)
+
+  it("does not compare a burst with a queue that has emptied while the links stayed busy", function()
+    assert.is_true(count_statuses(burst(32))[503] > 0)
+    put("first", LARGE:rep(3))
+    c:run(10)
+    put("second", LARGE:rep(3))
+    c:run(1400)
+    assert.same({ [200] = 6 }, count_statuses(burst(6)))
   end)
 
   for name, bytes in pairs { ["much smaller"] = 4000, larger = 80000 } do
@@ -289,15 +300,25 @@ describe("a burst of large writes", function()
     assert.same({ [200] = 16 }, count_statuses(burst(16)))
   end)
 
-  it("is not throttled while slow disks fill the window of messages", function()
+  it("is not throttled while slow disks fill the window of messages #long", function()
     start "300-600"
-    for node = 1, 3 do c.world:sync_latency(node, 700) end
+    c.world:use_production_sizes()
+    for node = 1, 3 do c.world:sync_latency(node, 1200) end
     local outcomes <const> = {}
-    for i = 1, 700 do
-      outcomes[i] = put("k", i % 4 == 0 and LARGE:sub(1, 3000) or "small")
-      c:run(10)
+    for i = 1, 5000 do
+      outcomes[i] = put("k", i % 10 == 0 and LARGE:sub(1, 3000) or "small")
+      c:run(2)
     end
     for _, outcome in ipairs(outcomes) do assert.equal(200, c:await(outcome).status) end
+  end)
+
+  it("is not judged by its first write, whose time is mostly a round trip", function()
+    start(nil, 1000)
+    limit_links(BANDWIDTH, 50)
+    c:run(1000)
+    local outcomes <const> = {}
+    for i = 1, 6 do outcomes[i] = put("large" .. i, LARGE:sub(1, 10000)) end
+    assert.same({ [200] = 6 }, count_statuses(outcomes))
   end)
 
   it("takes one round trip when it is repeated after a pause", function()
