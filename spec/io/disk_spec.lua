@@ -24,14 +24,14 @@ describe("the real disk", function()
   end)
 
   -- Not all kernels and file systems have large folios, so this counts the system calls.
-  it("writes zeros page by page, so that a small write over them dirties one page, and other data at once", function()
+  it("writes zeros in pairs of pages, so that a small write over them dirties little, and other data at once", function()
     local dir <close> = directory.new()
     local disk <close> = assert(require("native.disk").open(dir.path))
     local file <close> = assert(disk:open("a", "create"))
     local page_bytes <const> = tonumber(process.run { args = { "getconf", "PAGESIZE" } }.stdout)
     local function calls() return tonumber(directory.read_file("/proc/thread-self/io"):match "syscw: (%d+)") end
     if not pcall(calls) then pending "the kernel does not count system calls" end
-    local zeros <const> = ("\0"):rep(3 * page_bytes)
+    local zeros <const> = ("\0"):rep(6 * page_bytes)
     for _, case in ipairs { { zeros .. "x", 1 }, { ("x"):rep(#zeros + 1), 1 }, { zeros .. "\0", 4 } } do
       assert.equal(case[2], coroutine.wrap(function() -- not preempted
         local before <const> = calls()
