@@ -23,23 +23,25 @@ describe("the real disk", function()
       around:syncs())
   end)
 
-  -- Not all kernels and file systems have large folios, so this counts the system calls.
-  it("writes zeros in pairs of pages, so that a small write over them dirties little, and other data at once", function()
+  -- Without large folios in the kernel and the file system, this always holds.
+  it("dirties only the pages of each small write in a series, although the file was filled in large pieces", function()
     local dir <close> = directory.new()
     local disk <close> = assert(require("native.disk").open(dir.path))
     local file <close> = assert(disk:open("a", "create"))
     local page_bytes <const> = tonumber(process.run { args = { "getconf", "PAGESIZE" } }.stdout)
-    local function calls() return tonumber(directory.read_file("/proc/thread-self/io"):match "syscw: (%d+)") end
-    if not pcall(calls) then pending "the kernel does not count system calls" end
-    local zeros <const> = ("\0"):rep(6 * page_bytes)
-    for _, case in ipairs { { zeros .. "x", 1 }, { ("x"):rep(#zeros + 1), 1 }, { zeros .. "\0", 4 } } do
-      assert.equal(case[2], coroutine.wrap(function() -- not preempted
-        local before <const> = calls()
-        assert(file:write(0, case[1]))
-        return calls() - before
-      end)())
-      assert.is_true(dir:read "a" == case[1])
+    local function dirtied() return tonumber(directory.read_file("/proc/thread-self/io"):match "write_bytes: (%d+)") end
+    if not pcall(dirtied) then pending "the kernel does not count written bytes" end
+    local piece_bytes <const>, costs <const> = 1 << 18, {}
+    for i = 0, 2 do assert(file:write(i * piece_bytes, ("\0"):rep(piece_bytes))) end
+    for i = 1, 19 do
+      assert(file:sync())
+      local before <const> = dirtied()
+      assert(file:write(i * piece_bytes // 8, "x"))
+      costs[i] = dirtied() - before
     end
+    table.sort(costs)
+    assert.is_true(costs[10] <= 2 * page_bytes, costs[10])
+    assert.equal(("x"):rep(19), (dir:read("a"):gsub("\0+", "")))
   end)
 
   -- Runs `code` with the disk `d`, which has the file "a" of 5 MiB. Returns the names of the synced files. The steps
