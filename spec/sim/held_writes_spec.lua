@@ -45,7 +45,7 @@ describe("a handover", function()
   } do
     it(("by %s completes the held writes, and accepts new ones meanwhile"):format(way[1]), function()
       start()
-      local failures <const> = burst(way.wait_ms)
+      local failures <const> = burst(way.wait_ms * 9 // 10) -- heartbeats share the links
       local outcome <const> = way[2]()
       c:run(100)
       assert.equal(200, c:ask("PUT /kv/small?raw", "s").status)
