@@ -67,6 +67,22 @@ describe("a follower's queue of large writes", function()
     assert.equal("late", queue:take(STEP_MS + TIMEOUT_MS))
   end)
 
+  it("sheds a write after a late one only if its wait and the queue behind it both exceed a short time", function()
+    local SHORT_MS <const>, WINDOW_MIB <const> = TIMEOUT_MS // 8, 8 -- the first window counts as SHORT_MS
+    local function turn(waited_ms, behind_ms)
+      local queue <const>, since_ms <const> = uploads.open(TIMEOUT_MS), TIMEOUT_MS - waited_ms
+      queue:update(0, 0, 0)
+      queue:add(0, 10000)
+      queue:add(since_ms, 10000)
+      for _ = 1, behind_ms do queue:add(since_ms, (WINDOW_MIB << 20) // SHORT_MS + 1) end
+      assert.equal("late", queue:take(TIMEOUT_MS))
+      return queue:take(TIMEOUT_MS + 1)
+    end
+    assert.equal("late", turn(SHORT_MS + 1, SHORT_MS + 1))
+    assert.equal("starts", turn(SHORT_MS, SHORT_MS + 1))
+    assert.equal("starts", turn(SHORT_MS + 1, SHORT_MS))
+  end)
+
   for _, case in ipairs {
     { name = "a slight overload", writers = 18, bytes = 1000000, bytes_per_ms = 2400 },
     { name = "a heavy overload", writers = 40, bytes = 200000, bytes_per_ms = 500 },

@@ -5,10 +5,10 @@ local VALUE <const>, WRITE_MS <const> = ("v"):rep(5000), 50 -- the time on a lin
 
 local c
 
-local function start(options)
+local function start(options, window_bytes)
   c = consul.cluster {
-    nodes = 3, byte_ns = 0, snapshot_threshold = 0, link_backlog_bytes = 4096, message_bytes_max = 40000,
-    segment_bytes = 1 << 20, options = options,
+    nodes = 3, byte_ns = 0, snapshot_threshold = 0, link_backlog_bytes = window_bytes or 4096,
+    message_bytes_max = 40000, segment_bytes = 1 << 20, options = options,
   }
   c.world:net { bandwidth = #VALUE * 1000 // WRITE_MS, delay_us = 10000, jitter_us = 0 }
   c:run(500)
@@ -68,6 +68,18 @@ describe("a handover", function()
     end)
   end
 
+  it("waits only if more than half a window is in transit", function()
+    local WINDOW_BYTES <const>, COMMAND_BYTES <const> = 8192, 21 -- a command without its value
+    for excess, status in pairs { [0] = 503, [1] = 200 } do
+      start(nil, WINDOW_BYTES)
+      local _ <close> = c
+      c:send("PUT /kv/k?raw", VALUE:sub(1, WINDOW_BYTES // 2 - COMMAND_BYTES + excess))
+      c:run(5)
+      assert.is_true(c.world:transfer(c.leader, c.follower))
+      assert.equal(status, c:ask("PUT /kv/small?raw", "s").status)
+    end
+  end)
+
   it("that waits keeps its successor, and is hurried by a stop", function()
     start()
     burst(6000)
@@ -106,6 +118,19 @@ describe("a handover", function()
     assert.equal(503, response.status)
     assert.is_near(650, ms, 60)
   end)
+
+  for ms, waits in pairs { [599] = true, [600] = false } do
+    it(("%s such a write %d ms after the transfer"):format(waits and "delays" or "refuses", ms), function()
+      c = consul.cluster { nodes = 3, options = { election_ms = "300-600" } }
+      c:run(500)
+      assert.is_true(c.world:transfer(c.leader, c.follower))
+      for node = 1, 3 do c.world:cut(c.leader, node); c.world:cut(node, c.leader) end
+      c:run(ms)
+      c:ask "GET /healthz" -- Raft reads the clock at the end of a turn
+      local response <const>, took_ms <const> = c:ask("PUT /kv/a?raw&forward=true", "v")
+      assert.same({ 503, waits }, { response.status, took_ms > 10 })
+    end)
+  end
 
   it("ends within a short request timeout", function()
     start { request_timeout_ms = 1500 }

@@ -291,6 +291,25 @@ describe("a leader with slow links", function()
   end)
 end)
 
+describe("the backlog ahead of a small write", function()
+  after_each(function() c:__close() end)
+
+  for _, case in ipairs {
+    { "takes four heartbeats, however long the election timeout is", "1200-1500", round_trip_ms = 20, queue_ms = 200 },
+    { "grows to three round trips on long links", "1200-1500", round_trip_ms = 200, queue_ms = 600 },
+    { "takes at most an election timeout", "400-800", round_trip_ms = 240, queue_ms = 400 },
+  } do
+    it(case[1], function()
+      start(case[2])
+      c.world:use_production_sizes()
+      limit_links(BANDWIDTH, case.round_trip_ms // 2)
+      c:run(2000)
+      keep_writing(50, LARGE:sub(1, 4000), 3000)
+      assert.is_near(case.round_trip_ms + case.queue_ms, ms_of_put "small", 80) -- two large writes
+    end)
+  end
+end)
+
 describe("a burst of large writes", function()
   after_each(function() c:__close() end)
 
