@@ -1,5 +1,6 @@
 -- Tests the check of a snapshot (src/kvsm/kvsm_check.h) by comparing it with a restore.
 local datadir = require "kvserver.datadir"
+local effort = require "spec.support.effort"
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
 
@@ -66,7 +67,7 @@ describe("the check of a snapshot", function()
   end))
 
   it("gives the message of a restore if any line is missing, repeated or misplaced", seeded.run(function(random)
-    local text <const> = random_snapshot(random, 12)
+    local text <const> = random_snapshot(random, effort.choose(4, 12))
     for first, line, after in text:gmatch "()([^\n]*\n)()" do
       local before <const>, rest <const> = text:sub(1, first - 1), text:sub(after)
       for _, damaged in ipairs { before .. rest, before .. line .. line .. rest, line .. before .. rest } do

@@ -1,3 +1,4 @@
+local effort = require "spec.support.effort"
 local kvsm = require "native.kvsm"
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
@@ -104,7 +105,7 @@ describe("the history of the state machine", function()
     local sm <close> = kvsm.new { clients_max = state_machine.CLIENTS_MAX, history_bytes = 3000 }
     local model <const> = state_machine.new_model()
     local states <const> = { [0] = model:copy() }
-    for index = 1, 600 do
+    for index = 1, effort.choose(180, 600) do
       local command = state_machine.random_command(random, model.entries)
       sm:apply(index, command)
       model:apply(index, command)

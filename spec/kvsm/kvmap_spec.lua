@@ -322,7 +322,7 @@ describe("kvmap", function()
     it("has the same content after thousands of random operations and snapshots", seeded.run(function(random)
       local map <close> = kvsm.map()
       local model, held = {}, {}
-      for _, delete_percent in ipairs { 10, 90, 30, 70, 50 } do
+      for _, delete_percent in ipairs(effort.choose({ 10, 90 }, { 10, 90, 30, 70, 50 })) do
         play(random, 4000, 3000, delete_percent, map, model, held)
       end
       for _, one in ipairs(held) do
@@ -379,7 +379,7 @@ describe("kvmap", function()
         model[key] = "v"
       end
       local held = { snapshot = map:snapshot(), model = copy_of(model) }
-      for _ = 1, 15 do
+      for _ = 1, effort.choose(5, 15) do
         local keys = map:entries(("k%07d"):format(random.int(10000)), random.int(600))
         for _, key in ipairs(keys) do
           assert.is_true(map:delete(key))

@@ -1,3 +1,4 @@
+local effort = require "spec.support.effort"
 local kvsm = require "native.kvsm"
 local members = require "native.members"
 local seeded = require "spec.support.seeded"
@@ -710,7 +711,7 @@ describe("kvsm", function()
     it("gives the same results for thousands of random commands", seeded.run(function(random)
       local sm <close> = kvsm.new { clients_max = state_machine.CLIENTS_MAX }
       local model = state_machine.new_model()
-      for index = 1, 8000 do
+      for index = 1, effort.choose(2000, 8000) do
         local command = state_machine.random_command(random, model.entries)
         assert.same(model:apply(index, command), sm:apply(index, command))
         if index % 500 == 0 then state_machine.assert_agrees(model, sm) end

@@ -1,4 +1,5 @@
 -- Tests the previous entries of the history, and the reads that use them (src/kvsm/overlay.h).
+local effort = require "spec.support.effort"
 local etcd_txn = require "spec.support.etcd_txn"
 local past = require "native.past"
 local seeded = require "spec.support.seeded"
@@ -129,7 +130,8 @@ describe("a read at an index", function()
 
   -- 5,000 keys make a tree of three levels.
   for _, size in ipairs { { keys = 12, bytes = 1000, rounds = 400 }, { keys = 5000, bytes = 20000, rounds = 60 } } do
-    it(("agrees with a model of %d keys, in both directions"):format(size.keys), seeded.run(function(random)
+    local tag <const> = effort.long_if(size.keys > 12)
+    it(("agrees with a model of %d keys, in both directions%s"):format(size.keys, tag), seeded.run(function(random)
       local sm <close>, apply = machine(size.bytes)
       local LEASE <const> = apply({ op = "lease", ttl_ms = 900 }).lease
       local keys <const>, newest <const> = {}, {} -- each version of a key links to the `older` one

@@ -317,7 +317,7 @@ describe("restore", function()
   it("refuses a truncated snapshot, and names the line where the text ends", function()
     local sm <close> = sample()
     local text = sm:snapshot()
-    for len = 0, #text - 1 do
+    for len = 0, #text - 1, effort.choose(5, 1) do
       local _, newlines = text:sub(1, len):gsub("\n", "")
       assert_refused(text:sub(1, len), newlines + 1, nil, "first " .. len)
     end

@@ -4,6 +4,7 @@ local closed_port = require "spec.support.closed_port"
 local cluster = require "kvserver.cluster"
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
+local effort = require "spec.support.effort"
 local http = require "spec.support.http"
 local inspect = require "kvserver.tools.inspect"
 local json = require "kvserver.json"
@@ -207,7 +208,8 @@ describe("the data of format 2", function()
   end)
 
   for _, source in ipairs { "stopped", "killed", "backup" } do
-    it(("is upgraded, and keeps write counts and the last change through a restore: %s"):format(source), function()
+    local title <const> = source .. effort.long_if(source == "stopped")
+    it(("is upgraded, and keeps write counts and the last change through a restore: %s"):format(title), function()
       local dir <close> = unpacked "2-level-5"
       local data <const> = source == "backup" and assert(restore(dir, source)) and "new" or source
       local sm <close> = kvsm.new()
@@ -232,7 +234,7 @@ describe("the data of format 2", function()
       assert.is_true(past.info(sm).last_change > sm:stats().last_applied - 10 and past.info(sm).last_change > index)
     end)
 
-    it(("and command level 5 opens with its sessions, locks and lock delays: %s"):format(source), function()
+    it(("and command level 5 opens with its sessions, locks and lock delays: %s"):format(title), function()
       local dir <close> = unpacked "2-level-5"
       local data <const> = source == "backup" and assert(restore(dir, source)) and "new" or source
       local name <const> = source == "backup" and "stopped" or source

@@ -84,9 +84,9 @@ describe("a follower's queue of large writes", function()
   end)
 
   for _, case in ipairs {
-    { name = "a slight overload", writers = 18, bytes = 1000000, bytes_per_ms = 2400 },
+    { name = "a slight overload #long", writers = 18, bytes = 1000000, bytes_per_ms = 2400 },
     { name = "a heavy overload", writers = 40, bytes = 200000, bytes_per_ms = 500 },
-    { name = "an overload of a very slow link", writers = 100, bytes = 10000, bytes_per_ms = 40 },
+    { name = "an overload of a very slow link #long", writers = 100, bytes = 10000, bytes_per_ms = 40 },
   } do
     it("keeps the link busy with writes that arrive in time under " .. case.name, function()
       case.seconds = 80

@@ -74,12 +74,12 @@ describe("a crowd of uploads", function()
     assert.equal(0, used_ratio())
   end)
 
-  it("of 300 fits into 128 MiB beside 36 MB of data", function()
+  it("of 300 fits into 128 MiB beside 36 MB of data #long", function()
     start(128 * MIB, 36)
     assert.equal(300, #begin_uploads(300))
   end)
 
-  it("also counts in HTTP/2, where only the stream is refused", function()
+  it("also counts in HTTP/2, where only the stream is refused #long", function()
     start(64 * MIB, 10)
     local waiting <const> = begin_uploads(400)
     local status, client, waiters <const> = "open", nil, {}
@@ -93,7 +93,7 @@ describe("a crowd of uploads", function()
     finish_uploads(waiting)
   end)
 
-  it("does not close the link on which a follower forwards the writes of many clients", function()
+  it("does not close the link on which a follower forwards the writes of many clients #long", function()
     start(64 * MIB, 10, 3)
     local at <const> = { node = c.follower }
     assert.equal(200, c:ask("PUT /v1/kv/a", "v", at).status)

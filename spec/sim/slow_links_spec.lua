@@ -185,7 +185,7 @@ describe("a leader with slow links", function()
     assert.is_true(ms < TIMEOUT_MS / 2, ms)
   end)
 
-  it("does not mistake separate bursts after an overload for a growing queue", function()
+  it("does not mistake separate bursts after an overload for a growing queue #long", function()
     assert.is_true(count_statuses(burst(32))[503] > 0)
     for _, count in ipairs { 1, 6 } do
       c:run(500)

@@ -46,7 +46,7 @@ describe("a node whose disk is too small for the whole log", function()
     write(world, 1, 300, 1000, 10)
   end)
 
-  it("estimates its next snapshot correctly after it has installed one and loaded the keys", function()
+  it("estimates its next snapshot correctly after it has installed one and loaded the keys #long", function()
     local world <close> = sim.world { nodes = 3, seed = 1, snapshot_threshold = 40, snapshot_tail = 0,
       segment_bytes = 65536, catch_up_bytes = 0, install_window = 2048 }
     assert(world:run(5000, function() return world:leader() ~= nil end))

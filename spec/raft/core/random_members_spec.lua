@@ -9,7 +9,7 @@ local cluster = require "spec.support.raft_cluster"
 local effort = require "spec.support.effort"
 local sim = require "kvserver.sim"
 
-local SEEDS <const> = effort.choose(5, 20)
+local SEEDS <const> = effort.choose(2, 20)
 local STEPS <const> = 1500
 
 local function leader_of(c)

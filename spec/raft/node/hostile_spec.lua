@@ -7,7 +7,7 @@ local sim = require "kvserver.sim"
 
 local nodes = require "spec.raft.node.nodes"
 
-local ROUNDS <const> = math.tointeger(os.getenv("HOSTILE_ROUNDS")) or effort.choose(6, 20)
+local ROUNDS <const> = math.tointeger(os.getenv("HOSTILE_ROUNDS")) or effort.choose(3, 20)
 local MESSAGES <const> = 1500 -- per round
 local FAR <const> = 1 << 62 -- an index or term that is valid, but far above all real ones
 

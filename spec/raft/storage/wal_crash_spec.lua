@@ -1,4 +1,5 @@
 local disk = require "native.disk"
+local effort = require "spec.support.effort"
 local wal = require "native.wal"
 local wal_world = require "spec.raft.storage.wal_world"
 
@@ -39,12 +40,12 @@ end
 
 describe("a write-ahead log", function()
   it("has all synced writes after any crash, and no data that was never written", function()
-    local cuts, kills = 0, 0
-    for seed = 1, 100 do
+    local seeds <const>, cuts, kills = effort.choose(30, 100), 0, 0
+    for seed = 1, seeds do
       local more_cuts, more_kills = run(seed, 300)
       cuts, kills = cuts + more_cuts, kills + more_kills
     end
-    assert.is_true(cuts > 500 and kills > 500)
+    assert.is_true(cuts > 5 * seeds and kills > 5 * seeds)
   end)
 
   it("completes the workload of the following specs if there are no faults", function()

@@ -4,7 +4,7 @@ local wal_bytes = require "spec.raft.storage.wal_bytes"
 local wal_world = require "spec.raft.storage.wal_world"
 
 local LAST_RECORDS_BYTES <const> = 4096
-local STEP_BYTES <const> = effort.choose(8, 1)
+local STEP_BYTES <const> = effort.choose(16, 1)
 local TAIL_SEGMENT_BYTES <const> = 16384
 
 describe("the last 4 KiB of a write-ahead log's records", function()

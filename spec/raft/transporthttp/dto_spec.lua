@@ -1,3 +1,4 @@
+local effort = require "spec.support.effort"
 local json = require "kvserver.json"
 local raft = require "native.raft"
 local raftrpc = require "native.raftrpc"
@@ -137,7 +138,7 @@ for _, format in ipairs { "json", "binary" } do
     end
 
     it("preserves random messages and entries", seeded.run(function(random)
-      for _ = 1, 100 do
+      for _ = 1, effort.choose(25, 100) do
         for _, type in ipairs(rpc.types) do
           local message = random_message(random, type)
           round_trip(format, message, random_payload(random, message))
