@@ -80,6 +80,14 @@ describe("a handover", function()
     end
   end)
 
+  it("by a stop completes a large first burst, although the round trip has just grown", function()
+    start { election_ms = "1500-3000" }
+    c.world:net { delay_us = 85000, jitter_us = 0 }
+    local failures <const> = burst(40 * WRITE_MS)
+    c.world:stop(c.leader)
+    assert.same({}, failures())
+  end)
+
   it("that waits keeps its successor, and is hurried by a stop", function()
     start()
     burst(6000)
@@ -135,7 +143,8 @@ describe("a handover", function()
   it("ends within a short request timeout", function()
     start { request_timeout_ms = 1500 }
     burst(6000)
-    assert.equal(200, c:await(transfer()).status)
+    local response <const> = c:await(transfer())
+    assert.equal(200, response.status, response.body)
   end)
 end)
 

@@ -216,6 +216,14 @@ describe("a leader with slow links", function()
     end)
   end
 
+  it("sends the next write while one that takes several windows is in transit", function()
+    c:run(1000)
+    local index <const> = c.world:status(c.leader).last_index
+    for i = 1, 3 do put("large" .. i, LARGE:rep(3)) end
+    c:run(1600)
+    assert.equal(index + 3, c.world:status(c.leader).last_index)
+  end)
+
   it("remembers only what the links have carried in about two round trips", function()
     local value <const> = LARGE:sub(1, 4000)
     c:run(1000)
@@ -338,6 +346,27 @@ describe("a burst of large writes", function()
     local outcomes <const> = {}
     for i = 1, 6 do outcomes[i] = put("large" .. i, LARGE:sub(1, 10000)) end
     assert.same({ [200] = 6 }, count_statuses(outcomes))
+  end)
+
+  it("is refused in time if the request timeout is only a few round trips", function()
+    start(nil, 1500)
+    limit_links(BANDWIDTH, 100)
+    c:run(1000)
+    local value <const> = LARGE:sub(1, 10000)
+    keep_writing(40, value, 4000)
+    local counts <const> = keep_writing(40, value, 4000)
+    assert.is_true((counts[200] or 0) >= 30, counts[200]) -- of 40
+  end)
+
+  it("needs few round trips at a new leader that has never been idle", function()
+    start "2000-3000"
+    limit_links(nil, 200)
+    assert.is_true(c.world:transfer(c.leader, c.follower))
+    assert.is_true(c.world:run(2000, function() return c.world:leader() == c.follower end))
+    local start_ms <const>, outcomes <const> = c.world:now(), {}
+    for i = 1, 100 do outcomes[i] = put("k", LARGE:sub(1, 3000), { node = c.follower }) end
+    for _, outcome in ipairs(outcomes) do assert.equal(200, c:await(outcome).status) end
+    assert.is_true(c.world:now() - start_ms < 2500, c.world:now() - start_ms)
   end)
 
   it("takes one round trip when it is repeated after a pause", function()
