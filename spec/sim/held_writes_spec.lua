@@ -88,6 +88,18 @@ describe("a handover", function()
     assert.same({}, failures())
   end)
 
+  it("by a stop sends further held writes at once on measured links, but not all", function()
+    start()
+    assert.same({}, burst(500)())
+    c:run(1000)
+    burst(2000)
+    local index <const> = c.world:status(c.leader).last_index
+    c.world:stop(c.leader)
+    c:run(20) -- no write has been delivered yet
+    local appended <const> = c.world:status(c.leader).last_index - index
+    assert.is_true(appended >= 1 and appended <= 4, appended)
+  end)
+
   it("that waits keeps its successor, and is hurried by a stop", function()
     start()
     burst(6000)
