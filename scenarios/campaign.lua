@@ -141,6 +141,8 @@ local function draw_config(seed)
     sync_us = random(100, 8000), net = net,
   }))
   if has_life(seed) then life.configure(config) end
+  -- A single voter commits without waiting for replication. Its learners catch up only if they outpace the clients.
+  config.inflight_max = math.max(config.inflight_max, ROUND_TRIP_BYTES // config.message_bytes_max)
   return config
 end
 
