@@ -80,15 +80,18 @@ end)
 
 describe("the search", function()
   -- Shrinks 40 faults with the names 1 to 40. `judge` gets the plan and the set of its faults, and returns the failure.
-  local function shrink(judge, jobs)
-    local function run(plan)
+  -- The run fails at its last fault, or at `check_ms`.
+  local function shrink(judge, jobs, check_ms)
+    local function run(plan, limit_ms)
       local names <const> = {}
       for _, fault in ipairs(plan.faults) do names[fault.name] = true end
       task.sleep(0)
-      local why <const> = judge(plan, names)
+      local why = judge(plan, names)
+      local ms <const> = check_ms or why and (plan.faults[#plan.faults] or { at = 0 }).at or 60000
+      if ms > (limit_ms or ms) then why = nil end
       return {
         verdict = why and "fail" or "pass", why = why, faults = plan.faults, starts = { 0 }, nodes = plan.nodes or 7,
-        ms = plan.faults[1] and plan.faults[#plan.faults].at or 0, clients = plan.clients or 8, clients_min = 1,
+        ms = ms, clients = plan.clients or 8, clients_min = 1,
       }
     end
     local faults <const> = {}
@@ -97,7 +100,7 @@ describe("the search", function()
       plan = {}, outcome = run { faults = faults }, run = run, check_of = candidate.check_of, jobs = jobs or 1,
     }
     search:run()
-    return search.best
+    return search.best, search.runs
   end
 
   it("keeps the faults that the same check needs, and moves them to the start", function()
@@ -106,7 +109,13 @@ describe("the search", function()
     assert.same({ 2, 5, 31 }, { #best.faults, best.faults[1].name, best.faults[2].name })
     assert.is_true(best.faults[2].at < 3000)
     assert.same({ 3, 1 }, { best.nodes, best.clients })
-    assert.same(best, shrink(judge, 3))
+    assert.same(best, (shrink(judge, 3)))
+  end)
+
+  it("needs few runs for a check at the end", function()
+    local best <const>, runs <const> = shrink(function(_, names) return names[30] and "the bug" end, 1, 41000)
+    assert.equal(1, #best.faults)
+    assert.is_true(runs < 30, runs .. " runs")
   end)
 
   it("tries variants of a candidate that passes by chance", function()

@@ -24,6 +24,7 @@ local SEED_MAX <const> = 9999
 local MARGIN_MS <const>, MARGIN_SHARE <const> = 2000, 0.25 -- how much later than expected a candidate may fail
 local TAIL_MAX <const> = 8
 local TAIL_MS <const> = 12000       -- a failure that comes later after the last fault is found by a check at the end
+local END_MS <const> = 1000         -- how long a scenario may continue after a check at its end
 local LEAD_MS <const> = { 100, 1000, 2000, 4000 } -- times from the start of the nemesis to the first fault
 local GAP_MS <const> = 1000         -- a longer time between two faults is worth shortening
 local NODES_MIN <const> = 3         -- a smaller cluster tolerates no fault, so it fails for other reasons
@@ -133,6 +134,14 @@ local function early(self, faults, lead_ms)
   return saved_ms > DELAY_MS_MAX and with_faults(self, moved(faults, -saved_ms), saved_ms) or nil
 end
 
+-- Returns whether the failed check seems to be at the end of the scenario. Earlier faults cannot make it fail earlier.
+local function is_final_check(self)
+  local outcome <const>, last <const> = self.outcome, self.best.faults[#self.best.faults]
+  if outcome.condition or not last then return false end
+  if outcome.ms + END_MS >= self.faultless_ms then return true end
+  return math.ceil(outcome.ms - outcome.starts[last.nemesis]) >= (outcome.duration_ms or math.huge)
+end
+
 -- ---- fewer faults ----
 
 local function without(faults, first, last)
@@ -149,7 +158,7 @@ end
 -- Many failures need only the last few faults. At the start of a run, these faults are cheap to try.
 local function keep_last(self)
   local faults <const>, count = self.best.faults, 1
-  if #faults == 0 or self.outcome.ms - faults[#faults].at > TAIL_MS then return end
+  if #faults == 0 or self.outcome.ms - faults[#faults].at > TAIL_MS or is_final_check(self) then return end
   while count <= TAIL_MAX and count < #faults do
     local list <const> = {}
     for _, lead_ms in ipairs(LEAD_MS) do
@@ -187,7 +196,8 @@ local function move_earlier(self)
     local saved_ms <const> = faults[i].at - faults[i - 1].at - (faults[i - 1].lasts or 0) - GAP_MS
     if saved_ms > GAP_MS then list[#list + 1] = with_faults(self, moved(faults, -saved_ms, i), saved_ms) end
   end
-  return try(self, list, function(outcome) return outcome.ms < ms - DELAY_MS_MAX end) ~= nil
+  local choose <const> = is_final_check(self) and accept_first or try -- success is too unlikely for variants
+  return choose(self, list, function(outcome) return outcome.ms < ms - DELAY_MS_MAX end) ~= nil
 end
 
 local function passes_without_faults(self, plan)
@@ -234,7 +244,11 @@ end
 
 --- Runs the search. Cancelling the calling task ends it, and leaves `best` and `outcome` valid.
 function Search:run()
-  if #self.best.faults == 0 or accept_first(self, { with_faults(self, {}) }) then return end
+  if #self.best.faults == 0 then return end
+  local faultless <const> = with_faults(self, {})
+  local outcome <const> = run(self, faultless.plan, limit_of(self, faultless))
+  if self.check_of(outcome) == self.check then return accept(self, faultless.plan, outcome) end
+  self.faultless_ms = outcome.ms
   remove_impossible(self)
   keep_last(self)
   reduce_clients(self) -- these two steps come early, because they make all further runs cheaper
