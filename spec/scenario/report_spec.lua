@@ -35,13 +35,14 @@ describe("--report in sim", function()
     assert.equal(("kvserver --script %s --world sim --seed 5"):format(path), verdict.replay)
   end)
 
-  it("saves the printed output in account.txt", function()
+  it("saves the printed output in account.txt, and the logs of the nodes", function()
     local dir <close> = directory.new()
     local file <close> = child.file((SCENARIO:gsub("FAILS", "")))
     local result = child.run { "--script", file.path, "--seed", "5", "--report", dir.path }
     local account <const> = dir:read "latest/account.txt"
     assert.matches("leads in term 1", account)
     assert.truthy(result.stdout:find(account, 1, true))
+    assert.matches("leader", dir:read "latest/n3.log")
   end)
 
   it("saves a line per operation, with binary values in base64", function()

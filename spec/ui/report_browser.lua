@@ -107,6 +107,13 @@ describe("report.html", function()
     }
   end)
 
+  it("shows how many keys a scan has returned", function()
+    open(SCENARIO:format [[
+      c.kv.mput { ["job/1"] = "a", ["job/2"] = "b" }
+      assert.equal(0, #c.kv.scan "job/")]])
+    assert.matches("get job/*: saw 2 keys", b:text(), 1, true)
+  end)
+
   it("explains a lost update", function()
     open(SCENARIO:format [[
       local function count(client, pause)

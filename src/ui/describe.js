@@ -78,10 +78,13 @@ export function outcomeText(fields) {
   if (fields.response !== undefined) return valueText(fields.response) + where;
   if (fields.outcome === "fail") return "not applied";
   if (fields.outcome !== "ok") return fields.returned === undefined ? "no response yet" : "unknown outcome";
+  if (fields.skipped) return (fields.kind === "get" ? "no value" : "not executed") + where;
+  if (fields.entries) return "saw " + fields.entries.length + (fields.entries.length === 1 ? " key" : " keys") + where;
   if (fields.kind === "get") return "saw " + valueText(fields.saw ?? fields.saw_base64) + where;
   if (fields.kind === "cas") return (fields.saw ? "done" : "refused: different value") + where;
   if (fields.kind === "add" && fields.saw) return "the sum is " + valueText(fields.value) + where;
-  if (fields.kind === "delete") return (fields.saw ? "removed it" : "found nothing") + where;
+  if (fields.kind === "delete" && fields.saw !== undefined)
+    return (fields.saw ? "removed it" : "found nothing") + where;
   return (fields.saw === false ? "refused: condition is false" : "acknowledged") + where;
 }
 

@@ -6,7 +6,7 @@
 --   history.jsonl    the operations of the clients (kvserver.scenario.history)
 --   trace.jsonl      the recording of the run (src/manual/reference/recording.md)
 --   report.html      a page that shows the recording
---   n1.log, ...      the logs of the nodes (in child; for a kv.cluster, also in sim)
+--   n1.log, ...      the logs of the nodes (not in inproc)
 --   n1/, ...         the data directories of the nodes (not in sim, and not for a kv.cluster)
 --
 -- With `--script FOLDER`, the name begins with that of the file, because two files can have scenarios of one name.
@@ -171,14 +171,10 @@ function M.write(folder, result)
   local recording <const> = world:recording()
   write_file(folder.path .. "/trace.jsonl", released.trace(recording))
   write_file(folder.path .. "/report.html", page(recording))
-end
-
---- Adds the logs of nodes whose files are not in the folder of the report, if the world has a log for each node.
--- @tparam table folder the result of `open`
--- @tparam table world
-function M.copy_logs(folder, world)
-  if not world:can "log" then return end
-  for _, id in ipairs(world.ids) do write_file(("%s/%s.log"):format(folder.path, id), world:log(id)) end
+  for _, id in ipairs(world:can "log" and world.ids or {}) do
+    local path <const> = ("%s/%s.log"):format(folder.path, id)
+    if not uv.fs_stat(path) then write_file(path, world:log(id)) end -- a process may log directly to this file
+  end
 end
 
 --- Removes a temporary folder if the scenario passed or was skipped. Call this function after closing the world.
