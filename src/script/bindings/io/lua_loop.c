@@ -5,6 +5,8 @@
  *   resume(co, ...)                  a faster coroutine.resume, for the tasks of a simulation (task_resume_unhooked)
  *   waker([timeout_ms]) -> waker     waker:await() waits until waker:wake() is called, and returns true; or returns
  *                                    false after the timeout
+ *   hold(handle, is_held)            freezes a task, or lets it continue (task_hold)
+ *   current()                        the coroutine of the running task
  *   has_ready()                      whether another task of the event loop can run
  *   real_yield()                     a yield that no host replaces
  *   list_failures(list)              collects the errors that nobody has joined (task_list_failures)
@@ -189,6 +191,8 @@ int luaopen_kvserver_loop(lua_State *L) {
   static const luaL_Reg functions[] = {{"spawn", loop_spawn},
                                        {"sleep", loop_sleep},
                                        {"yield", loop_yield},
+                                       {"hold", task_hold},
+                                       {"current", task_push_current},
                                        {"has_ready", loop_has_ready},
                                        {"real_yield", task_yield},
                                        {"now_ms", loop_now_ms},

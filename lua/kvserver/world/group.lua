@@ -1,0 +1,158 @@
+--- A group of tasks that can be frozen and killed together, like the threads of a process. It works in each world.
+--
+--     local group = groups.new(on_step)
+--     group:spawn(world, f)
+--     group:hold(true)
+--     group:kill(world)
+--
+-- The code on the stack of a task has two owners. The *application* is the user's code with the client library, and
+-- none of it runs after a kill. The *laboratory* plays the operating system, so it still frees timers and connections.
+local mistake = require "kvserver.base.mistake"
+
+local M = {}
+
+local Group = {}
+Group.__index = Group
+
+local next <const>, running <const> = next, coroutine.running
+
+local group_of <const> = setmetatable({}, { __mode = "k" }) -- the coroutine of a task -> its group
+local has_groups = false
+
+--- Creates an empty group.
+-- @tparam function on_step gets the arguments of M.step after `world`; must not wait
+-- @return the group
+function M.new(on_step)
+  has_groups = true
+  return setmetatable({ tasks = {}, on_step = on_step }, Group)
+end
+
+--- Returns the group of the calling task, also inside a coroutine of this task.
+-- @param world
+-- @return the group, or nil
+function M.current(world)
+  if not has_groups then return nil end
+  return group_of[running()] or group_of[world.tasks:current()]
+end
+
+--- Returns whether code belongs to the application.
+-- @tparam string source as in debug.getinfo
+-- @treturn boolean
+function M.is_application(source)
+  if not mistake.is_own(source) then return true end
+  return not source:find "kvserver/world" and not source:find "kvserver/scenario"
+end
+
+-- Returns the tasks that have not ended, in the order of their starts.
+local function live_tasks(self)
+  local list <const> = {}
+  for _, task in ipairs(self.tasks) do
+    if task:is_running() then list[#list + 1] = task end
+  end
+  self.tasks = list
+  return list
+end
+
+--- Starts a task in this group.
+-- @param world
+-- @tparam function f
+-- @param ... the arguments of f
+-- @return a handle of the world. It gets the field `thread` when it begins, and `is_killed` at a kill
+function Group:spawn(world, f, ...)
+  local task
+  task = world:spawn(function(...)
+    task.thread, group_of[running()] = running(), self
+    world.hosting:take_tasks(true)
+    return f(...)
+  end, ...)
+  task:hold(self.is_held)
+  table.insert(live_tasks(self), task)
+  return task
+end
+
+--- Starts a task of the application, in the group of the calling task if it has one.
+-- @param world
+-- @tparam function f
+-- @param ... the arguments of f
+-- @return a handle of the world
+function M.spawn(world, f, ...)
+  local group <const> = M.current(world)
+  if group then return group:spawn(world, f, ...) end
+  return world:spawn(f, ...)
+end
+
+--- Marks a point at which a fault can hit the calling task. Returns at once unless this happens.
+-- @param world
+-- @tparam string kind distinguishes the steps in one line of the user's code
+-- @tparam[opt] string text describes the point, such as "before it sends PUT /kv/a"
+-- @tparam[opt] table sender of the request (kvserver.scenario.verbs.fault)
+function M.step(world, kind, text, sender)
+  local group <const> = M.current(world)
+  if not group then return end
+  group.on_step(kind, text, sender)
+  if group.is_held then world:sleep(0) end
+end
+
+--- Keeps all tasks from continuing after their waits, or lets them continue.
+-- @tparam boolean is_held
+function Group:hold(is_held)
+  self.is_held = is_held
+  for _, task in ipairs(live_tasks(self)) do task:hold(is_held) end
+end
+
+--- Returns false if a task is inside a coroutine of its own. Its waits do not yield there, so nothing can stop it.
+-- @treturn boolean
+function Group:can_stop()
+  for _, task in ipairs(self.tasks) do
+    if task.thread and coroutine.status(task.thread) == "normal" then return false end
+  end
+  return true
+end
+
+-- Returns the close handlers of the application's variables in a coroutine, by their metatables. C functions count,
+-- because pcall keeps the variables that an error has not closed yet.
+local function close_handlers(thread)
+  local handlers <const> = {}
+  for level = 0, math.maxinteger do
+    local frame <const> = debug.getinfo(thread, level, "S")
+    if not frame then break end
+    for i = 1, M.is_application(frame.source) and math.maxinteger or 0 do
+      local name <const>, value <const> = debug.getlocal(thread, level, i)
+      if not name then break end
+      local metatable <const> = debug.getmetatable(value)
+      if metatable then handlers[metatable] = rawget(metatable, "__close") end
+    end
+  end
+  handlers[debug.getregistry()["kvserver.waker"]] = nil -- the timer of a wait
+  return handlers
+end
+
+local function ignore() end
+
+-- Lua looks up a close handler when it closes the variable. So the application's handlers are replaced during the
+-- cancellation. No other task can see this, because a nested coroutine is never preempted.
+local function kill(task)
+  coroutine.wrap(function()
+    local handlers <const> = task.thread and close_handlers(task.thread) or {}
+    for metatable in next, handlers do rawset(metatable, "__close", ignore) end
+    task:cancel()
+    for metatable, handler in next, handlers do rawset(metatable, "__close", handler) end
+  end)()
+end
+
+--- Ends all tasks and their connections, without running any code of the application. Does not return if the caller is
+-- one of these tasks.
+-- @param world
+function Group:kill(world)
+  self:hold(true)
+  local tasks <const>, own = self.tasks, nil
+  self.tasks, self.is_held = {}, false
+  world.requests:disconnect_tasks(function(thread) return group_of[thread] == self end)
+  for _, task in ipairs(tasks) do
+    task.is_killed = true
+    if task.thread == running() then own = task else kill(task) end
+  end
+  if own then world:spawn(kill, own):join() end
+end
+
+return M
