@@ -70,6 +70,9 @@
 ---@class kvserver.Nemesis
 ---@field counts table<string, integer>
 
+---@class kvserver.Worker
+---@field name string
+
 ---@class kvserver.Fault
 ---@field text? string what the fault has done
 

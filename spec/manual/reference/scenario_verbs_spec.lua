@@ -9,7 +9,7 @@ local function owners(c)
   local all <const> = {
     kv = kv, check = require "kvserver.check", observer = require "kvserver.observer", c = c, n = c:node(1),
     ["c.net"] = c.net, ["n.disk"] = c:node(1).disk, ["n.clock"] = c:node(1).clock, client = c:client(), load = c:load(),
-    nemesis = c:nemesis {}, program = c:program { "true" }, fault = fault,
+    w = c:worker("w", function() end), nemesis = c:nemesis {}, program = c:program { "true" }, fault = fault,
   }
   c.doubts = {} -- these objects stay idle on purpose
   return all

@@ -119,7 +119,7 @@ M.late = { takes = "after", apply = function(faults, fault, request)
   request.is_late, fault.is_pending = true, true
   faults:tell(fault, request, "got stuck on its way, and its connection broke")
   table.insert(faults.observers, function(other, response)
-    if faults.is_over then return true end
+    if faults.is_over or fault.has_ended then return true end
     if other == request or other.sender ~= request.sender or not response or response.status == REDIRECT then return end
     if fault.after or is_similar(request, other) then left = left - 1 else return end
     if left ~= 0 then return end
@@ -404,7 +404,10 @@ local function cut(faults, fault, request, lease_ms, moment)
   local sender <const>, world <const> = request.sender, faults.world
   local belongs, root
   if request.process then belongs, root = owners.group(sender.owners, request.process) end
-  local function covers(other) return not (belongs and other.process) or belongs(other.process) end
+  local function covers(other)
+    if fault.has_ended then return false end
+    return not (belongs and other.process) or belongs(other.process)
+  end
   local name <const>, others <const> = root and root.name or sender.name, {}
   local lasts <const> = fault.lasts or not lease_ms and PAUSE_WITHOUT_LEASE
   sender.cuts[covers] = true

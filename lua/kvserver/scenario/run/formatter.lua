@@ -24,6 +24,7 @@ local KINDS <const> = {
   { kind = "cluster", "world", "by_id", name = function(cluster) return ids_of(cluster.world) end },
   { kind = "world", "tasks", "ids", name = ids_of },
   { kind = "client", "cluster", "sender", name = function(client) return client.name end },
+  { kind = "worker", "cluster", "group", name = tostring },
   { kind = "load", "cluster", "workers", name = function(load)
     return ("%d clients, %d operations"):format(#load.workers, load.operations)
   end },

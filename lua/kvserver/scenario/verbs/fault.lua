@@ -17,6 +17,9 @@
 --
 -- `pass` adds `fault` (the kind), `status` (of the node's response), `lease_ms` and `lease_ms_after` (how long the
 -- sender's leases can last, before and after the request), and `updates` (the keys that it updates under a lock).
+--
+-- A fault has the options of c:fault. A nemesis also sets `needs_write`, `on_hit` (gets the line of the output) and
+-- `has_ended` (ends a silence, and drops a late request).
 local http = require "kvserver.http"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
 local kinds = require "kvserver.scenario.program.fault_kinds"
@@ -81,6 +84,14 @@ function M.of(cluster)
   return self
 end
 
+--- Forgets a fault. The list is replaced, because a task can be waiting in a loop over it.
+-- @tparam table fault
+function Faults:remove(fault)
+  local list <const> = {}
+  for _, other in ipairs(self.list) do list[#list + 1] = other ~= fault and other or nil end
+  self.list = list
+end
+
 -- ---- choosing ----
 
 local function decoded(path)
@@ -105,6 +116,7 @@ end
 local function matches(fault, request)
   if fault.is_stopped or fault.seen >= fault.count + fault.times - 1 then return false end
   if fault.sender and fault.sender ~= request.sender then return false end
+  if fault.needs_write and not request.meaning.writes then return false end
   if fault.method and fault.method ~= request.method then return false end
   if fault.key and not has_key(request, fault.key) then return false end
   if not fault.path then return true end
@@ -160,7 +172,9 @@ function Faults:tell(fault, request, what)
     table.insert(sender.story, request.told)
     if #sender.story > STORY_MAX then table.remove(sender.story, 1) end
   end
+  local is_first <const> = not fault.text
   fault.text = ("%s, %s"):format(self:name(request), what)
+  if is_first and fault.on_hit then fault.on_hit(sender.name .. ": " .. fault.text) end
   request.told.text, self.cluster.has_had_fault = fault.text, true
   for i, op in ipairs(request.operations) do ids[i] = op.id end
   self.cluster.log("%s: %s", sender.name, fault.text)

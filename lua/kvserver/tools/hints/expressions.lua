@@ -19,7 +19,7 @@ local RESULTS <const> = {
   ["c:others"] = NODES, ["c:followers"] = NODES, ["c:client"] = "client:", ["c:connect"] = "Client:",
   ["c:load"] = "load:", ["c:nemesis"] = "nemesis:", ["c:program"] = "program:", ["c:fault"] = "fault:",
   ["client.connect"] = "Client:", ["client:watch"] = "watch:", ["Client:watch"] = "watch:", ["client:lock"] = "lock:",
-  ["Client:lock"] = "lock:",
+  ["Client:lock"] = "lock:", ["c:worker"] = "w:",
 }
 local FIELDS <const> = { ["c:kv"] = "c.kv.", ["c:net"] = "c.net:", ["n:disk"] = "n.disk:", ["n:clock"] = "n.clock:" }
 

@@ -21,6 +21,10 @@ local FILLERS <const> = {
 
 -- What users have meant, their names for it, and the owners for which this holds (default: all). The first row counts.
 local ROWS <const> = {
+  { "w:kill()", "stop cancel crash terminate", "w:" },
+  { "w:kill() and w:start()", "restart", "w:" },
+  { "w:join()", "wait result", "w:" },
+  { "w:state()", "status is_running is_up is_down is_done is_alive", "w:" },
   { 'c:client { via = n, read = "stale" }:get(key) for the state of one node, or c.kv for any node',
     "kv get read stale_get stale_read get_stale local_get client put", "n:" },
   { 'c.kv.get(key, { read = "stale" })', "stale stale_get stale_read get_stale read_stale" },

@@ -1,0 +1,176 @@
+--- `c:worker`: runs the user's Lua as a process that can crash or be paused.
+--
+--     local w = c:worker("mailer", send_mails)
+--     w:kill()
+--     w:start()
+--
+-- A worker takes a *step* before each request, at each response, and before each sleep. The steps of one kind at one
+-- line of the user's code share a *point*. kvserver.scenario.verbs.nemesis.clients aims its faults at these points.
+local groups = require "kvserver.world.group"
+local mistake = require "kvserver.base.mistake"
+local results = require "kvserver.scenario.verbs.results"
+local signature = require "kvserver.base.signature"
+local verbs = require "kvserver.scenario.verbs.signatures"
+
+local M = {}
+
+local Worker = {}
+Worker.__index = Worker
+
+local JOIN_POLL_MS <const> = 10
+local LEAVE_MS <const> = 10000 -- how long a kill or a pause waits for a worker to leave its own coroutine
+
+function Worker:__tostring()
+  return self.name
+end
+
+local function position_of(trace)
+  return trace[1] and (" at %s:%d"):format(trace[1].file, trace[1].line) or ""
+end
+
+local function on_step(self, kind, text, sender)
+  local trace <const>, points <const> = mistake.trace(), self.cluster.points
+  if not trace[1] and trace.thread ~= self.task.thread then return end -- such as the renewal of a lock
+  if sender and next(sender.leases) then self.leases = sender.leases end
+  local name = kind
+  for _, frame in ipairs(trace) do name = name .. " " .. frame.file .. ":" .. frame.line end
+  local is_new <const> = not points[name]
+  if is_new then
+    points[name] = {}
+    table.insert(points, points[name])
+  end
+  points[name].worker = self
+  for _, trap in ipairs(self.cluster.traps) do
+    if self:state() ~= "up" or self.group.is_held then return end
+    trap(points[name], is_new, position_of(trace) .. (text and ", " .. text or ""))
+  end
+end
+
+local function launch(self)
+  self.is_down, self.leases = false, {}
+  self.task = self.run:start_in(self.group, self.f, self.f)
+end
+
+--- Runs a function like kv.spawn, but as a process that can crash or be paused. The tasks that it starts belong to it,
+-- including lock renewals; its luv handles and child processes do not. Variables outside the function survive a kill,
+-- and so do clients that were created there. If a fault hits it while it waits inside its own coroutine, the scenario
+-- is undecided.
+-- @verb c:worker(name, f)
+-- @tparam table cluster
+-- @tparam string name
+-- @tparam function f
+-- @return the worker
+function M.new(cluster, name, f)
+  cluster:need "kvserver"
+  local self <const> = setmetatable({
+    cluster = cluster, world = cluster.world, run = cluster.run, name = name, f = f,
+  }, Worker)
+  self.group = groups.new(function(...) on_step(self, ...) end)
+  self.group.name, self.group.owner, self.group.paused_ms = name, cluster.run:current_owner() or true, 0
+  table.insert(cluster.workers, self)
+  launch(self)
+  return self
+end
+
+--- Returns "up", "paused", "down", or "done" once the function has returned.
+-- @verb w:state()
+-- @treturn string
+function Worker:state()
+  if self.is_down then return "down" end
+  if not self.task:is_running() then return "done" end
+  return self.is_paused and "paused" or "up"
+end
+
+-- Holds the tasks of a worker. Returns false if they keep running.
+local function freeze(self, how)
+  local group <const> = self.group
+  group:hold(true)
+  if group:can_stop() then return true end
+  self.cluster:add_doubt(function()
+    return ("%s could not be %s while it waited inside its own coroutine; use kv.spawn instead"):format(self.name, how)
+  end)
+  if self.world:wait_until(function() return group:can_stop() end, LEAVE_MS) then return true end
+  group:hold(false)
+  return false
+end
+
+--- Kills or pauses a worker.
+-- @tparam table self the worker
+-- @tparam string how "killed" or "paused"
+-- @tparam[opt] string position such as " at mine.lua:4" (default: the line in which its function waits)
+-- @treturn ?string the line of the output; nil if the worker was not hit
+function M.hit(self, how, position)
+  if not freeze(self, how) then return nil end
+  local is_caller <const> = groups.current(self.world) == self.group
+  local thread <const> = is_caller and coroutine.running() or self.task.thread
+  if thread and not position then position = position_of(mistake.trace(thread)) end
+  local text <const> = ("%s is %s%s"):format(self.name, how, position or "")
+  self.cluster.log("%s", text)
+  self.is_paused, self.hit_ms, self.cluster.has_had_fault = how == "paused", self.world:now(), true
+  if self.is_paused then
+    if is_caller then self.world:sleep(0) end
+    return text
+  end
+  self.is_down = self:state() ~= "done"
+  for _, task in ipairs(self.group.tasks) do results.excuse_task(self.cluster, task.thread) end
+  self.group:kill(self.world)
+  return text
+end
+
+--- Ends a worker with its test, so that nothing restarts it.
+-- @tparam table self the worker
+function M.discard(self)
+  self.is_down, self.is_paused = false, false
+  if self.group:can_stop() then self.group:kill(self.world) end
+end
+
+--- Stops the function and all its tasks. None of their `<close>` handlers run. A request that was sent can still be
+-- applied.
+-- @verb w:kill()
+function Worker:kill()
+  if self.is_down then return self.cluster.log("%s is not killed, because it is down", self.name) end
+  M.hit(self, "killed")
+end
+
+--- Runs the function again from its beginning.
+-- @verb w:start()
+function Worker:start()
+  local state <const> = self:state()
+  if state == "up" or state == "paused" then
+    return self.cluster.log("%s does not start again, because it is %s", self.name, state)
+  end
+  self:resume() -- a function that has returned can have left tasks
+  self.cluster.log("%s starts", self.name)
+  launch(self)
+end
+
+--- Freezes the function and all its tasks, while the clock runs.
+-- @verb w:pause()
+function Worker:pause()
+  if self.is_down then return self.cluster.log("%s is not paused, because it is down", self.name) end
+  if not self.is_paused then M.hit(self, "paused") end
+end
+
+--- Ends a pause.
+-- @verb w:resume()
+function Worker:resume()
+  if not self.is_paused then return end
+  self.cluster.log("%s resumes", self.name)
+  self.is_paused, self.group.paused_ms = false, self.group.paused_ms + self.world:now() - self.hit_ms
+  self.group:hold(false)
+end
+
+--- Waits until the function returns, across kills and restarts.
+-- @verb w:join()
+-- @return the results of the function
+function Worker:join()
+  if self.task.thread == coroutine.running() then mistake.raise "w:join: a worker cannot wait for itself" end
+  while self:state() ~= "done" do
+    if self.is_down then self.world:sleep(JOIN_POLL_MS) else self.task:join() end
+  end
+  return self.task:join()
+end
+
+signature.methods(Worker, "w:", verbs.worker)
+
+return M

@@ -1,0 +1,206 @@
+-- Tests the kinds `workers` and `requests` of the nemesis.
+local check = require "kvserver.check"
+local execution = require "kvserver.scenario.run.execution"
+local kv = require "kvserver.scenario"
+
+local OFTEN <const> = { every = "100ms", lasts = "50ms" }
+local KILLS <const> = { workers = { every = "200ms", lasts = "50ms", kinds = { "kill" } } }
+
+local function run(seed, f)
+  local result <const> = execution.run("a scenario", { nodes = 1, timeout = "10m" }, f, { world = "sim", seed = seed })
+  result.digest = result.cluster.world:digest()
+  result.cluster:destroy()
+  return result
+end
+
+local function passes(f)
+  local result <const> = run(1, f)
+  assert.equal("pass", result.verdict, result.why)
+  return result
+end
+
+-- Runs a worker under a nemesis until it returns, which it does when it has seen the effect of a fault.
+local function finds(faults, work)
+  return passes(function(c)
+    local w <const> = c:worker("w", function() work(c:connect(), c) end)
+    c:nemesis(faults)
+    w:join()
+  end)
+end
+
+local function output_of(result)
+  local texts <const> = {}
+  for i, line in ipairs(result.lines) do texts[i] = line.at .. " " .. line.text end
+  return table.concat(texts, "\n")
+end
+
+describe("the nemesis kind workers", function()
+  for _, verb in ipairs { "connect", "client" } do
+    for gap, position in pairs { [0] = "before it sends", "before it gets the response to" } do
+      it(("kills a worker %s a request of c:%s"):format(position, verb), function()
+        local pending
+        local result <const> = finds(KILLS, function(_, c)
+          local client <const> = c[verb](c)
+          if pending and tonumber(c.kv.get "n" or 0) == pending + gap then return end
+          pending = nil
+          while true do
+            kv.sleep "100ms"
+            pending = tonumber(c.kv.get "n" or 0)
+            assert(client:add("n").ok)
+            pending = nil
+          end
+        end)
+        assert.matches(("w is killed at spec/scenario/nemesis_clients_spec.lua:%%d+, %s %s"):format(position,
+          verb == "connect" and "POST /kv/add" or "increment n"), output_of(result))
+      end)
+    end
+  end
+
+  it("hits a rare line about as often as a busy one", function()
+    local is_inside, lives = false, 0
+    finds({ workers = { every = "1s", kinds = { "kill" } } }, function()
+      lives = lives + 1
+      if is_inside and lives > 3 then return end
+      while true do
+        is_inside = false
+        for _ = 1, 300 do kv.sleep "1ms" end
+        is_inside = true
+        require("kvserver.task").sleep(1)
+      end
+    end)
+    assert.is_true(lives < 20)
+  end)
+
+  it("kills a worker while it recovers from a kill", function()
+    local is_recovering, lives = false, 0
+    finds(KILLS, function(client)
+      if is_recovering then return end
+      is_recovering, lives = lives > 2, lives + 1
+      assert(client:put("k", "v").ok)
+      is_recovering = false
+      kv.sleep "1h"
+    end)
+  end)
+
+  it("hits a program that ends within milliseconds", function()
+    local verdicts <const> = {}
+    for seed = 1, 8 do
+      verdicts[run(seed, function(c)
+        local w <const> = c:worker("w", function()
+          c.kv.add "n"
+          c.kv.put("a", "v")
+          c.kv.put("b", "v")
+        end)
+        c:nemesis { workers = {} }
+        w:join()
+        assert.equal("1", c.kv.get "n")
+      end).verdict] = true
+    end
+    assert.is_true(verdicts.fail)
+  end)
+
+  it("pauses a worker until its lock is lost, unless the scenario gives a duration", function()
+    for _, lasts in ipairs { false, "1s" } do
+      local is_lost = false
+      passes(function(c)
+        c:worker("w", function()
+          assert(c:connect():lock("lock", { on_lost = function() is_lost = true end }))
+          while true do kv.sleep "500ms" end
+        end)
+        c:nemesis { workers = { kinds = { "pause" }, lasts = lasts or nil } }
+        kv.sleep "40s"
+      end)
+      assert.equal(not lasts, is_lost)
+    end
+  end)
+
+  for kind, state in pairs { kill = "down", pause = "paused" } do
+    it(("ends a %s when it stops, even of a worker without steps"):format(kind), function()
+      passes(function(c)
+        local w <const> = c:worker("w", function() require("kvserver.task").event():wait() end)
+        local nemesis <const> = c:nemesis { workers = { kinds = { kind }, every = "10ms", lasts = "1h" } }
+        kv.sleep "1s"
+        assert.equal(state, w:state())
+        nemesis:stop()
+        assert.same({ "up", { workers = 1 } }, { w:state(), nemesis.counts })
+      end)
+    end)
+  end
+end)
+
+describe("the nemesis kind requests", function()
+  it("applies a write after its client has seen that it is missing", function()
+    finds({ requests = OFTEN }, function(client, c)
+      for i = 1, math.maxinteger do
+        kv.sleep "20ms"
+        if not client:put("k" .. i, "v") and (client:get("k" .. i) or {}).status == 404 then
+          if c.kv.get("k" .. i) then return end
+        end
+      end
+    end)
+  end)
+
+  it("causes each of its faults, and keeps the history linearizable", function()
+    local counts <const> = passes(function(c)
+      local load <const>, nemesis <const> = c:load { clients = 2, think = "40ms" }, c:nemesis { requests = OFTEN }
+      kv.sleep "4s"
+      nemesis:stop()
+      load:stop()
+      assert.same({}, c.faults.list)
+      check.linearizable(load.history)
+    end).counts
+    assert.equal(counts.requests, counts.lose_request + counts.lose_response + counts.late + counts.cut_off)
+  end)
+
+  for _, kind in ipairs { "late", "cut_off" } do
+    it(("ends the fault %s when it stops"):format(kind), function()
+      passes(function(c)
+        local client <const>, key = c:connect { timeout_ms = 50 }, 0
+        repeat
+          local nemesis <const> = c:nemesis { requests = { lasts = "1h" } }
+          repeat key = key + 1 until not client:put("k" .. key, "v")
+          kv.sleep "5ms"
+          nemesis:stop()
+        until c.counts[kind]
+        for _ = 1, 4 do assert.equal(404, client:get("k" .. key).status) end
+      end)
+    end)
+  end
+end)
+
+describe("the faults of the user's code", function()
+  local function busy(faults)
+    return function(c)
+      for i = 1, 2 do
+        c:worker("w" .. i, function()
+          while true do
+            local _ <close> = c:connect():lock("lock", { ttl = "1s" })
+            kv.sleep(math.random(100) .. "ms")
+          end
+        end)
+      end
+      c:nemesis(faults)
+      kv.sleep "3s"
+    end
+  end
+
+  it("repeat with their seed", function()
+    local scenario <const> = busy { workers = OFTEN, requests = OFTEN }
+    local first <const>, second <const> = passes(scenario), passes(scenario)
+    assert.same({ first.digest, output_of(first) }, { second.digest, output_of(second) })
+  end)
+
+  it("are not part of the kind mixed", function()
+    assert.not_matches(" w%d", output_of(passes(busy { mixed = { every = "100ms" } })))
+  end)
+
+  for _, kind in ipairs { "workers", "requests" } do
+    it(("leave a run undecided if there are no %s"):format(kind), function()
+      local result <const> = run(1, function(c)
+        c:nemesis { [kind] = OFTEN, mixed = { every = "100ms" } }
+        kv.sleep "1s"
+      end)
+      assert.matches("^undecided the nemesis could not cause the fault " .. kind, result.verdict .. " " .. result.why)
+    end)
+  end
+end)
