@@ -37,11 +37,16 @@ end
 kv.scenario("a store refuses the writes of a former holder that was paused", { nodes = 3, timeout = "60s" }, function(c)
   kv.always("raft safety", check.raft(c))
   c:wait_leader()
-  local store <const>, client = make_store(), c:client()
-  local paused <const> = assert(client:lock("store", { ttl = TTL }))
-  assert.is_true(store.write(paused.token, "before the pause"))
+  local store <const>, paused = make_store(), nil
+  local worker <const> = c:worker("holder", function()
+    paused = assert(c:client():lock("store", { ttl = TTL }))
+    assert.is_true(store.write(paused.token, "before the pause"))
+    kv.sleep "1s"
+    return store.write(paused.token, "after the pause")
+  end)
+  kv.eventually("the worker has written", "10s", function() return store.values[1] end)
 
-  paused.keeper:cancel() -- a paused process renews nothing, and still believes that it has the lock
+  worker:pause() -- it renews nothing, and still believes that it has the lock
   local since <const> = kv.now()
   local next_holder <const> = assert(c:client():lock("store", { ttl = TTL }))
   kv.mark(("the next client has the lock after %.1f s"):format((kv.now() - since) / 1000))
@@ -49,7 +54,8 @@ kv.scenario("a store refuses the writes of a former holder that was paused", { n
   assert.is_true(next_holder.token > paused.token)
   assert.is_true(store.write(next_holder.token, "from the next holder"))
 
-  assert.is_false(store.write(paused.token, "after the pause"))
+  worker:resume()
+  assert.is_false(worker:join())
   assert.is_true(store.write(next_holder.token, "again from the next holder"))
   assert.same({ 3, 1 }, { #store.values, store.refused })
   assert.same({ false, true }, { paused:is_held(), next_holder:is_held() })
@@ -76,14 +82,21 @@ kv.scenario("only one client at a time holds a lock, while holders die and the l
       kv.sleep "150ms"
       holder, free_since = nil, nil
       if turns % 8 == 0 then
-        lock.keeper:cancel() -- the holder dies
         deaths, free_since = deaths + 1, kv.now()
-      else
-        lock:release()
+        workers[number]:kill()
       end
+      lock:release()
     end
   end
-  for i = 1, 4 do workers[i] = kv.spawn(work, i) end
+  for i = 1, 4 do workers[i] = c:worker("w" .. i, function() work(i) end) end
+  kv.spawn(function() -- a supervisor
+    while true do
+      kv.sleep "100ms"
+      for _, worker in ipairs(workers) do
+        if worker:state() == "down" then worker:start() end
+      end
+    end
+  end)
   kv.sleep "1s"
   leader:kill { lose_unsynced = true }
   c:wait_leader { among = c:others(leader) }
@@ -116,7 +129,7 @@ kv.scenario("two clients never have a lock at the same time, whatever fails", {
   end)
   local workers, over = {}, false
   for i = 1, 4 do
-    workers[i] = kv.spawn(function()
+    workers[i] = c:worker("w" .. i, function()
       while not over do
         local lock <const> = c:client():lock("store", {
           ttl = "1s", wait = "5s", on_lost = function() lost = lost + 1 end,
@@ -133,7 +146,7 @@ kv.scenario("two clients never have a lock at the same time, whatever fails", {
   end
   local nemesis = c:nemesis {
     kill = { every = "3s", lasts = "2s" }, partition = { every = "2s", lasts = "2s" },
-    pause = { every = "4s", lasts = "1s" }, disk = { every = "4s", lasts = "2s" },
+    pause = { every = "4s", lasts = "1s" }, disk = { every = "4s", lasts = "2s" }, workers = {}, requests = {},
   }
   kv.sleep(kv.duration "15s")
   nemesis:stop()
@@ -152,14 +165,22 @@ kv.scenario("a store refuses a former holder once a later holder has written, wh
   kv.always("raft safety", check.raft(c))
   c:wait_leader()
   for _, node in ipairs(c:nodes()) do node.clock:rate(({ 0.5, 1, RATE_MAX })[math.random(3)]) end
-  local store <const>, paused <const> = make_store(), {}
-  local accepted_ms = 0 -- time of the latest lock request that led to an accepted write
-  local function hold(lock, asked_ms)
-    local granted_ms <const> = kv.now()
-    for earlier in pairs(paused) do
-      local lasted_ms <const> = granted_ms - earlier.renewed_ms
-      assert(earlier.token >= lock.token or lasted_ms >= TTL_MS / RATE_MAX - CLOCK_SLACK_MS, "a lease ended early")
+  local store <const>, working <const> = make_store(), {} -- the locks that their holders have not released
+  -- A client's own clock ends its lock one TTL after the last renewal. The fastest node may be earlier by this much.
+  local early_ms <const>, ends_by <const> = TTL_MS - TTL_MS / RATE_MAX + CLOCK_SLACK_MS, {}
+  kv.always("no lease ends early", function()
+    for lock, ms in pairs(ends_by) do
+      if kv.now() >= ms and lock:is_held() then return false end
     end
+    return true
+  end)
+  local accepted_ms = 0 -- time of the latest lock request that led to an accepted write
+  local function hold(worker, lock, asked_ms)
+    local granted_ms <const> = kv.now()
+    for earlier in pairs(working) do
+      if earlier.token < lock.token then ends_by[earlier] = ends_by[earlier] or granted_ms + early_ms end
+    end
+    working[lock] = true
     local function write()
       if not store.write(lock.token, asked_ms) then return end
       assert(granted_ms >= accepted_ms, "the store accepted a former holder after a later holder had written")
@@ -167,22 +188,24 @@ kv.scenario("a store refuses a former holder once a later holder has written, wh
     end
     write()
     kv.sleep(math.random(1000) .. "ms")
-    if math.random(2) == 1 and lock.keeper then
-      lock.keeper:cancel()
-      paused[lock] = true
-      kv.sleep(math.random(3 * TTL_MS) .. "ms")
-      paused[lock] = nil
-    end
+    if math.random(2) == 1 then worker:pause() end
     write()
+    working[lock] = nil
     lock:release()
   end
   local workers, over = {}, false
   for i = 1, 3 do
-    workers[i] = kv.spawn(function()
+    workers[i] = c:worker("w" .. i, function()
       while not over do
         local asked_ms <const> = kv.now()
         local lock <const> = c:client():lock("store", { ttl = TTL, wait = "1s" })
-        if lock then hold(lock, asked_ms) end
+        if lock then hold(workers[i], lock, asked_ms) end
+      end
+    end)
+    kv.spawn(function()
+      while true do
+        kv.sleep(math.random(4 * TTL_MS) .. "ms")
+        workers[i]:resume()
       end
     end)
   end

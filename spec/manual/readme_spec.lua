@@ -115,7 +115,7 @@ describe("README.md", function()
       assert.truthy(reference:find("`" .. verb .. "[({]"), verb)
       count = count + 1
     end
-    assert.equal(9, count)
+    assert.equal(11, count)
     for options in text:gmatch "`(%-%-[sw][eo][^`]+)`" do
       local file <close> = child.file(excerpt)
       local args <const> = { "--script", file.path, "--only", "none" } -- ends after the options are read
