@@ -83,6 +83,34 @@ describe("a follower's queue of large writes", function()
     assert.equal("starts", turn(SHORT_MS + 1, SHORT_MS))
   end)
 
+  it("starts a write beside one that exceeds the window, unless that one takes seconds", function()
+    local function turn(write_ms)
+      local queue <const>, bytes <const> = uploads.open(TIMEOUT_MS), 1000000
+      queue:update(0, 0, 0)
+      queue:add(0, bytes)
+      assert.equal("starts", queue:take(0))
+      for _ = 1, 2 do queue:add(write_ms, bytes) end
+      queue:update(write_ms, bytes, 0)
+      assert.equal("starts", queue:take(write_ms))
+      return queue:take(write_ms)
+    end
+    assert.equal("starts", turn(2400))
+    assert.is_nil(turn(2600))
+  end)
+
+  it("expects a write to share the link with the next one if the link cannot carry all", function()
+    local function turn(writes)
+      local queue <const>, bytes <const> = uploads.open(TIMEOUT_MS), 100000
+      queue:update(0, 0, 0)
+      for _ = 1, writes do queue:add(0, bytes) end
+      assert.equal("starts", queue:take(0))
+      queue:update(TIMEOUT_MS // 3, bytes, 0)
+      return queue:take(TIMEOUT_MS // 3)
+    end
+    assert.equal("starts", turn(3))
+    assert.equal("late", turn(5))
+  end)
+
   for _, case in ipairs {
     { name = "a slight overload #long", writers = 18, bytes = 1000000, bytes_per_ms = 2400 },
     { name = "a heavy overload", writers = 40, bytes = 200000, bytes_per_ms = 500 },
