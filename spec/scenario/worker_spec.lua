@@ -260,6 +260,15 @@ describe("a worker", function()
     end
   end)
 
+  it("gives up its open operation at a kill", function()
+    passes("sim", function(c)
+      local w <const> = c:worker("w", function() c.kv.put("k", "v") end)
+      c:fault { kind = "slow" }:wait()
+      w:kill()
+      assert.same({ "unknown", kv.now() }, { c.history[1].outcome, c.history[1].gave_up })
+    end)
+  end)
+
   it("gets the whole time limit of c.kv despite a pause", function()
     passes("sim", function(c)
       local fault <const> = c:fault { kind = "503", times = 3 }

@@ -114,6 +114,16 @@ describe("report.html", function()
     assert.matches("get job/*: saw 2 keys", b:text(), 1, true)
   end)
 
+  it("shows the line at which a worker was killed", function()
+    open(SCENARIO:format [[
+      local w = c:worker("mailer", function() c:connect():delete "job" kv.sleep "1h" end)
+      kv.sleep "1s"
+      w:kill()
+      kv.sleep "5s"
+      error "a mail is lost"]])
+    assert.matches("DELETE /kv/job.*mailer: killed at %S+:%d+", b:text())
+  end)
+
   it("explains a lost update", function()
     open(SCENARIO:format [[
       local function count(client, pause)

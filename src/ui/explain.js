@@ -11,7 +11,7 @@
 
 import { timeText } from "./describe.js";
 import { findFaults } from "./faults.js";
-import { RANKS, tellOperations } from "./operations.js";
+import { RANKS, tellOperations, tellWorkers } from "./operations.js";
 import { tellPrograms } from "./programs.js";
 import { lastAfter, logLast, termAt } from "./run.js";
 
@@ -168,6 +168,7 @@ export function explain(run, requests, holds) {
   if (!violation) return { steps: [], findings: [], operations: [] };
   const story = new Story(run, requests, holds);
   if (run.programs.length > 0 && violation.rule === undefined) tellPrograms(story);
+  if (violation.node === undefined) tellWorkers(story);
   const named = run.nodes.filter((id) => id === violation.node || new RegExp(`\\b${id}\\b`).test(violation.text));
   const isProven = tellOperations(story, namesIn(violation.text));
   const isOfRaft = !isProven && tellRaft(story);

@@ -301,6 +301,20 @@ function tellAssertion(story, last) {
 }
 
 /**
+ * Adds the last kills and pauses of workers, each with the last operation of its worker.
+ * @param {Teller} story
+ */
+export function tellWorkers(story) {
+  const { operations, requestFaults, violation } = story.run;
+  const hits = requestFaults.filter(({ fault, at }) => String(fault).endsWith("_worker") && at <= violation.at);
+  for (const hit of hits.slice(-DOUBTFUL_MAX)) {
+    const last = operations.findLast(({ fields, at }) => fields.client === hit.client && at <= hit.at);
+    tellOperation(story, last, RANKS.related);
+    tellRequestFault(story, hit, RANKS.proof);
+  }
+}
+
+/**
  * Adds the operations that a violation depends on. Returns true if the story needs no other beginning.
  * @param {Teller} story
  * @param {{requests: {client: string, seq: number}[], indices: number[]}} names what the message of the violation names

@@ -17,6 +17,7 @@ local M = {}
 local Worker = {}
 Worker.__index = Worker
 
+local FAULTS <const> = { killed = "kill_worker", paused = "pause_worker" }
 local JOIN_POLL_MS <const> = 10
 local LEAVE_MS <const> = 10000 -- how long a kill or a pause waits for a worker to leave its own coroutine
 
@@ -106,6 +107,7 @@ function M.hit(self, how, position)
   if thread and not position then position = position_of(mistake.trace(thread)) end
   local text <const> = ("%s is %s%s"):format(self.name, how, position or "")
   self.cluster.log("%s", text)
+  self.world:note("request_fault", { fault = FAULTS[how], client = self.name, text = how .. (position or "") })
   self.is_paused, self.hit_ms, self.cluster.has_had_fault = how == "paused", self.world:now(), true
   if self.is_paused then
     if is_caller then self.world:sleep(0) end
