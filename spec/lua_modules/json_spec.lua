@@ -46,6 +46,24 @@ describe("json.decode", function()
     assert.equal("integer", math.type(read[6].a))
   end)
 
+  for reader, form in pairs { ["the fast reader"] = '{"v":%s}', ["lua-cjson"] = '{"v":0,"v":%s}' } do
+    local function decode(text) return json.decode(form:format(text)).v end
+
+    it("keeps empty arrays and 64-bit integers, with " .. reader, function()
+      for _, text in ipairs {
+        "[]", '[[],{},{"a":[]},false]', "[9007199254740993,9223372036854775807,-9223372036854775808,-1.5e-07]",
+        [[{"1":"[] 2","a\"3":[],"b\\":4}]],
+      } do assert.equal(text, json.encode(decode(text))) end
+    end)
+
+    it("returns arrays as plain tables that can be edited, with " .. reader, function()
+      local value <const> = decode "[[ ],[],[],[false]]"
+      assert.is_nil(getmetatable(value[1]))
+      value[2].a, value[3][1], value[4][1] = 1, 1, nil
+      assert.equal('[[],{"a":1},[1],[]]', json.encode(value))
+    end)
+  end
+
   it("returns nil and an error for invalid JSON", function()
     for _, text in ipairs { "", "{", "[1,]", "nan", "[0x10]", "Infinity", ("["):rep(33) .. ("]"):rep(33) } do
       local value <const>, why = json.decode(text)
@@ -56,7 +74,7 @@ describe("json.decode", function()
 
   it("returns what lua-cjson returns, also for the texts that the faster reader refuses", function()
     for _, text in ipairs {
-      "false", "null", "-0", "-1.5e3", "1e999", "9007199254740993", "9223372036854775808", "0." .. ("3"):rep(40), "{}",
+      "false", "null", "-0", "-1.5e3", "1e999", "9223372036854775808", "0." .. ("3"):rep(40), "{}",
       '[[],{"a":[0.1]}]', '{"":"\\u0000\\ud83d\\ude00"}', '{"a":1,"a":2}', '"\xff"', '"\t"', " 1 ", "1 2",
       "\xef\xbb\xbf1", ("["):rep(32) .. ("]"):rep(32),
     } do

@@ -1,8 +1,8 @@
-/* The functions of kvserver.types behind kvserver.json, which describes the format. They are written in C because a
- * scenario writes and reads JSON for each request.
+/* The encoder of kvserver.types behind kvserver.json, which describes the format. It is written in C because a
+ * scenario writes JSON for each request.
  *
- *   json_encode(value, array)   -> the text. An empty table with the metatable `array` is written as []
- *   json_integers(value)        -> the value, in which all whole floats have become integers; changes tables in place */
+ *   json_encode(value, array, arrays)   -> the text. An empty table is written as [] if it has the metatable `array`,
+ *                                          or is in the set `arrays` */
 #include <lauxlib.h>
 #include <math.h>
 #include <stdio.h>
@@ -22,6 +22,7 @@ enum {
   FEW_FIELDS = 32,
   KEPT_BYTES = 65536,
   ARRAY_ARG = 2,
+  ARRAYS_ARG = 3,
   DELETE = 0x7f
 };
 
@@ -69,8 +70,10 @@ static lua_Integer array_length(lua_State *L, int table) {
     if (key < 1) return -1;
     if (key > length) length = key;
   }
-  if (count == 0) return lua_getmetatable(L, table) && lua_rawequal(L, -1, ARRAY_ARG) ? 0 : -1;
-  return length <= SPARSE_LENGTH_MAX || length <= 2 * count ? length : -1;
+  if (count > 0) return length <= SPARSE_LENGTH_MAX || length <= 2 * count ? length : -1;
+  if (lua_getmetatable(L, table) && lua_rawequal(L, -1, ARRAY_ARG)) return 0;
+  lua_pushvalue(L, table);
+  return lua_rawget(L, ARRAYS_ARG) != LUA_TNIL ? 0 : -1;
 }
 
 struct field {
@@ -178,7 +181,7 @@ static void write_value(lua_State *L, int index, struct buffer *out, int depth) 
 
 /* The upvalue is a spare buffer. It is nil while the buffer is in use, because a finalizer can call this function. */
 static int encode(lua_State *L) {
-  lua_settop(L, ARRAY_ARG);
+  luaL_checktype(L, ARRAYS_ARG, LUA_TTABLE);
   lua_pushvalue(L, lua_upvalueindex(1));
   struct buffer *out = lua_isnil(L, -1) ? lua_buffer_push(L) : lua_touserdata(L, -1);
   lua_pushnil(L);
@@ -191,33 +194,8 @@ static int encode(lua_State *L) {
   return 1;
 }
 
-/* Converts the value at the top of the stack. Returns true if it was replaced. */
-static bool make_integers(lua_State *L) {
-  int type = lua_type(L, -1), is_whole = 0;
-  lua_Integer integer = type == LUA_TNUMBER ? lua_tointegerx(L, -1, &is_whole) : 0;
-  if (is_whole) {
-    lua_pop(L, 1);
-    lua_pushinteger(L, integer);
-  } else if (type == LUA_TTABLE) {
-    luaL_checkstack(L, 4, "json: too many nested tables");
-    for (lua_pushnil(L); lua_next(L, -2) != 0; lua_pop(L, 1)) {
-      if (!make_integers(L)) continue;
-      lua_pushvalue(L, -2);
-      lua_pushvalue(L, -2);
-      lua_rawset(L, -5);
-    }
-  }
-  return is_whole;
-}
-
-static int with_integers(lua_State *L) {
-  lua_settop(L, 1);
-  make_integers(L);
-  return 1;
-}
-
 void lua_types_add_json(lua_State *L) {
-  static const luaL_Reg functions[] = {{"json_encode", encode}, {"json_integers", with_integers}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"json_encode", encode}, {NULL, NULL}};
   lua_pushnil(L);
   luaL_setfuncs(L, functions, 1);
 }
