@@ -2,6 +2,7 @@
 local directory = require "spec.support.directory"
 local effort = require "spec.support.effort"
 local expect = require("spec.support.verdicts").expect
+local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
 local process = require "kvserver.process"
 local uv = require "luv"
@@ -74,6 +75,35 @@ describe("c:invariant", function()
       assert.same(numbers(60), seen)
     end)
   end
+
+  local function judge(verdict, text, prefix, f)
+    expect(verdict, text, function(c)
+      c.kv.mput { ["k/1"] = "x", ["k/k"] = "x" }
+      c:invariant("few", prefix, f)
+    end, { nodes = 1 })
+  end
+
+  it("does not pass if its function takes the keys for a list, or omits their prefix", function()
+    judge("undecided", "use pairs", "k/", function(keys) return #keys <= 1 end)
+    judge("fail", "use pairs", "k/", function(keys) return #keys == 2 end)
+    judge("undecided", "use pairs", "k/", function(keys)
+      for _, value in ipairs(keys) do assert.equal("y", value) end
+      return true
+    end)
+    judge("undecided", 'few: it reads "k" without the prefix; use "k/k"', "k/", function(keys) return not keys.k end)
+    judge("undecided", 'use "k/1"', "k", function(keys) return not keys["1"] end)
+  end)
+
+  it("accepts table helpers, missing keys, and the length of an empty table", function()
+    local function is_list(t) return #t > 0 or t[1] ~= nil end
+    judge("pass", nil, "none/", function(keys) return #keys == 0 end)
+    judge("pass", nil, "k", function(keys)
+      assert.same({ ["k/1"] = "x", ["k/k"] = "x" }, keys)
+      assert.equal('{"k/1":"x","k/k":"x"}', json.encode(keys))
+      return not (is_list(keys) or keys.k or keys.other)
+    end)
+    judge("fail", "[k/1] = 'x'", "k/", function(keys) assert.same({}, keys) end)
+  end)
 
   it("checks the state at its call, and raises the failure there", function()
     expect("fail", 'no keys: 1 key\nlog index 3: the keys as they were read\nkeys: a = "1"', function(c)

@@ -19,8 +19,10 @@ local values = require "kvserver.base.values"
 
 local M = {}
 
-local next <const> = next -- the sandbox has a slower one
+-- The sandbox has slower versions of these functions.
+local next <const>, rawget <const>, setmetatable <const> = next, rawget, setmetatable
 
+local IPAIRS_STEP <const> = ipairs {}
 local SHOWN_MAX <const> = 20
 local KEY_BYTES_MAX <const> = 100
 
@@ -64,6 +66,32 @@ end
 
 -- ---- checking ----
 
+-- Returns a metatable for the argument of the user's function f. It changes no result, but sets `misuse` if f overlooks
+-- keys. Other functions may treat the argument as a list, because general table helpers try both forms.
+local function misuse_detector(self, f)
+  local function note_list_access(keys)
+    local caller = debug.getinfo(3, "f").func
+    if caller == IPAIRS_STEP then caller = debug.getinfo(4, "f").func end
+    if caller ~= f or rawlen(keys) > 0 or next(keys) == nil then return end
+    self.misuse = "its argument maps keys to values, so `#` and ipairs find nothing; use pairs"
+  end
+  local detector <const> = {}
+  function detector.__len(keys)
+    note_list_access(keys)
+    return rawlen(keys)
+  end
+  function detector.__index(keys, name)
+    if math.type(name) then note_list_access(keys) end
+    if type(name) ~= "string" or name:sub(1, #self.prefix) == self.prefix then return nil end
+    for _, key in ipairs { self.prefix .. name, self.prefix .. "/" .. name } do
+      if rawget(keys, key) then
+        self.misuse = ("it reads %s without the prefix; use %s"):format(values.quote(name), values.quote(key))
+      end
+    end
+  end
+  return detector
+end
+
 local function apply(self, event)
   if event.entries then self.keys = {} end
   for _, change in ipairs(event.entries or event.changes) do
@@ -90,20 +118,21 @@ function Invariant:check()
     if why then
       why.failed = ("%s\nlog index %d: %s\nkeys: %s"):format(why.failed, event.index, write_text(event),
         state_text(self.keys, event))
+      if self.misuse then why.failed = ("%s\n%s: %s"):format(why.failed, self.name, self.misuse) end
       return why
     end
   end
 end
 
 local function conclude(self)
-  local gap <const> = self.feed:gap()
+  local why <const> = self.misuse or self.feed:gap()
   self.feed:close()
   self.cluster.log("%s: checked states: %d", self.name, self.count)
   if not self.has_seen_key then -- this can be the point of the invariant, or a mistake in its prefix
     local warning <const> = ("%s: no key has had the prefix %s"):format(self.name, values.quote(self.prefix))
     table.insert(self.cluster.warnings, warning)
   end
-  return gap and ("%s: %s"):format(self.name, gap) or conditions.doubt(self.condition)
+  return why and ("%s: %s"):format(self.name, why) or conditions.doubt(self.condition)
 end
 
 --- Declares a condition on the keys with a prefix. It is checked now, and after every committed write or expiry that
@@ -124,10 +153,11 @@ function M.start(cluster, name, prefix, f)
     turn = { true }, -- empty while a task checks states
     unchecked = nil, -- the event that `keys` includes, while the user's function has not returned for it
   }, Invariant)
+  local detector <const> = misuse_detector(self, f)
   function self.condition.f()
     local copy <const> = {}
     for key, value in next, self.keys do copy[key] = value end
-    return f(copy)
+    return f(setmetatable(copy, detector))
   end
   self.feed = feeds.open(cluster, prefix)
   cluster:add_doubt(function() return conclude(self) end)
