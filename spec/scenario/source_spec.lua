@@ -20,6 +20,12 @@ describe("a failed result that a response follows", function()
     'if client:put("k", "v") then kv.mark "done" end',
     'while not client:put("k", "v") do end',
     'repeat local put = client:put("k", "v") until put',
+    'local ok, err = client:put("k", "v") if not ok then error(err) end',
+    'local ok <const>, err <const> = client:put("k", "v") if err then error(err) end',
+    'local ok <const> = client:put("k", "v") local _ = { ok = 1 } if ok == false then error "no" end',
+    'local _, err = client:put("k", "v") assert.is_nil(err)',
+    'local n, ok = math.max(1, 2), client:put("k", "v") if not (ok) then error "no" end',
+    'local err, ok do ok, err = client:put("k", "v") end if not ok then error(err) end',
     'local function must(result) assert.truthy(result) end\nmust(client:put("k", "v"))',
   })
   judges("fail", "has asserted it", STOP, START, {
@@ -34,6 +40,10 @@ describe("a failed result that a response follows", function()
   judges("pass", nil, STOP, START, {
     'client:put("k", "v") assert(true)',
     'if c:node(1) then client:add "k" end',
+    'local _, ok = client:put("k", "v"), true if not ok then error "no" end',
+    'local ok, err = client:put("k", "v")\nok, err = true, nil if not ok then error(err) end',
+    'local ok = true do local ok, err = client:put("k", "v") end if not ok then error "no" end',
+    'local ok, err = pcall(client.put, client, "k", "v") if not ok then error(err) end',
     'local put = client:put("k", "v")\nput = true\nassert(put)',
     'kv.spawn(function() kv.sleep "1s" c:start() c:client():put("k", "v") end)\n'
       .. 'while client:get("k").value ~= "v" do end\nc:stop()',
