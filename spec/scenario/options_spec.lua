@@ -14,6 +14,29 @@ local function put(node, key, value, headers)
   return node:http("PUT", "/kv/" .. key, { body = json.encode { value = value }, headers = headers })
 end
 
+describe("n:raft_log", function()
+  it("begins at the first index that a snapshot has left", function()
+    run({ nodes = 1, config = { snapshot_threshold = 10 } }, function(c)
+      local node <const> = c:node(1)
+      repeat c.kv.add "n" until node:status().first_index > 1
+      c.kv.add "n"
+      assert.equal(node:status().first_index, node:raft_log()[1].index)
+    end)
+  end)
+
+  for _, world in ipairs { "inproc", "child" } do
+    it("returns more than one page of entries in " .. world .. " #long", function()
+      run({ nodes = 1 }, function(c)
+        local last
+        for _ = 1, 8 do last = c.kv.put("k", ("v"):rep(100000)).index end
+        local entries <const> = c:node(1):raft_log()
+        for i = 1, last do assert.equal(i, entries[i].index) end
+        assert.equal(last - 2, #c:node(1):raft_log(2, last - 1))
+      end, world)
+    end)
+  end
+end)
+
 describe("a node in the world sim", function()
   it("answers n:http, and redirects writes to the leader", function()
     run({}, function(c)
