@@ -16,4 +16,19 @@ describe("the command cluster.remove", function()
     end
     assert.matches("not_found", c:fail "cluster.remove 'n9'")
   end)
+
+  it("waits for a refusal that takes the leader's whole request timeout", function()
+    local w <close> = console.world()
+    local c <close> = w:console { rw = true }
+    local methods <const> = getmetatable(c.node:http()).__index
+    c.node.access.timeout_ms = nil
+    local http <const> = methods.http
+    finally(function() methods.http = http end)
+    function methods.http(self, method, path, options)
+      if method ~= "DELETE" then return http(self, method, path, options) end
+      assert.is_true(options.timeout_ms > 5000)
+      return { status = 404, headers = {}, body = '{"ok":false,"err_code":"not_found","err_msg":"no such member"}' }
+    end
+    assert.matches("not_found", c:fail "cluster.remove 'n9'")
+  end)
 end)
