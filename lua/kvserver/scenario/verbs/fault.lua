@@ -60,7 +60,8 @@ function M.story(sender)
 end
 
 local function describe(fault)
-  return ("%s for request %d%s%s"):format(fault.kind, fault.count, (fault.method or fault.path)
+  local whose <const> = kinds[fault.kind].kills and " of a program" or ""
+  return ("%s for request %d%s%s%s"):format(fault.kind, fault.count, whose, (fault.method or fault.path)
     and (" to %s %s"):format(fault.method or "any method", fault.path or "*") or "",
     fault.key and " with the key " .. fault.key or "")
 end
@@ -117,6 +118,7 @@ local function matches(fault, request)
   if fault.is_stopped or fault.seen >= fault.count + fault.times - 1 then return false end
   if fault.sender and fault.sender ~= request.sender then return false end
   if fault.needs_write and not request.meaning.writes then return false end
+  if kinds[fault.kind].kills and not request.sender.is_killable then return false end
   if fault.method and fault.method ~= request.method then return false end
   if fault.key and not has_key(request, fault.key) then return false end
   if not fault.path then return true end
@@ -354,6 +356,9 @@ function M.new(cluster, spec)
   end
   local sender <const> = spec.client and (spec.client.sender or spec.client)
   if sender and not sender.story then mistake.raise "c:fault: client: expected a program or a client" end
+  if sender and kind.kills and not sender.processes then
+    mistake.raise(("c:fault: client: expected a program for %s; to kill Lua code, use c:worker"):format(spec.kind))
+  end
   if spec.kind == "late" and spec.after == 0 then mistake.raise "c:fault: after: expected 1 or more for late" end
   if spec.kind == "lag" and #cluster.list < 3 then mistake.raise "c:fault: lag: expected at least three nodes" end
   local self <const> = setmetatable({ cluster = cluster, count = 1, times = 1, seen = 0 }, Fault)
@@ -380,6 +385,7 @@ end
 function Fault:wait(options)
   self.cluster:await(options and options.within or WAIT_WITHIN,
     function() return ("the fault %s did not happen"):format(describe(self)) end, function() return self.text end)
+  if self.victim then self.victim:wait() end
 end
 
 --- Keeps the fault from hitting further requests.
