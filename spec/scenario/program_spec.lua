@@ -50,6 +50,52 @@ local function pids_in(text)
   return pids
 end
 
+describe("a fault that kills a program", function()
+  for _, world in ipairs { "sim", "inproc", "child" } do
+    for _, kind in ipairs { "kill_program", "kill_program_before" } do
+      it(("of the kind %s lets no process react, in the world %s"):format(kind, world)
+        .. effort.long_if(world ~= "sim"), function()
+        run(function(c)
+          c:wait_leader()
+          local fault <const> = c:fault { kind = kind }
+          c:client():put("k", "old")
+          local program <const> = shell(c, DAEMON .. "trap 'echo trap' EXIT HUP TERM; "
+            .. "setsid sh -c '" .. CURL .. "-X PUT $KVSERVER_URL/kv/k?raw -d new; echo next' | { cat; echo end; }")
+          fault:wait()
+          assert.is_false(program:is_running())
+          assert.equal(137, program:wait())
+          assert.matches("ready\n$", program:output())
+          for _, pid in ipairs(pids_in(program:output())) do assert.is_false(is_alive(pid)) end
+          assert.equal(kind == "kill_program" and "new" or "old", c.kv.get "k")
+          check.linearizable(c.history)
+        end, {}, { world = world })
+      end)
+    end
+  end
+
+  it("hits the next program if the first one has ended before its response #long", function()
+    run(function(c)
+      c:wait_leader()
+      local fault <const> = c:fault { kind = "kill_program" }
+      local first <const> = shell(c, CURL .. '"$KVSERVER_URL/watch?key=k&wait=5m"')
+      kv.eventually("a request", "60s", function() return fault.seen == 1 end)
+      first:kill()
+      kv.sleep "1s"
+      assert.is_nil(fault.text)
+      assert.equal(137, shell(c, CURL .. "$KVSERVER_URL/kv/k"):wait())
+    end)
+  end)
+
+  it("does not apply to a Lua client", function()
+    assert.matches("expected a program for kill_program",
+      try(function(c) c:fault { kind = "kill_program", client = c:connect() } end).why)
+    assert.matches("request 1 of a program never happened", try(function(c)
+      c:fault { kind = "kill_program" }
+      assert.is_true(c:client():put("k", "v").ok)
+    end).why)
+  end)
+end)
+
 describe("a program", function()
   for _, world in ipairs { "sim", "inproc", "child" } do
     it(("reaches the nodes in both APIs, and suffers a fault, in the world %s"):format(world)

@@ -46,6 +46,50 @@ describe("a run of kvserver --test", function()
     has(run(3, "lose_response:2", { "--setup", PUT, "--check", PUT }, PUT), "never happened; matching requests: 1")
   end)
 
+  it("lets the retry decide after a kill, even with --allow-exit, and keeps its files #long", function()
+    local output <const> = run(1, "kill_program:1", { "--kill", "--allow-exit", "7" }, "mkdir $TMPDIR/lock && " .. PUT)
+    has(output, "FAIL: request 1, PUT /kv/k?raw, was applied, and your program was killed before the response; "
+      .. "then retry exited with 1")
+    has(output, "run again: kvserver --test --fault kill_program:1 --allow-exit 7 --retry --")
+  end)
+
+  it("lets the check decide after a kill without a retry, and says if nothing decides #long", function()
+    run(0, "kill_program:1", { "--check", "test $KVSERVER_EXIT = 137 && curl -sf $KVSERVER_URL/kv/k" }, PUT)
+    has(run(1, "kill_program_before:1", { "--check", "curl -sf $KVSERVER_URL/kv/k" }, PUT),
+      "killed just before; then check exited")
+    has(run(0, "kill_program:1", {}, PUT), "nothing checked the result")
+    run(1, "kill_program:2", { "--kill" }, PUT .. "; kill -KILL $$")
+  end)
+
+  it("kills only the command, and counts only its requests for that #long", function()
+    local daemon <const> = ("%s && %s && touch up && sleep 1000"):format(PUT, PUT)
+    has(run(3, "kill_program:2", { "--setup", PUT, "--daemon", daemon, "--check", PUT },
+      "until test -e up; do sleep 0.01; done; " .. PUT), "never happened; matching requests: 1")
+  end)
+
+  for _, row in ipairs {
+    { "a lock", 1, [[curl -sf -X PUT -H 'If-None-Match: *' "$KVSERVER_URL/kv/k?raw&ttl=1m"]] },
+    { "a lock that a plain put has renewed", 2,
+      [[set -- curl -sf -X PUT "$KVSERVER_URL/kv/k?raw&ttl=1m"; "$@" -H 'If-None-Match: *' && sleep 1 && "$@"]] },
+    { "an etcd lock without a lease", 1,
+      [[curl -sf $KVSERVER_URL/v3/lock/lock -d '{"name":"aw=="}']] },
+    { "the second lock of a Consul session", 4,
+      [[id=$(curl -sf -X PUT $KVSERVER_URL/v1/session/create -d '{"TTL":"10s"}' | cut -d '"' -f 4)
+      for s in a?acquire b?acquire b?release; do curl -sX PUT $KVSERVER_URL/v1/kv/$s=$id | grep true || exit; done]] },
+  } do
+    it(("retries a killed command after the expiry of %s #long"):format(row[1]), function()
+      has(run(1, "kill_program:" .. row[2], { "--kill", "--check", "false" }, row[3]),
+        "killed before the response; its leases expired; then check exited")
+    end)
+  end
+
+  it("does not let the leases of other commands expire after a kill #long", function()
+    run(0, "kill_program:1", {
+      "--kill", "--setup", [[curl -sf -X PUT -H 'If-None-Match: *' "$KVSERVER_URL/kv/up?raw&ttl=1h"]],
+      "--check", "curl -sf $KVSERVER_URL/kv/up",
+    }, PUT)
+  end)
+
   it("ends at a setup that fails", function()
     has(run(1, "none", { "--setup", "echo no; exit 3", "--allow-exit", "3" }, "touch ran"),
       "FAIL: setup exited with 3\n  | no\n")

@@ -152,3 +152,30 @@ describe("a daemon that does not end", function()
     assert.near(3000, killed_at - terminated_at, 50)
   end)
 end)
+
+describe("the wait for the long lease of a killed command", function()
+  it("does not pause a daemon that has a lease of its own #long", function()
+    local programs <const> = {}
+    local result <const> = execution.run("kill", { timeout = "1h" }, function(c)
+      function c.program(_, spec)
+        local program <const> = fake_program(c, spec.name)
+        programs[spec.name] = program
+        if spec.name == "server" then
+          program.leases["/leases/2"] = 10000
+        elseif spec.name == "retry" then
+          program.code = 1
+        else
+          faults.of(c).list[1] = { text = "killed" }
+          faults.of(c).observers[1] { meaning = lease(45), sender = program }
+          program.is_killed, program.code = true, 137
+        end
+        return program
+      end
+      commands.new({ words = { "fake" }, limit = "4s", retry = true, daemon = { "server" } }, {})
+        :play(c, function() end)
+    end, { world = "sim", seed = 1 })
+    result.cluster:destroy()
+    assert.equal("its leases expired; then retry exited with 1", result.why)
+    assert.equal(0, programs.server.paused_ms)
+  end)
+end)

@@ -25,8 +25,8 @@ local function search_with(options, program)
     if is_cancelled() then return nil end
     return {
       verdict = ending and "fail" or "pass", why = ending and "it failed", ending = ending, kept = "r",
-      has_fault = fault.kind ~= nil and has_fault ~= false, replay = specs.text(fault), requests = REQUESTS,
-      wall_ms = options.run_ms or 1,
+      has_fault = fault.kind ~= nil and has_fault ~= false, replay = specs.text(fault),
+      requests = options.requests or REQUESTS, wall_ms = options.run_ms or 1,
     }
   end
   function pool.has_idle_processor() return options.is_idle end
@@ -36,6 +36,40 @@ local function search_with(options, program)
   if search:begin().verdict ~= "fail" then search:find() end
   return search, search:findings(), summary.search(search, search:findings(), 0)
 end
+
+describe("the search with --kill", function()
+  local requests <const> = { REQUESTS[1] } -- of a daemon
+  for i, method in ipairs { "GET", "PUT", "PUT" } do
+    requests[i + 1] = {
+      number = i, method = method, target = "/kv/a", keys = { "a" }, writes = method == "PUT", is_of_command = true,
+    }
+  end
+
+  local function tried(kill)
+    local list <const> = {}
+    local _, _, text <const> = search_with({ kill = kill, requests = requests }, function(fault)
+      list[#list + 1] = fault.kind and specs.text(fault)
+    end)
+    return list, text
+  end
+
+  it("tries both kills at each write of the command, and then the usual faults", function()
+    local list <const>, text <const> = tried(true)
+    assert.same({
+      "kill_program:1:PUT:/kv/a", "kill_program_before:1:PUT:/kv/a", "kill_program:2:PUT:/kv/a",
+      "kill_program_before:2:PUT:/kv/a", table.unpack((tried(nil))),
+    }, list)
+    assert.matches("all 4 kills were tried", text)
+  end)
+
+  it("says if kills are left, or if there was no write for them", function()
+    local _, _, text <const> = search_with({ kill = true, requests = requests }, function(fault, _, search)
+      if fault.kind then search.deadline_ms = 0 end
+    end)
+    assert.matches("only 1 of 4 kills were tried", text)
+    assert.matches("kill had no effect", (select(3, search_with({ kill = true }, function() end))))
+  end)
+end)
 
 describe("the search of kvserver --test", function()
   it("lets a run that has begun finish after the deadline", function()

@@ -209,6 +209,14 @@ describe("the report of a program", function()
     assert.same({ "" }, texts "#until")
   end)
 
+  it("names the request at which the program was killed", function()
+    for kind, text in pairs { kill_program = "killed before", kill_program_before = "killed just before" } do
+      open_run("--test", "--fault", kind .. ":1", "--kill", "--check", "false", "--", "sh", "-c",
+        [[curl -sf "$KVSERVER_URL/kv/add" -d '{"key":"n"}']])
+      assert.matches("This request [^\n]*" .. text, texts("#violation")[1])
+    end
+  end)
+
   it("has a lane for the retry of --test, with its requests and its exit", function()
     open_run("--test", "--fault", "lose_response:1", "--retry", "--", "sh", "-c",
       [[curl -sf -X PUT -H 'If-None-Match: *' -d 1 "$KVSERVER_URL/kv/job?raw" || exit 7]])

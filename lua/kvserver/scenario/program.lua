@@ -159,7 +159,7 @@ function M.failure(program, what, story)
 end
 
 local function on_end(self, code)
-  self.code = code
+  self.code, self.is_killable = code, false
   update_clock(self.all)
   if self.is_killed then return end
   note(self, "ended", ("exits with %d"):format(code))
@@ -188,7 +188,7 @@ function M.start(cluster, spec)
   local env <const> = environment_of(all, spec)
   local self <const> = setmetatable(fault.sender(name_of(all, spec)), Program)
   self.all, self.cluster, self.world, self.may_fail = all, cluster, world, spec.may_fail
-  self.pauses, self.paused_ms = 0, 0
+  self.pauses, self.paused_ms, self.is_killable = 0, 0, true
   self.out = outputs.new(world, self.name,
     cluster.directory and ("%s/%s.log"):format(cluster.directory, (self.name:gsub("[^%w_.-]", "-"))))
   all.ports:update()
@@ -277,7 +277,7 @@ end
 -- @verb program:kill()
 function Program:kill()
   if self.code then return end
-  self.is_killed = true
+  self.is_killed, self.is_killable = true, false
   self.processes:signal_all "sigkill"
   note(self, "ended", "is killed")
   while self.pauses > 0 do self:resume() end

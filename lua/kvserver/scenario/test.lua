@@ -49,6 +49,7 @@ M.options = {
     help = "Take this exit code for an honest error, not for a failure" },
   { flag = "--retry",
     help = "After an error under a fault, run COMMAND again on the same cluster without faults; it must pass then" },
+  { flag = "--kill", help = "Also kill COMMAND just before and just after each of its writes; implies --retry" },
   { flag = "--same-data", help = "Fail a run in which COMMAND succeeds, but leaves other data than without faults" },
   { flag = "--keep-going", help = "Try all faults, and group the failures by how the program ended" },
   { flag = "--for", argument = "DURATION", parse = values.duration, default = FOR,
@@ -94,6 +95,7 @@ local function read(list)
     local ok, problem = files.make_directory(options.report)
     if not ok then arguments.fail("--report: " .. problem, help()) end
   end
+  options.retry = options.retry or options.kill
   options["for"], options.limit = options["for"] or FOR, options.timeout or LIMIT
   options.extra_jobs = options.jobs and 0 or EXTRA_JOBS
   options.jobs = options.jobs or math.max(JOBS_MIN, JOBS_PER_PROCESSOR * uv.available_parallelism())
@@ -214,6 +216,8 @@ local function run_with_fault(options)
     local why <const> = result.why or result.name .. (result.has_fault and "" or summary.caveat(result))
     print(("%s: %s"):format(signal.code and "INTERRUPTED" or result.verdict:upper(), why))
     if result.verdict == "pass" and result.has_lost_update then print(summary.UNNOTICED_LOSS) end
+    local is_checked <const> = options.retry or options.check
+    if (result.ending or {}).kind == "kill" and not is_checked then print(summary.UNCHECKED_KILL) end
     if result.kept then print("  report: " .. result.kept .. "/report.html") end
   end
   return signal.code or ({ pass = EXIT.DONE, fail = EXIT.FAILED })[result.verdict] or EXIT.UNDECIDED

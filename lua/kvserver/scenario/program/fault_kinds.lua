@@ -2,6 +2,7 @@
 --
 -- A kind has `apply(faults, fault, request)`, which returns what the sender gets: a response, or nil and a reason. Its
 -- field `takes` names its option, if it has one. With `can_hit(request)`, it hits only certain requests.
+-- A kind with `kills` counts only the requests of senders that have `is_killable`.
 local json = require "kvserver.json"
 local messages = require "kvserver.scenario.history.traffic.etcd_messages"
 local owners = require "kvserver.scenario.program.owners"
@@ -381,6 +382,31 @@ end
 -- sends no request at which a pause could begin.
 M.pause_overlap = { takes = "lasts", apply = function(faults, fault, request)
   return hit_holder(faults, fault, request, overlap)
+end }
+
+-- ---- the program's death ----
+
+-- The connection breaks only when all processes have ended, so that none of them can react.
+local function kill_sender(faults, fault, request, what)
+  fault.victim = request.sender
+  faults:tell(fault, request, what:format(request.sender.name))
+  request.sender:kill()
+  return nil, "closed"
+end
+
+M.kill_program_before = { kills = true, apply = function(faults, fault, request)
+  return kill_sender(faults, fault, request, "was not sent, because %s was killed just before")
+end }
+
+-- If the program ends while the node works on the request, the fault hits the next one.
+M.kill_program = { kills = true, apply = function(faults, fault, request)
+  local response <const>, why = faults:deliver(request)
+  if request.sender.is_killable then
+    return kill_sender(faults, fault, request, done(request, response) .. ", and %s was killed before the response")
+  end
+  fault.seen = fault.seen - 1
+  set_fault(faults, request, nil)
+  return response, why
 end }
 
 -- ---- silence ----

@@ -3,6 +3,7 @@
 --     setup -> daemons and COMMAND, with faults -> the faults end -> retry -> check -> the daemons end -> the data
 --
 -- An *honest error* is an exit code that the options accept. A crash is none, so only the check can excuse it.
+-- A kill by a fault is always accepted.
 local data = require "kvserver.scenario.test.data"
 local execution = require "kvserver.scenario.run.execution"
 local EXIT = require "kvserver.base.exit_codes"
@@ -20,13 +21,15 @@ Commands.__index = Commands
 --- The name of COMMAND in messages and in the report.
 M.NAME = "your program"
 
-local SIGNAL_MAX <const> = 64
+local SIGNAL_MAX <const>, SIGKILL <const> = 64, 9
 local CRASH_SIGNALS <const> = { [4] = true, [5] = true, [6] = true, [7] = true, [8] = true, [11] = true, [31] = true }
 local NAMES_NO_PROGRAM <const> = { done = true, esac = true, exit = true, fi = true, wait = true }
 local OUTPUT_BYTES <const> = 16 << 10
 local DAEMON_STOP_MS <const> = 3000
 local LATE_WRITES_MS <const> = 10000
+local AFTER_KILL_MS <const> = 200 -- the last requests of a killed program can still take or renew a lease
 local REAL_WAIT_MS <const> = 35000 -- a longer wait for a lease is skipped
+local DAEMON_WAIT_MS <const> = 310000 -- the same after a kill, if skipping would let the lease of a daemon expire
 local LEASE_MARGIN_MS <const> = 500
 local AFTER_LEASE_SHARE <const> = 0.5 -- of its limit, which a command still gets when a lease has ended
 
@@ -75,9 +78,10 @@ local function story_of(self, culprit)
     local story <const> = faults.story(program)
     if story then parts[#parts + 1] = program == self.command and story or ("%s: %s"):format(program.name, story) end
   end
-  if self.is_allowed and culprit ~= self.command then
+  if self.is_allowed and not self.is_killed and culprit ~= self.command then
     parts[#parts + 1] = ("%s exited with %d"):format(M.NAME, self.command.code)
   end
+  if self.has_left_lease then parts[#parts + 1] = "its leases expired" end
   return parts[1] and table.concat(parts, "; ")
 end
 
@@ -125,6 +129,7 @@ local function start(self, name, words, more_env)
   local env <const> = more_env or {}
   for variable, value in pairs(self.env) do env[variable] = value end
   local program <const> = self.cluster:program { name = name, env = env, may_fail = true, table.unpack(words) }
+  program.is_killable = name == M.NAME
   table.insert(self.started, program)
   return program
 end
@@ -141,12 +146,16 @@ local function wait_until(self, condition)
 end
 
 -- Waits until the leases that nobody renews have ended, or until `is_over` returns true. For a long lease, the programs
--- are paused, so that the simulation runs at full speed.
-local function await_leases(self, since, is_over)
-  local function left_ms() return self.leases:end_ms(since) + LEASE_MARGIN_MS - self.world:now() end
+-- are paused, so that the simulation runs at full speed. With `killed`, only the leases of that program count.
+local function await_leases(self, since, is_over, killed)
+  local function left_ms() return self.leases:end_ms(since, killed) + LEASE_MARGIN_MS - self.world:now() end
   if left_ms() <= 0 then return end
   self.cluster.log("a lease can last another %s", texts.duration(left_ms()))
-  if left_ms() <= REAL_WAIT_MS then return wait_until(self, function() return is_over() or left_ms() <= 0 end) end
+  local real_ms = REAL_WAIT_MS
+  for _, daemon in ipairs(killed and self.daemons or {}) do
+    if next(daemon.leases) then real_ms = DAEMON_WAIT_MS end
+  end
+  if left_ms() <= real_ms then return wait_until(self, function() return is_over() or left_ms() <= 0 end) end
   local paused <const> = {}
   for _, program in ipairs(self.started) do paused[#paused + 1] = program:is_running() and program or nil end
   for _, program in ipairs(paused) do program:pause() end
@@ -242,7 +251,9 @@ local function recover(self)
 end
 
 local function run_retry(self)
-  await_leases(self, self.world:now(), function() return false end)
+  local now <const>, killed <const> = self.world:now(), self.is_killed and self.command
+  self.has_left_lease = killed and self.leases:end_ms(now, killed) > now
+  await_leases(self, now, function() return false end, killed)
   local retry <const> = start(self, "retry", self.options.words)
   if await(self, retry) ~= 0 then fail(self, "retry", retry) end
   return retry
@@ -298,7 +309,11 @@ function Commands:play(cluster, begin_faults)
   local code <const> = await(self, self.command)
   faults.of(cluster):finish()
   local may_retry <const> = options.retry and has_fault(self)
-  if code ~= 0 then
+  self.is_killed = self.command.is_killed and code == EXIT.SIGNALS + SIGKILL -- it can have exited a moment earlier
+  if self.is_killed then
+    self.is_allowed = true
+    self.world:sleep(AFTER_KILL_MS)
+  elseif code ~= 0 then
     self.is_allowed = is_honest(self, self.command, may_retry or options.check ~= nil) or nil
     local is_left_to_check <const> = options.check and not (options["allow-exit"] or {})[1]
     if not self.is_allowed and not is_left_to_check then fail(self, kind_of(code), self.command) end
@@ -308,7 +323,7 @@ function Commands:play(cluster, begin_faults)
   if self.is_retried or options.check then recover(self) end
   local last <const> = self.is_retried and run_retry(self) or self.command
   if options.check then run_check(self, last) end
-  set_ending(self, kind_of(code), self.command)
+  set_ending(self, self.is_killed and "kill" or kind_of(code), self.command)
   stop_daemons(self)
   look_at_data(self, last.code)
 end

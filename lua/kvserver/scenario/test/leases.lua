@@ -11,14 +11,28 @@ Leases.__index = Leases
 
 local TERM_POLL_MS <const> = 200
 local LONGEST_MS <const> = 3 * 3600 * 1000 -- a longer lease counts as one that never ends
+local ETCD_LOCK_MS <const> = 60000 -- etcd's calls Lock and Campaign get such a lease if they name none
 
-local function observe(self, meaning)
-  local now <const>, lease <const> = self.world:now(), meaning.lease
-  if lease then self.by_path[lease.path] = { used_at = now, from = now, lasts_ms = lease.lasts_ms } end
-  if not meaning.ends_lease then return end
+local function observe(self, request)
+  local now <const>, meaning <const> = self.world:now(), request.meaning
+  local function use(path, lasts_ms)
+    self.by_path[path] = { used_at = now, from = now, lasts_ms = lasts_ms, sender = request.sender }
+  end
+  for _, op in ipairs(meaning.writes and request.operations or {}) do -- a holder can renew its lock with a plain put
+    if op.ttl_ms and meaning.lease then
+      self.path_of_key[op.key] = meaning.lease.path
+    elseif op.ttl_ms and meaning.overwrites and self.path_of_key[op.key] then
+      use(self.path_of_key[op.key], op.ttl_ms)
+    end
+  end
+  if meaning.lease then use(meaning.lease.path, meaning.lease.lasts_ms) end
+  local is_etcd_lock <const> = meaning.etcd and meaning.writes and meaning.waits
+  if is_etcd_lock and not meaning.uses_lease then use(request.target, ETCD_LOCK_MS) end
+  local is_unlock <const> = meaning.consul and meaning.keys[1] -- the session can hold further locks
+  if not meaning.ends_lease or is_unlock then return end
   local old <const> = self.by_path[meaning.ends_lease]
   self.by_path[meaning.ends_lease] = meaning.lock_delay_ms
-    and { used_at = old and old.used_at or now, from = now, lasts_ms = meaning.lock_delay_ms }
+    and { used_at = old and old.used_at or now, from = now, lasts_ms = meaning.lock_delay_ms, sender = request.sender }
 end
 
 local function follow_elections(self, cluster)
@@ -38,11 +52,12 @@ end
 -- @return the leases
 function M.follow(cluster)
   local self <const> = setmetatable({
-    world = cluster.world, faults = faults.of(cluster), by_path = {}, answered_at = 0, has_stream = false,
+    world = cluster.world, faults = faults.of(cluster), by_path = {}, path_of_key = {}, answered_at = 0,
+    has_stream = false,
   }, Leases)
   table.insert(self.faults.observers, function(request, response)
     self.answered_at, self.has_stream = self.world:now(), self.has_stream or (response or {}).next_event ~= nil
-    observe(self, request.meaning)
+    observe(self, request)
   end)
   cluster.world:spawn(follow_elections, self, cluster)
   return self
@@ -57,11 +72,13 @@ end
 
 --- Returns when the abandoned leases have ended. A lease that is still renewed never ends, so nobody can wait for it.
 -- @tparam number since a lease is abandoned if it was not used after this time
+-- @tparam[opt] table sender only the leases that this program has used last
 -- @treturn number on the clock of the cluster; 0 if there is no such lease
-function Leases:end_ms(since)
+function Leases:end_ms(since, sender)
   local latest = 0
   for _, lease in pairs(self.by_path) do
-    if lease.used_at <= since and lease.lasts_ms <= LONGEST_MS then
+    local is_wanted <const> = not sender or lease.sender == sender
+    if is_wanted and lease.used_at <= since and lease.lasts_ms <= LONGEST_MS then
       latest = math.max(latest, lease.from + lease.lasts_ms)
     end
   end

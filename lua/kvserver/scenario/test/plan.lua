@@ -40,6 +40,7 @@ local CUT_OFF <const> = { lock = 1.3, wait = 3, renewal = 3 }
 local LAG_BEFORE_STALE_READ <const>, LOSE_EVENT <const>, OVERLAP <const> = 1, 1, 2
 local LOSE_HISTORY <const> = 2
 local LATE_AFTER_NEXT <const>, OVERTAKEN <const> = 4, 3
+local KILLS <const> = { kill_program = 1, kill_program_before = 1.1 }
 
 local function class_of(request)
   return request.events and "stream" or request.waits and "wait" or request.writes and "write" or "read"
@@ -283,12 +284,8 @@ function M.blind_spots(requests)
   return spots
 end
 
---- Returns the trials for a program, most promising first.
--- @tparam table all the requests of a run without faults (kvserver.scenario.test.run)
--- @treturn table a list of tables with `number` (of the request), `fault` (kvserver.scenario.test.spec), and
--- `fallbacks`: less exact faults, for a request whose key or path turns out to differ from run to run
--- @treturn integer the number of requests that have trials
-function M.trials(all)
+-- Like M.trials, for the faults of `choose`, which has the parameters of add_faults.
+local function trials_of(all, choose)
   local requests <const>, trials <const> = without_redirects(all), {}
   local subjects <const> = subjects_of(requests)
   local addresses <const>, ranks <const> = addresses_of(requests, subjects), ranks_of(requests, subjects)
@@ -302,7 +299,7 @@ function M.trials(all)
   for at, request in ipairs(requests) do
     local method <const>, address <const> = request.method, addresses[at]
     local by_method <const> = { count = count_up(of_method, method) }
-    add_faults(requests, at, cut, function(cost, kind, options)
+    choose(requests, at, cut, function(cost, kind, options)
       local function fault_at(where)
         return {
           kind = kind, after = options and options.after, node = options and options.node, method = method,
@@ -331,6 +328,29 @@ function M.trials(all)
   end
   table.sort(trials, is_before)
   return trials, #requests
+end
+
+--- Returns the trials for a program, most promising first.
+-- @tparam table all the requests of a run without faults (kvserver.scenario.test.run)
+-- @treturn table a list of tables with `number` (of the request), `fault` (kvserver.scenario.test.spec), and
+-- `fallbacks`: less exact faults, for a request whose key or path turns out to differ from run to run
+-- @treturn integer the number of requests that have trials
+function M.trials(all)
+  return trials_of(all, add_faults)
+end
+
+--- Returns the trials that kill COMMAND at its writes. Their faults do not count the requests of daemons.
+-- @tparam table all the requests of a run without faults
+-- @treturn table as for M.trials
+function M.kills(all)
+  local own <const> = {}
+  for _, request in ipairs(all) do
+    if request.is_of_command then own[#own + 1] = request end
+  end
+  return (trials_of(own, function(requests, at, _, add)
+    if not requests[at].writes then return end
+    for kind, cost in pairs(KILLS) do add(cost, kind) end
+  end))
 end
 
 return M

@@ -110,6 +110,7 @@ local function summary_of(request)
     number = request.number, method = request.method, target = texts.printable(request.target), node = request.node,
     status = request.status, lease_ms = request.lease_ms, lease_ms_after = request.lease_ms_after,
     events = request.changes_count, keys = keys, writes = meaning.writes,
+    is_of_command = request.sender.name == commands.NAME,
     stale = meaning.stale, waits = meaning.waits, overwrites = meaning.overwrites, has_seq = meaning.has_seq,
     is_refused = (request.operations[1] or {}).outcome == "fail",
     is_etcd = meaning.etcd and true, updates = request.updates and printable(request.updates), ids = ids_of(request),
@@ -190,7 +191,7 @@ end
 --   differences   from `expected`; nil if there are none, or if the program has not succeeded
 --   ending      nil if the cluster itself has failed. Otherwise, the end of the command that decided:
 --     kind           "exit" or "signal" for COMMAND; "setup", "daemon", "retry" or "check"; "hang" for any of them;
---                    "data" for --same-data
+--                    "data" for --same-data; "kill" if a fault has killed COMMAND, and the run has passed
 --     code, output   its exit code, and the end of its output
 --     crash, tests   see kvserver.scenario.program.excerpt
 --     command_code   the exit code of COMMAND

@@ -59,7 +59,8 @@ end
 -- @return the search. `results` lists the runs that have ended, and `trials` the planned ones. Of these, `tried` are
 -- done, `unreached` are done without their fault, and `survived` have passed. `covered` is the set of the requests
 -- that have had a fault. `blind_spots` says what the plan cannot show. `error` says why the search could not go on.
--- `baseline` has the data of the runs without faults, and `other_data` lists the runs that passed with other data
+-- `baseline` has the data of the runs without faults, and `other_data` lists the runs that passed with other data.
+-- With --kill, `kills` lists the trials that kill the command
 function M.new(options, pool)
   local self <const> = setmetatable({
     options = options, pool = pool, limit = options.limit, deadline_ms = task.now_ms() + texts.ms(options["for"]),
@@ -116,6 +117,11 @@ function Search:begin()
     return result
   end
   self.trials, self.requests_count = plan.trials(result.requests)
+  self.kills = self.options.kill and plan.kills(result.requests)
+  if self.kills then
+    table.move(self.trials, 1, #self.trials, #self.kills + 1)
+    table.move(self.kills, 1, #self.kills, 1, self.trials)
+  end
   self.blind_spots = plan.blind_spots(result.requests)
   for i, trial in ipairs(self.trials) do trial.position, self.queue[#self.trials - i + 1] = i, trial end
   self.limit = self.options.timeout or ("%ds"):format((LIMIT_MS + LIMIT_FACTOR * result.wall_ms) // 1000)

@@ -18,6 +18,9 @@ local NOT_REPEATED <const> = "there was no time to repeat this run of %.1f s, so
 --- What is said about a run that has passed although it has lost an update.
 M.UNNOTICED_LOSS = "  a write without fencing overwrote the update of the lock's next holder, and no check noticed it"
 
+--- What is said about a run that has ended with the kill of its program.
+M.UNCHECKED_KILL = "  your program was killed, and nothing checked the result; add --retry or --check"
+
 --- Returns a number with its noun, such as "2 faults".
 -- @tparam integer count
 -- @tparam string noun in the singular
@@ -105,6 +108,17 @@ local function unchecked_errors_of(search)
     .. "add --check or --retry"):format(counted(count, "run")) or nil
 end
 
+local function kills_of(search)
+  if not search.kills then return nil end
+  if not search.kills[1] then return "  --kill had no effect: your program sent no write; daemons are not killed" end
+  local count = 0
+  for _, trial in ipairs(search.kills) do
+    if trial.result and trial.result.verdict == "pass" then count = count + 1 end
+  end
+  if count < #search.kills then return ("  only %d of %d kills were tried"):format(count, #search.kills) end
+  return ("  all %d kills were tried, one before and one after each write"):format(count)
+end
+
 local function unnoticed_loss_of(search)
   for _, result in ipairs(search.results) do
     if result.verdict == "pass" and result.has_lost_update then return M.UNNOTICED_LOSS .. ": " .. result.replay end
@@ -173,6 +187,7 @@ function M.search(search, findings, wall_ms)
   add(left_out_of(search))
   if not findings[1] then
     add(not search:doubt() and unchecked_errors_of(search) or nil)
+    add(kills_of(search))
     add(unnoticed_loss_of(search))
     for _, spot in ipairs(search.blind_spots) do add("  " .. spot) end
   end
