@@ -155,6 +155,28 @@ return
 
   local ASSERTION <const> = 'assert(os.getenv "IS_FIXED" or not nemesis.counts.pause, "there was a pause")'
 
+  it("reduces a crash of a worker to its line, whatever the worker's name is #long", function()
+    local dir <close> = directory.new()
+    dir:write("mine.lua", [[
+local kv = require "kvserver.scenario"
+kv.scenario("crash", { nodes = 1 }, function(c)
+  local is_inside, was_inside
+  c:worker("two\nlines", function()
+    was_inside = was_inside or is_inside
+    while true do
+      is_inside = true c.kv.put("k", "v") is_inside = false
+      kv.sleep "50ms"
+    end
+  end)
+  c:nemesis { workers = { every = "100ms", lasts = "50ms" } }
+  kv.sleep "3s"
+  assert(not was_inside, "it has crashed inside")
+end)]])
+    assert.matches("to 1 faults\n[^\n]*two\\nlines is killed at mine.lua:7, before it",
+      kvserver(dir.path, nil, "mine.lua", "--seed", "1", "--shrink", "--report", "out").stdout)
+    assert.matches(":%d+: it has crashed inside", kvserver(dir.path, nil, "out/latest/shrunk.lua").stdout)
+  end)
+
   it("is printed by a failure, and writes a file that fails in the same way without the original", function()
     local dir <close> = directory.new()
     dir:write("mine.lua", scenario(ASSERTION))

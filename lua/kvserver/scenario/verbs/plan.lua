@@ -119,7 +119,7 @@ end
 function M.begin_fault(cluster, fault)
   if not cluster.plan then return ignore end
   cluster.observe("fault", fault)
-  return function(text, ...) cluster.observe("effect", { fault = fault, text = text:format(...) }) end
+  return function(text, ...) cluster.observe("effect", { fault = fault, text = texts.terminal(text:format(...)) }) end
 end
 
 --- Returns the number of clients that a load must start.

@@ -10,6 +10,7 @@ local groups = require "kvserver.world.group"
 local mistake = require "kvserver.base.mistake"
 local results = require "kvserver.scenario.verbs.results"
 local signature = require "kvserver.base.signature"
+local texts = require "kvserver.base.texts"
 local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
@@ -43,7 +44,7 @@ local function on_step(self, kind, text, sender)
   points[name].worker = self
   for _, trap in ipairs(self.cluster.traps) do
     if self:state() ~= "up" or self.group.is_held then return end
-    trap(points[name], is_new, position_of(trace) .. (text and ", " .. text or ""))
+    trap(points[name], is_new, position_of(trace) .. (text and ", " .. texts.terminal(text) or ""))
   end
 end
 
