@@ -185,6 +185,15 @@ describe("a leader with slow links", function()
     assert.is_true(ms < TIMEOUT_MS / 2, ms)
   end)
 
+  it("serves a burst that just fits soon after an overload", function()
+    limit_links(BANDWIDTH, 100)
+    assert.truthy(count_statuses(burst(25))[503])
+    c:run(2000)
+    local outcomes <const> = {}
+    for i = 1, 60 do outcomes[i] = put("k", LARGE:sub(1, 6000)) end
+    for _, outcome in ipairs(outcomes) do assert.equal(200, c:await(outcome).status) end
+  end)
+
   it("does not mistake separate bursts after an overload for a growing queue #long", function()
     assert.is_true(count_statuses(burst(32))[503] > 0)
     for _, count in ipairs { 1, 6 } do
