@@ -88,16 +88,18 @@ describe("a handover", function()
     assert.same({}, failures())
   end)
 
-  it("by a stop sends further held writes at once on measured links, but not all", function()
-    start()
-    assert.same({}, burst(500)())
-    c:run(1000)
-    burst(2000)
-    local index <const> = c.world:status(c.leader).last_index
-    c.world:stop(c.leader)
-    c:run(20) -- no write has been delivered yet
-    local appended <const> = c.world:status(c.leader).last_index - index
-    assert.is_true(appended >= 1 and appended <= 4, appended)
+  it("by a stop admits no more than slow links can deliver in time", function()
+    for _, burst_age_ms in ipairs { 10, 2000 } do
+      start({ election_ms = "1000-2000" }, 16384)
+      local _ <close> = c
+      c.world:net { bandwidth = #VALUE * 1000 // WRITE_MS, delay_us = 80000, jitter_us = 0 }
+      c:run(1000)
+      local failures <const> = burst(4000)
+      c:run(burst_age_ms)
+      c.world:stop(c.leader)
+      assert.is_true(c.world:run(1800, has_new_leader))
+      for _, write in ipairs(failures()) do assert.equal("no_leader", write.code) end
+    end
   end)
 
   it("that waits keeps its successor, and is hurried by a stop", function()
