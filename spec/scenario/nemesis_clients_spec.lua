@@ -114,6 +114,62 @@ describe("the nemesis kind workers", function()
     end
   end)
 
+  it("does not prolong a pause for a long lease", function()
+    passes(function(c)
+      c:worker("w", function()
+        assert(c:connect():lock("lock", { ttl = "1h" }))
+        while true do kv.sleep "100ms" end
+      end)
+      local nemesis <const> = c:nemesis { workers = { kinds = { "pause" }, every = "100ms" } }
+      kv.sleep "15s"
+      assert.is_true(nemesis.counts.workers >= 7)
+    end)
+  end)
+
+  it("neither restarts nor hits a worker that has returned", function()
+    passes(function(c)
+      local is_last, returns = false, 0
+      local w <const> = c:worker("w", function()
+        while not is_last do kv.sleep "10ms" end
+        returns = returns + 1
+      end)
+      local nemesis <const> = c:nemesis(KILLS)
+      kv.eventually("it is killed", "1s", function() return w:state() == "down" end)
+      is_last = true
+      w:start()
+      kv.sleep "2s"
+      assert.same({ 1, 1 }, { returns, nemesis.counts.workers })
+    end)
+  end)
+
+  it("hits no worker when it stops", function()
+    passes(function(c)
+      c:worker("w", function() kv.sleep "1h" end)
+      local nemesis <const> = c:nemesis(KILLS)
+      kv.sleep "2s"
+      local before <const> = nemesis.counts.workers
+      nemesis:stop()
+      assert.equal(before, nemesis.counts.workers)
+    end)
+  end)
+
+  it("does not pause a worker that the scenario kills in the same moment", function()
+    local output <const> = output_of(passes(function(c)
+      local w
+      w = c:worker("w", function()
+        kv.sleep "10ms"
+        c.world:spawn(w.kill, w)
+        kv.sleep "1h"
+      end)
+      c:nemesis { workers = { kinds = { "pause" }, every = "50ms", lasts = "1ms" } }
+      for _ = 1, 30 do
+        kv.sleep "20ms"
+        w:start()
+      end
+    end))
+    assert.not_matches("w is killed[^\n]*\n%S+ w is paused", output)
+  end)
+
   for kind, state in pairs { kill = "down", pause = "paused" } do
     it(("ends a %s when it stops, even of a worker without steps"):format(kind), function()
       passes(function(c)
@@ -138,6 +194,29 @@ describe("the nemesis kind requests", function()
         end
       end
     end)
+  end)
+
+  it("hits rare writes more often than frequent reads", function()
+    local output <const> = output_of(passes(function(c)
+      local client <const> = c:client()
+      c:nemesis { requests = OFTEN }
+      for i = 1, 300 do
+        kv.sleep "5ms"
+        assert((i % 6 == 1 and client:put("k", "v") or client:get "k").ok)
+      end
+    end))
+    assert.is_true(select(2, output:gsub(": request %d+, PUT", "")) > select(2, output:gsub(": request %d+, GET", "")))
+  end)
+
+  it("delivers a late request even if the next one comes after `lasts`", function()
+    assert.matches("but arrived after", output_of(passes(function(c)
+      local client <const> = c:connect { timeout_ms = 50 }
+      c:nemesis { requests = { every = "100ms", lasts = "1ms" } }
+      for _ = 1, 40 do
+        client:put("k", "v")
+        kv.sleep "100ms"
+      end
+    end)))
   end)
 
   it("causes each of its faults, and keeps the history linearizable", function()

@@ -188,6 +188,7 @@ for _, world in ipairs { "sim", "inproc", "child" } do
         while uv.fs_scandir_next(folder) do files = files + 1 end
         return count(tasks.handles) + files
       end
+      uv.new_tcp():close() -- libuv opens a spare descriptor with its first stream
       kv.sleep "250ms"
       local before <const>, threads <const> = resources(), {} -- keeps the garbage collector from cleaning up
       local w <const> = c:worker("w", function()
@@ -203,6 +204,15 @@ for _, world in ipairs { "sim", "inproc", "child" } do
         w:kill()
       end
       await(function() return resources() <= before end)
+    end)
+
+    it_passes("keeps the connections of other tasks open at a kill", function(c)
+      local w <const> = c:worker("w", function() kv.sleep "1h" end)
+      local put <const> = kv.spawn(function()
+        kv.spawn(w.kill, w)
+        return c:client { retry = "none" }:put("k", "v").ok
+      end)
+      assert.is_true(put:join())
     end)
 
     it("fails the scenario with its error", function()
@@ -278,6 +288,90 @@ describe("a worker", function()
       kv.sleep "10s"
       w:resume()
       w:join()
+    end)
+  end)
+
+  it("adds up its pauses for the time limit of c.kv, and ignores a repeated pause", function()
+    passes("sim", function(c)
+      local fault <const> = c:fault { kind = "503", times = 3 }
+      local w <const> = c:worker("w", function() c.kv.put("k", "v") end)
+      fault:wait()
+      for _ = 1, 2 do
+        w:pause()
+        kv.sleep "6s"
+        w:pause()
+        w:resume()
+      end
+      w:join()
+    end)
+  end)
+
+  it("does not excuse the misread failure of another task at a kill", function()
+    assert.equal("undecided", run("sim", function(c)
+      c:fault { kind = "503" }
+      local w <const> = c:worker("w", function() kv.sleep "1h" end)
+      local _ = c:client { retry = "none" }:get("k").value
+      w:kill()
+    end).verdict)
+  end)
+
+  it("appears in the output with its requests, and with the line in which it waits", function()
+    local line
+    local output <const> = passes("sim", function(c)
+      local w <const> = c:worker("mailer", function()
+        line = debug.getinfo(1, "l").currentline
+        c:connect():put("k", "v")
+      end)
+      c:fault { kind = "slow" }:wait()
+      w:kill()
+      w:pause()
+    end)
+    assert.matches("mailer: request 1, PUT /kv/k", output, 1, true)
+    assert.matches("mailer is killed at spec/scenario/worker_spec.lua:" .. line + 1, output, 1, true)
+    assert.matches("mailer is not paused, because it is down", output, 1, true)
+  end)
+
+  it("starts again after it has returned and was paused", function()
+    passes("sim", function(c)
+      local w <const> = c:worker("w", function() kv.spawn(kv.sleep, "1h") end)
+      w:join()
+      w:pause()
+      w:start()
+      assert.equal("up", w:state())
+    end)
+  end)
+
+  it("cannot join itself", function()
+    assert.matches("a worker cannot wait for itself", run("sim", function(c)
+      local w
+      w = c:worker("w", function() w:join() end)
+      w:join()
+    end).why)
+  end)
+
+  it("sleeps in virtual time with kvserver.task", function()
+    passes("sim", function(c)
+      c:worker("w", function() task.sleep(1000) end)
+      kv.sleep "1ms"
+      assert.equal(0, c.world.hosting.waits_count)
+    end)
+  end)
+
+  it("owns a task that its coroutine starts after a wait", function()
+    passes("sim", function(c)
+      local has_escaped = false
+      local w <const> = c:worker("w", coroutine.wrap(function()
+        kv.sleep "50ms"
+        kv.spawn(function()
+          kv.sleep "100ms"
+          has_escaped = true
+        end)
+      end))
+      kv.sleep "10ms"
+      w:join()
+      w:kill()
+      kv.sleep "200ms"
+      assert.is_false(has_escaped)
     end)
   end)
 end)
