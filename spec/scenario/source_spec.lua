@@ -26,6 +26,7 @@ describe("a failed result that a response follows", function()
     'local _, err = client:put("k", "v") assert.is_nil(err)',
     'local n, ok = math.max(1, 2), client:put("k", "v") if not (ok) then error "no" end',
     'local err, ok do ok, err = client:put("k", "v") end if not ok then error(err) end',
+    'local function put() return client:put("k", "v"), 1 end\nlocal ok, n = put()\nif not ok then error(n) end',
     'local function must(result) assert.truthy(result) end\nmust(client:put("k", "v"))',
   })
   judges("fail", "has asserted it", STOP, START, {
@@ -44,6 +45,9 @@ describe("a failed result that a response follows", function()
     'local ok, err = client:put("k", "v")\nok, err = true, nil if not ok then error(err) end',
     'local ok = true do local ok, err = client:put("k", "v") end if not ok then error "no" end',
     'local ok, err = pcall(client.put, client, "k", "v") if not ok then error(err) end',
+    'local function timed() return client:put("k", "v"), 1 end\nlocal _, ms = timed()\nif ms > 1 then error() end',
+    'local last for _ = 1, 2 do last = client:put("k", "v") end assert(last and not last.ok)',
+    'local done local put = kv.spawn(function() done = client:put("k", "v") end)\nassert.is_nil(done) put:join()',
     'local put = client:put("k", "v")\nput = true\nassert(put)',
     'kv.spawn(function() kv.sleep "1s" c:start() c:client():put("k", "v") end)\n'
       .. 'while client:get("k").value ~= "v" do end\nc:stop()',
