@@ -26,7 +26,7 @@ local function run(body, timeout, daemon)
       if spec.name ~= commands.NAME then return daemon(c, fake_program(c, spec.name)) end
       program = fake_program(c, spec.name)
       c.world:spawn(function()
-        body(c, function(meaning) faults.of(c).observers[1] { meaning = meaning } end, program)
+        body(c, function(meaning) faults.of(c).observers[1] { meaning = meaning, target = "/" } end, program)
         program.code = 0
       end)
       return program
@@ -64,6 +64,18 @@ describe("the time limit of a command", function()
   it("lets a program wait for a lease, in real time unless the lease is long #long", function()
     assert.same({ [3] = false }, { run(waits(20, 21)) })
     assert.same({ [3] = true }, { run(polls(45, 46)) })
+  end)
+
+  it("is not extended for a lock that was released", function()
+    for _, meanings in ipairs {
+      { lease(20), { consul = true, keys = { "k" }, ends_lease = "/leases/1" } },
+      { { etcd = true, writes = true, waits = true }, { etcd = true, writes = true } },
+    } do
+      assert.equal("your program did not end within 4s", (run(function(c, send)
+        for _, meaning in ipairs(meanings) do send(meaning) end
+        polls(0, 10)(c, function() send {} end)
+      end)))
+    end
   end)
 
   it("lets a program wait for a lock delay, also of a session without a TTL", function()

@@ -9,6 +9,7 @@ local execution = require "kvserver.scenario.run.execution"
 local EXIT = require "kvserver.base.exit_codes"
 local failure = require "kvserver.world.failure"
 local faults = require "kvserver.scenario.verbs.fault"
+local kinds = require "kvserver.scenario.program.fault_kinds"
 local leases = require "kvserver.scenario.test.leases"
 local programs = require "kvserver.scenario.program"
 local texts = require "kvserver.base.texts"
@@ -297,7 +298,11 @@ end
 -- @tparam function begin_faults called after the setup
 function Commands:play(cluster, begin_faults)
   local options <const> = self.options
-  self.cluster, self.world, self.leases = cluster, cluster.world, leases.follow(cluster)
+  local has_kill = false
+  for _, fault in ipairs(options.fault or {}) do
+    if fault.kind and kinds[fault.kind].kills then has_kill = true end
+  end
+  self.cluster, self.world, self.leases = cluster, cluster.world, leases.follow(cluster, has_kill)
   if options.setup then
     local setup <const> = start(self, "setup", shell(options.setup))
     if await(self, setup) ~= 0 then fail(self, "setup", setup) end

@@ -13,23 +13,30 @@ local TERM_POLL_MS <const> = 200
 local LONGEST_MS <const> = 3 * 3600 * 1000 -- a longer lease counts as one that never ends
 local ETCD_LOCK_MS <const> = 60000 -- etcd's calls Lock and Campaign get such a lease if they name none
 
-local function observe(self, request)
-  local now <const>, meaning <const> = self.world:now(), request.meaning
-  local function use(path, lasts_ms)
-    self.by_path[path] = { used_at = now, from = now, lasts_ms = lasts_ms, sender = request.sender }
-  end
+local function use(self, request, path, lasts_ms)
+  local now <const> = self.world:now()
+  self.by_path[path] = { used_at = now, from = now, lasts_ms = lasts_ms, sender = request.sender }
+end
+
+local function observe_possible_locks(self, request)
+  local meaning <const> = request.meaning
   for _, op in ipairs(meaning.writes and request.operations or {}) do -- a holder can renew its lock with a plain put
     if op.ttl_ms and meaning.lease then
       self.path_of_key[op.key] = meaning.lease.path
     elseif op.ttl_ms and meaning.overwrites and self.path_of_key[op.key] then
-      use(self.path_of_key[op.key], op.ttl_ms)
+      use(self, request, self.path_of_key[op.key], op.ttl_ms)
     end
   end
-  if meaning.lease then use(meaning.lease.path, meaning.lease.lasts_ms) end
   local is_etcd_lock <const> = meaning.etcd and meaning.writes and meaning.waits
-  if is_etcd_lock and not meaning.uses_lease then use(request.target, ETCD_LOCK_MS) end
+  if is_etcd_lock and not meaning.uses_lease then use(self, request, request.target, ETCD_LOCK_MS) end
+end
+
+local function observe(self, request)
+  local now <const>, meaning <const> = self.world:now(), request.meaning
+  if self.has_kill then observe_possible_locks(self, request) end
+  if meaning.lease then use(self, request, meaning.lease.path, meaning.lease.lasts_ms) end
   local is_unlock <const> = meaning.consul and meaning.keys[1] -- the session can hold further locks
-  if not meaning.ends_lease or is_unlock then return end
+  if not meaning.ends_lease or self.has_kill and is_unlock then return end
   local old <const> = self.by_path[meaning.ends_lease]
   self.by_path[meaning.ends_lease] = meaning.lock_delay_ms
     and { used_at = old and old.used_at or now, from = now, lasts_ms = meaning.lock_delay_ms, sender = request.sender }
@@ -49,11 +56,12 @@ end
 
 --- Begins to follow the leases of a cluster's programs.
 -- @param cluster
+-- @tparam boolean has_kill whether a program will be killed; locks then count even if they may have been released
 -- @return the leases
-function M.follow(cluster)
+function M.follow(cluster, has_kill)
   local self <const> = setmetatable({
     world = cluster.world, faults = faults.of(cluster), by_path = {}, path_of_key = {}, answered_at = 0,
-    has_stream = false,
+    has_stream = false, has_kill = has_kill,
   }, Leases)
   table.insert(self.faults.observers, function(request, response)
     self.answered_at, self.has_stream = self.world:now(), self.has_stream or (response or {}).next_event ~= nil
