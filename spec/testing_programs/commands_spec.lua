@@ -50,7 +50,7 @@ describe("a run of kvserver --test", function()
     local output <const> = run(1, "kill_program:1", { "--kill", "--allow-exit", "7" }, "mkdir $TMPDIR/lock && " .. PUT)
     has(output, "FAIL: request 1, PUT /kv/k?raw, was applied, and your program was killed before the response; "
       .. "then retry exited with 1")
-    has(output, "run again: kvserver --test --fault kill_program:1 --allow-exit 7 --retry --")
+    has(output, "run again: kvserver --test --fault kill_program:1 --allow-exit 7 --kill --")
   end)
 
   it("lets the check decide after a kill without a retry, and says if nothing decides #long", function()
@@ -82,6 +82,35 @@ describe("a run of kvserver --test", function()
         "killed before the response; its leases expired; then check exited")
     end)
   end
+
+  describe("with --kill and a key with a long TTL #long", function()
+    local TAKE <const> = [[curl -sf -X PUT -H 'If-None-Match: *' "$KVSERVER_URL/kv/seen?raw&ttl=301s"]]
+    local ONCE <const> = [[curl -s $KVSERVER_URL/txn -d '{"if":[{"key":"seen","exists":false}],
+      "then":[{"put":"seen","value":"","ttl":"301s"},{"add":"n","by":1}]}']]
+    local CHECK <const> = "curl -sf $KVSERVER_URL/kv/n?raw | grep -x 1"
+
+    it("keeps a deduplication marker for the retry", function()
+      run(0, "kill_program:1", { "--retry", "--check", CHECK }, ONCE)
+      run(0, "lose_response:1", { "--kill", "--same-data" }, ONCE)
+    end)
+
+    it("finds a marker that is set before the work", function()
+      local output <const> = run(1, "kill_program:1", { "--kill", "--same-data" }, TAKE .. " || exit 0; " .. PUT)
+      has(output, "a lease of over 5 minutes had not expired; then the retry succeeded, but left other data")
+    end)
+
+    it("waits for a lock that the program usually releases", function()
+      run(0, "kill_program:1", { "--kill" }, TAKE .. " && curl -sf -X DELETE $KVSERVER_URL/kv/seen")
+      run(0, "kill_program:2", { "--kill" }, [[set -- curl -sX PUT
+        id=$("$@" $KVSERVER_URL/v1/session/create -d '{"TTL":"150s","Behavior":"delete"}' | cut -d '"' -f 4)
+        for verb in acquire release; do "$@" $KVSERVER_URL/v1/kv/a?$verb=$id | grep true || exit; done]])
+    end)
+
+    it("differs from --retry, which waits for the marker", function()
+      run(1, "lose_response:1", { "--retry", "--check", CHECK }, ONCE)
+      has(run(1, "lose_response:1", { "--kill", "--check", "false" }, PUT), "--check false --kill --")
+    end)
+  end)
 
   it("does not let the leases of other commands expire after a kill #long", function()
     run(0, "kill_program:1", {

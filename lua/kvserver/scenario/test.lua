@@ -177,8 +177,16 @@ local function interrupt_run()
   if world then world:post(function() world:fail { skipped = "the run was interrupted" } end) end
 end
 
-local function run_aloud(options)
-  return run.once(options, function(line) print(report.line_text(line)) end)
+local function run_aloud(options, signal)
+  local result <const> = run.once(options, function(line) print(report.line_text(line)) end)
+  if not result.needs_expected then return result end
+  print "a long lease is left; the run is repeated after one without faults, which shows whether it is a lock"
+  local pool <close> = workers.new(options)
+  local usual <const> = pool:run({}, options.limit, function() return signal.code ~= nil end)
+  pool:close()
+  if not usual then return result end
+  options.expected = { entries = usual.data or {}, prefixes = {} }
+  return run_aloud(options, signal)
 end
 
 -- Does the run for --fault with --same-data. The runs without faults take place in a worker, and print nothing.

@@ -31,6 +31,7 @@ local LATE_WRITES_MS <const> = 10000
 local AFTER_KILL_MS <const> = 200 -- the last requests of a killed program can still take or renew a lease
 local REAL_WAIT_MS <const> = 35000 -- a longer wait for a lease is skipped
 local DAEMON_WAIT_MS <const> = 310000 -- the same after a kill, if skipping would let the lease of a daemon expire
+local MARKER_MS <const> = 300000 -- a lease up to this length always counts as a lock
 local LEASE_MARGIN_MS <const> = 500
 local AFTER_LEASE_SHARE <const> = 0.5 -- of its limit, which a command still gets when a lease has ended
 
@@ -82,7 +83,8 @@ local function story_of(self, culprit)
   if self.is_allowed and not self.is_killed and culprit ~= self.command then
     parts[#parts + 1] = ("%s exited with %d"):format(M.NAME, self.command.code)
   end
-  if self.has_left_lease then parts[#parts + 1] = "its leases expired" end
+  if self.has_left_lease and not self.has_kept_lease then parts[#parts + 1] = "its leases expired" end
+  if self.has_kept_lease then parts[#parts + 1] = "a lease of over 5 minutes had not expired" end
   return parts[1] and table.concat(parts, "; ")
 end
 
@@ -147,13 +149,13 @@ local function wait_until(self, condition)
 end
 
 -- Waits until the leases that nobody renews have ended, or until `is_over` returns true. For a long lease, the programs
--- are paused, so that the simulation runs at full speed. With `killed`, only the leases of that program count.
-local function await_leases(self, since, is_over, killed)
-  local function left_ms() return self.leases:end_ms(since, killed) + LEASE_MARGIN_MS - self.world:now() end
+-- are paused, so that the simulation runs at full speed. `is_wanted` selects the leases.
+local function await_leases(self, since, is_over, is_wanted)
+  local function left_ms() return self.leases:end_ms(since, is_wanted) + LEASE_MARGIN_MS - self.world:now() end
   if left_ms() <= 0 then return end
   self.cluster.log("a lease can last another %s", texts.duration(left_ms()))
   local real_ms = REAL_WAIT_MS
-  for _, daemon in ipairs(killed and self.daemons or {}) do
+  for _, daemon in ipairs(self.is_killed and self.daemons or {}) do
     if next(daemon.leases) then real_ms = DAEMON_WAIT_MS end
   end
   if left_ms() <= real_ms then return wait_until(self, function() return is_over() or left_ms() <= 0 end) end
@@ -251,10 +253,31 @@ local function recover(self)
   cluster:wait_converged()
 end
 
+-- A long lease is a lock if it holds a Consul lock, or if a run without faults removes one of its keys. Otherwise it
+-- holds data, such as a deduplication marker, which the retry must still find.
+local function is_lock(self, lease)
+  if lease.lasts_ms <= MARKER_MS then return true end
+  local expected <const> = self.options.expected
+  if not expected then
+    if self.options.worker then return true end
+    self.needs_expected = true
+    failure.raise { skipped = "a long lease needs a run without faults" }
+  end
+  for key, put in pairs(lease.keys) do
+    if put.lock or not (expected.entries[key] or {}).expires then return true end
+  end
+  self.has_kept_lease = true
+  return false
+end
+
 local function run_retry(self)
-  local now <const>, killed <const> = self.world:now(), self.is_killed and self.command
-  self.has_left_lease = killed and self.leases:end_ms(now, killed) > now
-  await_leases(self, now, function() return false end, killed)
+  local function is_wanted(lease)
+    if self.is_killed then return lease.sender == self.command and is_lock(self, lease) end
+    return not self.options.kill or is_lock(self, lease)
+  end
+  local now <const> = self.world:now()
+  self.has_left_lease = self.is_killed and self.leases:end_ms(now, is_wanted) > now
+  await_leases(self, now, function() return false end, is_wanted)
   local retry <const> = start(self, "retry", self.options.words)
   if await(self, retry) ~= 0 then fail(self, "retry", retry) end
   return retry

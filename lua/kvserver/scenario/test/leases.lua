@@ -15,7 +15,11 @@ local ETCD_LOCK_MS <const> = 60000 -- etcd's calls Lock and Campaign get such a 
 
 local function use(self, request, path, lasts_ms)
   local now <const> = self.world:now()
-  self.by_path[path] = { used_at = now, from = now, lasts_ms = lasts_ms, sender = request.sender }
+  local keys <const> = (self.by_path[path] or {}).keys or {}
+  for _, op in ipairs(request.operations or {}) do
+    if op.expires or op.lock then keys[op.key] = op end
+  end
+  self.by_path[path] = { used_at = now, from = now, lasts_ms = lasts_ms, sender = request.sender, keys = keys }
 end
 
 local function observe_possible_locks(self, request)
@@ -80,13 +84,12 @@ end
 
 --- Returns when the abandoned leases have ended. A lease that is still renewed never ends, so nobody can wait for it.
 -- @tparam number since a lease is abandoned if it was not used after this time
--- @tparam[opt] table sender only the leases that this program has used last
+-- @tparam[opt] function is_wanted selects leases by `lasts_ms`, `sender` (the last user) and `keys` (a key -> its put)
 -- @treturn number on the clock of the cluster; 0 if there is no such lease
-function Leases:end_ms(since, sender)
+function Leases:end_ms(since, is_wanted)
   local latest = 0
   for _, lease in pairs(self.by_path) do
-    local is_wanted <const> = not sender or lease.sender == sender
-    if is_wanted and lease.used_at <= since and lease.lasts_ms <= LONGEST_MS then
+    if lease.used_at <= since and lease.lasts_ms <= LONGEST_MS and (not is_wanted or is_wanted(lease)) then
       latest = math.max(latest, lease.from + lease.lasts_ms)
     end
   end

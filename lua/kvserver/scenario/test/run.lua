@@ -55,7 +55,7 @@ function M.arguments(options, list, timeout)
   for _, line in ipairs(options.daemon or {}) do add("--daemon", line) end
   add("--check", options.check)
   for _, code in ipairs(options["allow-exit"] or {}) do add("--allow-exit", code) end
-  if options.retry then arguments[#arguments + 1] = "--retry" end
+  if options.retry then arguments[#arguments + 1] = options.kill and "--kill" or "--retry" end
   if options.same_data then arguments[#arguments + 1] = "--same-data" end
   if options.fast_failover then arguments[#arguments + 1] = "--fast-failover" end
   return arguments
@@ -163,7 +163,7 @@ local function play(options, listener, is_real_time)
     replay = replay_of(options),
   })
   result.ending, result.has_fault = run.ending, run.has_fault
-  result.data, result.differences = run.data, run.differences
+  result.data, result.differences, result.needs_expected = run.data, run.differences, run.needs_expected
   local happened <const> = result.cluster and result.cluster.faults or {}
   result.has_skipped_time, result.has_lost_update = happened.has_skipped_time, happened.has_lost_update
   result.wall_ms, result.requests = (uv.hrtime() - started) / 1e6, json.array {}
@@ -189,6 +189,7 @@ end
 --   has_lost_update   whether a write without fencing has overwritten the update of a lock's next holder
 --   data        in a worker, what a run without faults has left (kvserver.scenario.test.data)
 --   differences   from `expected`; nil if there are none, or if the program has not succeeded
+--   needs_expected   outside a worker: the run was abandoned, and must be repeated with `expected`
 --   ending      nil if the cluster itself has failed. Otherwise, the end of the command that decided:
 --     kind           "exit" or "signal" for COMMAND; "setup", "daemon", "retry" or "check"; "hang" for any of them;
 --                    "data" for --same-data; "kill" if a fault has killed COMMAND, and the run has passed
