@@ -64,6 +64,12 @@ describe("json.decode", function()
     end)
   end
 
+  it("does not keep its arrays alive", function()
+    local weak <const> = setmetatable({ (json.decode "[]") }, { __mode = "v" })
+    collectgarbage()
+    assert.is_nil(weak[1])
+  end)
+
   it("returns nil and an error for invalid JSON", function()
     for _, text in ipairs { "", "{", "[1,]", "nan", "[0x10]", "Infinity", ("["):rep(33) .. ("]"):rep(33) } do
       local value <const>, why = json.decode(text)

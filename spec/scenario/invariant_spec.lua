@@ -97,6 +97,10 @@ describe("c:invariant", function()
   it("accepts table helpers, missing keys, and the length of an empty table", function()
     local function is_list(t) return #t > 0 or t[1] ~= nil end
     judge("pass", nil, "none/", function(keys) return #keys == 0 end)
+    judge("pass", nil, "k/", function(keys)
+      keys[1] = "own"
+      return #keys == 1
+    end)
     judge("pass", nil, "k", function(keys)
       assert.same({ ["k/1"] = "x", ["k/k"] = "x" }, keys)
       assert.equal('{"k/1":"x","k/k":"x"}', json.encode(keys))

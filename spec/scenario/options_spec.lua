@@ -24,6 +24,15 @@ describe("n:raft_log", function()
     end)
   end)
 
+  it("leaves no gap if a snapshot is taken between two pages", function()
+    run({ nodes = 1 }, function(c)
+      local pages <const> = { { { index = 1 } }, { { index = 5 } } }
+      local world <const> = { raft_log = function() return table.remove(pages, 1) end, status = function() end }
+      local node <const> = setmetatable({ id = "n1", cluster = c, world = world }, getmetatable(c:node(1)))
+      assert.same({ { index = 5 } }, node:raft_log(1, 5))
+    end)
+  end)
+
   for _, world in ipairs { "inproc", "child" } do
     it("returns more than one page of entries in " .. world .. " #long", function()
       run({ nodes = 1 }, function(c)

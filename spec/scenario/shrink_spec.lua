@@ -80,8 +80,9 @@ end)
 
 describe("the search", function()
   -- Shrinks 40 faults with the names 1 to 40. `judge` gets the plan and the set of its faults, and returns the failure.
-  -- The run fails at its last fault, or at `check_ms`.
-  local function shrink(judge, jobs, check_ms)
+  -- The run fails at its last fault, or at `check_ms`. `more` has `condition`, `duration_ms` and `passed_ms`.
+  local function shrink(judge, jobs, check_ms, more)
+    more = more or {}
     local function run(plan, limit_ms)
       local names <const> = {}
       for _, fault in ipairs(plan.faults) do names[fault.name] = true end
@@ -91,7 +92,8 @@ describe("the search", function()
       if ms > (limit_ms or ms) then why = nil end
       return {
         verdict = why and "fail" or "pass", why = why, faults = plan.faults, starts = { 0 }, nodes = plan.nodes or 7,
-        ms = ms, clients = plan.clients or 8, clients_min = 1,
+        ms = not why and more.passed_ms or ms, clients = plan.clients or 8, clients_min = 1,
+        condition = more.condition, duration_ms = more.duration_ms,
       }
     end
     local faults <const> = {}
@@ -116,6 +118,14 @@ describe("the search", function()
     local best <const>, runs <const> = shrink(function(_, names) return names[30] and "the bug" end, 1, 41000)
     assert.equal(1, #best.faults)
     assert.is_true(runs < 30, runs .. " runs")
+  end)
+
+  it("takes a failure after kv.duration for a check at the end, but never a broken condition", function()
+    local function runs(more)
+      return select(2, shrink(function(_, names) return names[30] and "the bug" end, 1, 41000, more))
+    end
+    assert.is_true(runs { duration_ms = 1000, passed_ms = 60000 } < 30)
+    assert.is_true(runs { condition = "safe" } > runs {})
   end)
 
   it("tries variants of a candidate that passes by chance", function()

@@ -114,7 +114,7 @@ describe("a run of kvserver --test", function()
 
   it("does not let the leases of other commands expire after a kill #long", function()
     run(0, "kill_program:1", {
-      "--kill", "--setup", [[curl -sf -X PUT -H 'If-None-Match: *' "$KVSERVER_URL/kv/up?raw&ttl=1h"]],
+      "--kill", "--setup", [[curl -sf -X PUT -H 'If-None-Match: *' "$KVSERVER_URL/kv/up?raw&ttl=5m"]],
       "--check", "curl -sf $KVSERVER_URL/kv/up",
     }, PUT)
   end)
