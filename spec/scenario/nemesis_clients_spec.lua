@@ -71,6 +71,22 @@ describe("the nemesis kind workers", function()
     assert.is_true(lives < 20)
   end)
 
+  it("prefers the moment before a write to those around reads", function()
+    local output <const> = output_of(passes(function(c)
+      c:worker("w", function()
+        while true do
+          c.kv.get "a"
+          c.kv.get "b"
+          c.kv.put("k", "v")
+          kv.sleep "20ms"
+        end
+      end)
+      c:nemesis { workers = { every = "30ms", lasts = "1ms" } }
+      kv.sleep "3s"
+    end))
+    assert.is_true(select(2, output:gsub("it sends put", "")) > select(2, output:gsub("it sends get", "")))
+  end)
+
   it("kills a worker while it recovers from a kill", function()
     local is_recovering, lives = false, 0
     finds(KILLS, function(client)
@@ -97,6 +113,37 @@ describe("the nemesis kind workers", function()
       end).verdict] = true
     end
     assert.is_true(verdicts.fail)
+  end)
+
+  it("reaches the later rounds of a short loop, and by default several of them", function()
+    for every, minimum in pairs { [false] = 8, ["1s"] = 1 } do
+      local late_kills = 0
+      for seed = 1, 4 do
+        run(seed, function(c)
+          local done = 0
+          local w <const> = c:worker("w", function()
+            if done > 1 then late_kills = late_kills + 1 end
+            for i = done + 1, 30 do done = c.kv.put("k", "v") and i end
+          end)
+          c:nemesis { workers = { kinds = { "kill" }, every = every or nil } }
+          w:join()
+        end)
+      end
+      assert.is_true(late_kills >= minimum, late_kills)
+    end
+  end)
+
+  it("lets a worker finish before the timeout, but only while it is joined", function()
+    local result <const> = execution.run("a scenario", { nodes = 1, timeout = "10s" }, function(c)
+      local w <const>, nemesis <const> = c:worker("w", function() kv.sleep "2s" end), c:nemesis(KILLS)
+      kv.sleep "5s"
+      local before <const> = nemesis.counts.workers
+      kv.sleep "1s"
+      assert.is_true(nemesis.counts.workers > before + 1)
+      w:join()
+    end, { world = "sim", seed = 1 })
+    result.cluster:destroy()
+    assert.equal("pass", result.verdict, result.why)
   end)
 
   it("pauses a worker until its lock is lost, unless the scenario gives a duration", function()
@@ -140,6 +187,24 @@ describe("the nemesis kind workers", function()
       kv.sleep "2s"
       assert.same({ 1, 1 }, { returns, nemesis.counts.workers })
     end)
+  end)
+
+  it("leaves a run undecided if a worker has steps inside its own coroutine, but hits its other steps", function()
+    local result <const> = run(1, function(c)
+      local is_over = false
+      local w <const> = c:worker("w", function()
+        repeat
+          coroutine.wrap(kv.sleep) "50ms"
+          kv.sleep "1ms"
+        until is_over
+      end)
+      c:nemesis(KILLS)
+      kv.sleep "4s"
+      is_over = true
+      w:join()
+    end)
+    assert.matches("^undecided w could not be hit", result.verdict .. " " .. result.why)
+    assert.is_true(result.counts.workers > 5, result.counts.workers)
   end)
 
   it("hits no worker when it stops", function()
@@ -196,6 +261,25 @@ describe("the nemesis kind requests", function()
     end)
   end)
 
+  it("does not save up its faults for a client that sends rarely", function()
+    passes(function(c)
+      local nemesis <const> = c:nemesis { requests = {} }
+      kv.sleep "1s"
+      repeat c.kv.put("k", "v") until nemesis.counts.requests
+      assert.is_true(nemesis.counts.requests <= 2, nemesis.counts.requests)
+    end)
+  end)
+
+  it("does not make c.kv give up", function()
+    passes(function(c)
+      c:nemesis { requests = { every = "2s", lasts = "12s" } }
+      for _ = 1, 150 do
+        c.kv.put("k", "v")
+        kv.sleep "1s"
+      end
+    end)
+  end)
+
   it("hits rare writes more often than frequent reads", function()
     local output <const> = output_of(passes(function(c)
       local client <const> = c:client()
@@ -236,7 +320,7 @@ describe("the nemesis kind requests", function()
       passes(function(c)
         local client <const>, key = c:connect { timeout_ms = 50 }, 0
         repeat
-          local nemesis <const> = c:nemesis { requests = { lasts = "1h" } }
+          local nemesis <const> = c:nemesis { requests = { every = "1s", lasts = "1h" } }
           repeat key = key + 1 until not client:put("k" .. key, "v")
           kv.sleep "5ms"
           nemesis:stop()

@@ -223,6 +223,24 @@ for _, world in ipairs { "sim", "inproc", "child" } do
       assert.matches("^fail .*a bug", result.verdict .. " " .. result.why)
     end)
 
+    it("fails the scenario with an error whose cleanup a kill interrupts", function()
+      for _, spawn in ipairs { kv.spawn, task.spawn } do
+        local result <const> = run(world, function(c)
+          local has_failed = false
+          local w <const> = c:worker("w", function()
+            spawn(function()
+              local _ <close> = on_close(function() kv.sleep "1h" end)
+              has_failed = true
+              error "a bug"
+            end)
+          end)
+          await(function() return has_failed end)
+          w:kill()
+        end)
+        assert.matches("^fail .*a bug", result.verdict .. " " .. tostring(result.why))
+      end
+    end)
+
     it("makes the run undecided if it is killed inside its own coroutine", function()
       local result <const> = run(world, function(c)
         local is_inside, has_left = false, false
@@ -236,7 +254,7 @@ for _, world in ipairs { "sim", "inproc", "child" } do
         await(function() return is_inside end)
         has_left = true
         w:kill()
-        assert.equal("down", w:state())
+        error "the scenario must not rely on this kill"
       end)
       assert.matches("^undecided w could not be killed", result.verdict .. " " .. result.why)
     end)
@@ -268,6 +286,43 @@ describe("a worker", function()
         w:kill()
       end).verdict)
     end
+  end)
+
+  it("takes its load with it at a kill", function()
+    passes("sim", function(c)
+      local w <const> = c:worker("w", function() c:load { clients = 1, think = "20ms" } end)
+      kv.sleep "200ms"
+      w:kill()
+      local operations <const> = #c.history
+      kv.sleep "200ms"
+      assert.equal(operations, #c.history)
+    end)
+  end)
+
+  it("is restarted or resumed when a nemesis stops", function()
+    passes("sim", function(c)
+      local nemesis <const> = c:nemesis { requests = { every = "10ms" } }
+      local killed <const> = c:worker("killed", function() kv.sleep "1h" end)
+      local paused <const> = c:worker("paused", function() kv.sleep "1h" end)
+      repeat c.kv.put("k", "v") until nemesis.counts.requests
+      killed:kill()
+      paused:pause()
+      nemesis:stop()
+      assert.same({ "up", "up" }, { killed:state(), paused:state() })
+    end)
+  end)
+
+  it("gets the whole time limit of kv.eventually despite a pause", function()
+    passes("sim", function(c)
+      local w <const> = c:worker("w", function() kv.eventually("k", "1s", function() return c.kv.get "k" end) end)
+      kv.sleep "10ms"
+      w:pause()
+      kv.sleep "2s"
+      w:resume()
+      kv.sleep "10ms"
+      c.kv.put("k", "v")
+      w:join()
+    end)
   end)
 
   it("gives up its open operation at a kill", function()

@@ -20,11 +20,11 @@ local group_of <const> = setmetatable({}, { __mode = "k" }) -- the coroutine of 
 local has_groups = false
 
 --- Creates an empty group.
--- @tparam function on_step gets the arguments of M.step after `world`; must not wait
--- @return the group
+-- @tparam function on_step gets the `request` of M.step; must not wait
+-- @return the group. Its owner adds the length of each pause to `paused_ms`
 function M.new(on_step)
   has_groups = true
-  return setmetatable({ tasks = {}, on_step = on_step }, Group)
+  return setmetatable({ tasks = {}, live_count = 0, paused_ms = 0, on_step = on_step }, Group)
 end
 
 --- Returns the group of the calling task, also inside a coroutine of this task.
@@ -33,6 +33,16 @@ end
 function M.current(world)
   if not has_groups then return nil end
   return group_of[running()] or group_of[world.tasks:current()]
+end
+
+--- Returns the clock for the laboratory's time limits. It stands still while the calling task is paused, because such a
+-- limit would otherwise blame the cluster for the pause.
+-- @param world
+-- @return an object with the methods `now` and `sleep`
+function M.clock(world)
+  local group <const> = M.current(world)
+  if not group then return world end
+  return setmetatable({ now = function() return world:now() - group.paused_ms end }, { __index = world })
 end
 
 --- Returns whether code belongs to the application.
@@ -49,7 +59,7 @@ local function live_tasks(self)
   for _, task in ipairs(self.tasks) do
     if task:is_running() then list[#list + 1] = task end
   end
-  self.tasks = list
+  self.tasks, self.live_count = list, #list
   return list
 end
 
@@ -66,7 +76,7 @@ function Group:spawn(world, f, ...)
     return f(...)
   end, ...)
   task:hold(self.is_held)
-  table.insert(live_tasks(self), task)
+  table.insert(#self.tasks > 2 * self.live_count and live_tasks(self) or self.tasks, task)
   return task
 end
 
@@ -83,13 +93,12 @@ end
 
 --- Marks a point at which a fault can hit the calling task. Returns at once unless this happens.
 -- @param world
--- @tparam string kind distinguishes the steps in one line of the user's code
--- @tparam[opt] string text describes the point, such as "before it sends PUT /kv/a"
--- @tparam[opt] table sender of the request (kvserver.scenario.verbs.fault)
-function M.step(world, kind, text, sender)
+-- @tparam[opt] table request nil for a sleep. It has `name` (such as "PUT"), `subject` (a key or path, if any),
+-- `writes`, `sender` (kvserver.scenario.verbs.fault), and after the response its `status`
+function M.step(world, request)
   local group <const> = M.current(world)
-  if not group then return end
-  group.on_step(kind, text, sender)
+  if not group or not coroutine.isyieldable() then return end -- as in the cleanup of a cancelled task
+  group.on_step(request)
   if group.is_held then world:sleep(0) end
 end
 
@@ -150,6 +159,7 @@ function Group:kill(world)
   world.requests:disconnect_tasks(function(thread) return group_of[thread] == self end)
   for _, task in ipairs(tasks) do
     task.is_killed = true
+    if task.failure then world.tasks:fail(task.failure.why, task.failure.trace) end -- it was closing its variables
     if task.thread == running() then own = task else kill(task) end
   end
   if own then world:spawn(kill, own):join() end

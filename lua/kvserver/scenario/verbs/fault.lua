@@ -10,6 +10,7 @@
 --   method, target    as in HTTP
 --   meaning           writes, stale, waits, consul, etcd, contender and has_turn: see kvserver.scenario.history.traffic
 --   takes_lock        true if it is a request that can take a lock
+--   is_vital          true if the scenario fails when the sender gives up, as with c.kv
 --   operations        its operations in the history
 --   deliver()         sends the request, and returns {status =, headers =, body =}; or nil and "closed", "timeout", ...
 --   await_timeout()   waits until the sender gives up
@@ -18,8 +19,8 @@
 -- `pass` adds `fault` (the kind), `status` (of the node's response), `lease_ms` and `lease_ms_after` (how long the
 -- sender's leases can last, before and after the request), and `updates` (the keys that it updates under a lock).
 --
--- A fault has the options of c:fault. A nemesis also sets `needs_write`, `on_hit` (gets the line of the output) and
--- `has_ended` (ends a silence, and drops a late request).
+-- A fault has the options of c:fault. A nemesis also sets `spares` (tells which requests do not match), `on_hit` (gets
+-- the line of the output) and `has_ended` (ends a silence, and drops a late request).
 local http = require "kvserver.http"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
 local kinds = require "kvserver.scenario.program.fault_kinds"
@@ -117,7 +118,7 @@ end
 local function matches(fault, request)
   if fault.is_stopped or fault.seen >= fault.count + fault.times - 1 then return false end
   if fault.sender and fault.sender ~= request.sender then return false end
-  if fault.needs_write and not request.meaning.writes then return false end
+  if fault.spares and fault.spares(request) then return false end
   if kinds[fault.kind].kills and not request.sender.is_killable then return false end
   if fault.method and fault.method ~= request.method then return false end
   if fault.key and not has_key(request, fault.key) then return false end
@@ -315,7 +316,7 @@ function M.interceptor(client, op, attempt, timeout_ms)
       target = target:match "^[^?]*", -- the query has only options that the scenario did not write
       meaning = { writes = not op.is_read, stale = op.read == "stale", waits = op.op == "watch" },
       takes_lock = op.ttl_ms ~= nil and op.if_none_match ~= nil,
-      operations = op.operations or {}, deliver = deliver,
+      operations = op.operations or {}, deliver = deliver, is_vital = client.is_for_commands or client.is_of_check,
       await_timeout = function() faults.world:sleep(timeout_ms) end,
       has_given_up = function() return faults.world:now() >= end_ms end,
     }

@@ -6,6 +6,7 @@
 --
 -- A worker takes a *step* before each request, at each response, and before each sleep. The steps of one kind at one
 -- line of the user's code share a *point*. kvserver.scenario.verbs.nemesis.clients aims its faults at these points.
+local failure = require "kvserver.world.failure"
 local groups = require "kvserver.world.group"
 local mistake = require "kvserver.base.mistake"
 local results = require "kvserver.scenario.verbs.results"
@@ -20,31 +21,54 @@ Worker.__index = Worker
 
 local FAULTS <const> = { killed = "kill_worker", paused = "pause_worker" }
 local JOIN_POLL_MS <const> = 10
-local LEAVE_MS <const> = 10000 -- how long a kill or a pause waits for a worker to leave its own coroutine
+local NESTED <const> = "%s could not be %s while it waited inside its own coroutine or callback; use kv.spawn instead"
 
 function Worker:__tostring()
   return self.name
 end
 
-local function position_of(trace)
-  return trace[1] and (" at %s:%d"):format(trace[1].file, trace[1].line) or ""
+local function position_of(trace, request)
+  local line <const> = trace[1] and (" at %s:%d"):format(trace[1].file, trace[1].line) or ""
+  if not request then return line end
+  local subject <const> = request.subject and texts.terminal(" " .. request.subject) or ""
+  return ("%s, before it %s %s%s"):format(line, request.status and "gets the response to" or "sends", request.name,
+    subject)
 end
 
-local function on_step(self, kind, text, sender)
-  local trace <const>, points <const> = mistake.trace(), self.cluster.points
-  if not trace[1] and trace.thread ~= self.task.thread then return end -- such as the renewal of a lock
-  if sender and next(sender.leases) then self.leases = sender.leases end
-  local name = kind
+--- Returns whether a nemesis can hit a worker now.
+-- @tparam table self the worker
+-- @treturn boolean
+function M.can_hit(self)
+  return self:state() == "up" and not self.group.is_held and self.group:can_stop()
+end
+
+-- Returns the point of a step, and whether it is new. Its `role` is "write", "written" or "other".
+local function point_of(points, trace, request)
+  local name = request and request.name .. (request.status or "") or "sleep"
   for _, frame in ipairs(trace) do name = name .. " " .. frame.file .. ":" .. frame.line end
-  local is_new <const> = not points[name]
-  if is_new then
-    points[name] = {}
-    table.insert(points, points[name])
+  if points[name] then return points[name], false end
+  points[name] = { role = "other" }
+  if request and request.writes then points[name].role = request.status and "written" or "write" end
+  table.insert(points, points[name])
+  return points[name], true
+end
+
+local function on_step(self, request)
+  if not self.world.tasks:has(coroutine.running()) then
+    if self.cluster.traps[1] and not self.is_doubted then
+      self.is_doubted = true
+      self.cluster:add_doubt(function() return NESTED:format(self.name, "hit") end)
+    end
+    return
   end
-  points[name].worker = self
+  local trace <const> = mistake.trace()
+  if not trace[1] and trace.thread ~= self.task.thread then return end -- such as the renewal of a lock
+  if request and next(request.sender.leases) then self.leases = request.sender.leases end
+  local point <const>, is_new <const> = point_of(self.cluster.points, trace, request)
+  point.worker = self
   for _, trap in ipairs(self.cluster.traps) do
-    if self:state() ~= "up" or self.group.is_held then return end
-    trap(points[name], is_new, position_of(trace) .. (text and ", " .. texts.terminal(text) or ""))
+    if not M.can_hit(self) then return end
+    trap(point, is_new, position_of(trace, request))
   end
 end
 
@@ -54,9 +78,9 @@ local function launch(self)
 end
 
 --- Runs a function like kv.spawn, but as a process that can crash or be paused. The tasks that it starts belong to it,
--- including lock renewals; its luv handles and child processes do not. Variables outside the function survive a kill,
--- and so do clients that were created there. If a fault hits it while it waits inside its own coroutine, the scenario
--- is undecided.
+-- including lock renewals; its luv handles, processes and further workers do not. Variables outside the function
+-- survive a kill, and so do clients that were created there. No fault can hit it while it waits inside its own
+-- coroutine; the scenario is then undecided.
 -- @verb c:worker(name, f)
 -- @tparam table cluster
 -- @tparam string name
@@ -67,8 +91,8 @@ function M.new(cluster, name, f)
   local self <const> = setmetatable({
     cluster = cluster, world = cluster.world, run = cluster.run, name = name, f = f,
   }, Worker)
-  self.group = groups.new(function(...) on_step(self, ...) end)
-  self.group.name, self.group.owner, self.group.paused_ms = name, cluster.run:current_owner() or true, 0
+  self.group = groups.new(function(request) on_step(self, request) end)
+  self.group.name, self.group.owner = name, cluster.run:current_owner() or true
   table.insert(cluster.workers, self)
   launch(self)
   return self
@@ -83,26 +107,21 @@ function Worker:state()
   return self.is_paused and "paused" or "up"
 end
 
--- Holds the tasks of a worker. Returns false if they keep running.
-local function freeze(self, how)
-  local group <const> = self.group
-  group:hold(true)
-  if group:can_stop() then return true end
-  self.cluster:add_doubt(function()
-    return ("%s could not be %s while it waited inside its own coroutine; use kv.spawn instead"):format(self.name, how)
-  end)
-  if self.world:wait_until(function() return group:can_stop() end, LEAVE_MS) then return true end
-  group:hold(false)
-  return false
+-- Ends the run, because the following assertions would rely on a fault that has not happened.
+local function give_up(self, why)
+  self.run:consider(function() return why end)
+  self.world:fail { skipped = why, is_undecided = true }
+  failure.raise(self.world.tasks.failure)
 end
 
 --- Kills or pauses a worker.
 -- @tparam table self the worker
 -- @tparam string how "killed" or "paused"
 -- @tparam[opt] string position such as " at mine.lua:4" (default: the line in which its function waits)
--- @treturn ?string the line of the output; nil if the worker was not hit
+-- @treturn string the line of the output
 function M.hit(self, how, position)
-  if not freeze(self, how) then return nil end
+  if not self.group:can_stop() then give_up(self, NESTED:format(self.name, how)) end
+  self.group:hold(true)
   local is_caller <const> = groups.current(self.world) == self.group
   local thread <const> = is_caller and coroutine.running() or self.task.thread
   if thread and not position then position = position_of(mistake.trace(thread)) end
@@ -123,8 +142,14 @@ end
 --- Ends a worker with its test, so that nothing restarts it.
 -- @tparam table self the worker
 function M.discard(self)
+  if self.is_paused then self.group:kill(self.world) end
   self.is_down, self.is_paused = false, false
-  if self.group:can_stop() then self.group:kill(self.world) end
+end
+
+--- Restarts a worker that is down, or resumes it.
+-- @tparam table self the worker
+function M.recover(self)
+  if self.is_down then self:start() else self:resume() end
 end
 
 --- Stops the function and all its tasks. None of their `<close>` handlers run. A request that was sent can still be
@@ -168,9 +193,11 @@ end
 -- @return the results of the function
 function Worker:join()
   if self.task.thread == coroutine.running() then mistake.raise "w:join: a worker cannot wait for itself" end
+  self.is_joined = true
   while self:state() ~= "done" do
     if self.is_down then self.world:sleep(JOIN_POLL_MS) else self.task:join() end
   end
+  self.is_joined = false
   return self.task:join()
 end
 

@@ -5,16 +5,18 @@
 -- (kvserver.scenario.verbs.worker), and waits until a worker reaches it again.
 local request_faults = require "kvserver.scenario.verbs.fault"
 local shared = require "kvserver.scenario.verbs.nemesis.shared"
-local texts = require "kvserver.base.texts"
 local workers = require "kvserver.scenario.verbs.worker"
 
 local M = {}
 
 local BLIND_ODDS <const> = 8      -- one fault in this many hits any worker at once, because some waits are no steps
-local NEW_POINT_ODDS <const> = 6  -- code that runs only once must be hit at its first visit
+local COUNTED_ODDS <const> = 4    -- or after a random number of steps, to reach the later rounds of a fast loop
+local NEW_POINT_ODDS <const> = 12 -- divided by its weight; code that runs only once must be hit at its first visit
 local PATIENCE <const> = 2        -- a fault waits for its point or request for this many times `every`
 local LEASE_MS_MAX <const> = 30000
 local LATE_MS <const> = 10000     -- a late request that has not arrived after this time is lost
+-- By the role of a point. Just before a write, the most work is half done, and the most decisions can become stale.
+local WEIGHTS <const> = { write = 6, written = 3, other = 1 }
 
 --- Maps the kinds of faults that scenarios can choose to names in `faults`.
 M.KINDS = {
@@ -30,8 +32,8 @@ local function remove(list, item)
   end
 end
 
-local function wait_for_hit(self, options)
-  shared.wait(self, PATIENCE * texts.ms(options.every, shared.EVERY))
+local function wait_for_hit(self)
+  shared.wait(self, PATIENCE * self.every_ms)
 end
 
 -- ---- workers ----
@@ -40,7 +42,7 @@ end
 local function draw_worker(self, preferred)
   local list <const> = {}
   for _, worker in ipairs(self.cluster.workers) do
-    if worker:state() == "up" and not worker.group.is_held then
+    if workers.can_hit(worker) then
       if worker == preferred then return worker end
       list[#list + 1] = worker
     end
@@ -50,90 +52,122 @@ end
 
 -- Reservoir sampling: a fault usually keeps its point if --shrink removes faults that have led to further points.
 local function draw_point(self)
-  local chosen
-  for i, point in ipairs(self.cluster.points) do
-    if self.random(i) == 1 then chosen = point end
+  local chosen, sum = nil, 0
+  for _, point in ipairs(self.cluster.points) do
+    sum = sum + WEIGHTS[point.role]
+    if self.random(sum) <= WEIGHTS[point.role] then chosen = point end
   end
   return chosen
 end
 
--- Holds the first worker that reaches a point, and returns it with its position. Returns nil if none comes in time.
-local function catch(self, options, target)
+-- Holds the first worker that reaches a point, or else takes the last of some `steps`. Returns it with its position;
+-- or nil if none comes in time.
+local function catch(self, target, steps)
   local caught, position, life
   local function trap(point, is_new, where)
-    local is_chosen <const> = point == target or is_new and self.random(NEW_POINT_ODDS) == 1
+    local is_chosen
+    if steps then
+      steps, is_chosen = steps - 1, steps == 1
+    else
+      is_chosen = point == target or is_new and self.random(NEW_POINT_ODDS) <= WEIGHTS[point.role]
+    end
     if caught or not is_chosen then return end
     caught, position, life = point.worker, where, point.worker.task
     caught.group:hold(true)
     shared.wake(self)
   end
   table.insert(self.cluster.traps, trap)
-  wait_for_hit(self, options)
+  wait_for_hit(self)
   remove(self.cluster.traps, trap)
   if not caught or life.is_killed then return nil end
   return caught, position
 end
 
 local function hit(self, worker, how, position)
-  local text <const> = worker and workers.hit(worker, how, position)
-  if not text then return nil end
-  self.describe("%s", text)
+  if worker then self.describe("%s", workers.hit(worker, how, position)) end
   return worker
 end
 
+local function has_worker_up(cluster)
+  for _, worker in ipairs(cluster.workers) do
+    if worker:state() == "up" then return true end
+  end
+  return false
+end
+
+-- Faults can keep correct workers from ever finishing. A timeout must mean that they are stuck without faults, too.
+local function must_finish(cluster)
+  local deadline <const> = cluster.run and cluster.run.deadline
+  if not deadline or cluster.world:now() < deadline / 2 then return false end
+  for _, worker in ipairs(cluster.workers) do
+    if worker.is_joined then
+      cluster:log_once "the nemesis lets the workers finish, because half of the timeout has passed"
+      return true
+    end
+  end
+  return false
+end
+
 -- Hits a worker, and returns it. Also returns the point of the fault if no worker has reached it.
-local function hit_any(self, options, how)
-  local is_blind <const>, target <const> = self.random(BLIND_ODDS) == 1, draw_point(self)
-  local any <const> = draw_worker(self)
-  if is_blind or not any then return hit(self, any, how) end
-  local caught <const>, position <const> = catch(self, options, target)
+local function hit_any(self, how)
+  if not has_worker_up(self.cluster) or must_finish(self.cluster) then return nil end
+  if self.random(BLIND_ODDS) == 1 then return hit(self, draw_worker(self), how) end
+  local steps <const> = (self.random(COUNTED_ODDS) == 1 or self.is_first) and self.random(1 << self.random(2, 5))
+  local target <const> = draw_point(self)
+  local caught <const>, position <const> = catch(self, target, steps)
   if caught or self.stopped then return hit(self, caught, how, position) end
   return hit(self, draw_worker(self, target and target.worker), how), target
 end
 
-local function restart(worker)
-  if worker:state() == "down" then worker:start() end
-end
-
 -- A point that no worker has reached may be part of the startup, so it gets a second chance after the restart.
-function M.faults.kill_worker(self, options)
-  local worker <const>, missed <const> = hit_any(self, options, "killed")
+function M.faults.kill_worker(self)
+  local worker <const>, missed <const> = hit_any(self, "killed")
   return worker and function()
-    restart(worker)
+    workers.recover(worker)
     if not missed then return end
-    local caught <const>, position <const> = catch(self, options, missed)
+    local caught <const>, position <const> = catch(self, missed)
     if not hit(self, caught, "killed", position) then return end
     shared.wait(self, self.lasts_ms)
-    restart(caught)
+    workers.recover(caught)
   end
 end
 
--- A pause does the most harm if a lease expires meanwhile.
+-- A pause does the most harm if a lease expires meanwhile. One that has missed its point has probably hit an idle
+-- worker, and stays short.
 function M.faults.pause_worker(self, options)
-  local worker <const>, lease_ms = hit_any(self, options, "paused"), 0
+  local worker <const>, missed <const> = hit_any(self, "paused")
+  local lease_ms = 0
   if not worker then return nil end
   for _, ms in next, worker.leases do
     if ms <= LEASE_MS_MAX then lease_ms = math.max(lease_ms, ms) end
   end
-  if not options.lasts and self.random(2) == 1 then shared.wait(self, lease_ms) end
+  if not options.lasts and not missed then shared.wait(self, lease_ms) end
   return function() worker:resume() end
 end
 
 -- ---- requests ----
 
 -- Most faults wait for a write, because a client can simply repeat a read.
-local function hit_request(self, options, kind)
+local function hit_request(self, kind)
   local list <const> = request_faults.of(self.cluster).list
   local fault <const> = {
-    kind = kind, seen = 0, times = 1, count = self.random(1 << self.random(0, 3)), needs_write = self.random(4) > 1,
-    after = self.random(self.random(3)), lasts = self.lasts_ms .. "ms",
+    kind = kind, seen = 0, times = 1, count = self.random(1 << self.random(0, 3)), lasts = self.lasts_ms .. "ms",
   }
+  local needs_write <const> = self.random(4) > 1
+  fault.after = self.random(self.random(3))
+  function fault.spares(request)
+    if kind == "cut_off" and request.is_vital then return true end
+    return needs_write and not request.meaning.writes
+  end
   function fault.on_hit(text)
     self.describe("%s", text)
     if not fault.is_stopped then shared.wake(self) end
   end
+  for _, older in ipairs(list) do -- waiting faults would pile up, and then hit all retries of one request
+    if older.on_hit then older.is_stopped = true end
+  end
   table.insert(list, fault)
-  wait_for_hit(self, options)
+  wait_for_hit(self)
   fault.is_stopped = true
   return function()
     if fault.is_pending then shared.wait(self, LATE_MS) end
@@ -143,7 +177,7 @@ local function hit_request(self, options, kind)
 end
 
 for _, kind in ipairs(M.KINDS.requests) do
-  M.faults[kind] = function(self, options) return hit_request(self, options, kind) end
+  M.faults[kind] = function(self) return hit_request(self, kind) end
 end
 
 return M
