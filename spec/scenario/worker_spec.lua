@@ -193,7 +193,7 @@ for _, world in ipairs { "sim", "inproc", "child" } do
       local before <const>, threads <const> = resources(), {} -- keeps the garbage collector from cleaning up
       local w <const> = c:worker("w", function()
         kv.spawn(kv.sleep, "1h")
-        kv.spawn(function() c:connect():watch("none/"):next "1h" end)
+        for _, kind in ipairs(CLIENTS) do kv.spawn(function() kind.new(c):watch("none/"):next "1h" end) end
         for _ = 1, 3 do assert(c:client():put("k", "v").ok) end
         table.insert(threads, (coroutine.running()))
         task.event():wait(3600000)
@@ -203,7 +203,7 @@ for _, world in ipairs { "sim", "inproc", "child" } do
         await(function() return threads[life] end)
         w:kill()
       end
-      await(function() return resources() <= before end)
+      kv.eventually("all is freed", c.world.virtual and "1s" or "20s", function() return resources() <= before end)
     end)
 
     it_passes("keeps the connections of other tasks open at a kill", function(c)
