@@ -207,6 +207,33 @@ describe("the nemesis kind workers", function()
     assert.is_true(result.counts.workers > 5, result.counts.workers)
   end)
 
+  it("keeps hitting workers after a join has returned", function()
+    local result <const> = execution.run("a scenario", { nodes = 1, timeout = "4s" }, function(c)
+      c:worker("short", function() end):join()
+      kv.sleep "2s"
+      c:worker("w", function() kv.sleep "1h" end)
+      local nemesis <const> = c:nemesis(KILLS)
+      kv.sleep "1s"
+      assert.truthy(nemesis.counts.workers)
+    end, { world = "sim", seed = 1 })
+    result.cluster:destroy()
+    assert.equal("pass", result.verdict, result.why)
+  end)
+
+  it("does not shorten a given duration for its first faults", function()
+    passes(function(c)
+      local w <const> = c:worker("w", function()
+        while true do kv.sleep "10ms" end
+      end)
+      c:nemesis { workers = { lasts = "2s" } }
+      repeat kv.sleep "1ms" until w:state() ~= "up"
+      for _ = 1, 9 do
+        kv.sleep "100ms"
+        assert.not_equal("up", w:state())
+      end
+    end)
+  end)
+
   it("hits no worker when it stops", function()
     passes(function(c)
       c:worker("w", function() kv.sleep "1h" end)
@@ -267,6 +294,16 @@ describe("the nemesis kind requests", function()
       kv.sleep "1s"
       repeat c.kv.put("k", "v") until nemesis.counts.requests
       assert.is_true(nemesis.counts.requests <= 2, nemesis.counts.requests)
+    end)
+  end)
+
+  it("leaves the scenario's own faults waiting", function()
+    passes(function(c)
+      c:fault { kind = "lose_request", key = "mine" }
+      local nemesis <const> = c:nemesis { requests = OFTEN }
+      repeat c.kv.put("k", "v") until nemesis.counts.requests
+      nemesis:stop()
+      assert.equal(2, #c:client():put("mine", "v").attempts)
     end)
   end)
 

@@ -290,7 +290,7 @@ describe("a worker", function()
 
   it("takes its load with it at a kill", function()
     passes("sim", function(c)
-      local w <const> = c:worker("w", function() c:load { clients = 1, think = "20ms" } end)
+      local w <const> = c:worker("w", function() c:load { clients = 1, think = "20ms", pinned_readers = true } end)
       kv.sleep "200ms"
       w:kill()
       local operations <const> = #c.history
@@ -322,6 +322,20 @@ describe("a worker", function()
       kv.sleep "10ms"
       c.kv.put("k", "v")
       w:join()
+    end)
+  end)
+
+  it("gets the whole timeout of c:client despite a pause", function()
+    passes("sim", function(c)
+      c:stop()
+      local w <const> = c:worker("w", function() return c:client { timeout = "1s" }:put("k", "v").ok end)
+      kv.sleep "10ms"
+      w:pause()
+      c:start()
+      kv.sleep "2s"
+      c:fault { kind = "lose_request" }
+      w:resume()
+      assert.is_true(w:join())
     end)
   end)
 
