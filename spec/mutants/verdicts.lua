@@ -118,7 +118,7 @@ add("later-failure-wins", "a second failure replaces the first one",
 
 add("join-hides-error", "`join` returns normally after the task has failed",
   "world/tasks", "passes its results or its error to `join`",
-  LUA .. "world/tasks.lua", "  if self.failure then error(self.failure.why, 0) end\n", "")
+  LUA .. "world/tasks.lua", "  if self.failure and results[1] then error(self.failure.why, 0) end\n", "")
 
 add("recover-keeps-event", "the failure of a test also ends the waits of the next test",
   "world/tasks", "ends no wait after `recover`, but the next failure does",
@@ -126,7 +126,7 @@ add("recover-keeps-event", "the failure of a test also ends the waits of the nex
 
 add("late-join-fails", "an error fails the scenario although its task was joined later",
   "scenario/own_lua", "has the handles of real tasks",
-  LUA .. "world/host.lua", "if not handle.is_joined then return handle.results[2] end",
+  LUA .. "world/host.lua", "if not handle.is_joined then return handle.failure end",
   "if handle.results then return handle.results[2] end")
 
 add("unjoined-failure-stays", "an error that nobody has joined also fails the next test",

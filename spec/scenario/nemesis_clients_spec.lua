@@ -234,6 +234,31 @@ describe("the nemesis kind workers", function()
     end)
   end)
 
+  it("leaves a run undecided if a worker begins inside its own coroutine", function()
+    assert.matches("w could not be hit", run(1, function(c)
+      local w <const> = c:worker("w", function()
+        coroutine.wrap(kv.sleep) "50ms"
+        kv.sleep "100ms"
+      end)
+      c:nemesis { workers = { kinds = { "pause" } } }
+      w:join()
+    end).why or "")
+  end)
+
+  it("lets a joined worker of kv.cluster finish, and forgets a join that was cancelled", function()
+    local c <close> = kv.cluster { nodes = 1, seed = 1 }
+    local w <const> = c:worker("w", function() kv.sleep "20s" end)
+    c:nemesis { workers = { kinds = { "kill" } } }
+    local joiner <const> = kv.spawn(w.join, w)
+    kv.sleep "1s"
+    joiner:cancel()
+    kv.sleep "90s"
+    assert.not_equal("done", w:state())
+    kv.spawn(w.join, w)
+    kv.sleep "82s"
+    assert.equal("done", w:state())
+  end)
+
   it("hits no worker when it stops", function()
     passes(function(c)
       c:worker("w", function() kv.sleep "1h" end)

@@ -21,6 +21,7 @@ Worker.__index = Worker
 
 local FAULTS <const> = { killed = "kill_worker", paused = "pause_worker" }
 local JOIN_POLL_MS <const> = 10
+local JOIN_MS <const> = 60000 -- stands for half of the timeout in a kv.cluster, which has none
 local NESTED <const> = "%s could not be %s while it waited inside its own coroutine or callback; use kv.spawn instead"
 
 function Worker:__tostring()
@@ -35,11 +36,24 @@ local function position_of(trace, request)
     subject)
 end
 
+-- Faults can keep correct workers from ever finishing. A timeout must mean that they are stuck without faults, too.
+local function must_finish(self)
+  local deadline <const> = self.run.deadline
+  for _, since in next, self.cluster.joins do
+    if self.world:now() >= (deadline and deadline / 2 or since + JOIN_MS) then
+      self.cluster:log_once "the nemesis stops hitting the workers, so that they can finish in time"
+      return true
+    end
+  end
+  return false
+end
+
 --- Returns whether a nemesis can hit a worker now.
 -- @tparam table self the worker
 -- @treturn boolean
 function M.can_hit(self)
-  return self:state() == "up" and not self.group.is_held and self.group:can_stop()
+  if self:state() ~= "up" or self.group.is_held then return false end
+  return self.group:can_stop() and not must_finish(self)
 end
 
 -- Returns the point of a step, and whether it is new. Its `role` is "write", "written" or "other".
@@ -55,7 +69,7 @@ end
 
 local function on_step(self, request)
   if not self.world.tasks:has(coroutine.running()) then
-    if self.cluster.traps[1] and not self.is_doubted then
+    if next(self.cluster.worker_nemeses) and not self.is_doubted then
       self.is_doubted = true
       self.cluster:add_doubt(function() return NESTED:format(self.name, "hit") end)
     end
@@ -139,10 +153,10 @@ function M.hit(self, how, position)
   return text
 end
 
---- Ends a worker with its test, so that nothing restarts it.
+--- Ends a worker with its test, including its lock renewals. Nothing restarts it.
 -- @tparam table self the worker
 function M.discard(self)
-  if self.is_paused then self.group:kill(self.world) end
+  if self.group:can_stop() then self.group:kill(self.world) end
   self.is_down, self.is_paused = false, false
 end
 
@@ -153,7 +167,7 @@ function M.recover(self)
 end
 
 --- Stops the function and all its tasks. None of their `<close>` handlers run. A request that was sent can still be
--- applied.
+-- applied. If a task has failed and was not joined yet, the scenario fails.
 -- @verb w:kill()
 function Worker:kill()
   if self.is_down then return self.cluster.log("%s is not killed, because it is down", self.name) end
@@ -193,11 +207,12 @@ end
 -- @return the results of the function
 function Worker:join()
   if self.task.thread == coroutine.running() then mistake.raise "w:join: a worker cannot wait for itself" end
-  self.is_joined = true
+  local joins <const> = self.cluster.joins
+  local wait <close> = setmetatable({}, { __close = function(ended) joins[ended] = nil end })
+  joins[wait] = self.world:now()
   while self:state() ~= "done" do
     if self.is_down then self.world:sleep(JOIN_POLL_MS) else self.task:join() end
   end
-  self.is_joined = false
   return self.task:join()
 end
 

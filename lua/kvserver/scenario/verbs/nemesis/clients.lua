@@ -95,22 +95,9 @@ local function has_worker_up(cluster)
   return false
 end
 
--- Faults can keep correct workers from ever finishing. A timeout must mean that they are stuck without faults, too.
-local function must_finish(cluster)
-  local deadline <const> = cluster.run and cluster.run.deadline
-  if not deadline or cluster.world:now() < deadline / 2 then return false end
-  for _, worker in ipairs(cluster.workers) do
-    if worker.is_joined then
-      cluster:log_once "the nemesis lets the workers finish, because half of the timeout has passed"
-      return true
-    end
-  end
-  return false
-end
-
 -- Hits a worker, and returns it. Also returns the point of the fault if no worker has reached it.
 local function hit_any(self, how)
-  if not has_worker_up(self.cluster) or must_finish(self.cluster) then return nil end
+  if not has_worker_up(self.cluster) then return nil end
   if self.random(BLIND_ODDS) == 1 then return hit(self, draw_worker(self), how) end
   local steps <const> = (self.random(COUNTED_ODDS) == 1 or self.is_first) and self.random(1 << self.random(2, 5))
   local target <const> = draw_point(self)
