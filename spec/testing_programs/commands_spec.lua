@@ -106,6 +106,10 @@ describe("a run of kvserver --test", function()
         for verb in acquire release; do "$@" $KVSERVER_URL/v1/kv/a?$verb=$id | grep true || exit; done]])
     end)
 
+    it("waits for a claim that the program usually replaces with a marker", function()
+      run(0, "kill_program:1", { "--kill" }, TAKE .. [[ && curl -sf -X PUT "$KVSERVER_URL/kv/seen?raw&ttl=24h"]])
+    end)
+
     it("differs from --retry, which waits for the marker", function()
       run(1, "lose_response:1", { "--retry", "--check", CHECK }, ONCE)
       has(run(1, "lose_response:1", { "--kill", "--check", "false" }, PUT), "--check false --kill --")

@@ -253,8 +253,8 @@ local function recover(self)
   cluster:wait_converged()
 end
 
--- A long lease is a lock if it holds a Consul lock, or if a run without faults removes one of its keys. Otherwise it
--- holds data, such as a deduplication marker, which the retry must still find.
+-- A long lease is a lock if it holds a Consul lock, or if a run without faults removes or replaces one of its keys.
+-- Otherwise it holds data, such as a deduplication marker, which the retry must still find.
 local function is_lock(self, lease)
   if lease.lasts_ms <= MARKER_MS then return true end
   local expected <const> = self.options.expected
@@ -264,7 +264,9 @@ local function is_lock(self, lease)
     failure.raise { skipped = "a long lease needs a run without faults" }
   end
   for key, put in pairs(lease.keys) do
-    if put.lock or not (expected.entries[key] or {}).expires then return true end
+    local usual <const> = expected.entries[key] or {}
+    if put.lock or not usual.expires then return true end
+    if usual.is_rewritten and put == self.leases.first_put[key] then return true end
   end
   self.has_kept_lease = true
   return false

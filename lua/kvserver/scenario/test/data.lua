@@ -4,8 +4,9 @@
 --     baseline:add(data.read(first_cluster), 0)
 --     local differences = baseline:confirm(data.compare(baseline.expected, data.read(other_cluster)))
 --
--- Data maps each key to its *entry*: `text` (the value as it is shown), `hash`, and `expires`. A *difference* has
--- `key`, `entry` (nil for a missing key) and `text`, such as "visits is 2; without faults 1". All can be sent as JSON.
+-- Data maps each key to its *entry*: `text` (the value as it is shown), `hash`, `expires` and `is_rewritten`.
+-- A *difference* has `key`, `entry` (nil for a missing key) and `text`, such as "visits is 2; without faults 1". All
+-- can be sent as JSON.
 local json = require "kvserver.json"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
 local spelling = require "kvserver.base.spelling"
@@ -69,7 +70,7 @@ function M.read(cluster)
       local value <const> = entry.value or types.base64_decode(entry.value_base64)
       data[entry.key] = {
         text = value == "" and '""' or shown(value), hash = ("%x"):format(types.hash(value)),
-        expires = entry.lease ~= nil or is_of_session[entry.key],
+        expires = entry.lease ~= nil or is_of_session[entry.key], is_rewritten = entry.modified ~= entry.created or nil,
       }
     end
     after = page.next
@@ -164,6 +165,7 @@ function Baseline:add(data, code)
     for key, entry in pairs(run) do
       local usual <const> = entries[key] or { text = entry.text, hash = entry.hash }
       usual.varies, usual.expires = usual.varies or usual.hash ~= entry.hash, usual.expires or entry.expires
+      usual.is_rewritten = usual.is_rewritten or entry.is_rewritten
       entries[key], counts[key] = usual, (counts[key] or 0) + 1
     end
   end
