@@ -107,7 +107,9 @@ describe("a run of kvserver --test", function()
     end)
 
     it("waits for a claim that the program usually replaces with a marker", function()
-      run(0, "kill_program:1", { "--kill" }, TAKE .. [[ && curl -sf -X PUT "$KVSERVER_URL/kv/seen?raw&ttl=24h"]])
+      for _, fault in ipairs { "kill_program:1", "kill_program_before:2" } do
+        run(0, fault, { "--kill" }, TAKE .. [[ && curl -sf -X PUT -d done "$KVSERVER_URL/kv/seen?raw&ttl=302s"]])
+      end
     end)
 
     it("differs from --retry, which waits for the marker", function()

@@ -266,7 +266,12 @@ local function is_lock(self, lease)
   for key, put in pairs(lease.keys) do
     local usual <const> = expected.entries[key] or {}
     if put.lock or not usual.expires then return true end
-    if usual.is_rewritten and put == self.leases.first_put[key] then return true end
+    if usual.is_rewritten then
+      self.left_data = self.left_data or data.read(self.cluster) or {}
+      local left <const> = self.left_data[key] or usual
+      local is_final <const> = left.hash == usual.hash or usual.varies and left.is_rewritten
+      if not is_final then return true end
+    end
   end
   self.has_kept_lease = true
   return false

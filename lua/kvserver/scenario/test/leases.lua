@@ -17,7 +17,7 @@ local function use(self, request, path, lasts_ms)
   local now <const> = self.world:now()
   local keys <const> = (self.by_path[path] or {}).keys or {}
   for _, op in ipairs(request.operations or {}) do
-    if op.expires or op.lock then keys[op.key], self.first_put[op.key] = op, self.first_put[op.key] or op end
+    if op.expires or op.lock then keys[op.key] = op end
   end
   self.by_path[path] = { used_at = now, from = now, lasts_ms = lasts_ms, sender = request.sender, keys = keys }
 end
@@ -64,7 +64,7 @@ end
 -- @return the leases
 function M.follow(cluster, has_kill)
   local self <const> = setmetatable({
-    world = cluster.world, faults = faults.of(cluster), by_path = {}, path_of_key = {}, first_put = {}, answered_at = 0,
+    world = cluster.world, faults = faults.of(cluster), by_path = {}, path_of_key = {}, answered_at = 0,
     has_stream = false, has_kill = has_kill,
   }, Leases)
   table.insert(self.faults.observers, function(request, response)
@@ -88,7 +88,9 @@ end
 -- @treturn number on the clock of the cluster; 0 if there is no such lease
 function Leases:end_ms(since, is_wanted)
   local latest = 0
-  for _, lease in pairs(self.by_path) do
+  local leases <const> = {} -- `is_wanted` can wait, while requests add leases
+  for _, lease in pairs(self.by_path) do leases[#leases + 1] = lease end
+  for _, lease in ipairs(leases) do
     if lease.used_at <= since and lease.lasts_ms <= LONGEST_MS and (not is_wanted or is_wanted(lease)) then
       latest = math.max(latest, lease.from + lease.lasts_ms)
     end
