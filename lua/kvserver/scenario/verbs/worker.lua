@@ -167,7 +167,7 @@ function M.recover(self)
 end
 
 --- Stops the function and all its tasks. None of their `<close>` handlers run. A request that was sent can still be
--- applied. If a task has failed and was not joined yet, the scenario fails.
+-- applied. A task's error that no join has delivered yet fails the scenario.
 -- @verb w:kill()
 function Worker:kill()
   if self.is_down then return self.cluster.log("%s is not killed, because it is down", self.name) end
