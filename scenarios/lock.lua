@@ -37,7 +37,8 @@ end
 kv.scenario("a store refuses the writes of a former holder that was paused", { nodes = 3, timeout = "60s" }, function(c)
   kv.always("raft safety", check.raft(c))
   c:wait_leader()
-  local store <const>, paused = make_store(), nil
+  local store <const> = make_store()
+  local paused
   local worker <const> = c:worker("holder", function()
     paused = assert(c:client():lock("store", { ttl = TTL }))
     assert.is_true(store.write(paused.token, "before the pause"))
