@@ -185,6 +185,22 @@ describe("a leader with slow links", function()
     assert.is_true(ms < TIMEOUT_MS / 2, ms)
   end)
 
+  it("adds no large write to the backlog of an earlier term", function()
+    local third <const> = 6 - c.leader - c.follower
+    c.world:kill(third)
+    c:send("PUT /kv/old?raw&mode=async", LARGE:rep(2))
+    local index <const> = c.world:status(c.leader).last_index + 1
+    assert.is_true(c.world:run(2000, function() return c.world:status(c.follower).last_index >= index end))
+    c.world:kill(c.leader)
+    c.world:restart(third)
+    assert.is_true(c.world:run(10000, function() return c.world:leader() == c.follower end))
+    local last_index <const> = c.world:status(c.follower).last_index
+    local outcome <const> = put("new", LARGE, { node = c.follower })
+    c:run(300)
+    assert.equal(last_index, c.world:status(c.follower).last_index)
+    assert.equal(200, c:await(outcome).status)
+  end)
+
   it("serves a burst that just fits soon after an overload", function()
     limit_links(BANDWIDTH, 100)
     assert.truthy(count_statuses(burst(25))[503])
