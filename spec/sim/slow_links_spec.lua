@@ -201,6 +201,17 @@ describe("a leader with slow links", function()
     assert.equal(200, c:await(outcome).status)
   end)
 
+  it("admits a large write at once if the earlier term has left no backlog", function()
+    ms_of_put(LARGE)
+    c:run(300)
+    assert.is_true(c.world:transfer(c.leader, c.follower))
+    assert.is_true(c.world:run(2000, function() return c.world:leader() == c.follower end))
+    local last_index <const> = c.world:status(c.follower).last_index
+    put("new", LARGE, { node = c.follower })
+    c:run(40) -- less than a round trip
+    assert.equal(last_index + 1, c.world:status(c.follower).last_index)
+  end)
+
   it("serves a burst that just fits soon after an overload", function()
     limit_links(BANDWIDTH, 100)
     assert.truthy(count_statuses(burst(25))[503])
