@@ -112,6 +112,20 @@ describe("a run of kvserver --test", function()
       end
     end)
 
+    local REWRITE <const> = [[ && curl -sf -X PUT "$KVSERVER_URL/kv/seen?raw&ttl=302s"]]
+
+    it("waits for a claim whose marker has the same value", function()
+      run(0, "kill_program:1", { "--kill" }, TAKE .. REWRITE)
+    end)
+
+    it("waits for a claim that was renewed", function()
+      run(0, "kill_program:2", { "--kill" }, TAKE .. REWRITE .. REWRITE .. " -d done")
+    end)
+
+    it("keeps the marker that has replaced a claim, although its value varies", function()
+      run(0, "kill_program:2", { "--kill" }, TAKE .. " || exit 0; mkdir $TMPDIR/once" .. REWRITE .. " -d $$")
+    end)
+
     it("differs from --retry, which waits for the marker", function()
       run(1, "lose_response:1", { "--retry", "--check", CHECK }, ONCE)
       has(run(1, "lose_response:1", { "--kill", "--check", "false" }, PUT), "--check false --kill --")

@@ -253,6 +253,18 @@ local function recover(self)
   cluster:wait_converged()
 end
 
+-- Returns whether a key that the program usually rewrites is still in its first state, apart from renewals.
+local function is_still_claimed(self, key, usual)
+  self.left_data = self.left_data or data.read(self.cluster) or {}
+  local left <const> = self.left_data[key]
+  if not left then return false end
+  if not left.is_rewritten then return true end
+  for _, op in ipairs(self.cluster.history) do
+    if op.key == key and op.value then return left.hash == data.hash(op.value) and left.hash ~= usual.hash end
+  end
+  return false
+end
+
 -- A long lease is a lock if it holds a Consul lock, or if a run without faults removes or replaces one of its keys.
 -- Otherwise it holds data, such as a deduplication marker, which the retry must still find.
 local function is_lock(self, lease)
@@ -266,12 +278,7 @@ local function is_lock(self, lease)
   for key, put in pairs(lease.keys) do
     local usual <const> = expected.entries[key] or {}
     if put.lock or not usual.expires then return true end
-    if usual.is_rewritten then
-      self.left_data = self.left_data or data.read(self.cluster) or {}
-      local left <const> = self.left_data[key] or usual
-      local is_final <const> = left.hash == usual.hash or usual.varies and left.is_rewritten
-      if not is_final then return true end
-    end
+    if usual.is_rewritten and is_still_claimed(self, key, usual) then return true end
   end
   self.has_kept_lease = true
   return false

@@ -55,6 +55,13 @@ local function read_page(cluster, after)
   return nil, why
 end
 
+--- Returns the `hash` of an entry with this value.
+-- @tparam string value
+-- @treturn string
+function M.hash(value)
+  return ("%x"):format(types.hash(value))
+end
+
 --- Reads all keys of a cluster, without a trace in its history.
 -- @param cluster
 -- @treturn ?table the data; or nil and why it cannot be read
@@ -69,7 +76,7 @@ function M.read(cluster)
     for _, entry in ipairs(page.entries) do
       local value <const> = entry.value or types.base64_decode(entry.value_base64)
       data[entry.key] = {
-        text = value == "" and '""' or shown(value), hash = ("%x"):format(types.hash(value)),
+        text = value == "" and '""' or shown(value), hash = M.hash(value),
         expires = entry.lease ~= nil or is_of_session[entry.key], is_rewritten = entry.modified ~= entry.created or nil,
       }
     end
