@@ -435,3 +435,20 @@ describe("c:invariant", function()
     assert.matches("shared first\n[^\n]*of setup: does not hold.*shared fourth\n[^\n]*of setup: does not", done.stdout)
   end)
 end)
+
+describe("an invariant over a key with the name n", function()
+  local function verdict_with(condition)
+    local result <const> = require("kvserver.scenario.run.execution").run("a scenario", { nodes = 1 }, function(c)
+      c.kv.put("p/n", "1")
+      c:invariant("it holds", "p/", condition)
+    end, { world = "sim", seed = 1 })
+    result.cluster:destroy()
+    return result.verdict
+  end
+
+  it("lets a table helper look for a length, but notices its own omission of the prefix", function()
+    local function is_list(t) return (t.n or #t) > 0 end
+    assert.equal("pass", verdict_with(function(keys) return not is_list(keys) end))
+    assert.equal("undecided", verdict_with(function(keys) return keys.n ~= "1" end))
+  end)
+end)

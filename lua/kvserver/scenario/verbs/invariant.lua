@@ -83,6 +83,7 @@ local function misuse_detector(self, f)
   function detector.__index(keys, name)
     if math.type(name) then note_list_access(keys) end
     if type(name) ~= "string" or name:sub(1, #self.prefix) == self.prefix then return nil end
+    if name == "n" and debug.getinfo(2, "f").func ~= f then return nil end -- a helper looks for table.pack's length
     for _, key in ipairs { self.prefix .. name, self.prefix .. "/" .. name } do
       if rawget(keys, key) then
         self.misuse = ("it reads %s without the prefix; use %s"):format(values.quote(name), values.quote(key))
