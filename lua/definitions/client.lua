@@ -323,6 +323,7 @@ function Client:txn(txn, options) end
 ---@class kvserver.Client.scan.options
 ---@field after? string|number
 ---@field at? integer|string
+---@field before? string|number
 ---@field headers? table
 ---@field keys_only? any
 ---@field limit? string|number
@@ -330,6 +331,7 @@ function Client:txn(txn, options) end
 ---@field prefix? string|number
 ---@field read? string
 ---@field retry_ms? number
+---@field reverse? boolean
 ---@field timeout_ms? number
 ---@field timeout_ms_max? number
 ---@field [string] kvserver.unknown_option

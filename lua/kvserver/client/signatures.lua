@@ -14,6 +14,7 @@ local VERSION <const> = { any_of = { "index", { choices = { "*" } } } }
 M.RETRIES = { timeout_ms = "number", timeout_ms_max = "number", retry_ms = "number" }
 M.READ = { read = "string", min_index = "word" }
 M.AT = { at = "index" }
+M.RANGE = { prefix = "word", after = "word", before = "word", reverse = "boolean" }
 M.CONDITIONS = { if_match = VERSION, if_none_match = VERSION }
 M.EXPIRY = { ttl = "duration", ttl_ms = "integer", lease = "integer" }
 M.ADD = { min = "integer", max = "integer", ttl = "duration", ttl_ms = "integer" }
@@ -79,7 +80,7 @@ M.methods = {
   mdelete = { KEYS, write() },
   delete_prefix = { required("prefix", "word"), write { limit = "word" } },
   txn = { required("txn", M.TXN), write() },
-  scan = { request(M.READ, M.AT, PAGE, { prefix = "word", keys_only = "any" }) },
+  scan = { request(M.READ, M.AT, M.RANGE, { limit = "word", keys_only = "any" }) },
   changes = { required("options", options(watches.FIELDS, {
     wait_ms = "number", timeout_ms = "number", retry_ms = "number", headers = "table",
   }).kind) },

@@ -105,6 +105,7 @@ local ROWS <const> = {
 local MESSAGES <const> = {
   { ': expected a duration [^\n]*, got (%d[%d.]*)$', 'did you mean "%1s" or "%1ms"?' },
   { "value: expected a string, got (%-?%d[%d.]*)$", 'did you mean "%1"? tostring converts a number' },
+  { "client:scan: options: expected a table[^\n;]*$", "list a prefix with c.kv.scan { prefix = prefix, all = true }" },
   { "kv%.scan: argument 2: [^\n;]*$", "write the prefix into the table: c.kv.scan { prefix = prefix, all = true }" },
   { "c:stop: argument 1: expected no arguments, got [^\n;]*$", "c:stop() stops all nodes, and n:stop() one" },
   { "c:start: clock: unknown option; [%a ,]*$", "c:start() starts all nodes, and n:start() one" },
