@@ -1,6 +1,9 @@
---- Compares one node with nginx. Also measures how much a snapshot delays requests.
+--- Compares one node with nginx. Also measures how much a snapshot delays requests, and the cost of `reverse`.
+local fill = require "scenarios.bench.fill"
 local peers = require "scenarios.bench.peers"
 local results = require "scenarios.bench.results"
+local usage = require "scenarios.bench.usage"
+local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
 local function throughput(b)
@@ -42,4 +45,26 @@ local function snapshot(b)
   b:row { "slowest PUT: increase during this snapshot", "ms", got.added_ms, at_most = 10 }
 end
 
-return { { "throughput", throughput }, { "snapshot", snapshot } }
+local function listing(b)
+  local keys <const> = b:keys(1000000)
+  local node <close> = peers.kvserver { size = 1 }
+  node:fill(keys)
+  local function lister(target)
+    return function(seconds)
+      local connection <close>, count = fill.connect(node.url), 0
+      local cpu_s <const>, end_ns <const> = usage.cpu_s(node:pids()), uv.hrtime() + seconds * 1e9
+      repeat
+        assert(assert(connection:request { method = "GET", target = target }).status == 200, "a listing has failed")
+        count = count + 1
+      until uv.hrtime() >= end_ns
+      return { cpu_us = (usage.cpu_s(node:pids()) - cpu_s) * 1e6 / count }
+    end
+  end
+  local got <const> = b:rounds {
+    { "newest", run = lister "/kv?limit=10&reverse=true" }, { "oldest", run = lister "/kv?limit=10" },
+  }
+  b:row { ("CPU time to list the newest ten of %s keys"):format(results.number(keys)), "µs", got.newest.cpu_us,
+    "the oldest ten", got.oldest.cpu_us, at_most = 2 }
+end
+
+return { { "throughput", throughput }, { "snapshot", snapshot }, { "listing", listing } }

@@ -13,6 +13,8 @@ struct key_range {
   struct bytes end; /* the keys are less than `end`, or it is KEY_RANGE_NO_END; empty: there is only the key `first` */
 };
 
+#define KEY_RANGE_EMPTY ((struct key_range){bytes_of("\1"), bytes_of("\1")})
+
 static inline bool key_range_is_endless(struct key_range range) {
   return range.end.len == 1 && range.end.data[0] == 0;
 }

@@ -2,7 +2,7 @@
  *
  * The row of a route declares its parameters and fields. Any other name has one of two fates:
  *   - The request is refused if the client probably relies on the name. This is so for a name of this API in any
- *     spelling, and for a near miss of a name that guards or limits a write.
+ *     spelling, and for a near miss of a name that guards or limits a write. It is also so for a range in DELETE /kv.
  *   - Otherwise the request proceeds, and the header X-Ignored of the response lists the name.
  * Headers that would change the meaning of the body are refused here, too. */
 #include "httpapi/input/input.h"
@@ -155,6 +155,9 @@ static bool is_near(const struct route *route, const struct guard *guard, const 
          (guard->reach > GUARD_OWN || takes(route, &own));
 }
 
+/* The parameters that are never refused for their place or their spelling. */
+#define IGNORED_ELSEWHERE (PARAM(REDIRECTED) | PARAM(BEFORE) | PARAM(REVERSE))
+
 /* Returns the name of this API that the client probably means; NULL if there is none. */
 static const char *find_meant(const struct request *request, const struct stem *stem) {
   static const char *const branches[][2] = {{"success", "then"}, {"failure", "else"}, {"otherwise", "else"}};
@@ -164,7 +167,7 @@ static const char *find_meant(const struct request *request, const struct stem *
   if (of_dialect != NULL) return of_dialect->name;
   const struct guard *guard = find_guard(stem);
   const char *name = guard != NULL ? guard->name : find_field(&body_all_fields, true, stem);
-  if (name == NULL) name = find_param(~PARAM(REDIRECTED), stem);
+  if (name == NULL) name = find_param(~IGNORED_ELSEWHERE, stem);
   if (name != NULL || !route_writes(route)) return name;
   for (size_t i = 0; i < COUNT(branches) && (route->optional & BODY_BIT(BODY_THEN)) != 0; i++)
     if (has_stem(branches[i][0], stem)) return branches[i][1];
@@ -238,6 +241,21 @@ bool input_judge(const struct request *request, const struct json_shape *shape, 
   return false;
 }
 
+bool input_judge_range(const struct request *request, struct bytes name, struct bytes value, struct error *why) {
+  static const char *const bounds[] = {"before", "end", "range_end", "start"};
+  struct bytes limit;
+  bool excludes_keys = false;
+  if ((request->route->params & PARAM(DELETED_PREFIX)) == 0) return true;
+  for (size_t i = 0; i < COUNT(bounds); i++)
+    if (bytes_equal(name, bytes_of(bounds[i]))) excludes_keys = value.len > 0;
+  if (bytes_equal(name, bytes_of("reverse")) && http_query_find(request->http->query, "limit", &limit))
+    boolean_parse(value, &excludes_keys);
+  if (!excludes_keys) return true;
+  error_set(why, STATUS_INVALID,
+            "not supported here; to delete a range, list its keys with GET /kv, and send them to POST /kv/mdelete");
+  return false;
+}
+
 static bool refuse_name(const struct request *request, struct bytes name, const char *why) {
   char shown[INPUT_SHOWN_BYTES];
   input_show(name, shown);
@@ -279,7 +297,10 @@ bool input_check_query(const struct request *request) {
     if (param == PARAMS) {
       struct buffer *decoded = &request->api->value;
       buffer_clear(decoded);
-      if (!check_name(request, http_query_decode(name, decoded) ? buffer_view(decoded) : name)) return false;
+      if (http_query_decode(name, decoded)) name = buffer_view(decoded);
+      struct error why;
+      if (!input_judge_range(request, name, value, &why)) return refuse_name(request, name, why.text);
+      if (!check_name(request, name)) return false;
     } else if ((seen & PARAM_BIT(param)) != 0 && !bytes_equal(values[param], value)) {
       return refuse_name(request, name, "was sent twice with different values, expected once");
     } else {

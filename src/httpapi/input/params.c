@@ -123,6 +123,14 @@ static bool read_after(struct request *request) {
   return read_key(request, PARAM_AFTER, &request->api->after, &request->params.after);
 }
 
+static bool read_before(struct request *request) {
+  return read_key(request, PARAM_BEFORE, &request->api->before, &request->params.before);
+}
+
+static bool read_reverse(struct request *request) {
+  return read_bool(request, PARAM_REVERSE, &request->params.reverse);
+}
+
 static bool read_limit(struct request *request) {
   request->params.limit = route_writes(request->route) ? SCAN_LIMIT_MAX : SCAN_LIMIT_DEFAULT;
   return read_number(request, PARAM_LIMIT, 1, SCAN_LIMIT_MAX, &request->params.limit);
@@ -373,6 +381,10 @@ const struct param_row param_rows[PARAMS] = {
                               .is_required = true},
     [PARAM_PREFIX] = {"prefix", "", read_prefix, .help = "Selects the keys that begin with this text"},
     [PARAM_AFTER] = {"after", "", read_after, .help = "Continues after this key"},
+    [PARAM_BEFORE] = {"before", "", read_before, .help = "Lists only keys below this key; empty means no bound"},
+    [PARAM_REVERSE] =
+        {"reverse", "?", read_reverse,
+         .help = "Lists in descending order. Pass next as before for the next page; after remains the lower bound"},
     [PARAM_LIMIT] = {"limit", "#", read_limit, .help = "The maximum number of keys"},
     [PARAM_KEYS_ONLY] = {"keys_only", "?", read_keys_only, .help = "Leaves out the values"},
     [PARAM_AFTER_INDEX] = {"after", "#", read_after_index, .help = "Continues after this log index"},

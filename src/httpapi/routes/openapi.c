@@ -209,7 +209,9 @@ static const struct {
     {"Cache-Control", "", "Whether a cache may keep the response"},
     {"Vary", "", "The headers of the request that select the form of the response"},
     {"X-Raft-Index", "#", "The log index of the write, or the index up to which the read has seen all writes"},
-    {"X-Replay", "=same,older", "The response is the stored one of an earlier request of this client"},
+    {"X-Replay", "=same,older",
+     "The response is the stored one of an earlier request of this client. A transaction has its original "
+     "results if the node's history can supply them, otherwise null"},
     {"X-Stale", "?", "The state may lack writes that other members have"},
     {"ETag", "", "The version of the key, for If-Match and If-None-Match"},
     {"Location", "", "Where to continue"},

@@ -3,17 +3,19 @@
  *
  * A listing needs only the keys of one page. If each page copied all later keys of its prefix, too, the cost of reading
  * a large deleted prefix would grow with the square of its size. So whenever the overlay has doubled, the range is cut
- * behind the keys that are sure to fill the page. */
+ * behind the keys that are sure to fill the page, and the overlay drops the keys beyond the cut. Otherwise a descending
+ * page would keep all keys of a prefix that was deleted in ascending order. */
 #ifndef KV_HTTPAPI_ROUTES_PAST_H
 #define KV_HTTPAPI_ROUTES_PAST_H
 
 #include "httpapi/request/reply.h"
 #include "types/limits.h"
 
-/* The size of one response of a listing. */
+/* The size and the order of one response of a listing. */
 struct page {
   size_t limit;
   bool keys_only;
+  bool is_descending;
   size_t count;
   size_t bytes;
 };
@@ -31,11 +33,11 @@ struct past {
   struct rewind rewind; /* only the keys of rewind.range may be read */
   struct buffer names;  /* rewind.wanted_names */
 
-  struct page page;     /* a listing sets `limit` and `keys_only`; the search for the end of the page does the rest */
+  struct page page;     /* set by a listing; the search for the end of the page counts in it */
   struct key_walk walk; /* the position of this search */
-  bool is_searching;
-  uint64_t searched_bytes; /* the size of the overlay at the last search */
-  struct buffer end;       /* the end of rewind.range, after it was cut */
+  enum { PAST_REWINDS, PAST_SEARCHES, PAST_TRIMS } phase;
+  uint64_t search_at_bytes; /* the size of the overlay above which the next search begins */
+  struct buffer cut;        /* the bound of rewind.range that a search has moved */
 };
 
 /* Keeps the view and the bounds. Returns owned. */

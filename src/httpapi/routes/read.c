@@ -426,7 +426,8 @@ static enum http_next next_entry(struct pieces *pieces, struct buffer *out) {
 
 static enum http_next begin_past_scan(struct pieces *pieces, struct buffer *out) {
   (void)out;
-  key_walk_begin(&pieces->walk, pieces->held.view, &pieces->past->overlay, pieces->past->rewind.range, false);
+  key_walk_begin(&pieces->walk, pieces->held.view, &pieces->past->overlay, pieces->past->rewind.range,
+                 pieces->read.page.is_descending);
   return HTTP_NEXT_MORE;
 }
 
@@ -437,7 +438,7 @@ static void finish_scan(struct call *call, struct gate_state *state) {
     pieces.on_rewound = begin_past_scan;
     respond_from_past(call, &pieces, NULL);
   } else {
-    key_walk_begin(&pieces.walk, pieces.held.view, &no_overlay, pieces.read.range, false);
+    key_walk_begin(&pieces.walk, pieces.held.view, &no_overlay, pieces.read.range, pieces.read.page.is_descending);
     respond(call, &pieces, api_headers(call->api, kvsm_view_index(pieces.held.view), ""));
   }
 }
@@ -446,13 +447,21 @@ void route_kv_scan(struct request *request) {
   const struct params *params = &request->params;
   struct call *call = call_begin_read(request, finish_scan);
   struct buffer *kept = &call->kept;
-  size_t end_bytes = key_range_of_prefix(params->key, kept).end.len;
+  struct key_range of_prefix = key_range_of_prefix(params->key, kept);
+  if (params->before.len > 0 && !key_range_ends_before(of_prefix, params->before)) {
+    buffer_clear(kept);
+    buffer_append_bytes(kept, params->before);
+  }
+  size_t end_bytes = kept->len;
   bool continues = bytes_compare(params->after, params->key) >= 0;
   buffer_append_bytes(kept, continues ? params->after : params->key);
   if (continues) buffer_append_byte(kept, '\0'); /* the least key that is greater than `after` */
+  struct key_range range = {bytes_make(kept->data + end_bytes, kept->len - end_bytes),
+                            bytes_make(kept->data, end_bytes)};
+  if (bytes_equal(params->before, KEY_RANGE_NO_END)) range = KEY_RANGE_EMPTY; /* this is the least key */
   *CALL_DATA(call, struct read_call) = (struct read_call){
-      .range = {bytes_make(kept->data + end_bytes, kept->len - end_bytes), bytes_make(kept->data, end_bytes)},
-      .page = {.limit = (size_t)params->limit, .keys_only = params->keys_only}};
+      .range = range,
+      .page = {.limit = (size_t)params->limit, .keys_only = params->keys_only, .is_descending = params->reverse}};
   read_keys(call, request);
 }
 
