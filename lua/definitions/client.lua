@@ -309,7 +309,7 @@ function Client:mdelete(keys, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Executes operations on several keys as one atomic step if all conditions are true. `results` has a table for each
---- operation. If a `get` finds no key, its table has no `value`. A retry of an applied transaction gets no `results`.
+--- operation. If a `get` finds no key, its table has no `value`. A retry of an applied transaction may lack `results`.
 --- c:txn { ["if"] = { { key = "a", modified = 17 }, { key = "b", exists = false } }, ["then"] = { { put = "b", value =
 --- "1" }, { get = "a" }, { delete = "c" }, { add = "n", by = 2 } }, ["else"] = { { get = "a" } } } If a condition is
 --- false, the operations of "else" are executed, and `succeeded` is false. Without "else", `err_code` is
@@ -337,8 +337,9 @@ function Client:txn(txn, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Lists keys and values in byte order: `entries` = {{key=, value=, created=, modified=}, ...}. If `next` is not "",
---- there are more keys: call the function again with `after` = `next`.
---- * `options`: prefix, after, limit, keys_only (true: without the values), and the options of every read
+--- there are more keys: call the function again with `after` = `next` (with `reverse`, `before` = `next`).
+--- * `options`: prefix, after, before, reverse (true: descending), limit, keys_only (true: without the values), and the
+--- options of every read
 ---@param options? kvserver.Client.scan.options
 ---@return kvserver.Reply?, string?, string?
 function Client:scan(options) end

@@ -275,18 +275,21 @@ function kv.cas(key, expected, value) end
 ---@field after? string|number
 ---@field all? boolean
 ---@field at? integer|string
+---@field before? string|number
 ---@field keys_only? boolean
 ---@field limit? integer|string
 ---@field min_index? string|number
 ---@field prefix? string|number
 ---@field read? string
+---@field reverse? boolean
 ---@field [string] kvserver.unknown_option
 
 --- Lists keys and values in byte order. With all=true, the list has every matching key, as of one log index. Otherwise
 --- it is cut after limit keys: 100 by default, and 10000 at most. If the default cuts a list, a note on standard error
 --- says so. created and modified: the log indices at which the key was created and last written. at: list the state at
---- this log index.
---- * returns a list of records. If there are more keys, also the last key: pass it as after= in the next call
+--- this log index. after, before: exclusive bounds. reverse: descending order.
+--- * returns a list of records. If there are more keys, also the last key: pass it as after= (with reverse, before=) in
+--- the next call
 --- * `kv.scan { prefix = 'greet', all = true }`
 ---@param prefix? string|kvserver.kv.scan.prefix
 ---@return kvserver.Entry[], string?

@@ -88,6 +88,8 @@
 ---@field leader_hint? { leader_id: string, leader_addr: string }
 ---@field value? string
 ---@field values? table<string, string>
+---@field entries? kvserver.Entry[]
+---@field next? string
 ---@field created? integer
 ---@field modified? integer
 ---@field index? integer
@@ -154,7 +156,7 @@
 ---@field condition? integer
 ---@field results? kvserver.OperationResult[]
 ---@field entries kvserver.Entry[] of scan
----@field next string of scan: "", or the option `after` for the next page
+---@field next string of scan: "", or the option `after` (with `reverse`, `before`) for the next page
 ---@field events kvserver.Changes[] of changes
 
 -- ---- admin scripts ----

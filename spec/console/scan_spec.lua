@@ -45,6 +45,16 @@ describe("a listing of all keys", function()
     assert.equal("k2=2 k3=3 k4=4 k5=5", values_of(list(http, os.time, { prefix = "k", after = "k1", at = at })))
   end)
 
+  it("descends between its bounds with `reverse`", function()
+    local w <close> = console.world()
+    local http <close> = client.connect(url_of(w), PATIENT)
+    http:mput { k1 = "1", k2 = "2", k3 = "3", k4 = "4", k5 = "5" }
+    local options <const> = { after = "k1", before = "k5", reverse = true }
+    assert.equal("k4=4 k3=3 k2=2", values_of(list(http, function() http:delete "k2" end, options)))
+    assert.matches('kv.scan { prefix = "", after = "k1", before = "k3", reverse = true }',
+      select(2, scan.cut({ {}, "k3" }, options)), 1, true)
+  end)
+
   it("has the remaining time of the keys on every page", function()
     local w <close> = console.world()
     local http <close> = client.connect(url_of(w), PATIENT)

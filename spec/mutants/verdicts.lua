@@ -30,7 +30,7 @@ add("unknown-cas-no-write", "a cas with an unknown outcome cannot explain a fina
 
 add("scan-covers-after", "a scan after a key claims that this key is missing",
   "scenario/keys", "and a history that passes the checks, in ",
-  LUA .. "check/plain.lua", "bytes > after and", "bytes >= after and")
+  LUA .. "check/plain.lua", [[(op.after or "") .. "\0"]], [[(op.after or "")]])
 
 add("term-back-after-restart", "check.raft lets a term decrease in a restart",
   "scenario/safety", "reports a term that decreased, even after a restart",

@@ -31,6 +31,7 @@ local STATEMENTS <const> = {
   { 'kv.get("a", { read = "old" })', "kv.get: bad_request" },
   { 'kv.get("a", { read = "stale", min_index = kv.put("a", "4").index })', '"4"' },
   { 'local at = kv.put("a", "5").index kv.put("a", "6") return kv.get("a", { at = at })', '"5"' },
+  { 'kv.scan({ before = "empty", reverse = true, all = true })[1].key', '"bytes"' },
   { 'kv.add "n"', "1" },
   { 'kv.add("n", -5)', "-4" },
   { 'kv.add("n", 9, { max = 3 })', "kv.add: out_of_range" },

@@ -534,3 +534,32 @@ describe("a lock with a binary name", function()
     end)
   end
 end)
+
+describe("a listing with a range", function()
+  -- The query, and the number of keys that the response covers.
+  for _, case in ipairs {
+    { "before=k3", 2 }, { "reverse&limit=2", 2 }, { "reverse=1&before=k5&after=k1", 3 },
+    { "reverse=true&before=k4&limit=1", 1 }, { "reverse=false&before=&limit=2", 2 },
+    { "reverse&before=k2&limit=2", 2, older_node_sees = "limit=2" },
+  } do
+    it("is judged for exactly the keys that it covers: " .. case[1], function()
+      with_program(function(program, c)
+        for i = 1, 5 do program:send("PUT", "/kv/k" .. i, { value = "v" }) end
+        local entry <const> = program:begin("GET", "/kv?prefix=k&" .. case[1])
+        local op <const> = c.history[#c.history]
+        local response <const> = program.node:http("GET", "/kv?prefix=k&" .. (case.older_node_sees or case[1]))
+        response.headers["x-ignored"] = case.older_node_sees and "reverse, before"
+        entry:finish(response)
+        c:client():scan { prefix = "k", before = "k5", reverse = true, limit = 2 }
+        assert.equal("get k* before k5 in reverse", histories.what(c.history[#c.history]))
+        check_all(c)
+        assert.equal(case[2], #op.entries)
+        for i = 1, #op.entries do
+          local lost <const> = table.remove(op.entries, i)
+          assert.is_false(pcall(check_all, c), lost.key)
+          table.insert(op.entries, i, lost)
+        end
+      end)
+    end)
+  end
+end)

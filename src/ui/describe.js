@@ -68,7 +68,17 @@ export function operationText(fields) {
     return "cas " + fields.key + ": " + (expected === undefined ? "no key" : valueText(expected)) + " → " +
       valueText(value);
   }
-  return (fields.stale ? "stale " : "") + fields.kind + " " + fields.key + (fields.is_prefix ? "*" : "");
+  return (fields.stale ? "stale " : "") + fields.kind + " " + fields.key + (fields.is_prefix ? "*" : "") +
+    boundsText(fields);
+}
+
+/**
+ * Describes the bounds and the order of a listing, such as " before log/4 in reverse".
+ * @param {Record<string, any>} fields
+ */
+export function boundsText({ after, before, reverse }) {
+  return (after ? " after " + valueText(after) : "") + (before ? " before " + valueText(before) : "") +
+    (reverse ? " in reverse" : "");
 }
 
 export function outcomeText(fields) {

@@ -2,7 +2,7 @@
 /// <reference lib="es2023" />
 // The requests of programs: which process sent each of them, which ones are heartbeats, and what they did, in words.
 
-import { shortIds, valueText } from "./describe.js";
+import { boundsText, shortIds, valueText } from "./describe.js";
 
 /** @typedef {Record<string, any>} Item a record of the recording, an operation, or the fields of an operation */
 /**
@@ -129,7 +129,7 @@ export function askText(fields) {
   switch (fields.kind) {
   case "get":
     if (/[?&]index=[1-9]/.test(fields.request)) return "waits for a change of " + key;
-    return `reads ${key}${fields.stale ? " (stale)" : ""}`;
+    return `reads ${key}${boundsText(fields)}${fields.stale ? " (stale)" : ""}`;
   case "add": return "adds to " + key;
   case "delete": return `deletes ${key}${conditionText(fields)}`;
   case "cas": {

@@ -79,6 +79,14 @@ local function without_condition(op, value_of)
   return changed(op, "cas", value, op.outcome == "ok" or nil)
 end
 
+-- Returns the least key that an operation on a prefix covers, and its exclusive upper bound, if it has one.
+local function range_of(op)
+  local least <const>, bound <const> = spelling.bytes(op.after or "") .. "\0", op.before and spelling.bytes(op.before)
+  if not op.last then return least, bound end
+  if op.reverse then return spelling.bytes(op.last), bound end
+  return least, spelling.bytes(op.last) .. "\0"
+end
+
 -- Expands an operation on a prefix: appends to `list` one operation for each of `keys` that has this prefix. If a
 -- request did not delete all keys with the prefix, it is unknown which of the deletes took effect. A listing without
 -- values only tells which keys are missing.
@@ -86,11 +94,10 @@ local function add_expanded(list, keys, op)
   if op.kind == "get" and not op.entries then return end
   local found <const> = {}
   for _, entry in ipairs(op.entries or {}) do found[entry.key] = entry end
-  local prefix <const>, after <const> = spelling.bytes(op.key), spelling.bytes(op.after or "")
-  local last <const> = op.last and spelling.bytes(op.last)
+  local prefix <const>, least <const>, bound <const> = spelling.bytes(op.key), range_of(op)
   for _, key in ipairs(keys) do
     local bytes <const> = spelling.bytes(key)
-    local is_covered <const> = bytes:sub(1, #prefix) == prefix and bytes > after and bytes <= (last or bytes)
+    local is_covered <const> = bytes:sub(1, #prefix) == prefix and bytes >= least and (not bound or bytes < bound)
     if is_covered and (not found[key] or found[key].value) then
       local one <const> = changed(op, op.kind, nil, found[key] and found[key].value)
       one.key, one.is_prefix, one.entries = key, nil, nil

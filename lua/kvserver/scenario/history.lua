@@ -20,7 +20,9 @@
 --   saw_any           true for a delete if it is unknown whether the key existed
 --   is_prefix         true for a delete or a get if `key` is a prefix
 --   entries           for a get of a prefix, the keys that it found: a list of {key=, value=}; values can be absent
---   after, last       for a get of a prefix that covers only the keys after `after`, or only the keys up to `last`
+--   after, before     for a get of a prefix, the exclusive bounds of the keys that it covers
+--   reverse           true for a get of a prefix in descending order
+--   last              for a get of a prefix whose list is cut, the last key that it covers, in the order of the list
 --   more              true for a delete of a prefix if some keys with this prefix remain
 --   stale             true for a stale read
 --   outcome           "ok" (a node answered), "fail" (the operation had no effect) or "unknown"
@@ -135,7 +137,7 @@ local FIELDS <const> = {
   "id", "client", "kind", "key", "value", "expected", "condition", "saw", "modified", "outcome", "called", "returned",
   "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more", "request", "response",
   "number", "ends_with", "entries", "after", "last", "unchecked", "process", "lock", "lease", "ends_lease", "range",
-  "unchecked_prefix",
+  "unchecked_prefix", "before", "reverse",
 }
 
 --- Returns those fields of an operation that are written to reports.
@@ -212,7 +214,11 @@ end
 local function effect_text(op)
   if op.kind == "put" then return ("put %s = %s%s"):format(op.key, shown(op.value), condition_text(op.condition)) end
   if op.kind == "cas" then return ("cas %s: %s -> %s"):format(op.key, shown(op.expected), shown(op.value)) end
-  return ("%s %s%s"):format(op.kind, op.key, op.is_prefix and "*" or "")
+  if not op.is_prefix then return ("%s %s"):format(op.kind, op.key) end
+  local text = ("%s %s*"):format(op.kind, op.key)
+  if op.after and op.after ~= "" then text = text .. " after " .. op.after end
+  if op.before then text = text .. " before " .. op.before end
+  return op.reverse and text .. " in reverse" or text
 end
 
 --- Describes an operation.

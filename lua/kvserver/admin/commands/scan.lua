@@ -3,6 +3,7 @@
 --     local listing <const>, why = scan.all({ prefix = "a/" }, function(page) return http:scan(page) end)
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
+local spelling = require "kvserver.base.spelling"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -11,16 +12,38 @@ local PAGE_KEYS <const> = 10000
 local TOO_SHORT <const> = "compacted: the node's history no longer reaches back to the first page of the list, so the "
   .. "keys cannot be listed at one log index; try again, or raise --watch-history-bytes"
 
--- Reads all pages, and joins their entries. With `is_one_moment`, reads the later pages at the index of the first one.
-local function read_pages(options, read_page, is_one_moment)
-  local request <const>, listing = common.merged(options, { limit = PAGE_KEYS }), nil
-  repeat
+--- Returns the option that continues a listing.
+-- @tparam table options
+-- @treturn string "after" or "before"
+function M.cursor_of(options)
+  return options.reverse and "before" or "after"
+end
+
+--- Returns a function that reads the next page of a listing. The last page has an empty `next`.
+-- @tparam table options those of `scan` in kvserver.client, without `limit`
+-- @tparam function read_page gets the options of one page, and returns the results of that method
+-- @tparam boolean is_one_moment true: the later pages are read at the index of the first one
+-- @treturn function returns the page; or nil and the error, as for `checked` in kvserver.admin.commands.common
+function M.pager(options, read_page, is_one_moment)
+  local request <const> = common.merged(options, { limit = PAGE_KEYS })
+  return function()
     local page <const>, why = common.checked(read_page(request))
+    if not options.at and errors.kind_of(why) == "compacted" then return nil, errors.failure("compacted", TOO_SHORT) end
+    if not page then return nil, why end
+    request[M.cursor_of(options)] = page.next
+    if is_one_moment then request.at = request.at or page.index end
+    return page
+  end
+end
+
+-- Reads all pages, and joins their entries.
+local function read_pages(options, read_page, is_one_moment)
+  local next_page <const>, listing = M.pager(options, read_page, is_one_moment), nil
+  repeat
+    local page <const>, why = next_page()
     if not page then return nil, why end
     if listing then table.move(page.entries, 1, #page.entries, #listing.entries + 1, listing.entries) end
     listing = listing or page
-    request.after = page.next
-    if is_one_moment then request.at = request.at or page.index end
   until page.next == ""
   return listing
 end
@@ -52,10 +75,8 @@ end
 -- @return the error, as for `checked` in kvserver.admin.commands.common
 function M.all(options, read_page)
   local listing <const>, why = read_pages(options, read_page, true)
-  if options.at then return listing, why end
-  if listing then return add_expiries(listing, options, read_page) end
-  if errors.kind_of(why) == "compacted" then return nil, errors.failure("compacted", TOO_SHORT) end
-  return nil, why
+  if options.at or not listing then return listing, why end
+  return add_expiries(listing, options, read_page)
 end
 
 local function options_of(what)
@@ -81,6 +102,18 @@ function M.run(node, what)
   return listing.entries
 end
 
+-- Returns the statement that lists the keys which follow `last`.
+local function next_call(options, last)
+  local rest <const> = common.merged(options, { prefix = options.prefix or "", [M.cursor_of(options)] = last })
+  local fields <const> = {}
+  for _, name in ipairs { "prefix", "after", "before" } do
+    if rest[name] then fields[#fields + 1] = name .. " = " .. texts.lua_string(tostring(rest[name])) end
+  end
+  if rest.reverse then fields[#fields + 1] = "reverse = true" end
+  if rest.at then fields[#fields + 1] = "at = " .. rest.at end
+  return ("kv.scan { %s }"):format(table.concat(fields, ", "))
+end
+
 --- The function `cut` of kv.scan.
 -- @tparam table results the packed results of M.run
 -- @tparam ?string|table what its argument
@@ -91,14 +124,15 @@ function M.cut(results, what)
   if not last then return prefix end
   local advice = "use all = true for all keys"
   if options.limit then advice = #results[1] == PAGE_KEYS and "replace limit with all = true" or "raise limit" end
-  local note <const> = ("the list is cut after %d keys; %s, or continue with kv.scan { prefix = %s, after = %s%s }")
-    :format(#results[1], advice, texts.lua_string(prefix), texts.lua_string(last),
-      options.at and ", at = " .. options.at or "")
+  local note <const> = ("the list is cut after %d keys; %s, or continue with %s")
+    :format(#results[1], advice, next_call(options, last))
   if options.limit then return prefix, note end
   -- A loop that deletes the keys of each page needs no `after`: its next page begins behind this one.
   return prefix, note, function(later_results, later_what)
-    local first <const> = later_results[1][1]
-    return options_of(later_what).after or first and first.key > last
+    local later <const>, first <const> = options_of(later_what), later_results[1][1]
+    if M.cursor_of(later) ~= M.cursor_of(options) then return false end
+    if options.reverse then return later.before or first and spelling.is_before(first.key, last) end
+    return later.after or first and spelling.is_before(last, first.key)
   end
 end
 

@@ -77,7 +77,7 @@ M.COMMON = {
 -- ---- from signatures to command lines ----
 
 local NUMBERS <const> = { integer = true, count = true, index = true }
-local ARGUMENTS <const> = { duration = "DURATION", endpoint = "HOST:PORT" }
+local ARGUMENTS <const> = { duration = "DURATION", endpoint = "HOST:PORT", before = "KEY" } -- by kind or by name
 local KEYS <const> = { key = true, prefix = true } -- the parameters that can name a binary key
 
 local function is_number(kind)
@@ -101,7 +101,7 @@ local function flag_of(name, kind, help)
   if kind == "boolean" then return { flag = flag, key = "option " .. name, option = name, help = help } end
   return {
     flag = flag, key = "option " .. name, option = name, help = help, choices = kind.choices, parse = parser_of(kind),
-    argument = ARGUMENTS[kind] or is_number(kind) and "N" or name:match "%l+$":upper(),
+    argument = ARGUMENTS[kind] or ARGUMENTS[name] or is_number(kind) and "N" or name:match "%l+$":upper(),
   }
 end
 
@@ -239,6 +239,7 @@ function M.complete(call)
     if flag.option then call.options[flag.option] = call.given[flag.key] end
   end
   call.options.prefix = call.options.prefix and spelling.from_word(call.options.prefix)
+  call.options.before = call.options.before and spelling.from_word(call.options.before)
   if verb.takes_command then
     -- In `watch -- -key`, the first word after -- is the key.
     local own <const> = math.max(call.plain, call.options.prefix and 0 or 1)

@@ -13,8 +13,8 @@ local LINE_BYTES_MAX <const> = 100
 
 -- The query parameters whose values the history shows. Any other parameter may be a token, also a misspelled one.
 local SHOWN <const> = {}
-for name in ([[acquire after at cas consistent dc flags forward index key keys keys_only lease limit min_index mode
-  prefix previous raw read recurse release separator stale ttl ttl_ms wait]]):gmatch "%S+" do
+for name in ([[acquire after at before cas consistent dc flags forward index key keys keys_only lease limit min_index
+  mode prefix previous raw read recurse release reverse separator stale ttl ttl_ms wait]]):gmatch "%S+" do
   SHOWN[name] = true
 end
 
