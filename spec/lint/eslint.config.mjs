@@ -7,6 +7,6 @@ const globals = require("globals");
 export default [
   require("@eslint/js").configs.recommended,
   { files: ["src/ui/*.js"], languageOptions: { globals: globals.browser } },
-  { files: ["spec/**"], languageOptions: { globals: globals.node } },
+  { files: ["spec/**", "scenarios/**"], languageOptions: { globals: globals.node } },
   ...require("typescript-eslint").configs.recommended.map((config) => ({ ...config, files: ["**/*.ts"] })),
 ];
