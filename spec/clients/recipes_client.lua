@@ -1,0 +1,231 @@
+-- Checks the guarantee of each recipe with `kvserver --test --kill`, on the code in the manual. Each check must also
+-- find a mistake that is planted in this code.
+local directory = require "spec.support.directory"
+local examples = require "spec.support.examples"
+local KVCTL = require("spec.support.kvctl").PATH
+local process = require "kvserver.process"
+local uv = require "luv"
+
+local TIMEOUT_MS <const> = 900000
+
+local page <const> = examples.open "src/manual/recipes.md"
+
+local function replace(text, old, new)
+  local first <const>, last <const> = text:find(old, 1, true)
+  return text:sub(1, assert(first, old) - 1) .. new .. text:sub(last + 1)
+end
+
+-- Returns the first command of a page that contains `text`.
+local function command(text, other_page)
+  for _, step in ipairs((other_page or page):commands()) do
+    if step.command:find(text, 1, true) then return step.command .. "\n" end
+  end
+  error(text)
+end
+
+local function for_test(text)
+  return (text:gsub("http://[%w.]+:7000", "$KVSERVER_URL"))
+end
+
+local PYTHON = ""
+for block in page.text:gmatch "\n```python\n(.-)```" do PYTHON = PYTHON .. block end
+PYTHON = PYTHON .. [[
+import threading, traceback
+threading.excepthook = lambda failure: (traceback.print_exception(failure.exc_value), os._exit(1))
+def log(text, name="log"):
+    with open(name, "a") as file: file.write(f"{text}\n")
+def start(function, *arguments):
+    thread = threading.Thread(target=function, args=arguments, daemon=True)
+    thread.start()
+    return thread
+def twice(function):
+    for thread in [start(function, 0), start(function, 1)]: thread.join()
+def until(condition):
+    while not condition(): time.sleep(0.2)
+]]
+
+local guide <const> = examples.open "src/manual/http-api.md"
+
+local TWO_JOBS <const> = "kvctl put queue/1 1 && kvctl put queue/2 100"
+local JOBS_ONCE <const> = '[ "$(kvctl get sum)" = 101 ] && [ -z "$(kvctl ls queue/)" ]'
+-- The numbers in `log` are unique, and the counter lies between the finished calls and the started ones.
+local COUNTED <const> = [[
+  n=$(kvctl get visits); [ -z "$(sort log | uniq -d)" ] && [ $n -ge $(wc -l <log) ] && [ $n -le $(wc -l <started) ]
+]]
+-- A kill can waste one request. The window is an hour here, so that it outlasts the run.
+local LIMITED <const> = [[
+  n=$(wc -l <log); [ $n -le 5 ] && [ $n -ge $((6 - $(wc -l <started))) ] && kvctl get rate/alice -o json | grep lease
+]]
+local EXPIRES <const> = [[
+  for i in {1..40}; do list=$(kvctl ls services/) && [ -z "$list" ] && exit; sleep 0.5; done; false
+]]
+local NO_LOST_UPDATE <const> = '[ "$(kvctl get n)" -eq "$(kvctl get writes)" ]'
+local TOKENS_GROW <const> = "[ -s log ] && sort -nc log"
+
+-- Each recipe has a program in `python`, `node` or `bash`. `setup` and `check` are bash scripts. `mistake` has a piece
+-- of the program and its replacement.
+local RECIPES <const> = {
+  { "the configuration in Python is complete, and becomes the latest", python = PYTHON .. [[
+seen, last = [], f"{os.getpid()} \xe4\r\n"
+def reload():
+    seen.append(open("app.conf", "rb").read().decode())
+    if seen == ["first"]: kv("PUT", "/kv/config/app", {"value": last})  # between the read and the watch
+kv("PUT", "/kv/config/app", {"value": "first"})
+start(follow, "config/app", "app.conf", reload)
+until(lambda: len(seen) == 2)
+kv("PUT", "/kv/config/app", {"value": "third"})
+until(lambda: len(seen) == 3)
+assert seen == ["first", last, "third"], seen
+]], mistake = { 'after=entry["raft_index"])', 'after=entry["raft_index"], retry_for=0)' } },
+
+  { "the configuration with kvctl is complete, and becomes the latest", bash = [[
+      kvctl put config/app "$$ 1" || exit
+      { ]] .. replace(page:blocks("Configuration with reload")[1], "1s", "50ms") .. [[ } >log &
+      until grep -sx "$$ 1" app.conf; do sleep 0.1; done
+      kvctl put config/app "$$ 2" || exit
+      until grep -x "$$ 2" app.conf && [ $(wc -l <log) = 2 ]; do sleep 0.1; done
+    ]], mistake = { "--now", "--after 0 --count 2" } },
+
+  { "the lock in Python protects writes", check = NO_LOST_UPDATE, python = PYTHON .. [[
+def increment(_):
+    is_done = False
+    while not is_done:
+        token = acquire("lock", "3s")
+        n = int(kv("GET", "/kv/n").get("value", 0))
+        is_done = write_if_held("lock", token, [{"put": "n", "value": str(n + 1)}, {"add": "writes"}])
+        release(token)
+twice(increment)
+]], mistake = { '[{"key": name, "created": token}]', "[]" } },
+
+  { "the lock with kvctl protects writes", check = NO_LOST_UPDATE, bash = [[
+      export txn='{"if":[{"key":"locks/report","created":%d}],"then":[{"put":"n","value":"%d"},{"add":"writes"}]}'
+      job='n=$(kvctl get n --default 0) && printf "$txn" $KVSERVER_LOCK_TOKEN $((n + 1)) | kvctl txn -'
+      for i in 1 2; do ]] .. command("locks/report"):match "^(.-) %-%- " .. [[ --ttl 3s -- sh -c "$job" & done; wait
+    ]], mistake = { '{"key":"locks/report","created":%d}', '{"key":"other/%d","exists":false}' } },
+
+  { "the election in Python has one leader at a time", check = TOKENS_GROW, python = PYTHON .. [[
+def step(token):
+    log(token)
+    raise StopIteration  # the leader fails
+def candidate(_):
+    try: lead(step, "3s")
+    except StopIteration: pass
+twice(candidate)
+]], mistake = { 'time.monotonic() - start < reply["ttl_ms"] / 1000 / 2', "True" } },
+
+  { "the election with kvctl has one leader at a time", check = TOKENS_GROW, bash = [[
+      job='for i in 1 2 3 4 5; do echo $KVSERVER_LOCK_TOKEN >>log; sleep 0.1; done'
+      for i in 1 2; do ]] .. page.text:match "`(kvctl lock leader) %-%- PROGRAM`" .. [[ --ttl 3s -- sh -c "$job" & done
+      wait
+    ]], mistake = { "--ttl 3s", "--ttl 3h30m" } },
+
+  { "the registry in Python lists only running instances", check = EXPIRES, python = PYTHON .. [[
+key = f"services/web/{os.getpid()}"
+start(register, os.getpid(), "http://web", 2)
+for _ in range(2):
+    until(lambda: key in [entry["key"] for entry in scan("services/web/")])
+    kv("DELETE", f"/kv/{key}")  # as if it had expired
+]], mistake = { ', "ttl": f"{ttl}s"', "" } },
+
+  { "the registry with kvctl lists only running instances", check = EXPIRES,
+    bash = replace(replace(command "put services", "web1", "$$"), "10s", "2s") .. command "get --prefix services",
+    mistake = { "kvctl put", "kvctl put services/web/$$ starting; kvctl put" } },
+
+  { "the counter in Python counts each call once", check = COUNTED, python = PYTHON .. [[
+twice(lambda _: (log("", "started"), log(count("visits"))))
+]], mistake = { '{"key": name})', '{"key": name}, {"X-Seq": "0"})' } },
+
+  { "the counter with kvctl counts each call once", check = COUNTED,
+    bash = ("for i in 1 2; do echo >>started; %s done >>log"):format(command "add visits"),
+    mistake = { "kvctl add visits", "echo $(($(kvctl get visits --default 0) + 1)); kvctl add visits >/dev/null" } },
+
+  { "the function for curl counts each call once", check = COUNTED,
+    bash = ("for i in 1 2; do echo >>started; %s echo; done >>log")
+      :format(for_test(page:blocks("Requests with curl")[1])),
+    mistake = { '-H "Idempotency-Key: $key"', "" } },
+
+  { "the rate limiter in Python allows five requests", check = LIMITED, python = replace(PYTHON, '"1m"', '"1h"') .. [[
+log("", "started")
+for _ in range(6):
+    if allow("alice"): log("served")
+]], mistake = { '"ttl": "1h"})', '"ttl": "1h"}, {"X-Seq": "0"})' } },
+
+  { "the rate limiter with kvctl allows five requests", check = LIMITED,
+    bash = ("echo >>started; for i in {1..6}; do %s done >>log; true"):format(replace(command "rate/", "1m", "1h")),
+    mistake = { "for i", "kvctl put rate/alice 0 --create && kvctl put rate/alice 0 --ttl 1h; for i" } },
+
+  { "the queue in Python applies each result once", setup = TWO_JOBS, check = JOBS_ONCE, python = PYTHON .. [[
+submit("0")
+def worker(_):
+    while work(lambda text: [{"add": "sum", "by": int(text)}], "3s"): pass
+twice(worker)
+]], mistake = { '{"if": [is_open], ', "{" } },
+
+  { "the queue in JavaScript applies each result once", setup = TWO_JOBS, check = JOBS_ONCE,
+    node = directory.read_file "scenarios/clients/jobs.mjs" .. [[
+      await submit("0");
+      await Promise.all([1, 2].map(async () => { while (await work(text => [{ add: "sum", by: +text }], "3s")); }));
+    ]], mistake = { 'value: "", ttl }', 'value: "" }' } },
+
+  { "the queue with kvctl handles each job", setup = "kvctl put queue/1 one",
+    bash = ('%s { %s } >>log; [ -z "$(kvctl ls queue/)" ]'):format(command 'put "queue/',
+      replace(command "for job", "--wait", "--ttl 3s --wait")),
+    check = 'grep "do: one" log && grep "do: resize photo 17" log',
+    mistake = { '&& echo "do:', '&& kvctl del "$0" && echo "do:' } },
+
+  { "the transaction of http-api.md loses no job", setup = for_test(command("todo%2F1", guide)),
+    bash = replace(for_test(command('"clean"', guide)), "curl", "curl -fL"),
+    check = '[ "$(kvctl get --prefix "")" = "done/1 = clean" ]',
+    mistake = { "curl", '[ "$(kvctl del todo/1)" = 0 ] || kvctl put todo/1 taken; curl' } },
+}
+
+-- The programs that use a request function may not fail under any fault, so they get an exit code that none has.
+local LANGUAGES <const> = {
+  python = { file = "program.py", run = "/usr/bin/python3", option = "--allow-exit=99" },
+  node = { file = "program.mjs", run = "node", option = "--allow-exit=99" },
+  bash = { file = "program.sh", run = "bash" },
+}
+
+local function search(recipe, option, mistake)
+  local dir <close> = directory.new()
+  for _, name in ipairs { "kvclient.py", "kvclient.mjs" } do
+    dir:write(name, directory.read_file("scenarios/clients/" .. name))
+  end
+  local args <const> = { process.self(), "--test", "--kill", "--report=reports", option }
+  for _, part in ipairs { "setup", "check" } do
+    dir:write(part, 'cd "$TMPDIR"\n' .. (recipe[part] or ""))
+    table.insert(args, ("--%s=bash %s"):format(part, part))
+  end
+  for name, language in pairs(LANGUAGES) do
+    if recipe[name] then
+      dir:write(language.file, mistake and replace(recipe[name], table.unpack(mistake)) or recipe[name])
+      dir:write("run", ('cd "$TMPDIR" && exec %s "$OLDPWD/%s"'):format(language.run, language.file))
+      args[#args + 1] = language.option
+    end
+  end
+  table.move({ "--", "sh", "run" }, 1, 3, #args + 1, args)
+  assert(uv.fs_symlink(assert(uv.fs_realpath(KVCTL)), dir.path .. "/kvctl"))
+  local env <const> = { PATH = dir.path .. ":" .. os.getenv "PATH" }
+  return process.run { args = args, cwd = dir.path, env = env, timeout_ms = TIMEOUT_MS }
+end
+
+for _, recipe in ipairs(RECIPES) do
+  describe(recipe[1], function()
+    it("after one lost response", function()
+      local done <const> = search(recipe, "--fault=lose_response:1")
+      assert.equal(0, done.code, done.stdout .. done.stderr)
+    end)
+
+    it("under all faults #search", function()
+      local done <const> = search(recipe, "--for=10m")
+      assert.equal(0, done.code, done.stdout .. done.stderr)
+      local tried <const> = done.stdout:match "\nPASS: your program survived (%d+) of"
+      assert.is_true(tonumber(tried) > tonumber(done.stdout:match "; (%d+) more w%a+ not tried" or 0), done.stdout)
+    end)
+
+    it("but not with a mistake #search", function()
+      local done <const> = search(recipe, "--for=10m", recipe.mistake)
+      assert.equal(1, done.code, done.stdout .. done.stderr)
+    end)
+  end)
+end
