@@ -159,6 +159,45 @@ kv.scenario("two clients never have a lock at the same time, whatever fails", {
   check.same_state(c)
 end)
 
+-- Most workers wait at any time, so the nemesis mostly kills and pauses waiters. One worker ignores the queue.
+kv.scenario("a fair lock has one holder, and serves every waiter once the faults end", {
+  nodes = 3, timeout = "3m",
+}, function(c)
+  kv.always("raft safety", check.raft(c))
+  c:wait_leader()
+  local holder, turns, workers, over = nil, 0, {}, false
+  for i = 1, 6 do
+    workers[i] = c:worker("w" .. i, function()
+      local client <const> = i % 2 == 0 and c:connect() or c:client()
+      while not over do
+        local lock <close> = client:lock("store", { ttl = TTL, fair = i > 1 })
+        if lock and lock:is_held() then -- after a pause, it can have expired already
+          assert(not holder or not holder:is_held(), "two clients have the lock")
+          assert(not holder or holder.token < lock.token, "the token has not increased")
+          holder, turns = lock, turns + 1
+        end
+        kv.sleep(math.random(400) .. "ms")
+        if i == 1 and lock then
+          lock:release()
+          kv.sleep "1s"
+        end
+      end
+    end)
+  end
+  local nemesis <const> = c:nemesis {
+    kill = { every = "4s", lasts = "2s" }, partition = { every = "4s", lasts = "2s" },
+    pause = { every = "4s", lasts = "1s" }, workers = {}, requests = {},
+  }
+  kv.sleep(kv.duration "15s")
+  nemesis:stop()
+  c:calm { within = "20s" }
+  over = true
+  for _, worker in ipairs(workers) do worker:join() end
+  kv.mark(("the lock was held %d times"):format(turns))
+  kv.eventually("the queue is empty", "10s", function() return not c:client():scan { prefix = "store#" }.entries[1] end)
+  check.same_state(c)
+end)
+
 -- A fast clock shortens a lease, so two clients can believe that they have the lock. Only the tokens protect the store.
 kv.scenario("a store refuses a former holder once a later holder has written, whatever the clocks do", {
   nodes = 3, timeout = "3m", needs = { "clock" },

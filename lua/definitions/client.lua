@@ -385,6 +385,7 @@ function Client:changes(options) end
 function Client:watch(what) end
 
 ---@class kvserver.Client.lock.options
+---@field fair? boolean
 ---@field notice? kvserver.duration
 ---@field on_lost? function
 ---@field on_renewed? function

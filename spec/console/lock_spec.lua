@@ -86,6 +86,16 @@ describe("lock.lua", function()
     assert.same({ 0, "mine\n" }, { next_one:wait().code, next_one.stdout })
   end)
 
+  it("waits in a queue with --fair, and leaves the queue at a signal", function()
+    local function ticket() return c:scan { prefix = "fair#queue/" }.entries[1] end
+    local _ <close> = assert(c:lock("fair", { ttl = "1m" }))
+    local waiter <close> = spawn(address, "--fair", "fair", "--", "true")
+    wait_until(ticket)
+    waiter:kill "sigterm"
+    assert.equal(128 + 15, assert(waiter:wait(SOON_MS)).code)
+    assert.is_nil(ticket())
+  end)
+
   it("passes signals on to the command", function()
     for name, number in pairs { sigterm = 15, sigint = 2, sighup = 1, sigusr1 = 10 } do
       local holder <const> = spawn(address, "a", "--", "sh", "-c", "echo begun; exec sleep 60")

@@ -54,6 +54,8 @@ M.FLAGS = {
   { flag = "--wait", key = "wait", argument = "DURATION", parse = values.duration,
     help = "Give up if the lock is not free after this time (default: wait until it is free). If no node responds at "
       .. "the start, give up after about 5s, or after this time if it is longer; --timeout of kvctl replaces both" },
+  { flag = "--fair", key = "fair",
+    help = "Wait in a queue, so that commands with this option run in order of arrival" },
   { flag = "--kill-after", key = "kill_after", argument = "DURATION", parse = values.duration,
     help = "Time between SIGTERM and SIGKILL (default: 5s). SIGKILL comes earlier if the lease can end: if renewals "
       .. "fail, the command gets at most a third of the TTL" },
@@ -142,7 +144,7 @@ function M.run(c, name, command, given)
     local _ <close> = setmetatable({}, { __close = function() running.acquired:set() end })
     lock, kind, text = c:lock(name, {
       ttl = given.ttl or TTL, wait = given.wait, value = ("%s, process %d"):format(uv.os_gethostname(), uv.os_getpid()),
-      notice = notice_ms .. "ms", on_renewed = update_limits, on_lost = on_lost,
+      notice = notice_ms .. "ms", on_renewed = update_limits, on_lost = on_lost, fair = given.fair,
       timeout = given.timeout_s and math.ceil(given.timeout_s * 1000) .. "ms",
     })
   end)
