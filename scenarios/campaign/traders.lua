@@ -1,6 +1,7 @@
 --- Sends transactions, mputs and additions while the faults of the campaign happen. One client writes, and retries each
 -- write until it has a result. So the states of its keys form a known series. Another client reads all keys at any
--- node, and must see a state of this series, even while a command is applied in several parts.
+-- node, and must see a state of this series, even while a command is applied in several parts. A third client
+-- repeats transactions that read these keys, so that the simulator can check their replayed results.
 local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 local sim = require "kvserver.sim"
@@ -8,6 +9,7 @@ local sim = require "kvserver.sim"
 local M = {}
 
 local PREFIX <const> = "trade/"
+local AUDIT_KEY <const> = "trade-audit"
 local ATTEMPT_MS <const> = 1500
 local RETRY_MS <const> = 200
 local THINK_MS <const> = 500
@@ -119,7 +121,36 @@ local function keep_reading(self)
   end
 end
 
---- Starts the two clients.
+local function random_audit(self)
+  local writes <const> = { { put = AUDIT_KEY, value = "0" }, { add = AUDIT_KEY }, { delete = AUDIT_KEY } }
+  local operations <const> = { { get = AUDIT_KEY }, writes[self.random(#writes)], { get = AUDIT_KEY } }
+  for number = 1, self.random(self.count) do
+    table.insert(operations, self.random(#operations + 1), { get = key_of(number) })
+  end
+  return operations
+end
+
+local function keep_auditing(self)
+  local seq, body = 0, nil
+  while not self.is_over do
+    local is_new <const> = not body or self.random(3) == 1
+    if is_new then seq = seq + 1 end
+    if is_new or self.random(10) == 1 then -- a different transaction with a used seq must get no results
+      body = json.encode {
+        ["if"] = { { key = AUDIT_KEY, exists = true } }, ["then"] = random_audit(self), ["else"] = random_audit(self),
+        client_id = "auditor", seq = seq,
+      }
+    end
+    local response <const> = self.witness:send(any_node(self), "POST /txn?forward=true",
+      { body = body, timeout_ms = ATTEMPT_MS })
+    if response and response.ok and response.headers["x-replay"] then
+      self.run.c:count(response.results == json.null and "bare_replay" or "full_replay")
+    end
+    self.run:sleep(self.random(2 * THINK_MS))
+  end
+end
+
+--- Starts the three clients.
 -- @tparam table run a run of scenarios/campaign.lua
 -- @param witness sends the requests (witness.lua)
 -- @return an object with the method `stop`
@@ -129,7 +160,10 @@ function M.start(run, witness)
     count = 2 * run.config.part_items + 1, -- an mput of more than twice `part_items` has several parts
     states = { [""] = 0 }, -- the values of all keys, as text -> the last write that left them
   }, Traders)
-  self.tasks = { run.c.world:spawn(keep_writing, self), run.c.world:spawn(keep_reading, self) }
+  self.tasks = {}
+  for i, task in ipairs { keep_writing, keep_reading, keep_auditing } do
+    self.tasks[i] = run.c.world:spawn(task, self)
+  end
   return self
 end
 

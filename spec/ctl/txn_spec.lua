@@ -38,7 +38,15 @@ describe("kvctl txn", function()
     local result <const> = txn(proxy.address, '{"if":[{"key":"n","exists":false}],"then":[{"add":"n"}],'
       .. '"else":[{"add":"n"}]}')
     assert.same({ true, 0, "1" }, { proxy.has_lost, result.code, value_of(node, "n") })
-    assert.matches("does not store its results", result.stderr)
+    assert.equal("", result.stderr)
+    assert.matches('"value": ?"1"', result.stdout)
+  end)
+
+  it("warns if a replayed response has no results", function()
+    local node <close> = http.node()
+    txn(node:url(), '{"client_id":"c","seq":1,"then":[{"add":"n"}]}')
+    assert.matches("results are not available",
+      txn(node:url(), '{"client_id":"c","seq":1,"then":[{"add":"m"}]}').stderr)
   end)
 
   it("reads again if the response to a transaction without writes is lost", function()

@@ -72,7 +72,6 @@ for row, sample in operations.each() do
         local function send()
           local response <const> = node:ask(line, body, { "Idempotency-Key: x" })
           local reply <const> = json.decode(response.body)
-          reply.results = nil -- the results of a transaction are not stored
           return { reply = reply, etag = response.headers.etag }, response.headers["x-replay"]
         end
         local first <const> = send()

@@ -24,6 +24,7 @@ describe("the campaign of random faults", function()
       "watch_by_long_poll", "watch_by_stream", "grant_leases_in_bulk", "lock_at_a_paused_leader", "use_the_api",
       "talk_over_raw_connections", "freeze_the_leader", "deafen_the_leader", "restore_a_backup",
       "damage_a_stopped_node", "damage_a_running_node", "trade", "import", "delete_all", "shift_value_sizes",
+      "full_replay", "bare_replay",
       "many_sessions", "flood_of_read_transactions", "flood_of_write_transactions", "follower_falls_behind",
     } do
       assert.matches("%f[%w_]" .. name .. ": %d", done.stdout)

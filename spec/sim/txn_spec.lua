@@ -115,6 +115,7 @@ describe("writes in a simulated cluster with faults", function()
       local index <const> = answer.index
       answer.status, answer.index = nil, nil
       if answer.succeeded ~= nil then answer.modified = expected[index].modified end -- HTTP has only the index
+      if answer.replay then answer.results = nil end -- the simulator compares them with the original results
       assert.same(expected[index], answer)
       local kind <const> = answer.replay or answer.err_code or tostring(answer.succeeded)
       kinds[kind] = (kinds[kind] or 0) + 1

@@ -109,6 +109,14 @@ bool gate_replay(struct distributedkv *dkv, const struct command *command, struc
   return kvsm_replay(dkv->state.sm, command, out);
 }
 
+void gate_count_replay(struct distributedkv *dkv, const struct command *command, enum replay kind) {
+  kvsm_count_replay(dkv->state.sm, command, kind);
+}
+
+struct kvsm_replays gate_replays(struct distributedkv *dkv) {
+  return kvsm_replays(dkv->state.sm);
+}
+
 bool gate_lease(struct distributedkv *dkv, uint64_t lease, struct kvsm_lease *out) {
   return kvsm_lease(dkv->state.sm, lease, out);
 }

@@ -10,11 +10,13 @@
  * Otherwise, the stored result of the last request is returned and nothing changes.
  *   - The results cas_failed, condition_failed, out_of_range and not_a_number are stored like successful results.
  *   - The results bad_request, forbidden and lease_not_found are not stored, so the client can use that seq again.
- *   - The values that a transaction has read or computed are not stored.
+ *   - The values that a transaction has read or computed are not stored. A retry gets them from the node's history, so
+ *     it can get them on one node and not on another.
  *   - At most DEDUPE_CLIENTS_MAX clients are stored. Beyond that, the client with the oldest last request is evicted.
  *   - An OP_FORGET evicts clients earlier, if the store needs their room (raft/clock/forgetting.h).
  *   - Commands with different tokens belong to different clients, even if they have the same client_id.
- * The fingerprint of a command (types/command.h) is stored with its result, for two purposes:
+ * The fingerprint of a command (types/command.h) is stored with its result, for three purposes:
+ *   - A different transaction with the same seq gets no results.
  *   - A different request with the same Idempotency-Key gets the error idempotency_key_reused.
  *   - While only some members run with --tokens, one attempt of a request can have a token, and another attempt none.
  *     If the two have the same client_id, seq and fingerprint, the second one is a retry. */
@@ -49,13 +51,21 @@ const struct history *kvsm_history(struct kvsm *sm);
 struct apply_result kvsm_apply(struct kvsm *sm, uint64_t index, const struct command *command);
 /* Like kvsm_apply, but executes a command with many items or keys in parts. Returns false if there are more parts: then
  * call this function again with the same index and command, before anything else is applied. Until it returns true,
- * views and all other reads return the state before the command, and `result` is not valid. */
-bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);
+ * views and all other reads return the state before the command, and `result` is not valid. Unless the result
+ * `is_awaited` by a client, the history is not searched for the results of a retried transaction. */
+bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *command, bool is_awaited,
+                     struct apply_result *result);
 /* Announces up to KVMAP_PREFETCH_KEYS keys of the next commands, so that these commands wait less for memory. */
 void kvsm_prefetch(struct kvsm *sm, const struct bytes *keys, size_t count);
 /* If the client has already used the seq of `command`, sets *out to the stored result and returns true. The command
  * must have a client_id and a seq. */
 bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_result *out);
+/* Call this when a client gets a result. Counts it if it is a stored one, and logs a warning for REPLAY_OLDER. */
+void kvsm_count_replay(struct kvsm *sm, const struct command *command, enum replay kind);
+struct kvsm_replays {
+  uint64_t same, older; /* since the start of this node */
+};
+struct kvsm_replays kvsm_replays(struct kvsm *sm);
 /* Returns true between the parts of a command. During this time, no snapshot can be taken. */
 bool kvsm_is_applying(struct kvsm *sm);
 /* Applies an entry without a command. */

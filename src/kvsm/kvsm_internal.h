@@ -23,6 +23,15 @@ struct etcd_parts {
   bool reads, can_take_parts, adds_guests;
 };
 
+/* The progress of a retried transaction whose results are rebuilt (apply/kvsm_results.c). */
+struct rebuilding {
+  bool has_begun;
+  size_t done_bytes;            /* size of the items that are done */
+  struct history_cursor cursor; /* after the changes of these items */
+  struct history_cursor search; /* where the search for the key of the next `get` continues */
+  uint64_t misses_left;         /* how many more changes of other keys the searches may read */
+};
+
 /* The progress of a command that is applied in parts. A batch or a transaction goes through these phases:
  *   1. All items are validated.
  *   2. The conditions are checked, and then the additions are tried (transactions only).
@@ -49,6 +58,7 @@ struct parts {
   uint32_t timers;      /* OP_TIME: number of sessions and lock delays that have ended */
   uint32_t position;    /* number of operations that were executed (OP_CONSUL_TXN) or tried (OP_TXN) */
   struct etcd_parts etcd;
+  struct rebuilding rebuilding;
   bool is_executed;           /* only the emptied leases are left to do */
   struct apply_result result; /* the result of the command, if `is_executed` is set */
   /* The state before the command, for readers while the command is executed. The members after `before` are set only if
@@ -82,6 +92,7 @@ struct kvsm {
   uint64_t clients_max;
   uint64_t leases_ended;
   uint64_t sessions_expired;
+  struct kvsm_replays replays;
 };
 
 /* Keeps the current state for readers, until the command is complete. A command that changes the state in several

@@ -22,8 +22,10 @@ static bool apply_entry(struct applier *applier, const struct log_entry *entry) 
       CHECK(status == STATUS_OK); /* the command was checked before it entered the log */
       applier->command_index = entry->index;
     }
-    while (!kvsm_apply_part(context->sm, entry->index, &applier->command, &result))
+    const bool is_awaited = proposals_wait_for(applier->proposals, entry->index, entry->term);
+    while (!kvsm_apply_part(context->sm, entry->index, &applier->command, is_awaited, &result))
       if (raft_context_slice_is_over(context)) return false;
+    if (is_awaited) kvsm_count_replay(context->sm, &applier->command, result.replay);
   }
   context->last_applied = entry->index;
   context->metrics.applied++;

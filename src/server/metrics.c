@@ -165,6 +165,14 @@ static void write_log(const struct wal_metrics *log, struct buffer *out) {
 
 /* ---- requests ---- */
 
+static void write_replays(struct distributedkv *dkv, struct buffer *out) {
+  static const char name[] = "kvserver_replays_total";
+  const struct kvsm_replays replays = gate_replays(dkv);
+  metrics_family(out, name, METRIC_COUNTER, "Writes with a used seq or Idempotency-Key that got a stored response.");
+  put(out, name, "kind", "same", replays.same);
+  put(out, name, "kind", "older", replays.older);
+}
+
 static void write_operations(struct distributedkv *dkv, struct buffer *out) {
   static const char name[] = "kvserver_async_operations";
   struct opcache_metrics operations;
@@ -348,6 +356,7 @@ void metrics_write(const struct metrics_sources *sources, struct buffer *out) {
   write_status(sources, out);
   write_raft(sources->raft, out);
   if (sources->log != NULL) write_log(sources->log, out);
+  write_replays(sources->dkv, out);
   write_operations(sources->dkv, out);
   write_requests(httpapi_metrics(sources->api), out);
   write_waits(httpapi_metrics(sources->api), out);

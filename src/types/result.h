@@ -84,7 +84,7 @@ struct apply_result {
   bool has_sum;       /* the response contains `sum`, as the field `value` */
   bool is_txn;        /* this is the result of a transaction; the next four fields are set only in this case */
   bool succeeded;     /* all conditions were true */
-  bool has_results;   /* `results` is set; false for a retried transaction, because results are not stored */
+  bool has_results;   /* `results` is set; a retry has them only if the node's history can supply them */
   uint32_t condition; /* after condition_failed: the 0-based position of the first false condition */
   uint32_t operation; /* after out_of_range or not_a_number: the 0-based position of the add in its branch */
   /* The encoded results, borrowed until the next command is applied: txn_next_result reads those of a transaction,

@@ -82,4 +82,10 @@ return {
     expect = { "exactly once" },
     edits = { { "src/kvsm/replies.c", "return (uint64_t)result->sum;", "return 0;" } },
   },
+  {
+    name = "retried-txn-reads-again", seen = "this project",
+    bug = "a retried transaction returns the current value of a key that was changed later",
+    expect = { "exactly once" },
+    edits = { { "src/kvsm/apply/kvsm_results.c", "modified < index", "modified != index" } },
+  },
 }

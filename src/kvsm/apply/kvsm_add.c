@@ -60,7 +60,7 @@ bool kvsm_execute_add(struct kvsm *sm, uint64_t index, const struct command *com
 bool kvsm_try_adds_part(struct kvsm *sm, const struct command *command) {
   struct parts *parts = &sm->parts;
   enum txn_part branch = parts->has_failed ? TXN_ELSE : TXN_THEN;
-  struct bytes rest = bytes_make(command->items.data + parts->tried_bytes, command->items.len - parts->tried_bytes);
+  struct bytes rest = kvsm_items_from(command, parts->tried_bytes);
   struct txn_item item;
   struct counter counter;
   for (uint32_t i = 0; i < PART_ITEMS && parts->add_error == ERR_NONE && txn_next_item(&rest, &item); i++) {

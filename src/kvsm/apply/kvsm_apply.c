@@ -26,7 +26,8 @@ static void repeat_members(struct kvsm *sm, struct client_entry *client, uint64_
   if (takes_back) kvsm_remember(sm, client, index, command, &reply_rows[CLIENT_REPLY_TAKEN_BACK].result);
 }
 
-static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
+static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *command, bool is_awaited,
+                       struct apply_result *result) {
   const char *fault;
   struct client_entry client;
   bool is_deduped = command->client_id.len > 0 && command->seq > 0;
@@ -41,7 +42,11 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
       repeat_members(sm, &client, index, command, result);
       return true;
     }
-    if (command->op != OP_MEMBERS && kvsm_find_replay(sm->state, &client.record, command, result)) return true;
+    if (command->op != OP_MEMBERS && kvsm_find_replay(sm->state, &client.record, command, result)) {
+      bool needs_results = is_awaited && command->op == OP_TXN && result->is_txn && result->ok;
+      if (!needs_results || !kvsm_is_proven_retry(sm->state, &client.record, command)) return true;
+      return kvsm_rebuild_results_part(sm, command, result);
+    }
   }
   if (!sm->parts.is_executed) {
     if (kvsm_can_delete_guests(&sm->state->leases, command)) kvsm_keep_before(sm);
@@ -60,13 +65,14 @@ static void set_last_applied(struct kvsm_state *state, uint64_t index) {
   if (state->history != NULL) history_commit(state->history, index);
 }
 
-bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
+bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *command, bool is_awaited,
+                     struct apply_result *result) {
   mutex_lock(&sm->mutex);
   CHECK(index > sm->state->last_applied && (sm->parts.index == 0 || sm->parts.index == index));
   if (sm->parts.index == 0) buffer_shrink(&sm->results, RESULTS_KEEP_BYTES);
   if (sm->parts.index == 0) kvsm_end_response(sm);
   sm->state->applying = index;
-  bool done = apply_part(sm, index, command, result);
+  bool done = apply_part(sm, index, command, is_awaited, result);
   sm->parts.index = index;
   if (done) {
     kvsm_end_parts(sm);
@@ -78,7 +84,7 @@ bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *comm
 
 struct apply_result kvsm_apply(struct kvsm *sm, uint64_t index, const struct command *command) {
   struct apply_result result;
-  while (!kvsm_apply_part(sm, index, command, &result))
+  while (!kvsm_apply_part(sm, index, command, true, &result))
     continue;
   return result;
 }

@@ -1,6 +1,7 @@
 /* The table of clients: stores the last request of each client with its reply (kvsm/replies.h), and recognizes its
  * retries. kvsm/kvsm.h has the rules. */
 #include "base/check.h"
+#include "base/log.h"
 #include "base/mutex.h"
 #include "kvsm/apply/apply.h"
 
@@ -147,7 +148,34 @@ bool kvsm_find_replay(const struct kvsm_state *state, const struct client_record
   return true;
 }
 
+bool kvsm_is_proven_retry(const struct kvsm_state *state, const struct client_record *own,
+                          const struct command *command) {
+  struct client_record record = *own;
+  if (!kvsm_has_used_seq(own, command->seq) && !find_other_attempt(state, own, command, &record)) return false;
+  return record.fingerprint != 0 && is_same_request(&record, command);
+}
+
+void kvsm_count_replay(struct kvsm *sm, const struct command *command, enum replay kind) {
+  if (kind == REPLAY_NONE) return;
+  mutex_lock(&sm->mutex);
+  if (kind == REPLAY_SAME)
+    sm->replays.same++;
+  else
+    sm->replays.older++;
+  mutex_unlock(&sm->mutex);
+  if (kind == REPLAY_OLDER)
+    LOG_WARN("http", "older_seq", log_field_of_bytes("client_id", command->client_id), LOG_U64("seq", command->seq),
+             LOG_STR("effect", "the write was ignored; use a new client_id for each thread and each start"));
+}
+
 /* ---- lookups ---- */
+
+struct kvsm_replays kvsm_replays(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  struct kvsm_replays replays = sm->replays;
+  mutex_unlock(&sm->mutex);
+  return replays;
+}
 
 bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_result *out) {
   struct client_entry client;

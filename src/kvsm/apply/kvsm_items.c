@@ -5,10 +5,6 @@
  * the map must copy every leaf that it changes. The common batch of 1,000 items avoids this. */
 #define BATCH_PART_ITEMS (2 * PART_ITEMS)
 
-static struct bytes bytes_from(struct bytes items, size_t at) {
-  return at == 0 ? items : bytes_make(items.data + at, items.len - at);
-}
-
 /* ---- validation ---- */
 
 /* Checks the leases of the next PART_ITEMS items. */
@@ -27,7 +23,7 @@ static void check_item_leases(struct parts *parts, const struct kvsm_state *stat
 
 bool kvsm_validate_part(struct parts *parts, const struct kvsm_state *state, const struct command *command,
                         const char **fault) {
-  struct bytes rest = bytes_from(command->items, parts->validated_bytes);
+  struct bytes rest = kvsm_items_from(command, parts->validated_bytes);
   *fault = parts->index == 0 ? command_validate_head(command) : NULL;
   if (*fault == NULL && (command->op == OP_BATCH_PUT_LEASED || command->op == OP_TXN))
     check_item_leases(parts, state, command, rest);
@@ -72,7 +68,7 @@ bool kvsm_execute_batch(struct kvsm *sm, uint64_t index, const struct command *c
   if (command->items_count > BATCH_PART_ITEMS) kvsm_keep_before(sm);
   if (parts->executed_bytes == 0 && command->ttl_ms != 0)
     kvsm_grant_item(sm, index, command, LEASE_NEW + command->ttl_ms);
-  struct bytes rest = bytes_from(command->items, parts->executed_bytes);
+  struct bytes rest = kvsm_items_from(command, parts->executed_bytes);
   execute_items(sm, index, command, &rest);
   parts->executed_bytes = command->items.len - rest.len;
   *result = reply_result(command->op == OP_BATCH_DELETE ? CLIENT_REPLY_DELETED : CLIENT_REPLY_OK, parts->deleted);
@@ -85,7 +81,7 @@ bool kvsm_execute_batch(struct kvsm *sm, uint64_t index, const struct command *c
  * there are more items to check. */
 static bool decide_part(struct kvsm *sm, const struct command *command) {
   struct parts *parts = &sm->parts;
-  struct bytes rest = bytes_from(command->items, parts->decided_bytes);
+  struct bytes rest = kvsm_items_from(command, parts->decided_bytes);
   struct txn_item item;
   for (uint32_t i = 0; i < PART_ITEMS && !parts->has_failed && txn_next_item(&rest, &item); i++) {
     if (item.part != TXN_IF) continue;
@@ -157,7 +153,7 @@ bool kvsm_execute_txn(struct kvsm *sm, uint64_t index, const struct command *com
   }
   if (has_lease_failure(parts, result)) return true;
   if (command->items_count > PART_ITEMS) kvsm_keep_before(sm);
-  struct bytes rest = bytes_from(command->items, parts->executed_bytes);
+  struct bytes rest = kvsm_items_from(command, parts->executed_bytes);
   execute_txn_items(sm, index, command, &rest);
   parts->executed_bytes = command->items.len - rest.len;
   *result = txn_result(sm, index, command);

@@ -95,12 +95,13 @@ static bool check_seq(struct member_request *request) {
                             .seq = client->seq,
                             .token = client->token,
                             .fingerprint = client->fingerprint};
-  if (kvsm_replay(context->sm, &command, &stored))
+  if (kvsm_replay(context->sm, &command, &stored)) {
+    kvsm_count_replay(context->sm, &command, stored.replay);
     proposals_end(request->proposals, wait_of(request), STATUS_OK, &stored);
-  else if (context->level < MEMBERS_SEQ_LEVEL)
-    proposals_end(request->proposals, wait_of(request), STATUS_UNSUPPORTED, NULL);
-  else
-    return true;
+    return false;
+  }
+  if (context->level >= MEMBERS_SEQ_LEVEL) return true;
+  proposals_end(request->proposals, wait_of(request), STATUS_UNSUPPORTED, NULL);
   return false;
 }
 

@@ -8,7 +8,8 @@ static uint64_t pack_result(const struct apply_result *result) {
   if (result->has_sum) return hash64_mix(bits, (uint64_t)result->sum);
   bits |= (result->deleted | result->modified) << 16; /* at least one of `deleted` and `modified` is 0 */
   if (!result->is_txn) return bits;
-  return hash64_mix(hash64_of(result->results, bits), (uint64_t)result->condition << 1 | (uint64_t)result->succeeded);
+  if (result->replay == REPLAY_NONE) bits = hash64_of(result->results, bits); /* see check_replayed_results */
+  return hash64_mix(bits, (uint64_t)result->condition << 1 | (uint64_t)result->succeeded);
 }
 
 /* Checks that an OP_FORGET spares the requests within the retry window. */
@@ -82,6 +83,31 @@ static void check_not_refused(struct sim_check *check, uint8_t node, uint64_t in
                    (unsigned long long)index);
 }
 
+/* Hashes the results of a transaction, except for `expires_in_ms`. Never returns 0. */
+static uint64_t hash_txn_results(struct bytes results) {
+  uint64_t hash = 0;
+  for (struct txn_result next; txn_next_result(&results, &next);) {
+    hash = hash64_mix(hash64_of(next.value, hash), (uint64_t)next.op << 1 | (uint64_t)next.is_omitted);
+    hash = hash64_mix(hash64_mix(hash, next.number), next.lease);
+  }
+  return hash | 1;
+}
+
+/* Whether a retry has results depends on the node's history. If it has any, they must be those of the same request. */
+static void check_replayed_results(struct sim_check *check, uint8_t node, uint64_t index,
+                                   const struct apply_result *result) {
+  if (result->replay == REPLAY_NONE || !result->has_results) return;
+  if (result->modified > 0 && result->modified < index) {
+    const struct sim_committed *original = &check->committed[result->modified];
+    if (original->request == check->committed[index].request &&
+        original->txn_results == hash_txn_results(result->results))
+      return;
+  }
+  sim_check_fail(check, SIM_RULE_EXACTLY_ONCE, node,
+                 "exactly once: the retried transaction at index %llu gets results that are not its original ones",
+                 (unsigned long long)index);
+}
+
 void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_entry *entry,
                        const struct apply_result *result, struct hash128 state) {
   if (sim_check_is_over(check)) return;
@@ -92,12 +118,13 @@ void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_e
     check->applied_last = entry->index;
     committed->result = pack_result(result);
     committed->state = state;
+    committed->txn_results = result->has_results ? hash_txn_results(result->results) : 0;
     struct command command;
     committed->request = command_decode(entry->command, &command) == STATUS_OK ? sim_request_hash(&command) : 0;
     check_once(check, node, entry, result);
     check_not_refused(check, node, entry->index);
-    return;
   }
+  check_replayed_results(check, node, entry->index, result);
   if (committed->result != pack_result(result)) {
     sim_check_fail(check, SIM_RULE_STATE_MACHINE_SAFETY, node,
                    "state machine safety: the node's result at index %llu differs from the result on other nodes",

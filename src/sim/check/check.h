@@ -57,9 +57,10 @@ struct sim_committed {
   uint64_t in_term; /* term of the leader that committed the entry */
   uint64_t result;  /* the packed apply_result; `result` and `state` are valid up to applied_last */
   struct hash128 state;
-  uint64_t request;    /* sim_request_hash of the command; valid up to applied_last */
-  uint64_t elapsed_ms; /* sim_check.elapsed_ms after this entry, if it has a command */
-  uint64_t changes;    /* hash of the changes of keys; valid up to changes_last; 0: too large for the history */
+  uint64_t request;     /* sim_request_hash of the command; valid up to applied_last */
+  uint64_t txn_results; /* hash of what a retry of this transaction may get; 0: it has no results */
+  uint64_t elapsed_ms;  /* sim_check.elapsed_ms after this entry, if it has a command */
+  uint64_t changes;     /* hash of the changes of keys; valid up to changes_last; 0: too large for the history */
 };
 
 struct sim_checked_node {

@@ -27,7 +27,8 @@ static const struct {
                                                                "and the same state."},
     [SIM_RULE_PROGRESS] = {"progress", "While a node runs, its commit index and applied index never decrease. While it "
                                        "leads, its match index for a member never decreases."},
-    [SIM_RULE_EXACTLY_ONCE] = {"exactly once", "A request, identified by its client and seq, is never applied twice."},
+    [SIM_RULE_EXACTLY_ONCE] = {"exactly once", "A request, identified by its client and seq, is never applied twice. "
+                                               "A retried transaction gets its original results, or none."},
     [SIM_RULE_ACKNOWLEDGED_WRITES] = {"acknowledged writes",
                                       "An acknowledged write is in the committed log, at the "
                                       "index that the client got. A refused write is never applied."},

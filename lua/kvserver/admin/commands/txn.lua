@@ -106,7 +106,7 @@ local function run(shell, call)
     shell:print(shell:text(rows_of(txn[reply.succeeded and "then" or "else"] or {}, results)))
   end
   if reply.results == json.null then
-    arguments.warn "txn: an earlier attempt has applied the transaction; the cluster does not store its results"
+    arguments.warn "txn: an earlier attempt has applied the transaction; its results are not available"
   end
   if reply.succeeded then return nil end
   local failed <const> = reply.condition and (txn["if"] or {})[reply.condition + 1]

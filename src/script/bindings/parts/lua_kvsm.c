@@ -180,7 +180,7 @@ static int machine_apply_part(lua_State *L) {
   struct command command;
   push_command(L, 3, &command);
   struct apply_result result;
-  if (kvsm_apply_part(sm, index, &command, &result)) return push_result(L, &command, &result);
+  if (kvsm_apply_part(sm, index, &command, true, &result)) return push_result(L, &command, &result);
   lua_pushnil(L);
   return 1;
 }
