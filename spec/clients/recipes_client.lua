@@ -76,7 +76,9 @@ until(lambda: len(seen) == 2)
 kv("PUT", "/kv/config/app", {"value": "third"})
 until(lambda: len(seen) == 3)
 assert seen == ["first", last, "third"], seen
-]], mistake = { 'after=entry["raft_index"])', 'after=entry["raft_index"], retry_for=0)' } },
+]], mistake = { -- a crash before the reload leaves a current file
+      'entry["modified"] != version', 'not (os.path.exists(path) and open(path, newline="").read() == entry["value"])',
+    } },
 
   { "the configuration with kvctl is complete, and becomes the latest", bash = [[
       kvctl put config/app "$$ 1" || exit
