@@ -89,7 +89,7 @@ describe("a listing", function()
     local c <close>, slow <const>, at = client.connect(node:url(), { timeout_ms = 60000 }), {}, nil
     for i = 10, 49 do at = node:ask("PUT /kv/" .. i .. "?raw", ("\1"):rep(1000000)).headers["x-raft-index"] end
     c:delete_prefix ""
-    for i = 1, 4 do
+    for i = 1, 8 do
       slow[i] = node:connect()
       slow[i]:send(http.request("GET /kv?reverse&limit=3&at=" .. at))
       assert.matches("^HTTP/1.1 200", slow[i]:expect "\r\n\r\n")
