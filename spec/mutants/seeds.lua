@@ -126,6 +126,7 @@ return {
   ["reset-not-written"] = 1,
   ["restart-ignores-newer-snapshot"] = 2,
   ["retried-add-forgets-sum"] = 1,
+  ["retried-txn-reads-again"] = 2,
   ["retry-forgets-doubt"] = 11,
   ["revision-before-finished-write"] = 2,
   ["revision-of-later-grant"] = 1,
