@@ -237,6 +237,17 @@ end
 M.TAB, M.ENTER, M.ESCAPE, M.DOWN, M.UP = "\u{E004}", "\u{E007}", "\u{E00C}", "\u{E015}", "\u{E013}"
 M.LEFT, M.RIGHT = "\u{E012}", "\u{E014}"
 
+--- Waits for a question of `confirm()`, and answers it.
+-- @tparam boolean agrees true for OK, false for Cancel
+-- @treturn string the question
+function Browser:answer(agrees)
+  local question <const> = wait_for(self, "a question", function()
+    return (command(self, "GET", self.session .. "/alert/text"))
+  end)
+  call(self, "POST", agrees and "/alert/accept" or "/alert/dismiss", {})
+  return question
+end
+
 --- Returns the visible text of the page, including an open dialog. Collapses whitespace to single spaces.
 function Browser:text()
   return (self:run "return document.body.innerText":gsub("%s+", " "))

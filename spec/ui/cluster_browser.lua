@@ -237,6 +237,7 @@ describe("the page of a cluster", function()
       b:click "Edit"
       b:fill("New value", "new text")
       b:click "Save"
+      b:answer(true) -- the new text is not JSON
       b:wait "Saved."
       assert.equal("new text", c:get("a").value)
     end)

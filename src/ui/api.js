@@ -33,7 +33,7 @@ async function decode(response) {
   const body = await response.json().catch(response.ok ? throwNoResponse : () => ({}));
   if (!response.ok) throw new ApiError(response.status, body);
   const index = Number(response.headers.get("X-Raft-Index"));
-  return index > 0 ? { ...body, index } : body;
+  return index > 0 ? { ...body, index, cluster: response.headers.get("X-Cluster") } : body;
 }
 
 export async function get(path, timeout) {
@@ -44,6 +44,34 @@ export async function getText(path) {
   const response = await send("GET", path);
   if (!response.ok) throw new ApiError(response.status, {});
   return response.text();
+}
+
+/**
+ * @typedef {object} Entry The response to GET /kv/{key}.
+ * @property {number} modified the version; 0 if the key does not exist
+ * @property {string} cluster the id of the cluster that has answered
+ * @property {string} [value]
+ * @property {number} [expires_in_ms]
+ */
+
+/**
+ * Reads a key, which need not exist. If the key is unchanged, returns `known` without transferring the value.
+ * @param {string} key
+ * @param {{known?: ?Entry, linearizable: boolean}} options
+ * @returns {Promise<Entry>}
+ */
+export async function getEntry(key, { known, linearizable }) {
+  const isReusable = known?.modified > 0 && known.expires_in_ms === undefined; // a renewal keeps the version
+  const headers = isReusable ? { "If-None-Match": `"${known.modified}"` } : {};
+  const response = await send("GET", pathOf(key) + (linearizable ? "?read=readindex" : ""), { headers });
+  const cluster = response.headers.get("X-Cluster");
+  if (response.status === 304) return cluster === known.cluster ? known : getEntry(key, { linearizable });
+  try {
+    return { ...await decode(response), cluster };
+  } catch (error) {
+    if (error.code !== "not_found") throw error;
+    return { modified: 0, cluster };
+  }
 }
 
 // Retries a request as long as `isTemporary` returns true for the error. Gives up after RETRY_MS.
@@ -74,8 +102,9 @@ const clientId = "page-" + Array.from(crypto.getRandomValues(new Uint8Array(12))
 let seq = 0;
 let last = Promise.resolve();
 
-function write(method, key, version, body) {
-  const condition = version === 0 ? { "If-None-Match": "*" } : { "If-Match": `"${version}"` };
+function write(method, key, { modified, cluster }, body) {
+  const condition = modified === 0 ? { "If-None-Match": "*" } : { "If-Match": `"${modified}"` };
+  if (cluster) condition["X-Cluster"] = cluster;
   const headers = { ...condition, "X-Client-Id": clientId, "X-Seq": String(++seq) };
   const isTemporary = error => [0, 503, 504].includes(error.status);
   const attempt = () => send(method, `${pathOf(key)}?forward=true`, { headers, body });
@@ -89,15 +118,23 @@ export function pathOf(key) {
   return "/kv/" + encodeURIComponent(key);
 }
 
-// Sets a key if `version` is still its current version; 0 means that the key must not exist. If this condition is
-// false, throws an ApiError with the code "condition_failed". `body` has the field `value`. If the key has a lease,
-// `body` must also have the field `lease`, or the key would no longer expire.
-export function put(key, version, body) {
-  return write("PUT", key, version, body);
+// Sets a key if `base` is still its current Entry. Otherwise throws an error for which `isConflict` is true. `body` has
+// the field `value`. If the key has a lease, `body` must also have the field `lease`, or the key would never expire.
+export function put(key, base, body) {
+  return write("PUT", key, base, body);
 }
 
-export function remove(key, version) {
-  return write("DELETE", key, version);
+export function remove(key, base) {
+  return write("DELETE", key, base);
+}
+
+/**
+ * Returns whether a write was refused because its base entry is outdated.
+ * @param {ApiError} error
+ * @returns {boolean}
+ */
+export function isConflict(error) {
+  return ["condition_failed", "lease_not_found", "other_cluster"].includes(error.code);
 }
 
 // ---- the access token ----

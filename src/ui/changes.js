@@ -35,7 +35,7 @@ function itemOf(change) {
 }
 
 /**
- * Creates the section for a key. Call `update` when the key has changed.
+ * Creates the section for a key. Call `update` to add the latest changes.
  * @param {string} key
  * @returns {{element: HTMLElement, update: () => Promise<void>}}
  */
@@ -75,7 +75,7 @@ export function createChanges(key) {
         isBehind = false;
         if (await readMore()) isBehind = true;
       }
-      if (isBehind) setText(note, "There are newer changes. Close and open this section to read them.");
+      if (isBehind) setText(note, "There are newer changes, which have not been read yet.");
       else if (list.children.length === 0) setText(note, "The history of this node has no change of this key.");
       else setText(note, `The latest changes in the history of this node, at most ${CHANGES_MAX}.`);
     } catch (error) {

@@ -44,10 +44,11 @@ export function bytesText(bytes) {
 //   fields              elements with a `name`, such as inputs inside labels
 //   button              the text of the button that starts the action
 //   danger              true: the action removes something
+//   guardsInput         true: the dialog asks before it discards changed fields
 //   run(values, report, signal)
 //                       the action, which returns a promise. If it fails, the dialog shows the message of the error.
 //                       report(text) shows a text while the action runs. `signal` is aborted when the dialog closes.
-export function ask({ title, explanation, fields = [], button, danger = false, run }) {
+export function ask({ title, explanation, fields = [], button, danger = false, guardsInput = false, run }) {
   const status = h("p", { className: "notice", role: "status", hidden: true });
   const report = (text, kind = "") => {
     status.className = "notice " + kind;
@@ -55,16 +56,27 @@ export function ask({ title, explanation, fields = [], button, danger = false, r
     setText(status, text);
   };
   const closing = new AbortController();
+  const values = () => Object.fromEntries(new FormData(form));
+  const hasEdit = () => guardsInput && JSON.stringify(values()) !== initial;
+  const close = () => {
+    closing.abort();
+    dialog.close();
+    dialog.remove();
+  };
+  const dismiss = event => {
+    event.preventDefault();
+    if (!hasEdit() || confirm("Discard the text that you have entered?")) close();
+  };
   const start = h("button", { className: danger ? "danger" : "primary" }, button);
-  const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
+  const cancel = h("button", { type: "button", onclick: dismiss }, "Cancel");
   const form = h("form", {
     method: "dialog",
     async onsubmit(event) {
       event.preventDefault();
       start.disabled = true;
       try {
-        await run(Object.fromEntries(new FormData(form)), report, closing.signal);
-        dialog.close();
+        await run(values(), report, closing.signal);
+        close();
       } catch (error) {
         report(error.message, "bad");
       }
@@ -73,11 +85,23 @@ export function ask({ title, explanation, fields = [], button, danger = false, r
   }, h("h2", { id: "dialog-title" }, title),
   [explanation].flat().map(part => typeof part === "string" ? h("p", {}, part) : part), fields, status,
   h("div", { className: "row" }, cancel, start));
-  const dialog = h("dialog", { "aria-labelledby": "dialog-title", onclose: () => dialog.remove() }, form);
-  dialog.addEventListener("close", () => closing.abort());
+  const initial = JSON.stringify(values());
+  const dialog = h("dialog", {
+    "aria-labelledby": "dialog-title",
+    // A page cannot always prevent the browser from closing a dialog, for example after a second Escape.
+    oncancel(event) {
+      dismiss(event);
+      setTimeout(() => dialog.isConnected && dialog.showModal());
+    },
+  }, form);
   document.body.append(dialog);
   dialog.showModal();
-  addEventListener("hashchange", () => dialog.close(), { once: true }); // the reader has left the place of this dialog
+  const whileOpen = { signal: closing.signal };
+  addEventListener("hashchange", dismiss, whileOpen); // the reader has left the place of this dialog
+  addEventListener("beforeunload", event => hasEdit() && event.preventDefault(), whileOpen);
+  // The dialog would block the sign-in form, so it waits out of sight.
+  addEventListener("signed-out", () => dialog.close(), whileOpen);
+  addEventListener("signed-in", () => dialog.showModal(), whileOpen);
   (form.querySelector("input, textarea") ?? start).focus();
 }
 

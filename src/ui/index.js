@@ -6,6 +6,7 @@ import { sessionsCount, showCharts, takeSample } from "./charts.js";
 import { openKeys, closeKeys } from "./keys.js";
 import { showMembers } from "./members.js";
 import { showSessions } from "./sessions.js";
+import { confirmDiscard, editedKey } from "./value.js";
 
 const INTERVAL_MS = 500;
 const TIMEOUT_MS = 1500;
@@ -71,8 +72,14 @@ async function poll() {
 }
 
 function showPlace() {
-  const key = new URLSearchParams(location.hash.slice(1)).get("key");
+  if (find("places").hidden) return; // not signed in
+  let key = new URLSearchParams(location.hash.slice(1)).get("key");
   const place = key !== null || location.hash === "#data" ? "data" : "cluster";
+  // The cluster view only hides the editor, but another place in the data view replaces it.
+  if (place === "data" && key !== editedKey() && !confirmDiscard()) {
+    key = editedKey();
+    history.pushState(null, "", "#key=" + encodeURIComponent(key));
+  }
   for (const id of ["cluster", "data"]) find(id).hidden = id !== place;
   for (const link of find("places").querySelectorAll("a")) {
     if (link.hash === "#" + place) link.setAttribute("aria-current", "page");
@@ -102,10 +109,11 @@ async function start() {
   find("sign-in").hidden = true;
   find("places").hidden = false;
   if (session.id !== "") {
-    const button = h("button", { className: "plain", onclick: signOut }, "Sign out");
+    const button = h("button", { className: "plain", onclick: () => confirmDiscard() && signOut() }, "Sign out");
     find("who").replaceChildren(`Token ${session.id} `, button);
   }
   showPlace();
+  dispatchEvent(new Event("signed-in"));
   poll();
 }
 

@@ -2,12 +2,16 @@
 // GET /watch.
 import { get, may, put, session } from "./api.js";
 import { ask, field, h, setText } from "./dom.js";
-import { closeValue, followValue, keyLabel, showValue } from "./value.js";
+import { closeValue, focusValue, keyLabel, pauseValue, showValue } from "./value.js";
 
 const PAGE_ITEMS = 100;
 const REQUEST_KEYS = 500;
 const LAST_BYTES = "\0%FF%FF%FF%FF";
+const LIVE = "● Live";
 const RETRY_MS = 2000;
+const PROGRESS_MS = 1000; // the node sends an event at least this often
+const SILENT_MS = 3000; // after this time without an event, the list is no longer shown as live
+const BROKEN_MS = 20000; // after this further time, the stream is replaced
 const FLASH_MS = 1500;
 const CHECK_MS = 200; // after this time, the page checks once whether a folder has become empty
 
@@ -21,7 +25,10 @@ const scans = "/kv?keys_only=true&limit=";
 let top = null; // the Folder with the keys that begin with the text in `search`
 let stream = null;
 let index = 0; // the list has all changes up to this log index
-let opened = 0; // grows when the list is opened or closed
+let cluster = null; // the id of the cluster that the list was read from
+let attempt = 0; // grows with each `disconnect`, so that late responses are ignored
+let timer; // for the next attempt, or for a silent stream
+let shownRights = ""; // the session for which the controls were created, as JSON
 let isOpen = false;
 let openKey = null;
 
@@ -52,9 +59,10 @@ class Folder {
     this.items = new Map();
     this.folders = new Map(); // the open ones
     this.checked = new Set(); // folders that may have become empty
+    this.deferred = null; // while items are loaded: the changes that have arrived meanwhile
     this.after = "";
     this.isComplete = false;
-    this.more = h("button", { className: "plain more", onclick: () => this.load().catch(showProblem) }, "Show more");
+    this.more = h("button", { className: "plain more", onclick: () => this.loadMore() }, "Show more");
     this.list = h("ul");
     this.element = h("div", {}, this.list, this.more);
   }
@@ -69,15 +77,25 @@ class Folder {
     return item.length > this.prefix.length && item.endsWith("/");
   }
 
-  // Loads the next items. Skips the content of folders, so that a folder with a million keys costs one request.
+  /** Extends a visible folder. Changes wait for the response, which may be older and would otherwise undo them. */
+  async loadMore() {
+    if (this.deferred) return;
+    const deferred = this.deferred = [];
+    await this.load().catch(error => this.fail(error));
+    this.deferred = null;
+    for (const { op, key } of deferred) this.apply(op, key);
+  }
+
+  // Loads the next items, and returns the first response. Skips the content of folders, so that a folder with a million
+  // keys costs one request.
   async load() {
     const goal = this.items.size + PAGE_ITEMS;
-    let index = 0;
+    let first;
     while (this.items.size < goal && !this.isComplete) {
       const query = `&prefix=${encodeURIComponent(this.prefix)}&after=${encodeURIComponent(this.after)}`;
       const page = await get(scans + REQUEST_KEYS + query);
       const start = this.after;
-      index ||= page.index;
+      first ??= page;
       this.isComplete = page.next === "";
       for (const { key } of page.entries) {
         const item = this.itemOf(key);
@@ -93,14 +111,22 @@ class Folder {
       if (compare(this.after, start) <= 0) this.after = page.next; // keys in a folder can begin with LAST_BYTES
     }
     this.more.hidden = this.isComplete;
-    return index;
+    return first;
+  }
+
+  /**
+   * Reports a failed request, unless the folder is no longer shown.
+   * @param {Error} error
+   */
+  fail(error) {
+    if (isOpen && this.element.isConnected) showProblem(error);
   }
 
   add(item, before) {
     const label = keyLabel(item.slice(this.shownFrom) || item);
     const button = this.isFolder(item)
       ? h("button", { className: "item folder", "aria-expanded": "false", onclick: () => this.toggle(item) }, label)
-      : h("a", { className: "item", href: "#key=" + encodeURIComponent(item) }, label);
+      : h("a", { className: "item", href: "#key=" + encodeURIComponent(item), onclick: focusIfOpen }, label);
     const element = h("li", {}, button);
     if (item === openKey) button.setAttribute("aria-current", "true");
     element.item = item;
@@ -117,7 +143,7 @@ class Folder {
       const folder = new Folder(item, item.length);
       this.folders.set(item, folder);
       element.append(folder.element);
-      await folder.load().catch(showProblem);
+      await folder.loadMore();
     } else {
       this.folders.get(item).element.remove();
       this.folders.delete(item);
@@ -138,6 +164,10 @@ class Folder {
 
   // Updates the list after a key has changed. `op` is "put" or "delete".
   apply(op, key) {
+    if (this.deferred) {
+      this.deferred.push({ op, key });
+      return;
+    }
     const item = this.itemOf(key);
     const folder = this.folders.get(item);
     let element = this.items.get(item);
@@ -153,6 +183,7 @@ class Folder {
         if (!next && !this.isComplete) return; // it belongs to a later page
         element = this.add(item, next ?? null);
       }
+      element.putIndex = index;
       if (folder) folder.apply(op, key);
       else flash(element);
     }
@@ -163,9 +194,10 @@ class Folder {
     this.checked.add(item);
     await new Promise(resume => setTimeout(resume, CHECK_MS));
     this.checked.delete(item);
-    const page = await get(`${scans}1&prefix=${encodeURIComponent(item)}`).catch(() => null);
-    if (page?.entries.length !== 0) return;
-    this.items.get(item)?.remove();
+    const page = await get(`${scans}1&prefix=${encodeURIComponent(item)}`).catch(error => this.fail(error));
+    const element = this.items.get(item);
+    if (!element || page?.entries.length !== 0 || element.putIndex > page.index) return;
+    element.remove();
     this.items.delete(item);
     this.folders.delete(item);
   }
@@ -177,54 +209,114 @@ function flash(element) {
   setTimeout(() => element.classList.remove("changed"), FLASH_MS);
 }
 
+// Replaces the list with an error, and tries to load it again later.
 function showProblem(error) {
-  setText(live, "");
-  tree.replaceChildren(h("p", { className: "notice bad", role: "alert" }, error.message));
+  disconnect("");
+  top = null;
+  if (tree.textContent !== error.message) {
+    tree.replaceChildren(h("p", { className: "notice bad", role: "alert" }, error.message));
+  }
+  if (error.status !== 403) timer = setTimeout(follow, RETRY_MS);
 }
 
 // ---- the live list ----
 
-function follow() {
-  const source = new EventSource(`/watch?prefix=${encodeURIComponent(top.prefix)}&after=${index}`);
+/** @param {string} status LIVE, or the reason why the list may be outdated */
+function showStatus(status) {
+  setText(live, status);
+  live.classList.toggle("live", status === LIVE);
+}
+
+/**
+ * Stops updating the list.
+ * @param {string} status replaces the word "Live"
+ * @returns {number} the number of the next attempt
+ */
+function disconnect(status) {
   stream?.close();
-  stream = source;
-  // A node without a leader also opens the stream, but sends only an error. So `open` does not mean live.
+  clearTimeout(timer);
+  showStatus(status);
+  return ++attempt;
+}
+
+/** Replaces a failed stream. The browser's own reconnection would not notice a replaced cluster. */
+function reconnect() {
+  disconnect("Connecting again");
+  timer = setTimeout(follow, RETRY_MS);
+}
+
+/** Restarts the timeout for the next event, because a frozen node or a broken link does not close the stream. */
+function expectEvent() {
+  clearTimeout(timer);
+  timer = setTimeout(() => {
+    showStatus("Waiting for the node");
+    timer = setTimeout(reconnect, BROKEN_MS);
+  }, SILENT_MS);
+}
+
+// Applies the changes after `index`. The list is live once it has reached the index of a linearizable read.
+async function follow() {
+  const number = disconnect("Connecting");
+  if (document.hidden) return;
+  if (!top) return open();
+  const prefix = encodeURIComponent(top.prefix);
+  const latest = await get(`${scans}1&prefix=${prefix}&read=readindex`).catch(error => ({ error }));
+  if (number !== attempt) return;
+  if (latest.error) return latest.error.status === 403 ? showProblem(latest.error) : reconnect();
+  if (latest.cluster !== cluster) return open();
+
   const advance = event => {
-    index = event.lastEventId;
-    setText(live, "● Live");
+    index = Number(event.lastEventId);
+    if (index >= latest.index) showStatus(LIVE);
+    expectEvent();
   };
-  source.onerror = () => {
-    setText(live, "Connecting again");
-    if (source.readyState === EventSource.CLOSED) setTimeout(() => stream === source && open(), RETRY_MS);
+  stream = new EventSource(`/watch?prefix=${prefix}&after=${index}&wait=${PROGRESS_MS}ms`);
+  expectEvent();
+  stream.onerror = () => {
+    if (stream.readyState === EventSource.CLOSED) top = null; // refused, for example because of a gap in the history
+    reconnect();
   };
-  source.addEventListener("progress", advance);
-  source.addEventListener("change", event => {
+  stream.addEventListener("progress", advance);
+  stream.addEventListener("change", event => {
     advance(event);
-    for (const change of JSON.parse(event.data).changes) {
-      top.apply(change.op, change.key);
-      if (change.key === openKey) followValue(change);
-    }
+    for (const change of JSON.parse(event.data).changes) top.apply(change.op, change.key);
   });
-  source.addEventListener("compacted", () => open()); // some changes are missing, so the list is read again
+  stream.addEventListener("compacted", open); // some changes are missing, so the list is read again
 }
 
 // Loads the list, and then follows the changes, starting from the log index at which the list was read.
 async function open() {
   const prefix = search.value;
   const folder = new Folder(prefix, 0);
-  const number = ++opened;
-  stream?.close();
+  const number = disconnect("Connecting");
+  top = null;
   try {
-    const read = await folder.load();
-    if (number !== opened) return;
+    const first = await folder.load();
+    if (number !== attempt) return;
     top = folder;
-    index = read;
+    ({ index, cluster } = first);
     tree.replaceChildren(folder.element, h("p", { className: "muted empty" }, // hidden while there are keys
       prefix === "" ? "The cluster has no keys yet." : "No key begins with this text."));
     follow();
   } catch (error) {
-    if (error.status !== 401) showProblem(error);
+    if (number === attempt) showProblem(error);
   }
+}
+
+// ---- the controls ----
+
+/**
+ * Handles a click on a key. The link of the open key does not change the URL, so `openKeys` is not called for it.
+ * @param {MouseEvent} event
+ */
+function focusIfOpen(event) {
+  if (event.currentTarget.hasAttribute("aria-current")) focusValue();
+}
+
+/** Moves the focus to the open key, or to the search field if the list does not show this key. */
+function focusList() {
+  if (root.offsetParent === null) location.hash = "data"; // a narrow screen shows either the list or the value
+  else (tree.querySelector("[aria-current]") ?? search).focus();
 }
 
 function askNew() {
@@ -236,8 +328,9 @@ function askNew() {
       field("Value", "value", { tag: "textarea", rows: 6, spellcheck: false }),
     ],
     button: "Create",
+    guardsInput: true,
     async run({ key, value }) {
-      await put(key, 0, { value }).catch(error => {
+      await put(key, { modified: 0 }, { value }).catch(error => {
         if (error.code !== "condition_failed") throw error;
         throw new Error("This key exists already. Open it in the list to change it.");
       });
@@ -254,21 +347,25 @@ function create() {
   };
   search.addEventListener("input", open);
   if (!may("r", "")) search.value = readable[0] ?? "";
-  root.append(
+  shownRights = JSON.stringify(session);
+  root.replaceChildren(
     h("div", { className: "row spread" }, h("h2", {}, "Keys"), live,
       (session.admin || Object.values(session.grants).some(rights => rights.includes("w")))
         && h("button", { onclick: askNew }, "New key")),
     h("label", {}, h("span", {}, "Keys that begin with"), search),
     may("r", "") ? "" : h("p", { className: "row" }, "Your token can read keys that begin with",
       readable.map(prefix => h("button", { onclick: () => choose(prefix) }, prefix))),
+    h("button", { className: "plain skip", onclick: focusValue }, "Skip to the value"),
     tree);
 }
 
 // Shows the list. If `key` is not null, also shows its value.
 export function openKeys(key) {
+  const isLeavingValue = isOpen && openKey !== null && key === null;
   openKey = key;
   place.classList.toggle("has-key", key !== null);
-  if (root.childElementCount === 0) create();
+  if (shownRights !== JSON.stringify(session)) create();
+  if (isLeavingValue) focusList();
   if (!isOpen) open();
   isOpen = true;
   for (const link of tree.querySelectorAll("a")) {
@@ -276,18 +373,14 @@ export function openKeys(key) {
     else link.removeAttribute("aria-current");
   }
   if (key === null) closeValue();
-  else showValue(key);
+  else showValue(key, focusList);
 }
 
-// Closes the stream of changes, because the list is no longer visible.
+// Stops updating the list and the value, because they are no longer visible.
 export function closeKeys() {
-  stream?.close();
-  opened++;
+  disconnect("");
+  pauseValue();
   isOpen = false;
 }
 
-document.addEventListener("visibilitychange", () => {
-  if (!isOpen || !top) return;
-  if (document.hidden) stream?.close();
-  else follow();
-});
+document.addEventListener("visibilitychange", () => isOpen && follow());

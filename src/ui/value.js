@@ -1,25 +1,41 @@
 // Shows and edits the value of one key. A change is saved only if nobody else has changed the key since it was read.
-import { get, may, pathOf, put, remove } from "./api.js";
+import { getEntry, isConflict, may, pathOf, put, remove } from "./api.js";
 import { createChanges } from "./changes.js";
 import { ask, bytesText, h, setText } from "./dom.js";
+import { followEntry, isSameVersion } from "./entry.js";
 import { describeMarks, readMarks } from "./sessions.js";
 
 const HEX_BYTES_MAX = 16384; // longer values are cut in the hex view
 const HEX_ROW_BYTES = 16;
 const JSON_CHARS_MAX = 1 << 24; // with thousands of nested lists, indented JSON would need gigabytes
-const RELOAD_MS = 100; // if a value changes all the time, it is read again after this time
 
 const root = document.getElementById("value");
 
+/** @typedef {import("./api.js").Entry} Entry */
+
+/**
+ * @typedef {object} Draft
+ * @property {HTMLTextAreaElement} area disabled while its text is being saved
+ * @property {string} initial the text of `area` before the user has changed it
+ * @property {string} lineEnd of the edited value; a textarea replaces all line ends with "\n"
+ * @property {Entry} base the entry that is edited
+ * @property {Entry} seen the latest entry that the user has seen: `base`, or the other side of a conflict
+ */
+
 let key = null;
-let entry = null; // the response to GET /kv/{key}
+let entry = null; // the latest Entry that was read
+let marked = null; // the Entry whose holder and flags are shown or being read
 let flags = "0"; // the flags of Consul's API that the key has
 let view = "Text";
-let draft = null; // the textarea while the value is edited
-let lineEnd = "\n"; // of the edited value; a textarea replaces all line ends with "\n"
-let reload = null; // the timer that reads the value again
+let draft = null; // the Draft, while the value is edited
+let following = null; // the AbortController that stops reading the key
+let isVisible = false; // false in the cluster view and during a sign-in
 let controls = null; // the elements above the value, while it is shown
 let changes = null; // the section with the recent changes
+let changesCluster = null; // the id of the cluster that these changes were read from
+const title = h("h2", { className: "mono", tabIndex: -1 });
+const live = h("span", { className: "muted" });
+const outdated = h("p", { className: "notice warn outdated", role: "status" });
 const body = h("div", { className: "value-body" });
 const facts = h("p", { className: "muted" });
 const marks = h("p");
@@ -48,6 +64,20 @@ export function formatJson(text) {
     if (out.length > JSON_CHARS_MAX) throw new SyntaxError("the result would be too long");
   });
   return out;
+}
+
+/**
+ * Returns the reason why a text is not JSON, or null if it is JSON.
+ * @param {string | undefined} text
+ * @returns {?string}
+ */
+function jsonError(text) {
+  try {
+    JSON.parse(text);
+    return null;
+  } catch (error) {
+    return error.message;
+  }
 }
 
 function formatHex(bytes) {
@@ -91,7 +121,7 @@ function createControls() {
   const canWrite = may("w", key) && may("r", key);
   const choices = Object.fromEntries(Object.keys(formats).map(name => [name, choice(name)]));
   controls = { choices, text: h("pre", { tabIndex: 0, "aria-label": "Value" }) };
-  controls.edit = h("button", { hidden: !canWrite, onclick: () => edit(entry.value) }, "Edit");
+  controls.edit = h("button", { hidden: !canWrite, onclick: edit }, "Edit");
   body.replaceChildren(
     h("div", { className: "row spread" },
       h("fieldset", { className: "segments" }, h("legend", { className: "only-read-aloud" }, "Format"),
@@ -113,31 +143,94 @@ function showText() {
   controls.edit.disabled = texts.Text === undefined;
   controls.text.className = shown === "Hex" ? "hex" : "";
   controls.text.replaceChildren(texts[shown] || h("span", { className: "muted" }, "(empty)"));
+  controls.size = bytesText(bytesOf(entry).length);
+}
+
+/** Shows the size, the versions and the remaining time of the entry. */
+function showFacts() {
   const created = entry.created === entry.modified ? "" : `, created in version ${entry.created}`;
   const expires = entry.expires_in_ms === undefined ? "" : ` · expires in ${Math.ceil(entry.expires_in_ms / 1000)} s`;
-  setText(facts, `${bytesText(bytesOf(entry).length)} · version ${entry.modified}${created}${expires}`);
+  setText(facts, `${controls.size} · version ${entry.modified}${created}${expires}`);
 }
 
 // Adds the holder and the flags, which only Consul's API returns. The value does not wait for them.
 async function showMarks() {
-  const shown = entry;
+  const shown = marked = entry;
   const found = await readMarks(key).catch(error => ({ flags: "0", error }));
-  if (entry !== shown) return;
+  if (marked !== shown) return;
+  if (found.error?.status === 0 || found.error?.status >= 500) marked = null; // the next read tries again
   flags = found.flags;
   const isUnknown = found.error && found.error.status !== 404;
   marks.replaceChildren(...isUnknown ? ["The holder and the flags could not be read."] : describeMarks(found));
 }
 
-function clearFacts() {
+/** Removes the value or its editor. The next read shows the value again. */
+function clearValue() {
+  if (body.contains(document.activeElement) || message.contains(document.activeElement)) focusValue();
+  entry = marked = draft = controls = null;
   flags = "0";
-  setText(facts, "");
-  marks.replaceChildren();
+  for (const element of [facts, marks, message, body]) element.replaceChildren();
 }
 
-function showMissing() {
-  entry = draft = controls = null;
-  clearFacts();
-  body.replaceChildren(h("p", { className: "notice" }, "This key does not exist."));
+/**
+ * Shows the result of a read. Leaves the editor alone, and also an unchanged value, whose text may be selected.
+ * @param {Entry} found
+ */
+function showEntry(found) {
+  if (changesCluster !== null && changesCluster !== found.cluster) {
+    const old = changes.element;
+    changes = createChanges(key);
+    changes.element.open = old.open;
+    old.replaceWith(changes.element);
+  }
+  changesCluster = found.cluster;
+  changes.update();
+
+  const previous = entry, isChanged = !isSameVersion(found, previous);
+  if (!draft && isChanged && found.modified === 0) {
+    clearValue();
+    body.append(h("p", { className: "notice" }, "This key does not exist."));
+  }
+  entry = found;
+  if (draft || found.modified === 0) return;
+  if (isChanged) {
+    if (previous) showMessage("");
+    if (!controls) createControls();
+    showText();
+  }
+  showFacts();
+  if (!isSameVersion(found, marked)) showMarks();
+}
+
+/**
+ * Says whether the value on the screen is current.
+ * @param {string} status a word next to the key
+ * @param {string} [warning]
+ */
+function showStatus(status, warning = "") {
+  setText(live, status);
+  setText(outdated, warning);
+}
+
+/** Starts reading the key afresh, or stops while it is hidden or being saved. Earlier requests are ignored. */
+function follow() {
+  following?.abort();
+  showStatus(draft?.area.disabled ? "Saving…" : "Checking…");
+  if (!isVisible || document.hidden || draft?.area.disabled) return;
+  following = new AbortController();
+  followEntry(key, following.signal, {
+    onentry: showEntry,
+    oncurrent() {
+      if (!draft) return showStatus("● Live");
+      if (isSameVersion(entry, draft.seen)) return showStatus("Editing");
+      showStatus("Editing", entry.modified === 0
+        ? "This key has just been deleted, or has expired. You can create it again when you save."
+        : "Somebody else has just changed this key. You will see both values when you save.");
+    },
+    onproblem(reason) {
+      showStatus("", `${entry ? "This value may be outdated" : "The value cannot be read"}: ${reason}`);
+    },
+  });
 }
 
 /**
@@ -149,123 +242,158 @@ export function keyLabel(name) {
   return name.replace("\0", "␀");
 }
 
-// Loads a key and shows its value, or a notice that the key does not exist.
-export async function showValue(wanted) {
-  if (key === wanted && entry) return;
-  key = wanted;
-  entry = draft = controls = null;
-  showMessage("");
-  body.replaceChildren();
-  clearFacts();
-  const back = h("a", { className: "back", href: "#data" }, "← All keys");
-  changes = createChanges(key);
-  root.replaceChildren(back, h("h2", { className: "mono" }, keyLabel(key)), facts, marks, message, body, changes.element);
-  await load().catch(error => error.status !== 401 && showMessage("bad", error.message));
+/** Moves the focus to the heading of the value. */
+export function focusValue() {
+  title.focus();
 }
 
-async function load() {
-  const wanted = key;
-  changes?.update();
-  try {
-    const found = await get(pathOf(wanted));
-    if (wanted !== key) return;
-    entry = found;
-    draft = null;
-    if (!controls) createControls();
-    showText();
-    showMarks();
-  } catch (error) {
-    if (error.status !== 404) throw error;
-    if (wanted === key) showMissing();
+/**
+ * Shows the value of a key, and keeps it current. Call `confirmDiscard` before showing another key.
+ * @param {string} wanted
+ * @param {() => void} focusList moves the focus back to the list of keys
+ */
+export function showValue(wanted, focusList) {
+  if (key !== wanted || !draft) clearValue();
+  if (key !== wanted) {
+    key = wanted;
+    changes = createChanges(key);
+    changesCluster = null;
+    setText(title, keyLabel(key));
+    root.replaceChildren(h("a", { className: "back", href: "#data" }, "← All keys"),
+      h("button", { className: "plain skip", onclick: focusList }, "Back to the list (Escape)"),
+      h("div", { className: "row spread" }, title, live), facts, marks, outdated, message, body, changes.element);
   }
+  root.onkeydown = event => {
+    if (event.key === "Escape" && !event.isComposing) focusList();
+  };
+  isVisible = true;
+  follow();
+  (draft?.area ?? title).focus();
+}
+
+/** Stops reading the key until the next `showValue`. An edit is kept. */
+export function pauseValue() {
+  isVisible = false;
+  follow();
 }
 
 export function closeValue() {
-  key = entry = draft = controls = changes = null;
+  pauseValue();
+  clearValue();
+  key = changes = null;
   root.replaceChildren(h("p", { className: "muted empty" }, "Choose a key to see its value."));
 }
 
-// Shows a change of the open key. keys.js receives the changes and passes them to this function.
-export function followValue(change) {
-  const isOwn = draft?.disabled || change.modified !== undefined && change.modified === entry?.modified;
-  if (isOwn) return;
-  if (draft) {
-    showMessage("warn", "Somebody else has just changed this key. You will see both values when you save.");
-    return;
-  }
-  reload ??= setTimeout(() => {
-    reload = null;
-    if (key !== null && !draft) load().then(() => showMessage(""), () => {});
-  }, RELOAD_MS);
-}
+document.addEventListener("visibilitychange", follow);
 
 // ---- changing ----
 
-function edit(text) {
-  const lineEnds = [...new Set(text.match(/\r\n|\r|\n/g))];
-  lineEnd = lineEnds.length === 1 ? lineEnds[0] : "\n";
+/**
+ * Returns the key that has unsaved changes, if there is one.
+ * @returns {string | undefined}
+ */
+export function editedKey() {
+  return draft && draft.area.value !== draft.initial ? key : undefined;
+}
+
+/**
+ * Discards unsaved changes if the user agrees.
+ * @returns {boolean} false if the user keeps them
+ */
+export function confirmDiscard() {
+  if (editedKey() === undefined) return true;
+  if (!confirm(`Discard your unsaved changes to "${keyLabel(key)}"?`)) return false;
+  closeEditor();
+  return true;
+}
+
+addEventListener("beforeunload", event => editedKey() !== undefined && event.preventDefault());
+
+/** Replaces the editor with the current value. */
+function closeEditor() {
+  clearValue();
+  follow();
+}
+
+function edit() {
+  const lineEnds = [...new Set(entry.value.match(/\r\n|\r|\n/g))];
+  const lineEnd = lineEnds.length === 1 ? lineEnds[0] : "\n";
+  const area = h("textarea", { value: entry.value, rows: 14, spellcheck: false, "aria-label": "New value" });
   controls = null;
-  draft = h("textarea", { value: text, rows: 14, spellcheck: false, "aria-label": "New value" });
+  draft = { area, initial: area.value, lineEnd, base: entry, seen: entry };
+  setText(live, "Editing");
   const warnings = [
     lineEnds.length > 1 && "This value has mixed line endings. Saving converts them to LF.",
     flags !== "0" && "Saving resets the flags, by which a Consul client may recognize its key.",
   ].filter(Boolean);
   showMessage(warnings.length > 0 ? "warn" : "", warnings.join(" "));
-  body.replaceChildren(draft, h("div", { className: "row" },
-    h("button", { className: "primary", onclick: () => save(entry.modified) }, "Save"),
+  body.replaceChildren(area, h("div", { className: "row" },
+    h("button", { className: "primary", onclick: () => save(draft.base) }, "Save"),
     h("button", { onclick: discard }, "Cancel"),
     h("button", {
       onclick() {
         try {
-          draft.value = formatJson(draft.value);
+          area.value = formatJson(area.value);
           showMessage("");
         } catch (error) {
           showMessage("warn", `This text cannot be formatted as JSON: ${error.message}`);
         }
       },
     }, "Format as JSON")));
-  draft.focus();
+  area.focus();
 }
 
-async function discard() {
-  showMessage("");
-  await load();
+function discard() {
+  if (confirmDiscard() && draft) closeEditor();
 }
 
-async function save(version) {
-  const text = draft.value.replaceAll("\n", lineEnd);
+// Saves the draft if `base` is still the current Entry of the key.
+async function save(base) {
+  const saved = draft, savedKey = key; // the user can open another key before the response arrives
+  const value = draft.area.value.replaceAll("\n", draft.lineEnd);
+  const problem = jsonError(base.value) === null && jsonError(value);
+  if (problem && !confirm(`The stored value is valid JSON, but your text is not:\n${problem}\n\nSave anyway?`)) return;
   const elements = body.querySelectorAll("button, textarea");
+  focusValue(); // a disabled button would lose the focus
   for (const element of elements) element.disabled = true;
+  showMessage("");
+  follow();
   try {
-    await put(key, version, entry?.lease ? { value: text, lease: entry.lease } : { value: text });
-    await load();
-    showMessage("good", "Saved.");
+    let theirs = null;
+    await put(savedKey, base, base.lease ? { value, lease: base.lease } : { value }).catch(async error => {
+      if (!isConflict(error)) throw error;
+      theirs = await getEntry(savedKey, { linearizable: true });
+    });
+    if (draft !== saved) return;
+    if (theirs) {
+      showConflict(theirs);
+    } else {
+      clearValue();
+      showMessage("good", "Saved.");
+    }
   } catch (error) {
-    if (error.code === "condition_failed") await showConflict(error.body.modified);
-    else showMessage("bad", error.message);
+    if (draft !== saved) return;
+    showMessage("bad", error.message);
   }
   for (const element of elements) element.disabled = false;
+  follow();
 }
 
 // Shows the other writer's value above the user's own value, so that the user can choose between them.
-async function showConflict(version) {
-  const theirs = version === 0 ? null : await get(pathOf(key)).catch(() => null);
-  const overwrite = h("button", {
-    onclick() {
-      entry = theirs ?? entry;
-      save(version);
-    },
-  }, theirs ? "Save my value anyway" : "Create it again with my value");
+function showConflict(theirs) {
+  const exists = theirs.modified !== 0;
+  draft.seen = theirs;
   showMessage("warn",
-    h("p", {}, h("b", {}, `Somebody else has ${theirs ? "changed" : "deleted"} this key. Your value is not saved.`)),
-    theirs && h("p", {}, `Their value is version ${theirs.modified}:`),
-    theirs && h("pre", {}, theirs.value ?? formats.Hex(theirs)),
-    h("div", { className: "row" }, overwrite,
-      h("button", { onclick: discard }, theirs ? "Take their value" : "Discard my value")));
+    h("p", {}, h("b", {}, `Somebody else has ${exists ? "changed" : "deleted"} this key. Your value is not saved.`)),
+    exists && h("p", {}, `Their value is version ${theirs.modified}:`),
+    exists && h("pre", {}, theirs.value ?? formats.Hex(theirs)),
+    h("div", { className: "row" },
+      h("button", { onclick: () => save(theirs) }, exists ? "Save my value anyway" : "Create it again with my value"),
+      h("button", { onclick: discard }, exists ? "Take their value" : "Discard my value")));
 }
 
 function askDelete() {
-  const { modified } = entry;
+  const base = entry;
   ask({
     title: "Delete this key",
     explanation: [
@@ -275,8 +403,8 @@ function askDelete() {
     button: "Delete",
     danger: true,
     async run() {
-      await remove(key, modified).catch(error => {
-        if (error.code !== "condition_failed") throw error;
+      await remove(key, base).catch(error => {
+        if (!isConflict(error)) throw error;
         throw new Error("Somebody else has just changed this key, so it was not deleted.");
       });
       location.hash = "data";
