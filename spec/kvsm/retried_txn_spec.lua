@@ -127,6 +127,40 @@ describe("a retried transaction", function()
     assert.same(results, apply(sm, txn_of(operations)).results)
   end)
 
+  it("gets the time that its lease has left", function()
+    local sm <close>, txn <const> = open(LARGE), txn_of { { put = "a", value = "1", ttl_ms = 9000 } }
+    apply(sm, txn)
+    apply(sm, { op = "time", elapsed_ms = 500 })
+    assert.equal(select(5, sm:get "a"), apply(sm, txn).results[1].expires_in_ms)
+  end)
+
+  it("gets no results if the history shrinks between any two parts", function()
+    local entries <const>, operations <const> = {}, {}
+    for i = 1, 600 do entries[i], operations[i] = { key = "k" .. i, value = "1" }, { delete = "k" .. i } end
+    for parts = 1, math.maxinteger do
+      local sm <close>, txn <const> = open(LARGE), txn_of(operations)
+      apply(sm, { op = "mput", entries = entries })
+      apply(sm, txn)
+      for _ = 1, parts do
+        if sm:apply_part(sm:stats().last_applied + 1, txn) then return assert.is_true(parts > 2) end
+      end
+      sm:resize_history(1000)
+      local result <const> = apply(sm, txn)
+      assert.same({ true }, { result.succeeded, result.results })
+    end
+  end)
+
+  it("gets no results if the search takes too long #long", function()
+    local sm <close>, operations <const>, entries <const> = open(LARGE), {}, {}
+    for i = 1, 1000 do
+      operations[i] = { get = "missing" .. i }
+      entries[i] = { key = i .. "/a/b/c/d/e/f/g", value = "" } -- so many folders saturate the key filter
+    end
+    assert.is_table(apply(sm, txn_of(operations)).results)
+    for _ = 1, 200 do apply(sm, { op = "mput", entries = entries }) end
+    assert.is_nil(apply(sm, txn_of(operations)).results)
+  end)
+
   it("gets its results in one part after a million changes of other keys #long", function()
     local sm <close>, entries <const> = open(LARGE), {}
     local txn <const> = txn_of { { get = "missing" }, { put = "a", value = "1" }, { get = "a" } }

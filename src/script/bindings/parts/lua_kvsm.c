@@ -14,6 +14,7 @@
  *     -> {{key =, value =, created =, modified =}, ...}, more
  *   sm:stats() -> {last_applied =, keys =, clients =, bytes =, level =, digest =, keys_digest =}
  *   sm:changes(after) -> see lua_history.h
+ *   sm:resize_history(bytes)
  *   sm:members() -> the index of the configuration, and the encoded configuration if there is one
  *   sm:snapshot() -> text       sm:restore(text [, piece_bytes]) -> true | nil, message
  *   sm:snapshot_view() -> view  view:index()  view:write() -> text  view:release()
@@ -314,6 +315,15 @@ static int machine_changes(lua_State *L) {
   return lua_history_push(L, history, (uint64_t)luaL_checkinteger(L, 2));
 }
 
+static int machine_resize_history(lua_State *L) {
+  struct kvsm *sm = lua_kvsm_check(L);
+  const lua_Integer bytes = luaL_checkinteger(L, 2);
+  luaL_argcheck(L, kvsm_history(sm) != NULL, 1, "expected a state machine with history_bytes");
+  luaL_argcheck(L, bytes > 0, 2, "expected a positive size");
+  kvsm_keep_history(sm, (uint64_t)bytes);
+  return 0;
+}
+
 static int machine_lease(lua_State *L) {
   struct kvsm_lease lease;
   if (!kvsm_lease(lua_kvsm_check(L), (uint64_t)luaL_checkinteger(L, 2), &lease)) {
@@ -527,6 +537,7 @@ static const luaL_Reg machine_methods[] = {{"apply", machine_apply},
                                            {"sessions", machine_sessions},
                                            {"last_seen", machine_last_seen},
                                            {"changes", machine_changes},
+                                           {"resize_history", machine_resize_history},
                                            {"members", machine_members},
                                            {"stats", machine_stats},
                                            {"snapshot", machine_snapshot},
