@@ -1,6 +1,6 @@
 // @ts-check
 // The queue of the manual's recipes, for Node.js. Its workers can share a queue with those in Python.
-import { randomUUID } from "node:crypto";
+import { randomInt, randomUUID } from "node:crypto";
 import { kv } from "./kvclient.mjs";
 
 /** Yields the entries with a prefix. @param {string} prefix */
@@ -19,23 +19,25 @@ export async function submit(value) {
 }
 
 /**
- * Handles the oldest unclaimed job. `handle` can run twice for a job, but the writes that it returns are applied once.
+ * Handles an old unclaimed job. `handle` can run twice for a job, but the writes that it returns are applied once.
  * @param {(text: string) => object[] | Promise<object[]>} handle returns operations for a transaction
  * @param {string} ttl after this time, another worker may take over
  * @returns {Promise<boolean>} whether there was such a job
  */
 export async function work(handle, ttl = "30s") {
-  const claims = new Set();
+  const claims = new Set(), free = [];
   for await (const entry of scan("claims/queue/")) claims.add(entry.key);
-  for await (const job of scan("queue/")) {
+  for await (const job of scan("queue/")) if (!claims.has("claims/" + job.key) && free.push(job) === 50) break;
+  for (let tried = 0; tried < free.length; tried++) {
+    const job = free[tried === 0 ? 0 : randomInt(free.length)]; // after a conflict, the workers spread out
     const claim = "claims/" + job.key, isOpen = { key: job.key, modified: job.modified };
     const take = { if: [isOpen, { key: claim, exists: false }], then: [{ put: claim, value: "", ttl }] };
-    if (!claims.has(claim) && (await kv("POST", "/txn", take)).ok) {
+    if ((await kv("POST", "/txn", take)).ok) {
       const writes = [{ delete: job.key }, { delete: claim }, ...await handle(job.value)];
       const reply = await kv("POST", "/txn", { if: [isOpen], then: writes, else: [] });
       if (!reply.ok) throw new Error(JSON.stringify(reply));
-      return true;
+      break;
     }
   }
-  return false;
+  return free.length > 0;
 }

@@ -43,6 +43,9 @@ const send = (node, options, data) => new Promise(resolve => {
  *   OUTCOMES. Other errors throw; a write may then have been applied.
  */
 export async function kv(method, path, body, { headers = {}, timeout = 7, retryFor = 240, ...parameters } = {}) {
+  if (/\?(raw$|raw&|(ttl|ttl_ms|lease|at|read|mode|forward|min_index)=)/.test(path)) {
+    throw new TypeError(`${path}: the parameters would become part of the key; pass them as options`);
+  }
   const query = new URLSearchParams("forward=true&mode=sync&read=readindex");
   for (const [name, value] of Object.entries(parameters)) if (value != null) query.set(name, String(value));
   const wait = path === "/watch" ? Number((query.get("wait") ?? "30").replace(/s$/, "")) : 0;

@@ -3,6 +3,7 @@ import http.client
 import json
 import logging
 import os
+import re
 import ssl
 import time
 import uuid
@@ -37,6 +38,8 @@ def kv(method: str, path: str, body: Any = None, headers: Optional[dict[str, str
     false for a missing key, 304 and OUTCOMES. Other errors raise an exception; a write may then have been applied.
     """
     global cluster
+    if re.search(r"\?(raw$|raw&|(ttl|ttl_ms|lease|at|read|mode|forward|min_index)=)", path):
+        raise ValueError(f"{path}: the parameters would become part of the key; pass them as keywords")
     query = {"forward": True, "mode": "sync", "read": "readindex", **{k: v for k, v in query.items() if v is not None}}
     wait = float(str(query.get("wait", 30)).removesuffix("s")) if path == "/watch" else 0
     target = quote(path) + "?" + urlencode({**query, "wait": f"{wait:.3f}s"} if path == "/watch" else query)

@@ -127,6 +127,7 @@ for _, language in ipairs { "Python", "JavaScript" } do
       assert.matches("unauthorized", error_of(code.put, { KVSERVER_TOKEN = "" }))
       assert.matches("certificate", error_of(code.once, { KVSERVER_CA = "certs/client-ca.pem" }))
       assert.matches("path: does not exist", error_of(code.misplaced))
+      assert.matches("ttl=1s: the parameters", error_of((code.put:gsub("fruit/a", "%0?ttl=1s"))))
     end)
 
     it("waits for its write on an asynchronous node, and does not write to a cluster that replaces it", function()
