@@ -399,7 +399,7 @@ function Client:watch(what) end
 --- start, gives up after the longest of `wait` and the client's `timeout_ms` and `retry_ms`, even without `wait`. With
 --- `timeout`, `wait` does not count for this.
 --- * `name`: the key of the lock
---- * `options`: ttl ("10s"), wait (default: no limit), timeout, value, on_lost, notice, on_renewed
+--- * `options`: ttl ("10s"), wait (default: no limit), fair, timeout, value, on_lost, notice, on_renewed
 --- * returns the lock, a `<close>` value; or nil, an error kind ("held": another client has the lock) and a message
 ---@param name string
 ---@param options? kvserver.Client.lock.options
