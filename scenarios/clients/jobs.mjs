@@ -32,7 +32,12 @@ export async function work(handle, ttl = "30s") {
     const job = free[tried === 0 ? 0 : randomInt(free.length)]; // after a conflict, the workers spread out
     const claim = "claims/" + job.key, isOpen = { key: job.key, modified: job.modified };
     const take = { if: [isOpen, { key: claim, exists: false }], then: [{ put: claim, value: "", ttl }] };
-    if ((await kv("POST", "/txn", take)).ok) {
+    const taken = await kv("POST", "/txn", take).catch(error => {
+      if (!error.message.includes("store_full")) throw error;
+      return { ok: true }; // work without a claim, so that the queue can drain
+    });
+    if (taken.ok) {
+      if (job.value === undefined) throw new Error(`${job.key}: expected a text`);
       const writes = [{ delete: job.key }, { delete: claim }, ...await handle(job.value)];
       const reply = await kv("POST", "/txn", { if: [isOpen], then: writes, else: [] });
       if (!reply.ok) throw new Error(JSON.stringify(reply));

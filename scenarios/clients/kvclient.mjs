@@ -32,8 +32,7 @@ const send = (node, options, data) => new Promise(resolve => {
 });
 
 /**
- * Sends a request, such as kv("GET", "/kv", null, { prefix: "a/" }), and retries it on all nodes.
- * A write is applied once.
+ * Sends a JSON request, such as kv("GET", "/kv", null, { prefix: "a/" }), and retries it safely with its own client id.
  * @param {string} method
  * @param {string} path not percent-encoded, and without URL parameters
  * @param {unknown} [body]
@@ -54,10 +53,11 @@ export async function kv(method, path, body, { headers = {}, timeout = 7, retryF
   const target = `${path.split("/").map(encodeURIComponent).join("/")}?${query}`;
   const data = body == null ? "" : JSON.stringify(body), deadline = performance.now() + (wait + retryFor) * 1000;
   const session = idle.pop() ?? { client: randomUUID(), seq: 0, at: 0 };
-  const options = { method, path: target, timeout: (timeout + wait) * 1000, headers: { // the same for all attempts
+  const fields = Object.entries({ // the same for all attempts
     "X-Client-Id": session.client, "X-Seq": ++session.seq, "Content-Length": Buffer.byteLength(data),
-    ...env.KVSERVER_TOKEN && { "X-Token": env.KVSERVER_TOKEN }, ...cluster && { "X-Cluster": cluster }, ...headers,
-  } };
+    "X-Token": env.KVSERVER_TOKEN, "X-Cluster": cluster, ...headers,
+  }).filter(([, value]) => value);
+  const options = { method, path: target, timeout: (timeout + wait) * 1000, headers: Object.fromEntries(fields) };
   try {
     for (let attempts = 1; ; attempts++) {
       const { status, text, headers } = await send(NODES[session.at], options, data);
@@ -65,7 +65,7 @@ export async function kv(method, path, body, { headers = {}, timeout = 7, retryF
       const code = reply?.err_code, isMissing = code === "not_found" && path.startsWith("/kv/");
       if (status === 200 && reply || status === 304 || isMissing || OUTCOMES.includes(code)) {
         const index = Number(headers["x-raft-index"] ?? reply?.index ?? 0);
-        if (index) cluster = String(headers["x-cluster"] ?? "");
+        if (index) cluster ||= String(headers["x-cluster"] ?? "");
         return { ok: status === 200, raft_index: index, etag: headers.etag, ...reply };
       }
       const problem = `${method} ${path} at ${NODES[session.at].host}: ${text || status}`;

@@ -31,7 +31,7 @@ def connect(node: str, timeout: float) -> http.client.HTTPConnection:
 
 def kv(method: str, path: str, body: Any = None, headers: Optional[dict[str, str]] = None, *,
        timeout: float = 7, retry_for: float = 240, **query: Any) -> dict[str, Any]:
-    """Sends a request, such as kv("GET", "/kv", prefix="a/"), and retries it on all nodes. A write is applied once.
+    """Sends a JSON request, such as kv("GET", "/kv", prefix="a/"), and retries it safely with its own client id.
 
     Do not percent-encode `path`, and pass URL parameters as keywords. `timeout` (per attempt), `retry_for` (below 300
     for writes) and a watch's `wait` are seconds. Returns the JSON response, plus "raft_index" and "etag". Its "ok" is
@@ -49,7 +49,7 @@ def kv(method: str, path: str, body: Any = None, headers: Optional[dict[str, str
     except IndexError:
         client, seq, at, connection = uuid.uuid4().hex, 0, 0, None
     own = {"X-Client-Id": client, "X-Seq": str(seq + 1), "X-Token": TOKEN, "X-Cluster": cluster}
-    headers = {**{name: value for name, value in own.items() if value}, **(headers or {})}  # the same for all attempts
+    headers = {name: value for name, value in {**own, **(headers or {})}.items() if value}  # the same for all attempts
     while True:
         connection = connection or connect(NODES[at], timeout)
         try:
@@ -76,5 +76,5 @@ def kv(method: str, path: str, body: Any = None, headers: Optional[dict[str, str
     if not (status == 200 and reply or status == 304 or is_missing or code in OUTCOMES):
         raise RuntimeError(problem)
     if index := int(response.getheader("X-Raft-Index") or reply.get("index", 0)):
-        cluster = response.getheader("X-Cluster", "")
+        cluster = cluster or response.getheader("X-Cluster", "")
     return {"ok": status == 200, "raft_index": index, "etag": response.getheader("ETag"), **reply}

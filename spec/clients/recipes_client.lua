@@ -1,5 +1,6 @@
 -- Checks the guarantee of each recipe with `kvserver --test --kill`, on the code in the manual. Each check must also
 -- find a mistake that is planted in this code.
+local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local KVCTL = require("spec.support.kvctl").PATH
@@ -44,6 +45,7 @@ def until(condition):
     while not condition(): time.sleep(0.2)
 ]]
 
+local JOBS <const> = directory.read_file "scenarios/clients/jobs.mjs"
 local guide <const> = examples.open "src/manual/http-api.md"
 
 local TWO_JOBS <const> = "kvctl put queue/1 1 && kvctl put queue/2 100"
@@ -66,9 +68,10 @@ local TOKENS_GROW <const> = "[ -s log ] && sort -nc log"
 -- of the program and its replacement.
 local RECIPES <const> = {
   { "the configuration in Python is complete, and becomes the latest", python = PYTHON .. [[
-seen, last = [], f"{os.getpid()} \xe4\r\n"
+seen, files, last = [], [], f"{os.getpid()} \xe4\r\n"
 def reload():
     seen.append(open("app.conf", "rb").read().decode())
+    files.append(open("app.conf", "rb"))
     if seen == ["first"]: kv("PUT", "/kv/config/app", {"value": last})  # between the read and the watch
 kv("PUT", "/kv/config/app", {"value": "first"})
 start(follow, "config/app", "app.conf", reload)
@@ -76,6 +79,7 @@ until(lambda: len(seen) == 2)
 kv("PUT", "/kv/config/app", {"value": "third"})
 until(lambda: len(seen) == 3)
 assert seen == ["first", last, "third"], seen
+assert seen == [file.read().decode() for file in files], "a reader's file was overwritten"
 ]], mistake = { -- a crash before the reload leaves a current file
       'entry["modified"] != version', 'not (os.path.exists(path) and open(path, newline="").read() == entry["value"])',
     } },
@@ -84,8 +88,10 @@ assert seen == ["first", last, "third"], seen
       kvctl put config/app "$$ 1" || exit
       { ]] .. replace(page:blocks("Configuration with reload")[1], "1s", "50ms") .. [[ } >log &
       until grep -sx "$$ 1" app.conf; do sleep 0.1; done
+      exec 3<app.conf
       kvctl put config/app "$$ 2" || exit
       until grep -x "$$ 2" app.conf && [ $(wc -l <log) = 2 ]; do sleep 0.1; done
+      grep -x "$$ 1" <&3 # a reader's file is not overwritten
     ]], mistake = { "--now", "--after 0 --count 2" } },
 
   { "the lock in Python protects writes", check = NO_LOST_UPDATE, python = PYTHON .. [[
@@ -97,7 +103,7 @@ def increment(_):
         is_done = write_if_held("lock", token, [{"put": "n", "value": str(n + 1)}, {"add": "writes"}])
         release(token)
 twice(increment)
-]], mistake = { '[{"key": name, "created": token}]', "[]" } },
+]], mistake = { '{"key": name, "created": token}', '{"key": "other", "exists": False}' } },
 
   { "the lock with kvctl protects writes", check = NO_LOST_UPDATE, bash = [[
       export txn='{"if":[{"key":"locks/report","created":%d}],"then":[{"put":"n","value":"%d"},{"add":"writes"}]}'
@@ -115,11 +121,11 @@ def candidate(_):
 twice(candidate)
 ]], mistake = { 'time.monotonic() - start < reply["ttl_ms"] / 1000 / 2', "True" } },
 
-  { "the election with kvctl has one leader at a time", check = TOKENS_GROW, bash = [[
+  { "the election with kvctl has one leader at a time, and replaces it", check = TOKENS_GROW, bash = [[
       job='for i in 1 2 3 4 5; do echo $KVSERVER_LOCK_TOKEN >>log; sleep 0.1; done'
       for i in 1 2; do ]] .. page.text:match "`(kvctl lock leader) %-%- PROGRAM`" .. [[ --ttl 3s -- sh -c "$job" & done
       wait
-    ]], mistake = { "--ttl 3s", "--ttl 3h30m" } },
+    ]], mistake = { "--ttl 3s", "--ttl 3h30m" } }, -- nobody takes over
 
   { "the registry in Python lists only running instances", check = EXPIRES, python = PYTHON .. [[
 key = f"services/web/{os.getpid()}"
@@ -161,10 +167,10 @@ submit("0")
 def worker(_):
     while work(lambda text: [{"add": "sum", "by": int(text)}], "3s"): pass
 twice(worker)
-]], mistake = { '{"if": [is_open], ', "{" } },
+]], mistake = { '"if": [condition], ', "" } },
 
   { "the queue in JavaScript applies each result once", setup = TWO_JOBS, check = JOBS_ONCE,
-    node = directory.read_file "scenarios/clients/jobs.mjs" .. [[
+    node = JOBS .. [[
       await submit("0");
       await Promise.all([1, 2].map(async () => { while (await work(text => [{ add: "sum", by: +text }], "3s")); }));
     ]], mistake = { 'value: "", ttl }', 'value: "" }' } },
@@ -188,11 +194,15 @@ local LANGUAGES <const> = {
   bash = { file = "program.sh", run = "bash" },
 }
 
-local function search(recipe, option, mistake)
-  local dir <close> = directory.new()
+local function copy_functions(dir)
   for _, name in ipairs { "kvclient.py", "kvclient.mjs" } do
     dir:write(name, directory.read_file("scenarios/clients/" .. name))
   end
+end
+
+local function search(recipe, option, mistake)
+  local dir <close> = directory.new()
+  copy_functions(dir)
   local args <const> = { process.self(), "--test", "--kill", "--report=reports", option }
   for _, part in ipairs { "setup", "check" } do
     dir:write(part, 'cd "$TMPDIR"\n' .. (recipe[part] or ""))
@@ -228,6 +238,71 @@ for _, recipe in ipairs(RECIPES) do
     it("but not with a mistake #search", function()
       local done <const> = search(recipe, "--for=10m", recipe.mistake)
       assert.equal(1, done.code, done.stdout .. done.stderr)
+      assert(done.stdout:find "; then check " or done.stdout:find "; then retry ", done.stdout)
     end)
   end)
 end
+
+describe("on a real node,", function()
+  local function run(language, text)
+    local dir <close>, address <const> = directory.new(), cluster.own_host() .. ":7000"
+    local _ <close> = process.spawn {
+      args = { process.self(), "--memory", "--max-data-bytes", "60000", "--listen", address },
+    }
+    copy_functions(dir)
+    dir:write(language.file, text)
+    local done <const> = process.run {
+      args = { language.run, language.file }, cwd = dir.path, env = { KVSERVER_ENDPOINTS = address },
+      timeout_ms = 120000,
+    }
+    assert.equal(0, done.code, done.stderr)
+  end
+
+  it("the queue in Python drains a full store, and the registry recovers from it", function()
+    run(LANGUAGES.python, PYTHON .. [[
+jobs, done, errors = 0, [], []
+try:
+    while True: submit("x"); jobs += 1
+except RuntimeError: pass
+assert len(list(scan("queue/"))) == jobs > 100, jobs
+logging.exception = errors.append
+start(register, "web", "x" * 1000, 1)
+until(lambda: errors)
+while work(lambda text: done.append(text) or []): pass
+assert len(done) == jobs
+until(lambda: list(scan("services/")))
+]])
+  end)
+
+  it("the queue in JavaScript drains a full store, and keeps a job that is no text", function()
+    run(LANGUAGES.node, JOBS .. [[
+      import assert from "assert";
+      let jobs = 0, listed = 0, done = 0;
+      await assert.rejects(async () => { for (;; jobs++) await submit("x"); }, /store_full/);
+      for await (const _ of scan("queue/")) listed++;
+      while (await work(() => (done++, [])));
+      assert.deepEqual([jobs > 100, listed, done], [true, jobs, jobs]);
+      await kv("PUT", "/kv/queue/0", { value_base64: "/wA=" });
+      await assert.rejects(work(() => []), /expected a text/);
+    ]])
+  end)
+
+  it("the lock is not used if its lease has ended before the response, and can be released", function()
+    run(LANGUAGES.python, PYTHON .. [[
+send = kv
+def kv(*arguments):
+    global kv
+    kv, reply = send, send(*arguments)
+    release(reply["lease"])
+    return reply
+token = acquire("lock", "1h")
+assert write_if_held("lock", token, [{"add": "n"}])
+release(token)
+assert not write_if_held("lock", token, [{"add": "n"}])
+]])
+  end)
+
+  it("the rate limiter allows requests again after its window", function()
+    run(LANGUAGES.python, replace(PYTHON, '"1m"', '"1s"') .. 'while allow("a"): pass\nuntil(lambda: allow("a"))')
+  end)
+end)

@@ -12,6 +12,7 @@ local PROGRAMS <const> = {
     put = 'print(kv("PUT", "/kv/fruit/a", {"value": "x"}, timeout=1)["ok"] and "stored", flush=True)\n',
     once = 'kv("GET", "/kv/fruit/a", retry_for=0)\n',
     wait = 'while not os.path.exists("go"): time.sleep(0.01)\n',
+    give_up = 'try: kv("DELETE", "/kv/fruit/a", retry_for=0)\nexcept TimeoutError: pass\n',
     misplaced = 'kv("GET", "/kv?prefix=fruit/")',
     outcomes = [[
 key = "fruit/../a b+c%41?d#\xe4"
@@ -40,6 +41,7 @@ if child: os.wait()
     put = 'console.log((await kv("PUT", "/kv/fruit/a", { value: "x" }, { timeout: 1 })).ok && "stored");\n',
     once = 'await kv("GET", "/kv/fruit/a", null, { retryFor: 0 });\n',
     wait = 'while (!fs.existsSync("go")) await new Promise(resolve => setTimeout(resolve, 10));\n',
+    give_up = 'await assert.rejects(kv("DELETE", "/kv/fruit/a", null, { retryFor: 0 }));\n',
     misplaced = 'await kv("GET", "/kv?prefix=fruit/");',
     outcomes = [[
       const key = "fruit/../a b+c%41?d#\xe4", path = "/kv/" + key, value = "\u20ac".repeat(100000);
@@ -114,6 +116,29 @@ for _, language in ipairs { "Python", "JavaScript" } do
       assert(silent:listen(8, function() end))
       local list <const> = ("%s, %s:7100,https://%s/"):format(closed_port.ADDRESS, site.host, site.address)
       assert.equal("stored", site:run(program(code.put), { env = { KVSERVER_ENDPOINTS = list } }))
+    end)
+
+    it("keeps its seq for each temporary error, and takes the next one after giving up", function()
+      local responses <const> = { "504", "408", "429", "502", "503", "504", "403 removed", "200", "410 compacted" }
+      local server <const>, seqs <const>, request = uv.new_tcp(), {}, nil
+      finally(function() server:close() end)
+      assert(server:bind(site.host, 7101))
+      assert(server:listen(8, function()
+        local connection <const> = uv.new_tcp()
+        server:accept(connection)
+        connection:read_start(function(_, data)
+          if not data then return connection:close() end
+          if not data:find "X%-Seq" then return end
+          request, seqs[#seqs + 1] = data, data:match "X%-Seq: (%d+)"
+          local body <const> = ('{"err_code":"%s"}'):format(responses[#seqs]:sub(5))
+          connection:write(("HTTP/1.1 %s \r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s")
+            :format(responses[#seqs], #body, body))
+        end)
+      end))
+      local env <const> = { KVSERVER_ENDPOINTS = site.host .. ":7101", KVSERVER_CA = "" }
+      site:run(program(code.give_up .. code.put .. code.once), { env = env })
+      assert.equal("1 2 2 2 2 2 2 2 3", table.concat(seqs, " "))
+      assert.matches("^GET %S*read=readindex", request)
     end)
 
     it("uses a client certificate instead of a token", function()

@@ -107,6 +107,30 @@ for _, verb in ipairs { "client", "connect" } do
       end)
     end)
 
+    it("waits at most 10 s for a killed waiter, whatever the TTL #long", function()
+      in_cluster(function(c)
+        local finish <const>, workers <const> = line_up(c, 2, "1h")
+        workers[1]:kill()
+        local since <const> = kv.now()
+        assert.same({ 2 }, finish())
+        assert.is_true(kv.now() - since < 11000)
+      end)
+    end)
+
+    it("does not wait for a predecessor that has joined again unnoticed #long", function()
+      in_cluster(function(c)
+        c:fault { kind = "503", path = "/watch", times = math.huge }
+        local finish <const>, workers <const> = line_up(c, 2)
+        local queue <const> = tickets(c)
+        table.sort(queue, function(a, b) return a.created < b.created end)
+        workers[2]:pause()
+        c:client():delete(queue[1].key)
+        kv.eventually("the first waiter joins again", "5s", function() return #tickets(c) == 2 end)
+        workers[2]:resume()
+        assert.same({ 2, 1 }, finish())
+      end)
+    end)
+
     it("finds the tickets behind a page of keys without a lease #long", function()
       in_cluster(function(c)
         for batch = 1, 11 do
