@@ -48,6 +48,7 @@ describe("a replayed response", function()
     local seqs <const> = {}
     for line in result.stderr:gmatch '[^\n]*"older_seq"[^\n]*' do
       assert.equal('a" b=%s', json.decode(line).client_id)
+      assert.matches("delayed copy", json.decode(line).effect)
       seqs[#seqs + 1] = json.decode(line).seq
     end
     assert.same({ 1, 2, 3 }, seqs)

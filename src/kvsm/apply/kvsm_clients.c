@@ -165,7 +165,7 @@ void kvsm_count_replay(struct kvsm *sm, const struct command *command, enum repl
   mutex_unlock(&sm->mutex);
   if (kind == REPLAY_OLDER)
     LOG_WARN("http", "older_seq", log_field_of_bytes("client_id", command->client_id), LOG_U64("seq", command->seq),
-             LOG_STR("effect", "the write was ignored; use a new client_id for each thread and each start"));
+             LOG_STR("effect", "the write was ignored; it is a harmless delayed copy, or the client_id is reused"));
 }
 
 /* ---- lookups ---- */
