@@ -9,6 +9,14 @@ local function apply(sm, command)
   return sm:apply(sm:stats().last_applied + 1, command)
 end
 
+-- Returns the number of parts that a command takes, and its results.
+local function apply_in_parts(sm, command)
+  for parts = 1, math.maxinteger do
+    local result <const> = sm:apply_part(sm:stats().last_applied + 1, command)
+    if result then return parts, result.results end
+  end
+end
+
 local function open(history_bytes)
   local sm <const> = kvsm.new { history_bytes = history_bytes }
   apply(sm, { op = "level", level = 10 })
@@ -123,8 +131,10 @@ describe("a retried transaction", function()
     end
     local results <const> = apply(sm, txn_of(operations)).results
     assert.is_true(results[600].omitted)
-    assert.is_nil(sm:apply_part(sm:stats().last_applied + 1, txn_of(operations)))
-    assert.same(results, apply(sm, txn_of(operations)).results)
+    local validation_parts <const> = apply_in_parts(sm, txn_of(operations, { fingerprint = 2 }))
+    local parts <const>, replayed <const> = apply_in_parts(sm, txn_of(operations))
+    assert.is_true(parts > validation_parts)
+    assert.same(results, replayed)
   end)
 
   it("gets the time that its lease has left", function()
@@ -159,6 +169,26 @@ describe("a retried transaction", function()
     assert.is_table(apply(sm, txn_of(operations)).results)
     for _ = 1, 200 do apply(sm, { op = "mput", entries = entries }) end
     assert.is_nil(apply(sm, txn_of(operations)).results)
+  end)
+
+  it("has a search limit that does not grow with its size #long", function()
+    local sm <close>, operations <const>, entries <const> = open(LARGE), {}, {}
+    for i = 1, 100000 do
+      operations[i], entries[i] = { get = "k" .. i }, { key = "k" .. i, value = ("x"):rep(40) }
+    end
+    apply(sm, txn_of(operations))
+    assert.equal(#operations, #apply(sm, txn_of(operations)).results)
+    apply(sm, { op = "mput", entries = entries })
+    assert.is_true(apply(sm, txn_of(operations)).results == nil)
+  end)
+
+  it("gets the values of 10,000 keys that it has deleted #long", function()
+    local sm <close>, operations <const> = open(LARGE), {}
+    for i = 1, 10000 do
+      apply(sm, { op = "put", key = "k" .. i, value = "1" })
+      operations[i], operations[10000 + i] = { get = "k" .. i }, { delete = "k" .. i }
+    end
+    assert.same(assert(apply(sm, txn_of(operations)).results), apply(sm, txn_of(operations)).results)
   end)
 
   it("gets its results in one part after a million changes of other keys #long", function()

@@ -29,7 +29,9 @@ struct rebuilding {
   size_t done_bytes;            /* size of the items that are done */
   struct history_cursor cursor; /* after the changes of these items */
   struct history_cursor search; /* where the search for the key of the next `get` continues */
-  uint64_t misses_left;         /* how many more changes of other keys the searches may read */
+  struct history_cursor guess;  /* after the change of the transaction that was found last; never before `cursor` */
+  size_t misses;                /* how many changes of other keys the searches have read */
+  size_t search_bytes;          /* the cost of the searches, as a number of bytes copied */
 };
 
 /* The progress of a command that is applied in parts. A batch or a transaction goes through these phases:

@@ -9,13 +9,23 @@
 enum {
   ITEM_WORK_BYTES = 256, /* the cost of looking up a key, as a number of bytes copied */
   FILTER_INTERVAL = 8,   /* a search asks the key filter after this many changes of other keys */
-  /* Later commands wait for a retry, so it gives up after it has read this many changes of other keys. The key filter
-   * normally leaves about a hundred for each `get`, however long the history is. */
-  MISSES_MAX = 1 << 18,
-  MISSES_PER_ITEM = 512
+  SKIP_WORK_BYTES = 64,  /* the cost of finding a place in the key filter */
+  /* Later commands wait for a retry, so it gives up when its searches have cost this much, which takes about 50 ms. */
+  SEARCH_BYTES_MAX = 1 << 25
 };
 
 enum progress { FOUND, SEARCHING, LOST };
+
+/* Transactions often write keys in the order in which they have read them, and then need no search. The guess must be
+ * the key's first change at this index: a branch writes a key only once, but the end of its lease can then delete it. */
+static void try_guess(const struct history *history, uint64_t index, struct bytes key, struct rebuilding *rebuilding) {
+  struct history_cursor after = rebuilding->guess;
+  struct change change;
+  struct entry previous;
+  if (history_next(history, &after, index, &change) && bytes_equal(change.key, key) &&
+      history_previous(history, index, &change, &previous) && previous.versions.modified != index)
+    rebuilding->search = rebuilding->guess;
+}
 
 static enum progress rebuild_get(struct kvsm *sm, uint64_t index, struct bytes key, struct txn_result *out,
                                  size_t *work_bytes) {
@@ -28,16 +38,22 @@ static enum progress rebuild_get(struct kvsm *sm, uint64_t index, struct bytes k
   entry.value = kvsm_read_key(sm->state, key, &entry.versions);
   entry.versions.lease = leases_of_key(&sm->state->leases, key);
   const bool is_unchanged = entry.versions.modified != 0 && entry.versions.modified < index;
+  try_guess(history, index, key, rebuilding);
   while (!is_unchanged && history_next(history, &rebuilding->search, UINT64_MAX, &change)) {
     if (bytes_equal(change.key, key)) {
       if (!history_previous(history, rebuilding->search.index, &change, &entry)) return LOST;
+      if (rebuilding->search.index == index) rebuilding->guess = rebuilding->search;
       break;
     }
-    if (--rebuilding->misses_left == 0) return LOST;
-    if (rebuilding->misses_left % FILTER_INTERVAL == 0)
+    const size_t earlier_bytes = *work_bytes;
+    if (++rebuilding->misses % FILTER_INTERVAL == 0) {
       history_skip(history, &name, 1, &rebuilding->search, work_bytes);
+      *work_bytes += SKIP_WORK_BYTES;
+    }
     machine_count_work(0, CHANGE_WORK_BYTES);
     *work_bytes += CHANGE_WORK_BYTES;
+    rebuilding->search_bytes += *work_bytes - earlier_bytes;
+    if (rebuilding->search_bytes > SEARCH_BYTES_MAX) return LOST;
     if (*work_bytes >= threshold(THRESHOLD_STEP_BYTES)) return SEARCHING;
   }
   out->number = entry.versions.modified;
@@ -54,7 +70,7 @@ static enum progress rebuild_write(struct kvsm *sm, uint64_t index, struct bytes
   if (!history_next(sm->state->history, &after, index, &change) || !bytes_equal(change.key, key) ||
       deletes == (change.kind == CHANGE_PUT))
     return deletes ? FOUND : LOST; /* deleting a missing key leaves no change */
-  sm->parts.rebuilding.cursor = after;
+  sm->parts.rebuilding.guess = sm->parts.rebuilding.cursor = after;
   out->number = deletes ? 1 : index;
   out->lease = change.lease;
   if (out->op == TXN_ADD) out->value = change.value;
@@ -68,8 +84,7 @@ bool kvsm_rebuild_results_part(struct kvsm *sm, const struct command *command, s
   if (state->history == NULL || history_start(state->history) >= index) return true; /* it can shrink between parts */
   if (!rebuilding->has_begun) {
     rebuilding->has_begun = true;
-    rebuilding->search = rebuilding->cursor = history_seek(state->history, index - 1);
-    rebuilding->misses_left = MISSES_MAX + (uint64_t)MISSES_PER_ITEM * command->items_count;
+    rebuilding->guess = rebuilding->search = rebuilding->cursor = history_seek(state->history, index - 1);
   }
   struct bytes rest = kvsm_items_from(command, rebuilding->done_bytes);
   size_t work_bytes = 0;
