@@ -446,19 +446,7 @@ static void finish_scan(struct call *call, struct gate_state *state) {
 void route_kv_scan(struct request *request) {
   const struct params *params = &request->params;
   struct call *call = call_begin_read(request, finish_scan);
-  struct buffer *kept = &call->kept;
-  struct key_range of_prefix = key_range_of_prefix(params->key, kept);
-  if (params->before.len > 0 && !key_range_ends_before(of_prefix, params->before)) {
-    buffer_clear(kept);
-    buffer_append_bytes(kept, params->before);
-  }
-  size_t end_bytes = kept->len;
-  bool continues = bytes_compare(params->after, params->key) >= 0;
-  buffer_append_bytes(kept, continues ? params->after : params->key);
-  if (continues) buffer_append_byte(kept, '\0'); /* the least key that is greater than `after` */
-  struct key_range range = {bytes_make(kept->data + end_bytes, kept->len - end_bytes),
-                            bytes_make(kept->data, end_bytes)};
-  if (bytes_equal(params->before, KEY_RANGE_NO_END)) range = KEY_RANGE_EMPTY; /* this is the least key */
+  struct key_range range = key_walk_range(params->key, params->after, params->before, &call->kept);
   *CALL_DATA(call, struct read_call) = (struct read_call){
       .range = range,
       .page = {.limit = (size_t)params->limit, .keys_only = params->keys_only, .is_descending = params->reverse}};

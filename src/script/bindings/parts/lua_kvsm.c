@@ -10,7 +10,7 @@
  *   sm:leases() -> {time_ms =, leases =, first_deadline_ms =, ended =}
  *   sm:marks("k") -> {flags =, lock_index =, session =}      sm:sessions() -> see lua_consul.h
  *   sm:mget{"k", "x"} -> {k = "v"}      sm:last_seen("c1") -> seq | nil
- *   sm:scan{prefix = "a", after = "ab", limit = 10, bytes_max = n}
+ *   sm:scan{prefix = "a", after = "ab", before = "ax", reverse = true, limit = 10, bytes_max = n}
  *     -> {{key =, value =, created =, modified =}, ...}, more
  *   sm:stats() -> {last_applied =, keys =, clients =, bytes =, level =, digest =, keys_digest =}
  *   sm:changes(after) -> see lua_history.h
@@ -29,6 +29,7 @@
 
 #include "base/check.h"
 #include "kvsm/kvsm.h"
+#include "kvsm/overlay.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/parts/lua_command.h"
@@ -292,20 +293,27 @@ static int machine_scan(lua_State *L) {
   size_t bytes_max = size_option(L, 2, "bytes_max", LUA_MAXINTEGER);
   struct bytes prefix = push_string_option(L, 2, "prefix");
   struct bytes after = push_string_option(L, 2, "after");
+  struct bytes before = push_string_option(L, 2, "before");
+  lua_getfield(L, 2, "reverse");
+  const bool is_descending = lua_toboolean(L, -1);
+  const struct key_range range = key_walk_range(prefix, after, before, lua_buffer_push(L));
   struct buffer *copies = lua_buffer_push(L);
   struct buffer *found = lua_buffer_push(L);
-  struct bytes key, value;
-  struct key_versions versions;
   struct kvsm_view *view = kvsm_view_take(sm);
-  struct kvsm_scan scan;
-  kvsm_scan_begin(&scan, view, prefix, after, limit, bytes_max);
-  while (kvsm_scan_next(&scan, &key, &value, &versions)) {
-    command_append_item(copies, OP_BATCH_PUT, key, value);
-    buffer_append(found, &versions, sizeof versions);
+  struct key_walk walk;
+  struct entry entry;
+  bool more = false;
+  key_walk_begin(&walk, view, &(struct overlay){0}, range, is_descending);
+  for (size_t count = 0, bytes = 0; key_walk_next(&walk, &entry) == WALK_FOUND; count++) {
+    bytes += entry.key.len + entry.value.len;
+    more = count == limit || (count > 0 && bytes > bytes_max);
+    if (more) break;
+    command_append_item(copies, OP_BATCH_PUT, entry.key, entry.value);
+    buffer_append(found, &entry.versions, sizeof entry.versions);
   }
   kvsm_view_release(sm, view);
   push_found_entries(L, buffer_view(copies), (const struct key_versions *)(const void *)found->data);
-  lua_pushboolean(L, scan.more);
+  lua_pushboolean(L, more);
   return 2;
 }
 
