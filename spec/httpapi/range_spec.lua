@@ -110,7 +110,7 @@ describe("a range outside of a listing", function()
     local c <close> = etcd.cluster {}
     c:put "k"
     for query in ([[before=a end=a range_end=a start=%zz end=&end=a range%5Fend=a reverse=true&limit=1
-      limit=1&reverse]]):gmatch "%S+" do
+      limit=1&reverse reverse=%74rue&limit=1 %72everse=%31&limit=1]]):gmatch "%S+" do
       assert.equal(400, c:ask("DELETE /kv?prefix=k&" .. query).status, query)
     end
     assert.equal(400, c:ask("DELETE /kv?prefix=k", '{"before":"a"}').status)

@@ -286,6 +286,17 @@ static int find_taken(const struct route *route, struct bytes name) {
   return PARAMS;
 }
 
+static bool check_unknown_param(const struct request *request, struct bytes name, struct bytes value) {
+  struct buffer *decoded_name = &request->api->value, decoded_value = {0};
+  struct error why;
+  buffer_clear(decoded_name);
+  if (http_query_decode(name, decoded_name)) name = buffer_view(decoded_name);
+  if (http_query_decode(value, &decoded_value)) value = buffer_view(&decoded_value);
+  const bool is_safe = input_judge_range(request, name, value, &why);
+  buffer_deinit(&decoded_value);
+  return is_safe ? check_name(request, name) : refuse_name(request, name, why.text);
+}
+
 bool input_check_query(const struct request *request) {
   struct bytes values[PARAMS];
   uint64_t seen = 0;
@@ -295,13 +306,8 @@ bool input_check_query(const struct request *request) {
     struct bytes name = take_until(&value, '=');
     int param = find_taken(request->route, name);
     if (param == PARAMS) {
-      struct buffer *decoded = &request->api->value;
-      buffer_clear(decoded);
-      if (http_query_decode(name, decoded)) name = buffer_view(decoded);
-      struct error why;
-      if (!input_judge_range(request, name, value, &why)) return refuse_name(request, name, why.text);
-      if (!check_name(request, name)) return false;
-    } else if ((seen & PARAM_BIT(param)) != 0 && !bytes_equal(values[param], value)) {
+      if (!check_unknown_param(request, name, value)) return false;
+    } else if ((seen & PARAM_BIT(param)) != 0 && !bytes_equal(value, values[param])) {
       return refuse_name(request, name, "was sent twice with different values, expected once");
     } else {
       seen |= PARAM_BIT(param);
