@@ -166,10 +166,7 @@ describe("the data view", function()
       function() b:run "history.back()" end,
       function() b:click "flag" end,
       function() b:click "Cancel" end,
-      function()
-        b:click "Cluster"
-        b:click "Data"
-      end,
+      function() b:click "Data" end,
       function()
         b:click "New key"
         b:fill("Key", "new")
@@ -185,6 +182,32 @@ describe("the data view", function()
     b:answer(true)
     b:wait "first"
     assert.is_false(guards_unload())
+  end)
+
+  it("returns from the cluster view to an edit", function()
+    edit "my work"
+    b:click "Cluster"
+    b:wait "n1 leads"
+    b:click "Data"
+    b:wait "flag Editing"
+    assert.same({ "my work", "#key=flag" }, { draft(), b:run "return location.hash" })
+  end)
+
+  it("shows the renewal of a lease without downloading the value again", function()
+    node:ask("PUT /kv/flag?raw&ttl=1000s", "leased")
+    b:wait "expires in"
+    b:run [[const working = fetch;
+      window.downloads = 0;
+      fetch = async (url, options) => {
+        const response = await working(url, options);
+        if (url.startsWith("/kv") && (await response.clone().text()).includes("leased")) downloads++;
+        return response;
+      }]]
+    local function seconds() return tonumber(b:run("return document.body.innerText"):match "expires in (%d+) s") end
+    wait_until(function() return seconds() < 999 end)
+    local renewal <const> = ("POST /leases/%d/renew"):format(c:get("flag").lease)
+    wait_until(function() return node:ask(renewal).status == 200 and seconds() >= 999 end)
+    assert.equal(0, b:run "return downloads")
   end)
 
   it("does not ask if nothing was changed", function()

@@ -55,17 +55,31 @@ export async function getText(path) {
  */
 
 /**
- * Reads a key, which need not exist. If the key is unchanged, returns `known` without transferring the value.
+ * Updates the remaining time of an entry, because a renewal keeps the version. A listing has it without the value.
+ * @param {string} key
+ * @param {Entry} known the node has just confirmed it, so a stale read is recent enough
+ * @returns {Promise<?Entry>} null if the key has changed meanwhile
+ */
+async function refreshExpiry(key, known) {
+  if (known.expires_in_ms === undefined) return known;
+  const { entries: [first] } = await get(`/kv?prefix=${encodeURIComponent(key)}&limit=1&keys_only=true&read=stale`);
+  return first?.key === key && first.modified === known.modified ? { ...known, ...first } : null;
+}
+
+/**
+ * Reads a key, which need not exist. If the key is unchanged, takes the value from `known`.
  * @param {string} key
  * @param {{known?: ?Entry, linearizable: boolean}} options
  * @returns {Promise<Entry>}
  */
 export async function getEntry(key, { known, linearizable }) {
-  const isReusable = known?.modified > 0 && known.expires_in_ms === undefined; // a renewal keeps the version
-  const headers = isReusable ? { "If-None-Match": `"${known.modified}"` } : {};
+  const headers = known?.modified > 0 ? { "If-None-Match": `"${known.modified}"` } : {};
   const response = await send("GET", pathOf(key) + (linearizable ? "?read=readindex" : ""), { headers });
   const cluster = response.headers.get("X-Cluster");
-  if (response.status === 304) return cluster === known.cluster ? known : getEntry(key, { linearizable });
+  if (response.status === 304) {
+    const current = cluster === known.cluster ? await refreshExpiry(key, known) : null;
+    return current ?? getEntry(key, { linearizable });
+  }
   try {
     return { ...await decode(response), cluster };
   } catch (error) {

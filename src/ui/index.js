@@ -76,7 +76,10 @@ function showPlace() {
   let key = new URLSearchParams(location.hash.slice(1)).get("key");
   const place = key !== null || location.hash === "#data" ? "data" : "cluster";
   // The cluster view only hides the editor, but another place in the data view replaces it.
-  if (place === "data" && key !== editedKey() && !confirmDiscard()) {
+  if (location.hash === "#data" && find("data").hidden && editedKey() !== undefined) {
+    key = editedKey();
+    history.replaceState(null, "", "#key=" + encodeURIComponent(key));
+  } else if (place === "data" && key !== editedKey() && !confirmDiscard()) {
     key = editedKey();
     history.pushState(null, "", "#key=" + encodeURIComponent(key));
   }
