@@ -3,6 +3,7 @@ local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local kvctl = require "spec.support.kvctl"
+local listing = require "kvserver.admin.commands.listing"
 
 describe("kvctl with --before and --reverse", function()
   local function expect(entries, outputs)
@@ -23,6 +24,25 @@ describe("kvctl with --before and --reverse", function()
       ["get --prefix p/ --before p/b/d"] = "p/a = 1\np/b/c = 2\n",
       ["get p/a --reverse"] = 2,
     })
+  end)
+
+  it("reads later pages at the index of the first one", function()
+    local node <close> = http.node()
+    local c <close> = client.connect(node:url(), { timeout_ms = 60000 })
+    c:mput { a = "old", b = "old" }
+    local small_pages <const>, output = {}, ""
+    function small_pages.scan(_, request)
+      request.limit = 1
+      return c:scan(request)
+    end
+    listing.values({
+      node = { http = function() return small_pages end },
+      write = function(_, text)
+        output = output .. text
+        assert.is_true(c:put("a", "new").ok)
+      end,
+    }, { reverse = true })
+    assert.equal("b = old\na = old\n", output)
   end)
 
   it("reads all pages #long", function()
