@@ -87,7 +87,8 @@ struct sim_load {
   struct sim_client clients[SIM_CLIENTS_MAX];
   struct sim_clients machine;
   struct sim_text text;
-  uint64_t cluster; /* hash of X-Cluster in the responses; 0: no node has belonged to a cluster yet */
+  uint64_t cluster;  /* hash of X-Cluster in the responses; 0: no node has belonged to a cluster yet */
+  bool is_tentative; /* nothing was committed when a node named `cluster` */
   uint64_t attempts_count;
   struct linear_op *history; /* owned */
   size_t history_count, history_capacity;
@@ -405,13 +406,16 @@ static void take_response(struct sim_client *client, const struct http_message *
                    (int)response->body.len, (const char *)response->body.data);
 }
 
-/* Checks that all nodes that belong to a cluster name the same one. */
+/* Checks that all nodes that belong to a cluster name the same one. A restarted node also names a cluster whose
+ * founding is not committed. If its disk is then lost, the others found a new cluster. */
 static void check_cluster(const struct sim_client *client, const struct http_message *response) {
   struct bytes id = {0};
   http_header_find(response, "X-Cluster", &id);
   if (bytes_equal(id, bytes_of("0000000000000000"))) return;
   struct sim_load *load = client->world->load;
-  if (load->cluster == 0) load->cluster = hash64_of(id, 0);
+  if (load->cluster == 0 || (load->is_tentative && client->world->faults[SIM_FAULT_WIPE] > 0))
+    load->cluster = hash64_of(id, 0);
+  load->is_tentative = client->world->check.committed_last == 0;
   if (load->cluster != hash64_of(id, 0))
     sim_check_fail(&client->world->check, SIM_RULE_MEMBERS, client->node,
                    "members: the node responds as the cluster %.*s, but clients have reached another cluster before",
