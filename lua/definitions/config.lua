@@ -65,7 +65,7 @@
 --- one. The idle connection must belong to a client with more connections than the new client. If there is none, the
 --- new connection gets status 503
 ---@field max_connections? string|number
---- Quota for the data, counted as M in the sizing rules. Writes that would exceed the lowest quota of a voter get 507.
+--- Quota for the data, counted as its size in memory. Writes that would exceed the lowest quota of a voter get 507.
 --- With 0, only a lack of memory or disk refuses writes
 ---@field max_data_bytes? string|number
 --- Maximum length of a key
@@ -193,7 +193,7 @@
 --- one. The idle connection must belong to a client with more connections than the new client. If there is none, the
 --- new connection gets status 503
 ---@field max_connections? string|number
---- Quota for the data, counted as M in the sizing rules. Writes that would exceed the lowest quota of a voter get 507.
+--- Quota for the data, counted as its size in memory. Writes that would exceed the lowest quota of a voter get 507.
 --- With 0, only a lack of memory or disk refuses writes
 ---@field max_data_bytes? string|number
 --- Maximum length of a key

@@ -129,11 +129,11 @@ describe("README.md", function()
     local text <const> = page.text:gsub("%s+", " ")
     -- Each row has a pattern for a figure in the README, and one for its exact value in the table.
     local FIGURES <const> = {
-      { "it is %[%*%*(%S+) times as fast", "geometric mean of 15 workloads[^|]*| ([%d.]+)x" },
       { "was %*%*(%S+) times as fast", "geometric mean of 15 workloads[^|]*| ([%d.]+)x" },
       { "renewals reach only (%S+) times", "4 ms more per sync: lease renewals[^|]*|[^|]*|[^|]*| ([%d.]+)x" },
       { "wrote again in (%S+) ms", "from kill %-9 [^|]* 3 nodes[^|]*| ([%d.,]+) ms" },
       { "with etcd, in (%S+) ms", "from kill %-9 [^|]* 3 nodes[^|]*|[^|]*| etcd: ([%d.,]+) ms" },
+      { "silent leader costs (%S+) ms", "from SIGSTOP [^|]*| ([%d.,]+) ms" },
       { "%*%*(%S+) writes per second", "PUT, three durable nodes, 64 connections | ([%d,]+)/s" },
       { "connections: (%S+) times the rate", "| one Redis: [^|]*| ([%d.]+)x" },
     }
@@ -144,6 +144,8 @@ describe("README.md", function()
       local exact <const> = number_in(table_text, row[2])
       assert.near(exact, number_in(text, row[1]), exact * 0.03, row[1])
     end
+    assert.matches("over twice as fast", text)
+    assert.is_true(number_in(table_text, FIGURES[1][2]) > 2)
     local distant <const> = examples.open("src/manual/benchmarks.md"):section "Distant members and slow links"
     assert.equal(number_in(distant, "Put at the leader[^|]*| 60 ms | ([%d.]+);"), number_in(text, "took (%S+) ms%*%*"))
     assert.equal(require "kvserver.version", table_text:match "version (%d+%.%d+%.%d+)")

@@ -97,7 +97,7 @@ for _, name in ipairs { "nginx", "varnish", "no proxy" } do
     end)
 
     it("the Python program of the manual gets each event at once, with all its characters", function()
-      local code <const> = directory.read_file("src/manual/http-api.md"):match "```python\n(.-)```"
+      local code <const> = directory.read_file "scenarios/programs/event_stream.py"
         :gsub("http://127%.0%.0%.1:7000", front:url()):gsub("headers = {", ('%%0"X-Token": "%s", '):format(secret))
       local python <close> = process.spawn {
         args = { "python3", "-c", code }, env = { no_proxy = "*", PYTHONUTF8 = "1" }, stderr = "inherit",
@@ -160,7 +160,7 @@ describe("the Python program of the manual", function()
     local c <close> = nodes.cluster { real_time = true, enable_faults = true, fixed_leader = "n1" }
     c:wait_leader()
     local writer <const> = c:client("n1", { retry_ms = TIMEOUT_MS })
-    local code <const> = directory.read_file("src/manual/http-api.md"):match "```python\n(.-)```"
+    local code <const> = directory.read_file "scenarios/programs/event_stream.py"
       :gsub("127%.0%.0%.1:7000", c.peers.n2)
     local python <close> = process.spawn {
       args = { "python3", "-c", code }, env = { no_proxy = "*" }, stderr = "inherit", timeout_ms = TIMEOUT_MS,

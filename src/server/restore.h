@@ -1,5 +1,5 @@
 /* Makes the data directory of a new cluster from a backup, or from the data directory of a node whose cluster has
- * lost its quorum (src/manual/recovery.md). A restore also converts data of format 1 (src/manual/upgrade.md). Any
+ * lost its quorum (src/manual/recovery.md). A restore also converts data of format 1. Any
  * thread may call these functions. They block.
  *
  * The new cluster has one member: the node that will use the directory. The disk has a new number, and the cluster

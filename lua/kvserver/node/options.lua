@@ -304,7 +304,7 @@ M.rows = {
     help = "Close a connection after this time without a request, or if the client does not read a response in this "
       .. "time" },
   { name = "max-data-bytes", argument = "SIZE", parse = values.size(0, math.maxinteger), default = 0,
-    help = "Quota for the data, counted as M in the sizing rules. Writes that would exceed the lowest quota of a voter "
+    help = "Quota for the data, counted as its size in memory. Writes that would exceed the lowest quota of a voter "
       .. "get 507. With 0, only a lack of memory or disk refuses writes" },
   { name = "retry-window-ms", argument = "MS", parse = time(1, 0, 365 * 86400000), default = 300000,
     help = "Time for which a retry with a client_id or an Idempotency-Key is safe, unless a million other ids write "
