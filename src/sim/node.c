@@ -522,9 +522,14 @@ static enum status open_server(struct sim_node *node, struct error *err) {
 
 static void close_server(struct sim_node *node) {
   struct machine *outer = machine_use(&node->machine);
+  /* A busy node has already seen the end of its turn. Its clock must not go back for the requests that end now. */
+  const struct sim_clock clock = node->clock;
+  if (node->busy_until_us > node->world->now_us)
+    node->clock = (struct sim_clock){node->world->now_us, local_us_at(node, node->busy_until_us), clock.rate_ppm};
   node->jobs_count = 0;
   server_destroy(node->server);
   io_loop_destroy(node->loop);
+  node->clock = clock;
   machine_use(outer);
   node->server = NULL;
   node->loop = NULL;
