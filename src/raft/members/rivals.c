@@ -85,6 +85,17 @@ static void give_way(struct raft_context *context, const struct raft_message *me
                       address, otherwise);
 }
 
+/* Warns once when members of a replaced cluster return, and once more when they have elected a leader. */
+static void log_claim(struct rivals *rivals, const struct raft_message *message) {
+  const struct node_address *at = &message->as.identity.at;
+  const bool is_from_leader = message->term != 0;
+  if (message->cluster == (is_from_leader ? rivals->serving_cluster : rivals->dead_cluster)) return;
+  if (is_from_leader) rivals->serving_cluster = message->cluster;
+  LOG_WARN("raft", "other_cluster", LOG_STR("node", at->id), LOG_STR("host", at->host), LOG_U64("port", at->port),
+           LOG_STR("effect", is_from_leader ? "that cluster accepts writes that this one never gets; stop one of them"
+                                            : "that cluster lists this node, and may accept writes of its own"));
+}
+
 /* Handles a claim. The claim of a member without a working leader can come from the rest of a dead cluster. Such a
  * claim must not stop the cluster that has replaced the dead one: a restored node, or several new founders. */
 static void heed_claim(struct rivals *rivals, const struct raft_message *message) {
@@ -95,6 +106,8 @@ static void heed_claim(struct rivals *rivals, const struct raft_message *message
     if (stops)
       give_way(context, message, "which lists the id and the address of this node",
                "remove this node from that cluster, or stop that cluster");
+    else
+      log_claim(rivals, message);
     rivals->dead_cluster = message->cluster;
   } else if (discovery_may_found(rivals->discovery) && (is_only_founder || is_from_leader)) {
     if (discovery_is_founder(rivals->discovery, message->as.identity.at.id)) return; /* it prevents a founding */

@@ -27,6 +27,7 @@ struct rivals {
   uint64_t foreign_ms;
   struct raft_message foreign; /* the last of these replies */
   uint64_t dead_cluster;       /* the last cluster whose claim was no reason to stop */
+  uint64_t serving_cluster;    /* the last such cluster whose claim came from a leader */
 };
 
 /* Decides which rivals the node must look for. Call this before the first turn, and again if the port changes. */
