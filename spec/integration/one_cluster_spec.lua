@@ -42,6 +42,7 @@ describe("a node", function()
   local function refusal(node)
     local result <const> = assert(node:wait(TIMEOUT_MS))
     assert.equal(4, result.code, result.stderr)
+    if result.stderr:find "event=started" then assert.matches("event=stopping [^\n]*cause=error", result.stderr) end
     return result.stderr:match "([^\n]*)\n$"
   end
 

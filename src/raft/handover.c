@@ -6,12 +6,13 @@ static bool can_transfer(const struct raft_context *context) {
   return !context->failed && raft_can_transfer(&context->core);
 }
 
-bool handover_begin(struct handover *handover, uint64_t successor, uint64_t due_ms) {
+bool handover_begin(struct handover *handover, uint64_t successor, enum raft_loss reason, uint64_t due_ms) {
   const uint64_t now_ms = handover->context->now_ms, wait_ms = due_ms > now_ms ? (due_ms - now_ms) / 2 : 0;
   const uint64_t deadline_ms = now_ms + (wait_ms < WAIT_MS_MAX ? wait_ms : WAIT_MS_MAX);
   if (!handover_waits(handover) || deadline_ms < handover->deadline_ms) handover->deadline_ms = deadline_ms;
   if (handover_waits(handover) || !can_transfer(handover->context)) return false;
   handover->successor = successor;
+  handover->reason = reason;
   handover_run(handover);
   return true;
 }
@@ -22,7 +23,8 @@ void handover_run(struct handover *handover) {
   if (!handover_waits(handover)) return;
   proposals_append(handover->proposals);
   if (!proposals_are_drained(handover->proposals) && context->now_ms < handover->deadline_ms) return;
-  raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = handover->successor});
+  raft_context_step(context, (struct raft_event){
+                                 .type = RAFT_EVENT_TRANSFER, .peer = handover->successor, .reason = handover->reason});
   handover->elected_by_ms = context->now_ms + context->options.election_max_ms;
   handover->successor = RAFT_NONE;
 }

@@ -12,6 +12,7 @@ struct handover {
   struct raft_context *context;
   struct proposals *proposals;
   uint64_t successor;     /* RAFT_NONE: no handover waits */
+  enum raft_loss reason;  /* why the successor should lead */
   uint64_t deadline_ms;   /* the transfer begins in the first turn from then on; each heartbeat causes a turn */
   uint64_t elected_by_ms; /* by this time, the last transfer should have given the cluster a leader */
 };
@@ -19,7 +20,7 @@ struct handover {
 /* Transfers the leadership to the voter `successor`, at once if possible. The caller needs the outcome by `due_ms`, so
  * the wait may take half of the time until then. Returns false if this node cannot begin a transfer. If a handover
  * already waits, it keeps its successor, and gets the earlier deadline. */
-bool handover_begin(struct handover *handover, uint64_t successor, uint64_t due_ms);
+bool handover_begin(struct handover *handover, uint64_t successor, enum raft_loss reason, uint64_t due_ms);
 void handover_run(struct handover *handover); /* call this in each turn, after proposals_release */
 
 static inline bool handover_waits(const struct handover *handover) {

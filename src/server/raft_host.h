@@ -31,13 +31,12 @@ struct raft_host {
   struct io_loop *loop;
   struct server_probe *probe;
   struct storage *storage;
-  struct io_pool *pool;                      /* thread pool for the background work of the node */
-  struct io_timer *timer;                    /* only wakes the loop */
-  uint64_t timer_ms;                         /* the deadline of `timer`; UINT64_MAX: none */
-  struct io_knock *knock;                    /* checks the port of the leader; NULL: --failover timeout */
-  uint64_t suspect;                          /* the disk number of that leader; RAFT_NONE: it is cleared */
-  struct io_knock *own_knock;                /* checks the address of this node at the same time */
-  char logged_leader[NODE_ID_BYTES_MAX + 1]; /* the leader that was logged last; "": none */
+  struct io_pool *pool;       /* thread pool for the background work of the node */
+  struct io_timer *timer;     /* only wakes the loop */
+  uint64_t timer_ms;          /* the deadline of `timer`; UINT64_MAX: none */
+  struct io_knock *knock;     /* checks the port of the leader; NULL: --failover timeout */
+  uint64_t suspect;           /* the disk number of that leader; RAFT_NONE: it is cleared */
+  struct io_knock *own_knock; /* checks the address of this node at the same time */
 };
 
 /* Creates the node. Borrows `given`, and keeps what its fields point to. */

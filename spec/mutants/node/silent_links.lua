@@ -16,7 +16,7 @@ return {
     name = "silent-link-leader-wins-again", seen = "this project",
     bug = "a leader that has made way campaigns as early as the others",
     spec = SPEC, expect = { "steps down when the second connection" },
-    edits = { { SUCCESSION, "raft->has_made_way = true;", "" } },
+    edits = { { SUCCESSION, "raft->was_stuck = true;", "" } },
   },
   {
     name = "silent-link-mistaken-for-slow-disk", seen = "this project",

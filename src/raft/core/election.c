@@ -85,6 +85,8 @@ void raft_campaign(struct raft *raft, struct raft_output *out, bool transfer) {
 
 /* Starts the timer again, and asks for pre-votes. They change no term, so a node that cannot win disturbs nobody. */
 void raft_election_timeout(struct raft *raft, struct raft_output *out) {
+  if (raft->leader != RAFT_NONE)
+    out->loss = raft->leader_is_gone ? RAFT_LOSS_CONNECTION_REFUSED : RAFT_LOSS_ELECTION_TIMEOUT;
   if (raft_lead_without_votes(raft, out)) return; /* only if this node belongs to every majority, or is fixed */
   raft_plan_next_attempt(raft);
   if (raft->role == RAFT_CANDIDATE) raft->earlier_votes = raft->votes;

@@ -96,7 +96,7 @@ void raft_set_members(struct raft *raft, const struct raft_members *members, str
 
 /* ---- succession.c ---- */
 
-void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out);
+void raft_transfer(struct raft *raft, uint64_t peer, enum raft_loss reason, struct raft_output *out);
 void raft_try_timeout_now(struct raft *raft, struct raft_output *out);
 void raft_handle_timeout_now(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 void raft_peer_caught_up(struct raft *raft, uint64_t peer);

@@ -175,6 +175,7 @@ void raft_leader_timeout(struct raft *raft, struct raft_output *out) {
   if (raft->now_ms < raft->heartbeat_deadline_ms) return;
   subtract_own_pause(raft);
   if (!is_irreplaceable(raft) && !raft_has_contact(raft)) {
+    out->loss = RAFT_LOSS_NO_QUORUM;
     raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
     return;
   }

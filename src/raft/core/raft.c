@@ -92,7 +92,7 @@ void raft_advance_commit(struct raft *raft, uint64_t index) {
   /* The first entry of a cluster is committed only when the log has a second entry. Until then, the attempt to found
    * the cluster can still fail. */
   if (raft_is_founding(raft) && raft->last_index == 1) return;
-  if (index > raft->commit_index) raft->has_made_way = false;
+  if (index > raft->commit_index) raft->was_stuck = false;
   raft->commit_index = raft_max(raft->commit_index, index);
 }
 
@@ -133,6 +133,21 @@ static void timeout(struct raft *raft, struct raft_output *out) {
   }
 }
 
+/* Returns why the known leader is lost, given a message with a higher term. The term is often only the consequence of
+ * something that this node has seen already. */
+static enum raft_loss explain_higher_term(const struct raft *raft, const struct raft_message *message) {
+  const bool is_next_term = message->term == raft->hard_state.term + 1;
+  const bool is_election = is_next_term && message->type == RAFT_VOTE;
+  const bool is_transfer = is_election && message->as.vote.transfer;
+  if (raft->role == RAFT_LEADER) {
+    if (is_transfer || (is_next_term && raft->transfer_to != RAFT_NONE)) return raft->transfer_reason;
+    return raft->was_stuck ? RAFT_LOSS_ENTRIES_LOST : RAFT_LOSS_HIGHER_TERM;
+  }
+  if (is_transfer) return RAFT_LOSS_TRANSFER;
+  if (raft->leader_is_gone) return RAFT_LOSS_CONNECTION_REFUSED;
+  return is_election ? RAFT_LOSS_ELECTION_TIMEOUT : RAFT_LOSS_HIGHER_TERM;
+}
+
 /* Adopts the term of a message if that term is higher (thesis 3.3), and refuses requests with a lower term. Returns
  * false if the message needs no further handling. */
 static bool adopt_term(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
@@ -148,6 +163,7 @@ static bool adopt_term(struct raft *raft, const struct raft_message *message, st
   /* A member that was removed or cut off must not depose a leader that is alive (thesis 4.2.3). */
   bool ignored = message->type == RAFT_VOTE && !message->as.vote.transfer && raft_leader_is_alive(raft);
   if (ignored) return false;
+  if (raft->leader != RAFT_NONE) out->loss = explain_higher_term(raft, message);
   bool leads = message->type == RAFT_APPEND || message->type == RAFT_INSTALL;
   raft_become_follower(raft, out, message->term, leads ? message->from : RAFT_NONE);
   return true;
@@ -283,7 +299,7 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
     raft_peer_gone(raft, event->peer);
     break;
   case RAFT_EVENT_TRANSFER:
-    raft_transfer(raft, event->peer, out);
+    raft_transfer(raft, event->peer, event->reason, out);
     break;
   case RAFT_EVENT_LEARN:
     learn(raft, event->term, event->index);
@@ -294,6 +310,7 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
   case RAFT_EVENT_FITNESS:
     raft->disk_hangs = event->disk_hangs;
     raft->is_unfit = event->is_unfit;
+    raft->unfit_reason = event->reason;
     break;
   case RAFT_EVENT_DISK:
     raft->disk_full = event->disk_full;

@@ -108,11 +108,12 @@ bool raft_can_transfer(const struct raft *raft) {
   return raft_leads(raft) && raft->transfer_to == RAFT_NONE && !raft->config.has_fixed_leader;
 }
 
-void raft_transfer(struct raft *raft, uint64_t peer, struct raft_output *out) {
+void raft_transfer(struct raft *raft, uint64_t peer, enum raft_loss reason, struct raft_output *out) {
   int position = raft_position_of(&raft->members, peer);
   if (!raft_can_transfer(raft)) return;
   if (position < 0 || peer == raft->config.self || raft->members.list[position].role != MEMBER_VOTER) return;
   raft->transfer_to = peer;
+  raft->transfer_reason = reason;
   raft->transfer_sent = false;
   raft->transfer_deadline_ms = raft->now_ms + raft->config.election_min_ms;
   out->accepted = true;
@@ -139,12 +140,20 @@ void raft_note_health(struct raft *raft, struct raft_peer *peer, const struct ra
 void raft_handle_timeout_now(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   if (raft->role != RAFT_FOLLOWER || message->from != raft->leader || !raft_leader_is_alive(raft)) return;
   if (!raft_may_campaign(raft)) return;
+  out->loss = RAFT_LOSS_TRANSFER;
   raft_campaign(raft, out, true);
 }
 
 bool raft_leaves_full_disk(const struct raft *raft) {
   return raft_leads(raft) && raft->disk_full && !raft->config.has_fixed_leader &&
          raft_can_decide(raft, peers_with_space(raft));
+}
+
+static enum raft_loss why_give_up(const struct raft *raft) {
+  if (!raft_is_voter(raft)) return RAFT_LOSS_REMOVAL;
+  if (raft->disk_full) return RAFT_LOSS_DISK_FULL;
+  if (raft->disk_hangs) return RAFT_LOSS_DISK_HANGS;
+  return raft->is_unfit ? raft->unfit_reason : RAFT_LOSS_UNREACHABLE;
 }
 
 /* Transfers the leadership if this node should not lead, for one of these reasons:
@@ -159,7 +168,7 @@ void raft_give_up_leadership(struct raft *raft, struct raft_output *out) {
   if (successor == RAFT_NONE) return;
   enum rank rank = rank_of(&raft->peers[raft_position_of(&raft->members, successor)]);
   bool helps = has_bad_disk ? raft_can_decide(raft, peers_with_space(raft)) : rank == RANK_SERVES;
-  if (raft_is_voter(raft) ? helps : rank != RANK_FULL) raft_transfer(raft, successor, out);
+  if (raft_is_voter(raft) ? helps : rank != RANK_FULL) raft_transfer(raft, successor, why_give_up(raft), out);
 }
 
 /* ---- starved peers ---- */
@@ -210,8 +219,9 @@ static void keep_quiet_if_due(struct raft *raft) {
 
 bool raft_make_way(struct raft *raft, struct raft_output *out) {
   if (!is_stuck(raft)) return false;
-  raft->has_made_way = true;
+  raft->was_stuck = true;
   if (sees_successor(raft)) {
+    out->loss = RAFT_LOSS_ENTRIES_LOST;
     raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
     return true;
   }
@@ -227,7 +237,7 @@ void raft_adjust_election_timer(struct raft *raft) {
   bool yields = raft->disk_full || raft->is_unfit || raft_is_learner_or_reader(raft);
   if (yields) raft->election_deadline_ms += raft->config.election_max_ms;
   /* A leader that could not deliver its entries has the longest log, so it would win any election that it starts. */
-  if (raft->has_made_way) raft->election_deadline_ms += raft_timeouts_ms(raft, MAKE_WAY_TIMEOUTS);
+  if (raft->was_stuck) raft->election_deadline_ms += raft_timeouts_ms(raft, MAKE_WAY_TIMEOUTS);
   /* If no other node can lead, the election begins at once. */
   bool leads_without_votes = raft->members.fixed_leader == raft->config.self && !raft_is_founding(raft);
   if (leads_without_votes || raft_can_decide(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
@@ -244,7 +254,7 @@ void raft_peer_gone(struct raft *raft, uint64_t peer) {
   if (raft->role != RAFT_FOLLOWER || peer != raft->leader || leader < 0 || raft->leader_is_gone) return;
   if (raft->config.has_fixed_leader || !raft_can_decide(raft, ~(UINT64_C(1) << leader))) return;
   raft->leader_is_gone = true;
-  if (raft_is_learner_or_reader(raft) || raft->is_unfit || raft->disk_full || raft->has_made_way) return;
+  if (raft_is_learner_or_reader(raft) || raft->is_unfit || raft->disk_full || raft->was_stuck) return;
   uint64_t turn = 1;
   for (int i = 0; i < self; i++)
     turn += i != leader && raft->members.list[i].role == MEMBER_VOTER;

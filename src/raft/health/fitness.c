@@ -33,9 +33,9 @@ static const char *why_unfit(const struct fitness *fitness, const struct raft_co
 void fitness_update(struct fitness *fitness, struct raft_context *context, const struct freshness *freshness,
                     const struct stalls *stalls) {
   const struct raft *core = &context->core;
-  if (core->has_made_way && !fitness->has_made_way)
-    LOG_WARN("raft", "entries_lost", LOG_STR("effect", "this node has stepped down, so that another voter can lead"));
-  fitness->has_made_way = core->has_made_way;
+  if (core->was_stuck && !fitness->was_stuck && raft_leads(core))
+    LOG_WARN("raft", "entries_lost", LOG_STR("effect", "this node commits nothing, but leads until another voter can"));
+  fitness->was_stuck = core->was_stuck;
   if (raft_is_unreachable(core) && !fitness->is_unreachable)
     LOG_WARN("raft", "leader_unreachable", LOG_STR("effect", "this node transfers its leadership, if it can"));
   fitness->is_unreachable = raft_is_unreachable(core);
@@ -45,8 +45,10 @@ void fitness_update(struct fitness *fitness, struct raft_context *context, const
   if (hangs && !core->disk_hangs)
     LOG_WARN("raft", "disk_hangs", LOG_STR("effect", "this node transfers its leadership, if it can"));
   if (is_unfit && !core->is_unfit) LOG_DEBUG("raft", "unfit_to_lead", LOG_STR("why", why));
-  raft_context_step(context,
-                    (struct raft_event){.type = RAFT_EVENT_FITNESS, .disk_hangs = hangs, .is_unfit = is_unfit});
+  const enum raft_loss reason = fitness->is_leaving ? RAFT_LOSS_STOPPING : RAFT_LOSS_CATCHING_UP;
+  raft_context_step(
+      context,
+      (struct raft_event){.type = RAFT_EVENT_FITNESS, .disk_hangs = hangs, .is_unfit = is_unfit, .reason = reason});
 }
 
 void fitness_fill(const struct raft_context *context, struct raft_message *message) {

@@ -23,7 +23,7 @@ struct fitness {
   uint64_t target_index; /* the index that the current measurement waits for; 0: none */
   uint64_t target_ms;    /* when the current measurement began */
   uint64_t kept_up_ms;   /* when a measurement last took less than an election timeout */
-  bool has_made_way;     /* raft.has_made_way in the previous turn */
+  bool was_stuck;        /* raft.was_stuck in the previous turn */
   bool is_unreachable;   /* raft_is_unreachable in the previous turn */
   bool is_leaving;       /* the node has begun to stop */
 };

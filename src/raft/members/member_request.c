@@ -238,7 +238,8 @@ static void hand_over(struct member_request *request, const struct member *self)
   } else if (request->change.is_dry_run) {
     if (can_do_without(request, self)) succeed(request);
   } else if (can_do_without(request, self)) {
-    handover_begin(request->handover, raft_successor(core, request->round), wait_of(request)->deadline_ms);
+    handover_begin(request->handover, raft_successor(core, request->round), RAFT_LOSS_REMOVAL,
+                   wait_of(request)->deadline_ms);
     request->round = 0; /* if this transfer fails, the next one needs new replies */
   }
 }
@@ -255,7 +256,7 @@ static void make_leader(struct member_request *request, const struct member *mem
   if (member == NULL || member->role != MEMBER_VOTER) {
     refuse(request, ERR_NOT_FOUND, "id: expected the id of a voter");
   } else if (!request->has_transferred && is_running(request, member) && !is_unfit_target(request)) {
-    handover_begin(request->handover, member->number, wait_of(request)->deadline_ms);
+    handover_begin(request->handover, member->number, RAFT_LOSS_TRANSFER, wait_of(request)->deadline_ms);
     request->has_transferred = true;
     set_deadline(request);
   }

@@ -11,6 +11,7 @@
 #include "raft/members/member_request.h"
 #include "raft/members/rivals.h"
 #include "raft/node.h"
+#include "raft/node/event_log.h"
 #include "raft/reads.h"
 #include "raft/snapshot/receiver.h"
 
@@ -40,6 +41,7 @@ struct raft_node {
   struct freshness freshness;
   struct fitness fitness;
   struct round_trips round_trips;
+  struct event_log event_log;
 
   struct prng prng;
   struct raft_output out;         /* the output of the last step */

@@ -76,6 +76,7 @@ void step_update_members(struct raft_node *node) {
   struct raft_context *context = &node->context;
   struct raft_members members;
   if (context->failed || !discovery_take_change(&node->discovery, &members)) return;
+  event_log_members(&node->event_log, &node->configuration);
   struct raft_event event = {.type = RAFT_EVENT_MEMBERS, .members = &members, .now_ms = context->now_ms};
   event.random = prng_next(&node->prng);
   raft_step(&context->core, &event, &node->members_out);
@@ -108,6 +109,7 @@ const struct raft_output *step_core(struct raft_context *context, struct raft_ev
   uint64_t term_before = context->core.hard_state.term;
   raft_step(&context->core, event, out);
   count_elections(node, role_before, term_before);
+  event_log_loss(&node->event_log, &context->core, out->loss);
   node->core_deadline_ms = out->deadline_ms;
   carry_out_disk(node, entries);
   step_update_members(node);
