@@ -157,12 +157,14 @@ describe("the alert rules", function()
     assert.is_true(count >= 12)
   end)
 
-  it("are all in src/manual/monitoring.md, with their severity, and all fire in alerts_test.yml", function()
+  it("are all in src/manual/monitoring.md, with their severity, and all fire in a test of promtool", function()
     local defined <const>, listed <const>, tested <const> = {}, {}, {}
     for name, severity in rules:gmatch "alert: (%w+).-severity: (%l+)" do defined[name] = severity end
     local section <const> = examples.open("src/manual/monitoring.md"):section "Alerts"
     for name, severity in section:gmatch "\n| `(%w+)` | (%l+) |" do listed[name] = severity end
-    for name in directory.read_file("spec/install/alerts_test.yml"):gmatch 'alertname="(%w+)"' do
+    local tests <const> = directory.read_file "spec/install/alerts_test.yml"
+      .. directory.read_file "spec/install/backup_alert_test.yml"
+    for name in tests:gmatch 'alertname="(%w+)"' do
       tested[name] = defined[name]
     end
     assert.equal("critical", defined.KvserverNoLeader)
