@@ -62,6 +62,7 @@ describe("a node with --join", function()
     node:wait_line("ready on", TIMEOUT_MS)
     local http <close> = client.connect(host .. ":7002")
     assert.equal("founding", http:readyz().reason)
+    assert.matches("kvctl member add", http:readyz().err_msg)
     assert(task.wait_until(function() return node.stderr:find("event=not_added", 1, true) end, TIMEOUT_MS))
     local first <close> = process.spawn { args = { process.self(), "--memory", "--listen", host .. ":7001" } }
     first:wait_line("ready on", TIMEOUT_MS)

@@ -142,6 +142,13 @@ local function warn_about_others(complete)
   if complete.config and complete.join then
     log.say(("kvserver: if a service runs %s with this id, address and data directory, start the service instead, and "
       .. "then those of the other nodes"):format(complete.config))
+  elseif not complete.join then
+    local commands <const> = {}
+    for i, id in ipairs(other_peers(complete)) do
+      commands[i] = ("kvctl member add %s %s"):format(id, shell_word(complete.peers[id]))
+    end
+    log.say("kvserver: or keep --peers and your services: start this node, wait until it is ready, start the others "
+      .. "with empty data directories, and add them: " .. table.concat(commands, "; "))
   end
 end
 
