@@ -1,9 +1,9 @@
 -- Runs the commands of src/manual/deploying.md and src/manual/recovery.md on separate machines with a real systemd,
 -- under write load, for `make test-deployment`. KVSERVER_SPEC_MACHINE is the root directory of the machines, and
--- KVSERVER_SPEC_PACKAGE the Debian package. The cluster begins with KVSERVER_SPEC_OLD_PACKAGE.
+-- KVSERVER_SPEC_PACKAGE the Debian package. The cluster begins with KVSERVER_SPEC_OLD_PACKAGE. Each step runs
+-- twice, each time in a new shell, and all nodes restart after each stage.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
-local hosts = require "spec.support.hosts"
 local json = require "kvserver.json"
 local machines = require "spec.support.machines"
 local process = require "kvserver.process"
@@ -14,41 +14,35 @@ local TIMEOUT_MS <const> = 300000
 
 local DEPLOYING <const> = examples.open "src/manual/deploying.md"
 local RECOVERY <const> = examples.open "src/manual/recovery.md"
+local BACKUPS <const> = examples.open "src/manual/backups.md"
 
 -- Writes a new key at a time, and notes those that were acknowledged. The machines reach no other address.
 local WRITER <const> = [[
 for i in $(seq 1000000); do
-  if kvctl put "load/$RUN/$i" $i --timeout 2s --endpoints 10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000,10.0.0.4:7000; then
+  . ./cluster.sh
+  if kvctl put "load/$RUN/$i" $i --timeout 2s; then
     echo "load/$RUN/$i" >>acknowledged
   fi
   [ ! -e stop ] || break
 done]]
 
 describe("a deployment on separate machines", function()
-  local site, writer, runs
+  local site, writer, runs, domain
 
-  -- Runs commands in the shell of a machine, whose variables last until its next commands.
   local function run(host, commands)
-    local script <const> = ("[ ! -e /run/shell ] || . /run/shell\n%s\ndeclare -p ID IP ${!KVSERVER_@} >/run/new "
-      .. "2>/dev/null || true\nmv /run/new /run/shell"):format(commands):gsub("10%.0%.0%.", hosts.ip "")
-    local result <const> = site:run(host, script)
+    local result <const> = site:run(host, "[ ! -e cluster.sh ] || . ./cluster.sh\n" .. commands)
     if result.code ~= 0 then
       error(("host %d: exit code %d\n%s\n%s%s%s"):format(host, result.code, commands, result.stdout, result.stderr,
-        site:run(host, "journalctl -u kvserver -n 20").stdout), 0)
+        site:run(host == WORKSTATION and 1 or host, "journalctl -u kvserver -n 20").stdout), 0)
     end
     return result.stdout
   end
 
-  -- Runs a block on the machines that its first line names, or on the given ones. Returns the last output.
-  local function run_block(block, given)
-    local place <const>, list = given and "" or assert(block:match "^# On ([^\n]+)", block), {}
-    if place == "the workstation" then list[1] = WORKSTATION end
-    for number in place:gmatch "%f[%w]n(%d)" do table.insert(list, math.tointeger(tonumber(number))) end
-    local output
-    for _, host in ipairs(given or list) do
-      output = run(host, (block:gsub("\nID=n1[^\n]*\n", ("\nID=n%d IP=10.0.0.%d\n"):format(host, host))))
-    end
-    return output
+  -- Runs a block twice, on the node that its first line names, or else on the workstation. Returns the last output.
+  local function run_block(block)
+    local host <const> = tonumber(block:match "^# On n(%d)\n") or WORKSTATION
+    run(host, block)
+    return run(host, block)
   end
 
   local function follow(page, title, first, last)
@@ -74,7 +68,7 @@ describe("a deployment on separate machines", function()
 
   local function start_load()
     runs = runs + 1
-    local script <const> = ("RUN=%d; . /run/shell; rm -f stop\n%s"):format(runs, WRITER):gsub("10%.0%.0%.", hosts.ip "")
+    local script <const> = ("RUN=%d; rm -f stop\n%s"):format(runs, WRITER)
     writer = process.spawn { args = site:shell(WORKSTATION, script) }
     wait_for_writes()
   end
@@ -85,13 +79,18 @@ describe("a deployment on separate machines", function()
     assert(writer:wait(TIMEOUT_MS))
   end
 
-  -- Checks the voters, and that each of them has the keys in a file.
-  local function assert_cluster(numbers, file)
+  -- Restarts all nodes. Then checks the voters, and that each of them has all acknowledged writes.
+  local function assert_cluster(numbers)
+    wait_for_writes()
+    for _, number in ipairs(numbers) do run(number, "systemctl is-enabled kvserver; systemctl stop kvserver") end
+    for _, number in ipairs(numbers) do run(number, "systemctl start kvserver") end
+    run(WORKSTATION, "until kvctl health; do sleep 0.2; done")
     local expected <const>, found <const> = {}, {}
     for i, number in ipairs(numbers) do
-      expected[i] = ("n%d %s:7000 voter"):format(number, hosts.ip(number))
-      local missing <const> = run(WORKSTATION, ("sort %s >expected; kvctl ls load/ --endpoints 10.0.0.%d:7000 >found"
-        .. "\nsort found | comm -23 expected -"):format(file or "acknowledged", number))
+      local address <const> = ("n%d.%s:7000"):format(number, domain)
+      expected[i] = ("n%d %s voter"):format(number, address)
+      local missing <const> = run(WORKSTATION, ("sort acknowledged >expected; kvctl ls load/ --endpoints %s >found"
+        .. "\nsort found | comm -23 expected -"):format(address))
       assert.equal("", missing, "n" .. number .. " lacks acknowledged writes")
     end
     for i, member in ipairs(json.decode(run(WORKSTATION, "kvctl member ls -o json"))) do
@@ -108,15 +107,9 @@ describe("a deployment on separate machines", function()
     assert_cluster { 1, 2, 3 }
   end
 
-  local function add_n4()
-    follow(DEPLOYING, "Add a node", 1, 1)
-    run_block(DEPLOYING:blocks("Bootstrap")[2], { 4 })
-    follow(DEPLOYING, "Add a node", 2)
-    assert_cluster { 1, 2, 3, 4 }
-  end
-
   before_each(function()
-    site, runs = machines.open(WORKSTATION, assert(os.getenv "KVSERVER_SPEC_MACHINE")), 0
+    site, runs, domain = machines.open(WORKSTATION, assert(os.getenv "KVSERVER_SPEC_MACHINE")), 0, "example.com"
+    site:name(domain)
   end)
 
   after_each(function()
@@ -124,10 +117,18 @@ describe("a deployment on separate machines", function()
     site:close()
   end)
 
-  it("is bootstrapped, grows, replaces a machine, is upgraded and is restored", function()
+  it("is bootstrapped, grows, replaces a machine, is upgraded, is restored and moves", function()
     bootstrap "KVSERVER_SPEC_OLD_PACKAGE"
-    add_n4()
+    follow(DEPLOYING, "Add a node")
+    assert_cluster { 1, 2, 3, 4 }
     follow(DEPLOYING, "Replace a machine")
+    assert_cluster { 1, 2, 4 }
+
+    for _, host in ipairs { 1, 2, 4 } do -- the configuration that the manual of 0.8.0 left behind
+      run(host, ([[sed -i 's/0\.0\.0\.0/%s/; s/n[0-9]=//g; s/peers =/join =/' /etc/kvserver.lua]]):format(site:ip(host)))
+    end
+    run(2, "systemctl restart kvserver")
+    follow(DEPLOYING, "Go back from join to peers")
     assert_cluster { 1, 2, 4 }
 
     download "KVSERVER_SPEC_PACKAGE"
@@ -135,44 +136,65 @@ describe("a deployment on separate machines", function()
     for _, member in ipairs(json.decode(run(WORKSTATION, "kvctl member ls -o json"))) do
       assert.equal(require "kvserver.version", member.version)
     end
-    stop_load()
     assert_cluster { 1, 2, 4 }
 
-    start_load()
-    run(WORKSTATION, "cp acknowledged before-backup")
+    run(WORKSTATION, "cp acknowledged before-backup; kvctl backup kv.backup; kvctl put after-backup 1")
     follow(DEPLOYING, "Restore a backup", 1, 1)
-    run(WORKSTATION, "kvctl put after-backup 1")
+    run(WORKSTATION, "cp before-backup acknowledged")
     follow(DEPLOYING, "Restore a backup", 2)
-    stop_load()
-    assert_cluster({ 1, 2, 4 }, "before-backup")
+    assert_cluster { 1, 2, 4 }
     assert.equal("lost", run(WORKSTATION, "kvctl get after-backup --default lost"))
+
+    site:renumber()
+    site:name(domain)
+    assert_cluster { 1, 2, 4 }
+
+    domain = "example.net"
+    site:renumber()
+    site:name(domain)
+    follow(DEPLOYING, "Change all addresses")
+    assert_cluster { 1, 2, 4 }
+    stop_load()
   end)
 
-  it("recovers from the loss of a disk, of the quorum and of a machine", function()
+  it("recovers from the loss of a disk, of a prefix, of the quorum and of a machine", function()
     bootstrap "KVSERVER_SPEC_PACKAGE"
     run(3, "systemctl kill --signal KILL kvserver; systemctl stop kvserver")
     run(3, "echo damaged >/var/lib/kvserver/kvdata/FORMAT")
     follow(RECOVERY, "One disk is lost")
-    run_block(examples.open("src/manual/backups.md"):blocks("Making backups")[1], { WORKSTATION })
-    follow(examples.open "src/manual/backups.md", "A nightly timer")
-    run(WORKSTATION, "systemctl is-active kvserver-backup.timer; kvserver --inspect /var/backups/kvserver/*.backup")
-    follow(examples.open "src/manual/security.md", "Replacing certificates", 1, 2)
-    for host = 1, 3 do run(host, "until journalctl -u kvserver | grep certificates_read; do sleep 0.2; done") end
-    stop_load()
+    assert.equal("damaged\n", run(3, "cat /var/lib/kvserver/kvdata.*/FORMAT"))
     assert_cluster { 1, 2, 3 }
 
+    follow(BACKUPS, "Making backups")
+    run(WORKSTATION, "kvctl del --prefix app/")
+    follow(BACKUPS, "Recovering one prefix")
+    assert.matches("^imported 1 key.*hello$", run(WORKSTATION, "kvctl import app.jsonl; kvctl get app/greeting"))
+
+    -- The timer outlives the operator's token, and its run begins before the names resolve.
+    follow(BACKUPS, "A nightly timer")
+    run(WORKSTATION, "kvctl token create next --admin >next; mv next admin.token; . ./cluster.sh; kvctl token rm ops")
+    run(WORKSTATION, [[rm /var/backups/kvserver/*; mv /etc/hosts hosts
+      systemctl start kvserver-backup & sleep 3; mv hosts /etc/hosts; wait $!]])
+    run(WORKSTATION, "systemctl is-active kvserver-backup.timer; kvserver --inspect /var/backups/kvserver/*.backup")
+
+    follow(examples.open "src/manual/security.md", "Replacing certificates", 1, 1)
+    for host = 1, 3 do run(host, "until journalctl -u kvserver | grep certificates_read; do sleep 0.2; done") end
+    assert_cluster { 1, 2, 3 }
+
+    stop_load()
+    run(WORKSTATION, "kvctl get app/greeting --endpoints n1.example.com:7000") -- waits until n1 has all writes
     for host = 2, 3 do run(host, "systemctl stop kvserver; rm -r /var/lib/kvserver/kvdata") end
+    follow(DEPLOYING, "Restore a backup", 1, 1)
     follow(RECOVERY, "The quorum is lost")
+    follow(DEPLOYING, "Restore a backup", 3)
     start_load()
     assert_cluster { 1, 2, 3 }
 
     site:power_off(3)
-    follow(DEPLOYING, "Add a node", 1, 1)
-    run_block(DEPLOYING:blocks("Bootstrap")[2], { 4 })
+    run_block((DEPLOYING:blocks("Add a node")[1]:gsub(" n3=%S+", "")))
     follow(DEPLOYING, "Add a node", 2)
     follow(DEPLOYING, "Replace a machine", 1, 1)
-    follow(DEPLOYING, "Replace a machine", 3)
-    stop_load()
     assert_cluster { 1, 2, 4 }
+    stop_load()
   end)
 end)

@@ -16,8 +16,11 @@ end)
 describe("src/manual/configuration.md", function()
   it("begins with the file that src/manual/deploying.md writes on n2", function()
     local example = examples.open("src/manual/configuration.md").text:match "\n```lua\n(.-)```"
-    local deployed = examples.open("src/manual/deploying.md").text:match "<<END\n(.-\n)END\n"
-    assert.same(config_file.run((deployed:gsub("%$(%u+)", { ID = "n2", IP = "10.0.0.2" }))), config_file.run(example))
+    local step = examples.open("src/manual/deploying.md"):blocks("Bootstrap")[1]
+    local dir <close> = require("spec.support.directory").new()
+    local stubs = 'apt-get() { :; }; ssh() { cat >"$1"; }\n'
+    require("kvserver.process").run { args = { "bash", "-ec", stubs .. step .. "configure" }, cwd = dir.path }
+    assert.same(config_file.run(dir:read "root@n2.example.com"), config_file.run(example))
     local file <close> = child.file(example)
     local result = child.run { "--config", file.path, "--print-config" }
     assert.equal(0, result.code, result.stderr)

@@ -117,10 +117,10 @@ describe("the configuration of the package", function()
   it("keeps its options, or those of a deployment, through the command that adds the backups", function()
     local command <const> = examples.open("src/manual/backups.md").text:match "\n(sed %-i.- )/etc/kvserver%.lua\n"
     local texts <const> = { directory.read_file "lua/install/debian/kvserver.lua" }
-    for text in examples.open("src/manual/deploying.md").text:gmatch "\ncat >/etc/kvserver%.lua <<END\n(.-\n)END\n" do
+    for text in examples.open("src/manual/deploying.md").text:gmatch "<<END[^\n]*\n(.-\n)END\n" do
       texts[#texts + 1] = text
     end
-    assert.equal(3, #texts)
+    assert.equal(2, #texts)
     for _, text in ipairs(texts) do
       local dir <close> = directory.new()
       dir:write("k.lua", text)

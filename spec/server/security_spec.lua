@@ -87,11 +87,8 @@ describe("src/manual/security.md", function()
 
   it("renews the certificates of real machines with the commands that install them in deploying.md", function()
     local bootstrap <const> = examples.open("src/manual/deploying.md"):section "Bootstrap"
-    local commands <const> = bootstrap:gsub(" kvserver_%*%.deb", ""):gsub(" IP=[%d.]+", "")
-    assert.equal(2, #remote_blocks)
-    for _, block in ipairs(remote_blocks) do
-      for line in block:gmatch "\n[^\n]+" do assert.matches(line .. "\n", commands, 1, true) end
-    end
+    assert.equal(1, #remote_blocks)
+    for line in remote_blocks[1]:gmatch "\n[^\n]+" do assert.matches(line, bootstrap, 1, true) end
   end)
 
   it("starts nodes that never write a secret to their data, logs, metrics, backups or responses", function()

@@ -25,6 +25,7 @@ Machines.__index = Machines
 -- @return the machines, a `<close>` value; the field `net` has their hosts
 function M.open(count, root)
   local self <const> = setmetatable({ net = assert(hosts.open(count)), containers = {}, pids = {} }, Machines)
+  self.subnet = 0
   local is_open = false
   local _ <close> = setmetatable({}, { __close = function() return is_open or self:close() end })
   for host = 1, count do
@@ -63,6 +64,38 @@ end
 -- @treturn table the result of kvserver.process.run
 function Machines:run(host, commands, stdin)
   return process.run { args = self:shell(host, commands), stdin = stdin, timeout_ms = COMMAND_MS }
+end
+
+--- Returns the current IP address of a machine.
+-- @tparam integer host
+-- @treturn string
+function Machines:ip(host)
+  return ("10.77.%d.%d"):format(self.subnet, host)
+end
+
+--- Makes n1.DOMAIN, n2.DOMAIN, ... the only names of the machines. As after Debian's installer, each machine resolves
+-- its own name to a loopback address.
+-- @tparam string domain
+function Machines:name(domain)
+  for host, container in ipairs(self.containers) do
+    local lines <const> = { "127.0.0.1 localhost\n" }
+    for other in ipairs(self.containers) do
+      lines[#lines + 1] = ("%s n%d.%s\n"):format(other == host and "127.0.1.1" or self:ip(other), other, domain)
+    end
+    if not container:wait(0) then assert(self:run(host, "cat >/etc/hosts", table.concat(lines)).code == 0) end
+  end
+end
+
+--- Moves all machines to the next subnet. Their old addresses stop working; call `name` to publish the new ones.
+function Machines:renumber()
+  self.subnet = self.subnet + 1
+  for host in ipairs(self.containers) do
+    local result <const> = self.net:run(host, {
+      args = { "ip", "-batch", "-" }, timeout_ms = COMMAND_MS,
+      stdin = ("address flush dev wire0\naddress add %s/24 dev wire0\n"):format(self:ip(host)),
+    })
+    assert(result.code == 0, result.stderr)
+  end
 end
 
 --- Kills all processes of a machine, and discards its files.

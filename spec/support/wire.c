@@ -1,7 +1,7 @@
 /* Creates test hosts, and carries their IP packets with delay, loss and a limited rate. spec/support/hosts.lua runs it.
  *
  * `wire N` creates N network namespaces. Host i (from 1) has the TUN device wire0, and receives the packets for
- * 10.77.0.i. The first line of the output lists the descriptors of the namespaces, for use as /proc/PID/fd/NUMBER.
+ * 10.77.x.i. The first line of the output lists the descriptors of the namespaces, for use as /proc/PID/fd/NUMBER.
  *
  * Each line of the input names one direction of a link, and can change its settings:
  *
