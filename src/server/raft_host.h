@@ -10,6 +10,7 @@
 #include "raft/node.h"
 #include "raft/transporthttp/transporthttp.h"
 #include "server/probe.h"
+#include "server/reachability.h"
 #include "server/storage.h"
 
 struct raft_host_options {
@@ -26,6 +27,7 @@ struct raft_host {
   struct raft_node *node;
   struct transporthttp *transport;
   struct fault_transport *faults; /* NULL: not enabled */
+  struct reachability *reachability;
 
   /* Only this module uses the following fields. */
   struct io_loop *loop;

@@ -26,6 +26,7 @@ static const char *why_unfit(const struct fitness *fitness, const struct raft_co
     bool has_backlog = context->last_applied < core->commit_index && context->last_applied < core->term_first_index;
     return has_backlog && lag_ms >= raft_timeouts_ms(core, LEADER_LAG_TIMEOUTS) ? lags : NULL;
   }
+  if (context->now_ms < fitness->closed_until_ms) return "this node accepts no new connections";
   if (stalls_disk_hangs(stalls, context)) return "the disk of this node hangs";
   return lag_ms >= context->options.election_min_ms ? lags : NULL;
 }

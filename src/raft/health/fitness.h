@@ -4,6 +4,7 @@
  * - It is loading the keys of a snapshot.
  * - It is far behind in applying committed entries.
  * - Its disk hangs (stalls.h).
+ * - It is a follower, and accepts no new connections.
  *
  * An unfit node tells its leader, so that transfers of the leadership prefer other voters. It starts elections later
  * than other voters. If it wins one anyway, it leads only until another voter is fit. Being unfit never prevents a vote
@@ -26,6 +27,8 @@ struct fitness {
   bool was_stuck;        /* raft.was_stuck in the previous turn */
   bool is_unreachable;   /* raft_is_unreachable in the previous turn */
   bool is_leaving;       /* the node has begun to stop */
+
+  uint64_t closed_until_ms; /* until then, the node is known to accept no new connections */
 };
 
 /* Tells the core if the fitness has changed. Call this in each turn, after stalls_update. */

@@ -20,7 +20,9 @@ static void postpone(struct probes *probes) {
                             .leader = context->core.leader,
                             .due_ms = context->now_ms + raft_timeouts_ms(&context->core, PROBE_AFTER_TIMEOUTS),
                             .traffic_ms = context->now_ms,
-                            .owed_ms = probes->owed_ms};
+                            .owed_ms = probes->owed_ms,
+                            .offer_term = probes->offer_term,
+                            .offer_until_ms = probes->offer_until_ms};
 }
 
 static void probe_others(struct probes *probes) {
@@ -67,12 +69,20 @@ bool probes_leader_is_unreachable(const struct probes *probes) {
   return probes->count > PROBES_TOLERATED;
 }
 
+void probes_offer_replacement(struct probes *probes, uint64_t until_ms) {
+  probes->offer_term = probes->context->core.hard_state.term;
+  probes->offer_until_ms = until_ms;
+}
+
 void probes_fill(const struct probes *probes, struct raft_message *message) {
   const struct raft_context *context = probes->context;
-  if (message->type != RAFT_APPEND_REPLY || message->to != probes->leader || probes->missed_ms == 0) return;
-  if (context->now_ms < probes->missed_ms || members_level(&context->members) < MISSES_LEVEL) return;
-  message->as.append_reply.health.misses_leader = true;
-  message->as.append_reply.health.could_replace = probes_leader_is_unreachable(probes) && probes->reaches_others;
+  if (message->type != RAFT_APPEND_REPLY || message->to != probes->leader) return;
+  const bool misses = probes->missed_ms != 0 && context->now_ms >= probes->missed_ms;
+  const bool offers = message->term == probes->offer_term && context->now_ms < probes->offer_until_ms;
+  if ((!misses && !offers) || members_level(&context->members) < MISSES_LEVEL) return;
+  const bool could_replace = probes_leader_is_unreachable(probes) && probes->reaches_others;
+  message->as.append_reply.health.misses_leader = misses;
+  message->as.append_reply.health.could_replace = offers || could_replace;
 }
 
 /* ---- leader ---- */

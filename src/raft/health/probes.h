@@ -7,7 +7,9 @@
  * - At first, that it misses the leader. If too many voters do, leases do not age (lease_clock.h).
  * - After several probes, that it could replace the leader, provided that a majority of the voters replies to its
  *   probes. If a majority says this, the leader hands over (core/succession.c). So followers whose own connections are
- *   broken depose nobody. */
+ *   broken depose nobody.
+ *
+ * Probes use an open connection. server/reachability.h finds a leader that only refuses new ones. */
 #ifndef KV_RAFT_HEALTH_PROBES_H
 #define KV_RAFT_HEALTH_PROBES_H
 
@@ -26,6 +28,8 @@ struct probes {
   uint64_t repliers;   /* a bit for each position in members.list that has replied since the last probe */
   bool reaches_others; /* a majority of the voters had replied to the probe before */
   uint64_t owed_ms;    /* leader: its heartbeats may still be late by this time in all, to make up for probes */
+
+  uint64_t offer_term, offer_until_ms; /* see probes_offer_replacement */
 };
 
 /* Sends the probes that are due. Needs no deadline, because each heartbeat causes a turn. */
@@ -33,6 +37,8 @@ void probes_run(struct probes *probes);
 /* Handles a request for a read index, or a reply to one. */
 void probes_receive(struct probes *probes, const struct raft_message *message);
 void probes_link_down(struct probes *probes, uint64_t peer);
+/* Tells the current leader until `until_ms` that this node could replace it, even if it replies to probes. */
+void probes_offer_replacement(struct probes *probes, uint64_t until_ms);
 /* Adds to an outgoing message what the leader must know. */
 void probes_fill(const struct probes *probes, struct raft_message *message);
 /* Returns whether the leader has not replied to the requests of this follower for several election timeouts. */

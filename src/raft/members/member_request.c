@@ -317,7 +317,8 @@ static void give_up(struct member_request *request) {
     refuse(request, ERR_CHANGE_IN_PROGRESS, "an earlier change is not committed yet; try again when it is done");
   else if (is_unfit_target(request))
     refuse(request, ERR_UNREACHABLE,
-           "id: this member cannot serve as the leader now; its /readyz names the cause; wait, or choose another one");
+           "id: this member cannot serve as the leader now; its /readyz or the leader's log names the cause; "
+           "wait, or choose another one");
   else if (request->change.kind == MEMBER_LEAD)
     refuse(request, ERR_UNREACHABLE, "id: this member does not reply; start it, or choose another member");
   else if (is_moving(request) && request->found.number == 0)

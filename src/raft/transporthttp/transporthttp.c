@@ -21,6 +21,7 @@ enum {
   BACKOFF_MIN_MS = 10,
   BACKOFF_MAX_MS = 320,
   RESPONSE_BYTES_MAX = 65536,
+  HEADERS_BYTES_MAX = 96,
   SCRATCH_KEEP_BYTES = 65536, /* maximum capacity that the encoding buffer keeps between messages */
   /* maximum number of addresses with connections; a new address replaces the least recently used one */
   PEERS_MAX = 2 * MEMBERS_MAX,
@@ -30,6 +31,7 @@ enum {
 
 /* Without this line in a reply, a leader of 0.4.0 reports a commit only with its next message. */
 #define AWAITS_COMMIT "Raft-Awaits-Commit: 1\r\n"
+#define REPORT_HEADER "Raft-Reachability"
 
 static const char json_type[] = "application/json";
 static const char path_prefix[] = "/raft/";
@@ -71,6 +73,7 @@ struct inbound {
   struct http_exchange *exchange;
   enum raft_message_type type;
   bool json;
+  uint8_t report; /* for the reply; 0: none */
 };
 
 struct transporthttp {
@@ -91,6 +94,22 @@ static uint64_t now_ms(const struct transporthttp *transport) {
   return io_loop_now_ms(transport->options.loop);
 }
 
+/* Returns the header lines `others`, followed by the report if there is one. The result can borrow from `space`. */
+static struct bytes with_report(const char *others, uint8_t report, char space[HEADERS_BYTES_MAX]) {
+  if (report == 0) return bytes_of(others);
+  snprintf(space, HEADERS_BYTES_MAX, "%s" REPORT_HEADER ": %u\r\n", others, (unsigned)report);
+  return bytes_of(space);
+}
+
+/* Passes on the report in `head`, if there is one. Returns the report for the reply. */
+static uint8_t take_report(const struct transporthttp *transport, uint64_t peer, const struct http_message *head) {
+  struct bytes text;
+  uint64_t report;
+  if (transport->events.take_report == NULL || !http_header_find(head, REPORT_HEADER, &text)) return 0;
+  if (!json_number_u64(text, UINT64_MAX, &report)) return 0;
+  return transport->events.take_report(transport->events.context, peer, (uint8_t)report);
+}
+
 /* ---- outgoing requests ---- */
 
 static void set_retry(struct link *link, uint64_t retry_ms) {
@@ -103,9 +122,12 @@ static void set_retry(struct link *link, uint64_t retry_ms) {
 static void link_fail(struct link *link, const char *why) {
   struct transporthttp *transport = link->transport;
   if (transport->closing || now_ms(transport) < link->retry_ms) return;
-  if (link->failures == 0)
+  if (link->failures == 0) {
+    char address[ADDRESS_CHARS_MAX];
+    node_address_format(&link->peer->at, address);
     LOG_WARN("raft", "link_down", LOG_STR("peer", link->peer->at.id), LOG_STR("lane", lane_names[link->lane]),
-             LOG_STR("why", why));
+             LOG_STR("why", why), LOG_STR("address", address));
+  }
   uint64_t delay_ms = BACKOFF_MIN_MS;
   for (uint32_t i = 0; i < link->failures && delay_ms < BACKOFF_MAX_MS; i++)
     delay_ms *= 2;
@@ -168,6 +190,7 @@ static void on_response(void *context, enum status status, const struct http_mes
     dto.message.sent_us = sent.sent_us;
     if (dto.message.type == RAFT_INSTALL_REPLY) dto.message.as.install_reply.request_offset = sent.offset;
     link_succeed(link);
+    if (dto.message.type == RAFT_APPEND_REPLY) take_report(transport, link->peer->number, response);
     transport->events.receive(transport->events.context, &dto.message, bytes_of(address), NULL, now_ms(transport));
   }
 }
@@ -196,10 +219,14 @@ static void link_send(struct link *link, const struct raft_message *message, str
   *sent = (struct sent){link, message->type, transport->scratch.len, message->sent_us,
                         message->type == RAFT_INSTALL ? message->as.install.offset : 0};
   link->sent_bytes += sent->bytes;
-  enum status status =
-      http_client_send(link->client, "POST", bytes_of(dto_shape_of(message->type)->path),
-                       bytes_of(options->json ? json_header : binary_header), buffer_view(&transport->scratch),
-                       options->timeout_ms + link->sent_bytes / LINK_BYTES_PER_MS_MIN, on_response, sent);
+  char headers[HEADERS_BYTES_MAX];
+  uint8_t report = 0;
+  if (message->type == RAFT_APPEND && link->lane == RAFT_LANE_CONTROL && transport->events.report_for != NULL)
+    report = transport->events.report_for(transport->events.context, message->to);
+  enum status status = http_client_send(
+      link->client, "POST", bytes_of(dto_shape_of(message->type)->path),
+      with_report(options->json ? json_header : binary_header, report, headers), buffer_view(&transport->scratch),
+      options->timeout_ms + link->sent_bytes / LINK_BYTES_PER_MS_MIN, on_response, sent);
   CHECK(status == STATUS_OK);
   buffer_shrink(&transport->scratch, SCRATCH_KEEP_BYTES);
 }
@@ -285,9 +312,11 @@ static void transport_reply(struct raft_transport *base, const struct node_addre
       dto_binary_encode(&dto, &transport->scratch);
     else
       CHECK(dto_json_encode(&dto, &transport->scratch) == STATUS_OK); /* cannot fail: a reply has no entries */
+    char headers[HEADERS_BYTES_MAX];
     bool awaits = message->type == RAFT_APPEND_REPLY;
     http_exchange_reply(exchange, expected ? 200 : STATUS_MISDIRECTED, inbound->json ? json_type : DTO_BINARY_TYPE,
-                        awaits ? bytes_of(AWAITS_COMMIT) : none, buffer_view(&transport->scratch));
+                        awaits ? with_report(AWAITS_COMMIT, inbound->report, headers) : none,
+                        buffer_view(&transport->scratch));
   } else if (!inbound->json) {
     http_exchange_reply(exchange, 204, NULL, none, none);
   } else if (!shape->has_reply) {
@@ -314,7 +343,7 @@ static enum status check_certificate(const struct transporthttp *transport, cons
 
 /* Passes a decoded request to the node. If decoding failed, responds with the error message in `why` instead. */
 static void take_request(struct transporthttp *transport, enum status status, struct dto *dto, const struct error *why,
-                         bool json, struct http_exchange *exchange) {
+                         bool json, const struct http_message *request, struct http_exchange *exchange) {
   struct error err;
   if (status != STATUS_OK) {
     refuse(transport, exchange, 400, err_code_name(ERR_BAD_REQUEST), "", why->text);
@@ -333,7 +362,8 @@ static void take_request(struct transporthttp *transport, enum status status, st
   if (dto->message.type == RAFT_APPEND)
     http_exchange_on_disconnect(exchange, events->leader_left, events->context, dto->message.from);
   struct inbound *inbound = xmalloc(sizeof *inbound);
-  *inbound = (struct inbound){exchange, dto->message.type, json};
+  *inbound = (struct inbound){exchange, dto->message.type, json, 0};
+  if (dto->message.type == RAFT_APPEND) inbound->report = take_report(transport, dto->message.from, request);
   transport->inbound_count++;
   if (events->receive == NULL)
     transport_reply(&transport->base, NULL, inbound, NULL);
@@ -359,7 +389,7 @@ static void decode_step(void *context, const struct http_message *request) {
     return;
   }
   enum status status = progress == JSON_DONE ? STATUS_OK : STATUS_INVALID;
-  take_request(large->transport, status, &dto, &err, true, large->exchange);
+  take_request(large->transport, status, &dto, &err, true, request, large->exchange);
   dto_json_steps_destroy(large->steps);
   free(large);
 }
@@ -381,13 +411,13 @@ void transporthttp_handle(struct transporthttp *transport, const struct http_mes
     refuse(transport, exchange, 405, err_code_name(ERR_METHOD_NOT_ALLOWED), "Allow: POST\r\n", "method: expected POST");
   } else if (http_media_type_is(content_type, DTO_BINARY_TYPE)) {
     enum status status = dto_binary_decode(request->body, type, &dto, &err);
-    take_request(transport, status, &dto, &err, false, exchange);
+    take_request(transport, status, &dto, &err, false, request, exchange);
   } else if (!http_media_type_is(content_type, json_type)) {
     refuse(transport, exchange, 415, err_code_name(ERR_BAD_REQUEST), "",
            "Content-Type: expected application/json or " DTO_BINARY_TYPE);
   } else if (request->body.len <= HTTP_STEP_BYTES) {
     enum status status = dto_json_decode(request->body, type, &transport->json, &dto, &err);
-    take_request(transport, status, &dto, &err, true, exchange);
+    take_request(transport, status, &dto, &err, true, request, exchange);
   } else {
     struct large_request *large = xmalloc(sizeof *large);
     *large = (struct large_request){transport, exchange, dto_json_steps_create(request->body, type)};

@@ -20,7 +20,8 @@ local NO_SNAPSHOT <const> = {
 }
 local NO_TRANSFER <const> = {
   not_found = "expected the id of a voter", invalid = "this node is already the leader",
-  overloaded = "this member cannot serve as the leader now; its /readyz names the cause; wait, or choose another one",
+  overloaded = "this member cannot serve as the leader now; its /readyz or the leader's log names the cause; "
+    .. "wait, or choose another one",
 }
 
 -- Formats all 64 bits of an integer as a decimal number. Returns nil for nil.

@@ -1,0 +1,178 @@
+-- Tests members that accept no new connections, although their open connections work.
+local certificates = require "spec.support.certificates"
+local cluster = require "kvserver.cluster"
+local directory = require "spec.support.directory"
+local http = require "spec.support.http"
+local metrics = require "spec.support.metrics"
+local nodes = require "spec.support.nodes"
+local relay = require "spec.support.relay"
+local steady_cluster = require "spec.support.steady_cluster"
+local task = require "kvserver.task"
+local wait_until = require "spec.support.wait_until"
+
+local IDS <const> = { "n1", "n2", "n3" }
+local HANDOVER_MS <const>, RECOVERY_MS <const> = 15000, 5000
+local LIFETIME_S <const> = 5 -- OpenSSL uses the real clock, and a node loads no expired certificate
+
+-- Each function starts a cluster, and gives it the functions `shut(...)` and `reopen(id)`.
+local function with_firewalls(cleanups)
+  local host <const>, peers <const>, own <const>, relays <const> = cluster.own_host(), {}, {}, {}
+  local function open(id)
+    relays[id] = relay.open(("%s:700%s"):format(host, id:sub(2)), function() end, peers[id])
+    table.insert(cleanups, relays[id])
+  end
+  for i, id in ipairs(IDS) do
+    peers[id] = ("%s:%d"):format(host, 7100 + i)
+    own[id] = { advertise = peers[id] }
+    open(id)
+  end
+  local c <const> = nodes.cluster({ peers = peers }, own, host)
+  c.reopen = open
+  function c.shut(...)
+    for _, id in ipairs { ... } do relays[id].stop_accepting() end
+  end
+  return c
+end
+
+local function with_certificates(cleanups)
+  local pki <const>, own <const> = certificates.new {}, {}
+  table.insert(cleanups, pki)
+  pki:make("ca", { extensions = certificates.AUTHORITY })
+  for _, id in ipairs(IDS) do
+    pki:make(id, { issuer = "ca" })
+    own[id] = pki:options(id)
+  end
+  local c <const> = nodes.cluster(nil, own)
+  local function certify(id, ends)
+    pki:make(id, { issuer = "ca", ends = ends })
+    assert(c.servers[id]:reload_tls())
+  end
+  c.reopen = certify
+  function c.shut(...)
+    local ends <const> = os.time() + LIFETIME_S
+    for _, id in ipairs { ... } do certify(id, ends) end
+    local writer <const> = c:client((c:wait_leader()))
+    while os.time() < ends do
+      writer:put("k", "v") -- idle connections would close
+      task.sleep(1000)
+    end
+  end
+  return c
+end
+
+local function term_of(c, id)
+  return c.servers[id]:status().term
+end
+
+local function transfer(c, from, to)
+  return c:ask(from, "POST /cluster/leader", ('{"id":"%s"}'):format(to))
+end
+
+for _, fault in ipairs { { "a firewall", with_firewalls }, { "an expired certificate", with_certificates } } do
+  describe(fault[1] .. " #long", function()
+    local cleanups, c, leader, others, term
+    before_each(function()
+      cleanups = {}
+      c = fault[2](cleanups)
+      leader, others = c:wait_leader()
+      task.sleep(RECOVERY_MS)
+      term = term_of(c, leader)
+    end)
+    after_each(function()
+      for _, each in ipairs(cleanups) do getmetatable(each).__close(each) end
+      c:__close()
+    end)
+
+    local function assert_undisturbed()
+      task.sleep(HANDOVER_MS)
+      assert.same({ leader, term }, { c:leader(), term_of(c, leader) })
+      assert.is_true(c:client(leader):put("k", "v").ok)
+    end
+
+    it("makes the leader hand over once, and lets it lead again after the repair", function()
+      c.shut(leader)
+      task.sleep(HANDOVER_MS)
+      local successor <const> = c.servers[others[1]]:status().leader_id
+      assert.not_equal(leader, successor)
+      assert.is_true(c:client(successor):put("k", "v").ok)
+      assert.matches("cannot serve as the leader", transfer(c, successor, leader).body)
+      task.sleep(HANDOVER_MS)
+      c.reopen(leader)
+      task.sleep(RECOVERY_MS)
+      assert.same({ successor, term + 1 }, { c:leader(), term_of(c, leader) })
+      assert.equal(200, transfer(c, successor, leader).status)
+    end)
+
+    it("keeps a follower from leading, and from deposing the leader", function()
+      c.shut(others[1])
+      assert_undisturbed()
+      assert.matches("cannot serve as the leader", transfer(c, leader, others[1]).body)
+    end)
+
+    it("causes no election if a successor could not connect to a majority", function()
+      c.shut(leader, others[1])
+      assert_undisturbed()
+    end)
+
+    it("causes no election if it affects all members", function()
+      c.shut(table.unpack(IDS))
+      assert_undisturbed()
+    end)
+  end)
+end
+
+describe("the check for new connections #long", function()
+  local function accepted(connection)
+    connection:send(http.request "GET /metrics")
+    return metrics.read(connection:receive().body):value "kvserver_http_connections_accepted_total"
+  end
+
+  -- Returns how many connections the leader accepts in 9 s. Calls `act` once per second.
+  local function count_connections(c, leader, act)
+    local connection <const>, term <const> = c:connect(leader), term_of(c, leader)
+    local function run(seconds)
+      for _ = 1, seconds do
+        if act then act() end
+        task.sleep(1000)
+      end
+    end
+    run(2)
+    local before <const> = accepted(connection)
+    run(9)
+    assert.equal(term, term_of(c, leader))
+    return accepted(connection) - before
+  end
+
+  it("costs a healthy leader one connection per follower in 4.5 s", function()
+    local c <close> = nodes.cluster()
+    assert.near(4, count_connections(c, (c:wait_leader())), 2)
+  end)
+
+  it("displaces no client of a leader at its connection limit", function()
+    local c <close> = nodes.cluster { max_connections = 20 }
+    local leader <const> = c:wait_leader()
+    for _ = 1, 16 do c:connect(leader) end
+    assert.equal(0, count_connections(c, leader))
+  end)
+
+  it("spares a leader that gets a flood of connections", function()
+    local c <close> = nodes.cluster()
+    local leader <const> = c:wait_leader()
+    assert.equal(9 * 150, count_connections(c, leader, function()
+      for _ = 1, 150 do c:ask(leader, "GET /livez") end
+    end))
+  end)
+end)
+
+describe("the log event link_down #long", function()
+  it("names the address of the member", function()
+    local home <close> = directory.new()
+    local c <close> = steady_cluster { size = 3, data = home.path }
+    local leader <const> = c:wait_leader()
+    local follower <const> = leader == "n3" and "n2" or "n3"
+    c:stop(follower)
+    local function find_line() return c.processes[leader].stderr:match("link_down peer=" .. follower .. "[^\n]*\n") end
+    wait_until(find_line)
+    assert.matches(" address=127[%d.]+:%d+", find_line())
+  end)
+end)

@@ -1,0 +1,236 @@
+#include "server/reachability.h"
+
+#include "base/check.h"
+#include "base/log.h"
+#include "http/server/server.h"
+#include "io/tcp.h"
+#include "tls/tls.h"
+
+#include <stdlib.h>
+#include <time.h>
+
+enum {
+  INTERVAL_MS_MIN = 1500, /* between two reports; a check has this long, so TCP can repeat a lost SYN */
+  REPORTS_PER_CHECK = 3,  /* unless a check has failed */
+  FAILURES_MAX = 4,       /* in a row; by then the leader has checked its possible successors, too */
+  VALID_INTERVALS = 3,    /* a finding is dropped if no report confirms it for this long */
+  BUSY_ARRIVALS = 128,    /* new connections per interval; a flood can overflow the kernel's queue */
+  EXPIRY_MARGIN_S = 10    /* a successor needs its certificate until it has connected to all members */
+};
+
+/* The bits of a report. They are sent to other members, so their values must not change. */
+enum { REPORT_PRESENT = 1, REPORT_INVITES = 2, REPORT_EXPIRED = 4, REPORT_RECEIVER_FAILS = 8 };
+
+struct voter {
+  uint64_t number;
+  uint64_t report_due_ms; /* when this node, as the leader, sends the next report */
+  uint64_t heard_ms;      /* when the voter's last report arrived */
+  uint64_t reports;       /* how many have arrived */
+  struct io_tcp *tcp;     /* the check in progress; owned; NULL: none */
+  bool awaits_connection; /* the last check has not succeeded */
+  uint64_t checked_ms;    /* when the last check began */
+  uint64_t passed_ms;     /* when the last successful check began */
+  uint64_t failures;      /* the number of reports in a row at which the voter accepted no connections */
+  uint64_t failing_ms;    /* when the interval before the first of these reports began */
+  struct error why;       /* of the last failure */
+};
+
+struct reachability {
+  struct io_loop *loop;
+  struct raft_node *node;
+  const struct tls *tls;
+  struct voter voters[MEMBERS_MAX]; /* by position in the list of members */
+  bool has_room;                    /* for the checks of all members, without displacing a client */
+  uint64_t arrivals, arrivals_ms;   /* the server's count of new connections at this time */
+  uint64_t flooded_until_ms;
+};
+
+static uint64_t interval_ms(const struct reachability *reachability) {
+  uint64_t election_ms = raft_node_core(reachability->node)->config.election_min_ms;
+  return election_ms > INTERVAL_MS_MIN ? election_ms : INTERVAL_MS_MIN;
+}
+
+/* ---- checks ---- */
+
+static void hang_up(void *context) {
+  struct voter *voter = context;
+  if (voter->tcp != NULL) io_tcp_close(voter->tcp);
+  voter->tcp = NULL;
+}
+
+static void on_connected(void *context) {
+  struct voter *voter = context;
+  voter->awaits_connection = false;
+  voter->passed_ms = voter->checked_ms;
+  voter->failures = 0;
+  hang_up(voter);
+}
+
+static void on_data(void *context, struct bytes data) {
+  (void)data;
+  on_connected(context);
+}
+
+static void on_closed(void *context, const char *why) {
+  struct voter *voter = context;
+  error_set(&voter->why, STATUS_IO, "%s", why);
+  hang_up(voter);
+}
+
+static const struct node_address *address_of(const struct reachability *reachability, const struct voter *voter) {
+  const struct member *member = members_find_number(raft_node_members(reachability->node), voter->number);
+  const struct node_address *at = raft_node_address(reachability->node, member->at.id);
+  return at != NULL ? at : &member->at;
+}
+
+static void begin_check(struct reachability *reachability, struct voter *voter) {
+  static const struct io_tcp_events events = {
+      .on_data = on_data, .on_end = hang_up, .on_closed = on_closed, .on_writable = on_connected};
+  const struct node_address *at = address_of(reachability, voter);
+  hang_up(voter);
+  error_set(&voter->why, STATUS_TIMEOUT, "the attempt to connect has timed out");
+  voter->awaits_connection = true;
+  voter->checked_ms = io_loop_now_ms(reachability->loop);
+  voter->tcp = io_connect(reachability->loop, at->host, at->port, &events, voter);
+}
+
+/* Returns NULL unless `number` is another voter. */
+static struct voter *find_voter(struct reachability *reachability, uint64_t number) {
+  const struct members *members = raft_node_members(reachability->node);
+  const struct member *member = members_find_number(members, number);
+  if (member == NULL || member->role != MEMBER_VOTER) return NULL;
+  if (number == raft_node_core(reachability->node)->config.self) return NULL;
+  struct voter *voter = &reachability->voters[member - members->list];
+  if (voter->number != number) {
+    hang_up(voter);
+    *voter = (struct voter){.number = number};
+  }
+  return voter;
+}
+
+/* Returns a bit for the position of each voter, except `suspect`, that has passed a check since `since_ms`. */
+static uint64_t passed_since(struct reachability *reachability, const struct voter *suspect, uint64_t since_ms) {
+  const struct raft_members *members = &raft_node_core(reachability->node)->members;
+  uint64_t passed = 0;
+  for (uint8_t i = 0; i < members->count; i++) {
+    const struct voter *voter = find_voter(reachability, members->list[i].number);
+    if (voter != NULL && voter != suspect && voter->passed_ms >= since_ms) passed |= UINT64_C(1) << i;
+  }
+  return passed;
+}
+
+/* ---- this node ---- */
+
+/* The first certificate to expire can be that of a CA for clients, which the members do not need. */
+static bool has_expired(const struct tls *tls) {
+  struct error err;
+  return tls != NULL && tls_expires_at(tls) <= time(NULL) && tls_check_own(tls, &err) != STATUS_OK;
+}
+
+static bool expires_soon(const struct tls *tls) {
+  if (tls == NULL) return false;
+  int64_t left_s = tls_expires_at(tls) - time(NULL);
+  return left_s >= 0 && left_s <= EXPIRY_MARGIN_S;
+}
+
+void reachability_observe(struct reachability *reachability, const struct http_server *http) {
+  const uint64_t now_ms = io_loop_now_ms(reachability->loop);
+  const uint64_t arrivals = http_server_accepted(http) + http_server_refused(http);
+  const size_t max = http_server_connections_max(http);
+  /* A single address is refused before the limit is reached. */
+  reachability->has_room =
+      http_server_connections(http) + raft_node_members(reachability->node)->count <= max - max / CLIENT_SHARE;
+  if (arrivals - reachability->arrivals >= BUSY_ARRIVALS) reachability->flooded_until_ms = now_ms + INTERVAL_MS_MIN;
+  if (now_ms < reachability->arrivals_ms + INTERVAL_MS_MIN) return;
+  reachability->arrivals = arrivals;
+  reachability->arrivals_ms = now_ms;
+}
+
+static uint8_t own_report(const struct reachability *reachability, bool receiver_fails) {
+  uint8_t report = REPORT_PRESENT;
+  if (receiver_fails) report |= REPORT_RECEIVER_FAILS;
+  if (has_expired(reachability->tls))
+    report |= REPORT_EXPIRED;
+  else if (reachability->has_room && io_loop_now_ms(reachability->loop) >= reachability->flooded_until_ms)
+    report |= REPORT_INVITES;
+  return report;
+}
+
+/* ---- reports ---- */
+
+uint8_t reachability_report(struct reachability *reachability, uint64_t number) {
+  const uint64_t now_ms = io_loop_now_ms(reachability->loop);
+  struct voter *voter = find_voter(reachability, number);
+  if (voter == NULL || now_ms < voter->report_due_ms) return 0;
+  voter->report_due_ms = now_ms + interval_ms(reachability);
+  /* A leader that can connect to nobody is probably at fault itself. */
+  return own_report(reachability, voter->failures > 0 && passed_since(reachability, voter, voter->failing_ms) != 0);
+}
+
+/* Ends the interval since the voter's previous report, and counts it if the voter has accepted no connection. */
+static void judge(struct reachability *reachability, struct voter *voter, uint8_t report) {
+  bool has_failed = (report & REPORT_INVITES) && voter->awaits_connection;
+  hang_up(voter);
+  voter->awaits_connection = false;
+  if (report & REPORT_EXPIRED) {
+    has_failed = true;
+    error_set(&voter->why, STATUS_INVALID, "its certificate has expired");
+  }
+  if (voter->failures == 0) voter->failing_ms = voter->heard_ms;
+  voter->failures = has_failed ? voter->failures + 1 : 0;
+  if (voter->failures != FAILURES_MAX) return;
+  const struct node_address *at = address_of(reachability, voter);
+  char address[ADDRESS_CHARS_MAX];
+  node_address_format(at, address);
+  LOG_WARN("raft", "new_connections_fail", LOG_STR("peer", at->id), LOG_STR("address", address),
+           LOG_STR("why", voter->why.text));
+}
+
+/* Tells the Raft node what this follower has found. A successor needs new connections to a majority, so the other
+ * voters are checked for as long as the leader fails. */
+static void review_succession(struct reachability *reachability, const struct voter *leader, uint8_t report) {
+  const struct raft *core = raft_node_core(reachability->node);
+  const uint64_t until_ms = io_loop_now_ms(reachability->loop) + VALID_INTERVALS * interval_ms(reachability);
+  const bool is_closed = (report & REPORT_RECEIVER_FAILS) || has_expired(reachability->tls);
+  const bool could_lead = !is_closed && !expires_soon(reachability->tls);
+  const uint64_t reached = passed_since(reachability, leader, leader->heard_ms) | raft_own_bit(core);
+  const bool could_replace = could_lead && leader->failures >= FAILURES_MAX && raft_can_decide(core, reached);
+  raft_node_set_reachability(reachability->node, is_closed, could_replace, until_ms);
+  if (!could_lead || leader->failures == 0) return;
+  for (uint8_t i = 0; i < core->members.count; i++) {
+    struct voter *other = find_voter(reachability, core->members.list[i].number);
+    if (other != NULL && other != leader) begin_check(reachability, other);
+  }
+}
+
+uint8_t reachability_receive(struct reachability *reachability, uint64_t number, uint8_t report) {
+  const struct raft *core = raft_node_core(reachability->node);
+  const uint64_t now_ms = io_loop_now_ms(reachability->loop);
+  struct voter *voter = find_voter(reachability, number);
+  if (voter == NULL || (!raft_leads(core) && number != core->leader)) return 0;
+  /* After a pause, several reports arrive at once, and leave a check no time. */
+  if (now_ms < voter->heard_ms + INTERVAL_MS_MIN / 2) return 0;
+  if (now_ms > voter->heard_ms + VALID_INTERVALS * interval_ms(reachability)) voter->failures = 0;
+  judge(reachability, voter, report);
+  if (!raft_leads(core)) review_succession(reachability, voter, report);
+  voter->heard_ms = now_ms;
+  voter->reports++;
+  const bool is_urgent = voter->failures > 0 || (report & REPORT_RECEIVER_FAILS);
+  const bool is_due = is_urgent || voter->reports % REPORTS_PER_CHECK == 0;
+  if (is_due && (report & REPORT_INVITES)) begin_check(reachability, voter);
+  return raft_leads(core) ? 0 : own_report(reachability, voter->failures > 0);
+}
+
+struct reachability *reachability_create(struct io_loop *loop, struct raft_node *node, const struct tls *tls) {
+  struct reachability *reachability = xcalloc(1, sizeof *reachability);
+  reachability->loop = loop;
+  reachability->node = node;
+  reachability->tls = tls;
+  return reachability;
+}
+
+void reachability_destroy(struct reachability *reachability) {
+  for (size_t i = 0; i < MEMBERS_MAX; i++)
+    hang_up(&reachability->voters[i]);
+  free(reachability);
+}
