@@ -36,3 +36,15 @@ describe("CHECK", function()
     assert.equal(6, result.signal) -- SIGABRT
   end)
 end)
+
+describe("a failed allocation", function()
+  it('says "out of memory", and aborts', function()
+    local env <const> = { ASAN_OPTIONS = "allocator_may_return_null=1", TSAN_OPTIONS = "allocator_may_return_null=1" }
+    for _, name in ipairs { "xmalloc", "xcalloc", "xrealloc", "memory_map" } do
+      local result <const> = child.run({ "-" },
+        ("package.cpath = %q require('native.base').exhaust %q"):format(package.cpath, name), env)
+      assert.matches("kvserver: out of memory", result.stderr)
+      assert.equal(6, result.signal)
+    end
+  end)
+end)

@@ -7,6 +7,7 @@
  *   probe.error_text(text) -> the text that error_set stores
  *   probe.status_names() -> {name, ...} in the order of enum status
  *   probe.cgroup_limit(list, mount) -> the result of memory_limit_of_cgroups; -1: none
+ *   probe.exhaust(name)                 asks this allocator for more memory than any machine has
  *   probe.check(condition)              calls CHECK */
 #include <lauxlib.h>
 #include <lua.h>
@@ -134,6 +135,17 @@ static int cgroup_limit(lua_State *L) {
   return 1;
 }
 
+static int exhaust(lua_State *L) {
+  static const char *const names[] = {"xmalloc", "xcalloc", "xrealloc", "memory_map", NULL};
+  const size_t bytes = (size_t)1 << 60;
+  const int which = luaL_checkoption(L, 1, NULL, names);
+  if (which == 0) lua_pushlightuserdata(L, xmalloc(bytes));
+  if (which == 1) lua_pushlightuserdata(L, xcalloc(1, bytes));
+  if (which == 2) lua_pushlightuserdata(L, xrealloc(NULL, bytes));
+  if (which == 3) lua_pushlightuserdata(L, memory_map(bytes));
+  return 1;
+}
+
 static int check(lua_State *L) {
   CHECK(lua_toboolean(L, 1));
   return 0;
@@ -141,8 +153,9 @@ static int check(lua_State *L) {
 
 int luaopen_native_base(lua_State *L) {
   static const luaL_Reg functions[] = {
-      {"buffer", buffer_new}, {"error_text", error_text},     {"status_names", status_names},
-      {"check", check},       {"cgroup_limit", cgroup_limit}, {NULL, NULL},
+      {"buffer", buffer_new}, {"error_text", error_text}, {"status_names", status_names},
+      {"check", check},       {"exhaust", exhaust},       {"cgroup_limit", cgroup_limit},
+      {NULL, NULL},
   };
   lua_register_type(L, buffer_type, buffer_methods);
   luaL_newlib(L, functions);

@@ -24,21 +24,28 @@ _Noreturn void check_failed(const char *file, int line, const char *what) {
   abort();
 }
 
+_Noreturn void out_of_memory(void) {
+  static const char text[] = "kvserver: out of memory; give the process more memory, or raise its limits\n";
+  ssize_t written = write(STDERR_FILENO, text, sizeof text - 1);
+  (void)written;
+  abort();
+}
+
 void *xmalloc(size_t bytes) {
   void *memory = malloc(bytes > 0 ? bytes : 1);
-  CHECK(memory != NULL);
+  if (memory == NULL) out_of_memory();
   return memory;
 }
 
 void *xcalloc(size_t count, size_t bytes) {
   void *memory = calloc(count > 0 ? count : 1, bytes > 0 ? bytes : 1);
-  CHECK(memory != NULL);
+  if (memory == NULL) out_of_memory();
   return memory;
 }
 
 void *xrealloc(void *memory, size_t bytes) {
   void *moved = realloc(memory, bytes > 0 ? bytes : 1);
-  CHECK(moved != NULL);
+  if (moved == NULL) out_of_memory();
   return moved;
 }
 
@@ -63,7 +70,7 @@ void *memory_map(size_t bytes) {
     return kept;
   }
   uint8_t *mapped = mmap(NULL, 2 * bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-  CHECK(mapped != MAP_FAILED);
+  if (mapped == MAP_FAILED) out_of_memory();
   size_t after = (uintptr_t)mapped % bytes, before = bytes - after;
   (void)munmap(mapped, before);
   if (after > 0) (void)munmap(mapped + before + bytes, after);

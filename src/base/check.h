@@ -25,6 +25,8 @@ _Noreturn void check_failed(const char *file, int line, const char *what);
 #define MEMORY_IS_CHECKED 0
 #endif
 
+/* Reports a failed allocation, and aborts the process. */
+_Noreturn void out_of_memory(void);
 /* Like malloc, calloc and realloc, but these functions abort the process if memory runs out. */
 void *xmalloc(size_t bytes);
 void *xcalloc(size_t count, size_t bytes);
