@@ -69,6 +69,11 @@ static int is_open(lua_State *L) {
   return 1;
 }
 
+static int server_is_plain(lua_State *L) {
+  lua_pushboolean(L, tls_server_is_plain(check_session(L)));
+  return 1;
+}
+
 static int write_text(lua_State *L) {
   struct tls_session *session = check_session(L);
   struct bytes text = lua_check_bytes(L, 2);
@@ -105,8 +110,9 @@ static int flood(lua_State *L) {
 }
 
 int luaopen_native_tls_client(lua_State *L) {
-  static const luaL_Reg methods[] = {{"output", output},    {"feed", feed},    {"is_open", is_open},
-                                     {"write", write_text}, {"__gc", collect}, {NULL, NULL}};
+  static const luaL_Reg methods[] = {
+      {"output", output},    {"feed", feed},    {"is_open", is_open}, {"server_is_plain", server_is_plain},
+      {"write", write_text}, {"__gc", collect}, {NULL, NULL}};
   static const luaL_Reg functions[] = {{"start", start}, {"flood", flood}, {NULL, NULL}};
   lua_register_type(L, session_type, methods);
   luaL_newlib(L, functions);

@@ -634,3 +634,18 @@ describe("the start of a node with TLS options", function()
       "--tls-cert: missing; TLS needs --tls-cert, --tls-key and --tls-ca")
   end)
 end)
+
+describe("the fallback to a connection without TLS", function()
+  it("needs a reply that begins with HTTP/, in any number of pieces", function()
+    local pki <close> = certificates.new {}
+    local trusted <const> = tls.trust { ca = pki:path "ca.pem" }
+    for reply, is_plain in pairs {
+      ["HTTP/1.1 400 Bad Request"] = true, ["H|TT|P|/1.0 400"] = true, HTTP = false, ["SSH-2.0-x HTTP/"] = false,
+      ["\22\9\9\0\5|HTTP/"] = false, ["\22\3\3\255\255"] = false,
+    } do
+      local session <const> = tls_client.start(trusted, "127.0.0.1")
+      for piece in reply:gmatch "[^|]+" do session:feed(piece) end
+      assert.equal(is_plain, session:server_is_plain(), reply)
+    end
+  end)
+end)

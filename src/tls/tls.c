@@ -17,6 +17,10 @@
 
 enum { OUTPUT_KEEP_BYTES = 512 }; /* an idle session frees a larger output buffer */
 
+/* How the reply of a server without TLS begins. OpenSSL's error code for such a reply differs between its versions. It
+ * always reads these bytes before it fails, because a record header has the same length. */
+#define PLAIN_REPLY "HTTP/"
+
 struct tls_session {
   SSL *ssl;
   const struct tls *owner; /* only the owner's thread may follow this pointer, so a handshake does not */
@@ -26,7 +30,8 @@ struct tls_session {
   size_t output_sent;
   enum tls_state state;
   bool connects;
-  bool server_is_plain;
+  char first_bytes[sizeof PLAIN_REPLY - 1]; /* the first bytes from the peer */
+  size_t first_bytes_count;
   bool is_verified; /* a CA for members has signed the peer's certificate */
   bool accepts_own; /* a server with the same certificate as this client needs no other proof */
   bool is_own;      /* the server was accepted for that reason */
@@ -52,6 +57,8 @@ static int bio_read(BIO *bio, char *out, int size) {
     return -1;
   }
   memcpy(out, session->input.data, len);
+  for (size_t i = 0; i < len && session->first_bytes_count < sizeof session->first_bytes; i++)
+    session->first_bytes[session->first_bytes_count++] = out[i];
   session->input = bytes_make(session->input.data + len, session->input.len - len);
   return (int)len;
 }
@@ -171,10 +178,7 @@ static void update_state(struct tls_session *session, int result) {
     session->state = TLS_ENDED;
     return;
   }
-  long verified = SSL_get_verify_result(session->ssl);
-  session->server_is_plain = session->connects && session->state == TLS_HANDSHAKE &&
-                             ERR_GET_REASON(ERR_peek_last_error()) == SSL_R_WRONG_VERSION_NUMBER;
-  fail(session, verified);
+  fail(session, SSL_get_verify_result(session->ssl));
 }
 
 static struct tls_session *session_create(struct tls *tls) {
@@ -188,7 +192,7 @@ static struct tls_session *session_create(struct tls *tls) {
   }
   session->ssl = SSL_new(tls->current.context);
   BIO *bio = BIO_new(tls->bio);
-  CHECK(session->ssl != NULL && bio != NULL && SSL_set_app_data(session->ssl, session) == 1);
+  if (session->ssl == NULL || bio == NULL || SSL_set_app_data(session->ssl, session) != 1) out_of_memory();
   BIO_set_data(bio, session);
   BIO_set_init(bio, 1);
   SSL_set_bio(session->ssl, bio, bio); /* takes */
@@ -244,7 +248,7 @@ const char *tls_failure(const struct tls_session *session) {
 }
 
 bool tls_server_is_plain(const struct tls_session *session) {
-  return session->server_is_plain;
+  return session->connects && memcmp(session->first_bytes, PLAIN_REPLY, sizeof session->first_bytes) == 0;
 }
 
 const char *tls_peer(const struct tls_session *session) {
