@@ -3,6 +3,7 @@ local certificates = require "spec.support.certificates"
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
+local surroundings = require "spec.support.surroundings"
 local uv = require "luv"
 
 local TIMEOUT_MS <const> = 30000
@@ -31,6 +32,52 @@ describe("kvserver --pki", function()
       local node <close> = assert(start(path, id))
       assert.is_true(node:port() > 0)
     end
+  end)
+
+  it("creates one CA for members and one for clients if several runs start at once #long", function()
+    local around <close>, runs <const> = surroundings.new {}, {}
+    local dir <const> = around.dir
+    around:slow_disk(10)
+    for i = 1, 3 do
+      runs[i] = process.spawn {
+        args = { process.self(), "--pki", dir.path, "n" .. i .. "=127.0.0.1", "client:c" .. i }, env = around.env,
+      }
+    end
+    for _, one in ipairs(runs) do assert.equal(0, one:wait(TIMEOUT_MS).code, one.stderr) end
+    for i = 1, #runs do
+      assert.equal(dir:read "ca.pem", dir:read("n" .. i .. "/ca.pem"))
+      assert.equal(0, process.run({ args = {
+        "openssl", "verify", "-CAfile", dir.path .. "/client-ca.pem", dir.path .. "/clients/c" .. i .. "/cert.pem",
+      } }).code)
+    end
+  end)
+
+  it("succeeds after a run that was killed before any of its renames #long", function()
+    for renames = 0, 10 do
+      local dir <close> = directory.new()
+      local killed <const> = process.run { args = { process.self(), "--script", "-" }, stdin = ([[
+        local uv, left = require "luv", %d
+        local rename = uv.fs_rename
+        function uv.fs_rename(...)
+          if left == 0 then uv.kill(uv.os_getpid(), "sigkill") end
+          left = left - 1
+          return rename(...)
+        end
+        require("kvserver.tools.pki").run(%q, { "n1=127.0.0.1", "client:app" })
+      ]]):format(renames, dir.path) }
+      assert.equal(9, killed.signal, killed.stderr)
+      local result <const> = run(dir.path, "n1=127.0.0.1", "client:app")
+      assert.equal(0, result.code, result.stderr)
+      assert.equal(dir:read "ca.pem", dir:read "n1/ca.pem")
+    end
+  end)
+
+  it("does not replace the key of a CA whose certificate is missing", function()
+    local dir <close> = directory.new()
+    dir:write("ca.key", "key")
+    dir:write("ca.pem.pending", "certificate for another key")
+    assert.matches("to exist, or neither", run(dir.path, "n1=127.0.0.1").stderr)
+    assert.equal("key", dir:read "ca.key")
   end)
 
   it("does not bring back a CA that the members no longer trust", function()

@@ -10,6 +10,7 @@ local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
+local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local tls = require "kvserver.tls"
 local uv = require "luv"
@@ -19,6 +20,7 @@ local M = {}
 local SECRET <const> = 384 -- rw-------
 local PUBLIC <const> = 420 -- rw-r--r--
 local ENOENT <const> = 2
+local QUIET_WAIT_MS <const> = 5000
 local MEMBER_SECONDS <const> = 825 * 86400 -- MEMBER_DAYS in src/tls/certificate.h
 
 local function fail(why, code)
@@ -57,11 +59,24 @@ local function make_directory(path)
   if not made then fail(("cannot create %s: %s"):format(path, why)) end
 end
 
+-- Waits for other runs in the directory, which would otherwise each create a CA. The lock ends with this process. On a
+-- file system without locks, the run continues without one.
+local function lock_directory(path)
+  local fd <const> = uv.fs_open(path, "r", 0)
+  local function may_run() return not fd or program.lock_file(fd) ~= false end
+  if task.wait_until(may_run, QUIET_WAIT_MS) then return end
+  io.stderr:write(("kvserver: --pki: waiting for another process to unlock %s\n"):format(path))
+  task.wait_until(may_run, math.huge)
+end
+
 -- Returns the CA in STEM.pem and STEM.key, and whether `create` has just made it. It has the texts `cert` and `key`.
+-- The two files cannot appear at once. So the certificate waits in STEM.pem.pending until the key is written, and the
+-- next run can complete the CA of a run that was killed.
 local function authority_in(stem, create)
   local cert_path <const>, key_path <const> = stem .. ".pem", stem .. ".key"
+  local pending_path <const> = cert_path .. ".pending"
   local authority = { cert = read_file(cert_path), key = read_file(key_path) }
-  for _, path in ipairs { cert_path, key_path } do
+  for _, path in ipairs { cert_path, key_path, pending_path } do
     local owner <const> = (uv.fs_stat(path) or {}).uid
     if owner and owner ~= uv.getuid() and owner ~= 0 then
       fail(("%s belongs to another user (uid %d), who could then make certificates; run the command as that "
@@ -70,11 +85,17 @@ local function authority_in(stem, create)
   end
   if authority.cert and authority.key then return authority, false end
   if authority.cert or authority.key then
-    fail(("expected both %s and %s to exist, or neither"):format(cert_path, key_path))
+    authority.cert = authority.key and read_file(pending_path)
+    if not authority.cert or not tls.inspect_authority(authority) then
+      fail(("expected both %s and %s to exist, or neither"):format(cert_path, key_path))
+    end
+  else
+    authority = create()
+    write_file(pending_path, authority.cert, PUBLIC)
+    write_file(key_path, authority.key, SECRET)
   end
-  authority = create()
-  write_file(key_path, authority.key, SECRET)
-  write_file(cert_path, authority.cert, PUBLIC)
+  local renamed <const>, why = uv.fs_rename(pending_path, cert_path)
+  if not renamed then fail(("cannot write %s: %s"):format(cert_path, why)) end
   return authority, true
 end
 
@@ -196,6 +217,7 @@ function M.run(directory, arguments)
   end
   local members <const> = read_members(others)
   make_directory(directory)
+  lock_directory(directory)
   if #members > 0 then issue_members(directory, members) end
   if #clients > 0 then issue_clients(directory, clients) end
 end
