@@ -1,4 +1,5 @@
 --- The admin commands for access tokens (see kvserver.admin.commands).
+local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local signature = require "kvserver.base.signature"
 local signatures = require "kvserver.client.signatures"
@@ -13,6 +14,15 @@ local EXPIRES_FLAG <const> = "The secret becomes invalid after this number of mi
 local function secret_of(reply, kind, text)
   expect(reply, kind, text)
   return { id = reply.id, secret = reply.secret }
+end
+
+-- A rotation does not extend the life of a token, so the new secret can even be invalid from the start.
+local function warn_of_kept_expiry(expires_at_ms)
+  local seconds <const> = expires_at_ms // 1000
+  local option <const> = arguments.program == "kvctl" and "--expires-in-ms" or "expires_in_ms"
+  arguments.warn(("the new secret keeps the token's expiry, and %s on %s; a rotation with %s changes the expiry")
+    :format(seconds <= os.time() and "has already expired" or "expires", os.date("!%Y-%m-%d %H:%M UTC", seconds),
+      option))
 end
 
 local function parse_grant(text)
@@ -75,7 +85,9 @@ return {
     example = "token.rotate('app')",
     columns = { "id", "secret" },
     in_console = function(node, id, what)
-      return secret_of(node:http():rotate_token(id, what))
+      local reply <const> = expect(node:http():rotate_token(id, what))
+      if reply.expires_at_ms and not (what or {}).expires_in_ms then warn_of_kept_expiry(reply.expires_at_ms) end
+      return secret_of(reply)
     end,
     kvctl = { brief = "secret", prints_secret = true, options = { expires_in_ms = EXPIRES_FLAG } },
   },
