@@ -2,7 +2,9 @@
 -- refuses it with 403. The only exception is a link to the web page. A row is
 --   { title, expected status, {request headers}, Host, request line, HTTP version }
 -- where {port} stands for the node's port.
+local certificates = require "spec.support.certificates"
 local http = require "spec.support.http"
+local server = require "kvserver.server"
 
 local NAMES <const> = "kv.example.com,www.example.org,[2001:db8::1]"
 local POST <const> = "POST /kv/mput"
@@ -106,5 +108,31 @@ describe("protection against other web sites:", function()
       "Host: a.example is not a known name of this node; if clients use this name, add it to --host-names"),
       connection:receive().body)
     assert.equal("2", (connection:receive().headers["x-raft-index"])) -- the connection stays open
+  end)
+end)
+
+describe("a node with a certificate", function()
+  it("knows the DNS names of its current certificate, but neither wildcards nor the common name", function()
+    local pki <close> = certificates.new {}
+    local function issue(names) pki:make("ca", { subject = "cn.test", extensions = "subjectAltName=" .. names }) end
+    issue "DNS:kv.site.test,DNS:*.any.test"
+    local node <close> = assert(server.start(pki:options("ca", { listen = "127.0.0.1:0" })))
+    local function check(statuses)
+      local connection <close> = http.connect(node:port())
+      for name, status in pairs(statuses) do
+        connection:send(("GET /healthz HTTP/1.1\r\nHost: %s\r\n\r\n"):format(name))
+        assert.equal(status, connection:receive().status, name)
+      end
+    end
+    check {
+      ["kv.site.test"] = 200, ["KV.site.test.:7000"] = 200, [".site.test"] = 403, ["x.kv.site.test"] = 403,
+      ["x.any.test"] = 403, ["*.any.test"] = 403, ["new.test"] = 403,
+    }
+    issue "DNS:new.test"
+    assert(node:reload_tls())
+    check { ["new.test"] = 200, ["kv.site.test"] = 403 }
+    issue "IP:127.0.0.1"
+    assert(node:reload_tls())
+    check { ["cn.test"] = 403 }
   end)
 end)

@@ -343,6 +343,13 @@ const char *tls_first_to_expire(const struct tls *tls) {
   return tls->current.first_to_expire.text;
 }
 
+bool tls_lists_name(const struct tls *tls, struct bytes name) {
+  /* For OpenSSL, a leading dot matches all subdomains, and a wildcard still matches itself. */
+  if (name.len == 0 || name.data[0] == '.' || memchr(name.data, '*', name.len) != NULL) return false;
+  return X509_check_host(sk_X509_value(tls->current.chain, 0), (const char *)name.data, name.len,
+                         X509_CHECK_FLAG_NO_WILDCARDS | X509_CHECK_FLAG_NEVER_CHECK_SUBJECT, NULL) == 1;
+}
+
 enum status tls_check_own(const struct tls *tls, struct error *err) {
   return check_member(&tls->current, &tls->files, err);
 }

@@ -56,6 +56,8 @@ const char *tls_expiring_file(const struct tls *tls);   /* its file: `client_ca`
 /* STATUS_INVALID: other members refuse the certificate of this node at this time, and `err` says why. A single-node
  * cluster can serve its clients in spite of such a defect. */
 enum status tls_check_own(const struct tls *tls, struct error *err);
+/* Returns whether the subjectAltName of this node's certificate lists this DNS name. Wildcards do not count. */
+bool tls_lists_name(const struct tls *tls, struct bytes name);
 
 /* Starts the server side of a connection. Returns owned. */
 struct tls_session *tls_accept(struct tls *tls);

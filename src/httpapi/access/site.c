@@ -1,5 +1,7 @@
 #include "httpapi/access/site.h"
 
+#include "httpapi/request/host.h"
+
 enum { NAME_SHOWN_BYTES_MAX = 256 }; /* maximum number of bytes of a header value in error messages */
 
 struct authority {
@@ -28,12 +30,13 @@ static bool is_in_host_names(const struct config *config, struct bytes host) {
   return false;
 }
 
-static bool is_own_name(const struct config *config, struct bytes host) {
+static bool is_own_name(const struct config *config, const struct httpapi_options *server, struct bytes host) {
   if (http_bytes_equal(host, authority_of(bytes_of(config->listen_host)).host)) return true;
   if (http_bytes_equal(host, authority_of(bytes_of(config->self.host)).host)) return true;
   for (uint8_t i = 0; i < config->peers_count; i++)
     if (http_bytes_equal(host, authority_of(bytes_of(config->peers[i].host)).host)) return true;
-  return is_in_host_names(config, host);
+  if (is_in_host_names(config, host)) return true;
+  return server != NULL && server->certificate_lists != NULL && server->certificate_lists(server->context, host);
 }
 
 /* Returns whether `host` is an IP address, or a name without a dot, such as localhost. IPv6 addresses are in
@@ -78,9 +81,10 @@ static int shown(struct bytes text) {
   return text.len < NAME_SHOWN_BYTES_MAX ? (int)text.len : NAME_SHOWN_BYTES_MAX;
 }
 
-enum status site_check(const struct config *config, const struct http_message *request, struct error *err) {
+enum status site_check(const struct config *config, const struct httpapi_options *server,
+                       const struct http_message *request, struct error *err) {
   struct authority own = authority_of(request->host);
-  if (!is_address_or_local(own.host) && !is_own_name(config, own.host))
+  if (!is_address_or_local(own.host) && !is_own_name(config, server, own.host))
     return error_set(err, STATUS_INVALID,
                      "Host: %.*s is not a known name of this node; if clients use this name, add it to --host-names",
                      shown(own.host), (const char *)own.host.data);

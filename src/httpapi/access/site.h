@@ -6,7 +6,7 @@
  *     which the name of a hostile site resolves to the address of the node. The browser then treats the node as part of
  *     the hostile site, but Host still contains the name of that site.
  *
- * curl and client libraries send neither Origin nor Sec-Fetch-Site. Any thread may call site_check. */
+ * curl and client libraries send neither Origin nor Sec-Fetch-Site. Only the loop thread may call site_check. */
 #ifndef KV_HTTPAPI_ACCESS_SITE_H
 #define KV_HTTPAPI_ACCESS_SITE_H
 
@@ -14,8 +14,11 @@
 #include "http/message.h"
 #include "types/config.h"
 
+struct httpapi_options;
+
 /* Returns STATUS_INVALID for a request that a page on another site may have caused. The message names the header and
- * the reason. */
-enum status site_check(const struct config *config, const struct http_message *request, struct error *err);
+ * the reason. The names in the certificate of `server`, which can be NULL, are known names, too. */
+enum status site_check(const struct config *config, const struct httpapi_options *server,
+                       const struct http_message *request, struct error *err);
 
 #endif

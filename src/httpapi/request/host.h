@@ -91,6 +91,8 @@ struct httpapi_options {
    * Otherwise receiver->done runs once, possibly during the call. */
   bool (*forward)(void *context, const struct forward_request *request, struct forward_receiver *receiver);
   const struct http_limits *member_limits; /* limits for requests from other members; NULL: the limits for clients */
+  /* Returns whether the current certificate of the node lists a DNS name. Can be NULL. */
+  bool (*certificate_lists)(void *context, struct bytes name);
 };
 
 /* ---- metrics ---- */

@@ -92,7 +92,7 @@ static void error_body(void *context, int status, const char *text, struct buffe
 static void handle(void *context, const struct http_message *message, struct http_exchange *exchange) {
   struct server *server = context;
   struct error err = {.text = ""};
-  if (site_check(&server->config, message, &err) != STATUS_OK) {
+  if (site_check(&server->config, NULL, message, &err) != STATUS_OK) {
     http_exchange_reply(exchange, 403, "text/plain", bytes_of(""), bytes_of(err.text));
     return;
   }
