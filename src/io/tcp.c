@@ -11,6 +11,7 @@
 
 #include <errno.h>
 #include <netinet/in.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <uv.h>
 
@@ -426,6 +427,7 @@ struct dial {
   struct io_addresses addresses;
   size_t next;
   uint16_t port;
+  char preferred[IO_ADDRESS_CHARS]; /* see io_tcp_prefer; "": none */
 };
 
 static void end_dial(struct io_tcp *tcp) {
@@ -489,7 +491,13 @@ static void on_found(void *context, const struct io_addresses *addresses, const 
     tcp->why = why;
     return;
   }
-  tcp->dial->addresses = *addresses;
+  size_t first = 0;
+  char text[IO_ADDRESS_CHARS];
+  for (size_t i = 0; i < addresses->count; i++)
+    if (strcmp(io_address_text(&addresses->list[i], text), tcp->dial->preferred) == 0) first = i;
+  for (size_t i = 0; i < addresses->count; i++)
+    tcp->dial->addresses.list[i] = addresses->list[(first + i) % addresses->count];
+  tcp->dial->addresses.count = addresses->count;
   start_dial(tcp);
 }
 
@@ -507,6 +515,10 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
   else
     tcp->dial->lookup = io_lookup_start(loop, host, on_found, tcp);
   return tcp;
+}
+
+void io_tcp_prefer(struct io_tcp *tcp, const char *ip) {
+  if (tcp->dial != NULL) snprintf(tcp->dial->preferred, sizeof tcp->dial->preferred, "%s", ip);
 }
 
 /* ---- closing ---- */

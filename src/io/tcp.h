@@ -70,6 +70,8 @@ void io_listener_close(struct io_listener *listener); /* takes */
 /* Connects to an address or a name; on_writable runs when the connection is open. The caller owns the result. */
 struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port, const struct io_tcp_events *events,
                           void *context);
+/* Tries `ip` first if it is among the addresses of the name. Borrows `ip`. Call this right after io_connect. */
+void io_tcp_prefer(struct io_tcp *tcp, const char *ip);
 /* Sets the callbacks of a connection, and starts reading. Keeps `events` and `context`. */
 void io_tcp_set_events(struct io_tcp *tcp, const struct io_tcp_events *events, void *context);
 /* Returns the address of the peer of an accepted connection, as 16 bytes in IPv6 format. An IPv4 address is mapped to

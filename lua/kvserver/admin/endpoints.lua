@@ -3,9 +3,8 @@
 --
 --     local mixed <const> = endpoints.compare(node) --> "the endpoints belong to different clusters: ..."
 local arguments = require "kvserver.base.arguments"
-local client = require "kvserver.client"
 local common = require "kvserver.admin.commands.common"
-local endpoint = require "kvserver.base.endpoint"
+local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
 
 local M = {}
@@ -15,9 +14,9 @@ local TIMEOUT_SHARE <const> = 4
 local MEMBERS_MS <const> = 1000 -- for the list of another endpoint
 local OLD_LIST <const> = "the list of members can be old: it is from a node that knows no leader, or that was removed"
 
--- Returns the `id` and the `cluster` of the node at an address; nil if none responds.
-local function identify(node, address)
-  local http <close> = client.connect(address, node.access)
+-- Returns the `id` and the `cluster` of the node at a target; nil if none responds.
+local function identify(node, target)
+  local http <close> = targets.connect({ target }, node.access)
   local own <const> = http:healthz {
     timeout_ms = math.min(ANSWER_MS, (node.timeout_ms or math.huge) / TIMEOUT_SHARE), retry_ms = 0,
   }
@@ -25,31 +24,40 @@ local function identify(node, address)
   return nil
 end
 
---- Asks all endpoints for their cluster. This needs no token.
+local function labels_of(list)
+  local labels <const> = {}
+  for i, one in ipairs(list) do labels[i] = targets.label(one) end
+  return table.concat(labels, ",")
+end
+
+--- Asks all targets (see kvserver.client.targets) for their cluster. This needs no token.
 -- @param node the connection of a console (see kvserver.tools.console.node)
 -- @treturn ?string a message if the clusters differ
--- @treturn ?string in that case, the endpoints of the cluster that has most of those that have told theirs
--- @treturn table the position of an endpoint -> the `id` of its node, and its `cluster` if it has one
+-- @treturn ?table in that case, the targets of the cluster that has most of those that have told theirs
+-- @treturn table the position of a target -> the `id` of its node, and its `cluster` if it has one
 function M.compare(node)
-  local list <const>, asked <const> = endpoint.parse_list(node.about.address), {}
+  local list <const>, asked <const> = node:http().targets, {}
   local nodes <const> = {}
   if #list == 1 then return nil, nil, nodes end
-  for i, one in ipairs(list) do asked[i] = task.spawn(identify, node, one.address) end
+  for i, one in ipairs(list) do asked[i] = task.spawn(identify, node, one) end
   local clusters <const>, by_id <const>, count = {}, {}, 0
+  local seen <const> = {} -- several addresses of a name can lead to one node, which counts once
   for i, one in ipairs(list) do
-    nodes[i] = asked[i]:join()
+    local found <const> = asked[i]:join()
+    local key <const> = found and ("%s %s %s"):format(one.address, found.id, found.cluster)
+    if found and not seen[key] then nodes[i], seen[key] = found, true end
     local id <const> = nodes[i] and nodes[i].cluster
     if id then
       if not by_id[id] then clusters[#clusters + 1] = { id = id } end
       by_id[id], count = by_id[id] or clusters[#clusters], count + 1
-      table.insert(by_id[id], one.address)
+      table.insert(by_id[id], one)
     end
   end
   if #clusters < 2 then return nil, nil, nodes end
   local parts <const>, majority = {}, nil
   for i, cluster in ipairs(clusters) do
-    parts[i] = ("%s has %s"):format(cluster.id, table.concat(cluster, ","))
-    if 2 * #cluster > count then majority = table.concat(cluster, ",") end
+    parts[i] = ("%s has %s"):format(cluster.id, labels_of(cluster))
+    if 2 * #cluster > count then majority = cluster end
   end
   return "the endpoints belong to different clusters: " .. table.concat(parts, "; "), majority, nodes
 end
@@ -59,16 +67,16 @@ local function is_from_leader(members)
   return members[1] ~= nil and type(members[1].reachable) == "boolean"
 end
 
-local function members_at(node, address)
-  local http <close> = client.connect(address, node.access)
+local function members_at(node, target)
+  local http <close> = targets.connect({ target }, node.access)
   local reply <const> = common.checked(http:cluster { timeout_ms = MEMBERS_MS, retry_ms = 0 })
   return reply and is_from_leader(reply.members) and reply.members
 end
 
 -- Takes the list of a node without a leader. Returns that of an endpoint with one; or else `old`, with a warning.
 local function replace_old(node, old)
-  local list <const>, asked <const>, current = endpoint.parse_list(node.about.address), {}, nil
-  for i, one in ipairs(#list > 1 and list or {}) do asked[i] = task.spawn(members_at, node, one.address) end
+  local list <const>, asked <const>, current = node:http().targets, {}, nil
+  for i, one in ipairs(#list > 1 and list or {}) do asked[i] = task.spawn(members_at, node, one) end
   for _, one in ipairs(asked) do
     if current then one:cancel() else current = one:join() end
   end
@@ -103,10 +111,10 @@ end
 function M.of_one_cluster(node)
   local mixed <const>, majority <const> = M.compare(node)
   if mixed and not majority then error(mixed .. "; name the endpoints of one cluster", 0) end
-  if mixed then arguments.warn(("%s; using only %s"):format(mixed, majority)) end
-  local own <const> = majority and client.connect(majority, node.access)
+  if mixed then arguments.warn(("%s; using only %s"):format(mixed, labels_of(majority))) end
+  local own <const> = majority and targets.connect(majority, node.access)
   return setmetatable({
-    about = majority and { address = majority }, http = function() return own or node:http() end,
+    http = function() return own or node:http() end,
   }, { __index = node, __close = function() return own and own:close() end })
 end
 

@@ -49,7 +49,7 @@ end
 local SIGNATURES <const> = {
   ["httpclient.open"] = takes({
     host = "string", port = "index", max_body = "integer", tls = "any", member = "string", output = "count",
-    times_silence = "boolean",
+    times_silence = "boolean", ip = "string",
     on_piece = "function",
   }, "port"),
   ["httpclient:request"] = takes({

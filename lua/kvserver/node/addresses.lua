@@ -6,12 +6,10 @@ local configuration = require "kvserver.node.config"
 local log = require "kvserver.log"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
-local task = require "kvserver.task"
+local targets = require "kvserver.client.targets"
 local uv = require "luv"
 
 local M = {}
-
-local LOOKUP_MS <const> = 500
 
 local function host_of(address)
   return (address:match("^(.+):%d+$"):gsub("^%[(.*)%]$", "%1"))
@@ -23,16 +21,7 @@ local function join_list(config)
   return list
 end
 
--- Returns the IP addresses of a host, or nil if the name server has none, or does not respond in time.
-local function look_up(host)
-  local done <const> = task.event()
-  local asking <const> = task.spawn(function() done:set((program.look_up(host))) end)
-  local _ <close> = setmetatable({}, { __close = function() asking:cancel() end })
-  local is_done <const>, found = done:wait(LOOKUP_MS)
-  return is_done and found or nil
-end
-
--- Does the same without letting the event loop run, so that a node does not get its first turn meanwhile.
+-- Looks up a host without letting the event loop run, so that a node does not get its first turn meanwhile.
 local function look_up_blocking(host)
   local found <const> = uv.getaddrinfo(host, nil, { socktype = "stream" })
   for i, one in ipairs(found or {}) do found[i] = one.addr end
@@ -60,7 +49,7 @@ end
 -- @tparam string address HOST:PORT
 -- @treturn ?boolean nil if the name cannot be resolved
 function M.is_local(address)
-  return resolves_to_own(address, look_up)
+  return resolves_to_own(address, targets.look_up)
 end
 
 --- Returns whether a node joins a cluster without being told its own address.

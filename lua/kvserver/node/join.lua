@@ -5,9 +5,10 @@
 -- A node that is alone in a cluster of its own asks, too. If the listed members belong to another cluster, they refuse
 -- it, and it stops. If it was restored from a backup, they are its future members.
 local addresses = require "kvserver.node.addresses"
-local client = require "kvserver.client"
+local endpoint = require "kvserver.base.endpoint"
 local errors = require "kvserver.errors"
 local log = require "kvserver.log"
+local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
 
 local M = {}
@@ -47,8 +48,15 @@ local function serves_other_cluster(http, node)
   return (http:readyz() or {}).ok and http.last_cluster ~= nil and http.last_cluster ~= node:members().cluster
 end
 
+-- Returns the endpoints in --join.
+local function members_of(config)
+  local members <const> = {}
+  for address in config.join:gmatch "[^,]+" do members[#members + 1] = endpoint.parse(address) end
+  return members
+end
+
 local function connect(member, config, timeout_ms)
-  return client.connect(member, {
+  return targets.connect({ member }, {
     timeout_ms = timeout_ms, ca = config.tls_ca, cert = config.tls_cert, key = config.tls_key,
   })
 end
@@ -68,10 +76,11 @@ local function check_default_address(http, member, config)
   local others <const>, alias = {}, nil
   for _, listed in ipairs(reply.members or {}) do
     if listed.id ~= config.id then table.insert(others, listed.address) end
-    if listed.id == own.id and addresses.is_local(member) then alias = listed.address end
+    if listed.id == own.id and addresses.is_local(member.address) then alias = listed.address end
   end
   -- If no other member is known, the one that was asked counts. An older node lists its members only for a token.
-  local why <const> = addresses.check_default(config, others[1] and others or { member }, alias, addresses.is_local)
+  others[1] = others[1] or member.address
+  local why <const> = addresses.check_default(config, others, alias, addresses.is_local)
   if why then return nil, why, "usage" end
   return true
 end
@@ -80,11 +89,22 @@ end
 -- @tparam table config the result of kvserver.node.config.complete
 -- @treturn ?string why the node must not start
 function M.check_address(config)
-  for member in (addresses.joins_with_default(config) and config.join or ""):gmatch "[^,]+" do
+  if not addresses.joins_with_default(config) then return nil end
+  for _, member in ipairs(targets.resolve(members_of(config))) do
     local http <close> = connect(member, config, FIRST_CHECK_MS)
     local is_reachable <const>, why, kind = check_default_address(http, member, config)
     if is_reachable or kind then return why end
   end
+  return nil
+end
+
+-- Returns why one of the several addresses of a name is not worth asking, or nil. The name can include this node, and
+-- other new nodes that do not know the name. Their answers are not those of the cluster.
+local function why_to_skip(http, node, config)
+  local reply <const>, kind, text = http:healthz()
+  if not reply then return ("%s: %s"):format(kind, text) end
+  if reply.err_code == "foreign_site" then return reply.err_msg end
+  if reply.id == config.id and http.last_cluster == (node:members() or {}).cluster then return "that is this node" end
   return nil
 end
 
@@ -94,6 +114,8 @@ end
 local function ask(member, node, config)
   local election_ms <const> = tonumber(config.election_ms:match "%d+$")
   local http <close> = connect(member, config, REQUEST_TIMEOUTS * election_ms + REQUEST_MS)
+  local skipped <const> = member.ip and why_to_skip(http, node, config)
+  if skipped then return nil, skipped, false end
   local is_reachable <const>, problem, final = check_default_address(http, member, config)
   if not is_reachable then return nil, problem, final end
   local reply <const>, kind, text = http:add_member { id = config.id, address = address_of(node, config) }
@@ -115,15 +137,17 @@ end
 local function ask_in_turn(members, node, config)
   local logged <const> = {} -- member -> the last logged error; a repeated error is not logged again
   while standing_of(node) ~= "member" do
-    for _, member in ipairs(members) do
-      local added <const>, why, final = ask(member, node, config)
+    for _, target in ipairs(targets.resolve(members)) do
+      local member <const> = targets.label(target)
+      local added <const>, why, final = ask(target, node, config)
       if final == "usage" then return nil, why, "usage" end
       if final then return nil, ("--join: %s refuses this node: %s"):format(member, why), "refused" end
       if added then
-        log.write("info", "join", "added", { by = member })
+        log.write("info", "join", "added", { by = target.address })
         return true
       end
-      if logged[member] ~= why then log.write("warn", "join", "not_added", { by = member, why = why }) end
+      if target.ip then why = ("at %s: %s"):format(target.ip, why) end
+      if logged[member] ~= why then log.write("warn", "join", "not_added", { by = target.address, why = why }) end
       logged[member] = why
     end
     task.sleep(RETRY_MS)
@@ -137,15 +161,15 @@ end
 -- @treturn ?boolean true; or nil, a message, and "refused" (by the cluster) or "usage" (the options are wrong)
 function M.run(node, config)
   local members <const> = {}
-  for member in config.join:gmatch "[^,]+" do
+  for _, member in ipairs(members_of(config)) do
     -- All nodes can have the same list. A restored node would accept itself, and then not ask the others.
-    if member ~= address_of(node, config) then members[#members + 1] = member end
+    if member.address ~= address_of(node, config) then members[#members + 1] = member end
   end
-  members[1] = members[1] or address_of(node, config)
+  members[1] = members[1] or endpoint.parse(address_of(node, config))
   if standing_of(node) ~= "alone" then return ask_in_turn(members, node, config) end
   -- This node serves as soon as it has listened for a cluster, so a silent member must not delay the others.
   local over <const>, askers = task.event(), {}
-  for i, member in ipairs(members) do
+  for i, member in ipairs(targets.resolve(members)) do
     askers[i] = task.spawn(function() over:set(ask_in_turn({ member }, node, config)) end)
   end
   local _, joined, why, kind = over:wait()

@@ -15,6 +15,7 @@ local remote = require "kvserver.tools.console.remote"
 local render = require "kvserver.tools.console.render"
 local sessions = require "kvserver.tools.console.session"
 local spelling = require "kvserver.base.spelling"
+local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local user_commands = require "kvserver.tools.console.user_commands"
@@ -218,6 +219,19 @@ function Shell:run(call)
   end
 end
 
+-- Directs the client to an address of the current name whose node knows a leader, if there is one. A node outside of
+-- the cluster answers some requests by itself, so retries would not lead away from it. `health` is the response of
+-- the current address.
+local function choose_address(http, health, timeout_ms)
+  local list <const>, first <const>, at = http.targets, http.at, http.at
+  while (health.leader_id or "") == "" do
+    if not list[at + 1] or list[at + 1].address ~= list[at].address then return targets.select(http, first) end
+    at = at + 1
+    targets.select(http, at)
+    health = http:healthz { timeout_ms = timeout_ms, retry_ms = 0 } or {}
+  end
+end
+
 -- Directs the client to a node that responds. The retries of a command would hide for a long time that no node runs,
 -- so this function gives up after `refused_ms` if all nodes refuse the connection. Returns a message if it gives up.
 local function find_node(http, timeout_ms, refused_ms)
@@ -225,12 +239,16 @@ local function find_node(http, timeout_ms, refused_ms)
   while true do
     local problems <const>, is_silent = {}, false
     local share_ms <const> = math.max(PAUSE_MS, (start_ms + timeout_ms - task.now_ms()) // #http.targets)
-    for i = 1, #http.targets do
+    for _ = 1, #http.targets do
       local address <const> = http.targets[http.at].address
       local response <const>, kind, text = http:healthz { timeout_ms = math.min(probe_ms, share_ms), retry_ms = 0 }
-      if response then return end
+      if response then
+        choose_address(http, response, math.min(probe_ms, share_ms))
+        return
+      end
       is_silent = is_silent or kind == "timeout"
-      problems[i] = ("%s: %s"):format(address, kind == "timeout" and "no response in time" or text)
+      local problem <const> = ("%s: %s"):format(address, kind == "timeout" and "no response in time" or text)
+      if problem ~= problems[#problems] then problems[#problems + 1] = problem end
     end
     if task.now_ms() - start_ms >= math.min(timeout_ms, is_silent and math.huge or refused_ms) then
       return ("no connection to %s\nStart a node, or name one with --endpoints or KVSERVER_ENDPOINTS. A node with "
@@ -261,6 +279,7 @@ function M.execute(call)
   if not node then return usage_error((problem:gsub(" %-%-tls%-(%l+):", " --%1:"))) end -- a node's names for the files
   node.timeout_ms = given.timeout_s and timeout_ms
   local _ <close> = node
+  node:resolve()
   local silence <const> = not verb.connects_itself and find_node(node:http(), timeout_ms, node.timeout_ms or REFUSED_MS)
   if silence then return EXIT.NO_ANSWER, silence end
 

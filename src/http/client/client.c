@@ -10,6 +10,7 @@
 #include "http/client/client.h"
 
 #include "base/check.h"
+#include "io/names.h"
 #include "types/limits.h"
 
 #include <stdio.h>
@@ -26,6 +27,7 @@ enum {
 struct http_client {
   struct io_loop *loop;
   char *host;
+  char preferred_ip[IO_ADDRESS_CHARS]; /* "": none */
   uint16_t port;
   char host_header[288]; /* HOST:PORT */
   uint64_t body_bytes_max;
@@ -338,6 +340,7 @@ static void connect_now(struct http_client *client, bool encrypted) {
   if (client->parser != NULL) http_parser_destroy(client->parser);
   client->parser = http_parser_create(HTTP_RESPONSES, client->body_bytes_max);
   client->tcp = io_connect(client->loop, client->host, client->port, &events, client);
+  io_tcp_prefer(client->tcp, client->preferred_ip);
   if (client->tls != NULL && encrypted) io_tcp_start_tls(client->tcp, client->tls, client->host, client->member);
 }
 
@@ -388,6 +391,10 @@ struct http_client *http_client_create(struct io_loop *loop, const char *host, u
   client->flush.run = on_flush;
   client->timer = io_timer_create(loop, on_timeout, client);
   return client;
+}
+
+void http_client_prefer(struct http_client *client, const char *ip) {
+  snprintf(client->preferred_ip, sizeof client->preferred_ip, "%s", ip);
 }
 
 void http_client_use_tls(struct http_client *client, struct tls *tls, const char *id, bool required) {

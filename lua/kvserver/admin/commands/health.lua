@@ -5,6 +5,7 @@ local common = require "kvserver.admin.commands.common"
 local endpoint = require "kvserver.base.endpoint"
 local compare_clusters = require("kvserver.admin.endpoints").compare
 local errors = require "kvserver.errors"
+local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 
@@ -39,9 +40,9 @@ local function has_leader(answer)
   return answer.members ~= nil and answer.leader_id ~= ""
 end
 
--- Asks one endpoint for the members. Returns the response of GET /cluster, or a table with the `failure`.
-local function ask_for_members(access, address, timeout_ms)
-  local http <close> = client.connect(address, access)
+-- Asks one target for the members. Returns the response of GET /cluster, or a table with the `failure`.
+local function ask_for_members(access, target, timeout_ms)
+  local http <close> = targets.connect({ target }, access)
   local own <const>, silence = checked(http:healthz { timeout_ms = timeout_ms, retry_ms = 0 })
   if not own then return { failure = silence } end
   local answer <const>, why = checked(http:cluster {
@@ -49,7 +50,7 @@ local function ask_for_members(access, address, timeout_ms)
   })
   if not answer or not answer.members[1] then return { failure = why } end
   -- A single node is often behind a forwarded port, where its own address is of no use.
-  if #answer.members == 1 and answer.members[1].id == own.id then answer.members[1].address = address end
+  if #answer.members == 1 and answer.members[1].id == own.id then answer.members[1].address = target.address end
   answer.endpoint_id = own.id
   return answer
 end
@@ -59,7 +60,7 @@ end
 -- outage, such as a wrong token.
 local function find_members(access, endpoints, timeout_ms)
   local answers <const> = ask_all(endpoints, timeout_ms, function(one)
-    return ask_for_members(access, one.address, timeout_ms)
+    return ask_for_members(access, one, timeout_ms)
   end, has_leader)
   local best, refusal
   for i = 1, #endpoints do
@@ -74,8 +75,8 @@ local function find_members(access, endpoints, timeout_ms)
 end
 
 -- Returns the record of one node. If `member` has an id, the node must have this id, and belong to `cluster`.
-local function ask_member(access, member, cluster, timeout_ms)
-  local http <close> = client.connect(member.address, access)
+local function ask_node(access, target, member, cluster, timeout_ms)
+  local http <close> = targets.connect({ target }, access)
   local now <const>, _, text = http:readyz { timeout_ms = timeout_ms, retry_ms = 0 }
   if not now then return silent(text) end
   if not now.ok then
@@ -91,6 +92,23 @@ local function ask_member(access, member, cluster, timeout_ms)
     next_action = ("the store is full; %s; delete keys (see kvctl du), or raise this limit"):format(now.store_full) }
 end
 
+-- Returns the record of a member or an endpoint. If it has several of the targets in `given`, the best answer counts.
+local function ask_member(access, given, member, cluster, timeout_ms)
+  local own <const> = {}
+  for _, target in ipairs(given) do
+    if target.address == member.address then own[#own + 1] = target end
+  end
+  own[1] = own[1] or endpoint.parse(member.address)
+  local rows <const> = ask_all(own, timeout_ms, function(target)
+    return ask_node(access, target, member, cluster, timeout_ms)
+  end, function(row) return row.ready end)
+  local best = silent "no response in time"
+  for i = 1, #own do
+    if rows[i] and (rows[i].ready or best.reason == NO_RESPONSE) then best = rows[i] end
+  end
+  return best
+end
+
 -- Warns of each endpoint at which a node runs that is not a member, such as one that waits for a cluster that another
 -- node has already bootstrapped alone. An endpoint can be another name of a member, so the ids are compared.
 local function warn_of_strangers(endpoints, nodes, found)
@@ -101,8 +119,9 @@ local function warn_of_strangers(endpoints, nodes, found)
     local node <const> = nodes[i]
     local address <const> = node and addresses[node.id]
     if node and not (address == one.address or address and node.cluster == found.cluster) then
+      local own <const> = one.ip and (one.ip:find ":" and "[%s]:%d" or "%s:%d"):format(one.ip, one.port)
       arguments.warn(texts.terminal(("health: %s (%s) runs, but is not a member of this cluster; for the reason, run "
-        .. "kvctl health --node %s"):format(node.id, one.address, one.address)))
+        .. "kvctl health --node %s"):format(node.id, one.address, own or one.address)))
     end
   end
 end
@@ -114,18 +133,20 @@ local function run(shell, call)
   local endpoints <const> = endpoint.parse_list(call.given.node or shell.node.path)
   if (call.given.node or ""):lower():find "^https:" and not access.ca then error("--node: https needs --ca", 0) end
   local comparing <const> = not call.given.node and task.spawn(compare_clusters, shell.node)
+  local given <const> = call.given.node and endpoints or shell.node:http().targets
   local found, lacks_token
-  if not call.given.node then found, lacks_token = find_members(access, endpoints, math.ceil(timeout_ms / 2)) end
+  if not call.given.node then found, lacks_token = find_members(access, given, math.ceil(timeout_ms / 2)) end
   if lacks_token then arguments.warn "health: only the endpoints are asked; to ask all members, set KVSERVER_TOKEN" end
   found = found or {}
   local members <const>, left_ms <const> = found.members or endpoints, math.max(1, deadline_ms - task.now_ms())
-  local answers <const> = ask_all(members, left_ms, function(member)
-    return ask_member(access, member, found.cluster, left_ms)
-  end)
+  local answers <const> = {}
+  for i, member in ipairs(members) do
+    answers[i] = task.spawn(ask_member, access, given, member, found.cluster, left_ms)
+  end
   local rows <const>, problems <const>, is_led = setmetatable({}, ROWS), {}, false
   local hint = ""
   for i, member in ipairs(members) do
-    local row <const> = answers[i] or silent "no response in time"
+    local row <const> = answers[i]:join()
     row.id, row.address, row.ready = member.id or row.id, member.address, row.ready or false
     row.behind = row.behind ~= 0 and row.behind or nil
     rows[i], is_led = setmetatable(row, ROWS), is_led or not LEADERLESS[row.reason]
@@ -137,7 +158,8 @@ local function run(shell, call)
   shell:show(rows)
   local mixed, _, nodes
   if comparing then mixed, _, nodes = comparing:join() end
-  if found.members then warn_of_strangers(endpoints, nodes, found) end
+  if found.members then warn_of_strangers(given, nodes, found) end
+  if nodes and next(nodes, (next(nodes))) then hint = "" end -- the endpoint stands for several nodes
   if mixed then error(mixed, 0) end
   if problems[1] then
     error(errors.failure(not is_led and "no_leader" or nil, "not ready: " .. table.concat(problems, ", ") .. hint))

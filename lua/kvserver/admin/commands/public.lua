@@ -2,25 +2,26 @@
 -- because it cannot know whether the token was removed. But it still answers the calls of etcd's API that need none.
 --
 --     local members = assert(public.cluster(node)).members
-local client = require "kvserver.client"
 local common = require "kvserver.admin.commands.common"
+local endpoint = require "kvserver.base.endpoint"
 local json = require "kvserver.json"
 local retry = require "kvserver.client.retry"
+local targets = require "kvserver.client.targets"
 
 local M = {}
 
-local function ask(access, address, path, timeout_ms)
+local function ask(access, target, path, timeout_ms)
   local anonymous <const> = common.merged(access)
   anonymous.token, anonymous.cert, anonymous.key = false, nil, nil
-  local http <close> = client.connect(address, anonymous)
+  local http <close> = targets.connect({ target }, anonymous)
   local response <const> = http:http("POST", path, { body = "{}", timeout_ms = timeout_ms })
   local reply <const> = response and response.status == 200 and json.decode(response.body)
   return type(reply) == "table" and reply or nil
 end
 
 -- Lists the members that a node has in its log.
-local function list_members(access, address, timeout_ms)
-  local reply <const>, members <const> = ask(access, address, "/v3/cluster/member/list", timeout_ms), {}
+local function list_members(access, target, timeout_ms)
+  local reply <const>, members <const> = ask(access, target, "/v3/cluster/member/list", timeout_ms), {}
   for i, member in ipairs(reply and reply.members or {}) do
     members[i] = { id = member.name, address = member.clientURLs[1]:match "//(.*)" }
   end
@@ -33,10 +34,10 @@ end
 function M.cluster(node)
   local http <const> = node:http()
   local function send(timeout_ms)
-    local address <const> = http.targets[http.at].address
+    local target <const> = http.targets[http.at]
     local reply <const>, kind, text = http:cluster { timeout_ms = timeout_ms, retry_ms = 0 } -- moves on if it fails
     local is_leaderless <const> = reply and reply.err_code == "no_leader"
-    return is_leaderless and list_members(node.access, address, timeout_ms) or reply, kind, text
+    return is_leaderless and list_members(node.access, target, timeout_ms) or reply, kind, text
   end
   local last <const> = retry.run(http.clock, { send = send, move_on = function() return "other" end }, {
     effect = "read", retry_ms = http.retry_ms, timeout_ms = http.timeout_ms, is_bounded = http.is_bounded,
@@ -51,7 +52,7 @@ end
 -- @treturn ?integer the last applied index
 -- @treturn ?integer the commit index
 function M.progress(access, address, timeout_ms)
-  local reply <const> = ask(access, address, "/v3/maintenance/status", timeout_ms)
+  local reply <const> = ask(access, endpoint.parse(address), "/v3/maintenance/status", timeout_ms)
   if reply then return tonumber(reply.raftAppliedIndex or 0), tonumber(reply.raftIndex or 0) end
 end
 

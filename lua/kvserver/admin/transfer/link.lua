@@ -6,13 +6,13 @@
 --     link.download(node, "/backup", file)
 --
 -- A link retries each request, so it is only for requests that are safe to repeat. It raises its errors.
-local client = require "kvserver.client"
 local endpoint = require "kvserver.base.endpoint"
 local errors = require "kvserver.errors"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local progress = require "kvserver.base.progress"
 local retry = require "kvserver.client.retry"
+local targets = require "kvserver.client.targets"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -35,9 +35,9 @@ Link.__index = Link
 -- @return the link, a `<close>` value
 function M.open(node, file)
   local options <const> = {}
-  local targets <const> = endpoint.parse_list(node.about.address)
-  local self <const> = setmetatable({ options = options, file = file, targets = targets, at = node:http().at,
-    address = targets[node:http().at].address, clients = {}, bytes = 0 }, Link)
+  local http <const> = node:http()
+  local self <const> = setmetatable({ options = options, file = file, targets = http.targets, at = http.at,
+    target = http.targets[http.at], clients = {}, bytes = 0 }, Link)
   for name, value in pairs(node.access) do options[name] = value end
   options.client_id = nil
   if file then
@@ -66,9 +66,10 @@ function M.failure(response)
     texts.short(response.body:gsub("%s+$", ""), MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX)))
 end
 
-local function client_of(self, address)
-  self.clients[address] = self.clients[address] or client.connect(address, self.options)
-  return self.clients[address]
+local function current_client(self)
+  local label <const> = targets.label(self.target)
+  self.clients[label] = self.clients[label] or targets.connect({ self.target }, self.options)
+  return self.clients[label]
 end
 
 -- Returns the fields of a response that kvserver.client.retry needs, and the response itself as `whole`.
@@ -83,12 +84,12 @@ end
 -- @tparam[opt] table request `body`, `headers`
 -- @treturn table the response (see kvserver.httpclient), which can be an error that a retry would not change
 function Link:send(method, path, request)
-  local transport <const>, address, has_failed = {}, nil, false
+  local transport <const>, tried, has_failed = {}, nil, false
   local is_stream <const>, retry_ms <const> = self.file and self.file.is_stream, self.options.retry_ms or RETRY_MS
   function transport.send(timeout_ms)
-    address, self.bytes = self.address, 0
     if self.file then self.file:clear() end
-    local response <const>, kind, text = client_of(self, address):http(method, path,
+    tried, self.bytes = targets.label(self.target), 0
+    local response <const>, kind, text = current_client(self):http(method, path,
       { body = request and request.body, headers = request and request.headers, follow = false,
         timeout_ms = timeout_ms })
     if kind == "invalid" then error(text, 0) end
@@ -97,19 +98,19 @@ function Link:send(method, path, request)
   function transport.move_on(summary)
     if is_stream and self.bytes > 0 then return nil end
     local leader <const> = summary and summary.status == REDIRECT and endpoint.split(summary.whole.headers.location)
-    if self.address == address then -- otherwise another task has chosen the next node
+    if targets.label(self.target) == tried then -- otherwise another task has chosen the next node
       self.at = leader and self.at or self.at % #self.targets + 1
-      if not leader and self.targets[self.at].address == address then self.at = self.at % #self.targets + 1 end
-      self.address = (leader or self.targets[self.at]).address
+      if not leader and targets.label(self.targets[self.at]) == tried then self.at = self.at % #self.targets + 1 end
+      self.target = leader or self.targets[self.at]
     end
     local is_first <const> = not has_failed -- later redirects get a pause, because nodes can name each other
     has_failed = true
     return leader and is_first and "leader" or "other"
   end
-  local result <const> = retry.run(client_of(self, self.address).clock, transport, {
+  local result <const> = retry.run(current_client(self).clock, transport, {
     effect = request and request.headers and request.headers["X-Seq"] and "numbered" or "repeatable",
     retry_ms = retry_ms, is_bounded = true,
-    timeout_ms = math.max(client_of(self, self.address).timeout_ms, is_stream and retry_ms or 0),
+    timeout_ms = math.max(current_client(self).timeout_ms, is_stream and retry_ms or 0),
   })
   local summary = result.response
   -- The last attempt may have gone to a follower, although the leader has said why it refuses.

@@ -297,7 +297,7 @@ static const char *pass_piece(void *context, struct bytes piece) {
  * responses with the status 200 are written to it as they arrive, and each piece restarts the timeout. The function
  * `on_piece` can get these pieces instead. It must neither wait nor use the client. If it raises a string, the request
  * fails with this message. With
- * `times_silence = true`, all data that flows restarts the timeouts. */
+ * `times_silence = true`, all data that flows restarts the timeouts. The address `ip` of `host` is tried first. */
 static int open_client(lua_State *L) {
   lua_check_signature(L, 1, "httpclient.open");
   lua_getfield(L, 1, "host");
@@ -319,6 +319,8 @@ static int open_client(lua_State *L) {
   lua_setiuservalue(L, -2, 1); /* keeps the certificates alive while the client exists */
   client->http = http_client_create(script_loop(L), host, (uint16_t)port, (uint64_t)max_body);
   if (tls != NULL) http_client_use_tls(client->http, tls, member, true);
+  if (lua_getfield(L, 1, "ip") == LUA_TSTRING) http_client_prefer(client->http, lua_tostring(L, -1));
+  lua_pop(L, 1);
   lua_getfield(L, 1, "times_silence");
   if (lua_toboolean(L, -1)) http_client_time_silence(client->http);
   lua_pop(L, 1);

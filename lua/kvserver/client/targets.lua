@@ -1,0 +1,77 @@
+--- Turns a name with several addresses into one target for each of them. A connection to such a name goes to the first
+-- address that accepts it, so a client would never get past a node that runs but cannot serve.
+--
+--     local http <close> = targets.connect(targets.resolve(endpoint.parse_list "kv:7000"), { retry_ms = 10000 })
+--
+-- A target is an endpoint (see kvserver.base.endpoint) that can have the field `ip`: the address that its connections
+-- try first. They still look up the name, so a long-running client follows a change of the addresses. TLS and the Host
+-- header use the name, too.
+local client = require "kvserver.client"
+local program = require "kvserver.program"
+local task = require "kvserver.task"
+
+local M = {}
+
+local LOOKUP_MS <const> = 500
+
+local function with_ip(endpoint, ip)
+  local copy <const> = { ip = ip }
+  for name, value in pairs(endpoint) do copy[name] = value end
+  return copy
+end
+
+--- Looks up the IP addresses of a host.
+-- @tparam string host
+-- @treturn ?{string,...} nil if the name server has none, or does not respond in time
+function M.look_up(host)
+  local done <const> = task.event()
+  local asking <const> = task.spawn(function() done:set((program.look_up(host))) end)
+  local _ <close> = setmetatable({}, { __close = function() asking:cancel() end })
+  local is_done <const>, found = done:wait(LOOKUP_MS)
+  return is_done and found or nil
+end
+
+--- Replaces each endpoint that has several addresses with its targets. Keeps all other items.
+-- @tparam {table,...} list endpoints or targets
+-- @treturn {table,...} the targets
+function M.resolve(list)
+  local lookups <const>, all <const> = {}, {}
+  for i, one in ipairs(list) do lookups[i] = task.spawn(M.look_up, one.ip or one.host) end
+  for i, one in ipairs(list) do
+    local found <const> = lookups[i]:join() or {}
+    if #found < 2 then
+      all[#all + 1] = one
+    else
+      for _, ip in ipairs(found) do all[#all + 1] = with_ip(one, ip) end
+    end
+  end
+  return all
+end
+
+--- Returns the text that identifies a target in messages.
+-- @tparam table target
+-- @treturn string such as "kv:7000" or "kv:7000 at 10.0.0.1"
+function M.label(target)
+  return target.ip and ("%s at %s"):format(target.address, target.ip) or target.address
+end
+
+--- Directs the next request of a client to one of its targets.
+-- @param http a kvserver.client
+-- @tparam integer at the position of the target
+function M.select(http, at)
+  local target <const> = http.targets[at]
+  http.at, http.host, http.ip, http.port = at, target.host, target.ip, target.port
+end
+
+--- Creates a client that tries the targets in turn.
+-- @tparam {table,...} list
+-- @tparam table options those of kvserver.client.connect
+-- @return the client, a `<close>` value
+function M.connect(list, options)
+  local http <const> = client.connect(list[1].address, options)
+  http.targets = list
+  M.select(http, 1)
+  return http
+end
+
+return M

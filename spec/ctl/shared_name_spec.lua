@@ -1,0 +1,130 @@
+-- Tests kvctl and --join with a name that has several addresses, of which the first cannot serve.
+local certificates = require "spec.support.certificates"
+local client = require "kvserver.client"
+local cluster = require "kvserver.cluster"
+local json = require "kvserver.json"
+local kvctl = require "spec.support.kvctl"
+local process = require "kvserver.process"
+local server = require "kvserver.server"
+local surroundings = require "spec.support.surroundings"
+local task = require "kvserver.task"
+local uv = require "luv"
+
+local TIMEOUT_MS <const>, ENDPOINT <const> = 120000, "kv.site.test:7001"
+
+local World = {}
+World.__index = World
+
+function World:__close()
+  for _, one in ipairs(self) do one:close() end
+  self.pki:__close()
+  self.around:__close()
+end
+
+-- Starts a node at the second address of the name. Its certificate lists the name, but no address.
+local function world()
+  local first <const>, second <const> = cluster.own_host(), cluster.own_host()
+  local pki <const> = certificates.new({ "n1", "n2", "n3" }, "kv.site.test")
+  local both <const> = first .. " " .. second
+  return setmetatable({
+    assert(server.start(pki:options("n1", { listen = second .. ":7001" }))),
+    first = first, second = second, pki = pki,
+    around = surroundings.new { names = { ["kv.site.test"] = both, other = both } },
+  }, World)
+end
+
+function World:run(...)
+  return process.run {
+    args = { kvctl.PATH, "--timeout", "1m", "--ca", self.pki:path "ca.pem", ... }, env = self.around.env,
+    timeout_ms = TIMEOUT_MS,
+  }
+end
+
+function World:kvctl(...)
+  local result <const> = self:run("--endpoints", ENDPOINT, ...)
+  assert.equal(0, result.code, result.stderr)
+  return result.stdout
+end
+
+function World:join(listen)
+  local files <const> = self.pki:options "n2"
+  local node <close> = process.spawn { env = self.around.env, args = {
+    process.self(), "--id", "n2", "--memory", "--listen", listen, "--join", ENDPOINT,
+    "--tls-cert", files.tls_cert, "--tls-key", files.tls_key, "--tls-ca", files.tls_ca,
+  } }
+  assert(task.wait_until(function() return node.stderr:find "event=added" end, TIMEOUT_MS), node.stderr)
+end
+
+local function start_waiting_node(w)
+  local peers <const> = { n3 = w.first .. ":7001", n4 = w.first .. ":7004", n5 = w.first .. ":7005" }
+  w[#w + 1] = assert(server.start(w.pki:options("n3", { listen = peers.n3, peers = peers })))
+end
+
+local function start_node_with_other_name(w)
+  w.pki.directory:write("ca.key", w.pki.authority.key)
+  w.pki:make("n3", { issuer = "ca", extensions = "subjectAltName=DNS:*.site.test" })
+  start_waiting_node(w)
+end
+
+local function start_removed_node(w)
+  local address <const> = w.first .. ":7001"
+  w[#w + 1] = assert(server.start(w.pki:options("n3", { listen = address, join = w.second .. ":7001" })))
+  local http <close> = client.connect(w.second .. ":7001", { client_id = true, retry_ms = TIMEOUT_MS })
+  assert.is_true(http:add_member({ id = "n3", address = address, role = "reader" }).ok)
+  assert(task.wait_until(function() return w[#w]:status().not_ready == nil end, TIMEOUT_MS))
+  assert.is_true(http:remove_member("n3").ok)
+  assert(task.wait_until(function() return w[#w]:status().not_ready_code == "removed" end, TIMEOUT_MS))
+end
+
+local function start_hanging_node(w)
+  local listener <const> = uv.new_tcp()
+  w[#w + 1] = listener
+  assert(listener:bind(w.first, 7001))
+  assert(listener:listen(64, function() end))
+end
+
+describe("a name with several addresses", function()
+  for _, case in ipairs {
+    { "refuses connections", function() end }, { "hangs", start_hanging_node }, { "was removed", start_removed_node },
+    { "waits for a cluster", start_waiting_node }, { "does not know the name", start_node_with_other_name },
+  } do
+    it("serves kvctl and --join if the first " .. case[1] .. " #long", function()
+      local w <close> = world()
+      case[2](w)
+      w:kvctl("put", "a", "1")
+      assert.matches('"a"', w:kvctl "export")
+      w:kvctl "clients"
+      w:kvctl("lock", "job", "--", "true")
+      for _, words in ipairs { { "health" }, { "member", "ls" } } do
+        local rows <const> = json.decode(w:kvctl("-o", "json", table.unpack(words)))
+        assert.same({ 1, "n1" }, { #rows, rows[1].id })
+      end
+      w:join(w.second .. ":7002")
+    end)
+  end
+
+  it("serves --join if the first is the new node itself", function()
+    local w <close> = world()
+    w:join(w.first .. ":7001")
+  end)
+
+  it("has one row in kvctl health if the members are unknown", function()
+    local w <close> = world()
+    start_waiting_node(w)
+    w[1]:close()
+    w[1] = assert(server.start(w.pki:options("n1", { listen = w.second .. ":7001", tokens = true })))
+    local http <close> = client.connect(w.second .. ":7001", { retry_ms = TIMEOUT_MS })
+    assert.is_true(http:readyz().ok)
+    local rows <const> = json.decode(w:kvctl("-o", "json", "health"))
+    assert.same({ { id = "n1", address = ENDPOINT, ready = true } }, rows)
+  end)
+
+  it("must be in the certificate, even if the addresses are", function()
+    local w <close> = world()
+    w.pki.host = w.second
+    w.pki:issue "n1"
+    assert(w[1]:reload_tls())
+    local result <const> = w:run("--endpoints", "other:7001", "health")
+    assert.matches("the certificate of other is for a different", result.stdout)
+  end)
+end)
