@@ -125,7 +125,8 @@ describe("a deployment on separate machines", function()
     assert_cluster { 1, 2, 4 }
 
     for _, host in ipairs { 1, 2, 4 } do -- the configuration that the manual of 0.8.0 left behind
-      run(host, ([[sed -i 's/0\.0\.0\.0/%s/; s/n[0-9]=//g; s/peers =/join =/' /etc/kvserver.lua]]):format(site:ip(host)))
+      run(host, ([[sed -i 's/0\.0\.0\.0/%s/; s/n[0-9]=//g; s/peers =/join =/' /etc/kvserver.lua]])
+        :format(site:ip(host)))
     end
     run(2, "systemctl restart kvserver")
     follow(DEPLOYING, "Go back from join to peers")
