@@ -627,8 +627,8 @@ function cluster() end
 ---@field role? "voter"|"reader"
 ---@field [string] kvserver.unknown_option
 
---- Adds a member. Start the new node with --join before you call this command. Unless it is a reader, the node becomes
---- a voter when it has caught up. With dry_run, the leader only checks the change, and the command shows the result.
+--- Adds a member. First start the new node with --peers or --join. Unless it is a reader, the node becomes a voter when
+--- it has caught up. With dry_run, the leader only checks the change, and the command shows the result.
 --- * returns the members after the change
 --- * `cluster.add('n2', cluster()[2].address, { dry_run = true })`
 ---@param id string
