@@ -52,6 +52,16 @@ describe("kvserver --pki", function()
     end
   end)
 
+  it("runs while its caller locks the directory, and leaves no lock file", function()
+    local dir <close> = directory.new()
+    local result <const> = process.run {
+      args = { "flock", "--no-fork", dir.path, process.self(), "--pki", dir.path, "n1=127.0.0.1" },
+      timeout_ms = TIMEOUT_MS,
+    }
+    assert.equal(0, result.code, result.stderr)
+    assert.equal("ca.key\nca.pem\nn1\n", process.run({ args = { "ls", "-A", dir.path } }).stdout)
+  end)
+
   it("succeeds after a run that was killed before any of its renames #long", function()
     for renames = 0, 10 do
       local dir <close> = directory.new()

@@ -59,11 +59,23 @@ local function make_directory(path)
   if not made then fail(("cannot create %s: %s"):format(path, why)) end
 end
 
--- Waits for other runs in the directory, which would otherwise each create a CA. The lock ends with this process. On a
--- file system without locks, the run continues without one.
-local function lock_directory(path)
-  local fd <const> = uv.fs_open(path, "r", 0)
-  local function may_run() return not fd or program.lock_file(fd) ~= false end
+-- Waits for other runs in the directory, which would otherwise each create a CA. The lock is on a file, because the
+-- caller may have locked the directory itself. The lock and the file end with this process. If the file cannot be
+-- created or locked at all, the run continues without a lock.
+local function lock_directory(directory)
+  local path <const> = directory .. "/.kvserver-pki.lock"
+  local function may_run()
+    if (uv.fs_lstat(path) or { type = "file" }).type ~= "file" then fail(path .. ": expected a regular file") end
+    local fd <const> = uv.fs_open(path, "a", SECRET)
+    if not fd then return true end
+    -- The previous run may have removed the file since it was opened.
+    if program.lock_file(fd) == false or uv.fs_fstat(fd).ino ~= (uv.fs_lstat(path) or {}).ino then
+      uv.fs_close(fd)
+      return false
+    end
+    program.remove_at_end(path, true)
+    return true
+  end
   if task.wait_until(may_run, QUIET_WAIT_MS) then return end
   io.stderr:write(("kvserver: --pki: waiting for another process to unlock %s\n"):format(path))
   task.wait_until(may_run, math.huge)
