@@ -108,6 +108,50 @@ describe("a name with several addresses", function()
     w:join(w.first .. ":7001")
   end)
 
+  it("stops --join if no address knows the name", function()
+    local host <const>, own <const> = cluster.own_host(), cluster.own_host()
+    local around <close> = surroundings.new { names = { ["kv.site.test"] = own .. " " .. host } }
+    local _ <close> = assert(server.start { listen = host .. ":7001" })
+    for _, known in ipairs { "other.test", "kv.site.test" } do -- the new node's own answer does not count
+      local result <const> = process.run { env = around.env, timeout_ms = TIMEOUT_MS, args = {
+        process.self(), "--id", "n2", "--memory", "--listen", own .. ":7001", "--join", ENDPOINT, "--host-names", known,
+      } }
+      assert.equal(4, result.code, result.stderr)
+      assert.matches(ENDPOINT .. " refuses this node: Host: kv.site.test is not a known name", result.stderr, 1, true)
+    end
+  end)
+
+  it("does not delay the other endpoints, and is skipped as a silent leader", function()
+    local around <close> = surroundings.new { names = { a = "127.0.0.1 127.0.0.2", c = "127.0.0.3 127.0.0.4" } }
+    local result <const> = process.run { env = around.env, args = { process.self(), "--script", "-" }, stdin = [[
+      local targets = require "kvserver.client.targets"
+      targets.look_up = require("kvserver.program").look_up -- without a time limit
+      local list = targets.resolve(require("kvserver.base.endpoint").parse_list "a:1,127.0.0.9:2,c:3")
+      local http = targets.connect(list, {})
+      for _ in ipairs(list) do io.write(http:leave_node(), " ") end
+      http:leave_node()
+      http.silent_leader = "c:3"
+      http:leave_node()
+      io.write(http.host)
+    ]] }
+    assert.equal("127.0.0.1:1 127.0.0.9:2 127.0.0.3:3 127.0.0.2:1 127.0.0.4:3 a", result.stdout, result.stderr)
+  end)
+
+  it("leads kvctl past a node outside of the cluster if there are more endpoints", function()
+    local w <close> = world()
+    start_waiting_node(w)
+    local result <const> = w:run("--endpoints", ENDPOINT .. ",other:7009", "-o", "json", "status")
+    assert.equal("n1", json.decode(result.stdout)[1].id, result.stderr)
+  end)
+
+  it("appears once in kvctl's message if nothing listens #long", function()
+    local w <close> = world()
+    local result <const> = process.run {
+      args = { kvctl.PATH, "--endpoints", "other:7008,other:7009", "get", "a" }, env = w.around.env,
+    }
+    assert.same({ 3, 2 }, { result.code, select(2, result.stderr:gsub("other:", "")) })
+  end)
+
   it("has one row in kvctl health if the members are unknown", function()
     local w <close> = world()
     start_waiting_node(w)

@@ -31,18 +31,22 @@ function M.look_up(host)
   return is_done and found or nil
 end
 
---- Replaces each endpoint that has several addresses with its targets. Keeps all other items.
+--- Replaces each endpoint that has several addresses with its targets. Keeps all other items. Each endpoint gets a
+-- turn before any gets its next one, because all addresses of a name can lead to the same silent node.
 -- @tparam {table,...} list endpoints or targets
 -- @treturn {table,...} the targets
 function M.resolve(list)
   local lookups <const>, all <const> = {}, {}
   for i, one in ipairs(list) do lookups[i] = task.spawn(M.look_up, one.ip or one.host) end
+  local found <const>, turns = {}, 1
   for i, one in ipairs(list) do
-    local found <const> = lookups[i]:join() or {}
-    if #found < 2 then
-      all[#all + 1] = one
-    else
-      for _, ip in ipairs(found) do all[#all + 1] = with_ip(one, ip) end
+    found[i] = lookups[i]:join() or {}
+    all[i] = #found[i] > 1 and with_ip(one, found[i][1]) or one
+    turns = math.max(turns, #found[i])
+  end
+  for turn = 2, turns do
+    for i, one in ipairs(list) do
+      if found[i][turn] then all[#all + 1] = with_ip(one, found[i][turn]) end
     end
   end
   return all

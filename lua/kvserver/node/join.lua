@@ -18,6 +18,7 @@ local REQUEST_MS <const> = 2000 -- additional time for a request; after it, the 
 local RETRY_MS <const> = 500
 local FIRST_CHECK_MS <const> = 500
 
+local REFUSED <const> = "--join: %s refuses this node: %s"
 local NO_CLUSTER <const> = "that node does not belong to a cluster yet; the first nodes of a cluster start without "
   .. "--join"
 -- These errors show that the members belong to another cluster than the node's data directory.
@@ -99,23 +100,28 @@ function M.check_address(config)
 end
 
 -- Returns why one of the several addresses of a name is not worth asking, or nil. The name can include this node, and
--- other new nodes that do not know the name. Their answers are not those of the cluster.
+-- other new nodes that do not know the name. Their answers are not those of the cluster. The second result is
+-- "unknown_name" or "self" in these cases.
 local function why_to_skip(http, node, config)
   local reply <const>, kind, text = http:healthz()
   if not reply then return ("%s: %s"):format(kind, text) end
-  if reply.err_code == "foreign_site" then return reply.err_msg end
-  if reply.id == config.id and http.last_cluster == (node:members() or {}).cluster then return "that is this node" end
+  if reply.err_code == "foreign_site" then return reply.err_msg, "unknown_name" end
+  if reply.id == config.id and http.last_cluster == (node:members() or {}).cluster then
+    return "that is this node", "self"
+  end
   return nil
 end
 
 -- Asks one member to add the node. Returns true; or nil, an error message, and whether the node must stop ("usage": its
 -- options are wrong). A node that has data may be a member already, so a refusal of its token, for example, does not
--- stop it.
+-- stop it. The last result is the second one of why_to_skip.
 local function ask(member, node, config)
   local election_ms <const> = tonumber(config.election_ms:match "%d+$")
   local http <close> = connect(member, config, REQUEST_TIMEOUTS * election_ms + REQUEST_MS)
-  local skipped <const> = member.ip and why_to_skip(http, node, config)
-  if skipped then return nil, skipped, false end
+  if member.ip then
+    local skipped <const>, cause <const> = why_to_skip(http, node, config)
+    if skipped then return nil, skipped, false, cause end
+  end
   local is_reachable <const>, problem, final = check_default_address(http, member, config)
   if not is_reachable then return nil, problem, final end
   local reply <const>, kind, text = http:add_member { id = config.id, address = address_of(node, config) }
@@ -137,18 +143,25 @@ end
 local function ask_in_turn(members, node, config)
   local logged <const> = {} -- member -> the last logged error; a repeated error is not logged again
   while standing_of(node) ~= "member" do
+    local rejections <const>, may_serve <const> = {}, {} -- both by the address in --join
     for _, target in ipairs(targets.resolve(members)) do
       local member <const> = targets.label(target)
-      local added <const>, why, final = ask(target, node, config)
+      local added <const>, why, final, cause = ask(target, node, config)
       if final == "usage" then return nil, why, "usage" end
-      if final then return nil, ("--join: %s refuses this node: %s"):format(member, why), "refused" end
+      if final then return nil, REFUSED:format(member, why), "refused" end
       if added then
         log.write("info", "join", "added", { by = target.address })
         return true
       end
+      if cause == "unknown_name" then rejections[target.address] = why end
+      if not cause then may_serve[target.address] = true end
       if target.ip then why = ("at %s: %s"):format(target.ip, why) end
       if logged[member] ~= why then log.write("warn", "join", "not_added", { by = target.address, why = why }) end
       logged[member] = why
+    end
+    for _, member in ipairs(members) do
+      local why <const> = not may_serve[member.address] and rejections[member.address]
+      if why and not node:members() then return nil, REFUSED:format(member.address, why), "refused" end
     end
     task.sleep(RETRY_MS)
   end

@@ -223,13 +223,16 @@ end
 -- the cluster answers some requests by itself, so retries would not lead away from it. `health` is the response of
 -- the current address.
 local function choose_address(http, health, timeout_ms)
-  local list <const>, first <const>, at = http.targets, http.at, http.at
-  while (health.leader_id or "") == "" do
-    if not list[at + 1] or list[at + 1].address ~= list[at].address then return targets.select(http, first) end
-    at = at + 1
-    targets.select(http, at)
-    health = http:healthz { timeout_ms = timeout_ms, retry_ms = 0 } or {}
+  if (health.leader_id or "") ~= "" then return end
+  local list <const>, first <const> = http.targets, http.at
+  for at = first + 1, #list do
+    if list[at].address == list[first].address then
+      targets.select(http, at)
+      local other <const> = http:healthz { timeout_ms = timeout_ms, retry_ms = 0 } or {}
+      if (other.leader_id or "") ~= "" then return end
+    end
   end
+  targets.select(http, first)
 end
 
 -- Directs the client to a node that responds. The retries of a command would hide for a long time that no node runs,
@@ -237,7 +240,7 @@ end
 local function find_node(http, timeout_ms, refused_ms)
   local start_ms <const>, probe_ms = task.now_ms(), PROBE_MS
   while true do
-    local problems <const>, is_silent = {}, false
+    local problems <const>, seen <const>, is_silent = {}, {}, false
     local share_ms <const> = math.max(PAUSE_MS, (start_ms + timeout_ms - task.now_ms()) // #http.targets)
     for _ = 1, #http.targets do
       local address <const> = http.targets[http.at].address
@@ -248,7 +251,7 @@ local function find_node(http, timeout_ms, refused_ms)
       end
       is_silent = is_silent or kind == "timeout"
       local problem <const> = ("%s: %s"):format(address, kind == "timeout" and "no response in time" or text)
-      if problem ~= problems[#problems] then problems[#problems + 1] = problem end
+      if not seen[problem] then problems[#problems + 1], seen[problem] = problem, true end
     end
     if task.now_ms() - start_ms >= math.min(timeout_ms, is_silent and math.huge or refused_ms) then
       return ("no connection to %s\nStart a node, or name one with --endpoints or KVSERVER_ENDPOINTS. A node with "
