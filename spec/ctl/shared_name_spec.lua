@@ -137,11 +137,41 @@ describe("a name with several addresses", function()
     assert.equal("127.0.0.1:1 127.0.0.9:2 127.0.0.3:3 127.0.0.2:1 127.0.0.4:3 a", result.stdout, result.stderr)
   end)
 
-  it("leads kvctl past a node outside of the cluster if there are more endpoints", function()
+  it("leads kvctl past a node outside of the cluster if there are more endpoints #long", function()
     local w <close> = world()
-    start_waiting_node(w)
-    local result <const> = w:run("--endpoints", ENDPOINT .. ",other:7009", "-o", "json", "status")
-    assert.equal("n1", json.decode(result.stdout)[1].id, result.stderr)
+    start_removed_node(w)
+    local result <const> = w:run("--endpoints", ENDPOINT .. ",other:7009", "export")
+    assert.equal(0, result.code, result.stderr)
+  end)
+
+  it("gives a node no majority over another cluster", function()
+    local w <close> = world()
+    w[2] = assert(server.start(w.pki:options("n2", { listen = w.second .. ":7002" })))
+    for port = 7001, 7002 do -- a new node has no cluster id yet
+      local http <close> = client.connect(w.second .. ":" .. port, { retry_ms = TIMEOUT_MS })
+      assert.is_true(http:put("a", "1").ok)
+    end
+    local result <const> = process.run {
+      args = { kvctl.PATH, "--endpoints", ("%s,%s:7002"):format(ENDPOINT, w.second), "export" }, env = w.around.env,
+    }
+    assert.matches("name the endpoints of one cluster", result.stderr)
+  end)
+
+  it("does not stop a node with data if no address knows the name #long", function()
+    local host <const>, own <const> = cluster.own_host(), cluster.own_host()
+    local around <close> = surroundings.new { names = { ["kv.site.test"] = own .. " " .. host } }
+    local data <const>, listen <const> = around.dir.path .. "/data", own .. ":7002"
+    local _ <close> = assert(server.start { listen = host .. ":7001" })
+    local http <close> = client.connect(listen, { retry_ms = TIMEOUT_MS })
+    do
+      local _ <close> = assert(server.start { listen = listen, data = data })
+      assert.is_true(http:put("a", "1").ok)
+    end
+    local node <close> = process.spawn {
+      args = { process.self(), "--data", data, "--listen", listen, "--join", ENDPOINT }, env = around.env,
+    }
+    assert(task.wait_until(function() return node.stderr:find "event=not_added" end, TIMEOUT_MS), node.stderr)
+    assert.equal("1", assert(http:get "a").value)
   end)
 
   it("appears once in kvctl's message if nothing listens #long", function()
