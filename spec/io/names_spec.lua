@@ -21,6 +21,18 @@ local function run(names, source)
       local c <close> = httpclient.open { host = host, port = port }
       return assert(c:request { target = "/livez", timeout_ms = 10000 }).status
     end
+    -- Two connections fill the backlog of a listener, so the next connection attempt gets no response.
+    local function ignore_connections(host, port)
+      local deaf <const>, taken <const> = uv.new_tcp(), task.event()
+      assert(deaf:bind(host, port))
+      assert(deaf:listen(0, function() taken:set() end))
+      for _ = 1, 2 do
+        local connected <const> = task.event()
+        uv.new_tcp():connect(host, port, function() connected:set() end)
+        connected:wait()
+        taken:wait()
+      end
+    end
   ]] .. source, around.env)
   assert.same({ 0, 0 }, { result.code, result.signal }, result.stderr)
   return result
@@ -101,18 +113,31 @@ describe("a name with several addresses", function()
     local first <const> = cluster.own_host()
     run({ kv1 = first .. " 127.0.0.1" }, ([[
       local node <close> = assert(server.start { listen = "127.0.0.1:0" })
-      -- Two connections fill the backlog of this listener, so the next connection attempt gets no response.
-      local deaf <const>, taken <const> = uv.new_tcp(), task.event()
-      assert(deaf:bind("%s", node:port()))
-      assert(deaf:listen(0, function() taken:set() end))
-      for _ = 1, 2 do
-        local connected <const> = task.event()
-        uv.new_tcp():connect("%s", node:port(), function() connected:set() end)
-        connected:wait()
-        taken:wait()
-      end
+      ignore_connections("%s", node:port())
       assert(get("kv1", node:port()) == 200)
-    ]]):format(first, first))
+    ]]):format(first))
+  end)
+
+  it("does not cost a node its leadership when two addresses do not answer #long", function()
+    local host <const>, dead <const> = cluster.own_host(), cluster.own_host()
+    run({ kv1 = host, kv2 = host, kv3 = host }, ([[
+      local host <const>, dead <const> = %q, %q
+      package.path, package.cpath = %q, %q
+      local peers <const>, own <const> = { n1 = "kv1:7001", n2 = "kv2:7002", n3 = "kv3:7003" }, {}
+      for id, address in pairs(peers) do own[id] = { advertise = address } end
+      local c <close> = require("spec.support.nodes").cluster({ peers = peers }, own, host)
+      c:wait_leader()
+      task.sleep(5000)
+      local leader <const> = c:wait_leader()
+      local node <const>, path <const> = c.servers[leader], os.getenv "SURROUNDINGS_NAMES"
+      local term <const>, name <const> = node:status().term, peers[leader]:match "^%%w+"
+      ignore_connections(dead, node:port())
+      local names <const> = io.open(path):read("a"):gsub(name, table.concat({ name, dead, dead }, " "))
+      io.open(path .. ".new", "w"):write(names):close()
+      assert(os.rename(path .. ".new", path))
+      task.sleep(15000)
+      assert(node:status().term == term, "the leader has handed over")
+    ]]):format(host, dead, package.path, package.cpath))
   end)
 
   it("is resolved to its IPv4 address when a node listens on it", function()

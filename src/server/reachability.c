@@ -10,7 +10,7 @@
 #include <time.h>
 
 enum {
-  INTERVAL_MS_MIN = 1500, /* between two reports; a check has this long, so TCP can repeat a lost SYN */
+  INTERVAL_MS_MIN = 1500, /* between two reports; TCP can repeat a lost SYN in this time */
   REPORTS_PER_CHECK = 3,  /* unless a check has failed */
   FAILURES_MAX = 4,       /* in a row; by then the leader has checked its possible successors, too */
   VALID_INTERVALS = 3,    /* a finding is dropped if no report confirms it for this long */
@@ -21,15 +21,22 @@ enum {
 /* The bits of a report. They are sent to other members, so their values must not change. */
 enum { REPORT_PRESENT = 1, REPORT_INVITES = 2, REPORT_EXPIRED = 4, REPORT_RECEIVER_FAILS = 8 };
 
+/* An attempt to connect to a voter. */
+struct check {
+  struct voter *voter;
+  struct io_tcp *tcp; /* owned; NULL: the check is not in progress */
+};
+
 struct voter {
   uint64_t number;
   uint64_t report_due_ms; /* when this node, as the leader, sends the next report */
   uint64_t heard_ms;      /* when the voter's last report arrived */
   uint64_t reports;       /* how many have arrived */
-  struct io_tcp *tcp;     /* the check in progress; owned; NULL: none */
+  struct check first;     /* outlasts its interval, because a slow link or a name with dead addresses needs longer */
+  struct check retry;     /* begins anew in each further interval, because TCP repeats a SYN ever more rarely */
   bool awaits_connection; /* the last check has not succeeded */
   uint64_t checked_ms;    /* when the last check began */
-  uint64_t passed_ms;     /* when the last successful check began */
+  uint64_t passed_ms;     /* `checked_ms` at the last success */
   uint64_t failures;      /* the number of reports in a row at which the voter accepted no connections */
   uint64_t failing_ms;    /* when the interval before the first of these reports began */
   struct error why;       /* of the last failure */
@@ -52,14 +59,19 @@ static uint64_t interval_ms(const struct reachability *reachability) {
 
 /* ---- checks ---- */
 
-static void hang_up(void *context) {
-  struct voter *voter = context;
-  if (voter->tcp != NULL) io_tcp_close(voter->tcp);
-  voter->tcp = NULL;
+static void end_check(void *context) {
+  struct check *check = context;
+  if (check->tcp != NULL) io_tcp_close(check->tcp);
+  check->tcp = NULL;
+}
+
+static void hang_up(struct voter *voter) {
+  end_check(&voter->first);
+  end_check(&voter->retry);
 }
 
 static void on_connected(void *context) {
-  struct voter *voter = context;
+  struct voter *voter = ((struct check *)context)->voter;
   voter->awaits_connection = false;
   voter->passed_ms = voter->checked_ms;
   voter->failures = 0;
@@ -72,9 +84,9 @@ static void on_data(void *context, struct bytes data) {
 }
 
 static void on_closed(void *context, const char *why) {
-  struct voter *voter = context;
-  error_set(&voter->why, STATUS_IO, "%s", why);
-  hang_up(voter);
+  struct check *check = context;
+  error_set(&check->voter->why, STATUS_IO, "%s", why);
+  end_check(check);
 }
 
 static const struct node_address *address_of(const struct reachability *reachability, const struct voter *voter) {
@@ -85,13 +97,14 @@ static const struct node_address *address_of(const struct reachability *reachabi
 
 static void begin_check(struct reachability *reachability, struct voter *voter) {
   static const struct io_tcp_events events = {
-      .on_data = on_data, .on_end = hang_up, .on_closed = on_closed, .on_writable = on_connected};
+      .on_data = on_data, .on_end = end_check, .on_closed = on_closed, .on_writable = on_connected};
   const struct node_address *at = address_of(reachability, voter);
-  hang_up(voter);
+  struct check *check = voter->first.tcp == NULL ? &voter->first : &voter->retry;
+  end_check(check);
   error_set(&voter->why, STATUS_TIMEOUT, "the attempt to connect has timed out");
   voter->awaits_connection = true;
   voter->checked_ms = io_loop_now_ms(reachability->loop);
-  voter->tcp = io_connect(reachability->loop, at->host, at->port, &events, voter);
+  *check = (struct check){voter, io_connect(reachability->loop, at->host, at->port, &events, check)};
 }
 
 /* Returns NULL unless `number` is another voter. */
@@ -170,7 +183,7 @@ uint8_t reachability_report(struct reachability *reachability, uint64_t number) 
 /* Ends the interval since the voter's previous report, and counts it if the voter has accepted no connection. */
 static void judge(struct reachability *reachability, struct voter *voter, uint8_t report) {
   bool has_failed = (report & REPORT_INVITES) && voter->awaits_connection;
-  hang_up(voter);
+  if (!has_failed) hang_up(voter);
   voter->awaits_connection = false;
   if (report & REPORT_EXPIRED) {
     has_failed = true;
