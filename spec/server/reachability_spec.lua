@@ -12,7 +12,7 @@ local wait_until = require "spec.support.wait_until"
 
 local IDS <const> = { "n1", "n2", "n3" }
 local HANDOVER_MS <const>, RECOVERY_MS <const> = 15000, 5000
-local LIFETIME_S <const> = 5 -- OpenSSL uses the real clock, and a node loads no expired certificate
+local MARGIN_S <const> = 4 -- OpenSSL uses the real clock, and a node loads no expired certificate
 
 -- Each function starts a cluster, and gives it the functions `shut(...)` and `reopen(id)`.
 local function with_firewalls(cleanups)
@@ -34,7 +34,8 @@ local function with_firewalls(cleanups)
   return c
 end
 
-local function with_certificates(cleanups)
+-- `shut` lets the first certificate expire, and the others `later_s` seconds after it.
+local function with_certificates(cleanups, later_s)
   local pki <const>, own <const> = certificates.new {}, {}
   table.insert(cleanups, pki)
   pki:make("ca", { extensions = certificates.AUTHORITY })
@@ -43,14 +44,25 @@ local function with_certificates(cleanups)
     own[id] = pki:options(id)
   end
   local c <const> = nodes.cluster(nil, own)
-  local function certify(id, ends)
-    pki:make(id, { issuer = "ca", ends = ends })
+  local function prepare(id, ends)
+    pki:make(id .. "-next", { subject = id, issuer = "ca", ends = ends })
+  end
+  local function install(id)
+    for _, suffix in ipairs { ".key", ".pem" } do pki:join(id .. suffix, id .. "-next" .. suffix) end
     assert(c.servers[id]:reload_tls())
   end
-  c.reopen = certify
+  function c.reopen(id)
+    prepare(id)
+    install(id)
+  end
   function c.shut(...)
-    local ends <const> = os.time() + LIFETIME_S
-    for _, id in ipairs { ... } do certify(id, ends) end
+    local ends
+    local allowance_s = 1 -- for openssl, which is slow on a busy machine
+    repeat
+      ends, allowance_s = os.time() + allowance_s + MARGIN_S, 2 * allowance_s
+      for i, id in ipairs { ... } do prepare(id, i == 1 and ends or ends + (later_s or 0)) end
+    until os.time() + MARGIN_S <= ends
+    for _, id in ipairs { ... } do install(id) end
     local writer <const> = c:client((c:wait_leader()))
     while os.time() < ends do
       writer:put("k", "v") -- idle connections would close
@@ -120,6 +132,48 @@ for _, fault in ipairs { { "a firewall", with_firewalls }, { "an expired certifi
     end)
   end)
 end
+
+describe("the leader #long", function()
+  local cleanups
+  before_each(function() cleanups = {} end)
+  after_each(function()
+    for _, each in ipairs(cleanups) do getmetatable(each).__close(each) end
+  end)
+
+  local function settle(c)
+    task.sleep(RECOVERY_MS)
+    local leader <const>, others <const> = c:wait_leader()
+    return leader, others, term_of(c, leader)
+  end
+
+  it("stays if it refuses connections only for a few seconds at a time", function()
+    local c <close> = with_firewalls(cleanups)
+    local leader <const>, _, term <const> = settle(c)
+    for _ = 1, 3 do
+      c.shut(leader)
+      task.sleep(4000)
+      c.reopen(leader)
+      task.sleep(2000)
+    end
+    assert.equal(term, term_of(c, leader))
+  end)
+
+  it("stays if the certificates of its successors are about to expire, too", function()
+    local c <close> = with_certificates(cleanups, 9)
+    local leader <const>, others <const>, term <const> = settle(c)
+    c.shut(leader, table.unpack(others))
+    task.sleep(HANDOVER_MS)
+    assert.equal(term, term_of(c, leader))
+  end)
+
+  it("blames no follower if it can connect to none", function()
+    local c <close> = with_firewalls(cleanups)
+    local leader <const>, others <const> = settle(c)
+    c.shut(table.unpack(others))
+    task.sleep(HANDOVER_MS)
+    assert.equal(200, transfer(c, leader, others[1]).status)
+  end)
+end)
 
 describe("the check for new connections #long", function()
   local function accepted(connection)
