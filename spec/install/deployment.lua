@@ -52,6 +52,15 @@ describe("a deployment on separate machines", function()
     return output
   end
 
+  -- Runs a step of the restore that must fail, and returns its output. Like an operator's shell, this one goes on
+  -- after an error.
+  local function fail_restore_step(step)
+    local result <const> = site:run(WORKSTATION,
+      "set +e +o pipefail; . ./cluster.sh\n" .. DEPLOYING:blocks("Restore a backup")[step])
+    assert.not_equal(0, result.code, result.stdout)
+    return result.stdout .. result.stderr
+  end
+
   local function download(variable)
     local path <const> = assert(os.getenv(variable), variable)
     assert.equal(0, site:run(WORKSTATION, "rm -f *.deb; cat >" .. path:match "[^/]*$", directory.read_file(path)).code)
@@ -140,9 +149,11 @@ describe("a deployment on separate machines", function()
     assert_cluster { 1, 2, 4 }
 
     run(WORKSTATION, "cp acknowledged before-backup; kvctl backup kv.backup; kvctl put after-backup 1")
+    assert.matches("Refused", fail_restore_step(2))
     follow(DEPLOYING, "Restore a backup", 1, 1)
     run(WORKSTATION, "cp before-backup acknowledged")
-    follow(DEPLOYING, "Restore a backup", 2)
+    assert.equal("Already restored.", follow(DEPLOYING, "Restore a backup", 2, 2):match "[^\n]*")
+    follow(DEPLOYING, "Restore a backup", 3)
     assert_cluster { 1, 2, 4 }
     assert.equal("lost", run(WORKSTATION, "kvctl get after-backup --default lost"))
 
@@ -150,10 +161,12 @@ describe("a deployment on separate machines", function()
     site:name(domain)
     assert_cluster { 1, 2, 4 }
 
+    follow(BACKUPS, "A nightly timer")
     domain = "example.net"
     site:renumber()
     site:name(domain)
     follow(DEPLOYING, "Change all addresses")
+    run(WORKSTATION, "systemctl start kvserver-backup")
     assert_cluster { 1, 2, 4 }
     stop_load()
   end)
@@ -182,19 +195,26 @@ describe("a deployment on separate machines", function()
     for host = 1, 3 do run(host, "until journalctl -u kvserver | grep certificates_read; do sleep 0.2; done") end
     assert_cluster { 1, 2, 3 }
 
+    run(WORKSTATION, "mv kv.backup whole.backup")
+    fail_restore_step(1)
+    run(WORKSTATION, "head -c -20 whole.backup >kv.backup")
+    fail_restore_step(1)
+    for host = 1, 3 do run(host, "systemctl is-active kvserver") end
+
     stop_load()
     run(WORKSTATION, "kvctl get app/greeting --endpoints n1.example.com:7000") -- waits until n1 has all writes
     for host = 2, 3 do run(host, "systemctl stop kvserver; rm -r /var/lib/kvserver/kvdata") end
-    follow(DEPLOYING, "Restore a backup", 1, 1)
+    follow(RECOVERY, "The quorum is lost", 1, 1)
+    fail_restore_step(2) -- the truncated backup must leave nothing that could displace the surviving directory
     follow(RECOVERY, "The quorum is lost")
     follow(DEPLOYING, "Restore a backup", 3)
     start_load()
     assert_cluster { 1, 2, 3 }
 
     site:power_off(3)
-    run_block((DEPLOYING:blocks("Add a node")[1]:gsub(" n3=%S+", "")))
-    follow(DEPLOYING, "Add a node", 2)
     follow(DEPLOYING, "Replace a machine", 1, 1)
+    follow(DEPLOYING, "Add a node")
+    follow(DEPLOYING, "Replace a machine", 2, 2)
     assert_cluster { 1, 2, 4 }
     stop_load()
   end)

@@ -73,6 +73,7 @@ describe("the members of a cluster", function()
       local ready <const> = c:client("n4"):readyz()
       return ready.reason == "removed" and ready
     end).reason)
+    assert.matches("kvctl member add", json.encode((c:client("n4"):readyz())), 1, true)
   end)
 
   it("can be removed, including the leader, which first transfers its leadership", function()
