@@ -86,6 +86,7 @@ describe("every name of the API, in every place of every route,", function()
       ["if"] = { { key = "a", exists = false } }, ["then"] = { { delete = "b" } }, ["else"] = { { delete = "b" } },
       modified = 1, created = 1, grants = { b = "w" }, role = "reader", address = address,
       raw = true, keys_only = true, forward = true, admin = true, remove_others = true, dry_run = true,
+      before = "a/2", reverse = true,
     })[name] or "v" .. clients
   end
 
