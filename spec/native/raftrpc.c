@@ -358,7 +358,7 @@ static int new_transport(lua_State *L) {
   options.id = transport->cluster.self.at.id;
   transport->http = transporthttp_create(&options);
   struct transporthttp_events events = {
-      transport, on_receive, on_peer_down, transport->cluster.self.number, &transport->cluster.members,
+      transport, on_receive, on_peer_down, transport->cluster.self.number, &transport->cluster.members, NULL,
       NULL,      NULL,       NULL};
   if (lua_raft_boolean(L, 2, "fast_failover")) events.leader_left = on_leader_left;
   transporthttp_start(transport->http, &events);

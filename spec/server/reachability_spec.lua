@@ -12,10 +12,11 @@ local wait_until = require "spec.support.wait_until"
 
 local IDS <const> = { "n1", "n2", "n3" }
 local HANDOVER_MS <const>, RECOVERY_MS <const> = 15000, 5000
+local ROUTINE_MS <const> = 65000 -- between two checks without a sign of trouble
 local MARGIN_S <const> = 4 -- OpenSSL uses the real clock, and a node loads no expired certificate
 
 -- Each function starts a cluster, and gives it the functions `shut(...)` and `reopen(id)`.
-local function with_firewalls(cleanups)
+local function with_firewalls(cleanups, forwards)
   local host <const>, peers <const>, own <const>, relays <const> = cluster.own_host(), {}, {}, {}
   local function open(id)
     relays[id] = relay.open(("%s:700%s"):format(host, id:sub(2)), function() end, peers[id])
@@ -26,7 +27,7 @@ local function with_firewalls(cleanups)
     own[id] = { advertise = peers[id] }
     open(id)
   end
-  local c <const> = nodes.cluster({ peers = peers }, own, host)
+  local c <const> = nodes.cluster({ peers = peers, forward_writes = forwards }, own, host)
   c.reopen = open
   function c.shut(...)
     for _, id in ipairs { ... } do relays[id].stop_accepting() end
@@ -80,6 +81,11 @@ local function transfer(c, from, to)
   return c:ask(from, "POST /cluster/leader", ('{"id":"%s"}'):format(to))
 end
 
+-- A redirect, or a failure to forward, makes the follower check its leader.
+local function write_through(c, id)
+  return c:ask(id, "PUT /kv/k", '{"value":"v"}')
+end
+
 for _, fault in ipairs { { "a firewall", with_firewalls }, { "an expired certificate", with_certificates } } do
   describe(fault[1] .. " #long", function()
     local cleanups, c, leader, others, term
@@ -96,13 +102,16 @@ for _, fault in ipairs { { "a firewall", with_firewalls }, { "an expired certifi
     end)
 
     local function assert_undisturbed()
-      task.sleep(HANDOVER_MS)
+      task.sleep(ROUTINE_MS / 2)
+      c:client(leader):put("k", "v") -- idle connections would close
+      task.sleep(ROUTINE_MS / 2 + HANDOVER_MS)
       assert.same({ leader, term }, { c:leader(), term_of(c, leader) })
       assert.is_true(c:client(leader):put("k", "v").ok)
     end
 
     it("makes the leader hand over once, and lets it lead again after the repair", function()
       c.shut(leader)
+      write_through(c, others[1])
       task.sleep(HANDOVER_MS)
       local successor <const> = c.servers[others[1]]:status().leader_id
       assert.not_equal(leader, successor)
@@ -113,6 +122,18 @@ for _, fault in ipairs { { "a firewall", with_firewalls }, { "an expired certifi
       task.sleep(RECOVERY_MS)
       assert.same({ successor, term + 1 }, { c:leader(), term_of(c, leader) })
       assert.equal(200, transfer(c, successor, leader).status)
+    end)
+
+    it("leaves the former leader in the majority", function()
+      c.shut(leader)
+      write_through(c, others[1])
+      task.sleep(HANDOVER_MS)
+      local successor <const> = c.servers[others[1]]:status().leader_id
+      assert.not_equal(leader, successor)
+      c:crash(successor == others[1] and others[2] or others[1])
+      assert.equal(200, write_through(c, successor).status)
+      assert.is_true(c:client(successor):put("large", ("v"):rep(1000000)).ok)
+      assert.equal(term + 1, term_of(c, successor))
     end)
 
     it("keeps a follower from leading, and from deposing the leader", function()
@@ -146,11 +167,21 @@ describe("the leader #long", function()
     return leader, others, term_of(c, leader)
   end
 
+  it("hands over if one follower cannot forward a write", function()
+    local c <close> = with_firewalls(cleanups, true)
+    local leader <const>, others <const> = settle(c)
+    c.shut(leader)
+    assert.not_equal(200, write_through(c, others[1]).status)
+    task.sleep(HANDOVER_MS)
+    assert.equal(200, write_through(c, others[1]).status)
+  end)
+
   it("stays if it refuses connections only for a few seconds at a time", function()
     local c <close> = with_firewalls(cleanups)
-    local leader <const>, _, term <const> = settle(c)
+    local leader <const>, others <const>, term <const> = settle(c)
     for _ = 1, 3 do
       c.shut(leader)
+      write_through(c, others[1])
       task.sleep(4000)
       c.reopen(leader)
       task.sleep(2000)
@@ -170,7 +201,7 @@ describe("the leader #long", function()
     local c <close> = with_firewalls(cleanups)
     local leader <const>, others <const> = settle(c)
     c.shut(table.unpack(others))
-    task.sleep(HANDOVER_MS)
+    task.sleep(ROUTINE_MS + HANDOVER_MS)
     assert.equal(200, transfer(c, leader, others[1]).status)
   end)
 end)
@@ -197,23 +228,30 @@ describe("the check for new connections #long", function()
     return accepted(connection) - before
   end
 
-  it("costs a healthy leader one connection per follower in 4.5 s", function()
+  it("costs a healthy leader no connection between the routine checks", function()
     local c <close> = nodes.cluster()
-    assert.near(4, count_connections(c, (c:wait_leader())), 2)
+    assert.equal(0, count_connections(c, (c:wait_leader())))
+  end)
+
+  it("costs one connection in 9 s for a follower that redirects clients", function()
+    local c <close> = nodes.cluster()
+    local leader <const>, others <const> = c:wait_leader()
+    assert.equal(1, count_connections(c, leader, function() write_through(c, others[1]) end))
   end)
 
   it("displaces no client of a leader at its connection limit", function()
     local c <close> = nodes.cluster { max_connections = 20 }
-    local leader <const> = c:wait_leader()
+    local leader <const>, others <const> = c:wait_leader()
     for _ = 1, 16 do c:connect(leader) end
-    assert.equal(0, count_connections(c, leader))
+    assert.equal(0, count_connections(c, leader, function() write_through(c, others[1]) end))
   end)
 
   it("spares a leader that gets a flood of connections", function()
     local c <close> = nodes.cluster()
-    local leader <const> = c:wait_leader()
+    local leader <const>, others <const> = c:wait_leader()
     assert.equal(9 * 150, count_connections(c, leader, function()
       for _ = 1, 150 do c:ask(leader, "GET /livez") end
+      write_through(c, others[1])
     end))
   end)
 end)

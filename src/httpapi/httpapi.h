@@ -44,6 +44,8 @@ void httpapi_end_turn(struct httpapi *api);
 bool httpapi_wake_watchers(struct httpapi *api);
 /* Call this in each turn with the disk number of the leader, or 0. Requests that wait for a new leader then go on. */
 void httpapi_set_leader(struct httpapi *api, uint64_t leader);
+/* Returns whether a client has been redirected since the last call. */
+bool httpapi_take_redirected(struct httpapi *api);
 /* Appends the body of GET /status, as a client with all rights gets it. Reads no clock, and changes nothing. */
 void httpapi_append_status(struct httpapi *api, uint64_t now_ms, struct buffer *out);
 /* Returns the secret that gives the console of this node all rights; "" without --tokens. Borrowed from `api`. */

@@ -37,5 +37,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
  * clients were served. `leader` is the id of the leader; NULL: unknown. For `reaches_leader`, see struct
  * raft_freshness. */
 void forwarder_turn(struct forwarder *forwarder, const char *leader, bool reaches_leader);
+/* Returns whether an attempt to connect to the member `id` hangs, or has just failed. */
+bool forwarder_cannot_connect(const struct forwarder *forwarder, const char *id);
 
 #endif

@@ -10,16 +10,17 @@
 #include <time.h>
 
 enum {
-  INTERVAL_MS_MIN = 1500, /* between two reports; TCP can repeat a lost SYN in this time */
-  REPORTS_PER_CHECK = 3,  /* unless a check has failed */
-  FAILURES_MAX = 4,       /* in a row; by then the leader has checked its possible successors, too */
-  VALID_INTERVALS = 3,    /* a finding is dropped if no report confirms it for this long */
-  BUSY_ARRIVALS = 128,    /* new connections per interval; a flood can overflow the kernel's queue */
-  EXPIRY_MARGIN_S = 10    /* a successor needs its certificate until it has connected to all members */
+  INTERVAL_MS_MIN = 1500,    /* between two reports; TCP can repeat a lost SYN in this time */
+  REPORTS_PER_CHECK = 40,    /* without a sign of trouble */
+  REPORTS_PER_SUSPICION = 6, /* with such signs, until a check fails; `ufw limit` admits 5 connections in 30 s */
+  FAILURES_MAX = 4,          /* in a row; by then the leader has checked its possible successors, too */
+  VALID_INTERVALS = 3,       /* a finding is dropped if no report confirms it for this long */
+  BUSY_ARRIVALS = 128,       /* new connections per interval; a flood can overflow the kernel's queue */
+  EXPIRY_MARGIN_S = 10       /* a successor needs its certificate until it has connected to all members */
 };
 
 /* The bits of a report. They are sent to other members, so their values must not change. */
-enum { REPORT_PRESENT = 1, REPORT_INVITES = 2, REPORT_EXPIRED = 4, REPORT_RECEIVER_FAILS = 8 };
+enum { REPORT_PRESENT = 1, REPORT_INVITES = 2, REPORT_EXPIRED = 4, REPORT_RECEIVER_FAILS = 8, REPORT_SUSPECTED = 16 };
 
 /* An attempt to connect to a voter. */
 struct check {
@@ -32,6 +33,8 @@ struct voter {
   uint64_t report_due_ms; /* when this node, as the leader, sends the next report */
   uint64_t heard_ms;      /* when the voter's last report arrived */
   uint64_t reports;       /* how many have arrived */
+  bool is_suspected;      /* there was a sign of trouble since the last report */
+  uint64_t trusted_until; /* such signs are ignored until `reports` has this value */
   struct check first;     /* outlasts its interval, because a slow link or a name with dead addresses needs longer */
   struct check retry;     /* begins anew in each further interval, because TCP repeats a SYN ever more rarely */
   bool awaits_connection; /* the last check has not succeeded */
@@ -50,6 +53,7 @@ struct reachability {
   bool has_room;                    /* for the checks of all members, without displacing a client */
   uint64_t arrivals, arrivals_ms;   /* the server's count of new connections at this time */
   uint64_t flooded_until_ms;
+  uint64_t suspected_until_ms; /* a follower cannot connect to this leader, so the others should check it, too */
 };
 
 static uint64_t interval_ms(const struct reachability *reachability) {
@@ -132,6 +136,16 @@ static uint64_t passed_since(struct reachability *reachability, const struct vot
   return passed;
 }
 
+void reachability_suspect(struct reachability *reachability, uint64_t number) {
+  struct voter *voter = find_voter(reachability, number);
+  if (voter != NULL) voter->is_suspected = true;
+}
+
+bool reachability_is_closed(struct reachability *reachability, uint64_t number) {
+  const struct voter *voter = find_voter(reachability, number);
+  return voter != NULL && voter->failures >= FAILURES_MAX;
+}
+
 /* ---- this node ---- */
 
 /* The first certificate to expire can be that of a CA for clients, which the members do not need. */
@@ -162,6 +176,7 @@ void reachability_observe(struct reachability *reachability, const struct http_s
 static uint8_t own_report(const struct reachability *reachability, bool receiver_fails) {
   uint8_t report = REPORT_PRESENT;
   if (receiver_fails) report |= REPORT_RECEIVER_FAILS;
+  if (io_loop_now_ms(reachability->loop) < reachability->suspected_until_ms) report |= REPORT_SUSPECTED;
   if (has_expired(reachability->tls))
     report |= REPORT_EXPIRED;
   else if (reachability->has_room && io_loop_now_ms(reachability->loop) >= reachability->flooded_until_ms)
@@ -176,8 +191,12 @@ uint8_t reachability_report(struct reachability *reachability, uint64_t number) 
   struct voter *voter = find_voter(reachability, number);
   if (voter == NULL || now_ms < voter->report_due_ms) return 0;
   voter->report_due_ms = now_ms + interval_ms(reachability);
+  if (voter->failures == 0) return own_report(reachability, false);
   /* A leader that can connect to nobody is probably at fault itself. */
-  return own_report(reachability, voter->failures > 0 && passed_since(reachability, voter, voter->failing_ms) != 0);
+  const bool reaches_others = passed_since(reachability, voter, voter->failing_ms) != 0;
+  for (size_t i = 0; i < MEMBERS_MAX && !reaches_others; i++)
+    reachability->voters[i].is_suspected = true;
+  return own_report(reachability, reaches_others);
 }
 
 /* Ends the interval since the voter's previous report, and counts it if the voter has accepted no connection. */
@@ -216,6 +235,17 @@ static void review_succession(struct reachability *reachability, const struct vo
   }
 }
 
+static void check_if_due(struct reachability *reachability, struct voter *voter, uint8_t report) {
+  const bool leads = raft_leads(raft_node_core(reachability->node));
+  const bool has_sign = voter->is_suspected || (report & REPORT_SUSPECTED);
+  const bool follows_sign = has_sign && voter->reports >= voter->trusted_until;
+  const bool is_urgent = voter->failures > 0 || (leads && (report & REPORT_RECEIVER_FAILS));
+  voter->is_suspected = false;
+  if (!(report & REPORT_INVITES)) return;
+  if (follows_sign) voter->trusted_until = voter->reports + REPORTS_PER_SUSPICION;
+  if (follows_sign || is_urgent || voter->reports % REPORTS_PER_CHECK == 0) begin_check(reachability, voter);
+}
+
 uint8_t reachability_receive(struct reachability *reachability, uint64_t number, uint8_t report) {
   const struct raft *core = raft_node_core(reachability->node);
   const uint64_t now_ms = io_loop_now_ms(reachability->loop);
@@ -228,9 +258,9 @@ uint8_t reachability_receive(struct reachability *reachability, uint64_t number,
   if (!raft_leads(core)) review_succession(reachability, voter, report);
   voter->heard_ms = now_ms;
   voter->reports++;
-  const bool is_urgent = voter->failures > 0 || (report & REPORT_RECEIVER_FAILS);
-  const bool is_due = is_urgent || voter->reports % REPORTS_PER_CHECK == 0;
-  if (is_due && (report & REPORT_INVITES)) begin_check(reachability, voter);
+  if (raft_leads(core) && (report & REPORT_RECEIVER_FAILS))
+    reachability->suspected_until_ms = now_ms + VALID_INTERVALS * interval_ms(reachability);
+  check_if_due(reachability, voter, report);
   return raft_leads(core) ? 0 : own_report(reachability, voter->failures > 0);
 }
 

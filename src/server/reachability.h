@@ -8,6 +8,8 @@
  * - If the leader keeps failing, a follower offers to replace it, provided that it can connect to a majority.
  * - If a follower fails, it becomes unfit to lead (raft/health/fitness.h).
  *
+ * A firewall may limit the rate of new connections, so checks are rare unless there is a sign of trouble.
+ *
  * Only the loop thread calls these functions. */
 #ifndef KV_SERVER_REACHABILITY_H
 #define KV_SERVER_REACHABILITY_H
@@ -24,6 +26,10 @@ struct reachability *reachability_create(struct io_loop *loop, struct raft_node 
 void reachability_destroy(struct reachability *reachability);
 /* Notes how busy the server of this node is. Call this in each turn. Borrows `http`. */
 void reachability_observe(struct reachability *reachability, const struct http_server *http);
+/* Notes a sign that the member `number` may accept no new connections. */
+void reachability_suspect(struct reachability *reachability, uint64_t number);
+/* Returns whether the member `number` keeps failing its checks. */
+bool reachability_is_closed(struct reachability *reachability, uint64_t number);
 
 /* Leader: returns the report for a heartbeat to the member `number`; 0: none is due. */
 uint8_t reachability_report(struct reachability *reachability, uint64_t number);

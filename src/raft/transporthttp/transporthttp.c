@@ -41,6 +41,7 @@ static const char *const lane_names[] = {
 /* An outgoing request that has no response yet. */
 struct sent {
   struct link *link;
+  struct link *carrier; /* the link whose connection has the request */
   enum raft_message_type type;
   size_t bytes;
   uint64_t sent_us, offset; /* of the message; the reply gets them back */
@@ -112,6 +113,10 @@ static uint8_t take_report(const struct transporthttp *transport, uint64_t peer,
 
 /* ---- outgoing requests ---- */
 
+static struct link *control_link(const struct link *link) {
+  return &link->transport->peers[link->peer - link->transport->peers].links[RAFT_LANE_CONTROL];
+}
+
 static void set_retry(struct link *link, uint64_t retry_ms) {
   link->retry_ms = retry_ms;
   http_client_delay(link->client, retry_ms);
@@ -142,7 +147,7 @@ static void link_fail(struct link *link, const char *why) {
 static void on_break(void *context) {
   struct link *link = context;
   struct transporthttp *transport = link->transport;
-  struct link *control = &transport->peers[link->peer - transport->peers].links[RAFT_LANE_CONTROL];
+  struct link *control = control_link(link);
   if (transport->events.leader_left == NULL || !link->has_heartbeats || now_ms(transport) < link->skip_ms) return;
   link->skip_ms = now_ms(transport) + BACKOFF_MIN_MS;
   control->skips_backoff = true;
@@ -171,7 +176,7 @@ static void on_response(void *context, enum status status, const struct http_mes
   bool misdirected = status == STATUS_OK && response->status == STATUS_MISDIRECTED;
   struct dto dto;
   struct error err;
-  link->sent_bytes -= sent.bytes;
+  sent.carrier->sent_bytes -= sent.bytes;
   if (status != STATUS_OK) {
     link_fail(link, why);
   } else if (response->status == 204 || (transport->options.json && response->status == 503) ||
@@ -201,6 +206,15 @@ static void fill(const struct transporthttp *transport, struct dto *dto, const s
   memcpy(dto->from_id, transport->options.id, strlen(transport->options.id) + 1); /* much faster than snprintf */
 }
 
+/* Heartbeats wait behind the entries on a shared connection, and are lost with them if the MTU is wrong. So the failure
+ * of a lane is not enough reason to share one. */
+static struct link *choose_carrier(struct link *link) {
+  const struct transporthttp_events *events = &link->transport->events;
+  struct link *control = control_link(link);
+  if (http_client_is_connected(link->client) || !http_client_is_connected(control->client)) return link;
+  return events->is_closed != NULL && events->is_closed(events->context, link->peer->number) ? control : link;
+}
+
 static void link_send(struct link *link, const struct raft_message *message, struct bytes entries) {
   static const char json_header[] = "Content-Type: application/json\r\n";
   static const char binary_header[] = "Content-Type: " DTO_BINARY_TYPE "\r\n";
@@ -215,18 +229,23 @@ static void link_send(struct link *link, const struct raft_message *message, str
     dto_binary_encode(&dto, &transport->scratch);
   else if (dto_json_encode(&dto, &transport->scratch) != STATUS_OK)
     return;
+  struct link *carrier = choose_carrier(link);
   struct sent *sent = xmalloc(sizeof *sent);
-  *sent = (struct sent){link, message->type, transport->scratch.len, message->sent_us,
+  *sent = (struct sent){link,
+                        carrier,
+                        message->type,
+                        transport->scratch.len,
+                        message->sent_us,
                         message->type == RAFT_INSTALL ? message->as.install.offset : 0};
-  link->sent_bytes += sent->bytes;
+  carrier->sent_bytes += sent->bytes;
   char headers[HEADERS_BYTES_MAX];
   uint8_t report = 0;
   if (message->type == RAFT_APPEND && link->lane == RAFT_LANE_CONTROL && transport->events.report_for != NULL)
     report = transport->events.report_for(transport->events.context, message->to);
   enum status status = http_client_send(
-      link->client, "POST", bytes_of(dto_shape_of(message->type)->path),
+      carrier->client, "POST", bytes_of(dto_shape_of(message->type)->path),
       with_report(options->json ? json_header : binary_header, report, headers), buffer_view(&transport->scratch),
-      options->timeout_ms + link->sent_bytes / LINK_BYTES_PER_MS_MIN, on_response, sent);
+      options->timeout_ms + carrier->sent_bytes / LINK_BYTES_PER_MS_MIN, on_response, sent);
   CHECK(status == STATUS_OK);
   buffer_shrink(&transport->scratch, SCRATCH_KEEP_BYTES);
 }

@@ -3,7 +3,8 @@
  *
  * A node has one connection per lane (raft/core/message.h) to each member, and pipelines its requests. Sending never
  * blocks. Each request gets a response, or its failure is reported. After a failure, new requests on that lane wait
- * before they are sent. This delay doubles with each failure, up to a limit.
+ * before they are sent. This delay doubles with each failure, up to a limit. While a member accepts no new connections,
+ * a lane without a connection uses that of the control lane.
  *
  * The node and the transport refer to each other, so the order of the calls matters:
  *   - to start: transporthttp_create, raft_node_create, transporthttp_start;
@@ -52,6 +53,8 @@ struct transporthttp_events {
    * returns the one for the reply. Both can be NULL. As an exception, `report_for` runs inside `send`. */
   uint8_t (*report_for)(void *context, uint64_t peer);
   uint8_t (*take_report)(void *context, uint64_t peer, uint8_t report);
+  /* Returns whether `peer` is known to accept no new connections. It can be NULL, and runs inside `send`, too. */
+  bool (*is_closed)(void *context, uint64_t peer);
 };
 
 struct transporthttp *transporthttp_create(const struct transporthttp_options *options);
