@@ -128,13 +128,15 @@ describe("a name with several addresses", function()
       local c <close> = require("spec.support.nodes").cluster({ peers = peers }, own, host)
       c:wait_leader()
       task.sleep(5000)
-      local leader <const> = c:wait_leader()
+      local leader <const>, others <const> = c:wait_leader()
       local node <const>, path <const> = c.servers[leader], os.getenv "SURROUNDINGS_NAMES"
       local term <const>, name <const> = node:status().term, peers[leader]:match "^%%w+"
       ignore_connections(dead, node:port())
       local names <const> = io.open(path):read("a"):gsub(name, table.concat({ name, dead, dead }, " "))
       io.open(path .. ".new", "w"):write(names):close()
       assert(os.rename(path .. ".new", path))
+      -- A redirect makes the follower check its leader.
+      assert(c:ask(others[1], "PUT /kv/k", '{"value":"v"}').status == 307)
       task.sleep(15000)
       assert(node:status().term == term, "the leader has handed over")
     ]]):format(host, dead, package.path, package.cpath))
