@@ -16,10 +16,10 @@ local ROUTINE_MS <const> = 65000 -- between two checks without a sign of trouble
 local MARGIN_S <const> = 4 -- OpenSSL uses the real clock, and a node loads no expired certificate
 
 -- Each function starts a cluster, and gives it the functions `shut(...)` and `reopen(id)`.
-local function with_firewalls(cleanups, forwards)
+local function with_firewalls(cleanups, forwards, on_data)
   local host <const>, peers <const>, own <const>, relays <const> = cluster.own_host(), {}, {}, {}
   local function open(id)
-    relays[id] = relay.open(("%s:700%s"):format(host, id:sub(2)), function() end, peers[id])
+    relays[id] = relay.open(("%s:700%s"):format(host, id:sub(2)), on_data or function() end, peers[id])
     table.insert(cleanups, relays[id])
   end
   for i, id in ipairs(IDS) do
@@ -174,6 +174,23 @@ describe("the leader #long", function()
     assert.not_equal(200, write_through(c, others[1]).status)
     task.sleep(HANDOVER_MS)
     assert.equal(200, write_through(c, others[1]).status)
+  end)
+
+  it("keeps its only connection to the former leader while a large entry crosses a slow link", function()
+    local bytes_per_ms <const> = 150
+    local c <close> = with_firewalls(cleanups, false, function(data)
+      if #data > 1000 then task.sleep(#data // bytes_per_ms) end
+    end)
+    local former <const>, others <const> = settle(c)
+    c.shut(former)
+    write_through(c, others[1])
+    task.sleep(HANDOVER_MS)
+    local leader <const> = c.servers[others[1]]:status().leader_id
+    assert.not_equal(former, leader)
+    c:ask(leader, "PUT /kv/large", ('{"value":"%s"}'):format(("v"):rep(1000000)))
+    task.sleep(HANDOVER_MS)
+    c:crash(leader == others[1] and others[2] or others[1])
+    assert.equal(200, write_through(c, leader).status)
   end)
 
   it("stays if it refuses connections only for a few seconds at a time", function()

@@ -448,8 +448,8 @@ void http_client_on_break(struct http_client *client, void (*broke)(void *contex
   client->broke_context = context;
 }
 
-void http_client_time_silence(struct http_client *client) {
-  client->times_silence = true;
+void http_client_time_silence(struct http_client *client, bool times_silence) {
+  client->times_silence = times_silence;
 }
 
 void http_client_set_requests_max(struct http_client *client, size_t requests_max) {

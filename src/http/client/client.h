@@ -52,7 +52,7 @@ void http_client_abort(struct http_client *client, const char *why);
 
 /* Makes the timeouts measure silence, so that a large request or response can cross a slow link. Each received byte
  * restarts the timeouts of all requests, and so does each byte of the oldest request that the server acknowledges. */
-void http_client_time_silence(struct http_client *client);
+void http_client_time_silence(struct http_client *client, bool times_silence);
 
 /* Keeps new requests queued until the loop's clock shows `until_ms`; 0 ends the delay. Their timeouts run meanwhile. */
 void http_client_delay(struct http_client *client, uint64_t until_ms);

@@ -54,6 +54,7 @@ struct link {
   enum raft_lane lane;
   struct http_client *client;
   size_t sent_bytes; /* of the requests without a response */
+  size_t guests;     /* how many of them belong to other lanes, and need the timeouts of those */
   uint32_t failures; /* number of failures since the last success */
   uint64_t retry_ms; /* time of the next attempt; nothing is sent earlier */
 
@@ -177,6 +178,7 @@ static void on_response(void *context, enum status status, const struct http_mes
   struct dto dto;
   struct error err;
   sent.carrier->sent_bytes -= sent.bytes;
+  if (sent.carrier != link && --sent.carrier->guests == 0) http_client_time_silence(sent.carrier->client, false);
   if (status != STATUS_OK) {
     link_fail(link, why);
   } else if (response->status == 204 || (transport->options.json && response->status == 503) ||
@@ -238,6 +240,7 @@ static void link_send(struct link *link, const struct raft_message *message, str
                         message->sent_us,
                         message->type == RAFT_INSTALL ? message->as.install.offset : 0};
   carrier->sent_bytes += sent->bytes;
+  if (carrier != link && carrier->guests++ == 0) http_client_time_silence(carrier->client, true);
   char headers[HEADERS_BYTES_MAX];
   uint8_t report = 0;
   if (message->type == RAFT_APPEND && link->lane == RAFT_LANE_CONTROL && transport->events.report_for != NULL)
@@ -269,7 +272,7 @@ static void open_peer(struct transporthttp *transport, struct peer *peer, const 
     link->client = http_client_create(transport->options.loop, at->host, at->port, RESPONSE_BYTES_MAX);
     http_client_set_requests_max(link->client, SIZE_MAX);
     http_client_on_break(link->client, on_break, link);
-    if (lane != RAFT_LANE_CONTROL) http_client_time_silence(link->client); /* a slow link is not a broken one */
+    if (lane != RAFT_LANE_CONTROL) http_client_time_silence(link->client, true); /* a slow link is not a broken one */
     if (transport->options.tls != NULL)
       http_client_use_tls(link->client, transport->options.tls, at->id, transport->options.tls_required);
   }

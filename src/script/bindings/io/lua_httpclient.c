@@ -322,7 +322,7 @@ static int open_client(lua_State *L) {
   if (lua_getfield(L, 1, "ip") == LUA_TSTRING) http_client_prefer(client->http, lua_tostring(L, -1));
   lua_pop(L, 1);
   lua_getfield(L, 1, "times_silence");
-  if (lua_toboolean(L, -1)) http_client_time_silence(client->http);
+  http_client_time_silence(client->http, lua_toboolean(L, -1));
   lua_pop(L, 1);
   if (lua_getfield(L, 1, "output") == LUA_TNUMBER) {
     client->output = (int)lua_tointeger(L, -1);
