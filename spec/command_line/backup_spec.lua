@@ -110,7 +110,6 @@ Then start the others, each with an empty data directory:
       "--config", dir.path .. "/config.lua" }
     assert.equal(0, result.code)
     assert.matches("^kvserver: warning: the other nodes in %-%-peers %(n1, n3%) are not members", result.stderr)
-    assert.matches("^[^\n]*kvctl member add.*printed commands", result.stderr)
     assert.matches("kvctl member add n1 127.0.0.1:7001; kvctl member add n3 127.0.0.1:7003\n", result.stderr, 1, true)
     assert.equal([[
 Start the node:

@@ -136,22 +136,19 @@ end
 local function warn_about_others(complete)
   local others <const> = complete.join or table.concat(other_peers(complete), ", ")
   if others == "" then return end
-  local advice = "Start all nodes with the printed commands"
-  if not complete.join then
+  warn("the other nodes in %s (%s) are not members of the new cluster. Do not restore them, because each restore "
+    .. "makes a separate cluster. Start all nodes with the printed commands", complete.join and "--join" or "--peers",
+    others)
+  if complete.config and complete.join then
+    log.say(("kvserver: if a service runs %s with this id, address and data directory, start the service instead, and "
+      .. "then those of the other nodes"):format(complete.config))
+  elseif not complete.join then
     local commands <const> = {}
     for i, id in ipairs(other_peers(complete)) do
       commands[i] = ("kvctl member add %s %s"):format(id, shell_word(complete.peers[id]))
     end
-    advice = "Keep --peers: start this node, wait until it is ready, start the others with empty data directories, "
-      .. "and add them: " .. table.concat(commands, "; ")
-  end
-  warn("the other nodes in %s (%s) are not members of the new cluster. Do not restore them, because each restore "
-    .. "makes a separate cluster. %s", complete.join and "--join" or "--peers", others, advice)
-  if not complete.join then
-    log.say "kvserver: or, without --peers and services, start all nodes with the printed commands"
-  elseif complete.config then
-    log.say(("kvserver: if a service runs %s with this id, address and data directory, start the service instead, and "
-      .. "then those of the other nodes"):format(complete.config))
+    log.say("kvserver: or keep --peers and your services: start this node, wait until it is ready, start the others "
+      .. "with empty data directories, and add them: " .. table.concat(commands, "; "))
   end
 end
 
@@ -174,13 +171,12 @@ restored %s to %s
 index %d, %d keys, %d clients; the new cluster continues at index %d
 digest of the keys %s
 
-]]):format(source, complete.data, report.source_index, report.keys, report.clients, report.index, report.keys_digest))
-  io.stdout:flush()
-  warn_about_others(complete)
-  io.stdout:write(next_steps(complete))
+]]):format(source, complete.data, report.source_index, report.keys, report.clients, report.index, report.keys_digest),
+    next_steps(complete))
   warn_about_owner(complete.data)
   io.stdout:flush()
   warn_about_clock(source, report)
+  warn_about_others(complete)
 end
 
 -- ---- directories of format 1 ----
