@@ -210,7 +210,7 @@ kv.scenario("a store refuses a former holder once a later holder has written, wh
   local early_ms <const>, ends_by <const> = TTL_MS - TTL_MS / RATE_MAX + CLOCK_SLACK_MS, {}
   kv.always("no lease ends early", function()
     for lock, ms in pairs(ends_by) do
-      if kv.now() >= ms and lock:is_held() then return false end
+      if kv.now() >= ms and lock:is_held() then return false, "a lease ended early" end
     end
     return true
   end)

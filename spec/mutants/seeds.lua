@@ -133,7 +133,7 @@ return {
   ["revision-of-later-holder"] = 1,
   ["revision-of-later-write"] = 1,
   ["scenario-availability"] = 1,
-  ["scenario-early-expiry"] = 42,
+  ["scenario-early-expiry"] = 202,
   ["scenario-exactly_once"] = 1,
   ["scenario-fencing"] = 1,
   ["scenario-linearizable"] = 1,
