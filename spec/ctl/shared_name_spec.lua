@@ -126,15 +126,16 @@ describe("a name with several addresses", function()
     local result <const> = process.run { env = around.env, args = { process.self(), "--script", "-" }, stdin = [[
       local targets = require "kvserver.client.targets"
       targets.look_up = require("kvserver.program").look_up -- without a time limit
-      local list = targets.resolve(require("kvserver.base.endpoint").parse_list "a:1,127.0.0.9:2,c:3")
+      local list = targets.resolve(require("kvserver.base.endpoint").parse_list "a:7001,127.0.0.9:7002,c:7003")
       local http = targets.connect(list, {})
       for _ in ipairs(list) do io.write(http:leave_node(), " ") end
       http:leave_node()
-      http.silent_leader = "c:3"
+      http.silent_leader = "c:7003"
       http:leave_node()
       io.write(http.host)
     ]] }
-    assert.equal("127.0.0.1:1 127.0.0.9:2 127.0.0.3:3 127.0.0.2:1 127.0.0.4:3 a", result.stdout, result.stderr)
+    assert.equal("127.0.0.1:7001 127.0.0.9:7002 127.0.0.3:7003 127.0.0.2:7001 127.0.0.4:7003 a",
+      result.stdout, result.stderr)
   end)
 
   it("leads kvctl past a node outside of the cluster if there are more endpoints #long", function()
