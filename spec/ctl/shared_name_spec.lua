@@ -158,6 +158,37 @@ describe("a name with several addresses", function()
     assert.matches("name the endpoints of one cluster", result.stderr)
   end)
 
+  it("stands for the cluster of most of its nodes, or else of the first, and counts once #long", function()
+    local hosts <const> = { cluster.own_host(), cluster.own_host(), cluster.own_host() }
+    local around <close> = surroundings.new {
+      names = { two = table.concat(hosts, " ", 1, 2), three = table.concat(hosts, " ") },
+    }
+    local stray <const>, peers <const> = hosts[1] .. ":7001", { n2 = hosts[2] .. ":7001", n3 = hosts[3] .. ":7001" }
+    local _ <close> = assert(server.start { listen = stray })
+    local _ <close> = assert(server.start { id = "n2", listen = peers.n2, peers = peers })
+    local _ <close> = assert(server.start { id = "n3", listen = peers.n3, peers = peers })
+    for address, value in pairs { [stray] = "stray", [peers.n2] = "pair", [peers.n3] = "pair" } do
+      local http <close> = client.connect(address, { client_id = true, retry_ms = TIMEOUT_MS })
+      assert.is_true(http:put("a", value).ok)
+    end
+    local function run(endpoints, command)
+      return process.run { args = { kvctl.PATH, "--endpoints", endpoints, command }, env = around.env }
+    end
+    for endpoints, value in pairs {
+      ["two:7001"] = "stray", ["three:7001"] = "pair", ["three:7001,two:7001," .. stray] = "stray",
+    } do
+      local result <const> = run(endpoints, "export")
+      assert.matches(value, result.stdout)
+      assert.matches("different clusters.*using only", result.stderr)
+    end
+    assert.matches("name the endpoints of one cluster", run("three:7001," .. stray, "export").stderr)
+    for endpoints, code in pairs { ["two:7001"] = 0, ["two:7001,three:7001"] = 1 } do
+      local result <const> = run(endpoints, "health")
+      assert.equal(code, result.code, result.stderr)
+      assert.matches("different clusters", result.stderr)
+    end
+  end)
+
   it("does not stop a node with data if no address knows the name #long", function()
     local host <const>, own <const> = cluster.own_host(), cluster.own_host()
     local around <close> = surroundings.new { names = { ["kv.site.test"] = own .. " " .. host } }

@@ -30,34 +30,58 @@ local function labels_of(list)
   return table.concat(labels, ",")
 end
 
+-- Counts the endpoints of each cluster. A name counts once: for the cluster of most of its nodes, or else of the first.
+local function count_endpoints(list, nodes)
+  local tallies <const> = {}
+  for i, one in ipairs(list) do
+    local id <const>, endpoint <const> = nodes[i] and nodes[i].cluster, one.ip and one.address or i
+    if id then
+      local tally <const> = tallies[endpoint] or {}
+      tallies[endpoint], tally[#tally + 1], tally[id] = tally, id, (tally[id] or 0) + 1
+    end
+  end
+  local counts <const>, total = {}, 0
+  for _, tally in pairs(tallies) do
+    local best = tally[1]
+    for _, id in ipairs(tally) do
+      if tally[id] > tally[best] then best = id end
+    end
+    counts[best], total = (counts[best] or 0) + 1, total + 1
+  end
+  return counts, total
+end
+
 --- Asks all targets (see kvserver.client.targets) for their cluster. This needs no token.
 -- @param node the connection of a console (see kvserver.tools.console.node)
 -- @treturn ?string a message if the clusters differ
--- @treturn ?table in that case, the targets of the cluster that has most of those that have told theirs
+-- @treturn ?table in that case, the targets of the cluster that has the majority of the endpoints that have responded.
+-- Its field `is_unanimous` is true if only the addresses within a name differ
 -- @treturn table the position of a target -> the `id` of its node, and its `cluster` if it has one
 function M.compare(node)
   local list <const>, asked <const> = node:http().targets, {}
   local nodes <const> = {}
   if #list == 1 then return nil, nil, nodes end
   for i, one in ipairs(list) do asked[i] = task.spawn(identify, node, one) end
-  local clusters <const>, by_id <const>, count = {}, {}, 0
+  local clusters <const>, by_id <const> = {}, {}
   local seen <const> = {} -- several addresses of a name can lead to one node, which counts once
   for i, one in ipairs(list) do
     local found <const> = asked[i]:join()
-    local key <const> = found and ("%s %s %s"):format(one.address, found.id, found.cluster)
+    local key <const> = found and ("%s %s %s"):format(one.ip and one.address or i, found.id, found.cluster)
     if found and not seen[key] then nodes[i], seen[key] = found, true end
     local id <const> = nodes[i] and nodes[i].cluster
     if id then
       if not by_id[id] then clusters[#clusters + 1] = { id = id } end
-      by_id[id], count = by_id[id] or clusters[#clusters], count + 1
+      by_id[id] = by_id[id] or clusters[#clusters]
       table.insert(by_id[id], one)
     end
   end
   if #clusters < 2 then return nil, nil, nodes end
   local parts <const>, majority = {}, nil
+  local counts <const>, total <const> = count_endpoints(list, nodes)
   for i, cluster in ipairs(clusters) do
     parts[i] = ("%s has %s"):format(cluster.id, labels_of(cluster))
-    if 2 * #cluster > count then majority = cluster end
+    cluster.is_unanimous = counts[cluster.id] == total
+    if 2 * (counts[cluster.id] or 0) > total then majority = cluster end
   end
   return "the endpoints belong to different clusters: " .. table.concat(parts, "; "), majority, nodes
 end

@@ -156,11 +156,12 @@ local function run(shell, call)
     end
   end
   shell:show(rows)
-  local mixed, _, nodes
-  if comparing then mixed, _, nodes = comparing:join() end
+  local mixed, majority, nodes
+  if comparing then mixed, majority, nodes = comparing:join() end
   if found.members then warn_of_strangers(given, nodes, found) end
   if nodes and next(nodes, (next(nodes))) then hint = "" end -- the endpoint stands for several nodes
-  if mixed then error(mixed, 0) end
+  if mixed and not (majority and majority.is_unanimous) then error(mixed, 0) end
+  if mixed then arguments.warn("health: " .. mixed) end
   if problems[1] then
     error(errors.failure(not is_led and "no_leader" or nil, "not ready: " .. table.concat(problems, ", ") .. hint))
   end
