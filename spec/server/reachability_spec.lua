@@ -13,6 +13,7 @@ local wait_until = require "spec.support.wait_until"
 local IDS <const> = { "n1", "n2", "n3" }
 local HANDOVER_MS <const>, RECOVERY_MS <const> = 15000, 5000
 local ROUTINE_MS <const> = 65000 -- between two checks without a sign of trouble
+local CHECKING_MS <const>, PAUSE_MS <const> = 90000, 60000 -- these alternate while a member keeps failing
 local MARGIN_S <const> = 4 -- OpenSSL uses the real clock, and a node loads no expired certificate
 
 -- Each function starts a cluster, and gives it the functions `shut(...)` and `reopen(id)`.
@@ -212,6 +213,38 @@ describe("the leader #long", function()
     c.shut(leader, table.unpack(others))
     task.sleep(HANDOVER_MS)
     assert.equal(term, term_of(c, leader))
+  end)
+
+  it("pauses its checks of a failing follower, so that a firewall's rate limit can expire", function()
+    local c <close> = with_firewalls(cleanups)
+    local leader <const>, others <const> = settle(c)
+    c.shut(others[1])
+    task.sleep(ROUTINE_MS + CHECKING_MS)
+    c.reopen(others[1])
+    task.sleep(PAUSE_MS / 2)
+    assert.matches("cannot serve as the leader", transfer(c, leader, others[1]).body)
+    task.sleep(PAUSE_MS / 2)
+    assert.equal(200, transfer(c, leader, others[1]).status)
+  end)
+
+  it("is not replaced because of checks that have failed before a pause", function()
+    local c <close> = with_firewalls(cleanups)
+    local leader <const>, _, term <const> = settle(c)
+    c.shut(table.unpack(IDS))
+    task.sleep(ROUTINE_MS + CHECKING_MS)
+    for _, id in ipairs(IDS) do c.reopen(id) end
+    task.sleep(PAUSE_MS + HANDOVER_MS)
+    assert.equal(term, term_of(c, leader))
+  end)
+
+  it("hands over after a pause of the checks, if the followers have recovered", function()
+    local c <close> = with_firewalls(cleanups)
+    local leader <const>, others <const> = settle(c)
+    c.shut(table.unpack(IDS))
+    task.sleep(ROUTINE_MS + CHECKING_MS)
+    for _, id in ipairs(others) do c.reopen(id) end
+    task.sleep(PAUSE_MS + HANDOVER_MS)
+    assert.not_equal(leader, c.servers[others[1]]:status().leader_id)
   end)
 
   it("blames no follower if it can connect to none", function()

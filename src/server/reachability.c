@@ -14,6 +14,8 @@ enum {
   REPORTS_PER_CHECK = 40,    /* without a sign of trouble */
   REPORTS_PER_SUSPICION = 6, /* with such signs, until a check fails; `ufw limit` admits 5 connections in 30 s */
   FAILURES_MAX = 4,          /* in a row; by then the leader has checked its possible successors, too */
+  REPORTS_BEFORE_PAUSE = 60, /* with a failed check; see is_paused */
+  REPORTS_PER_PAUSE = 40,    /* shorter than the time between pauses, so that the followers' checks overlap */
   VALID_INTERVALS = 3,       /* a finding is dropped if no report confirms it for this long */
   BUSY_ARRIVALS = 128,       /* new connections per interval; a flood can overflow the kernel's queue */
   EXPIRY_MARGIN_S = 10       /* a successor needs its certificate until it has connected to all members */
@@ -111,6 +113,13 @@ static void begin_check(struct reachability *reachability, struct voter *voter) 
   *check = (struct check){voter, io_connect(reachability->loop, at->host, at->port, &events, check)};
 }
 
+/* A rate limit such as `ufw limit` counts the refused attempts, too, so checks without a pause would keep it in force
+ * forever. During a pause, the last failure stands, but is too old to justify a change of leader. */
+static bool is_paused(const struct voter *voter) {
+  return voter->awaits_connection &&
+         voter->failures % (REPORTS_BEFORE_PAUSE + REPORTS_PER_PAUSE) >= REPORTS_BEFORE_PAUSE;
+}
+
 /* Returns NULL unless `number` is another voter. */
 static struct voter *find_voter(struct reachability *reachability, uint64_t number) {
   const struct members *members = raft_node_members(reachability->node);
@@ -202,8 +211,8 @@ uint8_t reachability_report(struct reachability *reachability, uint64_t number) 
 /* Ends the interval since the voter's previous report, and counts it if the voter has accepted no connection. */
 static void judge(struct reachability *reachability, struct voter *voter, uint8_t report) {
   bool has_failed = (report & REPORT_INVITES) && voter->awaits_connection;
-  if (!has_failed) hang_up(voter);
-  voter->awaits_connection = false;
+  if (!has_failed || is_paused(voter)) hang_up(voter);
+  voter->awaits_connection = has_failed;
   if (report & REPORT_EXPIRED) {
     has_failed = true;
     error_set(&voter->why, STATUS_INVALID, "its certificate has expired");
@@ -228,7 +237,7 @@ static void review_succession(struct reachability *reachability, const struct vo
   const uint64_t reached = passed_since(reachability, leader, leader->heard_ms) | raft_own_bit(core);
   const bool could_replace = could_lead && leader->failures >= FAILURES_MAX && raft_can_decide(core, reached);
   raft_node_set_reachability(reachability->node, is_closed, could_replace, until_ms);
-  if (!could_lead || leader->failures == 0) return;
+  if (!could_lead || leader->failures == 0 || is_paused(leader)) return;
   for (uint8_t i = 0; i < core->members.count; i++) {
     struct voter *other = find_voter(reachability, core->members.list[i].number);
     if (other != NULL && other != leader) begin_check(reachability, other);
@@ -241,7 +250,7 @@ static void check_if_due(struct reachability *reachability, struct voter *voter,
   const bool follows_sign = has_sign && voter->reports >= voter->trusted_until;
   const bool is_urgent = voter->failures > 0 || (leads && (report & REPORT_RECEIVER_FAILS));
   voter->is_suspected = false;
-  if (!(report & REPORT_INVITES)) return;
+  if (!(report & REPORT_INVITES) || is_paused(voter)) return;
   if (follows_sign) voter->trusted_until = voter->reports + REPORTS_PER_SUSPICION;
   if (follows_sign || is_urgent || voter->reports % REPORTS_PER_CHECK == 0) begin_check(reachability, voter);
 }
@@ -261,7 +270,7 @@ uint8_t reachability_receive(struct reachability *reachability, uint64_t number,
   if (raft_leads(core) && (report & REPORT_RECEIVER_FAILS))
     reachability->suspected_until_ms = now_ms + VALID_INTERVALS * interval_ms(reachability);
   check_if_due(reachability, voter, report);
-  return raft_leads(core) ? 0 : own_report(reachability, voter->failures > 0);
+  return raft_leads(core) ? 0 : own_report(reachability, voter->failures > 0 && !is_paused(voter));
 }
 
 struct reachability *reachability_create(struct io_loop *loop, struct raft_node *node, const struct tls *tls) {
