@@ -152,7 +152,7 @@ describe("a deployment on separate machines", function()
     assert.matches("Refused", fail_restore_step(2))
     follow(DEPLOYING, "Restore a backup", 1, 1)
     run(WORKSTATION, "cp before-backup acknowledged")
-    assert.equal("Already restored.", follow(DEPLOYING, "Restore a backup", 2, 2):match "[^\n]*")
+    assert.matches("^Keeping the existing kvdata;", follow(DEPLOYING, "Restore a backup", 2, 2))
     follow(DEPLOYING, "Restore a backup", 3)
     assert_cluster { 1, 2, 4 }
     assert.equal("lost", run(WORKSTATION, "kvctl get after-backup --default lost"))

@@ -137,8 +137,8 @@ local function warn_about_others(complete)
   local others <const> = complete.join or table.concat(other_peers(complete), ", ")
   if others == "" then return end
   warn("the other nodes in %s (%s) are not members of the new cluster. Do not restore them, because each restore "
-    .. "makes a separate cluster. Start all nodes with the printed commands", complete.join and "--join" or "--peers",
-    others)
+    .. "makes a separate cluster. Without services, start all nodes with the printed commands",
+    complete.join and "--join" or "--peers", others)
   if complete.config and complete.join then
     log.say(("kvserver: if a service runs %s with this id, address and data directory, start the service instead, and "
       .. "then those of the other nodes"):format(complete.config))
@@ -147,7 +147,7 @@ local function warn_about_others(complete)
     for i, id in ipairs(other_peers(complete)) do
       commands[i] = ("kvctl member add %s %s"):format(id, shell_word(complete.peers[id]))
     end
-    log.say("kvserver: or keep --peers and your services: start this node, wait until it is ready, start the others "
+    log.say("kvserver: with services, keep --peers: start this node, wait until it is ready, start the others "
       .. "with empty data directories, and add them: " .. table.concat(commands, "; "))
   end
 end
