@@ -182,7 +182,9 @@ describe("a name with several addresses", function()
       assert.matches("different clusters.*using only", result.stderr)
     end
     assert.matches("name the endpoints of one cluster", run("three:7001," .. stray, "export").stderr)
-    for endpoints, code in pairs { ["two:7001"] = 0, ["two:7001,three:7001"] = 1 } do
+    for endpoints, code in pairs {
+      ["two:7001"] = 0, ["two:7001,three:7001"] = 1, ["two:7001,three:7001," .. stray] = 1,
+    } do
       local result <const> = run(endpoints, "health")
       assert.equal(code, result.code, result.stderr)
       assert.matches("different clusters", result.stderr)

@@ -7,7 +7,7 @@
  *   local message, entries = raftrpc.decode("json", cluster, "append", body)   or nil and an error message
  *
  *   local transport <close> = raftrpc.transport(cluster, {json = false, timeout_ms = 1000, port = 0, seed = 1,
- *                                                         fast_failover = false})
+ *                                                         fast_failover = false, peers_are_closed = false})
  *   transport:port()
  *   transport:send(message [, entries])         sends to the member with the number message.to
  *   transport:take()                            -> the oldest event, or nil. An event is {message =, entries =,
@@ -238,6 +238,12 @@ static void on_peer_down(void *context, uint64_t peer, enum raft_lane lane, uint
   list_push_back(&transport->events, &event->link);
 }
 
+static bool is_always_closed(void *context, uint64_t peer) {
+  (void)context;
+  (void)peer;
+  return true;
+}
+
 static void resolve(void *context, const struct http_message *head, const char *member, struct http_plan *plan) {
   (void)context;
   (void)head;
@@ -361,6 +367,7 @@ static int new_transport(lua_State *L) {
       transport, on_receive, on_peer_down, transport->cluster.self.number, &transport->cluster.members, NULL,
       NULL,      NULL,       NULL};
   if (lua_raft_boolean(L, 2, "fast_failover")) events.leader_left = on_leader_left;
+  if (lua_raft_boolean(L, 2, "peers_are_closed")) events.is_closed = is_always_closed;
   transporthttp_start(transport->http, &events);
   struct error err;
   enum status status = http_server_open(options.loop, "127.0.0.1", port, CONNECTIONS_MAX, &transport->handler,

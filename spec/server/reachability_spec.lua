@@ -3,6 +3,7 @@ local certificates = require "spec.support.certificates"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
+local json = require "kvserver.json"
 local metrics = require "spec.support.metrics"
 local nodes = require "spec.support.nodes"
 local relay = require "spec.support.relay"
@@ -14,7 +15,6 @@ local IDS <const> = { "n1", "n2", "n3" }
 local HANDOVER_MS <const>, RECOVERY_MS <const> = 15000, 5000
 local ROUTINE_MS <const> = 65000 -- between two checks without a sign of trouble
 local CHECKING_MS <const>, PAUSE_MS <const> = 90000, 60000 -- these alternate while a member keeps failing
-local MARGIN_S <const> = 4 -- OpenSSL uses the real clock, and a node loads no expired certificate
 
 -- Each function starts a cluster, and gives it the functions `shut(...)` and `reopen(id)`.
 local function with_firewalls(cleanups, forwards, on_data)
@@ -51,27 +51,38 @@ local function with_certificates(cleanups, later_s)
   end
   local function install(id)
     for _, suffix in ipairs { ".key", ".pem" } do pki:join(id .. suffix, id .. "-next" .. suffix) end
-    assert(c.servers[id]:reload_tls())
+    return c.servers[id]:reload_tls()
   end
   function c.reopen(id)
     prepare(id)
-    install(id)
+    assert(install(id))
   end
+  -- OpenSSL uses the real clock, and a node loads no expired certificate. So the certificates get a longer life until
+  -- it suffices for the members to load them and to renew their connections.
   function c.shut(...)
-    local ends
-    local allowance_s = 1 -- for openssl, which is slow on a busy machine
-    repeat
-      ends, allowance_s = os.time() + allowance_s + MARGIN_S, 2 * allowance_s
-      for i, id in ipairs { ... } do prepare(id, i == 1 and ends or ends + (later_s or 0)) end
-    until os.time() + MARGIN_S <= ends
-    for _, id in ipairs { ... } do install(id) end
     local writer <const> = c:client((c:wait_leader()))
+    local ends
+    local life_s = 3
+    repeat
+      ends, life_s = os.time() + life_s, 2 * life_s
+      for i, id in ipairs { ... } do prepare(id, i == 1 and ends or ends + (later_s or 0)) end
+      for _, id in ipairs { ... } do
+        local ok <const>, why <const> = install(id)
+        assert(ok or os.time() >= ends, why)
+      end
+      writer:put("k", "v")
+      task.sleep(1000)
+    until os.time() < ends
     while os.time() < ends do
       writer:put("k", "v") -- idle connections would close
       task.sleep(1000)
     end
   end
   return c
+end
+
+local function close_all(cleanups)
+  for _, each in ipairs(cleanups) do getmetatable(each).__close(each) end
 end
 
 local function term_of(c, id)
@@ -98,7 +109,7 @@ for _, fault in ipairs { { "a firewall", with_firewalls }, { "an expired certifi
       term = term_of(c, leader)
     end)
     after_each(function()
-      for _, each in ipairs(cleanups) do getmetatable(each).__close(each) end
+      close_all(cleanups)
       c:__close()
     end)
 
@@ -159,7 +170,7 @@ describe("the leader #long", function()
   local cleanups
   before_each(function() cleanups = {} end)
   after_each(function()
-    for _, each in ipairs(cleanups) do getmetatable(each).__close(each) end
+    close_all(cleanups)
   end)
 
   local function settle(c)
@@ -213,6 +224,39 @@ describe("the leader #long", function()
     c.shut(leader, table.unpack(others))
     task.sleep(HANDOVER_MS)
     assert.equal(term, term_of(c, leader))
+  end)
+
+  it("stays if only its CA for clients has expired", function()
+    local pki <close>, own <const> = certificates.new(IDS), {}
+    pki:make("valid", { extensions = certificates.AUTHORITY })
+    pki:make("expired", { extensions = certificates.AUTHORITY, ends = os.time() - 3600 })
+    for _, id in ipairs(IDS) do
+      own[id] = pki:options(id, { tokens = true, tls_client_ca = pki:join(id .. "-clients.pem", "valid.pem") })
+    end
+    local c <close> = nodes.cluster(nil, own)
+    local leader <const>, _, term <const> = settle(c)
+    pki:join(leader .. "-clients.pem", "expired.pem")
+    assert(c.servers[leader]:reload_tls())
+    task.sleep(HANDOVER_MS)
+    assert.equal(term, term_of(c, leader))
+  end)
+
+  it("gets no offer of replacement that was meant for an earlier term", function()
+    local c <close> = with_firewalls(cleanups)
+    local leader <const>, others <const>, term <const> = settle(c)
+    c:crash(others[2]) -- its relay still accepts connections, and one offer causes no handover
+    c.shut(leader)
+    write_through(c, others[1])
+    task.sleep(HANDOVER_MS)
+    local function is_offered(in_term)
+      local response <const> = c:ask(others[1], "POST /raft/append_entries", json.encode {
+        term = in_term, leader_id = leader, prev_log_index = 0, prev_log_term = 0, leader_commit = 0,
+      }, { "Content-Type: application/json" })
+      assert.equal(200, response.status, response.body)
+      return json.decode(response.body).could_replace == true
+    end
+    assert.is_true(is_offered(term))
+    assert.is_false(is_offered(term + 1))
   end)
 
   it("pauses its checks of a failing follower, so that a firewall's rate limit can expire", function()
@@ -287,6 +331,17 @@ describe("the check for new connections #long", function()
     local c <close> = nodes.cluster()
     local leader <const>, others <const> = c:wait_leader()
     assert.equal(1, count_connections(c, leader, function() write_through(c, others[1]) end))
+  end)
+
+  it("spares a follower that has paused its checks of the leader", function()
+    local relays <close> = setmetatable({}, { __close = close_all })
+    local c <close> = with_firewalls(relays)
+    local leader <const>, others <const> = c:wait_leader()
+    task.sleep(RECOVERY_MS)
+    c.shut(leader, others[2])
+    write_through(c, others[1])
+    task.sleep(CHECKING_MS + RECOVERY_MS)
+    assert.equal(0, count_connections(c, others[1]))
   end)
 
   it("displaces no client of a leader at its connection limit", function()

@@ -211,6 +211,44 @@ describe("a link between two Raft nodes", function()
     end
   end)
 
+  describe("that carries entries over the control connection", function()
+    local OPTIONS <const> = { timeout_ms = 500, peers_are_closed = true }
+
+    local function answer(a, b, kind)
+      b:reply(rpc.take(b).token, { type = kind .. "_reply", from = 2, to = 1, term = 1 })
+      assert.is_nil(rpc.take(a).down)
+    end
+
+    local function send_entry(a, b, bytes)
+      a:send(rpc.messages.vote)
+      answer(a, b, "vote")
+      local command <const> = { op = "put", key = "k", value = ("v"):rep(bytes) }
+      a:send({ type = "append", to = 2, term = 1 }, raft.encode_entries { { term = 1, command = command } })
+    end
+
+    it("gives a request time for the entries ahead of it", function()
+      local b <close> = rpc.serve "n2"
+      local a <close> = rpc.serve("n1", { n2 = b:port() }, OPTIONS)
+      send_entry(a, b, 1 << 20)
+      a:send(rpc.messages.vote)
+      task.sleep(1200)
+      answer(a, b, "append")
+      answer(a, b, "vote")
+    end)
+
+    it("returns to fixed deadlines after the entries", function()
+      local b <close> = rpc.serve "n2"
+      local a <close> = rpc.serve("n1", { n2 = b:port() }, OPTIONS)
+      send_entry(a, b, 1)
+      answer(a, b, "append")
+      for _ = 1, 2 do a:send(rpc.messages.vote) end
+      task.sleep(300)
+      answer(a, b, "vote")
+      task.sleep(300)
+      assert.same({ down = 2, lane = "control" }, (a:take()))
+    end)
+  end)
+
   local responses <const> = {
     { "the response 403", "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n" },
     { "a response that is not HTTP", "nonsense\r\n\r\n" },
