@@ -228,31 +228,35 @@ static void judge(struct reachability *reachability, struct voter *voter, uint8_
 }
 
 /* Tells the Raft node what this follower has found. A successor needs new connections to a majority, so the other
- * voters are checked for as long as the leader fails. */
+ * voters are checked, too. This begins as late as possible, because their firewalls may be about to close. */
 static void review_succession(struct reachability *reachability, const struct voter *leader, uint8_t report) {
   const struct raft *core = raft_node_core(reachability->node);
   const uint64_t until_ms = io_loop_now_ms(reachability->loop) + VALID_INTERVALS * interval_ms(reachability);
   const bool is_closed = (report & REPORT_RECEIVER_FAILS) || has_expired(reachability->tls);
   const bool could_lead = !is_closed && !expires_soon(reachability->tls);
-  const uint64_t reached = passed_since(reachability, leader, leader->heard_ms) | raft_own_bit(core);
-  const bool could_replace = could_lead && leader->failures >= FAILURES_MAX && raft_can_decide(core, reached);
+  /* A success counts for a while, or the checks would use up a rate limit just before the successor has to connect. */
+  const uint64_t valid_ms = REPORTS_PER_SUSPICION * interval_ms(reachability);
+  const uint64_t since_ms =
+      leader->heard_ms > leader->failing_ms + valid_ms ? leader->heard_ms - valid_ms : leader->failing_ms;
+  const uint64_t reached = passed_since(reachability, leader, since_ms) | raft_own_bit(core);
+  const bool could_replace =
+      could_lead && leader->failures >= FAILURES_MAX && !is_paused(leader) && raft_can_decide(core, reached);
   raft_node_set_reachability(reachability->node, is_closed, could_replace, until_ms);
-  if (!could_lead || leader->failures == 0 || is_paused(leader)) return;
+  if (!could_lead || leader->failures < FAILURES_MAX - 1 || is_paused(leader)) return;
   for (uint8_t i = 0; i < core->members.count; i++) {
     struct voter *other = find_voter(reachability, core->members.list[i].number);
-    if (other != NULL && other != leader) begin_check(reachability, other);
+    if (other != NULL && other != leader && other->passed_ms < since_ms) begin_check(reachability, other);
   }
 }
 
 static void check_if_due(struct reachability *reachability, struct voter *voter, uint8_t report) {
   const bool leads = raft_leads(raft_node_core(reachability->node));
-  const bool has_sign = voter->is_suspected || (report & REPORT_SUSPECTED);
+  const bool has_sign = voter->is_suspected || (report & (leads ? REPORT_RECEIVER_FAILS : REPORT_SUSPECTED));
   const bool follows_sign = has_sign && voter->reports >= voter->trusted_until;
-  const bool is_urgent = voter->failures > 0 || (leads && (report & REPORT_RECEIVER_FAILS));
   voter->is_suspected = false;
   if (!(report & REPORT_INVITES) || is_paused(voter)) return;
   if (follows_sign) voter->trusted_until = voter->reports + REPORTS_PER_SUSPICION;
-  if (follows_sign || is_urgent || voter->reports % REPORTS_PER_CHECK == 0) begin_check(reachability, voter);
+  if (follows_sign || voter->failures > 0 || voter->reports % REPORTS_PER_CHECK == 0) begin_check(reachability, voter);
 }
 
 uint8_t reachability_receive(struct reachability *reachability, uint64_t number, uint8_t report) {
