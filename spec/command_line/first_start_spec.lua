@@ -207,12 +207,10 @@ describe("a member that restarts with --join and without --listen", function()
 end)
 
 describe("a node with --join and without --listen #long", function()
-  local net, dir
+  local net, dir, lack
 
   before_each(function()
-    local why
-    dir, net, why = directory.new(), hosts.open(3)
-    if not net then pending(why) end
+    dir, net, lack = directory.new(), hosts.open(3)
   end)
 
   after_each(function()
@@ -251,6 +249,7 @@ describe("a node with --join and without --listen #long", function()
   end
 
   it("exits if its cluster is on other machines, as a new node and as a member", function()
+    if not net then return pending(lack) end
     local early <const> = start(2, "n2", "--join", address(1))
     assert(task.wait_until(function() return early.stderr:find "also needs %-%-listen" end, TIMEOUT_MS), early.stderr)
     start(1, "n1", "--listen", address(1))
@@ -272,6 +271,7 @@ describe("a node with --join and without --listen #long", function()
   end)
 
   it("joins a cluster on its own machine, whatever its addresses are", function()
+    if not net then return pending(lack) end
     start(1, "n1", "--listen", address(1))
     local node <const> = start(1, "n2", "--join", address(1))
     wait_ready(1, "127.0.0.1:7000")
@@ -283,6 +283,7 @@ describe("a node with --join and without --listen #long", function()
   end)
 
   it("exits with 4 if the only member has its id", function()
+    if not net then return pending(lack) end
     start(1, "n1", "--listen", address(1))
     wait_ready(1, address(1))
     local node <const> = net:spawn(1, { args = { process.self(), "--memory", "--id", "n1", "--join", address(1) } })
@@ -292,6 +293,7 @@ describe("a node with --join and without --listen #long", function()
   end)
 
   it("learns the members with its certificate", function()
+    if not net then return pending(lack) end
     child.run { "--pki", dir.path .. "/certs", "n1=" .. hosts.ip(1), "n2=" .. hosts.ip(2), "n3=127.0.0.1" }
     local function secure(host, id, ...)
       local certs <const> = ("%s/certs/%s/"):format(dir.path, id)
@@ -304,12 +306,14 @@ describe("a node with --join and without --listen #long", function()
   end)
 
   it("joins a node on its own machine that advertises another address", function()
+    if not net then return pending(lack) end
     start(1, "n1", "--listen", address(1), "--advertise", address(2))
     local node <const> = start(1, "n2", "--join", address(1))
     assert(task.wait_until(function() return node.stderr:find "event=added" end, TIMEOUT_MS), node.stderr)
   end)
 
   it("exits if it was restored with another address", function()
+    if not net then return pending(lack) end
     start(1, "n1", "--listen", address(1))
     wait_ready(1, address(1))
     assert.equal(0, ctl(1, "backup", dir.path .. "/backup", "--endpoints", address(1)).code)
@@ -318,6 +322,7 @@ describe("a node with --join and without --listen #long", function()
   end)
 
   it("starts behind a proxy, with --advertise", function()
+    if not net then return pending(lack) end
     local node <const> = start(2, "n2", "--join", address(1), "--advertise", address(2))
     assert(task.wait_until(function() return node.stderr:find "not_added" end, TIMEOUT_MS))
     assert.is_nil(node:wait(0))
