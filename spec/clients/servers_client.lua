@@ -52,9 +52,27 @@ end)
 describe("Consul as the server of scenarios", function()
   local it_with_consul <const> = has_consul and it or pending
 
+  -- An agent registers with the leader at its start, and again up to 3 s after a server has joined. Meanwhile it holds
+  -- a lock that its status needs, so a run that cuts off the leader just then is rightly undecided.
+  local function settled_consul(dir)
+    dir:write("settled.lua", [[
+      local now_ms, registered_ms = require("kvserver.task").now_ms, {}
+      return require("kvserver.servers").consul { ready = function(http)
+        local response = http("GET", "/v1/catalog/nodes?consistent")
+        if response.status ~= 200 or #response.json < 3 then return false end
+        for _, node in ipairs(response.json) do
+          if not node.TaggedAddresses then return false end
+        end
+        local id = response.json[1].ID
+        registered_ms[id] = registered_ms[id] or now_ms()
+        return now_ms() > registered_ms[id] + 4000 and http("GET", "/v1/agent/self").status == 200
+      end }]])
+    return dir.path .. "/settled.lua"
+  end
+
   it_with_consul("passes the failover", function()
     local dir <close> = directory.new()
-    run(dir, 0, "scenarios/failover.lua", "--server", "consul", "--strict", "--slack", "20s")
+    run(dir, 0, "scenarios/failover.lua", "--server", settled_consul(dir), "--strict", "--slack", "20s")
   end)
 
   it_with_consul("survives power cuts", function()
@@ -64,7 +82,7 @@ describe("Consul as the server of scenarios", function()
 
   it_with_consul("repairs its logs", function()
     local dir <close> = directory.new()
-    run(dir, 0, "scenarios/milestones/m3_log_repair.lua", "--server", "consul", "--strict")
+    run(dir, 0, "scenarios/milestones/m3_log_repair.lua", "--server", settled_consul(dir), "--strict")
   end)
 end)
 
