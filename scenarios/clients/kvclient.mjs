@@ -1,81 +1,926 @@
 // @ts-check
-// A request function for kvserver, to copy into your Node.js project. It reads the same environment variables as kvctl.
-import { randomUUID } from "node:crypto";
+// A client for kvserver. Copy this file into your Node.js project, or install its folder with npm.
+//
+//     import { Client } from "./kvclient.mjs"; // or "kvserver-client"
+//
+//     const client = new Client(); // reads the same environment variables as kvctl
+//     await client.put("greeting", "hello", { ttl: 60 });
+//     await client.update("cart", items => (items ?? "") + "apple,");
+//     await client.lock("locks/report", {}, lock => client.put("report", "done", { ifUnchanged: lock }));
+//
+// Create one client, and share it. It fails over between nodes, and the cluster applies each call at most once. If a
+// write throws or is aborted, it may still be applied, but not after a later write of the same client. All times are
+// seconds.
+import { randomInt, randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
-import { env } from "node:process";
-import { text as readText } from "node:stream/consumers";
-import { setTimeout as sleep } from "node:timers/promises";
+import { hostname } from "node:os";
+import { emitWarning, env } from "node:process";
+import { setTimeout as delay } from "node:timers/promises";
+import { types } from "node:util";
 
-const [ca, cert, key] = [env.KVSERVER_CA, env.KVSERVER_CLIENT_CERT, env.KVSERVER_CLIENT_KEY]
-  .map(file => file ? readFileSync(file) : undefined);
-const NODES = (env.KVSERVER_ENDPOINTS || "127.0.0.1:7000").split(/[,\s]+/).filter(Boolean)
-  .map(node => new URL((ca || node.startsWith("https://") ? "https://" : "http://") + node.split("://").pop()));
 const OUTCOMES = ["condition_failed", "cas_failed", "out_of_range", "lease_not_found", "compacted"];
-let cluster = ""; // the id of the first cluster that answered; versions and leases are valid only there
-/** @type {{client: string, seq: number, at: number}[]} client id, last seq and node; each serves one call at a time */
-const idle = [];
+const TEMPORARY_STATUSES = [0, 408, 429, 502, 503, 504];
+const WRITE_FIELDS = ["put", "delete", "add", "value", "value_base64", "ttl", "ttl_ms", "lease", "by", "min", "max"];
+const POLL_WAIT = 2; // long polls are short, because a node that waits cannot be distinguished from one that hangs
+const POLL_TIMEOUT = 3;
+const LARGE_VALUE_LENGTH = 65536; // JSON escapes can make a text six times as long, so larger values are sent as base64
+
+/** @typedef {string | Uint8Array} Value */
+/** @typedef {{signal?: AbortSignal}} Abortable When `signal` aborts, the call throws the signal's reason. */
+/**
+ * @typedef {{key: string, exists?: boolean, value?: Value, value_base64?: string, modified?: number,
+ *   created?: number}} Condition A condition of POST /txn.
+ */
+/**
+ * @typedef {{put?: string, delete?: string, add?: string, value?: Value, value_base64?: string, ttl?: string,
+ *   ttl_ms?: number, lease?: number, by?: number, min?: number, max?: number}} Write A write of POST /txn.
+ */
+/** @typedef {Abortable & {min?: number, max?: number, ttl?: number}} AddOptions */
+/** @typedef {Record<string, unknown> | Iterable<[string, unknown]> | Headers} RequestHeaders */
+/**
+ * @typedef {Abortable & {headers?: RequestHeaders, timeout?: number, retryFor?: number,
+ *   [parameter: string]: unknown}} RequestOptions
+ */
+/**
+ * @typedef {object} ClientOptions
+ * @property {string | null} [token] the secret of an access token (default: KVSERVER_TOKEN)
+ * @property {string | null} [ca] turns TLS on: the path of the CA's certificate (default: KVSERVER_CA)
+ * @property {string | null} [cert] the path of a client certificate (default: KVSERVER_CLIENT_CERT)
+ * @property {string | null} [key] the path of its key (default: KVSERVER_CLIENT_KEY)
+ * @property {number} [timeout] how long a node may be silent before the client tries the next one (default: 7)
+ * @property {number} [retryFor] how long the client starts new attempts (default: 240). Keep it below the nodes'
+ *   retry window, by default 300
+ */
 
 /**
- * Sends a request once. The status is 0 if no complete response arrives.
- * @param {URL} node @param {https.RequestOptions} options @param {string} data
- * @returns {Promise<{status: number, text: string, headers: http.IncomingHttpHeaders}>}
+ * A call has failed. `code` is an `err_code` of the HTTP API, such as "store_full", or one of these:
+ *
+ * - "timeout": no node has served the request within `retryFor`.
+ * - "untrusted": no endpoint has a certificate that the client can verify.
+ * - "lock_lost": a lock was lost before its callback ended.
+ * - "bad_response": the response does not come from kvserver.
  */
-const send = (node, options, data) => new Promise(resolve => {
-  const fail = (/** @type {Error} */ error) => resolve({ status: 0, text: String(error), headers: {} });
-  const request = (node.protocol === "https:" ? https : http).request(node, { ...options, ca, cert, key }, response => {
-    const { statusCode: status = 0, headers } = response;
-    readText(response).then(text => resolve({ status, text, headers }), fail);
-  });
-  request.on("timeout", () => request.destroy(new Error("timed out"))).on("error", fail).end(data);
-});
+class ClientError extends Error {
+  /** @param {string} message @param {string} code */
+  constructor(message, code) {
+    super(message);
+    this.code = code;
+  }
+}
+export { ClientError as Error };
+
+/** @type {WeakMap<Entry | Lock, string>} the cluster in which each entry and lock is valid */
+const origins = new WeakMap();
+
+/** A key as it was at the log index `index`. As a condition, it requires that the key still has this version. */
+export class Entry {
+  /**
+   * @param {string} key
+   * @param {{value?: string, value_base64?: string, modified?: number}} fields
+   * @param {number} index
+   */
+  constructor(key, fields, index) {
+    /** @readonly */
+    this.key = key;
+    /** The value as text, or null if the key is missing. Reading it throws if the value is not UTF-8. @readonly */
+    this.value = fields.value ?? null;
+    /** The value as bytes, in a Buffer, or null if the key is missing. @readonly @type {Uint8Array | null} */
+    this.data = fields.value === undefined ? null : Buffer.from(fields.value);
+    /** The version of the key, or 0 if it is missing. @readonly */
+    this.modified = fields.modified ?? 0;
+    /** @readonly */
+    this.index = index;
+    if (fields.value_base64 !== undefined) {
+      this.data = Buffer.from(fields.value_base64, "base64");
+      const get = () => { throw new TypeError(`${key}: expected a text, but the value is not UTF-8; use data`); };
+      Object.defineProperty(this, "value", { get, enumerable: false });
+    }
+  }
+}
+
+/** A lock from Client.lock. As a condition, it requires that the lock is still held. */
+export class Lock {
+  /** @param {string} name @param {number} token @param {(margin?: number) => boolean} isHeld */
+  constructor(name, token, isHeld) {
+    /** @readonly */
+    this.name = name;
+    /** The fencing token, which increases with each holder. Pass it to other protected resources. @readonly */
+    this.token = token;
+    /**
+     * Returns whether the lock is held, and cannot expire within `margin` (default: 0). Sends no request. A lost lock
+     * stays lost. While renewals succeed, over half of the TTL remains.
+     * @readonly
+     */
+    this.isHeld = isHeld;
+  }
+}
+
+/** A client of one cluster. If that cluster is restored or replaced, calls fail with the code "other_cluster". */
+export class Client {
+  #transport;
+
+  /**
+   * @param {string | readonly string[] | ClientOptions} [endpoints] the address of each node, as an array or as
+   *   "HOST:PORT,HOST:PORT" (default: KVSERVER_ENDPOINTS). The options can take its place
+   * @param {ClientOptions} [options] the files of TLS are read once, here
+   */
+  constructor(endpoints, options) {
+    if (isPlainObject(endpoints) && options === undefined) [endpoints, options] = [undefined, endpoints];
+    checkOptions(options, ["token", "ca", "cert", "key", "timeout", "retryFor"]);
+    const { token = env.KVSERVER_TOKEN, timeout = 7, retryFor = 240 } = options ?? {};
+    /**
+     * The secret of the access token. Assign the new one after a rotation; locks and watches then use it, too.
+     * @type {string | null | undefined}
+     */
+    this.token = token;
+    this.#transport = new Transport(parseEndpoints(endpoints), readTlsFiles(options ?? {}), {
+      token: () => text("token", this.token ?? "").trim(),
+      timeout: seconds("timeout", timeout, 0.001),
+      retryFor: seconds("retryFor", retryFor, 0),
+      retriesUntrusted: false,
+    });
+  }
+
+  /**
+   * Reads a key. A missing key has an entry, too, whose `value` is null.
+   * @param {string} key
+   * @param {Abortable} [options]
+   * @returns {Promise<Entry>}
+   */
+  async get(key, options = {}) {
+    checkOptions(options, ["signal"]);
+    const reply = await this.#transport.call("GET", keyPath(key), null, options);
+    return this.#entry(key, reply, reply.raft_index);
+  }
+
+  /**
+   * Sets a key. It expires after `ttl`; without `ttl`, it becomes permanent.
+   * @param {string} key
+   * @param {Value} value
+   * @param {Abortable & {ttl?: number, ifUnchanged?: Entry | Lock}} [options]
+   * @returns {Promise<boolean>} false, without a change, if `ifUnchanged` is an outdated entry or a lost lock
+   */
+  async put(key, value, options = {}) {
+    checkOptions(options, ["ttl", "ifUnchanged", "signal"]);
+    return this.txn(guard(options), [{ put: text("key", key), value, ...expiry(options) }], { signal: options.signal });
+  }
+
+  /**
+   * Deletes a key if it exists.
+   * @param {string} key
+   * @param {Abortable & {ifUnchanged?: Entry | Lock}} [options]
+   * @returns {Promise<boolean>} false only if `ifUnchanged` is an outdated entry or a lost lock
+   */
+  async delete(key, options = {}) {
+    checkOptions(options, ["ifUnchanged", "signal"]);
+    return this.txn(guard(options), [{ delete: text("key", key) }], { signal: options.signal });
+  }
+
+  /**
+   * Atomically replaces a key's value with change(value), and returns the new value. The key keeps its expiry.
+   * @template {Value} T
+   * @param {string} key
+   * @param {(value: string | null) => T | Promise<T>} change gets null for a missing key. It is called again after
+   *   each conflict with another writer, so it should have no side effects. If it throws, nothing is written
+   * @param {Abortable} [options]
+   * @returns {Promise<T>}
+   */
+  async update(key, change, options = {}) {
+    checkOptions(options, ["signal"]);
+    for (let pause = 0.005; ; pause = Math.min(2 * pause, 0.5)) {
+      const reply = await this.#transport.call("GET", keyPath(key), null, options);
+      const entry = this.#entry(key, reply, reply.raft_index);
+      const value = await change(entry.value);
+      const lease = reply.lease ? { lease: reply.lease } : {};
+      if (await this.txn([entry], [{ put: key, value, ...lease }], options)) return value;
+      await sleep(Math.random() * pause, options.signal);
+    }
+  }
+
+  /**
+   * Adds `by` (default: 1) to a counter. A missing key counts as 0, and only then does `ttl` apply.
+   * @param {string} key
+   * @param {[options?: AddOptions & {by?: number}] | [by: number, options?: AddOptions]} rest
+   * @returns {Promise<number | null>} the sum; or null, without a change, if it would be below `min` or above `max`.
+   *   Test for this with `=== null`, because a sum can be 0. A sum beyond 2^53 is stored, but throws a RangeError
+   */
+  async add(key, ...rest) {
+    const hasAmount = rest.length > 1 || (rest.length === 1 && !isPlainObject(rest[0]));
+    const [options = {}] = /** @type {AddOptions[]} */ (rest.slice(hasAmount ? 1 : 0));
+    checkOptions(options, ["min", "max", "ttl", "signal", ...(hasAmount ? [] : ["by"])]);
+    const numbers = Object.entries(options).filter(([name]) => ["by", "min", "max"].includes(name));
+    const amount = hasAmount ? { by: rest[0] } : {};
+    const body = fieldsOf({ key: text("key", key), ...amount, ...Object.fromEntries(numbers), ...expiry(options) });
+    const reply = await this.#transport.call("POST", "/kv/add", body, { signal: options.signal });
+    if (!reply.ok) return null;
+    const sum = Number(reply.value);
+    if (!Number.isSafeInteger(sum)) throw new RangeError(`${key}: the new sum, ${reply.value}, does not fit a number`);
+    return sum;
+  }
+
+  /**
+   * Atomically applies the writes if all conditions hold. If a write is impossible, nothing changes, and it throws.
+   * @param {readonly (Entry | Lock | Condition)[]} conditions entries that must be unchanged, locks that must be held,
+   *   or conditions such as { key: "a", exists: false }
+   * @param {readonly Write[]} writes such as { put: "a", value: "1", ttl: "30s" }, { delete: "b" } or { add: "c" }
+   * @param {Abortable} [options]
+   * @returns {Promise<boolean>} whether the conditions held
+   */
+  async txn(conditions, writes, options = {}) {
+    checkOptions(options, ["signal"]);
+    if (!Array.isArray(conditions)) throw wrongType("conditions", "an array", conditions);
+    if (!Array.isArray(writes)) throw wrongType("writes", "an array", writes);
+    if (conditions.length === 0 && writes.length === 0) return true;
+    const body = { if: Array.from(conditions, conditionOf), then: Array.from(writes, writeOf), else: [] };
+    for (const [i, condition] of conditions.entries()) {
+      const origin = origins.get(condition), { key } = body.if[i];
+      // If another client has made the condition, this one may still have to learn its cluster.
+      if (origin && !this.#transport.cluster) await this.get(key, options);
+      if (origin && origin !== this.#transport.cluster) {
+        throw new ClientError(`the condition on ${key} comes from another cluster`, "other_cluster");
+      }
+    }
+    const reply = await this.#transport.call("POST", "/txn", body, options);
+    if (!reply.ok) throw new ClientError(`${reply.err_code}: ${reply.err_msg}`, reply.err_code);
+    return reply.succeeded;
+  }
+
+  /**
+   * Yields the entries whose keys have a prefix, in byte order. They are read in pages, not as one snapshot.
+   * @param {string} prefix
+   * @param {Abortable} [options]
+   * @returns {AsyncGenerator<Entry, void, void>}
+   */
+  async* scan(prefix, options = {}) {
+    checkOptions(options, ["signal"]);
+    text("prefix", prefix);
+    let after;
+    do {
+      const page = await this.#transport.call("GET", "/kv", null, { ...options, prefix, after });
+      for (const fields of page.entries) {
+        options.signal?.throwIfAborted();
+        yield this.#entry(fields.key, fields, page.raft_index);
+      }
+      after = /** @type {string} */ (page.next);
+    } while (after);
+  }
+
+  /**
+   * Yields a key's current entry, and then the latest one after each change, including a deletion. Versions can be
+   * skipped. Like every call, a watch throws if the cluster is unavailable for `retryFor`.
+   * @param {string} key
+   * @param {Abortable} [options]
+   * @returns {AsyncGenerator<Entry, void, void>}
+   */
+  async* watch(key, options = {}) {
+    const timeout = Math.min(this.#transport.settings.timeout, POLL_TIMEOUT);
+    let entry = await this.get(key, options);
+    let index = entry.index;
+    yield entry;
+    for (;;) {
+      await this.#transport.call("GET", "/watch", null, { ...options, key, after: index, wait: POLL_WAIT, timeout });
+      // The poll only waits. A read also sees the changes that a lagging node lacks, or that were compacted.
+      const headers = entry.data ? { "If-None-Match": `"${entry.modified}"` } : {};
+      const reply = await this.#transport.call("GET", keyPath(key), null, { ...options, headers });
+      index = reply.raft_index;
+      const isDeleted = entry.data && reply.err_code === "not_found";
+      if (reply.ok || isDeleted) {
+        entry = this.#entry(key, reply, index);
+        yield entry;
+      }
+    }
+  }
+
+  /**
+   * Waits for a lock, and holds it while `callback` runs. It excludes `kvctl lock`, and is not reentrant.
+   *
+   * A timer renews the lock. If this process is paused, blocked or cut off for `ttl`, the lock is lost while the
+   * callback keeps running, so make it a condition of your writes. Afterwards, this method throws an Error with the
+   * code "lock_lost", unless the callback has thrown.
+   * @template T
+   * @param {string} name
+   * @param {Abortable & {ttl?: number}} options `ttl` defaults to 30. `signal` ends only the wait for the lock
+   * @param {(lock: Lock) => T | Promise<T>} callback
+   * @returns {Promise<T>} the result of the callback
+   */
+  async lock(name, options, callback) {
+    if (typeof callback !== "function") throw wrongType("lock", "a callback as the third argument", callback);
+    checkOptions(options, ["ttl", "signal"]);
+    const holder = await this.#acquire(name, { ttl: 30, ...options });
+    const lock = new Lock(name, holder.token, margin => holder.isHeld(margin));
+    origins.set(lock, this.#transport.cluster);
+    let result, loss;
+    try {
+      options?.signal?.throwIfAborted();
+      holder.keep();
+      result = await callback(lock);
+    } finally {
+      loss = await holder.release();
+    }
+    if (loss) throw new ClientError(`the lock ${name} was lost: ${loss}`, "lock_lost");
+    return result;
+  }
+
+  /**
+   * Sends any request of the HTTP API, such as request("GET", "/kv", null, { prefix: "a/" }), and retries it safely.
+   * @param {string} method
+   * @param {string} path not percent-encoded, and without URL parameters
+   * @param {unknown} [body] sent as JSON, except for text or bytes with `raw: true`
+   * @param {RequestOptions} [options] all but `headers`, `timeout`, `retryFor` and `signal` are URL parameters
+   * @returns {Promise<any>} the JSON response, plus `raft_index` and `etag`. Its `ok` is false for a missing key or
+   *   lease, a false condition, a sum out of range, a compacted index, and 304. Other errors throw
+   */
+  async request(method, path, body, options = {}) {
+    return this.#transport.call(method, path, body, checkRequest(method, path, body, options));
+  }
+
+  /** @param {string} key @param {object} fields @param {number} index */
+  #entry(key, fields, index) {
+    const entry = new Entry(key, fields, index);
+    origins.set(entry, this.#transport.cluster);
+    return entry;
+  }
+
+  /** @param {string} name @param {Abortable & {ttl: number}} options */
+  async #acquire(name, { ttl, signal }) {
+    const body = { value: hostname(), ...expiry({ ttl }) }, headers = { "If-None-Match": "*" };
+    for (;;) {
+      const start = now();
+      const reply = await this.#transport.call("PUT", keyPath(name), body, { headers, signal });
+      if (!reply.ok) {
+        for await (const entry of this.watch(name, { signal })) if (!entry.data) break;
+        continue;
+      }
+      const holder = new Holder(this.#transport, name, reply, ttl, start);
+      if (now() > start + ttl / 4) await holder.renew(now() + ttl); // after a late response, little may be left
+      if (holder.isHeld()) return holder;
+      await holder.release();
+    }
+  }
+}
+
+/** Renews and releases the lease of a lock. */
+class Holder {
+  latency = 0; // of the last renewal
+  loss = ""; // why the lock was lost
+  renewalError = "this process was paused or busy";
+  released = new AbortController();
+
+  /**
+   * @param {Transport} transport
+   * @param {string} name
+   * @param {{etag: string, lease: number}} reply the response to the creation of the key
+   * @param {number} ttl
+   * @param {number} requestedAt the lease began no earlier than its request
+   */
+  constructor(transport, name, reply, ttl, requestedAt) {
+    this.transport = transport;
+    this.name = name;
+    this.token = Number(reply.etag.replace(/\D/g, ""));
+    this.lease = reply.lease;
+    this.ttl = ttl;
+    this.renewedAt = requestedAt;
+    this.timeoutMax = Math.min(ttl / 3, transport.settings.timeout);
+  }
+
+  isHeld(margin = 0) {
+    const timeLeft = this.timeLeft();
+    if (timeLeft <= 0) this.loss ||= `it was not renewed in time: ${this.renewalError}`;
+    return !this.loss && !this.released.signal.aborted && timeLeft > seconds("margin", margin, 0);
+  }
+
+  timeLeft() {
+    return this.renewedAt + this.ttl - now();
+  }
+
+  /** Returns a timeout that leaves time for other nodes, but is long enough for a slow cluster. */
+  timeout() {
+    return Math.min(Math.max(this.ttl / 8, 2 * this.latency), this.timeoutMax);
+  }
+
+  /** Waits, but only until the lock is released. @param {number} time */
+  async pause(time) {
+    await sleep(time, this.released.signal).catch(() => {});
+  }
+
+  /** Renews the lease after each quarter of its TTL, until the lock is released or lost. Never throws. */
+  async keep() {
+    while (this.isHeld()) {
+      await this.pause(this.timeLeft() - this.ttl * 3 / 4);
+      await this.renew(this.renewedAt + this.ttl);
+      if (this.isHeld()) await this.checkKey();
+    }
+  }
+
+  /**
+   * Retries every error until the deadline, because the lease is valid until then whatever a node responds.
+   * @param {number} deadline
+   */
+  async renew(deadline) {
+    const path = `/leases/${this.lease}/renew`;
+    let timeout = this.timeout();
+    while (now() < deadline && !this.released.signal.aborted && !this.loss) {
+      const start = now();
+      try {
+        const reply = await this.transport.call("POST", path, null, { timeout, retryFor: timeout });
+        if (reply.ok) [this.renewedAt, this.latency] = [start, now() - start];
+        else this.loss = "its lease has ended";
+        return;
+      } catch (error) {
+        if (error instanceof ClientError && error.code === "other_cluster") this.loss = "the cluster was replaced";
+        this.renewalError = String(error);
+        timeout = Math.min(2 * timeout, this.timeoutMax);
+        await this.pause(Math.min(this.ttl / 100, 1));
+      }
+    }
+  }
+
+  /** Notices if somebody has overwritten the key, which does not end the lease. */
+  async checkKey() {
+    const options = { timeout: this.timeout(), retryFor: 0 };
+    const reply = await this.transport.call("GET", keyPath(this.name), null, options).catch(() => null);
+    if (reply && reply.lease !== this.lease) this.loss = "its key was deleted or overwritten";
+  }
+
+  /** Ends the lease. Returns the reason if the lock had been lost, and otherwise an empty string. */
+  async release() {
+    const loss = this.isHeld() ? "" : this.loss;
+    this.released.abort();
+    const timeout = this.timeout(), retryFor = Math.min(this.ttl, timeout + 5);
+    try {
+      const reply = await this.transport.call("DELETE", `/leases/${this.lease}`, null, { timeout, retryFor });
+      // An expiry after the callback is no loss.
+      if (!loss && !reply.deleted && this.timeLeft() > 0) return "its key was deleted or overwritten";
+    } catch (error) {
+      if (error instanceof ClientError && error.code === "other_cluster") return "the cluster was replaced";
+      console.warn(`the lock ${this.name} was not released, and will expire: ${error}`);
+    }
+    return loss;
+  }
+}
+
+// ---- time ----
+
+function now() {
+  return performance.now() / 1000;
+}
+
+/** Converts seconds for a timer, which would fire at once if it were set to more than 24 days. @param {number} time */
+function milliseconds(time) {
+  return Math.min(Math.max(0, time) * 1000, 2 ** 31 - 1);
+}
+
+/** @param {number} time @param {AbortSignal} [signal] */
+async function sleep(time, signal) {
+  await delay(milliseconds(time), null, { signal }).catch(() => signal?.throwIfAborted());
+}
+
+// ---- arguments ----
+
+/** @param {string} name @param {string} expected @param {unknown} value */
+function wrongType(name, expected, value) {
+  const got = value == null || typeof value === "number" ? value : value.constructor?.name;
+  return new TypeError(`${name}: expected ${expected}, got ${got}`);
+}
+
+/** Excludes arrays, maps and promises. @param {unknown} value @returns {value is Record<string, unknown>} */
+function isPlainObject(value) {
+  return Object.prototype.toString.call(value) === "[object Object]";
+}
+
+/** @param {unknown} options @param {string[]} names */
+function checkOptions(options = {}, names) {
+  if (!isPlainObject(options)) throw wrongType("options", "an object", options);
+  for (const name in options) {
+    if (!names.includes(name)) throw new TypeError(`${name}: unknown option; expected ${names.join(", ")}`);
+  }
+}
+
+/** @param {string} name @param {unknown} value @returns {string} */
+function text(name, value) {
+  if (typeof value !== "string") throw wrongType(name, "a string", value);
+  if (/\p{Surrogate}/u.test(value)) throw new TypeError(`${name}: contains a lone surrogate, which has no UTF-8 form`);
+  return value;
+}
+
+/** @param {string} name @param {unknown} value @param {number} least @returns {number} */
+function seconds(name, value, least) {
+  if (typeof value !== "number" || Number.isNaN(value)) throw wrongType(name, "a number of seconds", value);
+  if (value < least) throw new RangeError(`${name}: expected at least ${least} seconds, got ${value}`);
+  return value;
+}
+
+function defaultEndpoints() {
+  return (env.KVSERVER_ENDPOINTS || "127.0.0.1:7000").split(/[,\s]+/).filter(Boolean);
+}
+
+/** @param {unknown} endpoints */
+function parseEndpoints(endpoints = defaultEndpoints()) {
+  const nodes = [endpoints].flat().flatMap(each => text("endpoints", each).split(/[,\s]+/)).filter(Boolean);
+  for (const node of nodes.length > 0 ? nodes : [""]) {
+    if (!/^(https?:\/\/)?([\w.-]+|\[.+\])(:\d{1,5})?\/?$/.test(node)) {
+      throw new TypeError(`endpoints: expected HOST:PORT or http(s)://HOST:PORT, got "${node}"`);
+    }
+  }
+  return nodes;
+}
+
+/** @param {ClientOptions} options */
+function readTlsFiles({ ca = env.KVSERVER_CA, cert = env.KVSERVER_CLIENT_CERT, key = env.KVSERVER_CLIENT_KEY }) {
+  const read = (/** @type {string | null | undefined} */ path) => path ? readFileSync(path) : undefined;
+  return { ca: read(ca), cert: read(cert), key: read(key) };
+}
+
+/** @param {string} key */
+function keyPath(key) {
+  return "/kv/" + text("key", key);
+}
+
+/** @param {{ttl?: number}} options */
+function expiry(options) {
+  return "ttl" in options ? fieldsOf({ ttl_ms: Math.round(seconds("ttl", options.ttl, 0.5) * 1000) }) : {};
+}
+
+/** @param {{ifUnchanged?: Entry | Lock}} options */
+function guard(options) {
+  if (!("ifUnchanged" in options)) return [];
+  const { ifUnchanged } = options;
+  if (ifUnchanged instanceof Entry || ifUnchanged instanceof Lock) return [ifUnchanged];
+  throw wrongType("ifUnchanged", "an Entry or a Lock", ifUnchanged);
+}
+
+/** @param {unknown} condition */
+function conditionOf(condition) {
+  if (condition instanceof Entry) return { key: condition.key, modified: condition.modified };
+  if (condition instanceof Lock) return { key: condition.name, created: condition.token };
+  if (!isPlainObject(condition)) throw wrongType("conditions", "entries, locks and objects", condition);
+  return fieldsOf(condition);
+}
+
+/** @param {unknown} write */
+function writeOf(write) {
+  if (!isPlainObject(write)) throw wrongType("writes", "objects", write);
+  for (const name in write) if (!WRITE_FIELDS.includes(name)) throw new TypeError(`${name}: unknown field of a write`);
+  return fieldsOf(write);
+}
 
 /**
- * Sends a JSON request, such as kv("GET", "/kv", null, { prefix: "a/" }), and retries it safely with its own client id.
- * @param {string} method
- * @param {string} path not percent-encoded, and without URL parameters
- * @param {unknown} [body]
- * @param {{headers?: Record<string, string>, timeout?: number, retryFor?: number, [name: string]: unknown}} [options]
- *   All others are URL parameters. `timeout` (per attempt), `retryFor` (below 300 for writes) and `wait` are seconds.
- * @returns {Promise<any>} the JSON response, plus `raft_index` and `etag`. Its `ok` is false for a missing key, 304 and
- *   OUTCOMES. Other errors throw; a write may then have been applied.
+ * Prepares a JSON object. Rejects null, undefined and NaN, because a node would treat the field as absent.
+ * @param {Record<string, unknown>} given
  */
-export async function kv(method, path, body, { headers = {}, timeout = 7, retryFor = 240, ...parameters } = {}) {
+function fieldsOf(given) {
+  /** @type {Record<string, any>} */
+  const fields = {};
+  for (const [name, value] of Object.entries(given)) {
+    if (name === "value") Object.assign(fields, encodeValue(value));
+    else if (["string", "boolean"].includes(typeof value) || Number.isSafeInteger(value)) fields[name] = value;
+    else throw wrongType(name, typeof value === "number" ? "a safe integer" : "a string, number or boolean", value);
+  }
+  return fields;
+}
+
+/** @param {unknown} value */
+function encodeValue(value) {
+  if (typeof value === "string" && value.length <= LARGE_VALUE_LENGTH) return { value: text("value", value) };
+  const data = bytesOf(value);
+  if (!data) throw wrongType("value", "a string or bytes", value);
+  return { value_base64: data.toString("base64") };
+}
+
+/** Returns a copy of a text or of binary data as bytes, and null for other types. @param {unknown} value */
+function bytesOf(value) {
+  if (typeof value === "string") return Buffer.from(text("value", value));
+  if (ArrayBuffer.isView(value)) return Buffer.from(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
+  return types.isAnyArrayBuffer(value) ? Buffer.from(new Uint8Array(value)) : null;
+}
+
+// ---- requests ----
+
+/**
+ * Converts an object, a Headers, a Map or a list of pairs to an object with names such as "If-Match".
+ * @param {any} given
+ */
+function normalizeHeaders(given) {
+  /** @type {Record<string, unknown>} */
+  const headers = {};
+  for (const [name, value] of given?.[Symbol.iterator] ? given : Object.entries(given ?? {})) {
+    headers[String(name).toLowerCase().replace(/\b\w/g, letter => letter.toUpperCase())] = value;
+  }
+  return headers;
+}
+
+/** Returns whether a value looks like headers with a condition. @param {any} value */
+function hasCondition(value) {
+  if (typeof value !== "object" || value === null || ArrayBuffer.isView(value)) return false;
+  const names = value[Symbol.iterator] ? Array.from(value, pair => pair?.[0]) : Object.keys(value);
+  return names.some(name => /^if-(none-)?match$/i.test(name));
+}
+
+/** @param {Record<string, unknown>} headers @param {Record<string, unknown>} parameters */
+function isRaw(headers, parameters) {
+  if (/^(true|1|)$/i.test(String(parameters.raw))) return true;
+  return /^application\/octet-stream/i.test(String(headers["Content-Type"]));
+}
+
+/** @type {Set<string | undefined>} the places in the program that have had the warning about If-Match */
+const warned = new Set();
+
+/**
+ * Reports the mistakes in a user's request that would go unnoticed at the node.
+ * @param {string} method @param {string} path @param {unknown} body @param {RequestOptions} options
+ * @returns the options, with normalized headers
+ */
+function checkRequest(method, path, body, options) {
   if (/\?(raw$|raw&|(ttl|ttl_ms|lease|at|read|mode|forward|min_index)=)/.test(path)) {
     throw new TypeError(`${path}: the parameters would become part of the key; pass them as options`);
   }
-  const query = new URLSearchParams("forward=true&mode=sync&read=readindex");
-  for (const [name, value] of Object.entries(parameters)) if (value != null) query.set(name, String(value));
-  const wait = path === "/watch" ? Number((query.get("wait") ?? "30").replace(/s$/, "")) : 0;
-  if (Number.isNaN(wait)) throw new TypeError("wait: expected seconds");
-  if (path === "/watch") query.set("wait", `${wait.toFixed(3)}s`);
-  const target = `${path.split("/").map(encodeURIComponent).join("/")}?${query}`;
-  const data = body == null ? "" : JSON.stringify(body), deadline = performance.now() + (wait + retryFor) * 1000;
-  const session = idle.pop() ?? { client: randomUUID(), seq: 0, at: 0 };
-  const fields = Object.entries({ // the same for all attempts
-    "X-Client-Id": session.client, "X-Seq": ++session.seq, "Content-Length": Buffer.byteLength(data),
-    "X-Token": env.KVSERVER_TOKEN, "X-Cluster": cluster, ...headers,
-  }).filter(([, value]) => value);
-  const options = { method, path: target, timeout: (timeout + wait) * 1000, headers: Object.fromEntries(fields) };
-  try {
-    for (let attempts = 1; ; attempts++) {
-      const { status, text, headers } = await send(NODES[session.at], options, data);
-      const reply = text && headers["content-type"] === "application/json" ? JSON.parse(text) : null;
-      const code = reply?.err_code, isMissing = code === "not_found" && path.startsWith("/kv/");
-      if (status === 200 && reply || status === 304 || isMissing || OUTCOMES.includes(code)) {
-        const index = Number(headers["x-raft-index"] ?? reply?.index ?? 0);
-        if (index) cluster ||= String(headers["x-cluster"] ?? "");
-        return { ok: status === 200, raft_index: index, etag: headers.etag, ...reply };
-      }
-      const problem = `${method} ${path} at ${NODES[session.at].host}: ${text || status}`;
-      if (![0, 408, 429, 502, 503, 504].includes(status) && code !== "removed") throw new Error(problem);
-      session.at = (session.at + 1) % NODES.length;
-      if (performance.now() >= deadline) throw new Error(problem);
-      if (attempts % 10 === 0) console.warn(`still retrying ${problem}`);
-      await sleep(Math.min(20 * attempts, 1000));
+  const { headers: given, ...others } = options;
+  const headers = normalizeHeaders(given);
+  if (/^(GET|HEAD)$/i.test(method)) return { ...others, headers };
+
+  const fields = isRaw(headers, others) ? {} : body ?? {};
+  for (const [name, value] of [...Object.entries({ ...others, options }), ...Object.entries({ ...fields, fields })]) {
+    if (name === "ifUnchanged" || hasCondition(value)) {
+      throw new TypeError(`${method} ${path}: a condition would be ignored; pass { headers } as the fourth argument`);
     }
-  } finally {
-    idle.push(session);
   }
+  const version = "If-Match" in headers ? headers["If-Match"] : "*";
+  if (!version && !headers["If-None-Match"]) {
+    if (typeof version === "number") {
+      throw new TypeError(`If-Match: expected an ETag, got ${version}; for a missing key, send If-None-Match: *`);
+    }
+    const caller = new Error().stack?.split("\n")[3];
+    if (!warned.has(caller)) {
+      emitWarning("If-Match has no value, so this write is unconditional. A missing key has no ETag: use " +
+        "Client.update, or send If-None-Match: *", { code: "KVSERVER_IF_MATCH", detail: caller });
+    }
+    warned.add(caller);
+  }
+  return { ...others, headers };
+}
+
+/**
+ * A replacer for JSON.stringify, which would turn NaN and Infinity into null. For a node, null means "no limit".
+ * @param {string} name @param {unknown} value
+ */
+function rejectNonFinite(name, value) {
+  if (typeof value !== "number" || Number.isFinite(value)) return value;
+  if (value === -Infinity && name === "min") return null;
+  if (value === Infinity && ["max", "ttl", "ttl_ms", "expires_in_ms"].includes(name)) return null;
+  throw wrongType(name, "a finite number", value);
+}
+
+/** @param {unknown} body @param {boolean} isValue whether the body is a raw value @returns {string | Buffer} */
+function encodeBody(body, isValue) {
+  if (body == null) return "";
+  const bytes = isValue && bytesOf(body);
+  if (bytes) return bytes;
+  const json = JSON.stringify(body);
+  if (!isValue) return json.includes("null") ? JSON.stringify(body, rejectNonFinite) : json;
+  const isLost = json === "null" || (json === "{}" && !isPlainObject(body)); // such as NaN, a Map or a promise
+  if (isLost) throw wrongType("body", "a string, bytes, or a value that JSON can represent", body);
+  return json;
+}
+
+/** An encoded request, which is the same for all attempts. */
+class Call {
+  /**
+   * @param {string} method @param {string} path @param {unknown} body
+   * @param {RequestOptions & {headers: Record<string, unknown>, timeout: number, retryFor: number}} options
+   */
+  constructor(method, path, body, { headers, timeout, retryFor, signal, ...parameters }) {
+    const query = new URLSearchParams("forward=true&mode=sync&read=readindex");
+    for (const [name, value] of Object.entries(parameters)) {
+      if (value != null) query.set(name, text(name, String(value)));
+    }
+    // The node may wait this long for changes, in addition to the timeout.
+    this.wait = path === "/watch" ? Number((query.get("wait") ?? "30").replace(/s$/, "")) : 0;
+    if (Number.isNaN(this.wait)) throw new TypeError("wait: expected seconds");
+    if (path === "/watch") query.set("wait", `${this.wait.toFixed(3)}s`);
+    this.method = method.toUpperCase();
+    this.path = path;
+    this.target = `${path.split("/").map(encodeURIComponent).join("/")}?${query}`;
+    this.data = encodeBody(body, isRaw(headers, parameters));
+    /** @type {Record<string, any>} */
+    this.headers = { "Content-Length": Buffer.byteLength(this.data), ...headers };
+    for (const name in this.headers) if (!this.headers[name]) delete this.headers[name];
+    this.timeout = timeout;
+    this.deadline = now() + Number(this.wait + retryFor);
+    this.signal = signal ?? undefined;
+    this.attempts = 0;
+  }
+
+  writesKeys() {
+    if (this.method === "POST") return ["/txn", "/kv/add", "/kv/cas", "/kv/mput", "/kv/mdelete"].includes(this.path);
+    return ["PUT", "DELETE"].includes(this.method) && this.path.startsWith("/kv");
+  }
+}
+
+/** The outcome of one attempt. */
+class Attempt {
+  status = 0; // 0 if no complete response has arrived
+  text = "";
+  /** @type {any} */
+  body = null;
+  /** @type {http.IncomingHttpHeaders} */
+  headers = {};
+  isUntrusted = false;
+
+  /** @param {URL} node */
+  constructor(node) {
+    this.node = node;
+  }
+
+  /** @param {Call} call */
+  describe(call) {
+    return `${call.method} ${call.path} at ${this.node.host}: ${this.text || this.status}`;
+  }
+}
+
+// ---- connections and retries ----
+
+/** Sends requests, and retries them on other nodes. */
+class Transport {
+  cluster = ""; // the id of the first cluster that answered; versions and leases are valid only there
+  /** @type {{id: string, seq: number}[]} client ids with their last sequence numbers; each serves one call at a time */
+  idle = [];
+  /** @type {Map<string, number>} the id and seq of each write that has ended, but may still be in transit */
+  abandoned = new Map();
+
+  /**
+   * @param {string[]} endpoints
+   * @param {{ca?: Buffer, cert?: Buffer, key?: Buffer}} tls
+   * @param {{token: () => string | undefined, timeout: number, retryFor: number, retriesUntrusted: boolean}} settings
+   */
+  constructor(endpoints, tls, settings) {
+    this.nodes = endpoints.map(endpoint => {
+      const scheme = tls.ca || endpoint.startsWith("https://") ? "https://" : "http://";
+      // Calls prefer the node whose last failure is the oldest.
+      return { url: new URL(scheme + endpoint.split("://").pop()), failedAt: 0 };
+    });
+    this.tls = tls;
+    this.settings = settings;
+  }
+
+  /**
+   * @param {string} method @param {string} path @param {unknown} body @param {RequestOptions} options
+   * @returns {Promise<any>}
+   */
+  async call(method, path, body, options) {
+    const { timeout = this.settings.timeout, retryFor = this.settings.retryFor } = options;
+    options.signal?.throwIfAborted();
+    const session = this.idle.pop() ?? { id: randomUUID(), seq: 0 };
+    try {
+      const headers = {
+        "X-Client-Id": session.id, "X-Seq": ++session.seq, "X-Token": this.settings.token(), "X-Cluster": this.cluster,
+        ...options.headers,
+      };
+      const call = new Call(method, path, body, { ...options, headers, timeout, retryFor });
+      return call.writesKeys() ? await this.write(session, call) : this.result(call, await this.retry(call));
+    } finally {
+      this.idle.push(session);
+    }
+  }
+
+  /**
+   * Sends a write so that no abandoned write can be applied after it.
+   * @param {{id: string, seq: number}} session @param {Call} call
+   */
+  async write({ id, seq }, call) {
+    if (this.abandoned.size > 0) await this.cancelAbandoned(id, call);
+    const abandon = () => this.abandoned.set(id, seq);
+    call.signal?.addEventListener("abort", abandon); // the next write can begin before this one has thrown
+    let attempt;
+    try {
+      attempt = await this.retry(call);
+      const result = this.result(call, attempt);
+      if (result.ok) this.abandoned.delete(id); // a higher seq cancels the earlier writes of the same id
+      return result;
+    } catch (error) {
+      const wasRefused = attempt && call.attempts === 1 && attempt.status !== 500;
+      if (!wasRefused) abandon();
+      throw error;
+    } finally {
+      call.signal?.removeEventListener("abort", abandon);
+    }
+  }
+
+  /**
+   * Uses up the seq of each abandoned write of another id, by creating a short lease without keys. The cluster applies
+   * only the first request with an id and a seq, so the write is then either past or void.
+   * @param {string} ownId @param {Call} call
+   */
+  async cancelAbandoned(ownId, call) {
+    const writes = [...this.abandoned].filter(([id]) => id !== ownId);
+    const shared = Object.fromEntries(Object.entries(call.headers).filter(([name]) => !/^(If|Content)-/.test(name)));
+    while (writes.length > 0) {
+      const [[id, seq]] = writes.splice(randomInt(writes.length), 1); // concurrent callers then share the work
+      if (!this.abandoned.has(id)) continue;
+      const headers = { ...shared, "X-Client-Id": id, "X-Seq": seq };
+      const options = { headers, timeout: call.timeout, retryFor: call.deadline - now(), signal: call.signal };
+      await this.retry(new Call("POST", "/leases", { ttl_ms: 500 }, options), call);
+      if (this.abandoned.get(id) === seq) this.abandoned.delete(id);
+    }
+  }
+
+  /**
+   * Tries the nodes in turn, and returns the first response that is not a temporary error.
+   * @param {Call} call @param {Call} [onBehalfOf] the call that error messages name
+   */
+  async retry(call, onBehalfOf = call) {
+    const untrusted = new Map();
+    let untried = this.nodes, hasResponse = false;
+    for (;;) {
+      call.signal?.throwIfAborted();
+      call.attempts++;
+      if (untried.length === 0) untried = this.nodes;
+      const node = untried.reduce((best, other) => other.failedAt < best.failedAt ? other : best);
+      const due = now() + call.wait;
+      const attempt = await this.send(node.url, call);
+      if (!TEMPORARY_STATUSES.includes(attempt.status) && attempt.body?.err_code !== "removed") {
+        if (call.attempts > 1) node.failedAt = 0;
+        return attempt;
+      }
+      // Aborted calls count, too: with a time limit below the timeout, no call would leave a hung node.
+      if (!call.signal?.aborted || now() > due) node.failedAt = now();
+      call.signal?.throwIfAborted();
+      untried = untried.filter(other => other !== node);
+
+      const problem = attempt.describe(onBehalfOf);
+      hasResponse ||= attempt.status !== 0;
+      if (attempt.isUntrusted && !this.settings.retriesUntrusted) untrusted.set(node, problem);
+      if (untrusted.size > 0 && untried.length === 0 && !hasResponse && call.attempts >= 3) {
+        // If the settings have worked before, a node that is down now may come back with a valid certificate.
+        if (!this.cluster || untrusted.size === this.nodes.length) {
+          throw new ClientError([...untrusted.values()].join("; "), "untrusted");
+        }
+      }
+      if (now() >= call.deadline) throw new ClientError(problem, "timeout");
+      if (call.attempts % 10 === 0) console.warn(`still retrying ${problem}`);
+      await sleep(Math.min(0.02 * call.attempts, 1), call.signal);
+      // After a long pause of this process, the retry window may have passed.
+      if (now() >= call.deadline + 30) throw new ClientError(problem, "timeout");
+    }
+  }
+
+  /** Makes one attempt. @param {URL} node @param {Call} call */
+  async send(node, { method, target, headers, data, timeout, wait, signal }) {
+    const attempt = new Attempt(node);
+    const options = { method, path: target, headers, timeout: milliseconds(timeout + wait), ...this.tls };
+    const request = (node.protocol === "https:" ? https : http).request(node, options);
+    const abort = () => request.destroy(new Error("aborted"));
+    signal?.addEventListener("abort", abort);
+    try {
+      await new Promise((resolve, reject) => {
+        request.on("response", response => {
+          response.setEncoding("utf8").on("data", chunk => attempt.text += chunk).on("error", reject);
+          response.on("end", () => {
+            resolve(Object.assign(attempt, { status: response.statusCode, headers: response.headers }));
+          });
+        });
+        request.on("timeout", () => request.destroy(new Error("timed out"))).on("error", reject).end(data);
+      });
+    } catch (error) {
+      const socket = /** @type {import("node:tls").TLSSocket | null} */ (request.socket);
+      const isUntrusted = Boolean(socket?.authorizationError) || String(error).includes("wrong version number");
+      return Object.assign(new Attempt(node), { text: String(error), isUntrusted });
+    } finally {
+      signal?.removeEventListener("abort", abort);
+    }
+    if (attempt.text && attempt.headers["content-type"] === "application/json") attempt.body = JSON.parse(attempt.text);
+    return attempt;
+  }
+
+  /** @param {Call} call @param {Attempt} attempt */
+  result(call, attempt) {
+    const { status, headers, body } = attempt, code = body?.err_code;
+    const isOk = status === 200 && Boolean(body);
+    const isMissing = code === "not_found" && call.path.startsWith("/kv/");
+    if (!(isOk || isMissing || status === 304 || OUTCOMES.includes(code))) {
+      throw new ClientError(attempt.describe(call), code ?? "bad_response");
+    }
+    const index = Number(headers["x-raft-index"] ?? body?.index ?? 0);
+    if (index) this.cluster ||= String(headers["x-cluster"] ?? "");
+    return { ok: isOk, raft_index: index, etag: headers.etag, ...body };
+  }
+}
+
+// ---- kv() ----
+
+const moduleTransport = new Transport(defaultEndpoints(), readTlsFiles({}), {
+  token: () => env.KVSERVER_TOKEN, timeout: 7, retryFor: 240, retriesUntrusted: true,
+});
+
+/**
+ * Like Client.request, with the settings of the environment.
+ * @param {string} method
+ * @param {string} path
+ * @param {unknown} [body]
+ * @param {RequestOptions} [options]
+ * @returns {Promise<any>}
+ */
+export async function kv(method, path, body, options = {}) {
+  return moduleTransport.call(method, path, body, checkRequest(method, path, body, options));
 }

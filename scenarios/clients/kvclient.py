@@ -1,80 +1,808 @@
-"""A request function for kvserver, to copy into your project. It reads the same environment variables as kvctl."""
+"""A client for kvserver. Copy this file into your project, or install its folder with pip.
+
+    from kvclient import Client
+
+    client = Client()  # reads the same environment variables as kvctl
+    client.put("greeting", "hello", ttl=60)
+    client.update("cart", lambda items: (items or "") + "apple,")
+    with client.lock("locks/report") as lock:
+        client.put("report", "done", if_unchanged=lock)
+
+Create one client, and share it between threads, greenlets and forked processes. It fails over between nodes, and the
+cluster applies each call at most once. If a write raises an exception, it may still be applied, but not after a later
+write of the same client. All times are seconds.
+"""
+import base64
+import contextlib
+import errno
 import http.client
 import json
 import logging
+import math
 import os
+import random
 import re
+import socket
 import ssl
+import threading
 import time
 import uuid
-from typing import Any, Optional
+import warnings
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Optional, TypeVar, Union
 from urllib.parse import quote, urlencode, urlsplit
 
-NODES = (os.getenv("KVSERVER_ENDPOINTS") or "127.0.0.1:7000").replace(",", " ").split()
-CA, TOKEN = os.getenv("KVSERVER_CA") or None, os.getenv("KVSERVER_TOKEN")
-OUTCOMES = {"condition_failed", "cas_failed", "out_of_range", "lease_not_found", "compacted"}
-cluster = ""  # the id of the first cluster that answered; versions and leases are valid only there
-idle: list[tuple[str, int, int, Any]] = []  # client id, last seq, node, connection; each serves one call at a time
+_Json = dict[str, Any]
+_Value = TypeVar("_Value", bound=Union[str, bytes])
+
+_OUTCOMES = frozenset({"condition_failed", "cas_failed", "out_of_range", "lease_not_found", "compacted"})
+_TEMPORARY_STATUSES = {0, 408, 429, 502, 503, 504}
+_WRITE_FIELDS = {"put", "delete", "add", "value", "value_base64", "ttl", "ttl_ms", "lease", "by", "min", "max"}
+_IDLE_MAX = 50  # a node closes a connection that has been idle for a minute
+_POLL_WAIT = 2  # long polls are short, because a node that waits cannot be distinguished from one that hangs
+_POLL_TIMEOUT = 3
+_LARGE_VALUE_BYTES = 65536  # JSON escapes can make a text six times as long, so larger values are sent as base64
+
+_log = logging.getLogger(__name__)
+_random = random.SystemRandom()  # forked workers must not draw the same numbers
+
+
+class _Omitted:
+    """The default of optional arguments. It differs from None, so that a None cannot silently turn a guard off."""
+
+    def __repr__(self) -> str:
+        return "..."
+
+
+_OMITTED: Any = _Omitted()
+
+
+class Error(RuntimeError):
+    """A call has failed. `code` is an `err_code` of the HTTP API, such as "store_full", or one of these:
+
+    - "timeout": no node has served the request within `retry_for`. This error is also a TimeoutError.
+    - "untrusted": no endpoint has a certificate that the client can verify.
+    - "lock_lost": a lock was lost before its block ended.
+    - "bad_response": the response does not come from kvserver.
+    """
+
+    def __init__(self, message: str, code: str = "bad_response") -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class _Timeout(Error, TimeoutError):
+    pass
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A key as it was at the log index `index`. As a condition, it requires that the key still has this version.
+
+    `data` is the value as bytes, and `modified` is its version. For a missing key, they are None and 0, and the entry
+    is false.
+    """
+
+    key: str
+    data: Optional[bytes]
+    modified: int
+    index: int
+    _lease: int = field(default=0, repr=False)
+    _cluster: str = field(default="", repr=False)
+
+    @property
+    def value(self) -> Optional[str]:
+        """The value as text, or None if the key is missing. Raises UnicodeDecodeError if the value is not UTF-8."""
+        return None if self.data is None else self.data.decode()
+
+    def __bool__(self) -> bool:
+        return self.data is not None
+
+
+class Client:
+    """A client of one cluster. If that cluster is restored or replaced, calls fail with the code "other_cluster".
+
+    endpoints  the address of each node, as a list or as "HOST:PORT,HOST:PORT" (default: KVSERVER_ENDPOINTS)
+    token      the secret of an access token, or None (default: KVSERVER_TOKEN)
+    ca         turns TLS on: the path of the CA's certificate, or None (default: KVSERVER_CA)
+    cert, key  the paths of a client certificate and its key (default: KVSERVER_CLIENT_CERT, KVSERVER_CLIENT_KEY)
+    timeout    how long a node may be silent before the client tries the next one
+    retry_for  how long the client starts new attempts. Keep it below the nodes' retry window, by default 300
+    """
+
+    def __init__(self, endpoints: Union[str, Iterable[str]] = _OMITTED, *, token: Optional[str] = _OMITTED,
+                 ca: Optional[str] = _OMITTED, cert: Optional[str] = _OMITTED, key: Optional[str] = _OMITTED,
+                 timeout: float = 7, retry_for: float = 240) -> None:
+        self._settings = _Settings(_parse_endpoints(endpoints), _setting(ca, "CA"), _setting(cert, "CLIENT_CERT"),
+                                   _setting(key, "CLIENT_KEY"))
+        self._transport = _Transport(self._settings, retries_untrusted=False)
+        self._timeout = _seconds("timeout", timeout, 0.001)
+        self._retry_for = _seconds("retry_for", retry_for, 0)
+        self.token = _setting(token, "TOKEN")
+
+    @property
+    def token(self) -> Optional[str]:
+        """The secret of the access token. Assign the new one after a rotation; locks and watches then use it, too."""
+        return self._settings.TOKEN
+
+    @token.setter
+    def token(self, secret: Optional[str]) -> None:
+        self._settings.TOKEN = None if secret is None else _text("token", secret).strip()
+
+    def get(self, key: str) -> Entry:
+        """Reads a key. A missing key has an entry, too, whose `value` is None."""
+        reply = self._call("GET", _key_path(key))
+        return self._entry(key, reply, reply["raft_index"])
+
+    def put(self, key: str, value: Union[str, bytes], *, ttl: float = _OMITTED,
+            if_unchanged: Union[Entry, "Lock"] = _OMITTED) -> bool:
+        """Sets a key. It expires after `ttl`; without `ttl`, it becomes permanent.
+
+        Returns False, and changes nothing, if `if_unchanged` is an outdated entry or a lost lock.
+        """
+        return self.txn(_guard(if_unchanged), [{"put": _text("key", key), "value": value, **_expiry(ttl)}])
+
+    def delete(self, key: str, *, if_unchanged: Union[Entry, "Lock"] = _OMITTED) -> bool:
+        """Deletes a key if it exists. Returns False only if `if_unchanged` is an outdated entry or a lost lock."""
+        return self.txn(_guard(if_unchanged), [{"delete": _text("key", key)}])
+
+    def update(self, key: str, change: Callable[[Optional[str]], _Value]) -> _Value:
+        """Atomically replaces a key's value with change(value), and returns the new value. The key keeps its expiry.
+
+        `change` gets None for a missing key. It is called again after each conflict with another writer, so it should
+        have no side effects. If it raises an exception, nothing is written.
+        """
+        pause = 0.005
+        while True:
+            entry = self.get(key)
+            value = change(entry.value)
+            lease = {"lease": entry._lease} if entry._lease else {}
+            if self.txn([entry], [{"put": key, "value": value, **lease}]):
+                return value
+            time.sleep(_random.uniform(0, pause))
+            pause = min(2 * pause, 0.5)
+
+    def add(self, key: str, by: int = 1, *, min: int = _OMITTED, max: int = _OMITTED,
+            ttl: float = _OMITTED) -> Optional[int]:
+        """Adds to a counter, and returns the sum. A missing key counts as 0, and only then does `ttl` apply.
+
+        Returns None, and changes nothing, if the sum would be below `min` or above `max`. Test for this with
+        `is None`, because a sum can be 0.
+        """
+        body = _fields({"key": _text("key", key), "by": by, "min": min, "max": max, **_expiry(ttl)})
+        reply = self._call("POST", "/kv/add", body)
+        return int(reply["value"]) if reply["ok"] else None
+
+    def txn(self, conditions: Iterable[Union[Entry, "Lock", Mapping[str, Any]]],
+            writes: Iterable[Mapping[str, Any]]) -> bool:
+        """Atomically applies the writes if all conditions hold, and returns whether they held.
+
+        A condition is an entry that must be unchanged, a lock that must be held, or a condition of POST /txn, such as
+        {"key": "a", "exists": False}. The writes are those of POST /txn: {"put": "a", "value": "1", "ttl": "30s"},
+        {"delete": "b"} or {"add": "c", "by": 2}. If a write is impossible, nothing changes, and Error is raised.
+        """
+        body = {"if": [self._condition(each) for each in conditions], "then": [_write(each) for each in writes]}
+        if not body["if"] and not body["then"]:
+            return True
+        reply = self._call("POST", "/txn", {**body, "else": []})
+        if not reply["ok"]:
+            raise Error(f"{reply['err_code']}: {reply['err_msg']}", reply["err_code"])
+        return bool(reply["succeeded"])
+
+    def scan(self, prefix: str) -> Generator[Entry, None, None]:
+        """Yields the entries whose keys have a prefix, in byte order. They are read in pages, not as one snapshot."""
+        after = None
+        while after != "":
+            page = self._call("GET", "/kv", prefix=_text("prefix", prefix), after=after)
+            for fields in page["entries"]:
+                yield self._entry(fields["key"], fields, page["raft_index"])
+            after = page["next"]
+
+    def watch(self, key: str) -> Generator[Entry, None, None]:
+        """Yields a key's current entry, and then the latest one after each change, including a deletion.
+
+        Versions can be skipped. Like every call, a watch raises Error if the cluster is unavailable for `retry_for`.
+        """
+        timeout = min(self._timeout, _POLL_TIMEOUT)
+        entry = self.get(key)
+        index = entry.index
+        yield entry
+        while True:
+            self._call("GET", "/watch", key=key, after=index, wait=_POLL_WAIT, timeout=timeout)
+            # The poll only waits. A read also sees the changes that a lagging node lacks, or that were compacted.
+            known = {"If-None-Match": f'"{entry.modified}"'} if entry else {}
+            reply = self._call("GET", _key_path(key), headers=known)
+            index = reply["raft_index"]
+            is_deleted = bool(entry) and reply.get("err_code") == "not_found"
+            if reply["ok"] or is_deleted:
+                entry = self._entry(key, reply, index)
+                yield entry
+
+    @contextlib.contextmanager
+    def lock(self, name: str, ttl: float = 30) -> Iterator["Lock"]:
+        """Waits for a lock, and holds it during a `with` block. It excludes `kvctl lock`, and is not reentrant.
+
+        A thread renews the lock. If this process is paused or cut off for `ttl`, the lock is lost while the block keeps
+        running, so make it a condition of your writes. Leaving the block then raises Error with the code "lock_lost",
+        unless another exception is under way.
+        """
+        lock = self._acquire(name, ttl)
+        try:
+            threading.Thread(target=lock._keep, name=f"kvserver lock {name!r}", daemon=True).start()
+            yield lock
+        finally:
+            loss = lock._release()
+        if loss:
+            raise Error(f"the lock {name!r} was lost: {loss}", "lock_lost")
+
+    def request(self, method: str, path: str, body: Any = None, headers: Optional[Mapping[str, Any]] = None, *,
+                timeout: Optional[float] = None, retry_for: Optional[float] = None, **query: Any) -> _Json:
+        """Sends any request of the HTTP API, such as request("GET", "/kv", prefix="a/"), and retries it safely.
+
+        Do not percent-encode `path`, and pass URL parameters as keywords. `body` is sent as JSON, except for text or
+        bytes with raw=True. Returns the JSON response, plus "raft_index" and "etag". Its "ok" is false for a missing
+        key or lease, a false condition, a sum out of range, a compacted index, and 304. Other errors raise Error.
+        """
+        _check_request(method, path, body, headers or {}, query)
+        return self._call(method, path, body, headers, timeout=timeout, retry_for=retry_for, **query)
+
+    def _call(self, method: str, path: str, body: Any = None, headers: Optional[Mapping[str, Any]] = None, *,
+              timeout: Optional[float] = None, retry_for: Optional[float] = None, **query: Any) -> _Json:
+        timeout = self._timeout if timeout is None else timeout
+        retry_for = self._retry_for if retry_for is None else retry_for
+        return self._transport.call(_encode_request(method, path, body, headers or {}, query, timeout, retry_for))
+
+    def _entry(self, key: str, fields: _Json, index: int) -> Entry:
+        data = None
+        if "value" in fields:
+            data = fields["value"].encode()
+        elif "value_base64" in fields:
+            data = base64.b64decode(fields["value_base64"])
+        return Entry(key, data, fields.get("modified", 0), index, fields.get("lease", 0), self._settings.cluster)
+
+    def _condition(self, condition: Union[Entry, "Lock", Mapping[str, Any]]) -> _Json:
+        if isinstance(condition, Entry):
+            fields: _Json = {"key": condition.key, "modified": condition.modified}
+        elif isinstance(condition, Lock):
+            fields = {"key": condition.name, "created": condition.token}
+        elif isinstance(condition, Mapping):
+            return _fields(condition)
+        else:
+            raise _wrong_type("conditions", "a list of entries, locks and dicts", condition)
+        if not self._settings.cluster:
+            self.get(fields["key"])  # another client has made the condition, and this one must learn its cluster
+        if condition._cluster not in ("", self._settings.cluster):
+            raise Error(f"the condition on {fields['key']!r} comes from another cluster", "other_cluster")
+        return fields
+
+    def _acquire(self, name: str, ttl: float) -> "Lock":
+        body = {"value": socket.gethostname(), **_expiry(ttl)}
+        while True:
+            start = time.monotonic()
+            reply = self._call("PUT", _key_path(name), body, {"If-None-Match": "*"})
+            if not reply["ok"]:
+                for holder in self.watch(name):
+                    if not holder:
+                        break
+                continue
+            lock = Lock(self, name, reply, ttl, start)
+            if time.monotonic() > start + ttl / 4:  # after a late response, little may be left of the lease
+                lock._renew(time.monotonic() + ttl)
+            if lock.is_held():
+                return lock
+            lock._release()
+
+
+class Lock:
+    """A lock from Client.lock. As a condition, it requires that the lock is still held.
+
+    `token` is its fencing token, which increases with each holder. Pass it to other resources that the lock protects.
+    """
+
+    def __init__(self, client: Client, name: str, reply: _Json, ttl: float, requested_at: float) -> None:
+        self.name = name
+        self.token = int(reply["etag"].strip('W/"'))
+        self._client = client
+        self._cluster: str = client._settings.cluster
+        self._lease: int = reply["lease"]
+        self._ttl = ttl
+        self._renewed_at = requested_at  # the lease began no earlier than its request
+        self._latency = 0.0  # of the last renewal
+        self._loss = ""  # why the lock was lost
+        self._renewal_error = "this process was paused or busy"
+        self._process = _process()
+        self._released = threading.Event()
+
+    def is_held(self, margin: float = 0) -> bool:
+        """Returns whether the lock is held, and cannot expire within `margin`. Sends no request.
+
+        A lost lock stays lost. While renewals succeed, over half of the TTL remains.
+        """
+        if not self._loss and self._process != _process():
+            self._loss = "it belongs to the parent process"
+        time_left = self._time_left()
+        if not self._loss and time_left <= 0:
+            self._loss = f"it was not renewed in time: {self._renewal_error}"
+        return not self._loss and not self._released.is_set() and time_left > _seconds("margin", margin, 0)
+
+    def _time_left(self) -> float:
+        return self._renewed_at + self._ttl - time.monotonic()
+
+    def _timeout(self) -> float:
+        """Returns a timeout that leaves time for other nodes, but is long enough for a slow cluster."""
+        return min(max(self._ttl / 8, 2 * self._latency), self._ttl / 3, self._client._timeout)
+
+    def _keep(self) -> None:
+        """Renews the lease after each quarter of its TTL, until the lock is released or lost."""
+        while not self._released.wait(max(0, self._time_left() - self._ttl * 3 / 4)) and self.is_held():
+            self._renew(self._renewed_at + self._ttl)
+            if self.is_held():
+                self._check_key()
+
+    def _renew(self, deadline: float) -> None:
+        """Retries every error until the deadline, because the lease is valid until then whatever a node responds."""
+        timeout = self._timeout()
+        while (start := time.monotonic()) < deadline and not self._released.is_set():
+            try:
+                reply = self._client._call("POST", f"/leases/{self._lease}/renew", timeout=timeout, retry_for=timeout)
+            except (Error, OSError) as error:
+                if isinstance(error, Error) and error.code == "other_cluster":
+                    self._loss = "the cluster was replaced"
+                    return
+                self._renewal_error = str(error)
+                timeout = min(2 * timeout, self._ttl / 3, self._client._timeout)
+                self._released.wait(min(self._ttl / 100, 1))
+                continue
+            if reply["ok"]:
+                self._renewed_at, self._latency = start, time.monotonic() - start
+            else:
+                self._loss = "its lease has ended"
+            return
+
+    def _check_key(self) -> None:
+        """Notices if somebody has overwritten the key, which does not end the lease."""
+        with contextlib.suppress(Error, OSError):
+            reply = self._client._call("GET", _key_path(self.name), timeout=self._timeout(), retry_for=0)
+            if reply.get("lease") != self._lease:
+                self._loss = "its key was deleted or overwritten"
+
+    def _release(self) -> str:
+        """Ends the lease. Returns the reason if the lock had been lost, and otherwise an empty string."""
+        loss = "" if self.is_held() else self._loss
+        if self._process != _process():
+            return loss
+        self._released.set()
+        timeout = self._timeout()
+        try:
+            reply = self._client._call("DELETE", f"/leases/{self._lease}", timeout=timeout,
+                                       retry_for=min(self._ttl, timeout + 5))
+        except Error as error:
+            if error.code == "other_cluster":
+                return "the cluster was replaced"
+            _log.warning("the lock %r was not released, and will expire: %s", self.name, error)
+            return loss
+        if not loss and not reply.get("deleted") and self._time_left() > 0:  # an expiry after the block is no loss
+            return "its key was deleted or overwritten"
+        return loss
+
+
+# ---- arguments ----
+
+def _wrong_type(name: str, expected: str, value: object) -> TypeError:
+    return TypeError(f"{name}: expected {expected}, got {None if value is None else type(value).__name__}")
+
+
+def _text(name: str, value: object) -> str:
+    if not isinstance(value, str):
+        raise _wrong_type(name, "a string", value)
+    return value
+
+
+def _seconds(name: str, value: object, least: float) -> float:
+    if isinstance(value, bool) or not isinstance(value, (int, float)):
+        raise _wrong_type(name, "a number of seconds", value)
+    if math.isnan(value) or value < least:
+        raise ValueError(f"{name}: expected at least {least} seconds, got {value}")
+    return value
+
+
+def _setting(given: Optional[str], variable: str) -> Optional[str]:
+    return (os.getenv("KVSERVER_" + variable) if given is _OMITTED else given) or None
+
+
+def _default_endpoints() -> list[str]:
+    return (os.getenv("KVSERVER_ENDPOINTS") or "127.0.0.1:7000").replace(",", " ").split()
+
+
+def _parse_endpoints(endpoints: Union[str, Iterable[str]]) -> list[str]:
+    if endpoints is _OMITTED:
+        endpoints = _default_endpoints()
+    if not isinstance(endpoints, Iterable):
+        raise _wrong_type("endpoints", "a string or a list", endpoints)
+    nodes = (endpoints if isinstance(endpoints, str) else ",".join(endpoints)).replace(",", " ").split()
+    for node in nodes or [""]:
+        if not re.fullmatch(r"(https?://)?([\w.-]+|\[.+\])(:\d{1,5})?/?", node):
+            raise ValueError(f"endpoints: expected HOST:PORT or http(s)://HOST:PORT, got {node!r}")
+    return nodes
+
+
+def _key_path(key: str) -> str:
+    return "/kv/" + _text("key", key)
+
+
+def _expiry(ttl: float) -> _Json:
+    return {} if ttl is _OMITTED else {"ttl_ms": round(_seconds("ttl", ttl, 0.5) * 1000)}
+
+
+def _guard(if_unchanged: Union[Entry, Lock]) -> list[Union[Entry, Lock]]:
+    if if_unchanged is _OMITTED:
+        return []
+    if not isinstance(if_unchanged, (Entry, Lock)):
+        raise _wrong_type("if_unchanged", "an Entry or a Lock", if_unchanged)
+    return [if_unchanged]
+
+
+def _write(write: Mapping[str, Any]) -> _Json:
+    if not isinstance(write, Mapping):
+        raise _wrong_type("writes", "a list of dicts", write)
+    for name in write:
+        if name not in _WRITE_FIELDS:
+            raise TypeError(f"{name}: unknown field of a write")
+    return _fields(write)
+
+
+def _fields(given: Mapping[str, Any]) -> _Json:
+    """Prepares a JSON object. Rejects None, because a node would treat the field as absent."""
+    fields: _Json = {}
+    for name, value in given.items():
+        if name == "value":
+            fields.update(_encode_value(value))
+        elif value is None or (isinstance(value, float) and math.isnan(value)):
+            raise TypeError(f"{name}: expected a value, got {value}")
+        elif value is not _OMITTED:
+            fields[name] = value
+    return fields
+
+
+def _encode_value(value: object) -> _Json:
+    data = value.encode() if isinstance(value, str) else value
+    if not isinstance(data, (bytes, bytearray, memoryview)):
+        raise _wrong_type("value", "a string or bytes", value)
+    if isinstance(value, str) and len(data) <= _LARGE_VALUE_BYTES:
+        return {"value": value}
+    return {"value_base64": base64.b64encode(data).decode()}
+
+
+# ---- requests ----
+
+@dataclass
+class _Request:
+    method: str
+    path: str
+    query: str
+    data: Optional[bytes]
+    headers: _Json
+    wait: float  # how long the node may wait for changes, in addition to `timeout`
+    timeout: float
+    deadline: float
+
+    def writes_keys(self) -> bool:
+        if self.method == "POST":
+            return self.path in ("/txn", "/kv/add", "/kv/cas", "/kv/mput", "/kv/mdelete")
+        return self.method in ("PUT", "DELETE") and self.path.startswith("/kv")
+
+
+@dataclass
+class _Response:
+    status: int  # 0 if no complete response has arrived
+    text: str
+    body: _Json = field(default_factory=dict)
+    headers: Any = None
+    is_untrusted: bool = False
+    node: str = ""
+    attempt: int = 0
+
+    def describe(self, request: _Request) -> str:
+        return f"{request.method} {request.path} at {self.node}: {self.text or self.status}"
+
+
+def _normalize_headers(headers: Mapping[str, Any]) -> _Json:
+    return {name.title(): value for name, value in headers.items()}
+
+
+def _is_raw(headers: _Json, query: _Json) -> bool:
+    if str(query.get("raw")).lower() in ("true", "1", ""):
+        return True
+    return str(headers.get("Content-Type")).lower().startswith("application/octet-stream")
+
+
+def _check_request(method: str, path: str, body: Any, headers: Mapping[str, Any], query: _Json) -> None:
+    """Reports the mistakes in a user's request that would go unnoticed at the node."""
+    if re.search(r"\?(raw$|raw&|(ttl|ttl_ms|lease|at|read|mode|forward|min_index)=)", path):
+        raise ValueError(f"{path}: the parameters would become part of the key; pass them as keywords")
+    if method in ("GET", "HEAD"):
+        return
+    headers = _normalize_headers(headers)
+    fields = body if isinstance(body, dict) and not _is_raw(headers, query) else {}
+    for name, value in (*query.items(), *fields.items()):
+        inner_names = {str(inner).title() for inner in value} if isinstance(value, dict) else ()
+        if name == "if_unchanged" or "If-Match" in inner_names or "If-None-Match" in inner_names:
+            raise ValueError(f"{name}: this condition would be ignored; pass it in the argument `headers`")
+    version = headers.get("If-Match", "*")
+    if version or headers.get("If-None-Match"):
+        return
+    if type(version) is int:
+        raise ValueError('If-Match: expected an ETag, got 0; for a missing key, send {"If-None-Match": "*"}')
+    warnings.warn("If-Match has no value, so this write is unconditional. A missing key has no ETag: use "
+                  "Client.update, or send If-None-Match: *", stacklevel=3)
+
+
+def _encode_request(method: str, path: str, body: Any, headers: Mapping[str, Any], query: _Json, timeout: float,
+                    retry_for: float) -> _Request:
+    headers = _normalize_headers(headers)
+    parameters = {"forward": True, "mode": "sync", "read": "readindex"}
+    parameters.update({name: value for name, value in query.items() if value is not None})
+    wait = 0.0
+    if path == "/watch":
+        wait = float(str(parameters.get("wait", 30)).removesuffix("s"))
+        parameters["wait"] = f"{wait:.3f}s"
+    if isinstance(body, (str, bytes, bytearray, memoryview)) and _is_raw(headers, query):
+        data: Optional[bytes] = body.encode() if isinstance(body, str) else bytes(body)
+    else:
+        data = None if body is None else json.dumps(body).encode()
+    deadline = time.monotonic() + wait + retry_for
+    return _Request(method, path, urlencode(parameters), data, headers, wait, timeout, deadline)
+
+
+# ---- connections and retries ----
+
+_forks: list[None] = []
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=idle.clear)
+    os.register_at_fork(after_in_child=lambda: _forks.append(None))
 
 
-def connect(node: str, timeout: float) -> http.client.HTTPConnection:
+def _process() -> tuple[int, int]:
+    """Identifies this process. Both parts are needed: uWSGI forks without Python's hooks, and pids are reused."""
+    return os.getpid(), len(_forks)
+
+
+class _Session:
+    """A client id with its last sequence number and its connection. It serves one call at a time, in one process."""
+
+    def __init__(self) -> None:
+        self.connection: Optional[http.client.HTTPConnection] = None
+        self.node = ""
+        self.used_at = 0.0
+        self.process = _process()
+        self.id = uuid.uuid4().hex
+        self.seq = 0
+        self.abandoned_seq = 0  # of the last write that ended without a known outcome
+
+    def disconnect(self) -> None:
+        connection, self.connection = self.connection, None
+        if connection:
+            connection.close()
+
+    __del__ = disconnect
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _Session, ()  # a pickled or copied client must not share its ids with the original
+
+
+# The sessions of a parent process are never closed, because a daemon may have reused their file descriptors.
+_inherited: list[_Session] = []
+
+
+class _Settings:
+    """What a transport reads at each call. The names are those of the module variables that configure kv()."""
+
+    def __init__(self, nodes: list[str], ca: Optional[str], cert: Optional[str], key: Optional[str]) -> None:
+        self.NODES = nodes
+        self.TOKEN: Optional[str] = None
+        self.OUTCOMES = _OUTCOMES
+        self.cluster = ""  # the id of the first cluster that answered; versions and leases are valid only there
+        self.idle: list[_Session] = []
+        self._tls_files = [path and os.path.abspath(path) for path in (ca, cert, key)]
+        for path in filter(None, self._tls_files):
+            os.stat(path)  # unlike the ssl module, this names a missing file
+
+    def connect(self, node: str, timeout: float) -> http.client.HTTPConnection:
+        return _connect(node, timeout, *self._tls_files)
+
+
+def _connect(node: str, timeout: float, ca: Optional[str], cert: Optional[str],
+             key: Optional[str]) -> http.client.HTTPConnection:
     url = urlsplit(node if "://" in node else "//" + node)
-    if not CA and url.scheme != "https":
+    if not ca and url.scheme != "https":
         return http.client.HTTPConnection(url.netloc, timeout=timeout)
-    tls = ssl.create_default_context(cafile=CA)
-    if cert := os.getenv("KVSERVER_CLIENT_CERT"):
-        tls.load_cert_chain(cert, os.getenv("KVSERVER_CLIENT_KEY"))
+    tls = ssl.create_default_context(cafile=ca)
+    if cert:
+        tls.load_cert_chain(cert, key)
     return http.client.HTTPSConnection(url.netloc, timeout=timeout, context=tls)
 
 
-def kv(method: str, path: str, body: Any = None, headers: Optional[dict[str, str]] = None, *,
-       timeout: float = 7, retry_for: float = 240, **query: Any) -> dict[str, Any]:
-    """Sends a JSON request, such as kv("GET", "/kv", prefix="a/"), and retries it safely with its own client id.
+def _is_interruption(error: Exception, is_overdue: bool) -> bool:
+    """Distinguishes the program's own time limit, such as a TimeoutError from a SIGALRM handler, from a socket's."""
+    if isinstance(error, TimeoutError) and error.errno != errno.ETIMEDOUT:
+        return not (is_overdue and type(error) is TimeoutError and str(error).endswith("timed out"))
+    return isinstance(error, InterruptedError)
 
-    Do not percent-encode `path`, and pass URL parameters as keywords. `timeout` (per attempt), `retry_for` (below 300
-    for writes) and a watch's `wait` are seconds. Returns the JSON response, plus "raft_index" and "etag". Its "ok" is
-    false for a missing key, 304 and OUTCOMES. Other errors raise an exception; a write may then have been applied.
-    """
-    global cluster
-    if re.search(r"\?(raw$|raw&|(ttl|ttl_ms|lease|at|read|mode|forward|min_index)=)", path):
-        raise ValueError(f"{path}: the parameters would become part of the key; pass them as keywords")
-    query = {"forward": True, "mode": "sync", "read": "readindex", **{k: v for k, v in query.items() if v is not None}}
-    wait = float(str(query.get("wait", 30)).removesuffix("s")) if path == "/watch" else 0
-    target = quote(path) + "?" + urlencode({**query, "wait": f"{wait:.3f}s"} if path == "/watch" else query)
-    data, deadline, attempts = None if body is None else json.dumps(body), time.monotonic() + wait + retry_for, 0
-    try:
-        client, seq, at, connection = idle.pop()
-    except IndexError:
-        client, seq, at, connection = uuid.uuid4().hex, 0, 0, None
-    own = {"X-Client-Id": client, "X-Seq": str(seq + 1), "X-Token": TOKEN, "X-Cluster": cluster}
-    headers = {name: value for name, value in {**own, **(headers or {})}.items() if value}  # the same for all attempts
-    while True:
-        connection = connection or connect(NODES[at], timeout)
+
+class _Transport:
+    """Sends requests, and retries them on other nodes. It has no mutex, because a fork could leave one locked."""
+
+    def __init__(self, settings: _Settings, retries_untrusted: bool) -> None:
+        self._settings = settings
+        self._retries_untrusted = retries_untrusted
+        self._failed_at: dict[str, float] = {}  # by node; calls prefer the node whose last failure is the oldest
+        self._abandoned: set[tuple[str, int]] = set()  # the id and seq of each write that may still be in transit
+
+    def call(self, request: _Request) -> _Json:
+        session = self._take_session()
         try:
-            connection.request(method, target, data, headers)
-            connection.sock.settimeout(timeout + wait)
+            session.seq += 1
+            headers = {"X-Client-Id": session.id, "X-Seq": str(session.seq), "X-Token": self._settings.TOKEN,
+                       "X-Cluster": self._settings.cluster, **request.headers}
+            request.headers = {name: value for name, value in headers.items() if value}  # the same for all attempts
+            if request.writes_keys():
+                return self._write(session, request)
+            return self._result(request, self._retry(session, request))
+        finally:
+            self._settings.idle.append(session)
+
+    def _take_session(self) -> _Session:
+        while True:
+            try:
+                session = self._settings.idle.pop()
+            except IndexError:
+                return _Session()
+            if session.process == _process():
+                return session
+            _inherited.append(session)
+
+    def _write(self, session: _Session, request: _Request) -> _Json:
+        """Sends a write so that no abandoned write can be applied after it."""
+        self._cancel_abandoned(session, request)
+        previous = (session.id, session.abandoned_seq)  # a higher seq of the same id cancels this one
+        response = None
+        try:
+            response = self._retry(session, request)
+            result = self._result(request, response)
+        except BaseException:
+            was_refused = response is not None and response.attempt == 1 and response.status != 500
+            if not was_refused:
+                session.abandoned_seq = session.seq
+                self._abandoned.add((session.id, session.seq))
+                self._abandoned.discard(previous)
+            raise
+        if result["ok"]:
+            self._abandoned.discard(previous)
+        return result
+
+    def _cancel_abandoned(self, session: _Session, request: _Request) -> None:
+        """Uses up the seq of each abandoned write of another session, by creating a short lease without keys.
+
+        The cluster applies only the first request with an id and a seq, so the write is then either past or void.
+        """
+        writes = [write for write in self._abandoned.copy() if write[0] != session.id]
+        _random.shuffle(writes)  # concurrent callers then share the work
+        for client_id, seq in writes:
+            if (client_id, seq) in self._abandoned:
+                headers = {name: value for name, value in request.headers.items()
+                           if not name.startswith(("If-", "Content-"))}
+                headers.update({"X-Client-Id": client_id, "X-Seq": str(seq)})
+                self._retry(session, replace(request, method="POST", path="/leases", query="forward=true&mode=sync",
+                                             data=b'{"ttl_ms":500}', headers=headers), request)
+                self._abandoned.discard((client_id, seq))
+
+    def _retry(self, session: _Session, request: _Request, on_behalf_of: Optional[_Request] = None) -> _Response:
+        """Tries the nodes in turn, and returns the first response that is not a temporary error."""
+        untried: list[str] = []
+        untrusted: dict[str, str] = {}
+        has_response = False
+        attempt = 0
+        while True:
+            attempt += 1
+            untried = untried or list(self._settings.NODES)
+            node = min(untried, key=lambda each: self._failed_at.get(each, 0))
+            untried.remove(node)
+            due = time.monotonic() + request.wait
+            try:
+                response = self._send(session, node, request)
+            except BaseException:
+                session.disconnect()
+                if time.monotonic() > due:  # with a time limit below the timeout, no call would leave a hung node
+                    self._failed_at[node] = time.monotonic()
+                raise
+            response.node, response.attempt = node, attempt
+            if response.status not in _TEMPORARY_STATUSES and response.body.get("err_code") != "removed":
+                if attempt > 1:
+                    self._failed_at.pop(node, None)
+                return response
+            session.disconnect()
+            self._failed_at[node] = time.monotonic()
+
+            problem = response.describe(on_behalf_of or request)
+            has_response = has_response or response.status != 0
+            if response.is_untrusted and not self._retries_untrusted:
+                untrusted[node] = problem
+            if untrusted and not untried and not has_response and attempt >= 3:
+                # If the settings have worked before, a node that is down now may come back with a valid certificate.
+                if not self._settings.cluster or untrusted.keys() == set(self._settings.NODES):
+                    raise Error("; ".join(untrusted.values()), "untrusted")
+            if time.monotonic() >= request.deadline:
+                raise _Timeout(problem, "timeout")
+            if attempt % 10 == 0:
+                _log.warning("still retrying %s", problem)
+            time.sleep(min(0.02 * attempt, 1))
+            if time.monotonic() >= request.deadline + 30:  # after a long pause, the retry window may have passed
+                raise _Timeout(problem, "timeout")
+
+    def _send(self, session: _Session, node: str, request: _Request) -> _Response:
+        """Makes one attempt."""
+        start, process = time.monotonic(), _process()
+        if session.node != node or start - session.used_at > _IDLE_MAX:
+            session.disconnect()
+        session.node = ""  # until the whole response has been read, the connection cannot be reused
+        connection = session.connection = session.connection or self._settings.connect(node, request.timeout)
+        timeout = connection.timeout = request.timeout
+        try:
+            if connection.sock:
+                connection.sock.settimeout(timeout)
+            connection.request(request.method, f"{quote(request.path)}?{request.query}", request.data, request.headers)
+            if request.wait:
+                timeout += request.wait
+                connection.sock.settimeout(timeout)
             response = connection.getresponse()
-            status, text = response.status, response.read().decode(errors="replace")
-            reply = json.loads(text) if text and response.getheader("Content-Type") == "application/json" else {}
+            text = response.read().decode(errors="replace")
         except (OSError, http.client.HTTPException) as error:
-            status, text, reply = 0, repr(error), {}
-        code, problem = reply.get("err_code"), f"{method} {path} at {NODES[at]}: {text or status}"
-        if status not in (0, 408, 429, 502, 503, 504) and code != "removed":
-            break
-        connection.close()
-        at, connection, attempts = (at + 1) % len(NODES), None, attempts + 1
-        if time.monotonic() >= deadline:
-            idle.append((client, seq + 1, at, None))
-            raise TimeoutError(problem)
-        if attempts % 10 == 0:
-            logging.getLogger(__name__).warning("still retrying %s", problem)
-        time.sleep(min(0.02 * attempts, 1))
-    idle.append((client, seq + 1, at, connection))
-    is_missing = code == "not_found" and path.startswith("/kv/")
-    if not (status == 200 and reply or status == 304 or is_missing or code in OUTCOMES):
-        raise RuntimeError(problem)
-    if index := int(response.getheader("X-Raft-Index") or reply.get("index", 0)):
-        cluster = cluster or response.getheader("X-Cluster", "")
-    return {"ok": status == 200, "raft_index": index, "etag": response.getheader("ETag"), **reply}
+            if _is_interruption(error, time.monotonic() - start > 0.9 * timeout - 0.01):
+                raise
+            is_untrusted = getattr(error, "reason", "") in ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER")
+            return _Response(0, repr(error), is_untrusted=is_untrusted)
+        if process != _process():  # a fork copies waiting greenlets, and the response may be meant for the parent
+            return _Response(0, "the process has forked during the request")
+        session.node, session.used_at = node, time.monotonic()
+        is_json = text and response.headers["Content-Type"] == "application/json"
+        return _Response(response.status, text, json.loads(text) if is_json else {}, response.headers)
+
+    def _result(self, request: _Request, response: _Response) -> _Json:
+        code = response.body.get("err_code")
+        is_ok = response.status == 200 and bool(response.body)
+        is_missing = code == "not_found" and request.path.startswith("/kv/")
+        if not (is_ok or is_missing or response.status == 304 or code in self._settings.OUTCOMES):
+            raise Error(response.describe(request), code or "bad_response")
+        index = int(response.headers["X-Raft-Index"] or response.body.get("index", 0))
+        if index and not self._settings.cluster:
+            self._settings.cluster = response.headers.get("X-Cluster", "")
+        return {"ok": is_ok, "raft_index": index, "etag": response.headers["ETag"], **response.body}
+
+
+# ---- kv(), and the variables that configure it ----
+
+NODES = _default_endpoints()
+CA, TOKEN = os.getenv("KVSERVER_CA") or None, os.getenv("KVSERVER_TOKEN")
+OUTCOMES = set(_OUTCOMES)
+cluster = ""
+idle: list[_Session] = []
+
+
+def connect(node: str, timeout: float) -> http.client.HTTPConnection:
+    """Creates a connection for kv()."""
+    return _connect(node, timeout, CA, os.getenv("KVSERVER_CLIENT_CERT"), os.getenv("KVSERVER_CLIENT_KEY"))
+
+
+_module_settings = _Settings.__new__(_Settings)
+_module_settings.__dict__ = globals()  # a program can assign to the variables above at any time
+_module_transport = _Transport(_module_settings, retries_untrusted=True)
+
+
+def kv(method: str, path: str, body: Any = None, headers: Optional[Mapping[str, Any]] = None, *,
+       timeout: float = 7, retry_for: float = 240, **query: Any) -> _Json:
+    """Like Client.request, with the settings of the environment. After `retry_for`, it raises a plain TimeoutError."""
+    _check_request(method, path, body, headers or {}, query)
+    try:
+        return _module_transport.call(_encode_request(method, path, body, headers or {}, query, timeout, retry_for))
+    except _Timeout as error:
+        raise TimeoutError(*error.args) from None
