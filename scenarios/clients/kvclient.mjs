@@ -837,15 +837,13 @@ class Transport {
       call.attempts++;
       if (untried.length === 0) untried = this.nodes;
       const node = untried.reduce((best, other) => other.failedAt < best.failedAt ? other : best);
-      const due = now() + call.wait;
-      const attempt = await this.send(node.url, call);
+      const attempt = await this.send(node, call);
       if (!TEMPORARY_STATUSES.includes(attempt.status) && attempt.body?.err_code !== "removed") {
         if (call.attempts > 1) node.failedAt = 0;
         return attempt;
       }
-      // Aborted calls count, too: with a time limit below the timeout, no call would leave a hung node.
-      if (!call.signal?.aborted || now() > due) node.failedAt = now();
       call.signal?.throwIfAborted();
+      node.failedAt = now();
       untried = untried.filter(other => other !== node);
 
       const problem = attempt.describe(onBehalfOf);
@@ -865,12 +863,15 @@ class Transport {
     }
   }
 
-  /** Makes one attempt. @param {URL} node @param {Call} call */
+  /** Makes one attempt. @param {{url: URL, failedAt: number}} node @param {Call} call */
   async send(node, { method, target, headers, data, timeout, wait, signal }) {
-    const attempt = new Attempt(node);
+    const attempt = new Attempt(node.url), due = now() + wait;
     const options = { method, path: target, headers, timeout: milliseconds(timeout + wait), ...this.tls };
-    const request = (node.protocol === "https:" ? https : http).request(node, options);
-    const abort = () => request.destroy(new Error("aborted"));
+    const request = (node.url.protocol === "https:" ? https : http).request(node.url, options);
+    const abort = () => {
+      if (now() > due) node.failedAt = now(); // with a time limit below the timeout, no call would leave a hung node
+      request.destroy(new Error("aborted"));
+    };
     signal?.addEventListener("abort", abort);
     try {
       await new Promise((resolve, reject) => {
@@ -885,7 +886,7 @@ class Transport {
     } catch (error) {
       const socket = /** @type {import("node:tls").TLSSocket | null} */ (request.socket);
       const isUntrusted = Boolean(socket?.authorizationError) || String(error).includes("wrong version number");
-      return Object.assign(new Attempt(node), { text: String(error), isUntrusted });
+      return Object.assign(new Attempt(node.url), { text: String(error), isUntrusted });
     } finally {
       signal?.removeEventListener("abort", abort);
     }

@@ -1,0 +1,468 @@
+-- The behaviours of the clients, each with a program for every language to which it applies. spec/support/
+-- client_programs.lua runs them. `is_quick` rows belong to `make test`, and `is_secure` rows get TLS and tokens.
+return {
+  -- ---- operations ----
+
+  { "guards a write with the entry of a missing key", is_quick = true, python = [=[
+    old = client.get("a")
+    assert (old.key, old.value, old.data, old.modified, bool(old)) == ("a", None, None, 0, False) and old.index > 0
+    assert client.put("a", "", if_unchanged=old) is True
+    assert client.put("a", "x", if_unchanged=old) is False and client.delete("a", if_unchanged=old) is False
+    new = client.get("a")
+    assert new and new.value == "" and client.delete("a", if_unchanged=new) and client.delete("a")
+    assert not client.get("a") and not client.txn([new], [])
+  ]=], javascript = [=[
+    const old = await client.get("a"), guard = { ifUnchanged: old };
+    same([old.key, old.value, old.data, old.modified, old.index > 0], ["a", null, null, 0, true]);
+    same(await client.put("a", "", guard), true);
+    same([await client.put("a", "x", guard), await client.delete("a", guard)], [false, false]);
+    const fresh = await client.get("a");
+    same([fresh.value, await client.delete("a", { ifUnchanged: fresh }), await client.delete("a")], ["", true, true]);
+    same([await value("a"), await client.txn([fresh], [])], [null, false]);
+  ]=] },
+
+  { "repeats an update if the missing key appears, and keeps its lease", is_quick = true, python = [=[
+    def change(text):
+        if text is None: client.put("a", "theirs", ttl=3600)
+        return f"{text}+"
+    assert client.update("a", change) == client.get("a").value == "theirs+"
+    assert 3000000 < kv("GET", "/kv/a")["expires_in_ms"] <= 3600000
+  ]=], javascript = [=[
+    const stored = await client.update("a", async text => {
+      if (text === null) await client.put("a", "theirs", { ttl: 3600 });
+      return `${text}+`;
+    });
+    same([stored, await value("a")], ["theirs+", "theirs+"]);
+    same(Math.ceil((await kv("GET", "/kv/a")).expires_in_ms / 600000), 6);
+  ]=], lua = [=[
+    local stored = client:update("a", function(text)
+      if not text then client:put("a", "theirs", { ttl = "1h" }) end
+      return tostring(text) .. "+"
+    end)
+    assert(stored.value == "theirs+" and client:get("a").value == "theirs+" and client:get("a").lease)
+  ]=] },
+
+  { "applies each concurrent update once", python = [=[
+    together(20, lambda _: client.update("a", lambda text: (text or "") + "x"))
+    assert client.get("a").value == "x" * 20
+  ]=], javascript = [=[
+    await together(20, () => client.update("a", text => (text ?? "") + "x"));
+    same(await value("a"), "x".repeat(20));
+  ]=], lua = [=[
+    together(20, function() assert(client:update("a", function(text) return (text or "") .. "x" end).ok) end)
+    assert(client:get("a").value == ("x"):rep(20))
+  ]=] },
+
+  { "adds within bounds, and applies all writes of a transaction or none", python = [=[
+    assert [client.add("n"), client.add("n", -1, min=0), client.add("n", -1, min=0)] == [1, 0, None]
+    assert client.add("n", max=0) is None and client.add("t", 2**60, ttl=3600) == 2**60 and kv("GET", "/kv/t")["lease"]
+    fails("out_of_range", client.txn, [], [{"put": "a", "value": ""}, {"add": "n", "max": 0}])
+    assert client.txn([{"key": "a", "exists": False}], ({"put": f"s/{i:03}", "value": "x"} for i in range(250)))
+    assert [entry.key for entry in client.scan("s/")] == [f"s/{i:03}" for i in range(250)] and client.txn([], [])
+    fails("not_a_number Error", client.add, "s/000")
+  ]=], javascript = [=[
+    same([await client.add("n"), await client.add("n", -1, { min: 0 })], [1, 0]);
+    same([await client.add("n", { by: -1, min: 0 }), await client.add("n", { max: 0 })], [null, null]);
+    assert(await client.add("t", 2 ** 53 - 1, { ttl: 3600 }) && (await kv("GET", "/kv/t")).lease);
+    await fails("9007199254740993", () => client.add("t", 2));
+    await fails("out_of_range", () => client.txn([], [{ put: "a", value: "" }, { add: "n", max: 0 }]));
+    const keys = await together(250, i => `s/${100 + i}`);
+    assert(await client.txn([{ key: "a", exists: false }], keys.map(put => ({ put, value: "x" }))));
+    same([(await list(client.scan("s/"))).map(entry => entry.key), await client.txn([], [])], [keys, true]);
+    await assert.rejects(client.add("s/100"), error => error instanceof ClientError && error.code === "not_a_number");
+  ]=] },
+
+  { "rejects empty arguments and unknown options", is_quick = true, python = [=[
+    for empty in None, float("nan"):
+        for name in "ttl", "if_unchanged", "tll": fails(name, client.put, "a", "x", **{name: empty})
+        for name in "by", "min", "max", "ttl": fails(name, client.add, "a", **{name: empty})
+        for name in "endpoints", "timeout", "retry_for": fails(name, Client, **{name: empty})
+        for method in client.get, client.delete, client.add: fails("key", method, empty)
+        fails("if_unchanged", client.delete, "a", if_unchanged=empty)
+        fails("value", client.put, "a", empty)
+        fails("value", client.update, "a", lambda _: empty)
+        fails("prefix", list, client.scan(empty))
+        fails("ttl", client.lock("a", ttl=empty).__enter__)
+        fails("conditions", client.txn, [empty], [{"add": "a"}])
+        fails("modified", client.txn, [{"key": "a", "exists": False, "modified": empty}], [{"add": "a"}])
+        fails("lease", client.txn, [], [{"put": "a", "value": "", "lease": empty}])
+    fails("if_unchanged", client.txn, [], [{"add": "a", "if_unchanged": 1}])
+    fails("must not be empty", client.delete, "")
+    fails("endpoints", Client, "")
+    assert list(client.scan("")) == []
+  ]=], javascript = [=[
+    for (const empty of [null, undefined, NaN]) {
+      for (const name of ["ttl", "ifUnchanged", "tll"]) await fails(name, () => client.put("a", "", { [name]: empty }));
+      for (const name of ["by", "min", "max", "ttl", "to"]) await fails(name, () => client.add("a", { [name]: empty }));
+      for (const method of ["get", "delete", "add"]) await fails("key", () => client[method](empty));
+      await fails("by", () => client.add("a", empty));
+      await fails("ifUnchanged", () => client.delete("a", { ifUnchanged: empty }));
+      await fails("value", () => client.put("a", empty));
+      await fails("value", () => client.update("a", () => empty));
+      await fails("prefix", () => list(client.scan(empty)));
+      await fails("ttl", () => client.lock("a", { ttl: empty }, () => {}));
+      await fails("conditions", () => client.txn([empty], [{ add: "a" }]));
+      await fails("modified", () => client.txn([{ key: "a", exists: false, modified: empty }], [{ add: "a" }]));
+      await fails("lease", () => client.txn([], [{ put: "a", value: "", lease: empty }]));
+    }
+    await fails("ifUnchanged", () => client.txn([], [{ add: "a", ifUnchanged: 1 }]));
+    await fails("Promise", () => client.put("a", "x", { ifUnchanged: client.get("a") }));
+    await fails("unknown option", async () => client.put("a", "x", await client.get("a")));
+    await fails("options", () => client.put("a", "x", 60));
+    await fails("must not be empty", () => client.delete(""));
+    for (const empty of ["", null, []]) await fails("endpoints", () => new Client(empty));
+    await fails("retry_for", () => new Client({ retry_for: 1 }));
+    same(await list(client.scan("")), []);
+  ]=], lua = [=[
+    fails("key", client.update, client, nil, tostring)
+    fails("change", client.update, client, "a")
+    fails("nil", client.update, client, "a", function() end)
+    assert(#client:scan().entries == 0)
+  ]=] },
+
+  { "accepts every key", python = [=[
+    for key in "a?mode=b", "a?raw", "..", "/a//./", "add", "mget", " +%41#&\r\n", "\ufeff\U0001f600", "\xe4" * 2048:
+        with client.lock(key): assert client.get(key)
+        assert client.add(key) == 1 and client.put(key, key)
+        entries = client.watch(key)
+        assert next(entries).value == key
+        assert client.update(key, lambda text: text + "!") == next(entries).value == key + "!"
+        assert [entry.key for entry in client.scan(key)] == [key] and client.delete(key)
+    assert list(client.scan("")) == []
+  ]=], javascript = [=[
+    for (const key of ["a?mode=b", "a?raw", "..", "/a//./", "add", " +%41#&\r\n", "\ufeff\u{1f600}", "__proto__"]) {
+      assert(await client.lock(key, {}, () => value(key)));
+      assert(await client.add(key) === 1 && await client.put(key, key));
+      const entries = client.watch(key);
+      same((await entries.next()).value.value, key);
+      same(await client.update(key, text => text + "!"), (await entries.next()).value.value);
+      same([(await list(client.scan(key))).map(entry => entry.key), await client.delete(key)], [[key], true]);
+    }
+    same(await list(client.scan("")), []);
+  ]=], lua = [=[
+    for _, key in ipairs { "a?mode=b", "..", "/a//./", "add", " +%41#&\r\n", "p/\0%FF" } do
+      assert(client:lock(key, { fair = true })):release()
+      assert(client:update(key, function() return "x" end).ok)
+      assert(client:scan().entries[1].key == key and client:delete(key).deleted == 1)
+    end
+  ]=] },
+
+  { "keeps binary and large values intact", python = [=[
+    for data in b"", "\0\u20ac".encode() * 262144, bytes(range(256)):
+        assert client.put("a", data) and client.get("a").data == next(client.scan("a")).data == data
+    fails("UnicodeDecodeError", client.update, "a", lambda _: "x")
+    fails("surrogate", client.put, "a", "\ud800")
+    assert client.txn([{"key": "a", "value": data}], [{"put": "a", "value": "\u20ac" * 100000}])
+    assert client.get("a").value == "\u20ac" * 100000
+  ]=], javascript = [=[
+    const bytes = new Uint8Array([1, 255, 0, 2]).subarray(1, 3);
+    for (const data of [Buffer.alloc(0), "\0\u20ac".repeat(262144), bytes]) {
+      await client.put("a", data);
+      for (const entry of [await client.get("a"), ...await list(client.scan("a"))]) same(entry.data, Buffer.from(data));
+    }
+    await fails("not UTF-8", () => client.update("a", () => "x"));
+    await fails("surrogate", () => client.put("a", "\ud800".repeat(100000)));
+    assert(await client.txn([{ key: "a", value: bytes }], []));
+  ]=], lua = [=[
+    for _ = 1, 2 do client:update("a", function(data) return (data or "") .. "\255\0" end) end
+    assert(client:get("a").value == "\255\0\255\0")
+  ]=] },
+
+  { "watches the latest entry, and yields nothing without a change", python = [=[
+    entries = client.watch("a")
+    assert next(entries).value is None
+    for text in "12": client.put("a", text)
+    assert next(entries).value == "2"
+    threading.Timer(2.5, client.delete, ["a"]).start()  # after an empty poll
+    assert next(entries).value is None
+    threading.Timer(2.5, client.put, ["a", ""]).start()
+    assert next(entries).value == ""
+  ]=], javascript = [=[
+    const stop = new AbortController(), entries = client.watch("a", { signal: stop.signal });
+    const next = async () => (await entries.next()).value.value;
+    same(await next(), null);
+    for (const text of "12") await client.put("a", text);
+    same(await next(), "2");
+    setTimeout(() => client.delete("a"), 2500); // after an empty poll
+    same(await next(), null);
+    setTimeout(() => client.put("a", ""), 2500);
+    same(await next(), "");
+    setTimeout(() => stop.abort(new Error("enough")));
+    await fails("enough", next);
+  ]=] },
+
+  -- ---- locks ----
+
+  { "excludes other holders and kvctl, and releases its lock after an exception", python = [=[
+    def increment(_):
+        with client.lock("lock", ttl=3600) as lock:
+            assert ask("try_kvctl_lock") == "false" and lock.is_held(1800) and not lock.is_held(3600)
+            assert client.put("tokens", f"{client.get('tokens').value or ''} {lock.token}", if_unchanged=lock)
+        assert not lock.is_held() and not client.put("tokens", "", if_unchanged=lock)
+        return lock.token
+    assert sorted(together(4, increment)) == [int(token) for token in client.get("tokens").value.split()]
+    fails("ZeroDivisionError", client.lock("lock", ttl=3600)(lambda: 1 / 0))
+    assert ask("try_kvctl_lock") == "true"
+  ]=], javascript = [=[
+    const locks = await together(4, () => client.lock("lock", { ttl: 3600 }, async lock => {
+      same([await ask("try_kvctl_lock"), lock.isHeld(1800), lock.isHeld(3600)], ["false", true, false]);
+      await fails("TimeoutError", () => client.lock("lock", { signal: AbortSignal.timeout(50) }, assert.fail));
+      assert(await client.put("tokens", `${await value("tokens") ?? ""} ${lock.token}`, { ifUnchanged: lock }));
+      return lock;
+    }));
+    same([locks[0].isHeld(), await client.put("tokens", "", { ifUnchanged: locks[0] })], [false, false]);
+    same(await value("tokens"), " " + locks.map(lock => lock.token).sort((a, b) => a - b).join(" "));
+    await fails("mine", () => client.lock("lock", { ttl: 3600 }, () => assert.fail("mine")));
+    same(await ask("try_kvctl_lock"), "true");
+  ]=], lua = [=[
+    local lock <close> = assert(client:lock("lock", { ttl = "1h" }))
+    assert(ask "try_kvctl_lock" == "false")
+  ]=] },
+
+  { "learns that it has lost its lock", python = [=[
+    def hold(ttl, action):
+        with client.lock("lock", ttl=ttl) as lock: action(lock)
+    def pause(lock):
+        ask("pause_until_expiry")
+        assert not lock.is_held() and not client.txn([lock], [{"add": "n"}])
+    fails("lock_lost", hold, 1, pause)
+    fails("lock_lost", hold, 3600, lambda _: client.delete("lock"))
+    fails("ZeroDivisionError", hold, 3600, lambda _: client.delete("lock") / 0)
+    fails("lock_lost", hold, 3600, lambda _: ask("replace_cluster"))
+    client = Client()
+    fails("lock_lost", hold, 2, lambda lock: client.put("lock", "x") and until(lambda: not lock.is_held()))
+    assert client.get("lock").value == "x"
+  ]=], javascript = [=[
+    await fails("lock_lost", () => client.lock("lock", { ttl: 1 }, async lock => {
+      await ask("pause_until_expiry");
+      same([lock.isHeld(), await client.txn([lock], [{ add: "n" }])], [false, false]);
+    }));
+    await fails("lock_lost", () => client.lock("lock", {}, () => client.delete("lock")));
+    await fails("mine", () => client.lock("lock", {}, async () => await client.delete("lock") && assert.fail("mine")));
+    await fails("lock_lost", () => client.lock("lock", { ttl: 2 }, async lock => {
+      await client.put("lock", "x");
+      await until(() => !lock.isHeld());
+    }));
+    same(await value("lock"), "x");
+    await fails("lock_lost", () => client.lock("other", {}, () => ask("replace_cluster")));
+  ]=] },
+
+  { "does not use a lock whose lease has ended before the response", python = [=[
+    ask("hold_responses")
+    threading.Thread(target=ask, args=["respond_after_expiry"]).start()
+    with Client(RELAY, timeout=60).lock("lock", ttl=5) as lock: assert client.txn([lock], [])
+  ]=], javascript = [=[
+    await ask("hold_responses");
+    ask("respond_after_expiry");
+    assert(await new Client(RELAY, { timeout: 60 }).lock("lock", { ttl: 5 }, lock => client.txn([lock], [])));
+  ]=] },
+
+  -- ---- failures ----
+
+  { "keeps its lock and its watch if its node hangs", python = [=[
+    entries = Client([RELAY, NODE], timeout=3600).watch("a")
+    next(entries)
+    with Client([RELAY, NODE], timeout=3600).lock("lock", ttl=8) as lock:
+        ask("hang")
+        client.put("a", "1")
+        client.put("timer", "", ttl=8)
+        assert next(entries).value == "1"
+        until(lambda: not client.get("timer"))
+        assert client.txn([lock], [])
+  ]=], javascript = [=[
+    const entries = new Client([RELAY, NODE], { timeout: 3600 }).watch("a");
+    await entries.next();
+    await new Client([RELAY, NODE], { timeout: 3600 }).lock("lock", { ttl: 8 }, async lock => {
+      await ask("hang");
+      await client.put("a", "1");
+      await client.put("timer", "", { ttl: 8 });
+      same((await entries.next()).value.value, "1");
+      await until(async () => await value("timer") === null);
+      assert(await client.txn([lock], []));
+    });
+  ]=] },
+
+  { "sends no new call to a hung node that a call has left", python = [=[
+    ask("hang")
+    both = Client([RELAY, NODE], timeout=3600)
+    together(2, lambda _: both.request("GET", "/kv/a", timeout=0.5))
+    together(8, lambda _: both.request("GET", "/watch", key="a", wait=0.1))
+    assert ask("count_held") != "0"
+  ]=], javascript = [=[
+    await ask("hang");
+    const both = new Client([RELAY, NODE], { timeout: 3600 });
+    await together(2, () => both.request("GET", "/kv/a", null, { timeout: 0.5 }));
+    await together(8, () => both.get("a"));
+    assert(await ask("count_held") > 0);
+  ]=], lua = [=[
+    ask "hang"
+    local both <close> = connect(RELAY .. "," .. NODE, 3600000)
+    together(2, function() assert(both:get("a", { timeout_ms = 500 })) end)
+    together(8, function() assert(both:get "a") end)
+    assert(ask "count_held" ~= "0")
+  ]=] },
+
+  { "applies no interrupted write after a later one, and leaves its node", python = [=[
+    ask("hang")
+    both = Client([RELAY, NODE], timeout=3600)
+    def interrupt(*_):
+        if ask("count_held") == "1": raise TimeoutError("timed out")
+        signal.setitimer(signal.ITIMER_REAL, 0.1)
+    signal.signal(signal.SIGALRM, interrupt)
+    interrupt()
+    fails("TimeoutError('timed out')", both.request, "DELETE", "/kv/a")
+    # The watch takes the client id of the interrupted write, so the next write has another one.
+    threading.Thread(target=lambda: both.request("GET", "/watch", key="b", wait=600), daemon=True).start()
+    until(lambda: kv("GET", "/status")["watchers"])
+    both.put("a", "later")
+    ask("deliver")
+    assert client.get("a").value == "later"
+  ]=], javascript = [=[
+    await ask("hang");
+    const both = new Client([RELAY, NODE], { timeout: 3600 }), stop = new AbortController();
+    const writes = together(3, () => fails("AbortError", () => both.put("a", "late", { signal: stop.signal })));
+    await until(async () => await ask("count_held") === "3");
+    stop.abort();
+    await both.put("a", "later");
+    await writes;
+    await ask("deliver");
+    await fails("AbortError", () => kv("DELETE", "/kv/a", null, { signal: stop.signal }));
+    same(await value("a"), "later");
+  ]=], lua = [=[
+    ask "hang"
+    local both <close> = connect(RELAY .. "," .. NODE, 1000)
+    local writer = task.spawn(both.put, both, "a", "late")
+    repeat task.sleep(10) until ask "count_held" ~= "0"
+    writer:cancel()
+    assert(both:put("a", "later").ok)
+    ask "deliver"
+    assert(client:get("a").value == "later")
+  ]=] },
+
+  { "gives up after its retry time", python = [=[
+    ask("hang")
+    fails("timeout _Timeout", Client(RELAY, timeout=0.1, retry_for=0.3).get, "a")
+    kvclient.NODES = [RELAY]
+    fails(" TimeoutError(", kv, "GET", "/kv/a", timeout=0.1, retry_for=0)
+  ]=], javascript = [=[
+    await ask("hang");
+    await fails("timeout Error", () => new Client(RELAY, { timeout: 0.1, retryFor: 0.3 }).get("a"));
+  ]=] },
+
+  { "shares no client id and no lock with a fork or a copy", is_quick = true, python = [=[
+    import ctypes, pickle
+    def add(own): return own.add("n"), kv("POST", "/kv/add", {"key": "n"})
+    add(client)
+    with client.lock("lock", ttl=3600) as lock:
+        for fork in os.fork, ctypes.PyDLL(None).fork:  # the second one skips Python's hooks, as uWSGI does
+            if fork() == 0:
+                add(client)
+                sys.exit(lock.is_held())
+            assert os.wait()[1] == 0
+            add(client)
+    add(pickle.loads(pickle.dumps(client)))
+    assert client.add("n") == 13
+  ]=], javascript = [=[
+    const { default: cluster } = await import("node:cluster");
+    await client.add("n");
+    if (cluster.isWorker) process.exit();
+    await together(2, () => once(cluster.fork(), "exit"));
+    same(await client.add("n"), 4);
+  ]=] },
+
+  { "keeps two clusters apart", python = [=[
+    other = Client(ask("other_cluster"))
+    fails("other_cluster", other.put, "a", "x", if_unchanged=client.get("a"))
+    assert Client().put("a", "1", if_unchanged=client.get("a")) and other.put("a", "2")
+    assert (client.get("a").value, other.get("a").value) == ("1", "2")
+    ask("replace_cluster")
+    fails("other_cluster", client.put, "a", "x")
+    assert not Client().get("a")
+  ]=], javascript = [=[
+    const other = new Client(await ask("other_cluster")), guard = { ifUnchanged: await client.get("a") };
+    await fails("other_cluster", () => other.put("a", "x", guard));
+    assert(await new Client().put("a", "1", guard) && await other.put("a", "2"));
+    same([await value("a"), (await other.get("a")).value], ["1", "2"]);
+    await ask("replace_cluster");
+    await fails("other_cluster", () => client.put("a", "x"));
+    same((await new Client().get("a")).value, null);
+  ]=], lua = [=[
+    local other <close> = connect(ask "other_cluster")
+    assert(client:update("a", tostring).value == "nil" and other:update("a", tostring).value == "nil")
+  ]=] },
+
+  { "uses a rotated token, and does not keep retrying with a wrong CA", is_secure = true, python = [=[
+    with client.lock("lock", ttl=3600):
+        secret = [ask("rotate_token") for _ in range(2)][1]  # the second rotation revokes the first secret
+        fails("unauthorized", client.add, "n")
+        client.token, kvclient.TOKEN = secret + "\n", secret
+    assert client.add("n") == 1 and not kv("GET", "/kv/lock")["ok"]
+    down = NODE.replace(":7001", ":7009")
+    fails("untrusted", Client([NODE, down], ca=ask("wrong_ca"), retry_for=3600).get, "n")
+  ]=], javascript = [=[
+    await client.lock("lock", { ttl: 3600 }, async () => {
+      await ask("rotate_token");
+      const secret = await ask("rotate_token"); // the second rotation revokes the first secret
+      await fails("unauthorized", () => client.add("n"));
+      [client.token, process.env.KVSERVER_TOKEN] = [secret + "\n", secret];
+    });
+    same([await client.add("n"), (await kv("GET", "/kv/lock")).ok], [1, false]);
+    const ca = await ask("wrong_ca"), down = NODE.replace(":7001", ":7009");
+    await fails("untrusted", () => new Client([NODE, down], { ca, retryFor: 3600 }).get("n"));
+  ]=] },
+
+  -- ---- kv() ----
+
+  { "drops no condition of kv() silently", python = [=[
+    with warnings.catch_warnings(record=True) as seen:
+        assert kv("PUT", "/kv/a", {"value": "1"}, {"If-Match": None, "If-None-Match": "*"})["ok"] and not seen
+        assert kv("PUT", "/kv/a", {"value": "2"}, {"if-match": None})["ok"]
+    assert "Client.update" in str(seen[0].message) and seen[0].filename == __file__
+    fails("If-Match", kv, "DELETE", "/kv/a", None, {"If-Match": 0})
+    fails("would be ignored", kv, "DELETE", "/kv/a", {"headers": {"If-Match": '"1"'}})
+    fails("would be ignored", client.request, "DELETE", "/kv/a", if_unchanged=client.get("b"))
+    assert client.get("a").value == "2"
+  ]=], javascript = [=[
+    const seen = [], headers = { "If-Match": '"1"' };
+    process.on("warning", warning => seen.push(warning.message));
+    assert((await kv("PUT", "/kv/a", { value: "1" }, { headers: { "If-Match": null, "If-None-Match": "*" } })).ok);
+    for (const value of "32") assert((await kv("PUT", "/kv/a", { value }, { headers: { "if-match": undefined } })).ok);
+    same(seen.map(text => text.includes("Client.update")), [true]);
+    for (const form of [new Headers(headers), new Map(Object.entries(headers)), Object.entries(headers)]) {
+      same((await kv("DELETE", "/kv/a", null, { headers: form })).err_code, "condition_failed");
+      await fails("would be ignored", () => kv("DELETE", "/kv/a", { headers: form }));
+      await fails("would be ignored", () => kv("DELETE", "/kv/a", form));
+      await fails("would be ignored", () => client.request("DELETE", "/kv/a", null, form));
+    }
+    await fails("If-Match", () => kv("DELETE", "/kv/a", null, { headers: { "If-Match": 0 } }));
+    await fails("max", () => kv("POST", "/kv/add", { key: "a", max: NaN }));
+    same((await kv("POST", "/kv/add", { key: "a", min: -Infinity, max: Infinity, ttl: null })).value, "3");
+  ]=] },
+
+  { "stores a raw text or bytes unchanged with kv(), and an object as JSON", python = [=[
+    for body, data in ("\xe4\n", b"\xc3\xa4\n"), (b"\xff", b"\xff"), ({"if_unchanged": 1}, b'{"if_unchanged": 1}'):
+        for options in {"raw": True}, {"headers": {"content-type": "application/octet-stream"}}:
+            assert kv("PUT", "/kv/a", body, **options)["ok"] and client.get("a").data == data
+  ]=], javascript = [=[
+    for (const [body, data = body] of [["\xe4\n"], [Buffer.from([255])], [{ ifUnchanged: 1 }, '{"ifUnchanged":1}']]) {
+      for (const options of [{ raw: true }, { headers: { "content-type": "application/octet-stream" } }]) {
+        await kv("PUT", "/kv/a", body, options);
+        same((await client.get("a")).data, Buffer.from(data));
+      }
+    }
+    await fails("Map", () => kv("PUT", "/kv/a", new Map([[1, 2]]), { raw: true }));
+  ]=] },
+
+  { "reads the module variables at each call of kv()", python = [=[
+    kv("PUT", "/kv/a", {"value": "x"})
+    kvclient.OUTCOMES = {"not_a_number"}
+    assert not kv("POST", "/kv/add", {"key": "a"})["ok"]
+    kvclient.NODES = [ask("other_cluster")]
+    fails("other_cluster", kv, "GET", "/kv/a")
+    kvclient.cluster = ""
+    assert not kv("GET", "/kv/a")["ok"] and kvclient.cluster
+    kvclient.idle.clear()
+    kvclient.CA = "missing.pem"
+    fails("FileNotFoundError", kv, "GET", "/kv/a")
+  ]=] },
+}
