@@ -1,21 +1,14 @@
 // @ts-check
 // The queue of the manual's recipes, for Node.js. Its workers can share a queue with those in Python.
 import { randomInt, randomUUID } from "node:crypto";
-import { kv } from "./kvclient.mjs";
+import { Client } from "./kvclient.mjs";
 
-/** Yields the entries with a prefix. @param {string} prefix */
-async function* scan(prefix) {
-  let after;
-  do {
-    const page = await kv("GET", "/kv", null, { prefix, after });
-    yield* page.entries;
-    after = /** @type {string} */ (page.next);
-  } while (after);
-}
+const client = new Client();
+Object.defineProperty(client, "token", { get: () => process.env.KVSERVER_TOKEN }); // the program can rotate the token
 
 /** Adds a job. @param {string} value */
 export async function submit(value) {
-  await kv("PUT", `/kv/queue/${Date.now()}000000-${randomUUID()}`, { value });
+  await client.put(`queue/${Date.now()}000000-${randomUUID()}`, value);
 }
 
 /**
@@ -26,20 +19,20 @@ export async function submit(value) {
  */
 export async function work(handle, ttl = "30s") {
   const claims = new Set(), free = [];
-  for await (const entry of scan("claims/queue/")) claims.add(entry.key);
-  for await (const job of scan("queue/")) if (!claims.has("claims/" + job.key) && free.push(job) === 50) break;
+  for await (const entry of client.scan("claims/queue/")) claims.add(entry.key);
+  for await (const job of client.scan("queue/")) if (!claims.has("claims/" + job.key) && free.push(job) === 50) break;
   for (let tried = 0; tried < free.length; tried++) {
     const job = free[tried === 0 ? 0 : randomInt(free.length)]; // after a conflict, the workers spread out
-    const claim = "claims/" + job.key, isOpen = { key: job.key, modified: job.modified };
-    const take = { if: [isOpen, { key: claim, exists: false }], then: [{ put: claim, value: "", ttl }] };
-    const taken = await kv("POST", "/txn", take).catch(error => {
-      if (!error.message.includes("store_full")) throw error;
-      return { ok: true }; // work without a claim, so that the queue can drain
+    const claim = "claims/" + job.key, isFree = { key: claim, exists: false };
+    const isTaken = await client.txn([job, isFree], [{ put: claim, value: "", ttl }]).catch(error => {
+      if (error.code !== "store_full") throw error;
+      return true; // work without a claim, so that the queue can drain
     });
-    if (taken.ok) {
-      if (job.value === undefined) throw new Error(`${job.key}: expected a text`);
-      const writes = [{ delete: job.key }, { delete: claim }, ...await handle(job.value)];
-      const reply = await kv("POST", "/txn", { if: [isOpen], then: writes, else: [] });
+    if (isTaken) {
+      const writes = [{ delete: job.key }, { delete: claim }, ...await handle(job.value ?? "")];
+      const isOpen = { key: job.key, modified: job.modified };
+      // Unlike `txn`, a plain request accepts every operation, also with undefined fields.
+      const reply = await client.request("POST", "/txn", { if: [isOpen], then: writes, else: [] });
       if (!reply.ok) throw new Error(JSON.stringify(reply));
       break;
     }

@@ -72,16 +72,16 @@ seen, files, last = [], [], f"{os.getpid()} \xe4\r\n"
 def reload():
     seen.append(open("app.conf", "rb").read().decode())
     files.append(open("app.conf", "rb"))
-    if seen == ["first"]: kv("PUT", "/kv/config/app", {"value": last})  # between the read and the watch
-kv("PUT", "/kv/config/app", {"value": "first"})
+    if seen == ["first"]: client.put("config/app", last)  # between the read and the watch
+client.put("config/app", "first")
 start(follow, "config/app", "app.conf", reload)
 until(lambda: len(seen) == 2)
-kv("PUT", "/kv/config/app", {"value": "third"})
+client.put("config/app", "third")
 until(lambda: len(seen) == 3)
 assert seen == ["first", last, "third"], seen
 assert seen == [file.read().decode() for file in files], "a reader's file was overwritten"
 ]], mistake = { -- a crash before the reload leaves a current file
-      'entry["modified"] != version', 'not (os.path.exists(path) and open(path, newline="").read() == entry["value"])',
+      "entry.data is not None", 'not (os.path.exists(path) and open(path, "rb").read() == entry.data)',
     } },
 
   { "the configuration with kvctl is complete, and becomes the latest", bash = [[
@@ -95,15 +95,16 @@ assert seen == [file.read().decode() for file in files], "a reader's file was ov
     ]], mistake = { "--now", "--after 0 --count 2" } },
 
   { "the lock in Python protects writes", check = NO_LOST_UPDATE, python = PYTHON .. [[
+def writes():
+    return [{"put": "n", "value": str(int(client.get("n").value or 0) + 1)}, {"add": "writes"}]
 def increment(_):
-    is_done = False
-    while not is_done:
-        token = acquire("lock", "3s")
-        n = int(kv("GET", "/kv/n").get("value", 0))
-        is_done = write_if_held("lock", token, [{"put": "n", "value": str(n + 1)}, {"add": "writes"}])
-        release(token)
+    while True:
+        try:
+            if write_alone("lock", writes, 3): return
+        except Error as error:
+            assert error.code == "lock_lost", error
 twice(increment)
-]], mistake = { '{"key": name, "created": token}', '{"key": "other", "exists": False}' } },
+]], mistake = { "txn([lock]", "txn([]" } },
 
   { "the lock with kvctl protects writes", check = NO_LOST_UPDATE, bash = [[
       export txn='{"if":[{"key":"locks/report","created":%d}],"then":[{"put":"n","value":"%d"},{"add":"writes"}]}'
@@ -111,15 +112,19 @@ twice(increment)
       for i in 1 2; do ]] .. command("locks/report"):match "^(.-) %-%- " .. [[ --ttl 3s -- sh -c "$job" & done; wait
     ]], mistake = { '{"key":"locks/report","created":%d}', '{"key":"other/%d","exists":false}' } },
 
-  { "the election in Python has one leader at a time", check = TOKENS_GROW, python = PYTHON .. [[
+  { "the election in Python has one leader at a time", check = TOKENS_GROW,
+    python = replace(PYTHON, "sleep(1)", "sleep(0.1)") .. [[
+tokens = set()
 def step(token):
     log(token)
-    raise StopIteration  # the leader fails
+    if token in tokens: raise StopIteration  # the leader fails in its second step
+    tokens.add(token)
+    client.add("steps")
 def candidate(_):
-    try: lead(step, "3s")
+    try: lead(step, 3)
     except StopIteration: pass
 twice(candidate)
-]], mistake = { 'time.monotonic() - start < reply["ttl_ms"] / 1000 / 2', "True" } },
+]], mistake = { "lock.is_held(margin=ttl / 2)", "True" } },
 
   { "the election with kvctl has one leader at a time, and replaces it", check = TOKENS_GROW, bash = [[
       job='for i in 1 2 3 4 5; do echo $KVSERVER_LOCK_TOKEN >>log; sleep 0.1; done'
@@ -131,9 +136,9 @@ twice(candidate)
 key = f"services/web/{os.getpid()}"
 start(register, os.getpid(), "http://web", 2)
 for _ in range(2):
-    until(lambda: key in [entry["key"] for entry in scan("services/web/")])
-    kv("DELETE", f"/kv/{key}")  # as if it had expired
-]], mistake = { ', "ttl": f"{ttl}s"', "" } },
+    until(lambda: key in [entry.key for entry in client.scan("services/web/")])
+    client.delete(key)  # as if it had expired
+]], mistake = { "address, ttl=ttl", "address" } },
 
   { "the registry with kvctl lists only running instances", check = EXPIRES,
     bash = replace(replace(command "put services", "web1", "$$"), "10s", "2s") .. command "get --prefix services",
@@ -141,7 +146,7 @@ for _ in range(2):
 
   { "the counter in Python counts each call once", check = COUNTED, python = PYTHON .. [[
 twice(lambda _: (log("", "started"), log(count("visits"))))
-]], mistake = { '{"key": name})', '{"key": name}, {"X-Seq": "0"})' } },
+]], mistake = { "client.add(name)", 'client.request("POST", "/kv/add", {"key": name}, {"X-Seq": "0"})["value"]' } },
 
   { "the counter with kvctl counts each call once", check = COUNTED,
     bash = ("for i in 1 2; do echo >>started; %s done >>log"):format(command "add visits"),
@@ -152,11 +157,15 @@ twice(lambda _: (log("", "started"), log(count("visits"))))
       :format(for_test(page:blocks("Requests with curl")[1])),
     mistake = { '-H "Idempotency-Key: $key"', "" } },
 
-  { "the rate limiter in Python allows five requests", check = LIMITED, python = replace(PYTHON, '"1m"', '"1h"') .. [[
+  { "the rate limiter in Python allows five requests", check = LIMITED,
+    python = replace(PYTHON, "ttl=60", "ttl=3600") .. [[
 log("", "started")
 for _ in range(6):
     if allow("alice"): log("served")
-]], mistake = { '"ttl": "1h"})', '"ttl": "1h"}, {"X-Seq": "0"})' } },
+]], mistake = {
+      'add(f"rate/{user}", max=5, ttl=3600) is not None',
+      'request("POST", "/kv/add", {"key": f"rate/{user}", "max": 5, "ttl": "1h"}, {"X-Seq": "0"})["ok"]',
+    } },
 
   { "the rate limiter with kvctl allows five requests", check = LIMITED,
     bash = ("echo >>started; for i in {1..6}; do %s done >>log; true"):format(replace(command "rate/", "1m", "1h")),
@@ -167,7 +176,7 @@ submit("0")
 def worker(_):
     while work(lambda text: [{"add": "sum", "by": int(text)}], "3s"): pass
 twice(worker)
-]], mistake = { '"if": [condition], ', "" } },
+]], mistake = { "txn([job], ", "txn([], " } },
 
   { "the queue in JavaScript applies each result once", setup = TWO_JOBS, check = JOBS_ONCE,
     node = JOBS .. [[
@@ -187,14 +196,14 @@ twice(worker)
     mistake = { "curl", '[ "$(kvctl del todo/1)" = 0 ] || kvctl put todo/1 taken; curl' } },
 }
 
--- The programs that use a request function may not fail under any fault, so they get an exit code that none has.
+-- The programs that use a client may not fail under any fault, so they get an exit code that none has.
 local LANGUAGES <const> = {
   python = { file = "program.py", run = "/usr/bin/python3", option = "--allow-exit=99" },
   node = { file = "program.mjs", run = "node", option = "--allow-exit=99" },
   bash = { file = "program.sh", run = "bash" },
 }
 
-local function copy_functions(dir)
+local function copy_clients(dir)
   for _, name in ipairs { "kvclient.py", "kvclient.mjs" } do
     dir:write(name, directory.read_file("scenarios/clients/" .. name))
   end
@@ -202,7 +211,7 @@ end
 
 local function search(recipe, option, mistake)
   local dir <close> = directory.new()
-  copy_functions(dir)
+  copy_clients(dir)
   local args <const> = { process.self(), "--test", "--kill", "--report=reports", option }
   for _, part in ipairs { "setup", "check" } do
     dir:write(part, 'cd "$TMPDIR"\n' .. (recipe[part] or ""))
@@ -249,7 +258,7 @@ describe("on a real node,", function()
     local _ <close> = process.spawn {
       args = { process.self(), "--memory", "--max-data-bytes", "60000", "--listen", address },
     }
-    copy_functions(dir)
+    copy_clients(dir)
     dir:write(language.file, text)
     local done <const> = process.run {
       args = { language.run, language.file }, cwd = dir.path, env = { KVSERVER_ENDPOINTS = address },
@@ -264,13 +273,13 @@ jobs, done, errors = 0, [], []
 try:
     while True: submit("x"); jobs += 1
 except RuntimeError: pass
-assert len(list(scan("queue/"))) == jobs > 100, jobs
+assert len(list(client.scan("queue/"))) == jobs > 100, jobs
 logging.exception = errors.append
 start(register, "web", "x" * 1000, 1)
 until(lambda: errors)
 while work(lambda text: done.append(text) or []): pass
 assert len(done) == jobs
-until(lambda: list(scan("services/")))
+until(lambda: list(client.scan("services/")))
 ]])
   end)
 
@@ -279,30 +288,23 @@ until(lambda: list(scan("services/")))
       import assert from "assert";
       let jobs = 0, listed = 0, done = 0;
       await assert.rejects(async () => { for (;; jobs++) await submit("x"); }, /store_full/);
-      for await (const _ of scan("queue/")) listed++;
+      for await (const _ of client.scan("queue/")) listed++;
       while (await work(() => (done++, [])));
       assert.deepEqual([jobs > 100, listed, done], [true, jobs, jobs]);
-      await kv("PUT", "/kv/queue/0", { value_base64: "/wA=" });
+      await client.put("queue/0", Buffer.from([255, 0]));
       await assert.rejects(work(() => []), /expected a text/);
     ]])
   end)
 
-  it("the lock is not used if its lease has ended before the response, and can be released", function()
-    run(LANGUAGES.python, PYTHON .. [[
-send = kv
-def kv(*arguments):
-    global kv
-    kv, reply = send, send(*arguments)
-    release(reply["lease"])
-    return reply
-token = acquire("lock", "1h")
-assert write_if_held("lock", token, [{"add": "n"}])
-release(token)
-assert not write_if_held("lock", token, [{"add": "n"}])
-]])
+  it("the queue in JavaScript accepts every operation as a result", function()
+    run(LANGUAGES.node, JOBS .. [[
+      await submit("x");
+      await work(value => [{ put: "result", value, ttl: undefined }, { get: "other" }]);
+      process.exitCode = (await client.get("result")).value === "x" ? 0 : 1;
+    ]])
   end)
 
   it("the rate limiter allows requests again after its window", function()
-    run(LANGUAGES.python, replace(PYTHON, '"1m"', '"1s"') .. 'while allow("a"): pass\nuntil(lambda: allow("a"))')
+    run(LANGUAGES.python, replace(PYTHON, "ttl=60", "ttl=1") .. 'while allow("a"): pass\nuntil(lambda: allow("a"))')
   end)
 end)

@@ -1,4 +1,4 @@
--- Runs the request functions of scenarios/clients/ against real nodes. recipes_client.lua runs them under faults.
+-- Runs the function kv of scenarios/clients/ against real nodes. behaviours.lua has further cases.
 local clients = require "spec.support.clients"
 local closed_port = require "spec.support.closed_port"
 local cluster = require "kvserver.cluster"
@@ -90,13 +90,6 @@ for _, language in ipairs { "Python", "JavaScript" } do
       return done.stderr
     end
 
-    if language == "Python" then
-      it("runs the example of http-api.md", function()
-        local example <const> = clients.manual("From a program", "http-api")[1]
-        assert.matches("'fruit/red apple', 'value': '2'", site:run(program(example)))
-      end)
-    end
-
     it("handles any key, conditions and long polls, through a follower", function()
       assert.equal("", site:run(program(code.outcomes)))
     end)
@@ -169,3 +162,15 @@ for _, language in ipairs { "Python", "JavaScript" } do
     end)
   end)
 end
+
+it("the examples of http-api.md run with TLS and a token", function()
+  local site <close> = clients.site { secure = "fruit/" }
+  local env <const> = { KVSERVER_ENDPOINTS = site.address, KVSERVER_CA = "certs/ca.pem", KVSERVER_TOKEN = site.token }
+  local _, python <const>, javascript <const> = table.unpack(clients.manual("From a program", "http-api"))
+  env.PYTHONPATH = uv.cwd() .. "/scenarios/clients"
+  assert.equal("['red', 'apple,', 'green']", site:run({ "/usr/bin/python3", "-B", "-c", python }, { env = env }))
+  site.home:write("kvclient.mjs", directory.read_file "scenarios/clients/kvclient.mjs")
+  site.home:write("example.mjs", (javascript:gsub("kvserver%-client", "./kvclient.mjs")))
+  site:run({ "node", "example.mjs" }, { env = env })
+  assert.same({ ["fruit/basket"] = "apple,fig," }, site.client:mget { "fruit/basket", "fruit/pear" }.values)
+end)
