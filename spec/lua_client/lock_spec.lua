@@ -28,6 +28,22 @@ describe("a lock of the Lua client", function()
     assert.equal("not_found", client:get("locks/a").err_code)
   end)
 
+  it("is fair with a binary name, too", function()
+    local cluster <close> = nodes.cluster()
+    local client <const>, name <const> = cluster:client((cluster:wait_leader())), "l\0%FF"
+    local first <const>, waiters <const>, order <const> = assert(client:lock(name, { fair = true })), {}, {}
+    for i = 1, 2 do
+      waiters[i] = task.spawn(function()
+        local _ <close> = assert(client:lock(name, { fair = true }))
+        table.insert(order, i)
+      end)
+      wait_until(function() return #client:scan { prefix = name }.entries == 1 + i end)
+    end
+    first:release()
+    for i = 1, 2 do waiters[i]:join() end
+    assert.same({ { 1, 2 }, {} }, { order, client:scan { prefix = "l" }.entries })
+  end)
+
   it("cannot be acquired while it is held", function()
     local cluster <close> = nodes.cluster()
     local client <const> = cluster:client((cluster:wait_leader()))

@@ -14,6 +14,7 @@
 -- A client can have only one write in flight, so no background task renews the ticket. Instead, all attempts are short,
 -- and the renewals come between them.
 local errors = require "kvserver.errors"
+local spelling = require "kvserver.base.spelling"
 
 local M = {}
 
@@ -31,6 +32,12 @@ local PAGE_KEYS <const> = 1000
 local Ticket = {}
 Ticket.__index = Ticket
 
+-- Appends text to a key, which can be the spelling of a binary key. An invalid key stays invalid.
+local function append(key, text)
+  local bytes <const> = spelling.bytes(key)
+  return bytes == key and key .. text or spelling.of(bytes .. text)
+end
+
 --- Creates a ticket, which is not in the queue yet.
 -- @param client the client of the lock
 -- @tparam string name the key of the lock
@@ -43,8 +50,8 @@ Ticket.__index = Ticket
 function M.new(client, name, options)
   local ttl_ms <const> = math.max(TTL_MS_MIN, math.min(options.ttl_ms, TTL_MS_MAX))
   return setmetatable({
-    client = client, clock = client.clock, name = name, key = name .. QUEUE .. client.client_id, value = options.value,
-    ttl_ms = ttl_ms, deadline_ms = options.deadline_ms, retry_ms = options.retry_ms,
+    client = client, clock = client.clock, name = name, key = append(name, QUEUE .. client.client_id),
+    value = options.value, ttl_ms = ttl_ms, deadline_ms = options.deadline_ms, retry_ms = options.retry_ms,
     timeout_ms = ttl_ms / ATTEMPTS_PER_TTL,
     created = nil, lease = nil, due_ms = nil, -- the index and the lease of the key, and the time of the next renewal
     must_leave = false, -- the key may exist
@@ -80,7 +87,7 @@ local function join(self)
   })
   if written and written.err_code == "too_large" then
     return nil, "too_large", ("%s (a fair lock adds %d bytes to its name)"):format(written.err_msg,
-      #self.key - #self.name)
+      #QUEUE + #self.client.client_id)
   end
   if not written or not written.ok then return failure(written, kind, text) end
   self.lease = written.lease
@@ -119,10 +126,10 @@ end
 -- Returns the key of the preceding ticket, or that of the lock for the first waiter; or nil, an error kind and a
 -- message. The pages need no common snapshot, because a ticket that appears between them is a later one.
 local function find_blocker(self)
-  local queue <const>, after = {}, nil
+  local prefix <const>, queue <const>, after = append(self.name, QUEUE), {}, nil
   repeat
     local page <const>, kind, text = read(self, function(options)
-      options.prefix, options.after, options.limit, options.keys_only = self.name .. QUEUE, after, PAGE_KEYS, true
+      options.prefix, options.after, options.limit, options.keys_only = prefix, after, PAGE_KEYS, true
       return self.client:scan(options)
     end)
     if not page or not page.ok then return failure(page, kind, text) end
