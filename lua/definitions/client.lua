@@ -193,6 +193,24 @@ function Client:cas(key, expected, value, options) end
 ---@return kvserver.Reply?, string?, string?
 function Client:add(key, by, options) end
 
+---@class kvserver.Client.update.options
+---@field headers? table
+---@field retry_ms? number
+---@field timeout_ms? number
+---@field timeout_ms_max? number
+---@field [string] kvserver.unknown_option
+
+--- Replaces a value with `change(value)`, and begins again after a conflict. The key keeps its lease. `value` is the
+--- new value. An update is applied at most once, even without a client_id, and tasks can share a client for updates.
+--- c:update("cart", function(items) return (items or "") .. "apple," end)
+--- * `change`: gets a string, or nil for a missing key; must return a string
+--- * `options`: the options of every request
+---@param key string|number
+---@param change fun(value: string?): string, ...
+---@param options? kvserver.Client.update.options
+---@return kvserver.Reply?, string?, string?
+function Client:update(key, change, options) end
+
 ---@class kvserver.Client.mget.options
 ---@field at? integer|string
 ---@field headers? table

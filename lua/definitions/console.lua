@@ -177,8 +177,8 @@ function kv.get(key, options) end
 
 --- Sets a key. ttl (such as '10s'), ttl_ms or lease: the key expires. if_match: the command fails unless the key has
 --- this version (`modified` in kv.scan), or with '*' unless it exists. if_none_match='*': the command fails if the key
---- exists. When the command returns, the write is on disk at a majority. After a timeout or a closed connection, the
---- outcome is unknown.
+--- exists. nil means no condition; kv.get returns no version, so change a value with kv.update. When the command
+--- returns, the write is on disk at a majority. After a timeout or a closed connection, the outcome is unknown.
 --- * returns a record: index is the position in the log; lease is set only if the key expires
 --- * `kv.put('greeting', 'hello')`
 ---@param key string
@@ -200,7 +200,8 @@ function kv.put(key, value, options) end
 --- Deletes a key, or all keys with a prefix. Deleting a missing key is not an error. With a prefix, the command deletes
 --- 10000 keys at a time. With dry_run beside the prefix, it deletes nothing, and needs no --rw. if_match: the command
 --- fails unless the key has this version (`modified` in kv.scan), or with '*' unless it exists. if_none_match='*': the
---- command fails if the key exists.
+--- command fails if the key exists. nil means no condition; kv.get returns no version, so change a value with
+--- kv.update.
 --- * returns a record: deleted is the number of deleted keys; index is the position in the log. With dry_run, the list
 --- of the keys
 --- * `kv.delete('greeting')`
@@ -261,6 +262,15 @@ function kv.mdelete(keys) end
 ---@param options? kvserver.kv.add.options
 ---@return integer
 function kv.add(key, by, options) end
+
+--- Replaces a value with change(value). change gets a string, or nil for a missing key, and must return a string. It
+--- runs again if another write comes first. The key keeps its lease.
+--- * returns the new value
+--- * `kv.update('cart', function(items) return (items or '') .. 'apple,' end)`
+---@param key string
+---@param change fun(value: string?): string, ...
+---@return string
+function kv.update(key, change) end
 
 --- Sets a key if it has the expected value. A missing key counts as the empty string.
 --- * returns true; false if the key has a different value

@@ -123,6 +123,15 @@ describe("kv.mget, kv.mput and kv.mdelete", function()
   end)
 end)
 
+describe("kv.update", function()
+  it("returns the new value, and needs --rw", function()
+    local w <close> = console.world()
+    local statement <const> = "kv.update('a', function(old) return (old or '') .. 'x' end)"
+    assert.matches("read-only", child.run({ "--console", w.path, "-e", statement }).stderr, 1, true)
+    assert.same({ 0, "x\nxx\n", "" }, typed(w.path, { statement, statement }))
+  end)
+end)
+
 describe("a command that needs the admin socket", function()
   it("says so in a console with a URL", function()
     local w <close> = console.world()

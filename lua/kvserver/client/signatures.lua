@@ -75,6 +75,7 @@ M.methods = {
   delete = { KEY, write(M.CONDITIONS) },
   cas = { KEY, required("expected", "string"), VALUE, write() },
   add = { KEY, optional("by", "integer"), write(M.ADD) },
+  update = { KEY, required("change", "function"), request() },
   mget = { KEYS, request(M.READ, M.AT) },
   mput = { required("entries", { any_of = { M.ENTRIES, { values = "string" } } }), write() },
   mdelete = { KEYS, write() },
