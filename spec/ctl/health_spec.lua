@@ -3,6 +3,7 @@ local certificates = require "spec.support.certificates"
 local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
 local directory = require "spec.support.directory"
+local fake_server = require "spec.io.fake_server"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
 local server = require "kvserver.server"
@@ -20,6 +21,24 @@ local function health(how, ...)
 end
 
 describe("kvctl health", function()
+  it("reaches a single member at its endpoint, although a removed node has listed it first", function()
+    local members <const>, has_listed = { { id = "n1", address = closed_port.ADDRESS } }, false
+    local function node(id)
+      local body <const> = json.encode { ok = true, id = id, leader_id = "n1", members = members }
+      return fake_server.start(function(connection, input)
+        local is_listing <const> = input:match ".*GET (%S+)" == "/cluster"
+        local is_early <const> = is_listing and id == "n1" and not has_listed
+        has_listed = has_listed or is_listing
+        if is_early then return connection:close() end -- kvctl retries after a pause
+        connection:write(("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body))
+      end)
+    end
+    local removed <close> = node "n2"
+    local member <close> = node "n1"
+    local endpoints <const> = ("127.0.0.1:%d,127.0.0.1:%d"):format(removed.port, member.port)
+    assert.same({ 0, "n1 ready" }, (health { endpoints = endpoints }))
+  end)
+
   it("asks every member, and exits with 1 if one is down, or another node has its address", function()
     local home <close> = directory.new()
     local c <close> = steady_cluster { size = 3, data = home.path }

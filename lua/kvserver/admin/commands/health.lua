@@ -40,6 +40,11 @@ local function has_leader(answer)
   return answer.members ~= nil and answer.leader_id ~= ""
 end
 
+-- A removed node also lists the members, but only a single member's own answer has the address at which it is reached.
+local function is_complete(answer)
+  return has_leader(answer) and (#answer.members > 1 or answer.members[1].id == answer.endpoint_id)
+end
+
 -- Asks one target for the members. Returns the response of GET /cluster, or a table with the `failure`.
 local function ask_for_members(access, target, timeout_ms)
   local http <close> = targets.connect({ target }, access)
@@ -61,11 +66,12 @@ end
 local function find_members(access, endpoints, timeout_ms)
   local answers <const> = ask_all(endpoints, timeout_ms, function(one)
     return ask_for_members(access, one, timeout_ms)
-  end, has_leader)
+  end, is_complete)
   local best, refusal
   for i = 1, #endpoints do
     local answer <const> = answers[i] or {}
-    if has_leader(answer) then return answer end
+    if is_complete(answer) then return answer end
+    if has_leader(answer) then best = answer end
     best = best or answer.members and answer
     refusal = refusal or answer.failure and not errors.is_outage(errors.kind_of(answer.failure)) and answer.failure
   end
