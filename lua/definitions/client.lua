@@ -203,8 +203,8 @@ function Client:add(key, by, options) end
 --- Replaces a value with `change(value)`, and begins again after a conflict. The key keeps its lease. `value` is the
 --- new value. An update is applied at most once, even without a client_id, and tasks can share a client for updates.
 --- c:update("cart", function(items) return (items or "") .. "apple," end)
---- * `change`: gets a string, or nil for a missing key; must return a string
---- * `options`: the options of every request
+--- * `change`: gets a string, or nil for a missing key; must return a string, and not write this key
+--- * `options`: the options of every request; their time limits apply to each read and write
 ---@param key string|number
 ---@param change fun(value: string?): string, ...
 ---@param options? kvserver.Client.update.options

@@ -108,7 +108,7 @@ twice(increment)
 
   { "the lock with kvctl protects writes", check = NO_LOST_UPDATE, bash = [[
       export txn='{"if":[{"key":"locks/report","created":%d}],"then":[{"put":"n","value":"%d"},{"add":"writes"}]}'
-      job='n=$(kvctl get n --default 0) && printf "$txn" $KVSERVER_LOCK_TOKEN $((n + 1)) | kvctl txn -'
+      job='n=$(kvctl get n --default 0) && printf "$txn" ${KVSERVER_LOCK_TOKEN:?} $((n + 1)) | kvctl txn -'
       for i in 1 2; do ]] .. command("locks/report"):match "^(.-) %-%- " .. [[ --ttl 3s -- sh -c "$job" & done; wait
     ]], mistake = { '{"key":"locks/report","created":%d}', '{"key":"other/%d","exists":false}' } },
 

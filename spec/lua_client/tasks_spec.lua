@@ -128,6 +128,13 @@ describe("a cancelled call of the Lua client", function()
     assert.same({}, c:scan { prefix = "k#queue/" }.entries)
   end)
 
+  it("differs from a finished poll, which keeps its connection", function()
+    local node <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local c <close>, open <const> = connect(node:port())
+    assert(c:changes { key = "k", wait_ms = 0 })
+    assert.is_not_nil(next(open))
+  end)
+
   it("does not leave its response to the next call", function()
     local node <close> = fake_server.start(function(connection, input)
       if not input:find "/kv/b" then return end

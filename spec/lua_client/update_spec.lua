@@ -94,16 +94,54 @@ describe("update", function()
     end)
   end)
 
-  it("does not take the stored response of another write for its own", function()
+  it("does not disturb another write of its client, and reuses its own id", function()
     passes(function(c)
-      assert.is_true(c:client { id = "used" }:put("other", "v").ok)
-      assert.equal("seq_used", (select(2, c:connect { client_id = "used" }:update("k", increment))))
-      assert.equal("seq_used", c:client { id = "used" }:update("k", increment).err_code)
-      assert.is_nil(c.kv.get "k")
+      local node <const> = c:wait_leader()
+      for i, own in ipairs { c:client(), c:connect { client_id = true } } do
+        local slow <const> = c:fault { kind = "slow", method = "PUT", lasts = "200ms" }
+        local put <const> = kv.spawn(function() return own:put("p" .. i, "v") end)
+        slow:wait()
+        for _ = 1, 3 do assert.is_true(own:update("k", increment).ok) end
+        assert.same({ true, "v", 2 * i }, { put:join().ok, c.kv.get("p" .. i), node:status().clients })
+      end
     end)
   end)
 
-  it("has no effect after it was cancelled and its client has written again", function()
+  it("passes its options to the read and to the write", function()
+    passes(function(c)
+      c:wait_leader()
+      for _, method in ipairs { "GET", "PUT" } do c:fault { kind = "lose_response", method = method } end
+      assert.equal("1", assert(c:connect():update("k", increment, { retry_ms = 5000 })).value)
+    end)
+  end)
+
+  it("raises an error of the change unaltered, so that kv.eventually tries again", function()
+    passes(function(c)
+      kv.spawn(function()
+        kv.sleep "1s"
+        c.kv.put("k", "1")
+      end)
+      kv.eventually("the key exists", "5s", function()
+        return c.kv.update("k", function(value) return value or error "not yet" end)
+      end)
+    end)
+  end)
+
+  it("and add are undecided if a scenario only tests their failure for truth", function()
+    for _, f in ipairs {
+      function(own) if own:update("k", increment) then kv.sleep "1ms" end end,
+      function(own) if own:add("k") then kv.sleep "1ms" end end,
+    } do
+      verdicts.expect("undecided", nil, function(c)
+        c:wait_leader():kill()
+        f(c:client { retry = "none" })
+        c:start()
+        assert.is_nil(c.kv.get "k")
+      end, { nodes = 1 })
+    end
+  end)
+
+  it("has no effect after it was cancelled and its client has written the key", function()
     passes(function(c)
       c:wait_leader()
       local own <const> = c:connect { client_id = true }
@@ -111,9 +149,9 @@ describe("update", function()
       local call <const> = task.spawn(own.update, own, "k", increment)
       slow:wait()
       call:cancel()
-      assert.is_true(own:delete("k").ok)
+      assert.is_true(own:put("k", "later").ok)
       task.sleep(300)
-      assert.is_nil(c.kv.get "k")
+      assert.equal("later", c.kv.get "k")
     end)
   end)
 

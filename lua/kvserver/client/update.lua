@@ -6,9 +6,8 @@
 -- only correct if no attempt of the write was applied, but a plain retry would conflict with its own first attempt. So
 -- the write always has a client_id and a seq, and a retry gets the result of the first attempt.
 --
--- A WRITER is a table with `client_id` and `seq`, and can have one write in flight. An update prefers the client itself
--- as its writer, so that the client's next write supersedes a cancelled one. It takes a spare writer if the client has
--- no id, or if another update is using this id.
+-- A WRITER is a table with `client_id` and `seq`, and can have one write in flight. Each update takes an idle writer,
+-- and never the client's own id, which another task may be using.
 local mistake = require "kvserver.base.mistake"
 
 local M = {}
@@ -23,17 +22,15 @@ end
 
 -- Sends a write through an idle writer.
 local function write(client, methods, key, value, options)
-  client.idle_writers = client.idle_writers or { client.client_id and client or nil }
+  client.idle_writers = client.idle_writers or {}
   local idle <const> = client.idle_writers
   local writer <const> = table.remove(idle) or { client_id = methods.new_id(client), seq = 0 }
-  local _ <close> = setmetatable({}, { __close = function()
-    if writer == client then table.insert(idle, writer) else table.insert(idle, 1, writer) end
-  end })
+  local _ <close> = setmetatable({}, { __close = function() table.insert(idle, writer) end })
   return methods.put(client, writer, key, value, options)
 end
 
 --- Replaces the value of a key with `change(value)`, and keeps the lease of the key.
--- @tparam table client has `clock`, and the fields of a writer. This module adds `idle_writers`
+-- @tparam table client has `clock`. This module adds `idle_writers`
 -- @tparam table methods `get(client, key, options)` and `put(client, writer, key, value, options)` return a response,
 -- or nil, an error kind and a message. `new_id(client)` returns an unused client_id
 -- @tparam string key
