@@ -1,30 +1,19 @@
--- Tests the files that `make install` installs. The specs run make with -o, so that it does not rebuild the program.
+-- Tests the files that `make install` installs.
 
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local files = require "kvserver.base.files"
+local make_install = require "spec.support.make_install"
 local process = require "kvserver.process"
 local version = require "kvserver.version"
 
 local PREFIX <const> = "/opt/kv"
 
-local function install(destination)
-  local build, root <const> = process.self():match "^(.*)/kvserver$", require("luv").cwd() .. "/"
-  if build:sub(1, #root) == root then build = build:sub(#root + 1) end -- under another name, make would build it again
-  local result <const> = process.run {
-    args = { "make", "install", "BUILD=" .. build, "PREFIX=" .. PREFIX, "DESTDIR=" .. destination, "-o", "program",
-      "-o", build .. "/kvserver", "-o", build .. "/link.stamp", "-o", build .. "/compile.stamp" },
-    env = { MAKEFLAGS = false, MFLAGS = false, MAKELEVEL = false }, timeout_ms = 120000,
-  }
-  assert.equal("", result.stderr)
-  assert.equal(0, result.code)
-end
-
 describe("make install", function()
   local home <const> = directory.new()
 
-  setup(function() install(home.path) end)
+  setup(function() make_install(home.path, PREFIX) end)
   teardown(function() home:remove() end)
 
   local function read(path)
@@ -84,6 +73,12 @@ describe("make install", function()
     } do
       assert.equal(directory.read_file(source), read("/share/doc/kvserver/" .. installed))
     end
+  end)
+
+  it("installs the packages for pip and npm, with the version of the program", function()
+    local folder <const> = "/share/doc/kvserver/examples/scenarios/clients/"
+    assert.equal(version, read(folder .. "pyproject.toml"):match '\nversion = "(.-)"', "the version in pyproject.toml")
+    assert.equal(version, read(folder .. "package.json"):match '"version": "(.-)"', "the version in package.json")
   end)
 
   it("installs a manual whose links lead to installed pages, headings and pictures", function()

@@ -1,0 +1,271 @@
+/**
+ * Like Client.request, with the settings of the environment.
+ * @param {string} method
+ * @param {string} path
+ * @param {unknown} [body]
+ * @param {RequestOptions} [options]
+ * @returns {Promise<any>}
+ */
+export function kv(method: string, path: string, body?: unknown, options?: RequestOptions): Promise<any>;
+export { ClientError as Error };
+/** A key as it was at the log index `index`. As a condition, it requires that the key still has this version. */
+export class Entry {
+    /**
+     * @param {string} key
+     * @param {{value?: string, value_base64?: string, modified?: number}} fields
+     * @param {number} index
+     */
+    constructor(key: string, fields: {
+        value?: string;
+        value_base64?: string;
+        modified?: number;
+    }, index: number);
+    /** @readonly */
+    readonly key: string;
+    /** The value as text, or null if the key is missing. Reading it throws if the value is not UTF-8. @readonly */
+    readonly value: string | null;
+    /** The value as bytes, in a Buffer, or null if the key is missing. @readonly @type {Uint8Array | null} */
+    readonly data: Uint8Array | null;
+    /** The version of the key, or 0 if it is missing. @readonly */
+    readonly modified: number;
+    /** @readonly */
+    readonly index: number;
+}
+/** A lock from Client.lock. As a condition, it requires that the lock is still held. */
+export class Lock {
+    /** @param {string} name @param {number} token @param {(margin?: number) => boolean} isHeld */
+    constructor(name: string, token: number, isHeld: (margin?: number) => boolean);
+    /** @readonly */
+    readonly name: string;
+    /** The fencing token, which increases with each holder. Pass it to other protected resources. @readonly */
+    readonly token: number;
+    /**
+     * Returns whether the lock is held, and cannot expire within `margin` (default: 0). Sends no request. A lost lock
+     * stays lost. While renewals succeed, over half of the TTL remains.
+     * @readonly
+     */
+    readonly isHeld: (margin?: number) => boolean;
+}
+/** A client of one cluster. If that cluster is restored or replaced, calls fail with the code "other_cluster". */
+export class Client {
+    /**
+     * @param {string | readonly string[] | ClientOptions} [endpoints] the address of each node, as an array or as
+     *   "HOST:PORT,HOST:PORT" (default: KVSERVER_ENDPOINTS). The options can take its place
+     * @param {ClientOptions} [options] the files of TLS are read once, here
+     */
+    constructor(endpoints?: string | readonly string[] | ClientOptions, options?: ClientOptions);
+    /**
+     * The secret of the access token. Assign the new one after a rotation; locks and watches then use it, too.
+     * @type {string | null | undefined}
+     */
+    token: string | null | undefined;
+    /**
+     * Reads a key. A missing key has an entry, too, whose `value` is null.
+     * @param {string} key
+     * @param {Abortable} [options]
+     * @returns {Promise<Entry>}
+     */
+    get(key: string, options?: Abortable): Promise<Entry>;
+    /**
+     * Sets a key. It expires after `ttl`; without `ttl`, it becomes permanent.
+     * @param {string} key
+     * @param {Value} value
+     * @param {Abortable & {ttl?: number, ifUnchanged?: Entry | Lock}} [options]
+     * @returns {Promise<boolean>} false, without a change, if `ifUnchanged` is an outdated entry or a lost lock
+     */
+    put(key: string, value: Value, options?: Abortable & {
+        ttl?: number;
+        ifUnchanged?: Entry | Lock;
+    }): Promise<boolean>;
+    /**
+     * Deletes a key if it exists.
+     * @param {string} key
+     * @param {Abortable & {ifUnchanged?: Entry | Lock}} [options]
+     * @returns {Promise<boolean>} false only if `ifUnchanged` is an outdated entry or a lost lock
+     */
+    delete(key: string, options?: Abortable & {
+        ifUnchanged?: Entry | Lock;
+    }): Promise<boolean>;
+    /**
+     * Atomically replaces a key's value with change(value), and returns the new value. The key keeps its expiry.
+     * @template {Value} T
+     * @param {string} key
+     * @param {(value: string | null) => T | Promise<T>} change gets null for a missing key. It is called again after
+     *   each conflict with another writer, so it should have no side effects. If it throws, nothing is written
+     * @param {Abortable} [options]
+     * @returns {Promise<T>}
+     */
+    update<T extends Value>(key: string, change: (value: string | null) => T | Promise<T>, options?: Abortable): Promise<T>;
+    /**
+     * Adds `by` (default: 1) to a counter. A missing key counts as 0, and only then does `ttl` apply.
+     * @param {string} key
+     * @param {[options?: AddOptions & {by?: number}] | [by: number, options?: AddOptions]} rest
+     * @returns {Promise<number | null>} the sum; or null, without a change, if it would be below `min` or above `max`.
+     *   Test for this with `=== null`, because a sum can be 0. A sum beyond 2^53 is stored, but throws a RangeError
+     */
+    add(key: string, ...rest: [options?: AddOptions & {
+        by?: number;
+    }] | [by: number, options?: AddOptions]): Promise<number | null>;
+    /**
+     * Atomically applies the writes if all conditions hold. If a write is impossible, nothing changes, and it throws.
+     * @param {readonly (Entry | Lock | Condition)[]} conditions entries that must be unchanged, locks that must be held,
+     *   or conditions such as { key: "a", exists: false }
+     * @param {readonly Write[]} writes such as { put: "a", value: "1", ttl: "30s" }, { delete: "b" } or { add: "c" }
+     * @param {Abortable} [options]
+     * @returns {Promise<boolean>} whether the conditions held
+     */
+    txn(conditions: readonly (Entry | Lock | Condition)[], writes: readonly Write[], options?: Abortable): Promise<boolean>;
+    /**
+     * Yields the entries whose keys have a prefix, in byte order. They are read in pages, not as one snapshot.
+     * @param {string} prefix
+     * @param {Abortable} [options]
+     * @returns {AsyncGenerator<Entry, void, void>}
+     */
+    scan(prefix: string, options?: Abortable): AsyncGenerator<Entry, void, void>;
+    /**
+     * Yields a key's current entry, and then the latest one after each change, including a deletion. Versions can be
+     * skipped. Like every call, a watch throws if the cluster is unavailable for `retryFor`.
+     * @param {string} key
+     * @param {Abortable} [options]
+     * @returns {AsyncGenerator<Entry, void, void>}
+     */
+    watch(key: string, options?: Abortable): AsyncGenerator<Entry, void, void>;
+    /**
+     * Waits for a lock, and holds it while `callback` runs. It excludes `kvctl lock`, and is not reentrant.
+     *
+     * A timer renews the lock. If this process is paused, blocked or cut off for `ttl`, the lock is lost while the
+     * callback keeps running, so make it a condition of your writes. Afterwards, this method throws an Error with the
+     * code "lock_lost", unless the callback has thrown.
+     * @template T
+     * @param {string} name
+     * @param {Abortable & {ttl?: number}} options `ttl` defaults to 30. `signal` ends only the wait for the lock
+     * @param {(lock: Lock) => T | Promise<T>} callback
+     * @returns {Promise<T>} the result of the callback
+     */
+    lock<T>(name: string, options: Abortable & {
+        ttl?: number;
+    }, callback: (lock: Lock) => T | Promise<T>): Promise<T>;
+    /**
+     * Sends any request of the HTTP API, such as request("GET", "/kv", null, { prefix: "a/" }), and retries it safely.
+     * @param {string} method
+     * @param {string} path not percent-encoded, and without URL parameters
+     * @param {unknown} [body] sent as JSON, except for text or bytes with `raw: true`
+     * @param {RequestOptions} [options] all but `headers`, `timeout`, `retryFor` and `signal` are URL parameters
+     * @returns {Promise<any>} the JSON response, plus `raft_index` and `etag`. Its `ok` is false for a missing key or
+     *   lease, a false condition, a sum out of range, a compacted index, and 304. Other errors throw
+     */
+    request(method: string, path: string, body?: unknown, options?: RequestOptions): Promise<any>;
+    #private;
+}
+export type Value = string | Uint8Array;
+/**
+ * When `signal` aborts, the call throws the signal's reason.
+ */
+export type Abortable = {
+    signal?: AbortSignal;
+};
+/**
+ * A condition of POST /txn.
+ */
+export type Condition = {
+    key: string;
+    exists?: boolean;
+    value?: Value;
+    value_base64?: string;
+    modified?: number;
+    created?: number;
+};
+/**
+ * A write of POST /txn.
+ */
+export type Write = {
+    put?: string;
+    delete?: string;
+    add?: string;
+    value?: Value;
+    value_base64?: string;
+    ttl?: string;
+    ttl_ms?: number;
+    lease?: number;
+    by?: number;
+    min?: number;
+    max?: number;
+};
+export type AddOptions = Abortable & {
+    min?: number;
+    max?: number;
+    ttl?: number;
+};
+export type RequestHeaders = Record<string, unknown> | Iterable<[string, unknown]> | Headers;
+export type RequestOptions = Abortable & {
+    headers?: RequestHeaders;
+    timeout?: number;
+    retryFor?: number;
+    [parameter: string]: unknown;
+};
+export type ClientOptions = {
+    /**
+     * the secret of an access token (default: KVSERVER_TOKEN)
+     */
+    token?: string | null | undefined;
+    /**
+     * turns TLS on: the path of the CA's certificate (default: KVSERVER_CA)
+     */
+    ca?: string | null | undefined;
+    /**
+     * the path of a client certificate (default: KVSERVER_CLIENT_CERT)
+     */
+    cert?: string | null | undefined;
+    /**
+     * the path of its key (default: KVSERVER_CLIENT_KEY)
+     */
+    key?: string | null | undefined;
+    /**
+     * how long a node may be silent before the client tries the next one (default: 7)
+     */
+    timeout?: number | undefined;
+    /**
+     * how long the client starts new attempts (default: 240). Keep it below the nodes'
+     * retry window, by default 300
+     */
+    retryFor?: number | undefined;
+};
+/** @typedef {string | Uint8Array} Value */
+/** @typedef {{signal?: AbortSignal}} Abortable When `signal` aborts, the call throws the signal's reason. */
+/**
+ * @typedef {{key: string, exists?: boolean, value?: Value, value_base64?: string, modified?: number,
+ *   created?: number}} Condition A condition of POST /txn.
+ */
+/**
+ * @typedef {{put?: string, delete?: string, add?: string, value?: Value, value_base64?: string, ttl?: string,
+ *   ttl_ms?: number, lease?: number, by?: number, min?: number, max?: number}} Write A write of POST /txn.
+ */
+/** @typedef {Abortable & {min?: number, max?: number, ttl?: number}} AddOptions */
+/** @typedef {Record<string, unknown> | Iterable<[string, unknown]> | Headers} RequestHeaders */
+/**
+ * @typedef {Abortable & {headers?: RequestHeaders, timeout?: number, retryFor?: number,
+ *   [parameter: string]: unknown}} RequestOptions
+ */
+/**
+ * @typedef {object} ClientOptions
+ * @property {string | null} [token] the secret of an access token (default: KVSERVER_TOKEN)
+ * @property {string | null} [ca] turns TLS on: the path of the CA's certificate (default: KVSERVER_CA)
+ * @property {string | null} [cert] the path of a client certificate (default: KVSERVER_CLIENT_CERT)
+ * @property {string | null} [key] the path of its key (default: KVSERVER_CLIENT_KEY)
+ * @property {number} [timeout] how long a node may be silent before the client tries the next one (default: 7)
+ * @property {number} [retryFor] how long the client starts new attempts (default: 240). Keep it below the nodes'
+ *   retry window, by default 300
+ */
+/**
+ * A call has failed. `code` is an `err_code` of the HTTP API, such as "store_full", or one of these:
+ *
+ * - "timeout": no node has served the request within `retryFor`.
+ * - "untrusted": no endpoint has a certificate that the client can verify.
+ * - "lock_lost": a lock was lost before its callback ended.
+ * - "bad_response": the response does not come from kvserver.
+ */
+declare class ClientError extends Error {
+    /** @param {string} message @param {string} code */
+    constructor(message: string, code: string);
+    code: string;
+}
