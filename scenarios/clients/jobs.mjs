@@ -31,7 +31,7 @@ export async function work(handle, ttl = "30s") {
     if (isTaken) {
       const writes = [{ delete: job.key }, { delete: claim }, ...await handle(job.value ?? "")];
       const isOpen = { key: job.key, modified: job.modified };
-      // Unlike `txn`, a plain request accepts every operation, also with undefined fields.
+      // Unlike `txn`, a plain request accepts operations with undefined fields.
       const reply = await client.request("POST", "/txn", { if: [isOpen], then: writes, else: [] });
       if (!reply.ok) throw new Error(JSON.stringify(reply));
       break;

@@ -131,8 +131,9 @@ export class Client {
      */
     watch(key: string, options?: Abortable): AsyncGenerator<Entry, void, void>;
     /**
-     * Waits for a lock, and holds it while `callback` runs. It excludes `kvctl lock`, and is not reentrant.
+     * Waits for a lock, and holds it while `callback` runs. It is neither reentrant nor fair.
      *
+     * The lock excludes those of `kvctl lock` and of the other languages.
      * A timer renews the lock. If this process is paused, blocked or cut off for `ttl`, the lock is lost while the
      * callback keeps running, so make it a condition of your writes. Afterwards, this method throws an Error with the
      * code "lock_lost", unless the callback has thrown.

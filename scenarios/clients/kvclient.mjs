@@ -12,6 +12,7 @@
 // write throws or is aborted, it may still be applied, but not after a later write of the same client. All times are
 // seconds.
 import { randomInt, randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
@@ -22,9 +23,12 @@ import { types } from "node:util";
 
 const OUTCOMES = ["condition_failed", "cas_failed", "out_of_range", "lease_not_found", "compacted"];
 const TEMPORARY_STATUSES = [0, 408, 429, 502, 503, 504];
-const WRITE_FIELDS = ["put", "delete", "add", "value", "value_base64", "ttl", "ttl_ms", "lease", "by", "min", "max"];
+const WRITE_FIELDS = [
+  "put", "delete", "add", "get", "value", "value_base64", "ttl", "ttl_ms", "lease", "by", "min", "max",
+];
 const POLL_WAIT = 2; // long polls are short, because a node that waits cannot be distinguished from one that hangs
 const POLL_TIMEOUT = 3;
+const SUSPECT_AFTER = 0.05; // an aborted call leaves its node if the response was this late
 const LARGE_VALUE_LENGTH = 65536; // JSON escapes can make a text six times as long, so larger values are sent as base64
 
 /** @typedef {string | Uint8Array} Value */
@@ -135,6 +139,7 @@ export class Client {
      * @type {string | null | undefined}
      */
     this.token = token;
+    Object.defineProperty(this, "token", { enumerable: false }); // a logged client does not show the secret
     this.#transport = new Transport(parseEndpoints(endpoints), readTlsFiles(options ?? {}), {
       token: () => text("token", this.token ?? "").trim(),
       timeout: seconds("timeout", timeout, 0.001),
@@ -294,8 +299,9 @@ export class Client {
   }
 
   /**
-   * Waits for a lock, and holds it while `callback` runs. It excludes `kvctl lock`, and is not reentrant.
+   * Waits for a lock, and holds it while `callback` runs. It is neither reentrant nor fair.
    *
+   * The lock excludes those of `kvctl lock` and of the other languages.
    * A timer renews the lock. If this process is paused, blocked or cut off for `ttl`, the lock is lost while the
    * callback keeps running, so make it a condition of your writes. Afterwards, this method throws an Error with the
    * code "lock_lost", unless the callback has thrown.
@@ -345,44 +351,59 @@ export class Client {
 
   /** @param {string} name @param {Abortable & {ttl: number}} options */
   async #acquire(name, { ttl, signal }) {
-    const body = { value: hostname(), ...expiry({ ttl }) }, headers = { "If-None-Match": "*" };
-    for (;;) {
-      const start = now();
-      const reply = await this.#transport.call("PUT", keyPath(name), body, { headers, signal });
-      if (!reply.ok) {
-        for await (const entry of this.watch(name, { signal })) if (!entry.data) break;
-        continue;
-      }
-      const holder = new Holder(this.#transport, name, reply, ttl, start);
-      if (now() > start + ttl / 4) await holder.renew(now() + ttl); // after a late response, little may be left
-      if (holder.isHeld()) return holder;
-      await holder.release();
+    seconds("ttl", ttl, 0.5);
+    for (let pause = 0; ;) {
+      for await (const entry of this.watch(name, { signal })) if (!entry.data) break;
+      const start = now(), holder = new Holder(this.#transport, name, ttl);
+      if (await holder.take(signal)) return holder;
+      pause = Math.min(2 * pause + now() - start, 2); // the losers of a race spread out
+      await sleep(Math.random() * pause, signal);
     }
   }
 }
 
-/** Renews and releases the lease of a lock. */
+/** Takes, renews and releases a lock. */
 class Holder {
-  latency = 0; // of the last renewal
+  token = 0;
+  lease = 0;
+  renewedAt = now(); // a lease counts from no earlier than its request
+  latency = 0; // of the last grant or renewal
   loss = ""; // why the lock was lost
   renewalError = "this process was paused or busy";
   released = new AbortController();
 
-  /**
-   * @param {Transport} transport
-   * @param {string} name
-   * @param {{etag: string, lease: number}} reply the response to the creation of the key
-   * @param {number} ttl
-   * @param {number} requestedAt the lease began no earlier than its request
-   */
-  constructor(transport, name, reply, ttl, requestedAt) {
+  /** @param {Transport} transport @param {string} name @param {number} ttl */
+  constructor(transport, name, ttl) {
     this.transport = transport;
     this.name = name;
-    this.token = Number(reply.etag.replace(/\D/g, ""));
-    this.lease = reply.lease;
     this.ttl = ttl;
-    this.renewedAt = requestedAt;
-    this.timeoutMax = Math.min(ttl / 3, transport.settings.timeout);
+    this.timeoutMax = Math.min(ttl / 2, transport.settings.timeout);
+  }
+
+  /**
+   * Tries to create the key. The lease comes first, so that an aborted attempt can be undone.
+   * @param {AbortSignal} [signal]
+   */
+  async take(signal) {
+    const { transport, name, ttl } = this;
+    this.lease = (await transport.call("POST", "/leases", expiry({ ttl }), { signal })).lease;
+    this.latency = now() - this.renewedAt;
+    const body = { value: hostname(), lease: this.lease }, headers = { "If-None-Match": "*" };
+    const reply = await transport.call("PUT", keyPath(name), body, { headers, signal }).catch(async error => {
+      await transport.call("DELETE", `/leases/${this.lease}`, null, { timeout: 1, retryFor: 0.1 }).catch(() => {});
+      throw error;
+    });
+    if (reply.ok) {
+      this.token = Number(reply.etag.replace(/\D/g, ""));
+      // After a late response, the lease may even have ended.
+      if (this.timeLeft() < ttl * 3 / 4) await this.renew(now() + ttl);
+      if (this.isHeld()) return true;
+    }
+    if (reply.err_code !== "condition_failed") {
+      console.warn(`the TTL of the lock ${name} has passed during its acquisition; trying again`);
+    }
+    await this.release();
+    return false;
   }
 
   isHeld(margin = 0) {
@@ -410,7 +431,7 @@ class Holder {
     while (this.isHeld()) {
       await this.pause(this.timeLeft() - this.ttl * 3 / 4);
       await this.renew(this.renewedAt + this.ttl);
-      if (this.isHeld()) await this.checkKey();
+      if (this.isHeld(3 * this.latency)) await this.checkKey(); // in a slow cluster, the next renewal is more urgent
     }
   }
 
@@ -437,7 +458,7 @@ class Holder {
     }
   }
 
-  /** Notices if somebody has overwritten the key, which does not end the lease. */
+  /** Notices if somebody has deleted or overwritten the key, which does not end the lease. */
   async checkKey() {
     const options = { timeout: this.timeout(), retryFor: 0 };
     const reply = await this.transport.call("GET", keyPath(this.name), null, options).catch(() => null);
@@ -684,6 +705,21 @@ function encodeBody(body, isValue) {
   return json;
 }
 
+/**
+ * Returns one of the keys that a request can write.
+ * @param {string} method @param {string} path @param {any} body @param {URLSearchParams} query
+ * @returns {string | undefined}
+ */
+function writtenKey(method, path, body, query) {
+  if (["PUT", "DELETE"].includes(method) && path.startsWith("/kv")) {
+    return path.slice("/kv/".length) || query.get("prefix") || "any";
+  }
+  if (method !== "POST" || !["/txn", "/kv/add", "/kv/cas", "/kv/mput", "/kv/mdelete"].includes(path)) return undefined;
+  return [body, body?.keys, body?.entries, body?.then, body?.else].flat()
+    .map(item => item?.key ?? item?.put ?? item?.delete ?? item?.add ?? item)
+    .find(key => typeof key === "string");
+}
+
 /** An encoded request, which is the same for all attempts. */
 class Call {
   /**
@@ -709,12 +745,8 @@ class Call {
     this.timeout = timeout;
     this.deadline = now() + Number(this.wait + retryFor);
     this.signal = signal ?? undefined;
-    this.attempts = 0;
-  }
-
-  writesKeys() {
-    if (this.method === "POST") return ["/txn", "/kv/add", "/kv/cas", "/kv/mput", "/kv/mdelete"].includes(this.path);
-    return ["PUT", "DELETE"].includes(this.method) && this.path.startsWith("/kv");
+    this.writtenKey = writtenKey(this.method, path, body, query);
+    this.openAttempts = 0; // the attempts that the cluster may have applied, or may yet apply
   }
 }
 
@@ -727,6 +759,7 @@ class Attempt {
   /** @type {http.IncomingHttpHeaders} */
   headers = {};
   isUntrusted = false;
+  isRefused = false; // the attempt certainly has no effect
 
   /** @param {URL} node */
   constructor(node) {
@@ -771,6 +804,7 @@ class Transport {
   async call(method, path, body, options) {
     const { timeout = this.settings.timeout, retryFor = this.settings.retryFor } = options;
     options.signal?.throwIfAborted();
+    if (options.signal instanceof EventTarget) setMaxListeners(Infinity, options.signal); // many calls can share it
     const session = this.idle.pop() ?? { id: randomUUID(), seq: 0 };
     try {
       const headers = {
@@ -778,7 +812,7 @@ class Transport {
         ...options.headers,
       };
       const call = new Call(method, path, body, { ...options, headers, timeout, retryFor });
-      return call.writesKeys() ? await this.write(session, call) : this.result(call, await this.retry(call));
+      return call.writtenKey ? await this.write(session, call) : this.result(call, await this.retry(call));
     } finally {
       this.idle.push(session);
     }
@@ -789,18 +823,15 @@ class Transport {
    * @param {{id: string, seq: number}} session @param {Call} call
    */
   async write({ id, seq }, call) {
-    if (this.abandoned.size > 0) await this.cancelAbandoned(id, call);
-    const abandon = () => this.abandoned.set(id, seq);
+    if (this.abandoned.size > 0) await this.cancelAbandoned(call);
+    const abandon = () => call.openAttempts > 0 && this.abandoned.set(id, seq);
     call.signal?.addEventListener("abort", abandon); // the next write can begin before this one has thrown
-    let attempt;
     try {
-      attempt = await this.retry(call);
-      const result = this.result(call, attempt);
+      const result = this.result(call, await this.retry(call));
       if (result.ok) this.abandoned.delete(id); // a higher seq cancels the earlier writes of the same id
       return result;
     } catch (error) {
-      const wasRefused = attempt && call.attempts === 1 && attempt.status !== 500;
-      if (!wasRefused) abandon();
+      abandon();
       throw error;
     } finally {
       call.signal?.removeEventListener("abort", abandon);
@@ -808,19 +839,25 @@ class Transport {
   }
 
   /**
-   * Uses up the seq of each abandoned write of another id, by creating a short lease without keys. The cluster applies
-   * only the first request with an id and a seq, so the write is then either past or void.
-   * @param {string} ownId @param {Call} call
+   * Uses up the seq of each abandoned write of another id.
+   *
+   * The cluster applies only the first request with an id and a seq, so the write is then either past or void. The
+   * transaction has no condition, so its deletion never runs. It needs no room, and only the rights of `call`.
+   * @param {Call} call
    */
-  async cancelAbandoned(ownId, call) {
-    const writes = [...this.abandoned].filter(([id]) => id !== ownId);
-    const shared = Object.fromEntries(Object.entries(call.headers).filter(([name]) => !/^(If|Content)-/.test(name)));
+  async cancelAbandoned(call) {
+    const writes = [...this.abandoned].filter(([id]) => id !== call.headers["X-Client-Id"]);
+    const shared = Object.entries(call.headers).filter(([name]) => !/^(If|Content|Idempotency)-/.test(name));
     while (writes.length > 0) {
       const [[id, seq]] = writes.splice(randomInt(writes.length), 1); // concurrent callers then share the work
       if (!this.abandoned.has(id)) continue;
-      const headers = { ...shared, "X-Client-Id": id, "X-Seq": seq };
+      const headers = { ...Object.fromEntries(shared), "X-Client-Id": id, "X-Seq": seq };
       const options = { headers, timeout: call.timeout, retryFor: call.deadline - now(), signal: call.signal };
-      await this.retry(new Call("POST", "/leases", { ttl_ms: 500 }, options), call);
+      const nothing = new Call("POST", "/txn", { else: [{ delete: call.writtenKey }] }, options);
+      const attempt = await this.retry(nothing, call);
+      if (attempt.status !== 200 && !attempt.headers["x-replay"]) {
+        throw new ClientError(attempt.describe(call), attempt.body?.err_code ?? "bad_response");
+      }
       if (this.abandoned.get(id) === seq) this.abandoned.delete(id);
     }
   }
@@ -832,14 +869,15 @@ class Transport {
   async retry(call, onBehalfOf = call) {
     const untrusted = new Map();
     let untried = this.nodes, hasResponse = false;
-    for (;;) {
+    for (let attempts = 1; ; attempts++) {
       call.signal?.throwIfAborted();
-      call.attempts++;
       if (untried.length === 0) untried = this.nodes;
       const node = untried.reduce((best, other) => other.failedAt < best.failedAt ? other : best);
+      call.openAttempts++;
       const attempt = await this.send(node, call);
+      if (attempt.isRefused) call.openAttempts--;
       if (!TEMPORARY_STATUSES.includes(attempt.status) && attempt.body?.err_code !== "removed") {
-        if (call.attempts > 1) node.failedAt = 0;
+        if (attempts > 1) node.failedAt = 0;
         return attempt;
       }
       call.signal?.throwIfAborted();
@@ -849,15 +887,15 @@ class Transport {
       const problem = attempt.describe(onBehalfOf);
       hasResponse ||= attempt.status !== 0;
       if (attempt.isUntrusted && !this.settings.retriesUntrusted) untrusted.set(node, problem);
-      if (untrusted.size > 0 && untried.length === 0 && !hasResponse && call.attempts >= 3) {
+      if (untrusted.size > 0 && untried.length === 0 && !hasResponse && attempts >= 3) {
         // If the settings have worked before, a node that is down now may come back with a valid certificate.
         if (!this.cluster || untrusted.size === this.nodes.length) {
           throw new ClientError([...untrusted.values()].join("; "), "untrusted");
         }
       }
       if (now() >= call.deadline) throw new ClientError(problem, "timeout");
-      if (call.attempts % 10 === 0) console.warn(`still retrying ${problem}`);
-      await sleep(Math.min(0.02 * call.attempts, 1), call.signal);
+      if (attempts % 10 === 0) console.warn(`still retrying ${problem}`);
+      await sleep(Math.min(0.02 * attempts, 1), call.signal);
       // After a long pause of this process, the retry window may have passed.
       if (now() >= call.deadline + 30) throw new ClientError(problem, "timeout");
     }
@@ -865,7 +903,7 @@ class Transport {
 
   /** Makes one attempt. @param {{url: URL, failedAt: number}} node @param {Call} call */
   async send(node, { method, target, headers, data, timeout, wait, signal }) {
-    const attempt = new Attempt(node.url), due = now() + wait;
+    const attempt = new Attempt(node.url), due = now() + wait + SUSPECT_AFTER;
     const options = { method, path: target, headers, timeout: milliseconds(timeout + wait), ...this.tls };
     const request = (node.url.protocol === "https:" ? https : http).request(node.url, options);
     const abort = () => {
@@ -886,11 +924,13 @@ class Transport {
     } catch (error) {
       const socket = /** @type {import("node:tls").TLSSocket | null} */ (request.socket);
       const isUntrusted = Boolean(socket?.authorizationError) || String(error).includes("wrong version number");
-      return Object.assign(new Attempt(node.url), { text: String(error), isUntrusted });
+      const isRefused = isUntrusted || ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"].includes(Object(error).code);
+      return Object.assign(new Attempt(node.url), { text: String(error), isUntrusted, isRefused });
     } finally {
       signal?.removeEventListener("abort", abort);
     }
     if (attempt.text && attempt.headers["content-type"] === "application/json") attempt.body = JSON.parse(attempt.text);
+    attempt.isRefused = Boolean(attempt.body?.err_code) && ![500, 504].includes(attempt.status);
     return attempt;
   }
 

@@ -29,7 +29,7 @@ import time
 import uuid
 import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any, Optional, TypeVar, Union
 from urllib.parse import quote, urlencode, urlsplit
 
@@ -38,10 +38,11 @@ _Value = TypeVar("_Value", bound=Union[str, bytes])
 
 _OUTCOMES = frozenset({"condition_failed", "cas_failed", "out_of_range", "lease_not_found", "compacted"})
 _TEMPORARY_STATUSES = {0, 408, 429, 502, 503, 504}
-_WRITE_FIELDS = {"put", "delete", "add", "value", "value_base64", "ttl", "ttl_ms", "lease", "by", "min", "max"}
+_WRITE_FIELDS = {"put", "delete", "add", "get", "value", "value_base64", "ttl", "ttl_ms", "lease", "by", "min", "max"}
 _IDLE_MAX = 50  # a node closes a connection that has been idle for a minute
 _POLL_WAIT = 2  # long polls are short, because a node that waits cannot be distinguished from one that hangs
 _POLL_TIMEOUT = 3
+_SUSPECT_AFTER = 0.05  # an interrupted call leaves its node if the response was this late
 _LARGE_VALUE_BYTES = 65536  # JSON escapes can make a text six times as long, so larger values are sent as base64
 
 _log = logging.getLogger(__name__)
@@ -87,7 +88,7 @@ class Entry:
     key: str
     data: Optional[bytes]
     modified: int
-    index: int
+    index: int = field(compare=False)
     _lease: int = field(default=0, repr=False)
     _cluster: str = field(default="", repr=False)
 
@@ -221,11 +222,14 @@ class Client:
 
     @contextlib.contextmanager
     def lock(self, name: str, ttl: float = 30) -> Iterator["Lock"]:
-        """Waits for a lock, and holds it during a `with` block. It excludes `kvctl lock`, and is not reentrant.
+        """Waits for a lock, and holds it during a `with` block. It is neither reentrant nor fair.
 
-        A thread renews the lock. If this process is paused or cut off for `ttl`, the lock is lost while the block keeps
-        running, so make it a condition of your writes. Leaving the block then raises Error with the code "lock_lost",
-        unless another exception is under way.
+        The lock excludes those of `kvctl lock` and of the other languages. A thread renews it. Under gevent, this
+        thread runs only if the block yields; under uWSGI without --enable-threads, only during requests.
+
+        If this process is paused or cut off for `ttl`, the lock is lost while the block keeps running, so make it a
+        condition of your writes. Leaving the block then raises Error with the code "lock_lost", unless another
+        exception is under way.
         """
         lock = self._acquire(name, ttl)
         try:
@@ -277,21 +281,18 @@ class Client:
         return fields
 
     def _acquire(self, name: str, ttl: float) -> "Lock":
-        body = {"value": socket.gethostname(), **_expiry(ttl)}
+        _seconds("ttl", ttl, 0.5)
+        pause = 0.0
         while True:
+            for holder in self.watch(name):
+                if not holder:
+                    break
             start = time.monotonic()
-            reply = self._call("PUT", _key_path(name), body, {"If-None-Match": "*"})
-            if not reply["ok"]:
-                for holder in self.watch(name):
-                    if not holder:
-                        break
-                continue
-            lock = Lock(self, name, reply, ttl, start)
-            if time.monotonic() > start + ttl / 4:  # after a late response, little may be left of the lease
-                lock._renew(time.monotonic() + ttl)
-            if lock.is_held():
+            lock = Lock(self, name, ttl)
+            if lock._take():
                 return lock
-            lock._release()
+            pause = min(2 * pause + time.monotonic() - start, 2)  # the losers of a race spread out
+            time.sleep(_random.uniform(0, pause))
 
 
 class Lock:
@@ -300,15 +301,15 @@ class Lock:
     `token` is its fencing token, which increases with each holder. Pass it to other resources that the lock protects.
     """
 
-    def __init__(self, client: Client, name: str, reply: _Json, ttl: float, requested_at: float) -> None:
+    def __init__(self, client: Client, name: str, ttl: float) -> None:
         self.name = name
-        self.token = int(reply["etag"].strip('W/"'))
+        self.token = 0
         self._client = client
         self._cluster: str = client._settings.cluster
-        self._lease: int = reply["lease"]
+        self._lease = 0
         self._ttl = ttl
-        self._renewed_at = requested_at  # the lease began no earlier than its request
-        self._latency = 0.0  # of the last renewal
+        self._renewed_at = time.monotonic()  # a lease counts from no earlier than its request
+        self._latency = 0.0  # of the last grant or renewal
         self._loss = ""  # why the lock was lost
         self._renewal_error = "this process was paused or busy"
         self._process = _process()
@@ -331,13 +332,35 @@ class Lock:
 
     def _timeout(self) -> float:
         """Returns a timeout that leaves time for other nodes, but is long enough for a slow cluster."""
-        return min(max(self._ttl / 8, 2 * self._latency), self._ttl / 3, self._client._timeout)
+        return min(max(self._ttl / 8, 2 * self._latency), self._ttl / 2, self._client._timeout)
+
+    def _take(self) -> bool:
+        """Tries to create the key. The lease comes first, so that an interrupted attempt can be undone."""
+        self._lease = self._client._call("POST", "/leases", _expiry(self._ttl))["lease"]
+        self._latency = time.monotonic() - self._renewed_at
+        try:
+            body = {"value": socket.gethostname(), "lease": self._lease}
+            reply = self._client._call("PUT", _key_path(self.name), body, {"If-None-Match": "*"})
+            if reply["ok"]:
+                self.token = int(reply["etag"].strip('W/"'))
+                if self._time_left() < self._ttl * 3 / 4:  # after a late response, the lease may even have ended
+                    self._renew(time.monotonic() + self._ttl)
+                if self.is_held():
+                    return True
+        except BaseException:
+            with contextlib.suppress(Error):
+                self._client._call("DELETE", f"/leases/{self._lease}", timeout=1, retry_for=0.1)
+            raise
+        if reply.get("err_code") != "condition_failed":
+            _log.warning("the TTL of the lock %r has passed during its acquisition; trying again", self.name)
+        self._release()
+        return False
 
     def _keep(self) -> None:
         """Renews the lease after each quarter of its TTL, until the lock is released or lost."""
         while not self._released.wait(max(0, self._time_left() - self._ttl * 3 / 4)) and self.is_held():
             self._renew(self._renewed_at + self._ttl)
-            if self.is_held():
+            if self.is_held(3 * self._latency):  # in a slow cluster, the next renewal is more urgent
                 self._check_key()
 
     def _renew(self, deadline: float) -> None:
@@ -351,7 +374,7 @@ class Lock:
                     self._loss = "the cluster was replaced"
                     return
                 self._renewal_error = str(error)
-                timeout = min(2 * timeout, self._ttl / 3, self._client._timeout)
+                timeout = min(2 * timeout, self._ttl / 2, self._client._timeout)
                 self._released.wait(min(self._ttl / 100, 1))
                 continue
             if reply["ok"]:
@@ -361,7 +384,7 @@ class Lock:
             return
 
     def _check_key(self) -> None:
-        """Notices if somebody has overwritten the key, which does not end the lease."""
+        """Notices if somebody has deleted or overwritten the key, which does not end the lease."""
         with contextlib.suppress(Error, OSError):
             reply = self._client._call("GET", _key_path(self.name), timeout=self._timeout(), retry_for=0)
             if reply.get("lease") != self._lease:
@@ -486,11 +509,8 @@ class _Request:
     wait: float  # how long the node may wait for changes, in addition to `timeout`
     timeout: float
     deadline: float
-
-    def writes_keys(self) -> bool:
-        if self.method == "POST":
-            return self.path in ("/txn", "/kv/add", "/kv/cas", "/kv/mput", "/kv/mdelete")
-        return self.method in ("PUT", "DELETE") and self.path.startswith("/kv")
+    written_key: Optional[str]  # None unless the request writes keys
+    open_attempts: int = 0  # the attempts that the cluster may have applied, or may yet apply
 
 
 @dataclass
@@ -500,8 +520,8 @@ class _Response:
     body: _Json = field(default_factory=dict)
     headers: Any = None
     is_untrusted: bool = False
+    is_refused: bool = False  # the attempt certainly has no effect
     node: str = ""
-    attempt: int = 0
 
     def describe(self, request: _Request) -> str:
         return f"{request.method} {request.path} at {self.node}: {self.text or self.status}"
@@ -538,6 +558,21 @@ def _check_request(method: str, path: str, body: Any, headers: Mapping[str, Any]
                   "Client.update, or send If-None-Match: *", stacklevel=3)
 
 
+def _written_key(method: str, path: str, body: Any, query: _Json) -> Optional[str]:
+    """Returns one of the keys that a request can write."""
+    if method in ("PUT", "DELETE") and path.startswith("/kv"):
+        return path[len("/kv/"):] or str(query.get("prefix") or "any")
+    if method != "POST" or path not in ("/txn", "/kv/add", "/kv/cas", "/kv/mput", "/kv/mdelete"):
+        return None
+    with contextlib.suppress(AttributeError, TypeError):  # the node explains what is wrong with such a body
+        for items in ([body], body.get("keys"), body.get("entries"), body.get("then"), body.get("else")):
+            for item in items or ():
+                keys = [item] if isinstance(item, str) else [item.get(name) for name in ("key", "put", "delete", "add")]
+                if any(keys):
+                    return str(next(key for key in keys if key))
+    return None
+
+
 def _encode_request(method: str, path: str, body: Any, headers: Mapping[str, Any], query: _Json, timeout: float,
                     retry_for: float) -> _Request:
     headers = _normalize_headers(headers)
@@ -552,7 +587,8 @@ def _encode_request(method: str, path: str, body: Any, headers: Mapping[str, Any
     else:
         data = None if body is None else json.dumps(body).encode()
     deadline = time.monotonic() + wait + retry_for
-    return _Request(method, path, urlencode(parameters), data, headers, wait, timeout, deadline)
+    return _Request(method, path, urlencode(parameters), data, headers, wait, timeout, deadline,
+                    _written_key(method, path, body, query))
 
 
 # ---- connections and retries ----
@@ -645,7 +681,7 @@ class _Transport:
             headers = {"X-Client-Id": session.id, "X-Seq": str(session.seq), "X-Token": self._settings.TOKEN,
                        "X-Cluster": self._settings.cluster, **request.headers}
             request.headers = {name: value for name, value in headers.items() if value}  # the same for all attempts
-            if request.writes_keys():
+            if request.written_key:
                 return self._write(session, request)
             return self._result(request, self._retry(session, request))
         finally:
@@ -665,13 +701,10 @@ class _Transport:
         """Sends a write so that no abandoned write can be applied after it."""
         self._cancel_abandoned(session, request)
         previous = (session.id, session.abandoned_seq)  # a higher seq of the same id cancels this one
-        response = None
         try:
-            response = self._retry(session, request)
-            result = self._result(request, response)
+            result = self._result(request, self._retry(session, request))
         except BaseException:
-            was_refused = response is not None and response.attempt == 1 and response.status != 500
-            if not was_refused:
+            if request.open_attempts:
                 session.abandoned_seq = session.seq
                 self._abandoned.add((session.id, session.seq))
                 self._abandoned.discard(previous)
@@ -681,20 +714,25 @@ class _Transport:
         return result
 
     def _cancel_abandoned(self, session: _Session, request: _Request) -> None:
-        """Uses up the seq of each abandoned write of another session, by creating a short lease without keys.
+        """Uses up the seq of each abandoned write of another id.
 
-        The cluster applies only the first request with an id and a seq, so the write is then either past or void.
+        The cluster applies only the first request with an id and a seq, so the write is then either past or void. The
+        transaction has no condition, so its deletion never runs. It needs no room, and only the rights of `request`.
         """
-        writes = [write for write in self._abandoned.copy() if write[0] != session.id]
+        writes = [write for write in self._abandoned.copy() if write[0] != request.headers.get("X-Client-Id")]
         _random.shuffle(writes)  # concurrent callers then share the work
         for client_id, seq in writes:
-            if (client_id, seq) in self._abandoned:
-                headers = {name: value for name, value in request.headers.items()
-                           if not name.startswith(("If-", "Content-"))}
-                headers.update({"X-Client-Id": client_id, "X-Seq": str(seq)})
-                self._retry(session, replace(request, method="POST", path="/leases", query="forward=true&mode=sync",
-                                             data=b'{"ttl_ms":500}', headers=headers), request)
-                self._abandoned.discard((client_id, seq))
+            if (client_id, seq) not in self._abandoned:
+                continue
+            headers = {name: value for name, value in request.headers.items()
+                       if not name.startswith(("If-", "Content-", "Idempotency-"))}
+            headers.update({"X-Client-Id": client_id, "X-Seq": str(seq)})
+            nothing = _encode_request("POST", "/txn", {"else": [{"delete": request.written_key}]}, headers, {},
+                                      request.timeout, request.deadline - time.monotonic())
+            response = self._retry(session, nothing, request)
+            if response.status != 200 and "X-Replay" not in response.headers:
+                raise Error(response.describe(request), response.body.get("err_code", "bad_response"))
+            self._abandoned.discard((client_id, seq))
 
     def _retry(self, session: _Session, request: _Request, on_behalf_of: Optional[_Request] = None) -> _Response:
         """Tries the nodes in turn, and returns the first response that is not a temporary error."""
@@ -707,7 +745,8 @@ class _Transport:
             untried = untried or list(self._settings.NODES)
             node = min(untried, key=lambda each: self._failed_at.get(each, 0))
             untried.remove(node)
-            due = time.monotonic() + request.wait
+            due = time.monotonic() + request.wait + _SUSPECT_AFTER
+            request.open_attempts += 1
             try:
                 response = self._send(session, node, request)
             except BaseException:
@@ -715,7 +754,9 @@ class _Transport:
                 if time.monotonic() > due:  # with a time limit below the timeout, no call would leave a hung node
                     self._failed_at[node] = time.monotonic()
                 raise
-            response.node, response.attempt = node, attempt
+            response.node = node
+            if response.is_refused:
+                request.open_attempts -= 1
             if response.status not in _TEMPORARY_STATUSES and response.body.get("err_code") != "removed":
                 if attempt > 1:
                     self._failed_at.pop(node, None)
@@ -760,12 +801,15 @@ class _Transport:
             if _is_interruption(error, time.monotonic() - start > 0.9 * timeout - 0.01):
                 raise
             is_untrusted = getattr(error, "reason", "") in ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER")
-            return _Response(0, repr(error), is_untrusted=is_untrusted)
+            is_refused = is_untrusted or isinstance(error, (ConnectionRefusedError, socket.gaierror))
+            return _Response(0, repr(error), is_untrusted=is_untrusted, is_refused=is_refused)
         if process != _process():  # a fork copies waiting greenlets, and the response may be meant for the parent
             return _Response(0, "the process has forked during the request")
         session.node, session.used_at = node, time.monotonic()
         is_json = text and response.headers["Content-Type"] == "application/json"
-        return _Response(response.status, text, json.loads(text) if is_json else {}, response.headers)
+        body = json.loads(text) if is_json else {}
+        is_refused = "err_code" in body and response.status not in (500, 504)
+        return _Response(response.status, text, body, response.headers, is_refused=is_refused)
 
     def _result(self, request: _Request, response: _Response) -> _Json:
         code = response.body.get("err_code")

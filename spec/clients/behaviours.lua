@@ -1,5 +1,6 @@
--- The behaviours of the clients, each with a program for every language to which it applies. spec/support/
--- client_programs.lua runs them. `is_quick` rows belong to `make test`, and `is_secure` rows get TLS and tokens.
+-- The behaviours of the clients, each with a program for every language to which it applies. They are run by
+-- spec/support/client_programs.lua. `is_quick` rows belong to `make test`, `is_secure` rows get TLS and tokens, and
+-- `quota` limits the size of the store.
 return {
   -- ---- operations ----
 
@@ -169,16 +170,16 @@ return {
   ]=] },
 
   { "watches the latest entry, and yields nothing without a change", python = [=[
-    entries = client.watch("a")
+    entries = Client(RELAY).watch("a")
     assert next(entries).value is None
     for text in "12": client.put("a", text)
     assert next(entries).value == "2"
     threading.Timer(2.5, client.delete, ["a"]).start()  # after an empty poll
     assert next(entries).value is None
     threading.Timer(2.5, client.put, ["a", ""]).start()
-    assert next(entries).value == ""
+    assert next(entries).value == "" and int(ask("count_requests")) < 100
   ]=], javascript = [=[
-    const stop = new AbortController(), entries = client.watch("a", { signal: stop.signal });
+    const stop = new AbortController(), entries = new Client(RELAY).watch("a", { signal: stop.signal });
     const next = async () => (await entries.next()).value.value;
     same(await next(), null);
     for (const text of "12") await client.put("a", text);
@@ -186,7 +187,7 @@ return {
     setTimeout(() => client.delete("a"), 2500); // after an empty poll
     same(await next(), null);
     setTimeout(() => client.put("a", ""), 2500);
-    same(await next(), "");
+    same([await next(), await ask("count_requests") < 100], ["", true]);
     setTimeout(() => stop.abort(new Error("enough")));
     await fails("enough", next);
   ]=] },
@@ -248,16 +249,53 @@ return {
   ]=] },
 
   { "does not use a lock whose lease has ended before the response", python = [=[
-    ask("hold_responses")
+    ask("hold_responses_from_put")
     threading.Thread(target=ask, args=["respond_after_expiry"]).start()
     with Client(RELAY, timeout=60).lock("lock", ttl=5) as lock: assert client.txn([lock], [])
   ]=], javascript = [=[
-    await ask("hold_responses");
+    await ask("hold_responses_from_put");
     ask("respond_after_expiry");
     assert(await new Client(RELAY, { timeout: 60 }).lock("lock", { ttl: 5 }, lock => client.txn([lock], [])));
   ]=] },
 
+  { "leaves no lock behind if it gives up during the acquisition", python = [=[
+    ask("hold_responses_from_put")
+    signal.signal(signal.SIGUSR1, lambda *_: 1 / 0)
+    def interrupt():
+        until(lambda: client.get("lock"))
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+    threading.Thread(target=interrupt).start()
+    fails("ZeroDivisionError", Client(RELAY).lock("lock", ttl=3600).__enter__)
+    until(lambda: not client.get("lock"))
+  ]=], javascript = [=[
+    await ask("hold_responses_from_put");
+    const stop = new AbortController();
+    until(() => value("lock")).then(() => stop.abort());
+    await fails("AbortError", () => new Client(RELAY).lock("lock", { ttl: 3600, signal: stop.signal }, assert.fail));
+    await until(async () => await value("lock") === null);
+  ]=] },
+
   -- ---- failures ----
+
+  { "applies no timed-out write after a later one, even in a full store", quota = 60000, python = [=[
+    client.put("a", "first")
+    fails("store_full", lambda: [client.put(f"fill/{i}", "") for i in range(10000)])
+    ask("hang")
+    both = Client([RELAY, NODE])
+    fails("timeout", both.request, "DELETE", "/kv/a", timeout=1, retry_for=0)
+    both.request("PUT", "/kv/a", {"value": "x"}, {"X-Client-Id": "", "X-Seq": ""})
+    ask("deliver")
+    assert client.get("a").value == "x"
+  ]=], javascript = [=[
+    await client.put("a", "first");
+    await fails("store_full", async () => { for (let i = 0; i < 10000; i++) await client.put(`fill/${i}`, ""); });
+    await ask("hang");
+    const both = new Client([RELAY, NODE]);
+    await together(3, () => fails("timeout", () => both.request("DELETE", "/kv/a", null, { timeout: 1, retryFor: 0 })));
+    await both.update("a", () => "x");
+    await ask("deliver");
+    same(await value("a"), "x");
+  ]=] },
 
   { "keeps its lock and its watch if its node hangs", python = [=[
     entries = Client([RELAY, NODE], timeout=3600).watch("a")
@@ -306,7 +344,9 @@ return {
     ask("hang")
     both = Client([RELAY, NODE], timeout=3600)
     def interrupt(*_):
-        if ask("count_held") == "1": raise TimeoutError("timed out")
+        if ask("count_held") == "1":
+            time.sleep(0.1)
+            raise TimeoutError("timed out")
         signal.setitimer(signal.ITIMER_REAL, 0.1)
     signal.signal(signal.SIGALRM, interrupt)
     interrupt()
@@ -322,6 +362,7 @@ return {
     const both = new Client([RELAY, NODE], { timeout: 3600 }), stop = new AbortController();
     const writes = together(3, () => fails("AbortError", () => both.put("a", "late", { signal: stop.signal })));
     await until(async () => await ask("count_held") === "3");
+    await sleep(100);
     stop.abort();
     await both.put("a", "later");
     await writes;
@@ -381,6 +422,7 @@ return {
   ]=], javascript = [=[
     const other = new Client(await ask("other_cluster")), guard = { ifUnchanged: await client.get("a") };
     await fails("other_cluster", () => other.put("a", "x", guard));
+    await fails("other_cluster", () => client.lock("lock", {}, lock => other.txn([lock], [])));
     assert(await new Client().put("a", "1", guard) && await other.put("a", "2"));
     same([await value("a"), (await other.get("a")).value], ["1", "2"]);
     await ask("replace_cluster");

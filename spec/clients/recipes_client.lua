@@ -98,12 +98,10 @@ assert seen == [file.read().decode() for file in files], "a reader's file was ov
 def writes():
     return [{"put": "n", "value": str(int(client.get("n").value or 0) + 1)}, {"add": "writes"}]
 def increment(_):
-    while True:
-        try:
-            if write_alone("lock", writes, 3): return
-        except Error as error:
-            assert error.code == "lock_lost", error
+    while not write_alone("lock", writes, 3): pass
+before = int(client.get("n").value or 0)
 twice(increment)
+assert int(client.get("n").value) <= before + 2
 ]], mistake = { "txn([lock]", "txn([]" } },
 
   { "the lock with kvctl protects writes", check = NO_LOST_UPDATE, bash = [[
@@ -112,19 +110,15 @@ twice(increment)
       for i in 1 2; do ]] .. command("locks/report"):match "^(.-) %-%- " .. [[ --ttl 3s -- sh -c "$job" & done; wait
     ]], mistake = { '{"key":"locks/report","created":%d}', '{"key":"other/%d","exists":false}' } },
 
-  { "the election in Python has one leader at a time", check = TOKENS_GROW,
-    python = replace(PYTHON, "sleep(1)", "sleep(0.1)") .. [[
-tokens = set()
+  { "the election in Python has one leader at a time", check = TOKENS_GROW, python = PYTHON .. [[
+tokens = []
 def step(token):
     log(token)
-    if token in tokens: raise StopIteration  # the leader fails in its second step
-    tokens.add(token)
-    client.add("steps")
-def candidate(_):
-    try: lead(step, 3)
-    except StopIteration: pass
-twice(candidate)
-]], mistake = { "lock.is_held(margin=ttl / 2)", "True" } },
+    tokens.append(token)
+    threading.Event().wait()  # the leader hangs
+for _ in range(2): start(lead, step, 3)
+until(lambda: len(tokens) == 2)
+]], mistake = { " and lock.is_held(margin=ttl / 2)", "" } },
 
   { "the election with kvctl has one leader at a time, and replaces it", check = TOKENS_GROW, bash = [[
       job='for i in 1 2 3 4 5; do echo $KVSERVER_LOCK_TOKEN >>log; sleep 0.1; done'
@@ -302,6 +296,17 @@ until(lambda: list(client.scan("services/")))
       await work(value => [{ put: "result", value, ttl: undefined }, { get: "other" }]);
       process.exitCode = (await client.get("result")).value === "x" ? 0 : 1;
     ]])
+  end)
+
+  it("the election starts no step with less than half of the TTL", function()
+    run(LANGUAGES.python, PYTHON .. [[
+import kvclient
+kvclient.Lock._keep = lambda _: None  # no renewal succeeds
+tokens = []
+start(lead, tokens.append, 4)
+until(lambda: len(set(tokens)) == 2)
+assert tokens.count(tokens[0]) <= 2, tokens
+]])
   end)
 
   it("the rate limiter allows requests again after its window", function()

@@ -83,7 +83,9 @@ end
 
 local function start_node(run, host)
   local address <const> = ("%s:%d"):format(host, NODE_PORT)
-  local node <const> = process.spawn { args = { process.self(), "--memory", "--listen", address } }
+  local node <const> = process.spawn {
+    args = { process.self(), "--memory", "--listen", address, run.quota and "--max-data-bytes=" .. run.quota },
+  }
   table.insert(run.nodes, node)
   node:wait_line("ready on", TIMEOUT_MS)
   return address
@@ -105,6 +107,8 @@ local function start_relay(run)
       if why then return end
       near:read_start(function(_, data)
         if not data then return end
+        run.requests = run.requests + select(2, data:gsub("HTTP/1.1", ""))
+        if run.trigger and data:find(run.trigger) then run.holds, run.trigger = "responses", nil end
         if run.holds ~= "requests" then return far:write(data) end
         run.held[far] = (run.held[far] or "") .. data
       end)
@@ -134,7 +138,8 @@ end
 
 local ACTIONS <const> = {
   hang = function(run) run.holds = "requests" end,
-  hold_responses = function(run) run.holds = "responses" end,
+  hold_responses_from_put = function(run) run.trigger = "^PUT" end,
+  count_requests = function(run) return run.requests end,
   count_held = count_held,
   -- Lets the held requests reach the node, and waits for its responses.
   deliver = function(run)
@@ -175,8 +180,9 @@ local function run_program(row, language, text)
   dir:write(language.file, language.prelude .. ("\n" .. text):gsub("\n" .. text:match "^ *", "\n"))
 
   local site <close> = row.is_secure and clients.site { secure = "", certificate = "app" } or nil
-  local run <close> = setmetatable({ host = cluster.own_host(), site = site, nodes = {}, sockets = {}, held = {} },
-    { __close = close })
+  local run <close> = setmetatable({
+    host = cluster.own_host(), site = site, quota = row.quota, nodes = {}, sockets = {}, held = {}, requests = 0,
+  }, { __close = close })
   if site then
     run.env = { KVSERVER_ENDPOINTS = site.address, KVSERVER_CA = site.pki:path "ca.pem", KVSERVER_TOKEN = site.token }
   else
