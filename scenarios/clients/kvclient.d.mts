@@ -41,7 +41,7 @@ export class Lock {
     readonly token: number;
     /**
      * Returns whether the lock is held, and cannot expire within `margin` (default: 0). Sends no request. A lost lock
-     * stays lost. While renewals succeed, over half of the TTL remains.
+     * stays lost. While renewals succeed promptly, over half of the TTL remains.
      * @readonly
      */
     readonly isHeld: (margin?: number) => boolean;

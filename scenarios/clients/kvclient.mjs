@@ -9,8 +9,8 @@
 //     await client.lock("locks/report", {}, lock => client.put("report", "done", { ifUnchanged: lock }));
 //
 // Create one client, and share it. It fails over between nodes, and the cluster applies each call at most once. If a
-// write throws or is aborted, it may still be applied, but not after a later write of the same client. All times are
-// seconds.
+// write throws or is aborted, it may still be applied, but not after a later write of the same client with the same
+// access token. All times are seconds.
 import { randomInt, randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
@@ -114,7 +114,7 @@ export class Lock {
     this.token = token;
     /**
      * Returns whether the lock is held, and cannot expire within `margin` (default: 0). Sends no request. A lost lock
-     * stays lost. While renewals succeed, over half of the TTL remains.
+     * stays lost. While renewals succeed promptly, over half of the TTL remains.
      * @readonly
      */
     this.isHeld = isHeld;
@@ -431,7 +431,7 @@ class Holder {
     while (this.isHeld()) {
       await this.pause(this.timeLeft() - this.ttl * 3 / 4);
       await this.renew(this.renewedAt + this.ttl);
-      if (this.isHeld(3 * this.latency)) await this.checkKey(); // in a slow cluster, the next renewal is more urgent
+      if (this.isHeld()) this.checkKey(); // in a slow cluster, the check must not delay the next renewal
     }
   }
 

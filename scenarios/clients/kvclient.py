@@ -10,7 +10,7 @@
 
 Create one client, and share it between threads, greenlets and forked processes. It fails over between nodes, and the
 cluster applies each call at most once. If a write raises an exception, it may still be applied, but not after a later
-write of the same client. All times are seconds.
+write of the same client with the same access token. All times are seconds.
 """
 import base64
 import contextlib
@@ -318,7 +318,7 @@ class Lock:
     def is_held(self, margin: float = 0) -> bool:
         """Returns whether the lock is held, and cannot expire within `margin`. Sends no request.
 
-        A lost lock stays lost. While renewals succeed, over half of the TTL remains.
+        A lost lock stays lost. While renewals succeed promptly, over half of the TTL remains.
         """
         if not self._loss and self._process != _process():
             self._loss = "it belongs to the parent process"
@@ -360,8 +360,8 @@ class Lock:
         """Renews the lease after each quarter of its TTL, until the lock is released or lost."""
         while not self._released.wait(max(0, self._time_left() - self._ttl * 3 / 4)) and self.is_held():
             self._renew(self._renewed_at + self._ttl)
-            if self.is_held(3 * self._latency):  # in a slow cluster, the next renewal is more urgent
-                self._check_key()
+            if self.is_held():  # in a slow cluster, the check must not delay the next renewal
+                threading.Thread(target=self._check_key, daemon=True).start()
 
     def _renew(self, deadline: float) -> None:
         """Retries every error until the deadline, because the lease is valid until then whatever a node responds."""

@@ -141,7 +141,7 @@ describe("update", function()
     end
   end)
 
-  it("has no effect after it was cancelled and its client has written the key", function()
+  it("has no effect after it was cancelled and its client has written again", function()
     passes(function(c)
       c:wait_leader()
       local own <const> = c:connect { client_id = true }
@@ -149,9 +149,9 @@ describe("update", function()
       local call <const> = task.spawn(own.update, own, "k", increment)
       slow:wait()
       call:cancel()
-      assert.is_true(own:put("k", "later").ok)
+      assert.is_true(own:delete("k").ok)
       task.sleep(300)
-      assert.equal("later", c.kv.get "k")
+      assert.is_nil(c.kv.get "k")
     end)
   end)
 
