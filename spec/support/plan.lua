@@ -28,7 +28,7 @@ M.BUSY = {
 M.WITHOUT_OWN_C = {
   "bench/", "install/", "lint/", "manual/", "mutants/", "soak/", "support/", "lab/lessons", "lab/session",
   "scenario/campaign", "scenario/runner", "scenario/shrink", "scenario/newcomer", "scenario/seed",
-  "testing_programs/fencing", "external/",
+  "testing_programs/fencing", "external/", "traces/",
 }
 
 --- The only files that ThreadSanitizer runs. In them, the loop shares data with the log thread, the workers, the
