@@ -1,0 +1,56 @@
+-- Tests when a follower's forwarder reports that it cannot connect to a member. The follower then checks whether its
+-- leader accepts new connections (src/server/reachability.h).
+local clock = require "native.clock"
+local closed_port = require "spec.support.closed_port"
+local forwarders = require "native.forwarder"
+local task = require "kvserver.task"
+local uv = require "luv"
+local virtual_time = require "spec.support.virtual_time"
+
+local CONNECT_MS <const> = 500
+
+describe("the forwarder", function()
+  virtual_time.use()
+
+  it("reports a refused connection for half a second, and only for that member", function()
+    local forwarder <close> = forwarders.open()
+    forwarder:send("n1", closed_port.PORT)
+    repeat task.sleep(1) until forwarder:inflight() == 0
+    task.sleep(CONNECT_MS - 10)
+    assert.is_true(forwarder:cannot_connect "n1")
+    assert.is_false(forwarder:cannot_connect "n2")
+    task.sleep(10)
+    assert.is_false(forwarder:cannot_connect "n1")
+  end)
+
+  it("reports an attempt to connect that has had no result for half a second", function()
+    local forwarder <close> = forwarders.open()
+    forwarder:send("n1", closed_port.PORT)
+    clock.advance(CONNECT_MS - 1) -- the loop does not run, so the refusal does not arrive
+    assert.is_false(forwarder:cannot_connect "n1")
+    clock.advance(1)
+    assert.equal(1, forwarder:inflight())
+    assert.is_true(forwarder:cannot_connect "n1")
+    assert.is_false(forwarder:cannot_connect "n2")
+  end)
+
+  it("does not report a member that accepts the connection, but never responds", function()
+    local listener <const>, socket <const>, arrived <const> = uv.new_tcp(), uv.new_tcp(), task.event()
+    finally(function()
+      listener:close()
+      socket:close()
+    end)
+    assert(listener:bind("127.0.0.1", 0))
+    assert(listener:listen(1, function()
+      assert(listener:accept(socket))
+      socket:read_start(function() arrived:set() end)
+    end))
+    local forwarder <close> = forwarders.open()
+    forwarder:send("n1", listener:getsockname().port)
+    assert(arrived:wait(5000))
+    repeat -- until the request times out
+      task.sleep(CONNECT_MS / 2)
+      assert.is_false(forwarder:cannot_connect "n1")
+    until forwarder:inflight() == 0
+  end)
+end)
