@@ -134,3 +134,19 @@ describe("a follower that gets heartbeats", function()
     assert.is_nil(n[3]:status().not_ready)
   end)
 end)
+
+describe("a leader whose followers cannot open new connections to it", function()
+  --- Gives both followers the result of their checks, and returns the leader two seconds later.
+  local function leader_after(n, could_replace, valid_ms)
+    for follower = 2, 3 do n[follower]:set_reachability(false, could_replace, n.clock[follower] + valid_ms) end
+    n:run(2000)
+    return n:leader()
+  end
+
+  it("hands over only while they offer to replace it", function()
+    local n <close> = start(3)
+    assert.equal(1, leader_after(n, false, 4500))
+    assert.equal(1, leader_after(n, true, 0))
+    assert.is_true(leader_after(n, true, 4500) > 1)
+  end)
+end)

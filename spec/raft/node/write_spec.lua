@@ -169,6 +169,26 @@ describe("a proposal", function()
     assert.equal("closed", (n[1]:outcome(appended)))
   end)
 
+  it("is applied if it is cancelled, and no other write waits", function()
+    for i = 1, 3 do
+      local wait <const> = n[1]:propose(put("k", tostring(i)))
+      n[1]:turn(n.clock[1])
+      n[1]:cancel(wait)
+      n:settle()
+    end
+    assert.equal("3", n[1]:get "k")
+  end)
+
+  it("counts as a replay only if its own client waits for the result", function()
+    local waits <const> = {}
+    for i = 1, 3 do waits[i] = n[1]:propose(put("k", "v", { client_id = "c", seq = 1 })) end
+    n[1]:turn(n.clock[1])
+    n[1]:cancel(waits[2])
+    n:settle()
+    assert.equal("ok", (n[1]:outcome(waits[3])))
+    assert.equal(1, n[1]:replays())
+  end)
+
   it("is cancelled without a search through the 60,000 proposals of the same turn #long", function()
     local waits, command <const> = {}, put("k", "v")
     for i = 1, 60000 do waits[i] = assert(n[1]:propose(command)) end
