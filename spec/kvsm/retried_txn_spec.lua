@@ -144,6 +144,17 @@ describe("a retried transaction", function()
     assert.equal(select(5, sm:get "a"), apply(sm, txn).results[1].expires_in_ms)
   end)
 
+  it("gets no time left for a lease that has ended, or for a key without a lease", function()
+    local sm <close> = open(LARGE)
+    local txn <const> = txn_of {
+      { put = "a", value = "1", ttl_ms = 9000 }, { put = "b", value = "1", ttl_ms = 5000 }, { put = "c", value = "1" },
+    }
+    apply(sm, { op = "release", lease = apply(sm, txn).results[2].lease })
+    local results <const> = apply(sm, txn).results
+    assert.is_true(results[1].expires_in_ms > 0)
+    assert.same({ 0, 0 }, { results[2].expires_in_ms or 0, results[3].expires_in_ms or 0 })
+  end)
+
   it("gets no results if the history shrinks between any two parts", function()
     local entries <const>, operations <const> = {}, {}
     for i = 1, 600 do entries[i], operations[i] = { key = "k" .. i, value = "1" }, { delete = "k" .. i } end
@@ -160,14 +171,14 @@ describe("a retried transaction", function()
     end
   end)
 
-  it("gets no results if the search takes too long #long", function()
+  it("gets no results if the search takes too long", function()
     local sm <close>, operations <const>, entries <const> = open(LARGE), {}, {}
     for i = 1, 1000 do
       operations[i] = { get = "missing" .. i }
       entries[i] = { key = i .. "/a/b/c/d/e/f/g", value = "" } -- so many folders saturate the key filter
     end
     assert.is_table(apply(sm, txn_of(operations)).results)
-    for _ = 1, 200 do apply(sm, { op = "mput", entries = entries }) end
+    for _ = 1, 10 do apply(sm, { op = "mput", entries = entries }) end
     assert.is_nil(apply(sm, txn_of(operations)).results)
   end)
 
