@@ -352,6 +352,16 @@ describe("the backlog ahead of a small write", function()
       assert.is_near(case.round_trip_ms + case.queue_ms, ms_of_put "small", 80) -- two large writes
     end)
   end
+
+  it("does not grow with a round trip that lengthens under load, as it does in a router's queue", function()
+    start "1200-1500"
+    limit_links(BANDWIDTH, 10)
+    c:run(1000)
+    keep_writing(30, LARGE:sub(1, 4000), 1000)
+    limit_links(BANDWIDTH, 80)
+    keep_writing(30, LARGE:sub(1, 4000), 3000)
+    assert.is_near(20 + 200, ms_of_put "small", 60) -- the idle round trip and four heartbeats
+  end)
 end)
 
 describe("a burst of large writes", function()
