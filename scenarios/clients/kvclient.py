@@ -233,7 +233,8 @@ class Client:
         """
         lock = self._acquire(name, ttl)
         try:
-            threading.Thread(target=lock._keep, name=f"kvserver lock {name!r}", daemon=True).start()
+            for work in (lock._keep, lock._check_key):  # in a slow cluster, a check must not delay a renewal
+                threading.Thread(target=work, name=f"kvserver lock {name!r}", daemon=True).start()
             yield lock
         finally:
             loss = lock._release()
@@ -360,8 +361,6 @@ class Lock:
         """Renews the lease after each quarter of its TTL, until the lock is released or lost."""
         while not self._released.wait(max(0, self._time_left() - self._ttl * 3 / 4)) and self.is_held():
             self._renew(self._renewed_at + self._ttl)
-            if self.is_held():  # in a slow cluster, the check must not delay the next renewal
-                threading.Thread(target=self._check_key, daemon=True).start()
 
     def _renew(self, deadline: float) -> None:
         """Retries every error until the deadline, because the lease is valid until then whatever a node responds."""
@@ -385,10 +384,11 @@ class Lock:
 
     def _check_key(self) -> None:
         """Notices if somebody has deleted or overwritten the key, which does not end the lease."""
-        with contextlib.suppress(Error, OSError):
-            reply = self._client._call("GET", _key_path(self.name), timeout=self._timeout(), retry_for=0)
-            if reply.get("lease") != self._lease:
-                self._loss = "its key was deleted or overwritten"
+        while not self._released.wait(self._ttl / 4) and self.is_held():
+            with contextlib.suppress(Error, OSError):
+                reply = self._client._call("GET", _key_path(self.name), timeout=self._timeout(), retry_for=0)
+                if reply.get("lease") != self._lease:
+                    self._loss = "its key was deleted or overwritten"
 
     def _release(self) -> str:
         """Ends the lease. Returns the reason if the lock had been lost, and otherwise an empty string."""

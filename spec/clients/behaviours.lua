@@ -248,6 +248,21 @@ return {
     await fails("lock_lost", () => client.lock("other", {}, () => ask("replace_cluster")));
   ]=] },
 
+  { "gets a lock, and notices its deletion, if responses take over a third of the TTL", python = [=[
+    ask("delay_responses")
+    def hold():
+        with Client(RELAY).lock("lock", ttl=3) as lock:
+            client.delete("lock")
+            until(lambda: not lock.is_held())
+    fails("lock_lost", hold)
+  ]=], javascript = [=[
+    await ask("delay_responses");
+    await fails("lock_lost", () => new Client(RELAY).lock("lock", { ttl: 3 }, async lock => {
+      await client.delete("lock");
+      await until(() => !lock.isHeld());
+    }));
+  ]=] },
+
   { "does not use a lock whose lease has ended before the response", python = [=[
     ask("hold_responses_from_put")
     threading.Thread(target=ask, args=["respond_after_expiry"]).start()

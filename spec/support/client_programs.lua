@@ -115,6 +115,12 @@ local function start_relay(run)
       far:read_start(function(_, data)
         if not data then return end
         run.held[far] = nil
+        if run.delay_ms then
+          return task.spawn(function()
+            task.sleep(run.delay_ms)
+            if not near:is_closing() then near:write(data) end
+          end)
+        end
         if not run.holds then return near:write(data) end
         if run.holds == "responses" then run.held[near] = (run.held[near] or "") .. data end
       end)
@@ -140,6 +146,7 @@ local ACTIONS <const> = {
   hang = function(run) run.holds = "requests" end,
   hold_responses_from_put = function(run) run.trigger = "^PUT" end,
   count_requests = function(run) return run.requests end,
+  delay_responses = function(run) run.delay_ms = 1100 end,
   count_held = count_held,
   -- Lets the held requests reach the node, and waits for its responses.
   deliver = function(run)
