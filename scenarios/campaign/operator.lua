@@ -101,13 +101,15 @@ function M.restore_a_backup(run, witness)
   witness:check_all()
 end
 
--- A node loses its disk, and starts with the default options, as the first node of a cluster once did.
+-- A node loses its disk, and starts with the default options, as the first node of a cluster once did. It listens for
+-- its cluster for less than a second, but real TCP repeats a lost SYN only after 1 s or more. So with `wire`, the node
+-- could bootstrap a second cluster, and it keeps its `peers` or `join` instead.
 function M.tasks.wipe_and_start_alone(run, witness)
   local node <const> = run.random(2) == 1 and run:leader() or any_follower(run)
   -- An older snapshot can have large values, which take too long in the small pieces of some runs.
   for _, other in ipairs(run.c:others(node)) do witness:send(other, "POST /snapshot") end
   node:kill { lose_unsynced = true }
-  if run.world:wipe(node.number) then run.world:set_peers(node.number, node.number) end
+  if run.world:wipe(node.number) and not run.config.wire then run.world:set_peers(node.number, node.number) end
   run:sleep(run.random(2) == 1 and 0 or run.random(2000))
   node:start()
   for _ = 1, 6 do

@@ -86,6 +86,7 @@ struct io_backend {
   uint64_t (*allow_descriptors)(uint64_t count);
   /* The socket becomes writable when the attempt has ended; then `error` has the result. */
   struct io_socket *(*connect)(struct io_loop *loop, const struct sockaddr_storage *address);
+  void (*label)(struct io_socket *socket, uint8_t label); /* see io_tcp_label; NULL: the back end ignores labels */
   /* Returns the errno with which `listen` would fail, or 0. Does not open the port. */
   int (*bind_error)(struct io_loop *loop, const struct sockaddr_storage *address);
   struct io_socket *(*listen)(struct io_loop *loop, const struct sockaddr_storage *address, uint16_t *port);

@@ -521,6 +521,10 @@ void io_tcp_prefer(struct io_tcp *tcp, const char *ip) {
   if (tcp->dial != NULL) snprintf(tcp->dial->preferred, sizeof tcp->dial->preferred, "%s", ip);
 }
 
+void io_tcp_label(struct io_tcp *tcp, uint8_t label) {
+  if (tcp->socket != NULL && tcp->backend->label != NULL) tcp->backend->label(tcp->socket, label);
+}
+
 /* ---- closing ---- */
 
 static void close_tcp(struct io_tcp *tcp, bool reset) {

@@ -50,6 +50,10 @@ enum {
   LINGERING_MAX = 1024 /* maximum number of lingering connections per loop; above it, the oldest one is closed */
 };
 
+/* The kernel probes a quiet connection, and ends it if the peer's machine has not replied for 45 s. The probes also keep
+ * firewalls from forgetting the connection. */
+enum { KEEPALIVE_IDLE_SECONDS = 15, KEEPALIVE_INTERVAL_SECONDS = 5, KEEPALIVE_PROBES = 6 };
+
 /* Binds and listens. Does not block, so `host` must be an address, or a name that io_lookup_start (names.h) has
  * already found on this loop. Port 0 picks a free port. `accept` takes each new connection, and must set its events
  * or close it. On failure, returns STATUS_IO, and `err` names the address. The caller owns *out. */
@@ -72,6 +76,9 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
                           void *context);
 /* Tries `ip` first if it is among the addresses of the name. Borrows `ip`. Call this right after io_connect. */
 void io_tcp_prefer(struct io_tcp *tcp, const char *ip);
+/* Tells the simulator what the connection is for, so that a fault can aim at it. Real sockets ignore the label. 0 stands
+ * for none. Call this right after io_connect. */
+void io_tcp_label(struct io_tcp *tcp, uint8_t label);
 /* Sets the callbacks of a connection, and starts reading. Keeps `events` and `context`. */
 void io_tcp_set_events(struct io_tcp *tcp, const struct io_tcp_events *events, void *context);
 /* Returns the address of the peer of an accepted connection, as 16 bytes in IPv6 format. An IPv4 address is mapped to

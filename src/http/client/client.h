@@ -26,6 +26,9 @@ void http_client_destroy(struct http_client *client);
 /* Makes new connections try `ip` before the other addresses of the host. Borrows `ip`. */
 void http_client_prefer(struct http_client *client, const char *ip);
 
+/* Gives the client's connections a label (io_tcp_label). */
+void http_client_label(struct http_client *client, uint8_t label);
+
 /* Makes the client use TLS. The server must prove that it is the member `id`. If `id` is "", the server's certificate
  * must be valid for the host that the client connects to. If the server does not use TLS, the client reconnects without
  * TLS, unless `required` is set. Keeps `tls`. Call this before the first request. */

@@ -24,6 +24,14 @@ struct transporthttp;
 /* A request to a member gets a millisecond of extra time for this many bytes, its own and those ahead of it. */
 enum { LINK_BYTES_PER_MS_MIN = 1024 };
 
+/* The connection of a lane has a label (io_tcp_label). Any other connection has the label 0, and the lane RAFT_LANES. */
+static inline uint8_t transporthttp_label_of(enum raft_lane lane) {
+  return (uint8_t)(lane + 1);
+}
+static inline enum raft_lane transporthttp_lane_of_label(uint8_t label) {
+  return label == 0 ? RAFT_LANES : (enum raft_lane)(label - 1);
+}
+
 struct transporthttp_options {
   struct io_loop *loop; /* kept */
   const char *id;       /* the id of this node, for JSON messages; kept */

@@ -22,8 +22,11 @@ uint8_t lua_sim_check_node(lua_State *L, int arg);
 uint32_t lua_sim_field_u32(lua_State *L, int table, const char *field, uint32_t otherwise);
 /* Reads a fraction from 0 to 1 and returns it in parts per million. */
 uint32_t lua_sim_field_ppm(lua_State *L, int table, const char *field, uint32_t otherwise);
-/* Reads the fields of *net from the table at `table`. Absent fields keep their value. */
-void lua_sim_read_net(lua_State *L, int table, struct sim_net *net);
+/* Reads the fields of *net from the table at `table`. Absent fields keep their value. Refuses the fields that have no
+ * effect with `wire`, if `is_wired`. */
+void lua_sim_read_net(lua_State *L, int table, bool is_wired, struct sim_net *net);
+/* Raises an error if the world at argument 1 has `wire`, with which the function `name` would have no effect. */
+void lua_sim_refuse_wire(lua_State *L, const char *name, const char *advice);
 
 /* These functions add methods to the metatable at the top of the stack. */
 void lua_sim_add_faults(lua_State *L);

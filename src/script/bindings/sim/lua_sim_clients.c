@@ -335,6 +335,8 @@ static int world_client_bandwidth(lua_State *L) {
 }
 
 static int world_node_bandwidth(lua_State *L) {
+  lua_sim_refuse_wire(L, "node_bandwidth",
+                      "limit the links with world:net, or the clients with world:client_bandwidth");
   uint64_t bytes_per_ms = lua_check_natural(L, 3);
   luaL_argcheck(L, bytes_per_ms <= UINT32_MAX, 3, "expected at most 32 bits");
   sim_world_set_node_bandwidth(lua_sim_check(L), lua_sim_check_node(L, 2), (uint32_t)bytes_per_ms);
