@@ -214,11 +214,13 @@ local function ordinary_day(c)
 end
 
 -- By default, simulated nodes are too slow for this load. These have the speed and the message sizes of real ones.
+-- With one seed in four, they use their real transport.
 kv.scenario("routine operations fail no write on simulated nodes", {
   worlds = { "sim" }, founders = 3,
-  sim = function()
+  sim = function(seed)
     return {
-      nodes = 5, founders = 3, connections = true, options = { tokens = true, watch_history_bytes = "1MiB" },
+      nodes = 5, founders = 3, connections = true, wire = seed % 4 == 0,
+      options = { tokens = true, watch_history_bytes = "1MiB" },
       byte_ns = 4, segment_bytes = 4 << 20, cache_bytes = 4 << 20,
       message_bytes_max = 1 << 20, install_bytes = 1 << 18, install_window = 4 << 20,
     }

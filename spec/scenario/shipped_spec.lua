@@ -9,7 +9,7 @@ local TIMEOUT_MS <const> = sanitizer.name() and 1200000 or 300000 -- a seed take
 
 -- Returns the names of the files that declare a scenario.
 local function shipped()
-  local list <close>, names = assert(io.popen "grep -l '^kv.scenario(' scenarios/*.lua"), {}
+  local list <close>, names = assert(io.popen "grep -l '^ *kv.scenario(' scenarios/*.lua"), {}
   for path in list:lines() do names[#names + 1] = path:match "([^/]+)%.lua$" end
   return names
 end
@@ -41,6 +41,6 @@ describe("the shipped scenarios", function()
       timeout_ms = TIMEOUT_MS,
     }
     assert.equal(0, done.code, done.stdout .. done.stderr)
-    assert.matches("\n%d%d passed, 0 failed\n$", done.stdout)
+    assert.matches("\n%d%d+ passed, 0 failed\n$", done.stdout)
   end)
 end)

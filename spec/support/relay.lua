@@ -51,7 +51,7 @@ end
 -- @tparam function on_data (data, is_request), called in a task for each piece before it is passed on. It can wait, and
 -- can return "drop" to discard the piece, "trickle" to pass it byte by byte, or "cut" to close the connection instead
 -- @tparam[opt] string address HOST:PORT instead of the free port
--- @return a `<close>` value with the field `address`, and the function `stop_accepting`, which keeps open connections
+-- @return a `<close>` value with the field `address`
 function M.open(target, on_data, address)
   local listener <const>, to <const>, tasks <const>, sockets <const> = uv.new_tcp(), endpoint.parse(target), {}, {}
   local at <const> = address and endpoint.parse(address) or { host = "127.0.0.1", port = 0 }
@@ -70,7 +70,6 @@ function M.open(target, on_data, address)
     end)
   end))
   local relay <const> = { address = at.host .. ":" .. listener:getsockname().port }
-  function relay.stop_accepting() close(listener) end
   return setmetatable(relay, { __close = function()
     close(listener)
     for _, each in ipairs(tasks) do each:cancel() end

@@ -65,6 +65,8 @@ describe("a link between two Raft nodes", function()
     assert.same({ down = 2, lane = "entries" }, rpc.take(a))
     a:send(rpc.messages.vote)
     assert.same({ down = 2, lane = "control" }, rpc.take(a))
+    a:send({ type = "install", to = 2, term = 6, index = 5, snapshot_term = 1 }, rpc.piece)
+    assert.same({ down = 2, lane = "snapshot" }, rpc.take(a))
   end)
 
   it("sends the requests of a backoff period at its end", function()
