@@ -102,8 +102,8 @@ function M.restore_a_backup(run, witness)
 end
 
 -- A node loses its disk, and starts with the default options, as the first node of a cluster once did. It listens for
--- its cluster for less than a second, but real TCP repeats a lost SYN only after 1 s or more. So with `wire`, the node
--- could bootstrap a second cluster, and it keeps its `peers` or `join` instead.
+-- its cluster for less than a second, but real TCP repeats a lost SYN only after 1 s or more. With `wire`, it could
+-- therefore bootstrap a second cluster, so it keeps its `peers` or `join`.
 function M.tasks.wipe_and_start_alone(run, witness)
   local node <const> = run.random(2) == 1 and run:leader() or any_follower(run)
   -- An older snapshot can have large values, which take too long in the small pieces of some runs.

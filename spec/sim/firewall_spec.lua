@@ -64,9 +64,10 @@ for _, how in ipairs { "refused", "silent" } do
     it("leaves the former leader in the majority", function()
       local c <close> = start()
       local successor <const>, third <const> = hand_over(c, how)
-      c:run(HANDOVER_MS)
       c.world:kill(third)
       assert.equal(200, write_through(c, successor))
+      c.world:use_production_sizes()
+      assert.equal(200, c:ask("PUT /kv/large?raw", ("v"):rep(1000000), { node = successor }).status)
       assert.same({ successor, c.term + 1 }, { c.world:leader() })
     end)
 
@@ -75,6 +76,7 @@ for _, how in ipairs { "refused", "silent" } do
       block(c, how, c.follower)
       c:run(ROUTINE_MS + HANDOVER_MS)
       assert_same_leader(c)
+      assert.equal(200, write_through(c, c.leader))
       assert.matches("cannot serve as the leader", transfer(c, c.leader, c.follower).body)
       assert.matches(("new_connections_fail peer=n%d address=10.0.0.%d:7000"):format(c.follower, c.follower),
         c.world:log(c.leader), 1, true)
@@ -164,6 +166,19 @@ describe("the checks of members that keep failing", function()
     assert.equal(200, transfer(c, c.leader, c.follower).status)
   end)
 
+  it("begin anew in each interval, because TCP repeats a dropped SYN ever more rarely", function()
+    local c <close> = start()
+    block(c, "silent", c.follower)
+    for _ = 1, (ROUTINE_MS + HANDOVER_MS) // 1000 do
+      if c.world:log(c.leader):find "new_connections_fail" then break end
+      c:run(1000)
+    end
+    c:run(28000) -- the first attempt has repeated its SYN after 31 s, and now waits until 63 s
+    block(c, "open", c.follower)
+    c:run(RECOVERY_MS)
+    assert.equal(200, transfer(c, c.leader, c.follower).status)
+  end)
+
   it("cause no election if all members fail, nor if they recover during a pause", function()
     local c <close> = start()
     block(c, "refused", 1, 2, 3)
@@ -199,7 +214,8 @@ describe("the check for new connections", function()
         if act then act() end
         c:run(1000)
       end
-      return metrics.read(c:ask("GET /metrics", nil, { node = n }).body):value "kvserver_http_connections_accepted_total"
+      local page <const> = metrics.read(c:ask("GET /metrics", nil, { node = n }).body)
+      return page:value "kvserver_http_connections_accepted_total"
     end
     local before <const> = accepted_after(2)
     local count <const> = accepted_after(span_s or 9) - before

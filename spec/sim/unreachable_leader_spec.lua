@@ -89,6 +89,16 @@ describe("a leader that its followers cannot reach", function()
     assert_stays(c)
   end)
 
+  it("stays if the followers have reached each other only before that", function()
+    local c <close> = start(3)
+    break_link(c, c.others[1], c.leader) -- one offer causes no handover
+    c:run(10000)
+    break_link(c, c.others[1], c.others[2]) -- the other follower can still reach this one
+    c:run(10000)
+    break_link(c, c.others[2], c.leader)
+    assert_stays(c)
+  end)
+
   it("lets leases end only if it has clients, if it is the fixed leader", function()
     local c <close> = start(3, { fixed_leader = "n1" })
     lock(c, 2000)

@@ -1,4 +1,4 @@
--- Tests worlds with `wire`: the TCP between their nodes (src/sim/tcp.c), their recording, and the faults that they refuse.
+-- Tests worlds with `wire`: the TCP between their nodes (src/sim/tcp.c), their recording, and their refusals.
 local consul = require "spec.support.consul"
 local json = require "kvserver.json"
 local metrics = require "spec.support.metrics"
@@ -140,6 +140,15 @@ describe("a connection between wired nodes", function()
     assert.not_matches("pre_vote", c.world:trace(4096))
   end)
 
+  it("is not delayed by the backlog of a bandwidth that its link no longer has", function()
+    local c <close> = start()
+    c.world:net({ bandwidth = 100 }, c.leader, c.follower)
+    assert.equal(200, c:ask("PUT /kv/k?raw", ("v"):rep(3000)).status)
+    c:run(20000)
+    c.world:net({ bandwidth = 10000000 }, c.leader, c.follower)
+    assert.is_true(replicate(c) < LANE_TIMEOUT_MS + 500)
+  end)
+
   it("delivers a write that exceeds its buffers, also to a node that pauses", function()
     local c <close> = start()
     c.world:use_production_sizes()
@@ -160,6 +169,21 @@ describe("a connection between wired nodes", function()
   end)
 end)
 
+describe("a follower's check of its leader's port", function()
+  it("takes only a refusal for the end of the leader, and no reset", function()
+    local c <close> = start { options = { election_ms = "2000-3000" }, net = { delay_us = 10000, jitter_us = 0 } }
+    local term <const> = select(2, c.world:leader())
+    c.world:pause(c.leader) -- a heartbeat would end the check
+    for _, n in ipairs { c.follower, c.other } do c.world:link_down(c.leader, n) end
+    c:run(100)
+    for _, n in ipairs { c.follower, c.other } do c.world:link_down(n, c.leader) end
+    c:run(500)
+    c.world:resume(c.leader)
+    c:run(1000)
+    assert.same({ c.leader, term }, { c.world:leader() })
+  end)
+end)
+
 describe("the log event link_down", function()
   it("names the address of the member, once for all failures in a row", function()
     local c <close> = start()
@@ -173,15 +197,21 @@ end)
 describe("a wired world", function()
   -- Runs a cluster under load while nodes and links fail.
   local function troubled_world(is_recorded)
-    local world <const> = sim.world { nodes = 3, seed = 11, wire = true }
+    local world <const> = sim.world { nodes = 3, seed = 11, wire = true, net = { delay_us = 20000 } }
     if is_recorded then world:record() end
     world:load { clients = 4, think_ms = 50, forward = 0.5 }
+    assert(world:run(2000))
+    local leader <const> = world:leader()
+    local follower <const> = leader % 3 + 1
+    world:kill(follower) -- the leader's next requests wait for a backoff
     assert(world:run(1000))
-    world:crash(2)
-    world:cut(1, 3)
+    local last_index <const> = world:status(leader).last_index
+    world:send({ method = "PUT", target = "/kv/k?raw", body = "v" }, leader)
+    assert(world:run(1000, function() return world:status(leader).last_index > last_index end))
+    world:crash(leader) -- its last entries are in flight
     assert(world:run(700))
-    world:restart(2)
-    world:heal()
+    world:restart(leader)
+    world:restart(follower)
     world:stop_load()
     assert(world:run(5000))
     return world
@@ -204,7 +234,7 @@ describe("a wired world", function()
         sent_ms[record.id] = record.kind == "send" and record.at or nil
       end
     end
-    for id, at in pairs(sent_ms) do assert.is_true(at > world:now() - 10, ("message %d is still in flight"):format(id)) end
+    for id, at in pairs(sent_ms) do assert.is_true(at > world:now() - 100, "still in flight: " .. id) end
     assert.equal(world:stats().messages, counts.receive)
     assert.is_true(counts.lose > 0)
   end)
@@ -222,7 +252,7 @@ describe("a wired world", function()
       assert.error_matches(cause, name .. ": has no effect with `wire`")
     end
     for _, name in ipairs { "connections", "delay_forwarded" } do
-      assert.error_matches(function() sim.world { wire = true, [name] = false } end, name .. ": expected true or nothing")
+      assert.error_matches(function() sim.world { wire = true, [name] = false } end, name .. ": expected true")
     end
   end)
 

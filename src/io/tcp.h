@@ -50,8 +50,8 @@ enum {
   LINGERING_MAX = 1024 /* maximum number of lingering connections per loop; above it, the oldest one is closed */
 };
 
-/* The kernel probes a quiet connection, and ends it if the peer's machine has not replied for 45 s. The probes also keep
- * firewalls from forgetting the connection. */
+/* The kernel probes a quiet connection, and ends it if the peer's machine has not replied for 45 s. The probes also
+ * keep firewalls from forgetting the connection. */
 enum { KEEPALIVE_IDLE_SECONDS = 15, KEEPALIVE_INTERVAL_SECONDS = 5, KEEPALIVE_PROBES = 6 };
 
 /* Binds and listens. Does not block, so `host` must be an address, or a name that io_lookup_start (names.h) has
@@ -76,8 +76,8 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
                           void *context);
 /* Tries `ip` first if it is among the addresses of the name. Borrows `ip`. Call this right after io_connect. */
 void io_tcp_prefer(struct io_tcp *tcp, const char *ip);
-/* Tells the simulator what the connection is for, so that a fault can aim at it. Real sockets ignore the label. 0 stands
- * for none. Call this right after io_connect. */
+/* Tells the simulator what the connection is for, so that a fault can aim at it. Real sockets ignore the label.
+ * 0 stands for none. Call this right after io_connect. */
 void io_tcp_label(struct io_tcp *tcp, uint8_t label);
 /* Sets the callbacks of a connection, and starts reading. Keeps `events` and `context`. */
 void io_tcp_set_events(struct io_tcp *tcp, const struct io_tcp_events *events, void *context);

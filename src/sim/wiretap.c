@@ -17,6 +17,8 @@ struct call {
   uint64_t record_id;             /* of the request or reply in flight; 0: the callee has the request */
   struct sim_trace_record flying; /* the content of this message */
   void *token;                    /* while the callee has the request */
+  uint64_t caller_start;          /* see sim_node.start */
+  uint64_t abandoned_us;          /* 0: the caller awaits the reply. Otherwise, the request can arrive until then */
 };
 
 static struct call *call_at(struct list *link) {
@@ -47,6 +49,7 @@ static void tap_send(struct raft_transport *transport, const struct node_address
     struct call *call = xmalloc(sizeof *call);
     *call = (struct call){.caller = node->number,
                           .callee = to,
+                          .caller_start = node->start,
                           .lane = raft_lane_of(message),
                           .record_id = record_id,
                           .flying = sim_trace_message(node->number, to, message)};
@@ -108,21 +111,46 @@ void sim_wiretap_received(struct sim_node *node, const struct raft_message *mess
     sim_record_received(world, call->record_id);
     call->record_id = 0;
     call->token = token;
-    if (token == NULL) end_call(call);
+    if (token == NULL || call->abandoned_us != 0) end_call(call);
     return;
   }
 }
 
-void sim_wiretap_closed(struct sim_node *node, uint8_t peer, enum raft_lane lane) {
+/* ---- losses ---- */
+
+static void lose_call(struct sim_world *world, struct call *call) {
+  if (call->record_id != 0) sim_record_lost(world, call->record_id, "connection");
+  end_call(call);
+}
+
+void sim_wiretap_closed(struct sim_node *node, uint8_t peer, enum raft_lane lane, uint64_t arrival_us) {
   struct sim_world *world = node->world;
   if (node->up)
     sim_trace(world, (struct sim_trace_record){.kind = SIM_TRACE_PEER_DOWN, .node = node->number, .peer = peer});
   for (struct list *link = world->calls.next, *next; link != &world->calls; link = next) {
     struct call *call = call_at(link);
     next = link->next;
-    if (call->caller != node->number || call->callee != peer || call->lane != lane) continue;
-    if (call->record_id != 0) sim_record_lost(world, call->record_id, "connection");
-    end_call(call);
+    if (call->caller != node->number || call->callee != peer || call->lane != lane || call->abandoned_us != 0) continue;
+    const bool can_arrive = call->record_id != 0 && call->flying.node == peer && arrival_us != 0;
+    if (can_arrive)
+      call->abandoned_us = arrival_us;
+    else
+      lose_call(world, call);
+  }
+}
+
+static bool is_lost(const struct sim_world *world, const struct call *call, uint8_t reader) {
+  const struct sim_node *caller = &world->nodes[call->caller];
+  /* A request that waits for a backoff has no connection yet, but it ends with its process. */
+  if (call->abandoned_us == 0) return !caller->up || caller->start != call->caller_start;
+  return world->now_us > call->abandoned_us && (call->callee == reader || !world->nodes[call->callee].up);
+}
+
+void sim_wiretap_end_turn(struct sim_node *node) {
+  struct sim_world *world = node->world;
+  for (struct list *link = world->calls.next, *next; link != &world->calls; link = next) {
+    next = link->next;
+    if (is_lost(world, call_at(link), node->number)) lose_call(world, call_at(link));
   }
 }
 

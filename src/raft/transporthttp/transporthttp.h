@@ -24,7 +24,7 @@ struct transporthttp;
 /* A request to a member gets a millisecond of extra time for this many bytes, its own and those ahead of it. */
 enum { LINK_BYTES_PER_MS_MIN = 1024 };
 
-/* The connection of a lane has a label (io_tcp_label). Any other connection has the label 0, and the lane RAFT_LANES. */
+/* The connection of a lane has a label (io_tcp_label). Other connections have the label 0 and the lane RAFT_LANES. */
 static inline uint8_t transporthttp_label_of(enum raft_lane lane) {
   return (uint8_t)(lane + 1);
 }
