@@ -33,10 +33,14 @@ void reads_init(struct reads *reads, struct raft_context *context, struct freshn
   list_init(&reads->remote_sent);
 }
 
-void reads_end(struct reads *reads, struct raft_wait *wait, enum status status) {
+void reads_cancel(struct reads *reads, struct raft_wait *wait) {
   list_remove(&wait->link);
   list_remove(&wait->due);
   reads->waiting--;
+}
+
+void reads_end(struct reads *reads, struct raft_wait *wait, enum status status) {
+  reads_cancel(reads, wait);
   wait->done(wait, status, NULL);
 }
 

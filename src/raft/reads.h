@@ -53,6 +53,7 @@ void reads_confirm(struct reads *reads);
 void reads_restart(struct reads *reads);
 /* Ends the reads whose read index is applied, as many as fit into a time slice. */
 void reads_finish(struct reads *reads);
+void reads_cancel(struct reads *reads, struct raft_wait *wait); /* forgets a read without calling its `done` */
 void reads_end(struct reads *reads, struct raft_wait *wait, enum status status);
 
 #endif

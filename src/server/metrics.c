@@ -106,15 +106,16 @@ static void write_status(const struct metrics_sources *sources, struct buffer *o
   write_leases(sources->dkv, out);
 }
 
-static void write_refused(const struct raft_node_metrics *raft, struct buffer *out) {
+static void write_refused(const struct raft_node_metrics *raft, const struct writer_metrics *writer,
+                          struct buffer *out) {
   static const char name[] = "kvserver_raft_refused_total";
   const struct {
     const char *kind;
     const char *reason;
     uint64_t count;
-  } rows[] = {{"write", "overloaded", raft->proposals_overloaded},
-              {"write", "disk_full", raft->proposals_disk_full},
-              {"write", "store_full", raft->proposals_store_full},
+  } rows[] = {{"write", "overloaded", writer->overloaded},
+              {"write", "disk_full", writer->disk_full},
+              {"write", "store_full", writer->store_full},
               {"read", "overloaded", raft->reads_overloaded}};
   metrics_family(out, name, METRIC_COUNTER, "Requests refused before anything was done.");
   for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
@@ -123,18 +124,18 @@ static void write_refused(const struct raft_node_metrics *raft, struct buffer *o
   }
 }
 
-static void write_raft(const struct raft_node *node, struct buffer *out) {
+static void write_raft(const struct raft_node *node, const struct writer_metrics *writer, struct buffer *out) {
   const struct raft_node_metrics *raft = raft_node_metrics(node);
   metrics_counter(out, "kvserver_raft_elections_started_total", "Elections in which this node was a candidate.",
                   raft->elections_started);
   metrics_counter(out, "kvserver_raft_elections_won_total", "Elections that this node won.", raft->elections_won);
   metrics_counter(out, "kvserver_raft_leader_changes_total", "Leader changes that this node has noticed.",
                   raft->leader_changes);
-  metrics_counter(out, "kvserver_raft_proposals_total", "Writes that this node accepted as leader.", raft->proposals);
+  metrics_counter(out, "kvserver_raft_proposals_total", "Writes that this node accepted as leader.", writer->accepted);
   metrics_counter(out, "kvserver_raft_proposals_held_total",
-                  "Writes that had to wait until earlier ones were replicated or applied.", raft->proposals_held);
+                  "Writes that had to wait until earlier ones were replicated or applied.", writer->held);
   metrics_counter(out, "kvserver_raft_applied_total", "Entries applied since the process started.", raft->applied);
-  write_refused(raft, out);
+  write_refused(raft, writer, out);
   metrics_gauge(out, "kvserver_raft_writes_waiting", "Writes that wait for their result.",
                 raft_node_writes_waiting(node));
   metrics_gauge(out, "kvserver_raft_reads_waiting", "Reads that wait for the leader, or for entries to be applied.",
@@ -354,7 +355,7 @@ void metrics_write(const struct metrics_sources *sources, struct buffer *out) {
   write_build(sources->config, out);
   write_tls(sources->tls, out);
   write_status(sources, out);
-  write_raft(sources->raft, out);
+  write_raft(sources->raft, sources->writer, out);
   if (sources->log != NULL) write_log(sources->log, out);
   write_replays(sources->dkv, out);
   write_operations(sources->dkv, out);

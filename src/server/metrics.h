@@ -10,6 +10,7 @@
 #include "raft/storage/wal.h"
 #include "server/budget.h"
 #include "server/server.h"
+#include "writer/metrics.h"
 
 /* The parts of a node, borrowed by metrics_write. */
 struct metrics_sources {
@@ -20,6 +21,7 @@ struct metrics_sources {
   const struct httpapi *api;
   const struct http_server *http;
   const struct raft_node *raft;
+  const struct writer_metrics *writer;
   const struct tls *tls;         /* NULL: none */
   const struct wal_metrics *log; /* NULL: in memory */
   const struct hook_metrics *hooks;

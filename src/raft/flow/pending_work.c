@@ -1,5 +1,7 @@
 #include "raft/flow/pending_work.h"
 
+#include "raft/base/context.h"
+
 /* Another leader can replace the entries of an earlier term, so that their indices are never applied. */
 static void forget_earlier_term(struct pending_work *pending) {
   uint64_t term = pending->context->core.hard_state.term;

@@ -2,8 +2,6 @@
 
 #include "base/log.h"
 
-enum { UNFIT_LEVEL = 6 }; /* the first command level at which a member can decode raft_follower_report.is_unfit */
-
 /* Returns for how long this node has not kept up with the commit index. */
 static uint64_t measure_lag(struct fitness *fitness, const struct raft_context *context, uint64_t lag) {
   if (context->last_applied >= fitness->target_index) {
@@ -17,10 +15,10 @@ static uint64_t measure_lag(struct fitness *fitness, const struct raft_context *
 
 /* Returns why this node is unfit; NULL if it is fit. */
 static const char *why_unfit(const struct fitness *fitness, const struct raft_context *context,
-                             const struct stalls *stalls, uint64_t lag_ms) {
+                             const struct stalls *stalls, bool is_leaving, uint64_t lag_ms) {
   const struct raft *core = &context->core;
   static const char lags[] = "this node is far behind in applying the log";
-  if (fitness->is_leaving) return "this node is stopping";
+  if (is_leaving) return "this node is stopping";
   if (context->lacks_keys) return "this node is loading a snapshot";
   if (core->role == RAFT_LEADER) {
     bool has_backlog = context->last_applied < core->commit_index && context->last_applied < core->term_first_index;
@@ -32,7 +30,7 @@ static const char *why_unfit(const struct fitness *fitness, const struct raft_co
 }
 
 void fitness_update(struct fitness *fitness, struct raft_context *context, const struct freshness *freshness,
-                    const struct stalls *stalls) {
+                    const struct stalls *stalls, bool is_leaving) {
   const struct raft *core = &context->core;
   if (core->was_stuck && !fitness->was_stuck && raft_leads(core))
     LOG_WARN("raft", "entries_lost", LOG_STR("effect", "this node commits nothing, but leads until another voter can"));
@@ -40,16 +38,21 @@ void fitness_update(struct fitness *fitness, struct raft_context *context, const
   if (raft_is_unreachable(core) && !fitness->is_unreachable)
     LOG_WARN("raft", "leader_unreachable", LOG_STR("effect", "this node transfers its leadership, if it can"));
   fitness->is_unreachable = raft_is_unreachable(core);
-  const char *why = why_unfit(fitness, context, stalls, measure_lag(fitness, context, freshness_lag(freshness)));
+  const uint64_t lag_ms = measure_lag(fitness, context, freshness_lag(freshness));
+  const char *why = why_unfit(fitness, context, stalls, is_leaving, lag_ms);
   bool is_unfit = why != NULL, hangs = stalls_should_hand_over(stalls, context);
   if (context->failed || (is_unfit == core->is_unfit && hangs == core->disk_hangs)) return;
   if (hangs && !core->disk_hangs)
     LOG_WARN("raft", "disk_hangs", LOG_STR("effect", "this node transfers its leadership, if it can"));
   if (is_unfit && !core->is_unfit) LOG_DEBUG("raft", "unfit_to_lead", LOG_STR("why", why));
-  const enum raft_loss reason = fitness->is_leaving ? RAFT_LOSS_STOPPING : RAFT_LOSS_CATCHING_UP;
+  const enum raft_loss reason = is_leaving ? RAFT_LOSS_STOPPING : RAFT_LOSS_CATCHING_UP;
   raft_context_step(
       context,
       (struct raft_event){.type = RAFT_EVENT_FITNESS, .disk_hangs = hangs, .is_unfit = is_unfit, .reason = reason});
+}
+
+void fitness_note_closed(struct fitness *fitness, uint64_t until_ms) {
+  fitness->closed_until_ms = until_ms;
 }
 
 void fitness_fill(const struct raft_context *context, struct raft_message *message) {

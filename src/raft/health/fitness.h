@@ -26,14 +26,16 @@ struct fitness {
   uint64_t kept_up_ms;   /* when a measurement last took less than an election timeout */
   bool was_stuck;        /* raft.was_stuck in the previous turn */
   bool is_unreachable;   /* raft_is_unreachable in the previous turn */
-  bool is_leaving;       /* the node has begun to stop */
 
   uint64_t closed_until_ms; /* until then, the node is known to accept no new connections */
 };
 
-/* Tells the core if the fitness has changed. Call this in each turn, after stalls_update. */
+/* Tells the core if the fitness has changed. Call this in each turn, after stalls_update. `is_leaving`: the node has
+ * begun to stop. */
 void fitness_update(struct fitness *fitness, struct raft_context *context, const struct freshness *freshness,
-                    const struct stalls *stalls);
+                    const struct stalls *stalls, bool is_leaving);
+/* Notes that the node accepts no new connections until this time; 0: it accepts them. */
+void fitness_note_closed(struct fitness *fitness, uint64_t until_ms);
 /* Adds to an outgoing message what the leader must know. */
 void fitness_fill(const struct raft_context *context, struct raft_message *message);
 

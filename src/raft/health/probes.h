@@ -4,7 +4,7 @@
  *
  * A follower without reads therefore sends a probe from time to time, which takes the place of a heartbeat. If the
  * leader does not reply, the follower says so in its replies to heartbeats:
- * - At first, that it misses the leader. If too many voters do, leases do not age (lease_clock.h).
+ * - At first, that it misses the leader. If too many voters do, leases do not age (writer/lease_clock.h).
  * - After several probes, that it could replace the leader, provided that a majority of the voters replies to its
  *   probes. If a majority says this, the leader hands over (core/succession.c). So followers whose own connections are
  *   broken depose nobody.

@@ -32,7 +32,8 @@ void readiness_receive(struct readiness *readiness, const struct raft_message *m
 /* Adds to an outgoing message what the followers must know. */
 void readiness_fill(const struct readiness *readiness, const struct raft_context *context,
                     struct raft_message *message);
-void readiness_update(struct readiness *readiness, const struct raft_context *context);
+/* Call this in each turn, after applying. `lacks_space` is the new value of that field. */
+void readiness_update(struct readiness *readiness, const struct raft_context *context, bool lacks_space);
 
 void raft_status_fill(const struct raft_context *context, const struct readiness *readiness, struct raft_status *out);
 

@@ -1,5 +1,7 @@
 #include "raft/members/member_request.h"
 
+#include "raft/intake.h"
+
 static struct apply_result refusal(enum err_code code, const char *why) {
   return (struct apply_result){.err_code = code, .err_msg = why};
 }
@@ -58,7 +60,6 @@ static void set_deadline(struct member_request *request) {
 
 enum status member_request_begin(struct member_request *request, const struct member_change *change,
                                  struct raft_wait *wait, struct apply_result *refused) {
-  struct raft_context *context = request->context;
   enum status status = proposals_admit(request->proposals);
   if (status == STATUS_DISK_FULL && change->kind == MEMBER_LEAD) status = STATUS_OK;
   if (status != STATUS_OK) return status;
@@ -71,13 +72,10 @@ enum status member_request_begin(struct member_request *request, const struct me
   request->hello_ms = 0;
   request->has_transferred = false;
   request->round = 0;
-  wait->is_write = true;
-  wait->index = 0;
+  proposals_begin(request->proposals, wait);
   list_init(&wait->due); /* request->deadline_ms applies until the change is in the log */
   list_push_back(&request->waits, &wait->link);
   set_deadline(request);
-  request->proposals->waiting++;
-  context->has_work = true;
   return STATUS_OK;
 }
 
@@ -95,8 +93,7 @@ static bool check_seq(struct member_request *request) {
                             .seq = client->seq,
                             .token = client->token,
                             .fingerprint = client->fingerprint};
-  if (kvsm_replay(context->sm, &command, &stored)) {
-    kvsm_count_replay(context->sm, &command, stored.replay);
+  if (context->writer->ops->answer_retry(context->writer, &command, &stored)) {
     proposals_end(request->proposals, wait_of(request), STATUS_OK, &stored);
     return false;
   }
@@ -359,8 +356,8 @@ void member_request_run(struct member_request *request) {
     }
     uint64_t index = changes_propose(context, &next, &request->client);
     if (index != 0) {
-      list_remove(&wait->link);
-      proposals_await(request->proposals, wait, index);
+      proposals_place(request->proposals, wait, index);
+      deadlines_add(&context->deadlines, wait);
       return;
     }
   }

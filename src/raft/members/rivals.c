@@ -5,8 +5,6 @@
 
 #include "base/log.h"
 
-enum { CLAIMS_LEVEL = 4 }; /* the first command level whose programs send claims */
-
 static const struct member *own_member(const struct raft_context *context) {
   return context->core.members.is_founded ? members_find_number(&context->members, context->options.number) : NULL;
 }

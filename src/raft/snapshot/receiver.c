@@ -198,7 +198,7 @@ static void done(struct raft_work *work) {
     fail_transfer(receiver);
   }
   buffer_clear(&receiver->processing);
-  if (!ok || receiver->processing_last) receiver->taker->receives_ms = 0;
+  if (!ok || receiver->processing_last) snapshot_taker_note_transfer(receiver->taker, false);
   if (ok && receiver->processing_last && !context->failed) {
     end_transfer(receiver);
     return;
@@ -262,7 +262,7 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
   if (!receiver->busy && install->index != receiver->least_index && context->now_ms >= receiver->least_until_ms)
     receiver->least_bytes = 0;
   buffer_append_bytes(&receiver->queue, piece);
-  receiver->taker->receives_ms = context->now_ms + context->options.election_max_ms;
+  snapshot_taker_note_transfer(receiver->taker, true);
   receiver->queue_last = install->done;
   receiver->pieces[receiver->pieces_count++] = queued;
   if (!receiver->busy) submit_queue(receiver);

@@ -190,6 +190,10 @@ static void keep_pace(struct snapshot_taker *taker) {
   if (!taker->is_paused) submit(taker);
 }
 
+void snapshot_taker_note_transfer(struct snapshot_taker *taker, bool goes_on) {
+  taker->receives_ms = goes_on ? taker->context->now_ms + taker->context->options.election_max_ms : 0;
+}
+
 uint64_t snapshot_taker_deadline_ms(const struct snapshot_taker *taker) {
   return taker->is_paused ? taker->pace.resume_ms : UINT64_MAX;
 }

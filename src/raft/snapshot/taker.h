@@ -31,7 +31,7 @@ struct snapshot_taker {
   uint64_t retry_ms;         /* the earliest time for the next snapshot */
   uint64_t repair_ms;        /* the earliest time for the next snapshot that is taken because of damage */
   uint64_t freed_ms;         /* by this time, the log has found the space that a transfer has freed */
-  uint64_t receives_ms;      /* until this time, a snapshot from the leader counts as arriving; the receiver sets it */
+  uint64_t receives_ms;      /* until this time, a snapshot from the leader counts as arriving */
   uint32_t failures;         /* number of failed snapshots since the last success */
   bool failure_logged;       /* a failure was logged since the last success */
 
@@ -69,6 +69,8 @@ enum status snapshot_taker_begin(struct snapshot_taker *taker);
 void snapshot_taker_record(struct snapshot_taker *taker, struct snapshot_mark mark, uint64_t bytes);
 /* Removes all log entries. The log then continues after `mark`, which is a durable snapshot from a leader. */
 void snapshot_taker_reset(struct snapshot_taker *taker, struct snapshot_mark mark, uint64_t bytes);
+/* Notes that a piece of a snapshot from the leader has arrived (`goes_on`), or that this transfer has ended. */
+void snapshot_taker_note_transfer(struct snapshot_taker *taker, bool goes_on);
 /* Returns true if a snapshot, or the end of a transfer, can soon free space on a full disk. */
 bool snapshot_taker_can_free_space(const struct snapshot_taker *taker);
 /* Returns the retry delay after a failed snapshot.
