@@ -199,7 +199,7 @@ describe("a wired world", function()
   local function troubled_world(is_recorded)
     local world <const> = sim.world { nodes = 3, seed = 11, wire = true, net = { delay_us = 20000 } }
     if is_recorded then world:record() end
-    world:load { clients = 4, think_ms = 50, forward = 0.5 }
+    world:load { clients = 2, think_ms = 200, forward = 0.5 }
     assert(world:run(2000))
     local leader <const> = world:leader()
     local follower <const> = leader % 3 + 1
@@ -212,7 +212,10 @@ describe("a wired world", function()
     assert(world:run(700))
     world:restart(leader)
     world:restart(follower)
-    world:stop_load()
+    assert(world:run(2000))
+    world:cut(world:leader(), world:leader() % 3 + 1) -- the kernel keeps sending after the lane has timed out
+    assert(world:run(4000))
+    world:heal()
     assert(world:run(5000))
     return world
   end

@@ -2,7 +2,8 @@
  * see each message, as they do in the simulated network.
  *
  * The recorder needs to know which message has arrived, but messages have no id on the wire. A connection keeps their
- * order, so the oldest message in flight with the same content counts as the one that has arrived. */
+ * order, so the oldest message in flight with the same content counts as the one that has arrived. A node that
+ * works off the backlogs of several connections at once can confuse this, which affects only the recording. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -17,8 +18,7 @@ struct call {
   uint64_t record_id;             /* of the request or reply in flight; 0: the callee has the request */
   struct sim_trace_record flying; /* the content of this message */
   void *token;                    /* while the callee has the request */
-  uint64_t caller_start;          /* see sim_node.start */
-  uint64_t abandoned_us;          /* 0: the caller awaits the reply. Otherwise, the request can arrive until then */
+  const void *closed;             /* the connection of the request, if the caller has closed it; otherwise NULL */
 };
 
 static struct call *call_at(struct list *link) {
@@ -49,7 +49,6 @@ static void tap_send(struct raft_transport *transport, const struct node_address
     struct call *call = xmalloc(sizeof *call);
     *call = (struct call){.caller = node->number,
                           .callee = to,
-                          .caller_start = node->start,
                           .lane = raft_lane_of(message),
                           .record_id = record_id,
                           .flying = sim_trace_message(node->number, to, message)};
@@ -95,25 +94,31 @@ const struct raft_transport_ops sim_wiretap_ops = {.send = tap_send, .reply = ta
 
 static bool carries(const struct call *call, const struct sim_trace_record *arrived) {
   const struct sim_trace_record *flying = &call->flying;
-  if (call->record_id == 0 || flying->node != arrived->node || flying->what != arrived->what) return false;
-  if (flying->peer != arrived->peer && arrived->what != RAFT_IDENTITY) return false; /* it can introduce another node */
-  return memcmp(flying->numbers, arrived->numbers, sizeof flying->numbers) == 0;
+  if (call->record_id == 0 || flying->peer != arrived->peer || flying->node != arrived->node) return false;
+  return flying->what == arrived->what && memcmp(flying->numbers, arrived->numbers, sizeof flying->numbers) == 0;
+}
+
+/* Returns the oldest call on a closed connection that carries a message; if `closed` is NULL, on an open one. */
+static struct call *find_flying(struct sim_world *world, const void *closed, const struct sim_trace_record *arrived) {
+  for (struct list *link = world->calls.next; link != &world->calls; link = link->next)
+    if (call_at(link)->closed == closed && carries(call_at(link), arrived)) return call_at(link);
+  return NULL;
 }
 
 void sim_wiretap_received(struct sim_node *node, const struct raft_message *message, void *token) {
   struct sim_world *world = node->world;
-  const struct sim_trace_record arrived = sim_trace_message(sim_disk_node(message->from), node->number, message);
+  /* In a RAFT_IDENTITY, a follower can introduce its leader. */
+  const uint8_t from = message->type == RAFT_IDENTITY ? node->last_read.peer : sim_disk_node(message->from);
+  const struct sim_trace_record arrived = sim_trace_message(from, node->number, message);
   sim_trace(world, arrived);
   world->messages_count++;
-  for (struct list *link = world->calls.next; link != &world->calls; link = link->next) {
-    struct call *call = call_at(link);
-    if (!carries(call, &arrived)) continue;
-    sim_record_received(world, call->record_id);
-    call->record_id = 0;
-    call->token = token;
-    if (token == NULL || call->abandoned_us != 0) end_call(call);
-    return;
-  }
+  struct call *call = find_flying(world, node->last_read.connection, &arrived);
+  if (call == NULL) call = find_flying(world, NULL, &arrived);
+  if (call == NULL) return;
+  sim_record_received(world, call->record_id);
+  call->record_id = 0;
+  call->token = token;
+  if (token == NULL || call->closed != NULL) end_call(call);
 }
 
 /* ---- losses ---- */
@@ -123,34 +128,27 @@ static void lose_call(struct sim_world *world, struct call *call) {
   end_call(call);
 }
 
-void sim_wiretap_closed(struct sim_node *node, uint8_t peer, enum raft_lane lane, uint64_t arrival_us) {
+void sim_wiretap_closed(struct sim_node *node, uint8_t peer, enum raft_lane lane, const void *connection) {
   struct sim_world *world = node->world;
   if (node->up)
     sim_trace(world, (struct sim_trace_record){.kind = SIM_TRACE_PEER_DOWN, .node = node->number, .peer = peer});
   for (struct list *link = world->calls.next, *next; link != &world->calls; link = next) {
     struct call *call = call_at(link);
     next = link->next;
-    if (call->caller != node->number || call->callee != peer || call->lane != lane || call->abandoned_us != 0) continue;
-    const bool can_arrive = call->record_id != 0 && call->flying.node == peer && arrival_us != 0;
-    if (can_arrive)
-      call->abandoned_us = arrival_us;
+    if (call->caller != node->number || call->callee != peer || call->lane != lane || call->closed != NULL) continue;
+    const bool has_request_in_flight = call->record_id != 0 && call->flying.node == peer;
+    if (has_request_in_flight)
+      call->closed = connection;
     else
       lose_call(world, call);
   }
 }
 
-static bool is_lost(const struct sim_world *world, const struct call *call, uint8_t reader) {
-  const struct sim_node *caller = &world->nodes[call->caller];
-  /* A request that waits for a backoff has no connection yet, but it ends with its process. */
-  if (call->abandoned_us == 0) return !caller->up || caller->start != call->caller_start;
-  return world->now_us > call->abandoned_us && (call->callee == reader || !world->nodes[call->callee].up);
-}
-
-void sim_wiretap_end_turn(struct sim_node *node) {
-  struct sim_world *world = node->world;
+void sim_wiretap_lose(struct sim_node *caller, const void *connection) {
+  struct sim_world *world = caller->world;
   for (struct list *link = world->calls.next, *next; link != &world->calls; link = next) {
     next = link->next;
-    if (is_lost(world, call_at(link), node->number)) lose_call(world, call_at(link));
+    if (call_at(link)->caller == caller->number && call_at(link)->closed == connection) lose_call(world, call_at(link));
   }
 }
 
