@@ -3,7 +3,8 @@
 -- any.
 --
 -- The include table cannot check these rules, because one header declares both allowed and forbidden functions, and
--- because it sees only direct includes. Object files do not show macros, inline functions and fields.
+-- because it sees only direct includes. Object files do not show macros, inline functions, fields, and
+-- calls through function pointers.
 
 local texts = require "kvserver.base.texts"
 
@@ -16,6 +17,7 @@ local APPLY_SNAPSHOT_RESTORE <const> = {
 local QUERIES <const> = { "^kvsm_stats$", "^kvsm_members$", "^kvsm_data_size$", "^kvsm_lease_stats$" }
 assert(#QUERIES <= 5, "Raft may use at most five queries of the state machine")
 local ABOVE_RAFT <const> = { "^writer/", "^distributedkv/", "^httpapi/", "^server/", "^types/tokens%." }
+local POLICY_QUERIES <const> = { "^command_token$", "^command_leases_max$" } -- their file also has what Raft needs
 
 -- Rule 2: the HTTP API reaches these folders only through DistributedKV.
 local BEHIND_DISTRIBUTEDKV <const> = { "^raft/", "^writer/" }
@@ -62,7 +64,9 @@ end
 -- Returns nil if the use of a symbol that the object `owner` defines is allowed, else the error message.
 local function refuse(use, owner, live)
   if use.object:find "^raft/" then
-    if matches_any(owner, ABOVE_RAFT) then return ("rule 1: Raft uses %s of %s"):format(use.name, owner) end
+    if matches_any(owner, ABOVE_RAFT) or matches_any(use.name, POLICY_QUERIES) then
+      return ("rule 1: Raft uses %s of %s"):format(use.name, owner)
+    end
     if not owner:find "^kvsm/" then return nil end
     if matches_any(use.name, APPLY_SNAPSHOT_RESTORE) or matches_any(use.name, QUERIES) then return nil end
     return ("rule 1: Raft uses %s, which is not Apply, Snapshot, Restore or a listed query"):format(use.name)

@@ -20,6 +20,7 @@ local DEFINED <const> = {
   ["httpapi/httpapi.c"] = { "httpapi_create" },
   ["server/server.c"] = { "server_stop" },
   ["types/tokens.c"] = { "tokens_find" },
+  ["types/command.c"] = { "command_decode", "command_token" },
 }
 
 local function run(dir, ...)
@@ -67,6 +68,8 @@ describe("the lint for the symbols that cross between parts", function()
     { "reports other functions of the state machine in Raft", "raft/flow/a.c", { "kvmap_get", "kvsm_get" },
       "raft/flow/a.o: rule 1: Raft uses kvmap_get, which is not Apply, Snapshot, Restore or a listed query\n"
         .. "raft/flow/a.o: rule 1: Raft uses kvsm_get, which is not Apply, Snapshot, Restore or a listed query\n" },
+    { "reports the token of a command in Raft", "raft/a.c", { "command_decode", "command_token" },
+      "raft/a.o: rule 1: Raft uses command_token of types/command.o\n" },
     { "reports tokens and the parts above Raft in Raft", "raft/a.c",
       { "dkv_write", "httpapi_create", "server_stop", "tokens_find", "writer_bytes" },
       "raft/a.o: rule 1: Raft uses dkv_write of distributedkv/distributedkv.o\n"

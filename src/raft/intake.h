@@ -1,5 +1,5 @@
 /* The boundary between a Raft node and its writer (src/writer/), which decides what enters the log of a leader, and
- * when. Raft knows none of the reasons, such as leases, quotas or tokens.
+ * when. Raft measures what the members can take, but judges no write by its content, such as its leases or its token.
  *
  * A write belongs to the writer until it has a log index, and to the node from then on (raft/proposals.h). The node
  * counts it and watches its deadline all the time. Only the loop thread calls these functions.
@@ -28,8 +28,9 @@ struct raft_writer_ops {
   /* Implements consensus_ops.propose. */
   enum status (*propose)(struct raft_writer *writer, struct bytes command, struct raft_wait *wait);
   /* Announces that the node ends a write without an index, and unlinks it. If the write `is_late`, its command
-   * never enters the log. Otherwise it is cancelled, and a queued command stays. */
-  void (*withdraw)(struct raft_writer *writer, struct raft_wait *wait, bool is_late);
+   * never enters the log. Otherwise it is cancelled, and a queued command stays. Returns the status for a late write.
+   * A cancelled change of the members is announced, too, although the writer has never had it. */
+  enum status (*withdraw)(struct raft_writer *writer, struct raft_wait *wait, bool is_late);
   /* If a command of a client is a retry, sets *out to the stored result for that client, and returns true. Changes of
    * the members need this, because they do not pass through `propose`. */
   bool (*answer_retry)(struct raft_writer *writer, const struct command *command, struct apply_result *out);

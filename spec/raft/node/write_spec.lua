@@ -470,6 +470,10 @@ describe("a node that is closed", function()
     assert.equal(3, ended)
     assert.equal(0, accepted)
   end)
+
+  it("refuses a write that is held back", function()
+    assert.equal(1, select(3, require("native.closing_node").run()))
+  end)
 end)
 
 describe("committed entries", function()
