@@ -29,6 +29,7 @@ const WRITE_FIELDS = [
 const POLL_WAIT = 2; // long polls are short, because a node that waits cannot be distinguished from one that hangs
 const POLL_TIMEOUT = 3;
 const SUSPECT_AFTER = 0.05; // an aborted call leaves its node if the response was this late
+const EXTRA_CANCELLERS_MAX = 32; // connections that cancel abandoned writes, in addition to one for each waiting write
 const LARGE_VALUE_LENGTH = 65536; // JSON escapes can make a text six times as long, so larger values are sent as base64
 
 /** @typedef {string | Uint8Array} Value */
@@ -781,6 +782,7 @@ class Transport {
   idle = [];
   /** @type {Map<string, number>} the id and seq of each write that has ended, but may still be in transit */
   abandoned = new Map();
+  extraCancellers = 0;
 
   /**
    * @param {string[]} endpoints
@@ -843,14 +845,15 @@ class Transport {
    *
    * The cluster applies only the first request with an id and a seq, so the write is then either past or void. The
    * transaction has no condition, so its deletion never runs. It needs no room, and only the rights of `call`.
+   * All cancellations together can take one timeout beyond the deadline. The next write continues with the rest.
    * @param {Call} call
    */
   async cancelAbandoned(call) {
     const writes = [...this.abandoned].filter(([id]) => id !== call.headers["X-Client-Id"]);
     const shared = Object.entries(call.headers).filter(([name]) => !/^(If|Content|Idempotency)-/.test(name));
-    while (writes.length > 0) {
+    const cancelNext = async () => {
       const [[id, seq]] = writes.splice(randomInt(writes.length), 1); // concurrent callers then share the work
-      if (!this.abandoned.has(id)) continue;
+      if (!this.abandoned.has(id)) return;
       const headers = { ...Object.fromEntries(shared), "X-Client-Id": id, "X-Seq": seq };
       const options = { headers, timeout: call.timeout, retryFor: call.deadline - now(), signal: call.signal };
       const nothing = new Call("POST", "/txn", { else: [{ delete: call.writtenKey }] }, options);
@@ -859,7 +862,18 @@ class Transport {
         throw new ClientError(attempt.describe(call), attempt.body?.err_code ?? "bad_response");
       }
       if (this.abandoned.get(id) === seq) this.abandoned.delete(id);
-    }
+      if (call.timeout > 0 && now() - call.deadline >= call.timeout) {
+        throw new ClientError(`${call.method} ${call.path}: not sent, because the client was still cancelling ` +
+          "earlier writes that had failed", "timeout");
+      }
+    };
+    const cancelRest = async () => { while (writes.length > 0) await cancelNext(); };
+
+    if (writes.length > 0) await cancelNext(); // while the outage lasts, further connections would not help
+    const extra = Math.min(writes.length, EXTRA_CANCELLERS_MAX - this.extraCancellers);
+    this.extraCancellers += extra;
+    const others = Array.from({ length: extra }, () => cancelRest().finally(() => this.extraCancellers--));
+    await Promise.all([cancelRest(), ...others]).finally(() => writes.length = 0); // an error stops the others
   }
 
   /**

@@ -718,6 +718,7 @@ class _Transport:
 
         The cluster applies only the first request with an id and a seq, so the write is then either past or void. The
         transaction has no condition, so its deletion never runs. It needs no room, and only the rights of `request`.
+        All cancellations together can take one timeout beyond the deadline. The next write continues with the rest.
         """
         writes = [write for write in self._abandoned.copy() if write[0] != request.headers.get("X-Client-Id")]
         _random.shuffle(writes)  # concurrent callers then share the work
@@ -733,6 +734,9 @@ class _Transport:
             if response.status != 200 and "X-Replay" not in response.headers:
                 raise Error(response.describe(request), response.body.get("err_code", "bad_response"))
             self._abandoned.discard((client_id, seq))
+            if time.monotonic() >= request.deadline + request.timeout:
+                raise _Timeout(f"{request.method} {request.path}: not sent, because the client was still cancelling "
+                               "earlier writes that had failed", "timeout")
 
     def _retry(self, session: _Session, request: _Request, on_behalf_of: Optional[_Request] = None) -> _Response:
         """Tries the nodes in turn, and returns the first response that is not a temporary error."""

@@ -312,6 +312,31 @@ return {
     same(await value("a"), "x");
   ]=] },
 
+  { "keeps its time limits while it cancels timed-out writes, and continues with the next write", python = [=[
+    ask("hang")
+    slow, barrier = Client(RELAY, timeout=2, retry_for=0), threading.Barrier(5)
+    together(5, lambda _: (barrier.wait(), fails("timeout", slow.put, "a", "late")))
+    ask("resume"), ask("delay_responses")
+    fails("still cancelling", slow.put, "a", "refused")
+    before = int(ask("count_requests"))
+    slow.request("PUT", "/kv/a", {"value": "later"}, timeout=60)
+    assert int(ask("count_requests")) <= before + 3
+    ask("deliver")
+    assert client.get("a").value == "later"
+  ]=], javascript = [=[
+    await ask("hang");
+    const slow = new Client(RELAY, { timeout: 2, retryFor: 0 });
+    await together(100, () => fails("timeout", () => slow.put("a", "late")));
+    await ask("resume"), await ask("delay_responses");
+    await fails("still cancelling", () => slow.put("a", "refused"));
+    const sent = await ask("count_requests") - 100;
+    assert(sent > 20 && sent < 40, `${sent} cancellations in two round trips`);
+    await together(4, () => slow.request("PUT", "/kv/a", { value: "later" }, { timeout: 60 }));
+    assert(await ask("count_requests") < 250);
+    await ask("deliver");
+    same(await value("a"), "later");
+  ]=] },
+
   { "keeps its lock and its watch if its node hangs", python = [=[
     entries = Client([RELAY, NODE], timeout=3600).watch("a")
     next(entries)

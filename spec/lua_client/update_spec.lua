@@ -155,6 +155,42 @@ describe("update", function()
     end)
   end)
 
+  -- Returns a client with ten abandoned updates, and the list of its later writes. Each of these takes 100 ms.
+  local function with_backlog(c)
+    local sent <const>, is_down = {}, true
+    local own <const> = c:connect { timeout_ms = 250, retry_ms = 0 }
+    function own.http(_, method)
+      if method == "GET" then return { status = 200, headers = {}, body = '{"ok":true,"value":"1","modified":3}' } end
+      task.sleep(100)
+      if is_down then return nil, "timeout", "no response" end
+      sent[#sent + 1] = method
+      return { status = 200, headers = {}, body = '{"ok":true}' }
+    end
+    local tasks <const> = {}
+    for i = 1, 10 do tasks[i] = task.spawn(own.update, own, "k", increment) end
+    for i = 1, 10 do tasks[i]:join() end
+    is_down = false
+    return own, sent
+  end
+
+  it("is cancelled within the time limits of later writes, which keep their progress", function()
+    passes(function(c)
+      local own <const>, sent <const> = with_backlog(c)
+      assert.same({ "timeout", 3 }, { select(2, own:put("k", "v")), #sent })
+      assert.same({ "timeout", 8 }, { select(2, own:put("k", "v", { retry_ms = 200 })), #sent })
+      assert.same({ true, 11 }, { own:put("k", "v").ok, #sent })
+    end)
+  end)
+
+  it("is cancelled by only one of several later writes", function()
+    passes(function(c)
+      local own <const>, sent <const> = with_backlog(c)
+      local other <const> = task.spawn(own.put, own, "a", "v", { retry_ms = 5000 })
+      assert.same({ true, true }, { own:put("b", "v", { retry_ms = 5000 }).ok, other:join().ok })
+      assert.is_true(#sent <= 13) -- both writes wait for the last cancellation
+    end)
+  end)
+
   it("does not let a scenario pass that takes its failure for a success", function()
     for text, f in pairs {
       ["update k has failed"] = function(c) assert(c:client { retry = "none" }:update("k", error)) end,

@@ -148,6 +148,7 @@ local ACTIONS <const> = {
   count_requests = function(run) return run.requests end,
   delay_responses = function(run) run.delay_ms = 1100 end,
   count_held = count_held,
+  resume = function(run) run.holds = nil end,
   -- Lets the held requests reach the node, and waits for its responses.
   deliver = function(run)
     for socket, data in pairs(run.held) do socket:write(data) end
