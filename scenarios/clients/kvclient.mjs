@@ -933,7 +933,12 @@ class Transport {
             resolve(Object.assign(attempt, { status: response.statusCode, headers: response.headers }));
           });
         });
-        request.on("timeout", () => request.destroy(new Error("timed out"))).on("error", reject).end(data);
+        request.on("timeout", () => request.destroy(new Error("timed out"))).on("error", reject);
+        // Node.js takes a write that waits for the TLS handshake for progress, and then waits a second timeout.
+        request.on("socket", socket => {
+          if ("encrypted" in socket && socket.connecting) socket.once("secureConnect", () => request.end(data));
+          else request.end(data);
+        });
       });
     } catch (error) {
       const socket = /** @type {import("node:tls").TLSSocket | null} */ (request.socket);

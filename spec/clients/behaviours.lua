@@ -430,6 +430,12 @@ return {
     await fails("timeout Error", () => new Client(RELAY, { timeout: 0.1, retryFor: 0.3 }).get("a"));
   ]=] },
 
+  { "waits only one timeout for the TLS handshake of a hung node", javascript = [=[
+    await ask("hang");
+    const signal = AbortSignal.timeout(3900), hung = new Client(`https://${RELAY}`, { timeout: 2, retryFor: 0 });
+    await fails("timed out", () => hung.get("a", { signal }));
+  ]=] },
+
   { "shares no client id and no lock with a fork or a copy", is_quick = true, python = [=[
     import ctypes, pickle
     def add(own): return own.add("n"), kv("POST", "/kv/add", {"key": "n"})
