@@ -78,6 +78,8 @@ export { ClientError as Error };
 
 /** @type {WeakMap<Entry | Lock, string>} the cluster in which each entry and lock is valid */
 const origins = new WeakMap();
+/** @type {WeakSet<Entry>} the entries whose keys have a lease */
+const expiring = new WeakSet();
 
 /** A key as it was at the log index `index`. As a condition, it requires that the key still has this version. */
 export class Entry {
@@ -248,6 +250,8 @@ export class Client {
         throw new ClientError(`the condition on ${key} comes from another cluster`, "other_cluster");
       }
     }
+    // The cluster may still have the key, but a lost lock stays lost.
+    if (conditions.some(each => each instanceof Lock && !each.isHeld())) return false;
     const reply = await this.#transport.call("POST", "/txn", body, options);
     if (!reply.ok) throw new ClientError(`${reply.err_code}: ${reply.err_msg}`, reply.err_code);
     return reply.succeeded;
@@ -302,6 +306,9 @@ export class Client {
   /**
    * Waits for a lock, and holds it while `callback` runs. It is neither reentrant nor fair.
    *
+   * `name` is an ordinary key, which exists while the lock is held. Do not store data in it: overwriting the key
+   * loses the lock, and a permanent key blocks all waiters.
+   *
    * The lock excludes those of `kvctl lock` and of the other languages.
    * A timer renews the lock. If this process is paused, blocked or cut off for `ttl`, the lock is lost while the
    * callback keeps running, so make it a condition of your writes. Afterwards, this method throws an Error with the
@@ -343,18 +350,24 @@ export class Client {
     return this.#transport.call(method, path, body, checkRequest(method, path, body, options));
   }
 
-  /** @param {string} key @param {object} fields @param {number} index */
+  /** @param {string} key @param {{value?: string, lease?: number}} fields @param {number} index */
   #entry(key, fields, index) {
     const entry = new Entry(key, fields, index);
     origins.set(entry, this.#transport.cluster);
+    if (fields.lease) expiring.add(entry);
     return entry;
   }
 
   /** @param {string} name @param {Abortable & {ttl: number}} options */
   async #acquire(name, { ttl, signal }) {
     seconds("ttl", ttl, 0.5);
-    for (let pause = 0; ;) {
-      for await (const entry of this.watch(name, { signal })) if (!entry.data) break;
+    for (let pause = 0, hasWarned = false; ;) {
+      for await (const entry of this.watch(name, { signal })) {
+        if (!entry.data) break;
+        if (expiring.has(entry) || hasWarned) continue;
+        console.warn(`the key of the lock ${name} never expires; waiting until somebody deletes it`);
+        hasWarned = true;
+      }
       const start = now(), holder = new Holder(this.#transport, name, ttl);
       if (await holder.take(signal)) return holder;
       pause = Math.min(2 * pause + now() - start, 2); // the losers of a race spread out

@@ -183,7 +183,10 @@ class Client:
         {"key": "a", "exists": False}. The writes are those of POST /txn: {"put": "a", "value": "1", "ttl": "30s"},
         {"delete": "b"} or {"add": "c", "by": 2}. If a write is impossible, nothing changes, and Error is raised.
         """
+        conditions = list(conditions)
         body = {"if": [self._condition(each) for each in conditions], "then": [_write(each) for each in writes]}
+        if any(isinstance(each, Lock) and each._has_ended() for each in conditions):
+            return False  # the cluster may still have the key, but a lost lock stays lost
         if not body["if"] and not body["then"]:
             return True
         reply = self._call("POST", "/txn", {**body, "else": []})
@@ -223,6 +226,9 @@ class Client:
     @contextlib.contextmanager
     def lock(self, name: str, ttl: float = 30) -> Iterator["Lock"]:
         """Waits for a lock, and holds it during a `with` block. It is neither reentrant nor fair.
+
+        `name` is an ordinary key, which exists while the lock is held. Do not store data in it: overwriting the key
+        loses the lock, and a permanent key blocks all waiters.
 
         The lock excludes those of `kvctl lock` and of the other languages. A thread renews it. Under gevent, this
         thread runs only if the block yields; under uWSGI without --enable-threads, only during requests.
@@ -283,11 +289,14 @@ class Client:
 
     def _acquire(self, name: str, ttl: float) -> "Lock":
         _seconds("ttl", ttl, 0.5)
-        pause = 0.0
+        pause, has_warned = 0.0, False
         while True:
             for holder in self.watch(name):
                 if not holder:
                     break
+                if not holder._lease and not has_warned:
+                    _log.warning("the key of the lock %r never expires; waiting until somebody deletes it", name)
+                    has_warned = True
             start = time.monotonic()
             lock = Lock(self, name, ttl)
             if lock._take():
@@ -327,6 +336,10 @@ class Lock:
         if not self._loss and time_left <= 0:
             self._loss = f"it was not renewed in time: {self._renewal_error}"
         return not self._loss and not self._released.is_set() and time_left > _seconds("margin", margin, 0)
+
+    def _has_ended(self) -> bool:
+        """Returns whether the lock is known to be lost or released. A forked child cannot know this."""
+        return self._process == _process() and not self.is_held()
 
     def _time_left(self) -> float:
         return self._renewed_at + self._ttl - time.monotonic()

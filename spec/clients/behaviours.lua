@@ -231,7 +231,11 @@ return {
     fails("ZeroDivisionError", hold, 3600, lambda _: client.delete("lock") / 0)
     fails("lock_lost", hold, 3600, lambda _: ask("replace_cluster"))
     client = Client()
-    fails("lock_lost", hold, 2, lambda lock: client.put("lock", "x") and until(lambda: not lock.is_held()))
+    def overwrite(lock):
+        client.put("lock", "x")
+        until(lambda: not lock.is_held())
+        assert not client.delete("lock", if_unchanged=lock)
+    fails("lock_lost", hold, 2, overwrite)
     assert client.get("lock").value == "x"
   ]=], javascript = [=[
     await fails("lock_lost", () => client.lock("lock", { ttl: 1 }, async lock => {
@@ -243,9 +247,39 @@ return {
     await fails("lock_lost", () => client.lock("lock", { ttl: 2 }, async lock => {
       await client.put("lock", "x");
       await until(() => !lock.isHeld());
+      same(await client.delete("lock", { ifUnchanged: lock }), false);
     }));
     same(await value("lock"), "x");
     await fails("lock_lost", () => client.lock("other", {}, () => ask("replace_cluster")));
+  ]=] },
+
+  { "warns once if it waits for a lock whose key never expires", python = [=[
+    import logging
+    seen = []
+    logging.getLogger("kvclient").addFilter(lambda record: seen.append(record.getMessage()))
+    client.put("lock", "", ttl=3600)
+    waiter = threading.Thread(target=client.lock("lock")(lambda: None), daemon=True)
+    waiter.start()
+    for count in 0, 1, 1:
+        until(lambda: kv("GET", "/status")["watchers"])
+        assert len(seen) == count
+        client.put("lock", "data")
+    client.delete("lock")
+    waiter.join()
+    assert "never expires" in seen[0]
+  ]=], javascript = [=[
+    const seen = [], polling = () => until(async () => (await kv("GET", "/status")).watchers);
+    console.warn = text => seen.push(text);
+    await client.put("lock", "", { ttl: 3600 });
+    const waiter = client.lock("lock", {}, () => {});
+    for (const count of [0, 1, 1]) {
+      await polling();
+      same(seen.length, count);
+      await client.put("lock", "data");
+    }
+    await client.delete("lock");
+    await waiter;
+    assert.match(seen[0], /never expires/);
   ]=] },
 
   { "gets a lock, and notices its deletion, if responses take over a third of the TTL", python = [=[
@@ -444,7 +478,7 @@ return {
         for fork in os.fork, ctypes.PyDLL(None).fork:  # the second one skips Python's hooks, as uWSGI does
             if fork() == 0:
                 add(client)
-                sys.exit(lock.is_held())
+                sys.exit(lock.is_held() or not client.txn([lock], []))
             assert os.wait()[1] == 0
             add(client)
     add(pickle.loads(pickle.dumps(client)))
