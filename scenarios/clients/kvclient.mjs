@@ -51,7 +51,8 @@ const LARGE_VALUE_LENGTH = 65536; // JSON escapes can make a text six times as l
 /**
  * @typedef {object} ClientOptions
  * @property {string | null} [token] the secret of an access token (default: KVSERVER_TOKEN)
- * @property {string | null} [ca] turns TLS on: the path of the CA's certificate (default: KVSERVER_CA)
+ * @property {string | false | null} [ca] turns TLS on: the path of the CA's certificate (default: KVSERVER_CA). Only
+ *   false ignores that variable
  * @property {string | null} [cert] the path of a client certificate (default: KVSERVER_CLIENT_CERT)
  * @property {string | null} [key] the path of its key (default: KVSERVER_CLIENT_KEY)
  * @property {number} [timeout] how long a node may be silent before the client tries the next one (default: 7)
@@ -564,7 +565,11 @@ function parseEndpoints(endpoints = defaultEndpoints()) {
 
 /** @param {ClientOptions} options */
 function readTlsFiles({ ca = env.KVSERVER_CA, cert = env.KVSERVER_CLIENT_CERT, key = env.KVSERVER_CLIENT_KEY }) {
-  const read = (/** @type {string | null | undefined} */ path) => path ? readFileSync(path) : undefined;
+  if (!ca && ca !== false && env.KVSERVER_CA) {
+    throw new TypeError(`ca: got ${JSON.stringify(ca)} although KVSERVER_CA is set; omit ca to use that variable, or ` +
+      "pass ca: false to turn TLS off");
+  }
+  const read = (/** @type {ClientOptions["ca"]} */ path) => path ? readFileSync(path) : undefined;
   return { ca: read(ca), cert: read(cert), key: read(key) };
 }
 

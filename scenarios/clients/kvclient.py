@@ -30,7 +30,7 @@ import uuid
 import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Optional, TypeVar, Union
+from typing import Any, Literal, Optional, TypeVar, Union
 from urllib.parse import quote, urlencode, urlsplit
 
 _Json = dict[str, Any]
@@ -39,6 +39,7 @@ _Value = TypeVar("_Value", bound=Union[str, bytes])
 _OUTCOMES = frozenset({"condition_failed", "cas_failed", "out_of_range", "lease_not_found", "compacted"})
 _TEMPORARY_STATUSES = {0, 408, 429, 502, 503, 504}
 _WRITE_FIELDS = {"put", "delete", "add", "get", "value", "value_base64", "ttl", "ttl_ms", "lease", "by", "min", "max"}
+_INVALID_IN_HEADER = re.compile(r"[^\0-\xff]|\n(?![ \t])|\r(?![ \t\n])")
 _IDLE_MAX = 50  # a node closes a connection that has been idle for a minute
 _POLL_WAIT = 2  # long polls are short, because a node that waits cannot be distinguished from one that hangs
 _POLL_TIMEOUT = 3
@@ -106,15 +107,18 @@ class Client:
 
     endpoints  the address of each node, as a list or as "HOST:PORT,HOST:PORT" (default: KVSERVER_ENDPOINTS)
     token      the secret of an access token, or None (default: KVSERVER_TOKEN)
-    ca         turns TLS on: the path of the CA's certificate, or None (default: KVSERVER_CA)
+    ca         turns TLS on: the path of the CA's certificate (default: KVSERVER_CA). Only False ignores that variable
     cert, key  the paths of a client certificate and its key (default: KVSERVER_CLIENT_CERT, KVSERVER_CLIENT_KEY)
     timeout    how long a node may be silent before the client tries the next one
     retry_for  how long the client starts new attempts. Keep it below the nodes' retry window, by default 300
     """
 
     def __init__(self, endpoints: Union[str, Iterable[str]] = _OMITTED, *, token: Optional[str] = _OMITTED,
-                 ca: Optional[str] = _OMITTED, cert: Optional[str] = _OMITTED, key: Optional[str] = _OMITTED,
-                 timeout: float = 7, retry_for: float = 240) -> None:
+                 ca: Union[str, Literal[False], None] = _OMITTED, cert: Optional[str] = _OMITTED,
+                 key: Optional[str] = _OMITTED, timeout: float = 7, retry_for: float = 240) -> None:
+        if ca in (None, "") and os.getenv("KVSERVER_CA"):
+            raise ValueError(f"ca: got {ca!r} although KVSERVER_CA is set; omit ca to use that variable, or pass "
+                             "ca=False to turn TLS off")
         self._settings = _Settings(_parse_endpoints(endpoints), _setting(ca, "CA"), _setting(cert, "CLIENT_CERT"),
                                    _setting(key, "CLIENT_KEY"))
         self._transport = _Transport(self._settings, retries_untrusted=False)
@@ -443,7 +447,7 @@ def _seconds(name: str, value: object, least: float) -> float:
     return value
 
 
-def _setting(given: Optional[str], variable: str) -> Optional[str]:
+def _setting(given: Union[str, Literal[False], None], variable: str) -> Optional[str]:
     return (os.getenv("KVSERVER_" + variable) if given is _OMITTED else given) or None
 
 
@@ -694,6 +698,9 @@ class _Transport:
             headers = {"X-Client-Id": session.id, "X-Seq": str(session.seq), "X-Token": self._settings.TOKEN,
                        "X-Cluster": self._settings.cluster, **request.headers}
             request.headers = {name: value for name, value in headers.items() if value}  # the same for all attempts
+            for name, value in request.headers.items():  # the error of http.client would show a secret
+                if isinstance(value, str) and _INVALID_IN_HEADER.search(value):
+                    raise ValueError(f"{name}: contains a line break or another character that HTTP does not allow")
             if request.written_key:
                 return self._write(session, request)
             return self._result(request, self._retry(session, request))

@@ -533,6 +533,24 @@ return {
     await fails("untrusted", () => new Client([NODE, down], { ca, retryFor: 3600 }).get("n"));
   ]=] },
 
+  { "does not turn TLS off for an empty CA, and shows no token in an error", python = [=[
+    assert not Client(ca=None, token=None).get("a")
+    os.environ["KVSERVER_CA"] = "ca.pem"
+    for empty in None, "": fails("ca=False", Client, ca=empty)
+    for secret in "top\nsecret", "top\u2028secret":
+        try: Client(ca=False, token=secret).get("a")
+        except ValueError as error: assert "X-Token" in str(error) and "secret" not in repr(error)
+        else: assert False
+    assert not Client(ca=False).get("a")
+  ]=], javascript = [=[
+    await new Client({ ca: null, token: null }).get("a");
+    process.env.KVSERVER_CA = "ca.pem";
+    for (const ca of [null, ""]) await fails("ca: false", () => new Client({ ca }));
+    await fails("ca.pem", () => new Client({ ca: undefined }));
+    await assert.rejects(new Client({ ca: false, token: "top\nsecret" }).get("a"), error => !/secret/.test(error));
+    await new Client({ ca: false }).get("a");
+  ]=] },
+
   -- ---- kv() ----
 
   { "drops no condition of kv() silently", python = [=[
