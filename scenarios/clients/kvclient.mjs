@@ -30,7 +30,7 @@ const POLL_WAIT = 2; // long polls are short, because a node that waits cannot b
 const POLL_TIMEOUT = 3;
 const SUSPECT_AFTER = 0.05; // an aborted call leaves its node if the response was this late
 const EXTRA_CANCELLERS_MAX = 32; // connections that cancel abandoned writes, in addition to one for each waiting write
-const LARGE_VALUE_LENGTH = 65536; // JSON escapes can make a text six times as long, so larger values are sent as base64
+const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory accepts a body of this size
 
 /** @typedef {string | Uint8Array} Value */
 /** @typedef {{signal?: AbortSignal}} Abortable When `signal` aborts, the call throws the signal's reason. */
@@ -242,7 +242,7 @@ export class Client {
     if (!Array.isArray(conditions)) throw wrongType("conditions", "an array", conditions);
     if (!Array.isArray(writes)) throw wrongType("writes", "an array", writes);
     if (conditions.length === 0 && writes.length === 0) return true;
-    const body = { if: Array.from(conditions, conditionOf), then: Array.from(writes, writeOf), else: [] };
+    const body = new Transaction(Array.from(conditions, conditionOf), Array.from(writes, writeOf));
     for (const [i, condition] of conditions.entries()) {
       const origin = origins.get(condition), { key } = body.if[i];
       // If another client has made the condition, this one may still have to learn its cluster.
@@ -623,7 +623,7 @@ function fieldsOf(given) {
 
 /** @param {unknown} value */
 function encodeValue(value) {
-  if (typeof value === "string" && value.length <= LARGE_VALUE_LENGTH) return { value: text("value", value) };
+  if (typeof value === "string") return { value: text("value", value) };
   const data = bytesOf(value);
   if (!data) throw wrongType("value", "a string or bytes", value);
   return { value_base64: data.toString("base64") };
@@ -634,6 +634,26 @@ function bytesOf(value) {
   if (typeof value === "string") return Buffer.from(text("value", value));
   if (ArrayBuffer.isView(value)) return Buffer.from(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
   return types.isAnyArrayBuffer(value) ? Buffer.from(new Uint8Array(value)) : null;
+}
+
+/** The body of Client.txn. */
+class Transaction {
+  /** @param {Record<string, any>[]} conditions @param {Record<string, any>[]} writes */
+  constructor(conditions, writes) {
+    this.if = conditions;
+    this.then = writes;
+    this.else = /** @type {never[]} */ ([]);
+  }
+
+  /** Returns the JSON. Escapes can make a text six times as long, so a large body may use base64 instead. */
+  encode() {
+    const json = JSON.stringify(this), texts = [...this.if, ...this.then].filter(fields => "value" in fields);
+    const plainLength = texts.reduce((sum, fields) => sum + fields.value.length, 0);
+    if (json.length <= 1.5 * plainLength || Buffer.byteLength(json) <= SAFE_BODY_BYTES) return json;
+    for (const fields of texts) Object.assign(fields, encodeValue(Buffer.from(fields.value)), { value: undefined });
+    const other = JSON.stringify(this);
+    return Buffer.byteLength(other) < Buffer.byteLength(json) ? other : json;
+  }
 }
 
 // ---- requests ----
@@ -702,25 +722,30 @@ function checkRequest(method, path, body, options) {
 }
 
 /**
- * A replacer for JSON.stringify, which would turn NaN and Infinity into null. For a node, null means "no limit".
- * @param {string} name @param {unknown} value
+ * Rejects NaN and Infinity in a body, which JSON.stringify turns into null. For a node, null means "no limit".
+ * @param {string} name @param {any} given
  */
-function rejectNonFinite(name, value) {
-  if (typeof value !== "number" || Number.isFinite(value)) return value;
-  if (value === -Infinity && name === "min") return null;
-  if (value === Infinity && ["max", "ttl", "ttl_ms", "expires_in_ms"].includes(name)) return null;
+function rejectNonFinite(name, given) {
+  const value = typeof given?.toJSON === "function" ? given.toJSON(name) : given;
+  if (typeof value === "object" && value !== null) {
+    for (const inner of Object.keys(value)) rejectNonFinite(inner, value[inner]);
+  }
+  if (typeof value !== "number" || Number.isFinite(value)) return;
+  if (value === -Infinity && name === "min") return;
+  if (value === Infinity && ["max", "ttl", "ttl_ms", "expires_in_ms"].includes(name)) return;
   throw wrongType(name, "a finite number", value);
 }
 
 /** @param {unknown} body @param {boolean} isValue whether the body is a raw value @returns {string | Buffer} */
 function encodeBody(body, isValue) {
   if (body == null) return "";
+  if (body instanceof Transaction) return body.encode();
   const bytes = isValue && bytesOf(body);
   if (bytes) return bytes;
   const json = JSON.stringify(body);
-  if (!isValue) return json.includes("null") ? JSON.stringify(body, rejectNonFinite) : json;
+  if (!isValue && json.includes("null")) rejectNonFinite("", body);
   const isLost = json === "null" || (json === "{}" && !isPlainObject(body)); // such as NaN, a Map or a promise
-  if (isLost) throw wrongType("body", "a string, bytes, or a value that JSON can represent", body);
+  if (isValue && isLost) throw wrongType("body", "a string, bytes, or a value that JSON can represent", body);
   return json;
 }
 

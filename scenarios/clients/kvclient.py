@@ -44,7 +44,7 @@ _IDLE_MAX = 50  # a node closes a connection that has been idle for a minute
 _POLL_WAIT = 2  # long polls are short, because a node that waits cannot be distinguished from one that hangs
 _POLL_TIMEOUT = 3
 _SUSPECT_AFTER = 0.05  # an interrupted call leaves its node if the response was this late
-_LARGE_VALUE_BYTES = 65536  # JSON escapes can make a text six times as long, so larger values are sent as base64
+_SAFE_BODY_BYTES = 1500000  # by default, even a node with little memory accepts a body of this size
 
 _log = logging.getLogger(__name__)
 _random = random.SystemRandom()  # forked workers must not draw the same numbers
@@ -193,7 +193,7 @@ class Client:
             return False  # the cluster may still have the key, but a lost lock stays lost
         if not body["if"] and not body["then"]:
             return True
-        reply = self._call("POST", "/txn", {**body, "else": []})
+        reply = self._call("POST", "/txn", _Transaction({**body, "else": []}))
         if not reply["ok"]:
             raise Error(f"{reply['err_code']}: {reply['err_msg']}", reply["err_code"])
         return bool(reply["succeeded"])
@@ -506,12 +506,26 @@ def _fields(given: Mapping[str, Any]) -> _Json:
 
 
 def _encode_value(value: object) -> _Json:
-    data = value.encode() if isinstance(value, str) else value
-    if not isinstance(data, (bytes, bytearray, memoryview)):
-        raise _wrong_type("value", "a string or bytes", value)
-    if isinstance(value, str) and len(data) <= _LARGE_VALUE_BYTES:
+    if isinstance(value, str):
+        value.encode()  # rejects a lone surrogate
         return {"value": value}
-    return {"value_base64": base64.b64encode(data).decode()}
+    if not isinstance(value, (bytes, bytearray, memoryview)):
+        raise _wrong_type("value", "a string or bytes", value)
+    return {"value_base64": base64.b64encode(value).decode()}
+
+
+class _Transaction(_Json):
+    """The body of Client.txn."""
+
+    def encode(self) -> bytes:
+        """Returns the JSON. Escapes can make a text six times as long, so a large body may use base64 instead."""
+        data = json.dumps(self).encode()
+        texts = [fields for fields in self["if"] + self["then"] if "value" in fields]
+        if len(data) <= _SAFE_BODY_BYTES or len(data) <= 1.5 * sum(len(fields["value"]) for fields in texts):
+            return data
+        for fields in texts:
+            fields.update(_encode_value(fields.pop("value").encode()))
+        return min(data, json.dumps(self).encode(), key=len)
 
 
 # ---- requests ----
@@ -601,6 +615,8 @@ def _encode_request(method: str, path: str, body: Any, headers: Mapping[str, Any
         parameters["wait"] = f"{wait:.3f}s"
     if isinstance(body, (str, bytes, bytearray, memoryview)) and _is_raw(headers, query):
         data: Optional[bytes] = body.encode() if isinstance(body, str) else bytes(body)
+    elif isinstance(body, _Transaction):
+        data = body.encode()
     else:
         data = None if body is None else json.dumps(body).encode()
     deadline = time.monotonic() + wait + retry_for

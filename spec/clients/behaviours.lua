@@ -169,6 +169,19 @@ return {
     assert(client:get("a").value == "\255\0\255\0")
   ]=] },
 
+  { "sends a text as base64 only if escapes would make the request too large", python = [=[
+    relayed = Client(RELAY)
+    assert relayed.txn([], [{"put": key, "value": "x" * 1000000} for key in "ab"]) and int(ask("count_bytes")) < 2001000
+    assert relayed.txn([], [{"put": str(i), "value": "\0" * 60000} for i in range(30)])
+    assert client.get("0").value == "\0" * 60000 and int(ask("count_bytes")) < 4500000
+  ]=], javascript = [=[
+    const relayed = new Client(RELAY);
+    await relayed.txn([], ["a", "b"].map(put => ({ put, value: "x".repeat(1000000) })));
+    assert(await ask("count_bytes") < 2001000);
+    await relayed.txn([], await together(30, i => ({ put: String(i), value: "\0".repeat(60000) })));
+    assert(await value("0") === "\0".repeat(60000) && await ask("count_bytes") < 4500000);
+  ]=] },
+
   { "watches the latest entry, and yields nothing without a change", python = [=[
     entries = Client(RELAY).watch("a")
     assert next(entries).value is None
@@ -591,6 +604,14 @@ return {
       }
     }
     await fails("Map", () => kv("PUT", "/kv/a", new Map([[1, 2]]), { raw: true }));
+  ]=] },
+
+  { "encodes a body of kv() once, even if it contains null", javascript = [=[
+    const { stringify } = JSON, body = { value: "null", ttl: null };
+    let count = 0;
+    JSON.stringify = (...given) => (count += given[0] === body, stringify(...given));
+    same([(await kv("PUT", "/kv/a", body)).ok, count], [true, 1]);
+    await fails("max", () => kv("POST", "/txn", { then: [{ add: "n", max: { toJSON: () => NaN } }] }));
   ]=] },
 
   { "reads the module variables at each call of kv()", python = [=[

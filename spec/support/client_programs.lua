@@ -107,6 +107,7 @@ local function start_relay(run)
       if why then return end
       near:read_start(function(_, data)
         if not data then return end
+        run.bytes = run.bytes + #data
         run.requests = run.requests + select(2, data:gsub("HTTP/1.1", ""))
         if run.trigger and data:find(run.trigger) then run.holds, run.trigger = "responses", nil end
         if run.holds ~= "requests" then return far:write(data) end
@@ -146,6 +147,7 @@ local ACTIONS <const> = {
   hang = function(run) run.holds = "requests" end,
   hold_responses_from_put = function(run) run.trigger = "^PUT" end,
   count_requests = function(run) return run.requests end,
+  count_bytes = function(run) return run.bytes end,
   delay_responses = function(run) run.delay_ms = 1100 end,
   count_held = count_held,
   resume = function(run) run.holds = nil end,
@@ -190,6 +192,7 @@ local function run_program(row, language, text)
   local site <close> = row.is_secure and clients.site { secure = "", certificate = "app" } or nil
   local run <close> = setmetatable({
     host = cluster.own_host(), site = site, quota = row.quota, nodes = {}, sockets = {}, held = {}, requests = 0,
+    bytes = 0,
   }, { __close = close })
   if site then
     run.env = { KVSERVER_ENDPOINTS = site.address, KVSERVER_CA = site.pki:path "ca.pem", KVSERVER_TOKEN = site.token }
