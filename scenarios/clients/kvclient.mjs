@@ -804,6 +804,7 @@ class Attempt {
   headers = {};
   isUntrusted = false;
   isRefused = false; // the attempt certainly has no effect
+  isStale = false; // a reused connection was closed, which healthy nodes and proxies do, too
 
   /** @param {URL} node */
   constructor(node) {
@@ -938,8 +939,10 @@ class Transport {
         return attempt;
       }
       call.signal?.throwIfAborted();
-      node.failedAt = now();
-      untried = untried.filter(other => other !== node);
+      if (!attempt.isStale || attempts > 1) { // other calls can refill the pool, so a node is excused only once
+        node.failedAt = now();
+        untried = untried.filter(other => other !== node);
+      }
 
       const problem = attempt.describe(onBehalfOf);
       hasResponse ||= attempt.status !== 0;
@@ -987,7 +990,8 @@ class Transport {
       const socket = /** @type {import("node:tls").TLSSocket | null} */ (request.socket);
       const isUntrusted = Boolean(socket?.authorizationError) || String(error).includes("wrong version number");
       const isRefused = isUntrusted || ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"].includes(Object(error).code);
-      return Object.assign(new Attempt(node.url), { text: String(error), isUntrusted, isRefused });
+      const isStale = request.reusedSocket && ["ECONNRESET", "EPIPE"].includes(Object(error).code);
+      return Object.assign(new Attempt(node.url), { text: String(error), isUntrusted, isRefused, isStale });
     } finally {
       signal?.removeEventListener("abort", abort);
     }

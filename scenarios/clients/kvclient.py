@@ -552,6 +552,7 @@ class _Response:
     headers: Any = None
     is_untrusted: bool = False
     is_refused: bool = False  # the attempt certainly has no effect
+    is_stale: bool = False  # a reused connection was closed, which healthy nodes and proxies do, too
     node: str = ""
 
     def describe(self, request: _Request) -> str:
@@ -802,7 +803,10 @@ class _Transport:
                     self._failed_at.pop(node, None)
                 return response
             session.disconnect()
-            self._failed_at[node] = time.monotonic()
+            if response.is_stale:
+                untried.insert(0, node)
+            else:
+                self._failed_at[node] = time.monotonic()
 
             problem = response.describe(on_behalf_of or request)
             has_response = has_response or response.status != 0
@@ -826,6 +830,7 @@ class _Transport:
         if session.node != node or start - session.used_at > _IDLE_MAX:
             session.disconnect()
         session.node = ""  # until the whole response has been read, the connection cannot be reused
+        is_reused = bool(session.connection and session.connection.sock)
         connection = session.connection = session.connection or self._settings.connect(node, request.timeout)
         timeout = connection.timeout = request.timeout
         try:
@@ -842,7 +847,8 @@ class _Transport:
                 raise
             is_untrusted = getattr(error, "reason", "") in ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER")
             is_refused = is_untrusted or isinstance(error, (ConnectionRefusedError, socket.gaierror))
-            return _Response(0, repr(error), is_untrusted=is_untrusted, is_refused=is_refused)
+            is_stale = is_reused and isinstance(error, (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError))
+            return _Response(0, repr(error), is_untrusted=is_untrusted, is_refused=is_refused, is_stale=is_stale)
         if process != _process():  # a fork copies waiting greenlets, and the response may be meant for the parent
             return _Response(0, "the process has forked during the request")
         session.node, session.used_at = node, time.monotonic()

@@ -427,6 +427,18 @@ return {
     assert(ask "count_held" ~= "0")
   ]=] },
 
+  { "stays at a node that has closed an idle connection", python = [=[
+    both = Client([RELAY, NODE])
+    both.add("n")
+    ask("expire_connections")
+    assert [both.add("n"), both.add("n"), ask("count_requests")] == [2, 3, "3"]
+  ]=], javascript = [=[
+    const both = new Client([RELAY, NODE]);
+    await both.add("n");
+    await ask("expire_connections");
+    same([await both.add("n"), await both.add("n"), await ask("count_requests")], [2, 3, "3"]);
+  ]=] },
+
   { "applies no interrupted write after a later one, and leaves its node", python = [=[
     ask("hang")
     both = Client([RELAY, NODE], timeout=3600)

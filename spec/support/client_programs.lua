@@ -107,6 +107,7 @@ local function start_relay(run)
       if why then return end
       near:read_start(function(_, data)
         if not data then return end
+        if run.stale[near] then return near:shutdown() end
         run.bytes = run.bytes + #data
         run.requests = run.requests + select(2, data:gsub("HTTP/1.1", ""))
         if run.trigger and data:find(run.trigger) then run.holds, run.trigger = "responses", nil end
@@ -150,6 +151,10 @@ local ACTIONS <const> = {
   count_bytes = function(run) return run.bytes end,
   delay_responses = function(run) run.delay_ms = 1100 end,
   count_held = count_held,
+  -- Closes each existing connection at its next request, so that the client cannot notice this earlier.
+  expire_connections = function(run)
+    for _, socket in ipairs(run.sockets) do run.stale[socket] = true end
+  end,
   resume = function(run) run.holds = nil end,
   -- Lets the held requests reach the node, and waits for its responses.
   deliver = function(run)
@@ -192,7 +197,7 @@ local function run_program(row, language, text)
   local site <close> = row.is_secure and clients.site { secure = "", certificate = "app" } or nil
   local run <close> = setmetatable({
     host = cluster.own_host(), site = site, quota = row.quota, nodes = {}, sockets = {}, held = {}, requests = 0,
-    bytes = 0,
+    bytes = 0, stale = {},
   }, { __close = close })
   if site then
     run.env = { KVSERVER_ENDPOINTS = site.address, KVSERVER_CA = site.pki:path "ca.pem", KVSERVER_TOKEN = site.token }
