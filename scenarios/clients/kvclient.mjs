@@ -169,10 +169,11 @@ export class Client {
    * @param {string} key
    * @param {Value} value
    * @param {Abortable & {ttl?: number, ifUnchanged?: Entry | Lock}} [options]
+   * @param {[]} extra
    * @returns {Promise<boolean>} false, without a change, if `ifUnchanged` is an outdated entry or a lost lock
    */
-  async put(key, value, options = {}) {
-    checkOptions(options, ["ttl", "ifUnchanged", "signal"]);
+  async put(key, value, options = {}, ...extra) {
+    checkOptions(options, ["ttl", "ifUnchanged", "signal"], extra);
     return this.txn(guard(options), [{ put: text("key", key), value, ...expiry(options) }], { signal: options.signal });
   }
 
@@ -180,10 +181,11 @@ export class Client {
    * Deletes a key if it exists.
    * @param {string} key
    * @param {Abortable & {ifUnchanged?: Entry | Lock}} [options]
+   * @param {[]} extra
    * @returns {Promise<boolean>} false only if `ifUnchanged` is an outdated entry or a lost lock
    */
-  async delete(key, options = {}) {
-    checkOptions(options, ["ifUnchanged", "signal"]);
+  async delete(key, options = {}, ...extra) {
+    checkOptions(options, ["ifUnchanged", "signal"], extra);
     return this.txn(guard(options), [{ delete: text("key", key) }], { signal: options.signal });
   }
 
@@ -194,10 +196,11 @@ export class Client {
    * @param {(value: string | null) => T | Promise<T>} change gets null for a missing key. It is called again after
    *   each conflict with another writer, so it should have no side effects. If it throws, nothing is written
    * @param {Abortable} [options]
+   * @param {[]} extra
    * @returns {Promise<T>}
    */
-  async update(key, change, options = {}) {
-    checkOptions(options, ["signal"]);
+  async update(key, change, options = {}, ...extra) {
+    checkOptions(options, ["signal"], extra);
     for (let pause = 0.005; ; pause = Math.min(2 * pause, 0.5)) {
       const reply = await this.#transport.call("GET", keyPath(key), null, options);
       const entry = this.#entry(key, reply, reply.raft_index);
@@ -217,8 +220,8 @@ export class Client {
    */
   async add(key, ...rest) {
     const hasAmount = rest.length > 1 || (rest.length === 1 && !isPlainObject(rest[0]));
-    const [options = {}] = /** @type {AddOptions[]} */ (rest.slice(hasAmount ? 1 : 0));
-    checkOptions(options, ["min", "max", "ttl", "signal", ...(hasAmount ? [] : ["by"])]);
+    const [options = {}, ...extra] = /** @type {AddOptions[]} */ (rest.slice(hasAmount ? 1 : 0));
+    checkOptions(options, ["min", "max", "ttl", "signal", ...(hasAmount ? [] : ["by"])], extra);
     const numbers = Object.entries(options).filter(([name]) => ["by", "min", "max"].includes(name));
     const amount = hasAmount ? { by: rest[0] } : {};
     const body = fieldsOf({ key: text("key", key), ...amount, ...Object.fromEntries(numbers), ...expiry(options) });
@@ -235,10 +238,11 @@ export class Client {
    *   or conditions such as { key: "a", exists: false }
    * @param {readonly Write[]} writes such as { put: "a", value: "1", ttl: "30s" }, { delete: "b" } or { add: "c" }
    * @param {Abortable} [options]
+   * @param {[]} extra
    * @returns {Promise<boolean>} whether the conditions held
    */
-  async txn(conditions, writes, options = {}) {
-    checkOptions(options, ["signal"]);
+  async txn(conditions, writes, options = {}, ...extra) {
+    checkOptions(options, ["signal"], extra);
     if (!Array.isArray(conditions)) throw wrongType("conditions", "an array", conditions);
     if (!Array.isArray(writes)) throw wrongType("writes", "an array", writes);
     if (conditions.length === 0 && writes.length === 0) return true;
@@ -344,11 +348,12 @@ export class Client {
    * @param {string} path not percent-encoded, and without URL parameters
    * @param {unknown} [body] sent as JSON, except for text or bytes with `raw: true`
    * @param {RequestOptions} [options] all but `headers`, `timeout`, `retryFor` and `signal` are URL parameters
+   * @param {[]} extra
    * @returns {Promise<any>} the JSON response, plus `raft_index` and `etag`. Its `ok` is false for a missing key or
    *   lease, a false condition, a sum out of range, a compacted index, and 304. Other errors throw
    */
-  async request(method, path, body, options = {}) {
-    return this.#transport.call(method, path, body, checkRequest(method, path, body, options));
+  async request(method, path, body, options = {}, ...extra) {
+    return this.#transport.call(method, path, body, checkRequest(method, path, body, options, extra));
   }
 
   /** @param {string} key @param {{value?: string, lease?: number}} fields @param {number} index */
@@ -526,12 +531,20 @@ function isPlainObject(value) {
   return Object.prototype.toString.call(value) === "[object Object]";
 }
 
-/** @param {unknown} options @param {string[]} names */
-function checkOptions(options = {}, names) {
+/** @param {unknown} options @param {string[]} names @param {unknown[]} extra the arguments after the options */
+function checkOptions(options = {}, names, extra = []) {
+  if (extra.some(each => each !== undefined)) throw new TypeError("too many arguments; pass all options in one object");
   if (!isPlainObject(options)) throw wrongType("options", "an object", options);
   for (const name in options) {
     if (!names.includes(name)) throw new TypeError(`${name}: unknown option; expected ${names.join(", ")}`);
   }
+  rejectInherited(options, names);
+}
+
+/** Rejects the properties that a copy of an object would lack. @param {object} object @param {string[]} names */
+function rejectInherited(object, names) {
+  const name = names.find(each => each in object && !Object.prototype.propertyIsEnumerable.call(object, each));
+  if (name) throw new TypeError(`${name}: expected an own, enumerable property`);
 }
 
 /** @param {string} name @param {unknown} value @returns {string} */
@@ -603,6 +616,7 @@ function conditionOf(condition) {
 function writeOf(write) {
   if (!isPlainObject(write)) throw wrongType("writes", "objects", write);
   for (const name in write) if (!WRITE_FIELDS.includes(name)) throw new TypeError(`${name}: unknown field of a write`);
+  rejectInherited(write, WRITE_FIELDS);
   return fieldsOf(write);
 }
 
@@ -690,19 +704,25 @@ const warned = new Set();
 /**
  * Reports the mistakes in a user's request that would go unnoticed at the node.
  * @param {string} method @param {string} path @param {unknown} body @param {RequestOptions} options
+ * @param {unknown[]} extra the arguments after the options, such as the array that `map` passes to its callback
  * @returns the options, with normalized headers
  */
-function checkRequest(method, path, body, options) {
+function checkRequest(method, path, body, options, extra) {
   if (/\?(raw$|raw&|(ttl|ttl_ms|lease|at|read|mode|forward|min_index)=)/.test(path)) {
     throw new TypeError(`${path}: the parameters would become part of the key; pass them as options`);
   }
-  const { headers: given, ...others } = options;
-  const headers = normalizeHeaders(given);
-  if (/^(GET|HEAD)$/i.test(method)) return { ...others, headers };
+  const { headers: given, timeout, retryFor, signal, ...others } = options;
+  const headers = normalizeHeaders(given), checked = { ...others, headers, timeout, retryFor, signal };
+  if (/^(GET|HEAD)$/i.test(method)) return checked;
 
   const fields = isRaw(headers, others) ? {} : body ?? {};
-  for (const [name, value] of [...Object.entries({ ...others, options }), ...Object.entries({ ...fields, fields })]) {
-    if (name === "ifUnchanged" || hasCondition(value)) {
+  const places = [{ ...others, options }, { ...fields, fields }, headers];
+  for (const ignored of extra) {
+    if (isPlainObject(ignored)) places.push({ ...ignored, ignored });
+    else if (/Map|Headers/.test(Object.prototype.toString.call(ignored))) places.push({ ignored });
+  }
+  for (const [name, value] of places.flatMap(Object.entries)) {
+    if (/^ifUnchanged$/i.test(name) || hasCondition(value)) {
       throw new TypeError(`${method} ${path}: a condition would be ignored; pass { headers } as the fourth argument`);
     }
   }
@@ -718,7 +738,7 @@ function checkRequest(method, path, body, options) {
     }
     warned.add(caller);
   }
-  return { ...others, headers };
+  return checked;
 }
 
 /**
@@ -1026,8 +1046,9 @@ const moduleTransport = new Transport(defaultEndpoints(), readTlsFiles({}), {
  * @param {string} path
  * @param {unknown} [body]
  * @param {RequestOptions} [options]
+ * @param {[]} extra
  * @returns {Promise<any>}
  */
-export async function kv(method, path, body, options = {}) {
-  return moduleTransport.call(method, path, body, checkRequest(method, path, body, options));
+export async function kv(method, path, body, options = {}, ...extra) {
+  return moduleTransport.call(method, path, body, checkRequest(method, path, body, options, extra));
 }

@@ -10,7 +10,7 @@
 
 Create one client, and share it between threads, greenlets and forked processes. It fails over between nodes, and the
 cluster applies each call at most once. If a write raises an exception, it may still be applied, but not after a later
-write of the same client with the same access token. All times are seconds.
+write of the same client with the same access token. All times are seconds. The reference is help(Client).
 """
 import base64
 import contextlib
@@ -32,6 +32,11 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, Optional, TypeVar, Union
 from urllib.parse import quote, urlencode, urlsplit
+
+# `from kvclient import *` gives the names of version 0.9.0, because further ones could replace those of a program.
+# Import Client, Entry, Error and Lock by name.
+__all__ = ["kv", "connect", "NODES", "CA", "TOKEN", "OUTCOMES", "cluster", "idle", "Any", "Optional", "http", "json",
+           "logging", "os", "quote", "re", "ssl", "time", "urlencode", "urlsplit", "uuid"]
 
 _Json = dict[str, Any]
 _Value = TypeVar("_Value", bound=Union[str, bytes])

@@ -121,6 +121,25 @@ return {
     assert(#client:scan().entries == 0)
   ]=] },
 
+  { "drops no guard that is inherited or follows the options", javascript = [=[
+    const guard = { ifUnchanged: await client.get("a") }, headers = { "If-Match": '"1"' };
+    await fails("too many", () => client.put("a", "x", { ttl: 50 }, guard));
+    await fails("too many", () => client.delete("a", {}, guard));
+    await fails("too many", () => client.update("a", () => "x", {}, guard));
+    await fails("too many", () => client.txn([], [{ add: "a" }], {}, guard));
+    await fails("too many", () => client.add("a", 1, { ttl: 50 }, { max: 0 }));
+    for (const limit of [Object.create({ max: 0 }), new class { get max() { return 0; } }()]) {
+      await fails("max", () => client.add("a", 1, limit));
+      await fails("max", () => client.txn([], [Object.assign(limit, { add: "a" })]));
+    }
+    for (const send of [kv, client.request.bind(client)]) {
+      for (const rest of [[{}, { headers }], [{}, new Headers(headers)], [{}, guard], [{ headers: { headers } }]]) {
+        await fails("would be ignored", () => send("PUT", "/kv/a", { value: "x" }, ...rest));
+      }
+    }
+    same(await value("a"), null);
+  ]=] },
+
   { "accepts every key", python = [=[
     for key in "a?mode=b", "a?raw", "..", "/a//./", "add", "mget", " +%41#&\r\n", "\ufeff\U0001f600", "\xe4" * 2048:
         with client.lock(key): assert client.get(key)
@@ -624,6 +643,21 @@ return {
     JSON.stringify = (...given) => (count += given[0] === body, stringify(...given));
     same([(await kv("PUT", "/kv/a", body)).ok, count], [true, 1]);
     await fails("max", () => kv("POST", "/txn", { then: [{ add: "n", max: { toJSON: () => NaN } }] }));
+  ]=] },
+
+  { "accepts harmless extra arguments and inherited time limits in a request", javascript = [=[
+    await Promise.all([{ key: "n" }, { key: "n" }].map(kv.bind(null, "POST", "/kv/add")));
+    same((await kv("POST", "/kv/add", { key: "n" }, {}, { headers: { Accept: "*/*" } }, "note", null)).value, "3");
+    await ask("hang");
+    const options = Object.assign(Object.create({ timeout: 0.1, retryFor: 0 }), { signal: AbortSignal.timeout(5000) });
+    await fails("timed out", () => new Client(RELAY).request("GET", "/kv/n", null, options));
+  ]=] },
+
+  { "gives only the names of version 0.9.0 to an import of all names", python = [=[
+    names = {}
+    exec("from kvclient import *", names)
+    assert set(names) == set("""__builtins__ Any CA NODES OUTCOMES Optional TOKEN cluster connect http idle json kv
+        logging os quote re ssl time urlencode urlsplit uuid""".split())
   ]=] },
 
   { "reads the module variables at each call of kv()", python = [=[
