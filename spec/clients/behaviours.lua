@@ -285,6 +285,28 @@ return {
     await fails("lock_lost", () => client.lock("other", {}, () => ask("replace_cluster")));
   ]=] },
 
+  { "does not write under a lock that has passed to another client unnoticed", python = [=[
+    def hold():
+        with client.lock("lock", ttl=3600) as old:
+            client.delete("lock")
+            with Client().lock("lock"): assert old.is_held() and not client.put("a", "x", if_unchanged=old)
+    fails("lock_lost", hold)
+  ]=], javascript = [=[
+    await fails("lock_lost", () => client.lock("lock", { ttl: 3600 }, async old => {
+      await client.delete("lock");
+      const isWritten = await new Client().lock("lock", {}, () => client.put("a", "x", { ifUnchanged: old }));
+      same([old.isHeld(), isWritten], [true, false]);
+    }));
+  ]=] },
+
+  { "counts a renewal from its request", python = [=[
+    ask("delay_responses")  # by 1.1 s, so the acquisition ends with a renewal
+    with Client(RELAY).lock("lock", ttl=6) as lock: assert not lock.is_held(5)
+  ]=], javascript = [=[
+    await ask("delay_responses"); // by 1.1 s, so the acquisition ends with a renewal
+    same(await new Client(RELAY).lock("lock", { ttl: 6 }, lock => lock.isHeld(5)), false);
+  ]=] },
+
   { "warns once if it waits for a lock whose key never expires", python = [=[
     import logging
     seen = []
@@ -376,6 +398,22 @@ return {
     await both.update("a", () => "x");
     await ask("deliver");
     same(await value("a"), "x");
+  ]=] },
+
+  { "applies no write that got a 504 after a later one", python = [=[
+    ask("hang_with_504")
+    both = Client([RELAY, NODE], retry_for=0)
+    fails("timeout", both.put, "a", "late")
+    both.request("PUT", "/kv/a", {"value": "later"}, {"X-Client-Id": "", "X-Seq": ""})
+    ask("deliver")
+    assert client.get("a").value == "later"
+  ]=], javascript = [=[
+    await ask("hang_with_504");
+    const both = new Client([RELAY, NODE], { retryFor: 0 });
+    await fails("timeout", () => both.put("a", "late"));
+    await both.request("PUT", "/kv/a", { value: "later" }, { headers: { "X-Client-Id": "", "X-Seq": "" } });
+    await ask("deliver");
+    same(await value("a"), "later");
   ]=] },
 
   { "keeps its time limits while it cancels timed-out writes, and continues with the next write", python = [=[

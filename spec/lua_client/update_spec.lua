@@ -107,6 +107,17 @@ describe("update", function()
     end)
   end)
 
+  it("waits for its write on an asynchronous node", function()
+    passes(function(c)
+      c:wait_leader()
+      local result <const> = c:connect():update("k", function(value)
+        if not value then c.kv.put("k", "5") end
+        return increment(value)
+      end)
+      assert.same({ 200, "6", "6" }, { result.status, result.value, c.kv.get "k" })
+    end, { nodes = 1, config = { write_mode = "async" } })
+  end)
+
   it("passes its options to the read and to the write", function()
     passes(function(c)
       c:wait_leader()

@@ -112,6 +112,7 @@ local function start_relay(run)
         run.requests = run.requests + select(2, data:gsub("HTTP/1.1", ""))
         if run.trigger and data:find(run.trigger) then run.holds, run.trigger = "responses", nil end
         if run.holds ~= "requests" then return far:write(data) end
+        if run.answer and data:find "}$" then near:write(run.answer) end
         run.held[far] = (run.held[far] or "") .. data
       end)
       far:read_start(function(_, data)
@@ -146,6 +147,12 @@ end
 
 local ACTIONS <const> = {
   hang = function(run) run.holds = "requests" end,
+  -- Holds each write, and responds like a node that has waited too long for its commit.
+  hang_with_504 = function(run)
+    local body <const> = '{"ok":false,"err_code":"timeout"}'
+    run.holds = "requests"
+    run.answer = ("HTTP/1.1 504 \r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body)
+  end,
   hold_responses_from_put = function(run) run.trigger = "^PUT" end,
   count_requests = function(run) return run.requests end,
   count_bytes = function(run) return run.bytes end,
