@@ -79,8 +79,8 @@ export { ClientError as Error };
 
 /** @type {WeakMap<Entry | Lock, string>} the cluster in which each entry and lock is valid */
 const origins = new WeakMap();
-/** @type {WeakSet<Entry>} the entries whose keys have a lease */
-const expiring = new WeakSet();
+/** @type {WeakMap<Entry, number>} the lease of each entry whose key expires */
+const leases = new WeakMap();
 
 /** A key as it was at the log index `index`. As a condition, it requires that the key still has this version. */
 export class Entry {
@@ -95,7 +95,7 @@ export class Entry {
     /** The value as text, or null if the key is missing. Reading it throws if the value is not UTF-8. @readonly */
     this.value = fields.value ?? null;
     /** The value as bytes, in a Buffer, or null if the key is missing. @readonly @type {Uint8Array | null} */
-    this.data = fields.value === undefined ? null : Buffer.from(fields.value);
+    this.data = this.value === null ? null : Buffer.from(this.value);
     /** The version of the key, or 0 if it is missing. @readonly */
     this.modified = fields.modified ?? 0;
     /** @readonly */
@@ -160,8 +160,15 @@ export class Client {
    */
   async get(key, options = {}) {
     checkOptions(options, ["signal"]);
-    const reply = await this.#transport.call("GET", keyPath(key), null, options);
-    return this.#entry(key, reply, reply.raft_index);
+    try {
+      const reply = await this.#transport.call("GET", keyPath(key), null, options);
+      return this.#entry(key, reply, reply.raft_index);
+    } catch (error) {
+      if (!(error instanceof ClientError && error.code === "too_large")) throw error;
+    }
+    // The key does not fit into a URL.
+    const reply = await this.#transport.call("POST", "/txn", { then: [{ get: key }] }, options);
+    return this.#entry(key, reply.results[0], reply.raft_index);
   }
 
   /**
@@ -202,10 +209,9 @@ export class Client {
   async update(key, change, options = {}, ...extra) {
     checkOptions(options, ["signal"], extra);
     for (let pause = 0.005; ; pause = Math.min(2 * pause, 0.5)) {
-      const reply = await this.#transport.call("GET", keyPath(key), null, options);
-      const entry = this.#entry(key, reply, reply.raft_index);
+      const entry = await this.get(key, options);
       const value = await change(entry.value);
-      const lease = reply.lease ? { lease: reply.lease } : {};
+      const lease = leases.has(entry) ? { lease: leases.get(entry) } : {};
       if (await this.txn([entry], [{ put: key, value, ...lease }], options)) return value;
       await sleep(Math.random() * pause, options.signal);
     }
@@ -360,7 +366,7 @@ export class Client {
   #entry(key, fields, index) {
     const entry = new Entry(key, fields, index);
     origins.set(entry, this.#transport.cluster);
-    if (fields.lease) expiring.add(entry);
+    if (fields.lease) leases.set(entry, fields.lease);
     return entry;
   }
 
@@ -370,7 +376,7 @@ export class Client {
     for (let pause = 0, hasWarned = false; ;) {
       for await (const entry of this.watch(name, { signal })) {
         if (!entry.data) break;
-        if (expiring.has(entry) || hasWarned) continue;
+        if (leases.has(entry) || hasWarned) continue;
         console.warn(`the key of the lock ${name} never expires; waiting until somebody deletes it`);
         hasWarned = true;
       }

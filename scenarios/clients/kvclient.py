@@ -142,8 +142,14 @@ class Client:
 
     def get(self, key: str) -> Entry:
         """Reads a key. A missing key has an entry, too, whose `value` is None."""
-        reply = self._call("GET", _key_path(key))
-        return self._entry(key, reply, reply["raft_index"])
+        try:
+            reply = fields = self._call("GET", _key_path(key))
+        except Error as error:
+            if error.code != "too_large":
+                raise
+            reply = self._call("POST", "/txn", {"then": [{"get": key}]})  # the key does not fit into a URL
+            fields = reply["results"][0]
+        return self._entry(key, fields, reply["raft_index"])
 
     def put(self, key: str, value: Union[str, bytes], *, ttl: float = _OMITTED,
             if_unchanged: Union[Entry, "Lock"] = _OMITTED) -> bool:
@@ -275,7 +281,7 @@ class Client:
 
     def _entry(self, key: str, fields: _Json, index: int) -> Entry:
         data = None
-        if "value" in fields:
+        if fields.get("value") is not None:
             data = fields["value"].encode()
         elif "value_base64" in fields:
             data = base64.b64decode(fields["value_base64"])

@@ -1,6 +1,6 @@
 -- The behaviours of the clients, each with a program for every language to which it applies. They are run by
 -- spec/support/client_programs.lua. `is_quick` rows belong to `make test`, `is_secure` rows get TLS and tokens, and
--- `quota` limits the size of the store.
+-- `option` is passed to the node.
 return {
   -- ---- operations ----
 
@@ -165,6 +165,21 @@ return {
       assert(client:update(key, function() return "x" end).ok)
       assert(client:scan().entries[1].key == key and client:delete(key).deleted == 1)
     end
+  ]=] },
+
+  { "reads and updates a key that does not fit into a URL", option = "--max-key-bytes=65535", python = [=[
+    for key in "\u20ac" * 4000, "\u20ac" * 21845:
+        old = client.get(key)
+        assert not old and old.index > 0 and client.put(key, "1", ttl=3600, if_unchanged=old)
+        assert client.update(key, lambda text: text + "2") == client.get(key).value == "12"
+        assert kv("POST", "/txn", {"then": [{"get": key}]})["results"][0]["lease"]
+  ]=], javascript = [=[
+    for (const key of ["\u20ac".repeat(4000), "\u20ac".repeat(21845)]) {
+      const old = await client.get(key);
+      assert(old.data === null && old.index > 0 && await client.put(key, "1", { ttl: 3600, ifUnchanged: old }));
+      same([await client.update(key, text => text + "2"), await value(key)], ["12", "12"]);
+      assert((await kv("POST", "/txn", { then: [{ get: key }] })).results[0].lease);
+    }
   ]=] },
 
   { "keeps binary and large values intact", python = [=[
@@ -380,7 +395,8 @@ return {
 
   -- ---- failures ----
 
-  { "applies no timed-out write after a later one, even in a full store", quota = 60000, python = [=[
+  { "applies no timed-out write after a later one, even in a full store", option = "--max-data-bytes=60000",
+    python = [=[
     client.put("a", "first")
     fails("store_full", lambda: [client.put(f"fill/{i}", "") for i in range(10000)])
     ask("hang")

@@ -84,7 +84,7 @@ end
 local function start_node(run, host)
   local address <const> = ("%s:%d"):format(host, NODE_PORT)
   local node <const> = process.spawn {
-    args = { process.self(), "--memory", "--listen", address, run.quota and "--max-data-bytes=" .. run.quota },
+    args = { process.self(), "--memory", "--listen", address, run.option },
   }
   table.insert(run.nodes, node)
   node:wait_line("ready on", TIMEOUT_MS)
@@ -203,7 +203,7 @@ local function run_program(row, language, text)
 
   local site <close> = row.is_secure and clients.site { secure = "", certificate = "app" } or nil
   local run <close> = setmetatable({
-    host = cluster.own_host(), site = site, quota = row.quota, nodes = {}, sockets = {}, held = {}, requests = 0,
+    host = cluster.own_host(), site = site, option = row.option, nodes = {}, sockets = {}, held = {}, requests = 0,
     bytes = 0, stale = {},
   }, { __close = close })
   if site then
