@@ -4,6 +4,7 @@
  * @param {string} path
  * @param {unknown} [body]
  * @param {RequestOptions} [options]
+ * @param {[]} extra
  * @returns {Promise<any>}
  */
 export function kv(method: string, path: string, body?: unknown, options?: RequestOptions): Promise<any>;
@@ -71,6 +72,7 @@ export class Client {
      * @param {string} key
      * @param {Value} value
      * @param {Abortable & {ttl?: number, ifUnchanged?: Entry | Lock}} [options]
+     * @param {[]} extra
      * @returns {Promise<boolean>} false, without a change, if `ifUnchanged` is an outdated entry or a lost lock
      */
     put(key: string, value: Value, options?: Abortable & {
@@ -81,6 +83,7 @@ export class Client {
      * Deletes a key if it exists.
      * @param {string} key
      * @param {Abortable & {ifUnchanged?: Entry | Lock}} [options]
+     * @param {[]} extra
      * @returns {Promise<boolean>} false only if `ifUnchanged` is an outdated entry or a lost lock
      */
     delete(key: string, options?: Abortable & {
@@ -93,6 +96,7 @@ export class Client {
      * @param {(value: string | null) => T | Promise<T>} change gets null for a missing key. It is called again after
      *   each conflict with another writer, so it should have no side effects. If it throws, nothing is written
      * @param {Abortable} [options]
+     * @param {[]} extra
      * @returns {Promise<T>}
      */
     update<T extends Value>(key: string, change: (value: string | null) => T | Promise<T>, options?: Abortable): Promise<T>;
@@ -112,6 +116,7 @@ export class Client {
      *   or conditions such as { key: "a", exists: false }
      * @param {readonly Write[]} writes such as { put: "a", value: "1", ttl: "30s" }, { delete: "b" } or { add: "c" }
      * @param {Abortable} [options]
+     * @param {[]} extra
      * @returns {Promise<boolean>} whether the conditions held
      */
     txn(conditions: readonly (Entry | Lock | Condition)[], writes: readonly Write[], options?: Abortable): Promise<boolean>;
@@ -133,6 +138,9 @@ export class Client {
     /**
      * Waits for a lock, and holds it while `callback` runs. It is neither reentrant nor fair.
      *
+     * `name` is an ordinary key, which exists while the lock is held. Do not store data in it: overwriting the key
+     * loses the lock, and a permanent key blocks all waiters.
+     *
      * The lock excludes those of `kvctl lock` and of the other languages.
      * A timer renews the lock. If this process is paused, blocked or cut off for `ttl`, the lock is lost while the
      * callback keeps running, so make it a condition of your writes. Afterwards, this method throws an Error with the
@@ -152,6 +160,7 @@ export class Client {
      * @param {string} path not percent-encoded, and without URL parameters
      * @param {unknown} [body] sent as JSON, except for text or bytes with `raw: true`
      * @param {RequestOptions} [options] all but `headers`, `timeout`, `retryFor` and `signal` are URL parameters
+     * @param {[]} extra
      * @returns {Promise<any>} the JSON response, plus `raft_index` and `etag`. Its `ok` is false for a missing key or
      *   lease, a false condition, a sum out of range, a compacted index, and 304. Other errors throw
      */
@@ -210,9 +219,10 @@ export type ClientOptions = {
      */
     token?: string | null | undefined;
     /**
-     * turns TLS on: the path of the CA's certificate (default: KVSERVER_CA)
+     * turns TLS on: the path of the CA's certificate (default: KVSERVER_CA). Only
+     * false ignores that variable
      */
-    ca?: string | null | undefined;
+    ca?: string | false | null | undefined;
     /**
      * the path of a client certificate (default: KVSERVER_CLIENT_CERT)
      */
@@ -250,7 +260,8 @@ export type ClientOptions = {
 /**
  * @typedef {object} ClientOptions
  * @property {string | null} [token] the secret of an access token (default: KVSERVER_TOKEN)
- * @property {string | null} [ca] turns TLS on: the path of the CA's certificate (default: KVSERVER_CA)
+ * @property {string | false | null} [ca] turns TLS on: the path of the CA's certificate (default: KVSERVER_CA). Only
+ *   false ignores that variable
  * @property {string | null} [cert] the path of a client certificate (default: KVSERVER_CLIENT_CERT)
  * @property {string | null} [key] the path of its key (default: KVSERVER_CLIENT_KEY)
  * @property {number} [timeout] how long a node may be silent before the client tries the next one (default: 7)

@@ -199,12 +199,13 @@ class Client:
         {"delete": "b"} or {"add": "c", "by": 2}. If a write is impossible, nothing changes, and Error is raised.
         """
         conditions = list(conditions)
-        body = {"if": [self._condition(each) for each in conditions], "then": [_write(each) for each in writes]}
+        body = _Transaction({"if": [self._condition(each) for each in conditions],
+                             "then": [_write(each) for each in writes], "else": []})
         if any(isinstance(each, Lock) and each._has_ended() for each in conditions):
             return False  # the cluster may still have the key, but a lost lock stays lost
         if not body["if"] and not body["then"]:
             return True
-        reply = self._call("POST", "/txn", _Transaction({**body, "else": []}))
+        reply = self._call("POST", "/txn", body)
         if not reply["ok"]:
             raise Error(f"{reply['err_code']}: {reply['err_msg']}", reply["err_code"])
         return bool(reply["succeeded"])

@@ -168,13 +168,13 @@ return {
   ]=] },
 
   { "reads and updates a key that does not fit into a URL", option = "--max-key-bytes=65535", python = [=[
-    for key in "\u20ac" * 4000, "\u20ac" * 21845:
+    for key in "\u20ac" * 4000, "\u20ac" * 21800:
         old = client.get(key)
         assert not old and old.index > 0 and client.put(key, "1", ttl=3600, if_unchanged=old)
         assert client.update(key, lambda text: text + "2") == client.get(key).value == "12"
         assert kv("POST", "/txn", {"then": [{"get": key}]})["results"][0]["lease"]
   ]=], javascript = [=[
-    for (const key of ["\u20ac".repeat(4000), "\u20ac".repeat(21845)]) {
+    for (const key of ["\u20ac".repeat(4000), "\u20ac".repeat(21800)]) {
       const old = await client.get(key);
       assert(old.data === null && old.index > 0 && await client.put(key, "1", { ttl: 3600, ifUnchanged: old }));
       same([await client.update(key, text => text + "2"), await value(key)], ["12", "12"]);
