@@ -11,7 +11,7 @@
 // Create one client, and share it. It fails over between nodes, and the cluster applies each call at most once. If a
 // write throws or is aborted, it may still be applied, but not after a later write of the same client with the same
 // access token. All times are seconds.
-import { randomInt, randomUUID } from "node:crypto";
+import { randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
 import http from "node:http";
@@ -919,11 +919,13 @@ class Transport {
    * @param {Call} call
    */
   async cancelAbandoned(call) {
-    const writes = [...this.abandoned].filter(([id]) => id !== call.headers["X-Client-Id"]);
+    const own = call.headers["X-Client-Id"];
+    const countLeft = () => this.abandoned.size - Number(this.abandoned.has(own));
     const shared = Object.entries(call.headers).filter(([name]) => !/^(If|Content|Idempotency)-/.test(name));
     const cancelNext = async () => {
-      const [[id, seq]] = writes.splice(randomInt(writes.length), 1); // concurrent callers then share the work
-      if (!this.abandoned.has(id)) return;
+      const [first, second] = this.abandoned, [id, seq] = first[0] === own ? second : first;
+      this.abandoned.delete(id);
+      this.abandoned.set(id, seq); // it is now the last one, so concurrent cancellations share the work
       const headers = { ...Object.fromEntries(shared), "X-Client-Id": id, "X-Seq": seq };
       const options = { headers, timeout: call.timeout, retryFor: call.deadline - now(), signal: call.signal };
       const nothing = new Call("POST", "/txn", { else: [{ delete: call.writtenKey }] }, options);
@@ -937,13 +939,20 @@ class Transport {
           "earlier writes that had failed", "timeout");
       }
     };
-    const cancelRest = async () => { while (writes.length > 0) await cancelNext(); };
+    let hasEnded = false;
+    const help = async () => {
+      this.extraCancellers++;
+      try {
+        while (!hasEnded && countLeft() > this.extraCancellers) await cancelNext();
+      } finally {
+        this.extraCancellers--;
+      }
+    };
+    const finish = async () => { while (!hasEnded && countLeft() > 0) await cancelNext(); };
 
-    if (writes.length > 0) await cancelNext(); // while the outage lasts, further connections would not help
-    const extra = Math.min(writes.length, EXTRA_CANCELLERS_MAX - this.extraCancellers);
-    this.extraCancellers += extra;
-    const others = Array.from({ length: extra }, () => cancelRest().finally(() => this.extraCancellers--));
-    await Promise.all([cancelRest(), ...others]).finally(() => writes.length = 0); // an error stops the others
+    if (countLeft() > 0) await cancelNext(); // while the outage lasts, further connections would not help
+    const helpers = Array.from({ length: EXTRA_CANCELLERS_MAX - this.extraCancellers }, help);
+    await Promise.all([finish(), ...helpers]).finally(() => hasEnded = true);
   }
 
   /**
