@@ -532,8 +532,10 @@ class _Transaction(_Json):
     def encode(self) -> bytes:
         """Returns the JSON. Escapes can make a text six times as long, so a large body may use base64 instead."""
         data = json.dumps(self).encode()
+        if len(data) <= _SAFE_BODY_BYTES:
+            return data
         texts = [fields for fields in self["if"] + self["then"] if "value" in fields]
-        if len(data) <= _SAFE_BODY_BYTES or len(data) <= 1.5 * sum(len(fields["value"]) for fields in texts):
+        if len(data) <= 1.5 * sum(len(fields["value"]) for fields in texts):
             return data
         for fields in texts:
             fields.update(_encode_value(fields.pop("value").encode()))
@@ -727,7 +729,8 @@ class _Transport:
             headers = {"X-Client-Id": session.id, "X-Seq": str(session.seq), "X-Token": self._settings.TOKEN,
                        "X-Cluster": self._settings.cluster, **request.headers}
             request.headers = {name: value for name, value in headers.items() if value}  # the same for all attempts
-            for name, value in request.headers.items():  # the error of http.client would show a secret
+            for name in "X-Token", "Authorization":  # the error of http.client would show the secret
+                value = request.headers.get(name)
                 if isinstance(value, str) and _INVALID_IN_HEADER.search(value):
                     raise ValueError(f"{name}: contains a line break or another character that HTTP does not allow")
             if request.written_key:
