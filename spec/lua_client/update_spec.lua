@@ -107,17 +107,6 @@ describe("update", function()
     end)
   end)
 
-  it("waits for its write on an asynchronous node", function()
-    passes(function(c)
-      c:wait_leader()
-      local result <const> = c:connect():update("k", function(value)
-        if not value then c.kv.put("k", "5") end
-        return increment(value)
-      end)
-      assert.same({ 200, "6", "6" }, { result.status, result.value, c.kv.get "k" })
-    end, { nodes = 1, config = { write_mode = "async" } })
-  end)
-
   it("passes its options to the read and to the write", function()
     passes(function(c)
       c:wait_leader()
@@ -240,6 +229,17 @@ describe("update", function()
   it("gives up if the key stays although its lease is refused", function()
     local c <const> = with_entry { ok = true, value = "1", modified = 3, lease = 3 }
     assert.equal("lease_not_found", c:update("k", increment).err_code)
+  end)
+
+  it("waits for its write even if the node's default for it is asynchronous", function()
+    local function request(_, sent)
+      if sent.method == "GET" then
+        return { status = 200, headers = {}, body = '{"ok":true,"value":"1","modified":3}' }
+      end
+      return { status = sent.target:find "mode=sync" and 200 or 202, headers = {}, body = '{"ok":true}' }
+    end
+    local c <const> = client.connect("node.invalid:7000", { open = function() return { request = request } end })
+    assert.equal(200, c:update("k", increment).status)
   end)
 
   it("does not write without a version", function()
