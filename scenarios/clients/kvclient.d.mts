@@ -4,7 +4,7 @@
  * @param {string} path
  * @param {unknown} [body]
  * @param {RequestOptions} [options]
- * @param {[]} extra
+ * @param {[]} extra ignored, but a condition among them throws
  * @returns {Promise<any>}
  */
 export function kv(method: string, path: string, body?: unknown, options?: RequestOptions): Promise<any>;
@@ -72,7 +72,7 @@ export class Client {
      * @param {string} key
      * @param {Value} value
      * @param {Abortable & {ttl?: number, ifUnchanged?: Entry | Lock}} [options]
-     * @param {[]} extra
+     * @param {[]} extra further arguments throw
      * @returns {Promise<boolean>} false, without a change, if `ifUnchanged` is an outdated entry or a lost lock
      */
     put(key: string, value: Value, options?: Abortable & {
@@ -83,7 +83,7 @@ export class Client {
      * Deletes a key if it exists.
      * @param {string} key
      * @param {Abortable & {ifUnchanged?: Entry | Lock}} [options]
-     * @param {[]} extra
+     * @param {[]} extra further arguments throw
      * @returns {Promise<boolean>} false only if `ifUnchanged` is an outdated entry or a lost lock
      */
     delete(key: string, options?: Abortable & {
@@ -96,7 +96,7 @@ export class Client {
      * @param {(value: string | null) => T | Promise<T>} change gets null for a missing key. It is called again after
      *   each conflict with another writer, so it should have no side effects. If it throws, nothing is written
      * @param {Abortable} [options]
-     * @param {[]} extra
+     * @param {[]} extra further arguments throw
      * @returns {Promise<T>}
      */
     update<T extends Value>(key: string, change: (value: string | null) => T | Promise<T>, options?: Abortable): Promise<T>;
@@ -116,7 +116,7 @@ export class Client {
      *   or conditions such as { key: "a", exists: false }
      * @param {readonly Write[]} writes such as { put: "a", value: "1", ttl: "30s" }, { delete: "b" } or { add: "c" }
      * @param {Abortable} [options]
-     * @param {[]} extra
+     * @param {[]} extra further arguments throw
      * @returns {Promise<boolean>} whether the conditions held
      */
     txn(conditions: readonly (Entry | Lock | Condition)[], writes: readonly Write[], options?: Abortable): Promise<boolean>;
@@ -160,7 +160,7 @@ export class Client {
      * @param {string} path not percent-encoded, and without URL parameters
      * @param {unknown} [body] sent as JSON, except for text or bytes with `raw: true`
      * @param {RequestOptions} [options] all but `headers`, `timeout`, `retryFor` and `signal` are URL parameters
-     * @param {[]} extra
+     * @param {[]} extra ignored, but a condition among them throws
      * @returns {Promise<any>} the JSON response, plus `raft_index` and `etag`. Its `ok` is false for a missing key or
      *   lease, a false condition, a sum out of range, a compacted index, and 304. Other errors throw
      */
