@@ -9,8 +9,9 @@
 //     await client.lock("locks/report", {}, lock => client.put("report", "done", { ifUnchanged: lock }));
 //
 // Create one client, and share it. It fails over between nodes, and the cluster applies each call at most once. If a
-// write throws or is aborted, it may still be applied, but not after a later write of the same client with the same
-// access token. All times are seconds.
+// write throws or is aborted, it may still be applied, but not after a later write of the same client, unless the
+// client has switched to another access token. That write can need an extra commit, so a time limit must allow for
+// two. All times are seconds.
 import { randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
@@ -919,11 +920,15 @@ class Transport {
    * @param {Call} call
    */
   async cancelAbandoned(call) {
-    const own = call.headers["X-Client-Id"];
-    const countLeft = () => this.abandoned.size - Number(this.abandoned.has(own));
+    // If an id returns after its cancellation, its write has ended after the start of `call`, so it is no earlier one.
+    const done = new Set([call.headers["X-Client-Id"]]);
+    const next = () => {
+      for (const write of this.abandoned) if (!done.has(write[0])) return write;
+      return undefined;
+    };
     const shared = Object.entries(call.headers).filter(([name]) => !/^(If|Content|Idempotency)-/.test(name));
     const cancelNext = async () => {
-      const [first, second] = this.abandoned, [id, seq] = first[0] === own ? second : first;
+      const [id, seq] = /** @type {[string, number]} */ (next());
       this.abandoned.delete(id);
       this.abandoned.set(id, seq); // it is now the last one, so concurrent cancellations share the work
       const headers = { ...Object.fromEntries(shared), "X-Client-Id": id, "X-Seq": seq };
@@ -933,6 +938,7 @@ class Transport {
       if (attempt.status !== 200 && !attempt.headers["x-replay"]) {
         throw new ClientError(attempt.describe(call), attempt.body?.err_code ?? "bad_response");
       }
+      done.add(id);
       if (this.abandoned.get(id) === seq) this.abandoned.delete(id);
       if (call.timeout > 0 && now() - call.deadline >= call.timeout) {
         throw new ClientError(`${call.method} ${call.path}: not sent, because the client was still cancelling ` +
@@ -943,16 +949,19 @@ class Transport {
     const help = async () => {
       this.extraCancellers++;
       try {
-        while (!hasEnded && countLeft() > this.extraCancellers) await cancelNext();
+        while (!hasEnded && this.abandoned.size > this.extraCancellers && next()) await cancelNext();
+      } catch {
+        // The node may have no room for another connection. `finish` does the rest, and reports a lasting error.
       } finally {
         this.extraCancellers--;
       }
     };
-    const finish = async () => { while (!hasEnded && countLeft() > 0) await cancelNext(); };
+    const finish = async () => { while (!hasEnded && next()) await cancelNext(); };
 
-    if (countLeft() > 0) await cancelNext(); // while the outage lasts, further connections would not help
+    if (next()) await cancelNext(); // while the outage lasts, further connections would not help
+    const finished = finish(); // first, so that it gets the open connection
     const helpers = Array.from({ length: EXTRA_CANCELLERS_MAX - this.extraCancellers }, help);
-    await Promise.all([finish(), ...helpers]).finally(() => hasEnded = true);
+    await Promise.all([finished, ...helpers]).finally(() => hasEnded = true);
   }
 
   /**
@@ -1015,10 +1024,17 @@ class Transport {
           });
         });
         request.on("timeout", () => request.destroy(new Error("timed out"))).on("error", reject);
+        const end = () => {
+          try {
+            request.end(data);
+          } catch (error) {
+            request.destroy(/** @type {Error} */ (error));
+          }
+        };
         // Node.js takes a write that waits for the TLS handshake for progress, and then waits a second timeout.
         request.on("socket", socket => {
-          if ("encrypted" in socket && socket.connecting) socket.once("secureConnect", () => request.end(data));
-          else request.end(data);
+          if ("encrypted" in socket && socket.connecting) socket.once("secureConnect", end);
+          else end();
         });
       });
     } catch (error) {

@@ -10,7 +10,8 @@
 
 Create one client, and share it between threads, greenlets and forked processes. It fails over between nodes, and the
 cluster applies each call at most once. If a write raises an exception, it may still be applied, but not after a later
-write of the same client with the same access token. All times are seconds. The reference is help(Client).
+write of the same client, unless the client has switched to another access token. That write can need an extra commit,
+so a time limit must allow for two. All times are seconds. The reference is help(Client).
 """
 import base64
 import contextlib
@@ -818,7 +819,7 @@ class _Transport:
                     self._failed_at.pop(node, None)
                 return response
             session.disconnect()
-            if response.is_stale:
+            if response.is_stale and time.monotonic() < request.deadline:  # without a retry, the node may be down
                 untried.insert(0, node)
             else:
                 self._failed_at[node] = time.monotonic()

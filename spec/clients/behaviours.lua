@@ -457,6 +457,47 @@ return {
     same(await value("a"), "later");
   ]=] },
 
+  { "sends a write although another task keeps abandoning its own", javascript = [=[
+    await ask("delay_responses");
+    const slow = new Client(RELAY, { retryFor: 20 });
+    let isOver = false;
+    const impatient = until(() => slow.put("b", "", { signal: AbortSignal.timeout(50) }).catch(() => isOver));
+    await until(async () => await value("b") !== null);
+    await sleep(100);
+    await slow.put("a", "sent").finally(() => isOver = true);
+    await impatient;
+    same(await value("a"), "sent");
+  ]=] },
+
+  { "cancels timed-out writes at a node that has no room for further connections", javascript = [=[
+    let isUp = false, admitted = new Set();
+    const server = (await import("node:http")).createServer((request, response) => {
+      if (!isUp) return;
+      if (admitted.size < 4) admitted.add(request.socket);
+      if (!admitted.has(request.socket)) return response.writeHead(503, { Connection: "close" }).end();
+      response.writeHead(200, { "Content-Type": "application/json" }).end('{"ok":true,"succeeded":true}');
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    const crowded = new Client(`127.0.0.1:${server.address().port}`, { retryFor: 0 });
+    await together(50, () => fails("timeout", () => crowded.request("DELETE", "/kv/a", null, { timeout: 1 })));
+    isUp = true;
+    same(await crowded.put("a", ""), true);
+    server.close(), server.closeAllConnections();
+  ]=] },
+
+  { "leaves a node whose connection has ended, if no retry follows", python = [=[
+    hasty = Client([RELAY, NODE], retry_for=0)
+    hasty.get("a")
+    ask("expire_connections")
+    fails("timeout", hasty.get, "a")
+    ask("hang")
+    assert not hasty.get("a")
+  ]=] },
+
+  { "throws if Node.js refuses to send a request", javascript = [=[
+    await fails("Trailers", () => kv("GET", "/kv/a", undefined, { headers: { Trailer: "x" }, retryFor: 0 }));
+  ]=] },
+
   { "keeps its lock and its watch if its node hangs", python = [=[
     entries = Client([RELAY, NODE], timeout=3600).watch("a")
     next(entries)
