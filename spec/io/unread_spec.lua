@@ -1,5 +1,6 @@
 -- Tests clients that do not read, on real sockets. The kernel's table of sockets is the judge.
 local clock = require "native.clock"
+local effort = require "spec.support.effort"
 local frames = require "spec.support.h2_frames"
 local http = require "spec.support.http"
 local task = require "kvserver.task"
@@ -61,16 +62,17 @@ describe("clients that do not read", function()
   virtual_time.use()
 
   for _, case in ipairs {
-    { "a value", http.request "GET /kv/large" },
+    { "a value", http.request "GET /kv/large", is_quick = true },
     { "pipelined values", http.request("GET /kv/large"):rep(30) },
     { "a last response", http.request("GET /kv/medium", nil, { "Connection: close" }) },
     { "events", http.request("GET /watch?key=large&after=1", nil, { "Accept: text/event-stream" }) },
     { "a value of Consul's API", http.request "GET /v1/kv/large" },
     { "a range of etcd's API", http.request("POST /v3/kv/range", '{"key":"bGFyZ2U="}') },
     { "a stream of HTTP/2", frames.HELLO .. frames.head(1, "GET /kv/large", { ":authority", "localhost" })
-      .. frames.window(0, MIB) .. frames.window(1, MIB) },
+      .. frames.window(0, MIB) .. frames.window(1, MIB), is_quick = true },
   } do
-    it(case[1] .. " keep little in their sockets, and delay no request from their address", function()
+    local tag <const> = effort.long_if(not case.is_quick)
+    it(case[1] .. " keep little in their sockets, and delay no request from their address" .. tag, function()
       local node <close> = start()
       local clients <close> = stall(node, 40, case[2])
       local bytes <const>, sockets <const> = queued(node)
@@ -90,7 +92,7 @@ describe("clients that do not read", function()
     assert.is_true(bytes <= MIB // 4 * 3, bytes)
   end)
 
-  for _, case in ipairs { { "a short pause of many", 40, 0.5 }, { "a long pause of one", 1, 3 } } do
+  for _, case in ipairs { { "a short pause of many #long", 40, 0.5 }, { "a long pause of one", 1, 3 } } do
     it("get their whole responses after " .. case[1], function()
       local node <close> = start()
       local clients <close> = stall(node, case[2], http.request("GET /kv/medium?raw", nil, { "Connection: close" }))

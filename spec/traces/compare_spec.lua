@@ -46,7 +46,7 @@ describe("the comparison of traces", function()
       compare(1, base, "1..2"))
   end)
 
-  it("reuses the results of the base until the base changes", function()
+  it("reuses the results of the base until the base changes #long", function()
     local base <close> = new_base ""
     for _ = 1, 2 do assert.matches("1 equal, 0 different", compare(0, base)) end
     assert.equal("\n", base:read "build/kvserver.runs")

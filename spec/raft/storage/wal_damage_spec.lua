@@ -288,7 +288,7 @@ describe("a forged segment", function()
     end
   end)
 
-  it("is reported as damaged if it is larger than 1 GiB", function()
+  it("is reported as damaged if it is larger than 1 GiB #long", function()
     local directory = os.tmpname()
     os.remove(directory)
     local real <close> = disk.open(directory, "make")
