@@ -11,7 +11,7 @@
 Create one client, and share it between threads, greenlets and forked processes. It fails over between nodes, and the
 cluster applies each call at most once. If a write raises an exception, it may still be applied, but not after a later
 write of the same client, unless the client has switched to another access token. That write can need an extra commit,
-so a time limit must allow for two. All times are seconds. The reference is help(Client).
+so a time limit must allow for two. All times are seconds. See also help(kvclient.Lock).
 """
 import base64
 import contextlib
@@ -34,10 +34,10 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, Optional, TypeVar, Union
 from urllib.parse import quote, urlencode, urlsplit
 
-# `from kvclient import *` gives the names of version 0.9.0, because further ones could replace those of a program.
-# Import Client, Entry, Error and Lock by name.
-__all__ = ["kv", "connect", "NODES", "CA", "TOKEN", "OUTCOMES", "cluster", "idle", "Any", "Optional", "http", "json",
-           "logging", "os", "quote", "re", "ssl", "time", "urlencode", "urlsplit", "uuid"]
+# `from kvclient import *` also gives the names that it gave in version 0.9.0. It leaves out Lock, which could replace
+# the one of threading.
+__all__ = ["Client", "Entry", "Error", "kv", "connect", "NODES", "CA", "TOKEN", "OUTCOMES", "cluster", "idle", "Any",
+           "Optional", "http", "json", "logging", "os", "quote", "re", "ssl", "time", "urlencode", "urlsplit", "uuid"]
 
 _Json = dict[str, Any]
 _Value = TypeVar("_Value", bound=Union[str, bytes])

@@ -748,11 +748,11 @@ return {
     await fails("timed out", () => new Client(RELAY).request("GET", "/kv/n", null, options));
   ]=] },
 
-  { "gives only the names of version 0.9.0 to an import of all names", python = [=[
+  { "gives an import of all names the Client and the names of version 0.9.0, but no Lock", python = [=[
     names = {}
     exec("from kvclient import *", names)
     assert set(names) == set("""__builtins__ Any CA NODES OUTCOMES Optional TOKEN cluster connect http idle json kv
-        logging os quote re ssl time urlencode urlsplit uuid""".split())
+        logging os quote re ssl time urlencode urlsplit uuid Client Entry Error""".split())
   ]=] },
 
   { "reads the module variables at each call of kv()", python = [=[
