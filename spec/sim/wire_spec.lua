@@ -96,6 +96,42 @@ describe("a connection between wired nodes", function()
     assert.near(600, 300 + time_until(c, is_reset), 60)
   end)
 
+  it("repeats a packet that was in flight when its receiver lost power", function()
+    local c <close> = start { options = { forward_writes = true, election_ms = "2000-3000" },
+      net = { delay_us = 10000, jitter_us = 0 } }
+    assert.equal(200, c:ask("PUT /kv/k?raw", "v", { node = c.follower }).status)
+    local outcome <const> = c:send("PUT /kv/k?raw", "v", { node = c.follower })
+    c:run(5)
+    c.world:crash(c.leader)
+    c:run(100)
+    c.world:restart(c.leader)
+    local response <const>, ms <const> = c:await(outcome)
+    assert.matches("connection reset", response.body)
+    assert.near(230, 105 + ms, 5)
+  end)
+
+  it("is reset if its process ends with unread bytes", function()
+    local c <close> = start { options = { forward_writes = true } }
+    assert.equal(200, c:ask("PUT /kv/k?raw", "v", { node = c.follower }).status)
+    c.world:pause(c.leader)
+    local outcome <const> = c:send("PUT /kv/k?raw", "v", { node = c.follower })
+    c:run(10)
+    c.world:kill(c.leader)
+    local response <const>, ms <const> = c:await(outcome)
+    assert.matches("connection reset", response.body)
+    assert.near(0, ms, 2)
+  end)
+
+  it("stalls if only its acknowledgements are lost", function()
+    local c <close> = start { options = { election_ms = "2000-3000" } }
+    local index <const> = c.world:status(c.follower).last_index
+    c.world:cut(c.follower, c.leader)
+    c:run(300)
+    assert.equal(200, c:ask("PUT /kv/k?raw", "v").status)
+    c:run(500)
+    assert.equal(index, c.world:status(c.follower).last_index)
+  end)
+
   it("ends after 45 s of failed keepalive probes, and stays open while they succeed", function()
     local c <close> = start { options = { heartbeat_ms = 500, election_ms = "2000-3000", idle_timeout_ms = 600000 } }
     local function open_connections() return metric(c, c.follower, "kvserver_http_connections") end
