@@ -434,9 +434,9 @@ return {
 
   { "keeps its time limits while it cancels timed-out writes, and continues with the next write", python = [=[
     ask("hang")
-    slow, barrier = Client(RELAY, timeout=2, retry_for=0), threading.Barrier(5)
+    slow, barrier = Client(RELAY, timeout=8, retry_for=0), threading.Barrier(5)
     together(5, lambda _: (barrier.wait(), fails("timeout", slow.put, "a", "late")))
-    ask("resume"), ask("delay_responses")
+    ask("resume"), ask("delay_responses_by_4s")
     fails("still cancelling", slow.put, "a", "refused")
     before = int(ask("count_requests"))
     slow.request("PUT", "/kv/a", {"value": "later"}, timeout=60)
@@ -445,9 +445,9 @@ return {
     assert client.get("a").value == "later"
   ]=], javascript = [=[
     await ask("hang");
-    const slow = new Client(RELAY, { timeout: 2, retryFor: 0 });
+    const slow = new Client(RELAY, { timeout: 8, retryFor: 0 });
     await together(100, () => fails("timeout", () => slow.put("a", "late")));
-    await ask("resume"), await ask("delay_responses");
+    await ask("resume"), await ask("delay_responses_by_4s");
     await fails("still cancelling", () => slow.put("a", "refused"));
     const sent = await ask("count_requests") - 100;
     assert(sent > 20 && sent < 40, `${sent} cancellations in two round trips`);

@@ -157,6 +157,8 @@ local ACTIONS <const> = {
   count_requests = function(run) return run.requests end,
   count_bytes = function(run) return run.bytes end,
   delay_responses = function(run) run.delay_ms = 1100 end,
+  -- One response takes over half of a timeout of 8 s, and leaves the rest for a stall of the machine.
+  delay_responses_by_4s = function(run) run.delay_ms = 4100 end,
   count_held = count_held,
   -- Closes each existing connection at its next request, so that the client cannot notice this earlier.
   expire_connections = function(run)
