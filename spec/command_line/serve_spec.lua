@@ -74,6 +74,22 @@ describe("kvserver", function()
     again:kill()
   end)
 
+  -- ThreadSanitizer's own _exit waits for a second, and would then report the finished log thread as leaked.
+  it("exits with 0 if its disk recovers just after the time limit of the stop #long", function()
+    local around <close> = surroundings.new {}
+    local node <close> = process.spawn {
+      args = { process.self(), "--listen", "127.0.0.1:0", "--data", around.dir.path .. "/data" }, env = around.env,
+    }
+    local c <close> = httpclient.open { port = tonumber(node:wait_line(READY, 20000)) }
+    around:hang_disk()
+    assert.equal(202, c:request { method = "PUT", target = "/kv/k?raw&mode=async", body = "v" }.status)
+    node:kill "sigterm"
+    node:wait(2300)
+    os.remove(around.dir.path .. "/hang")
+    local result <const> = assert(node:wait(20000))
+    assert.equal(0, result.code, result.stderr)
+  end)
+
   it("exits after node.stop() even if its disk hangs", function()
     local around <close> = surroundings.new {}
     local data <const> = around.dir.path .. "/data"

@@ -16,7 +16,8 @@ local RAW <const> = { ["Content-Type"] = "application/octet-stream" }
 
 local function stop(node)
   node:kill "sigterm"
-  assert.equal(0, assert(node:wait(WAIT_MS)).code)
+  local result <const> = assert(node:wait(WAIT_MS))
+  assert.equal(0, result.code, result.stderr)
 end
 
 local function write(node, count, bytes)
