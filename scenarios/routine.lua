@@ -9,17 +9,10 @@
 --     kvserver --script scenarios/routine.lua [--world sim|child]
 local kv = require "kvserver.scenario"
 
-local STOP_MS <const> = 2000
-local BURST_WRITES <const>, BURST_BYTES <const> = 40, 1200000 -- the limits of one burst
-local REFUSALS <const> = { no_leader = true, not_leader = true, removed = true, connect = true }
+local loads = require "routine.loads"
 
--- A load is a number of batches at fixed intervals. The operation begins after the batch `before`.
-local SHAPES <const> = {
-  { name = "steady", batches = 30, every_ms = 15, before = 8, writes = 1 },
-  { name = "bursts", batches = 4, every_ms = 120, before = 2 },
-  { name = "first burst of a term", batches = 2, every_ms = 200, before = 1, new_term = true },
-  { name = "burst after a pause", batches = 2, every_ms = 2000, before = 2 },
-}
+local STOP_MS <const> = 2000
+local REFUSALS <const> = { no_leader = true, not_leader = true, removed = true, connect = true }
 
 local as_admin, as_writer -- the headers with their tokens
 
@@ -71,7 +64,7 @@ local function pick(list) return list[math.random(#list)] end
 
 local function draw_round(operation)
   return {
-    operation = operation, shape = pick(SHAPES), bytes = pick { 100, 2000, 20000, 50000, 100000 },
+    operation = operation, shape = pick(loads.SHAPES), bytes = pick(loads.VALUE_BYTES),
     via = operation.via or pick { "leader", "forwarder" }, round_trip_ms = pick { 0, 60 },
     to = pick { "forwarder", "follower" }, -- the target of a transfer
     lag_ms = pick { false, math.random(20) }, -- from the batch to the operation; false: until the leader has the batch
@@ -152,7 +145,7 @@ local function play(c, round)
   round.value = ("v"):rep(round.bytes)
   for batch = 1, shape.batches do
     if batch > 1 then kv.sleep(shape.every_ms .. "ms") end
-    for _ = 1, shape.writes or math.min(BURST_WRITES, BURST_BYTES // round.bytes) do send(c, round) end
+    for _ = 1, loads.batch_writes(shape, round.bytes) do send(c, round) end
     if batch == shape.before then operator = kv.spawn(operate, c, round, accepted_before) end
   end
   operator:join()
@@ -213,16 +206,13 @@ local function ordinary_day(c)
   assert(#failures == 0, table.concat(failures, "\n"))
 end
 
--- By default, simulated nodes are too slow for this load. These have the speed and the message sizes of real ones.
--- With one seed in four, they use their real transport.
+-- With one seed in four, the nodes use their real transport.
 kv.scenario("routine operations fail no write on simulated nodes", {
   worlds = { "sim" }, founders = 3,
   sim = function(seed)
-    return {
+    return loads.with_real_speed {
       nodes = 5, founders = 3, connections = true, wire = seed % 4 == 0,
       options = { tokens = true, watch_history_bytes = "1MiB" },
-      byte_ns = 4, segment_bytes = 4 << 20, cache_bytes = 4 << 20,
-      message_bytes_max = 1 << 20, install_bytes = 1 << 18, install_window = 4 << 20,
     }
   end,
 }, ordinary_day)
