@@ -230,6 +230,19 @@ describe("the memory of HTTP/2", function()
     assert.equal(0, shared:used())
   end)
 
+  it("keeps the bodies of unanswered writes only while they take less than an eighth of it", function()
+    local shared <const>, body <const> = http.shared(MIB), ("x"):rep(100 * KIB)
+    local c <close> = open { shared = shared }
+    for id = 1, 9, 2 do
+      c:send(put(id, #body)):send(data(id, body, true))
+      assert.truthy(c.requests["/" .. id])
+      assert.is_near(#body, shared:used(), 20 * KIB)
+    end
+    c.exchanges["/1"]:reply(200, nil, "", "")
+    c:read()
+    assert.is_true(shared:used() < 20 * KIB)
+  end)
+
   it("is granted for a body that needs all of it", function()
     local shared <const> = http.shared(MIB)
     local c <close> = open { shared = shared }:send(put(1, MIB) .. put(3, MIB) .. data(3, ("x"):rep(WINDOW)))

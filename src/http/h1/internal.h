@@ -22,6 +22,7 @@ struct h1 {
   struct buffer backlog;         /* input that cannot be parsed yet */
   struct http_exchange *yielded; /* the exchange whose request is read in steps; NULL: none */
   bool has_pending_request;      /* the parser holds a complete request that the handler has not received yet */
+  bool has_handled_request;      /* the parser still holds the complete request of the last exchange */
   struct http_plan plan;         /* the plan for the request in the parser */
   bool has_head;                 /* the request in the parser is incomplete, but its head is valid */
   bool has_early_plan;           /* `plan` was made before the body of this request was read */

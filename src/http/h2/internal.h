@@ -64,6 +64,7 @@ struct h2_stream {
   size_t wanted_bytes; /* the memory that the body needs; 0: it is small so far */
   size_t granted_bytes;
   uint64_t body_since_ms; /* the time limit of the request, or of its next message, runs from here; UINT64_MAX: none */
+  bool has_dropped_body;  /* see h2_drop_body */
   bool was_handled;       /* the handler has seen the sender */
   uint64_t reset_at_ms;   /* for a request that is answered, but has not ended; otherwise 0 */
 

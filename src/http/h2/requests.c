@@ -100,6 +100,7 @@ void h2_drop_body(struct h2_stream *stream) {
   connection->h2->granted_bytes -= stream->granted_bytes;
   stream->granted_bytes = 0;
   stream->request = REQUEST_TAKEN;
+  stream->has_dropped_body = true;
   http_block_release(&stream->body);
 }
 

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 enum { CONGESTED_DIVISOR = 8 }; /* the unsent bytes of a connection can have this fraction of the memory */
+enum { KEEPING_DIVISOR = 8 };   /* see keeps_body */
 enum { REST_DIVISOR = 4, FRAME_HEAD_BYTES = 9 };
 
 static const struct bytes no_bytes;
@@ -322,6 +323,16 @@ static struct http_exchange *take_step(struct h2_stream *stream) {
   return NULL;
 }
 
+/* A step needs the body. An unanswered write may ask for a step later, but its body must not delay other uploads, so it
+ * is kept only while a small fraction of the memory is in use. */
+static bool keeps_body(const struct http_exchange *exchange) {
+  const struct http_connection *connection = exchange->connection;
+  const struct http_memory *memory = connection->memory;
+  if (exchange->step != NULL) return true;
+  if (exchange->effect != HTTP_EFFECT_WRITE || exchange->pieces != NULL) return false;
+  return memory == NULL || memory->used < memory->bytes_max / KEEPING_DIVISOR;
+}
+
 void h2_make_response(struct h2_stream *stream) {
   struct http_exchange *stepping = take_step(stream), *first = first_exchange(stream);
   if (first == NULL || stream->response >= RESPONSE_COMPLETE) {
@@ -336,7 +347,6 @@ void h2_make_response(struct h2_stream *stream) {
     if (h2_unsent(stream) < (runs_ahead ? H2_WINDOW_BYTES : 1) && find_space(stream)) make_piece(stream, first);
   }
   if (stream->response >= RESPONSE_COMPLETE) abandon_exchanges(stream);
-  /* The handler only borrows a request, unless it has asked for a step. */
   first = first_exchange(stream);
-  if (first != NULL && first->step == NULL && stream->request == REQUEST_TAKEN) h2_drop_body(stream);
+  if (first != NULL && stream->request == REQUEST_TAKEN && !keeps_body(first)) h2_drop_body(stream);
 }

@@ -487,6 +487,10 @@ static void wake(struct http_exchange *exchange) {
   h2_make_ready(exchange->h2);
 }
 
+static bool has_request(const struct http_exchange *exchange) {
+  return !exchange->h2->has_dropped_body;
+}
+
 const struct http_framing http_framing_2 = {
     .open = open_framing,
     .close = close_framing,
@@ -509,4 +513,5 @@ const struct http_framing http_framing_2 = {
     .reply = h2_reply,
     .wait_for_space = h2_wait_for_space,
     .wake = wake,
+    .has_request = has_request,
 };
