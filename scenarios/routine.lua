@@ -1,26 +1,28 @@
--- An ordinary day: an administrator performs each routine operation, while clients write and never retry. The seed
--- chooses the load for each operation. The scenario prints all errors, even the permitted ones. It would fail if:
+-- An ordinary day: an administrator performs each routine operation, while clients write, read, renew a lease and
+-- begin watches, and never retry. For each operation, the seed chooses the load, the round trip and the speed of the
+-- disks. The scenario prints all errors, even the permitted ones. It would fail if:
 --
 --   * a write failed that had reached the leader when the operation began
---   * any other write failed, except during a handover or at a node that is leaving
+--   * any other request failed, except at a node that is leaving
 --   * an acknowledged write were missing, or a refused write were stored
 --   * a clean stop took 2 s
 --
 --     kvserver --script scenarios/routine.lua [--world sim|child]
 local kv = require "kvserver.scenario"
 
+local bystanders = require "routine.bystanders"
 local loads = require "routine.loads"
 
 local STOP_MS <const> = 2000
 local REFUSALS <const> = { no_leader = true, not_leader = true, removed = true, connect = true }
 
 local as_admin, as_writer -- the headers with their tokens
+local lease
 
 local function admin(node, method, path, body)
-  return kv.eventually(method .. " " .. path, "10s", function()
-    local response <const> = node:http(method, path, { headers = as_admin, body = body })
-    return response and response.status == 200 and response.body
-  end)
+  local response <const> = assert(node:http(method, path, { headers = as_admin, body = body, timeout_ms = 10000 }))
+  assert(response.status == 200, ("%s %s has failed: %s"):format(method, path, response.body))
+  return response.body
 end
 
 local function transfer(round)
@@ -42,16 +44,21 @@ end
 local function request(method, path, body) return function(round) admin(round.leader, method, path, body) end end
 local function remove(round) round.leaving:leave() end
 
+local function remove_leader(round)
+  admin(round.target, "DELETE", ("/cluster/members/%s?forward=true"):format(round.leader.id))
+  remove(round)
+end
+
 -- Clients write to the `leader`, or to the follower `forwarder`. `follower` is another follower.
 local OPERATIONS <const> = {
-  { name = "stop the leader", run = stop, leaving = "leader", hands_over = true },
+  { name = "stop the leader", run = stop, leaving = "leader" },
   { name = "stop the forwarder", run = stop, leaving = "forwarder", via = "forwarder" },
   { name = "stop a follower", run = stop, leaving = "follower" },
   { name = "add a member", run = add, joining = "n4" },
   { name = "remove a follower", run = remove, leaving = "follower" },
   { name = "add a member", run = add, joining = "n5" },
-  { name = "remove the leader", run = remove, leaving = "leader", hands_over = true },
-  { name = "transfer", run = transfer, hands_over = true },
+  { name = "remove the leader", run = remove_leader, leaving = "leader" },
+  { name = "transfer", run = transfer },
   { name = "create a token", run = request("POST", "/tokens", '{"id":"other","grants":{"":"r"}}') },
   { name = "rotate a token", run = request("POST", "/tokens/writer/rotate", "{}") }, -- the old secret stays valid
   { name = "remove a token", run = request("DELETE", "/tokens/other") },
@@ -62,10 +69,11 @@ local OPERATIONS <const> = {
 
 local function pick(list) return list[math.random(#list)] end
 
-local function draw_round(operation)
+local function draw_round(operation, sync_ms_max)
   return {
     operation = operation, shape = pick(loads.SHAPES), bytes = pick(loads.VALUE_BYTES),
     via = operation.via or pick { "leader", "forwarder" }, round_trip_ms = pick { 0, 60 },
+    sync_ms = pick { 0, 0, 20, sync_ms_max }, -- the longest delay of a sync
     to = pick { "forwarder", "follower" }, -- the target of a transfer
     lag_ms = pick { false, math.random(20) }, -- from the batch to the operation; false: until the leader has the batch
     writes = {},
@@ -89,7 +97,7 @@ end
 local function delay_links(c, round)
   local nodes <const>, nearby = { round.leader, table.unpack(c:followers()) }, nil
   if c.world.virtual and round.operation.joining then table.insert(nodes, c:node(round.operation.joining)) end
-  if not c.world.virtual and round.operation.run == remove then nearby = round.leaving end
+  if not c.world.virtual and round.operation.run ~= stop then nearby = round.leaving end
   for _, from in ipairs(nodes) do
     for _, to in ipairs(nodes) do
       if to ~= from and to ~= nearby then c.net:link(from, to, { delay = round.round_trip_ms // 2 .. "ms" }) end
@@ -104,6 +112,11 @@ local function prepare(c, round)
   round.target, round.successor, round.leaving = round[round.via], round[round.to], round[round.operation.leaving]
   c:wait_converged()
   if round.round_trip_ms > 0 then delay_links(c, round) end
+  round.staying = {}
+  for _, node in ipairs { round.leader, table.unpack(c:followers()) } do
+    if round.sync_ms > 0 then node.disk:slow(round.sync_ms .. "ms") end
+    if node ~= round.leaving then table.insert(round.staying, node) end
+  end
 end
 
 -- Starts a write, and does not wait for its response. Unlike n:http, c.world:http keeps the value out of the history.
@@ -132,11 +145,16 @@ local function operate(c, round, accepted_before)
     return round.reached >= wanted
   end)
   round.sent, round.has_begun = #round.writes, true
+  local finish <const> = bystanders.start(c, round.staying, { headers = as_writer, lease = lease })
   round.operation.run(round, c)
   local leader <const> = settle(c)
   if round.target == round.leaving then round.target = leader end
   round.has_ended = true
   send(c, round)
+  for _, failure in ipairs(finish()) do
+    local report <const> = c:node(failure.id) == round.leaving and kv.mark or round.fail
+    report("%s failed at %s with %s", failure.kind, failure.id, failure.error)
+  end
 end
 
 local function play(c, round)
@@ -153,10 +171,8 @@ local function play(c, round)
 end
 
 local function is_permitted(round, write)
-  if not write.overlaps then return false end
-  if not round.operation.hands_over and round.operation.leaving ~= round.via then return false end
-  if write.error == "closed" then return round.operation.leaving == round.via end
-  return REFUSALS[write.error]
+  if not write.overlaps or round.operation.leaving ~= round.via then return false end
+  return write.error == "closed" or REFUSALS[write.error]
 end
 
 -- Checks the outcomes of the writes, and returns the number of errors.
@@ -183,13 +199,16 @@ end
 
 local function ordinary_day(c)
   local rounds <const>, failures <const>, errors, writes = {}, {}, 0, 0
-  for i, operation in ipairs(OPERATIONS) do rounds[i] = draw_round(operation) end
+  -- A transfer needs an election timeout of more than two syncs.
+  local has_default_timeout <const> = c.world.virtual and not c.world.config.options.election_ms
+  for i, operation in ipairs(OPERATIONS) do rounds[i] = draw_round(operation, has_default_timeout and 100 or 200) end
   as_admin = { ["X-Token"] = c:create_token { id = "admin", admin = true } }
   as_writer = { ["X-Token"] = c:create_token { id = "writer", grants = { [""] = "rw" } } }
+  lease = admin(settle(c), "PUT", "/kv/leased", '{"value":"v","ttl_ms":3600000}'):match '"lease":(%d+)'
   c:wait_converged()
   for _, round in ipairs(rounds) do
-    local title <const> = ("%s (%s, %d B, at the %s, round trip %d ms)"):format(round.operation.name,
-      round.shape.name, round.bytes, round.via, round.round_trip_ms)
+    local title <const> = ("%s (%s, %d B, at the %s, round trip %d ms, sync %d ms)"):format(round.operation.name,
+      round.shape.name, round.bytes, round.via, round.round_trip_ms, round.sync_ms)
     function round.fail(text, ...)
       local line <const> = title .. ": " .. text:format(...)
       if failures[#failures] ~= line then table.insert(failures, line) end
@@ -198,6 +217,7 @@ local function ordinary_day(c)
     kv.mark("%s", title)
     play(c, round)
     c.net:heal()
+    for _, node in ipairs(c:nodes()) do node.disk:restore() end
     errors, writes = errors + judge(c, round), writes + #round.writes
     c.kv.delete { prefix = "k" }
     c:start()
@@ -206,13 +226,14 @@ local function ordinary_day(c)
   assert(#failures == 0, table.concat(failures, "\n"))
 end
 
--- With one seed in four, the nodes use their real transport.
+-- With one seed in four, the nodes use their real transport. With one in three, they have the default
+-- election timeout.
 kv.scenario("routine operations fail no write on simulated nodes", {
   worlds = { "sim" }, founders = 3,
   sim = function(seed)
     return loads.with_real_speed {
       nodes = 5, founders = 3, connections = true, wire = seed % 4 == 0,
-      options = { tokens = true, watch_history_bytes = "1MiB" },
+      options = { tokens = true, watch_history_bytes = "1MiB", election_ms = seed % 3 ~= 0 and "600-1200" or nil },
     }
   end,
 }, ordinary_day)

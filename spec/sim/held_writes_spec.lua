@@ -37,7 +37,7 @@ describe("a handover", function()
   after_each(function() c:__close() end)
 
   for _, way in ipairs {
-    { "a stop", function() c.world:stop(c.leader) end, wait_ms = 750 },
+    { "a stop", function() c.world:stop(c.leader) end, wait_ms = 750, code = "no_leader" },
     { "the console", function() assert(c.world:transfer(c.leader, c.follower)) end, wait_ms = 2500 },
     { "POST /cluster/leader", transfer, wait_ms = 2500, status = 200 },
     { "the removal of the leader", function() return c:send("DELETE /cluster/members/n" .. c.leader) end,
@@ -62,7 +62,7 @@ describe("a handover", function()
       local failed <const> = failures()
       assert.is_true(#failed > 0)
       for _, write in ipairs(failed) do
-        assert.equal("no_leader", write.code)
+        assert.equal(way.code or "not_leader", write.code)
         assert.equal(404, c:ask("GET /kv/" .. write.key, nil, { node = c.follower }).status)
       end
     end)
@@ -70,7 +70,7 @@ describe("a handover", function()
 
   it("waits only if more than half a window is in transit", function()
     local WINDOW_BYTES <const>, COMMAND_BYTES <const> = 8192, 21 -- a command without its value
-    for excess, status in pairs { [0] = 503, [1] = 200 } do
+    for excess, status in pairs { [0] = 307, [1] = 200 } do
       start(nil, WINDOW_BYTES)
       local _ <close> = c
       c:send("PUT /kv/k?raw", VALUE:sub(1, WINDOW_BYTES // 2 - COMMAND_BYTES + excess))
@@ -98,7 +98,7 @@ describe("a handover", function()
       c:run(burst_age_ms)
       c.world:stop(c.leader)
       assert.is_true(c.world:run(1800, has_new_leader))
-      for _, write in ipairs(failures()) do assert.equal("no_leader", write.code) end
+      for _, write in ipairs(failures()) do assert.matches("^not?_leader$", write.code) end
     end
   end)
 
@@ -127,32 +127,10 @@ describe("a handover", function()
     start()
     assert.is_true(c.world:transfer(c.leader, c.follower))
     local forwarded <const> = c:send("PUT /kv/a?raw&forward=true", "v")
-    assert.equal("no_leader", c:ask("PUT /kv/b?raw", "v").json.err_code)
+    assert.equal("not_leader", c:ask("PUT /kv/b?raw", "v").json.err_code)
     assert.equal(200, c:await(forwarded).status)
     assert.equal(c.follower, (c.world:leader()))
   end)
-
-  it("lets such a write wait for only an election timeout", function()
-    start()
-    assert.is_true(c.world:transfer(c.leader, c.follower))
-    for node = 1, 3 do c.world:cut(c.leader, node); c.world:cut(node, c.leader) end
-    local response <const>, ms <const> = c:ask("PUT /kv/a?raw&forward=true", "v")
-    assert.equal(503, response.status)
-    assert.is_near(650, ms, 60)
-  end)
-
-  for ms, waits in pairs { [599] = true, [600] = false } do
-    it(("%s such a write %d ms after the transfer"):format(waits and "delays" or "refuses", ms), function()
-      c = consul.cluster { nodes = 3, options = { election_ms = "300-600" } }
-      c:run(500)
-      assert.is_true(c.world:transfer(c.leader, c.follower))
-      for node = 1, 3 do c.world:cut(c.leader, node); c.world:cut(node, c.leader) end
-      c:run(ms)
-      c:ask "GET /healthz" -- Raft reads the clock at the end of a turn
-      local response <const>, took_ms <const> = c:ask("PUT /kv/a?raw&forward=true", "v")
-      assert.same({ 503, waits }, { response.status, took_ms > 10 })
-    end)
-  end
 
   it("ends within a short request timeout", function()
     start { request_timeout_ms = 1500 }

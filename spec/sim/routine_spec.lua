@@ -6,7 +6,7 @@ local TIMEOUT_MS <const> = 120000
 describe("routine operations", function()
   for _, run in ipairs { { "7", "" }, { "46", " #long" }, { "8", " and the real transport #long" } } do
     local seed <const> = run[1]
-    it("fail no write that has reached the leader, with seed " .. seed .. run[2], function()
+    it("fail no request at a node that stays, with seed " .. seed .. run[2], function()
       local done <const> = process.run {
         args = { process.self(), "--script", "scenarios/routine.lua", "--seed", seed, "--quiet", "--strict" },
         timeout_ms = TIMEOUT_MS,

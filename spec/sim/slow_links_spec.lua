@@ -500,14 +500,14 @@ describe("a follower with a slow link to the leader", function()
     assert.is_true(c.world:now() - start_ms < 1000)
   end)
 
-  it("gives up the waiting writes when another member leads, and applies none of them", function()
+  it("sends the waiting writes to the successor when another member leads", function()
     limit_uploads(4000)
     local last <const> = burst(10, at)[10]
     assert.is_true(c.world:transfer(c.leader, 6 - c.leader - c.follower))
     local response <const>, ms <const> = c:await(last)
-    assert.same({ 503, "no_leader" }, { response.status, response.json.err_code })
-    assert.is_true(ms < 200)
-    assert.equal(404, c:ask("GET /kv/large10", nil, at).status)
+    assert.same(200, response.status)
+    assert.is_true(ms < 1000, ms) -- the slow link would need several seconds
+    assert.equal(200, c:ask("GET /kv/large10", nil, at).status)
   end)
 end)
 

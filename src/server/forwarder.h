@@ -34,10 +34,10 @@ void forwarder_destroy(struct forwarder *forwarder);
 void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct forward_request *request,
                     struct forward_receiver *receiver);
 /* Ends the requests that wait for a replaced leader, and pauses or continues links. Call this once per turn, after the
- * clients were served. `leader` is the id of the leader; NULL: unknown. For `reaches_leader`, see struct
- * raft_freshness. */
-void forwarder_turn(struct forwarder *forwarder, const char *leader, bool reaches_leader);
-/* Returns whether an attempt to connect to the member `id` hangs, or has just failed. */
+ * clients were served. `leader` is the id of the leader; NULL: unknown. `term` is the current term. For
+ * `reaches_leader`, see struct raft_freshness. */
+void forwarder_turn(struct forwarder *forwarder, const char *leader, uint64_t term, bool reaches_leader);
+/* Returns whether a connection to the member `id` hangs, or an attempt to connect has just failed. */
 bool forwarder_cannot_connect(const struct forwarder *forwarder, const char *id);
 
 #endif

@@ -29,7 +29,8 @@ struct call {
     void (*finish)(struct call *call, const struct apply_result *result); /* responds, and ends the call */
     struct bytes target;                                                  /* the raw path and query, for a redirect */
     bool deduped;                                                         /* the request has a client_id and a seq */
-    bool forwards; /* the client does not want to be redirected */
+    bool forwards;     /* the client does not want to be redirected */
+    bool is_forwarded; /* by another member */
   } write;
   struct {
     struct io_timer *timer; /* owned; NULL unless the call waits in call_delay */

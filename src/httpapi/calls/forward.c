@@ -110,7 +110,9 @@ static void fail(struct forward_call *call, enum err_code code, const char *why)
 
 static void reject(struct forward_call *call, const struct forward_outcome *outcome) {
   if (outcome->rest != NULL) spool_close_reader(outcome->rest);
-  fail(call, ERR_NO_LEADER, FORWARD_NO_LEADER);
+  const bool is_declined = outcome->head->status == 307;
+  call->done(call,
+             &(struct forward_outcome){.failure = ERR_NO_LEADER, .why = FORWARD_NO_LEADER, .is_declined = is_declined});
 }
 
 /* Returns whether a member has done nothing, because it does not lead; see dialect.hides_leader. */

@@ -1,10 +1,11 @@
 /* Lets another member answer a request. Only the loop thread may use this module.
  *
  * Normally, a follower redirects the client, or forwards the request if params.forwards is set. The client sees every
- * error, and retries itself. In two cases, the follower holds the request in its connection meanwhile, and admits it
- * again until the request timeout:
+ * error, and retries itself. In three cases, the follower admits the request again, for a limited time:
  *   - The dialect hides the leader, and the request has reached none.
  *   - The request is a read or a renewal, and its response is lost, or the leader has been replaced.
+ *   - Nothing was done, because the leader has changed, hands over, or has closed an idle connection. A write whose
+ *     HTTP/1.1 connection has gone on to the next request fails instead, so pipelined writes keep their order.
  * No other write with an unknown outcome is ever repeated.
  *
  * A healthy follower applies a write before it relays a response with a revision, and answers reads itself. A follower

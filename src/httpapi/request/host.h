@@ -59,7 +59,8 @@ struct forward_outcome {
    *   ERR_OVERLOADED         too many requests, or more than --connections-bytes, are in flight
    *   ERR_TOO_LARGE          the headers are too large */
   enum err_code failure;
-  const char *why; /* the text of the failure */
+  const char *why;  /* the text of the failure */
+  bool is_declined; /* ERR_NO_LEADER: the member is alive, and expects that another attempt will soon find a leader */
 
   const struct http_message *head; /* the status and the headers of the response */
   uint64_t index;                  /* its X-Raft-Index; 0: none */

@@ -141,13 +141,16 @@ static const struct dialect *dialect_of(const struct httpapi *api, const struct 
   return route != NULL ? route->dialect : api->dialects[0];
 }
 
-/* A forwarded request does not wait at its receiver, where it would delay the other clients of its connection. */
-static bool wait_for_leader(struct httpapi *api, struct http_exchange *exchange) {
+/* Returns true if the current request waits for a leader instead of failing with `code`. */
+static bool wait_for_leader(struct httpapi *api, struct http_exchange *exchange, enum err_code code) {
   const struct request *request = api->current;
-  if (request == NULL || request->exchange != exchange || request->is_forwarded) return false;
+  if (request == NULL || request->exchange != exchange) return false;
   const struct dialect *dialect = request->route->dialect;
-  /* Other dialects report a missing leader, but a write that this node would forward can outwait its handover. */
-  if (!dialect->hides_leader && !(request->params.forwards && dkv_freshness(api->dkv).awaits_successor)) return false;
+  /* The successor can remove this node before a distant follower has learned of the handover. */
+  if (request->is_forwarded)
+    return (code == ERR_NO_LEADER || code == ERR_REMOVED) && api_outwait_handover(api, exchange, true);
+  if (!dialect->hides_leader) return code == ERR_NO_LEADER && api_outwait_handover(api, exchange, false);
+  if (!api_is_leaderless(code)) return false;
   if (dialect->can_move != NULL && dialect->can_move(request)) return false;
   return !http_exchange_lacks_body(exchange) && api_retry_later(api, exchange);
 }
@@ -155,7 +158,7 @@ static bool wait_for_leader(struct httpapi *api, struct http_exchange *exchange)
 void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,
                           const struct leader_hint *hint, const char *header, struct bytes value) {
   const struct dialect *dialect = dialect_of(api, exchange);
-  if (api_is_leaderless(code) && wait_for_leader(api, exchange)) return;
+  if (wait_for_leader(api, exchange, code)) return;
   struct api_error error = {code, text, hint, header, value};
   bool is_passing = api_is_leaderless(code) || code == ERR_TOO_MANY_REQUESTS || api_http_status(code) >= 500;
   if (is_passing && http_exchange_is_in_doubt(exchange))

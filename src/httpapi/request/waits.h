@@ -30,6 +30,7 @@ struct waits {
   enum wait_name current;
   uint32_t total_ms[WAITS]; /* of those that have ended; a request can have the same wait many times */
   uint64_t since_ms;
+  uint64_t handover_until_ms; /* the end of its wait for a handover; 0: it has met none */
 };
 
 const char *wait_text(enum wait_name name);

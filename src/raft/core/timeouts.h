@@ -13,6 +13,7 @@ enum {
   NODE_REPLY_TIMEOUTS = 2,    /* a node stops waiting for another one to say who it is */
   FOREIGN_TIMEOUTS = 3,       /* a restored node stops tolerating another cluster in --peers */
   LEADERLESS_TIMEOUTS = 4,    /* a node without a leader, or without the entries that it lacks, ends its watches */
+  HANDOVER_TIMEOUTS = 4,      /* requests stop waiting for the successor of a leader that has handed over */
   STARVED_TIMEOUTS = 4,       /* a peer whose connections for entries keep failing is starved */
   QUIET_TIMEOUTS = 4,         /* a stuck leader that has kept quiet sends heartbeats again */
   LISTEN_LONGER_TIMEOUTS = 4, /* a node stops waiting for members without claims to replace its listed directory */

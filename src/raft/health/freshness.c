@@ -171,6 +171,7 @@ struct raft_freshness freshness_get(const struct freshness *freshness) {
   if (committed < freshness->read_index) committed = freshness->read_index;
   bool has_leader = lost_ms != UINT64_MAX && context->now_ms < lost_ms;
   return (struct raft_freshness){.contact = check_contact(freshness),
+                                 .leader = context->core.leader,
                                  .reaches_leader = has_leader && !context->is_removed,
                                  .round_trip_ms = freshness->round_trip_ms,
                                  .committed_index = committed,

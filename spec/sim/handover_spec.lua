@@ -1,0 +1,339 @@
+-- Tests that a planned change of the leader only delays requests, while a failure of the leader is reported at once.
+local consul = require "spec.support.consul"
+local frames = require "spec.support.h2_frames"
+
+local DELAY_MS <const> = 10 -- in each direction
+local ELECTION_MS <const> = 600
+local WAIT_MS_MAX <const> = 4 * ELECTION_MS
+local ADD <const>, ONE <const> = "POST /kv/add?forward=true", '{"key":"n","by":1}'
+
+local c, other -- `other` is a second follower
+
+local function start(config)
+  config = config or {}
+  config.nodes, config.wire, config.byte_ns = config.nodes or 3, true, 0
+  config.net = { delay_us = DELAY_MS * 1000, jitter_us = 0 }
+  c = consul.cluster(config)
+  for node = 1, config.nodes do
+    if node ~= c.leader and node ~= c.follower then other = node end
+  end
+  assert.equal(200, c:ask("PUT /kv/n?raw", "0").status)
+  c:run(200)
+end
+
+local function send(node, line, body) return c:send(line, body, { node = node }) end
+local function ask(node, line, body) return c:await(send(node, line, body)) end
+local function sum() return tonumber(ask(c.follower, "GET /kv/n").json.value) end
+local function transfer() assert(c.world:transfer(c.leader, c.follower)) end
+local function stop() c.world:stop(c.leader) end
+
+local function isolate(node, nodes)
+  for peer = 1, nodes or 3 do
+    c.world:cut(node, peer)
+    c.world:cut(peer, node)
+  end
+end
+
+local function make_reader(node)
+  assert.equal(200, c:ask("PUT /cluster/members/n" .. node, '{"role":"reader"}').status)
+end
+
+-- Sends a request to each node every 10 ms, and returns how often each status has occurred. `events` maps times to
+-- functions.
+local function keep_sending(nodes, line, ms, body, events)
+  local outcomes <const>, counts <const> = {}, {}
+  for at_ms = 0, ms - 10, 10 do
+    if events and events[at_ms] then events[at_ms]() end
+    for _, node in ipairs(nodes) do table.insert(outcomes, send(node, line, body)) end
+    c:run(10)
+  end
+  for _, outcome in ipairs(outcomes) do
+    local status <const> = c:await(outcome).status
+    counts[status] = (counts[status] or 0) + 1
+  end
+  return counts
+end
+
+local function addition(by)
+  local body <const> = ('{"key":"n","by":%d}'):format(by)
+  return ("%s HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%s"):format(ADD, #body, body)
+end
+
+local function h2_addition(id)
+  return frames.head(id, ADD) .. frames.data(id, ONE, true)
+end
+
+after_each(function() c:__close() end)
+
+describe("a transfer", function()
+  for _, line in ipairs { "GET /kv/n", "GET /watch?key=n&wait=1ms", "GET /cluster", "GET /v1/kv/n" } do
+    it("fails no " .. line, function()
+      start()
+      transfer()
+      assert.same({ [200] = 30 }, keep_sending({ 1, 2, 3 }, line, 100))
+    end)
+  end
+
+  it("applies each forwarded write once", function()
+    start()
+    transfer()
+    assert.same({ [200] = 30 }, keep_sending({ 1, 2, 3 }, ADD, 100, ONE))
+    assert.equal(30, sum())
+  end)
+
+  it("applies each write of an HTTP/2 connection once", function()
+    start()
+    local stream <close> = c.world:connect(other)
+    stream:write(frames.HELLO)
+    transfer()
+    for id = 1, 19, 2 do
+      stream:write(h2_addition(id))
+      c:run(10)
+    end
+    c:run(500)
+    assert.equal(10, select(2, stream:read():gsub('"ok":true', "")))
+    assert.equal(10, sum())
+  end)
+
+  it("does not delay the redirect of a follower that knows a leader", function()
+    start()
+    transfer()
+    local response <const>, ms <const> = ask(other, "PUT /kv/a?raw", "v")
+    assert.equal(307, response.status)
+    assert.is_true(ms < DELAY_MS, ms)
+  end)
+
+  for _, gap_ms in ipairs { 3, 15, 45 } do
+    it(("keeps the order of additions that are pipelined every %d ms, and applies none twice"):format(gap_ms), function()
+      start()
+      local stream <close> = c.world:connect(other)
+      for bit = 0, 29 do
+        if bit == 2 then transfer() end
+        stream:write(addition(1 << bit))
+        c:run(gap_ms)
+      end
+      c:run(500)
+      local expected, bit = 0, 0
+      for status, body in stream:read():gmatch "HTTP/1.1 (%d+).-\r\n\r\n(%b{})" do
+        if status == "200" then
+          expected = expected + (1 << bit)
+          assert.equal(tostring(expected), body:match '"value":"(%d+)"')
+        else
+          assert.equal("503", status)
+        end
+        bit = bit + 1
+      end
+      assert.same({ 30, expected }, { bit, sum() })
+      assert.is_true(expected > 1 << 29)
+    end)
+  end
+
+  it("does not repeat a write after a part of the next request has arrived", function()
+    start()
+    local stream <close> = c.world:connect(other)
+    transfer()
+    stream:write(addition(1) .. addition(2):sub(1, -2))
+    c:run(500)
+    stream:write "}"
+    c:run(500)
+    assert.matches("^HTTP/1.1 503.*HTTP/1.1 200", (stream:read()))
+    assert.equal(2, sum())
+  end)
+
+  for _, how in ipairs { "close", "reset" } do
+    it(("leaves nothing behind if clients %s their connections while they wait"):format(how), function()
+      start()
+      local streams <const> = {}
+      transfer()
+      for step = 1, 12 do
+        for node = 1, 3 do
+          for _, bytes in ipairs { addition(1), frames.HELLO .. h2_addition(1) } do
+            table.insert(streams, c.world:connect(node))
+            streams[#streams]:write(bytes)
+          end
+        end
+        c:run(8)
+        while step % 3 == 0 and streams[1] do table.remove(streams):control(how) end
+      end
+      c:run(1000)
+      for node = 1, 3 do
+        local metrics <const> = ask(node, "GET /metrics").body
+        assert.matches('="election"} 0\n', metrics)
+        assert.matches('="forwarding"} 0\n', metrics)
+      end
+    end)
+  end
+end)
+
+describe("a leader that leaves", function()
+  for _, at in ipairs { "leader", "follower" } do
+    it("answers the request for its removal that the " .. at .. " may forward", function()
+      start()
+      assert.equal(200, ask(c[at], ("DELETE /cluster/members/n%d?forward=true"):format(c.leader)).status)
+      assert.is_nil(c.world:membership(c.leader))
+    end)
+  end
+
+  local function stop_after_transfer()
+    transfer()
+    assert(c.world:run(1000, function() return c.world:leader() == c.follower end))
+    stop()
+  end
+
+  for _, way in ipairs {
+    { "a stop", stop },
+    { "a stop just after a transfer", stop_after_transfer },
+    { "its removal", function() c:send(("DELETE /cluster/members/n%d?forward=true"):format(c.leader)) end },
+  } do
+    for _, role in ipairs { "voter", "reader" } do
+      it(("by %s fails no write at a distant %s"):format(way[1], role), function()
+        start { nodes = 5 }
+        if role == "reader" then make_reader(other) end
+        c.world:net { delay_us = 200, jitter_us = 0 }
+        for node = 1, 5 do
+          c.world:net({ delay_us = 35000 }, node, other)
+          c.world:net({ delay_us = 35000 }, other, node)
+        end
+        c:run(2000)
+        assert.same({ [200] = 30 }, keep_sending({ other }, ADD, 300, ONE, { [40] = way[2] }))
+        assert.equal(30, sum())
+      end)
+    end
+  end
+
+  it("by a stop fails no write if slow disks make the transfer longer than an election timeout", function()
+    start()
+    c.world:net { delay_us = 30000, jitter_us = 0 }
+    for node = 1, 3 do c.world:sync_latency(node, 200) end
+    assert.same({ [200] = 150 }, keep_sending({ other }, ADD, 1500, ONE, { [410] = stop }))
+    assert.equal(150, sum())
+  end)
+end)
+
+describe("a request without a leader", function()
+  local function assert_refused(node, line, within_ms)
+    local response <const>, ms <const> = ask(node, line, line == ADD and ONE or nil)
+    assert.same({ 503, "no_leader" }, { response.status, response.json.err_code })
+    assert.is_true(ms <= within_ms, ms)
+    return ms
+  end
+
+  for _, after in ipairs { "", ", even just after a transfer" } do
+    local function begin()
+      start()
+      if after == "" then return c.leader end
+      transfer()
+      c:run(200)
+      return c.follower
+    end
+
+    it("gets 503 at once after a kill" .. after, function()
+      local leader <const> = begin()
+      c.world:kill(leader)
+      c.world:kill(6 - leader - other)
+      for _ = 1, 10 do assert_refused(other, ADD, 3 * DELAY_MS) end
+      c:run(100)
+      for _, line in ipairs { ADD, "GET /kv/n", "GET /watch?key=n" } do assert_refused(other, line, 5) end
+    end)
+
+    it("gets 503 at once after an isolation" .. after, function()
+      local leader <const> = begin()
+      isolate(leader)
+      isolate(other)
+      c:run(ELECTION_MS + DELAY_MS)
+      for node = 1, 3 do
+        for _, line in ipairs { ADD, "GET /kv/n", "GET /watch?key=n" } do assert_refused(node, line, 5) end
+      end
+    end)
+  end
+
+  it("gets 503 at once if the leader has lost its majority, and the follower does not know yet", function()
+    start { nodes = 5 }
+    for node = 1, 5 do
+      if node ~= c.leader and node ~= other then isolate(node, 5) end
+    end
+    assert(c.world:run(1000, function() return c.world:position(c.leader) ~= "leader" end))
+    assert_refused(other, ADD, 5 * DELAY_MS)
+  end)
+
+  it("waits for at most four election timeouts if the handover fails", function()
+    start()
+    transfer()
+    assert(c.world:run(100, function() return c.world:position(c.follower) == "candidate" end))
+    isolate(c.follower)
+    assert.is_near(WAIT_MS_MAX, assert_refused(c.follower, ADD, WAIT_MS_MAX + 5), 50)
+    c:run(50)
+    assert_refused(c.follower, ADD, 5)
+  end)
+
+  it("stops waiting when the leader loses its majority during the transfer", function()
+    start()
+    transfer()
+    isolate(c.leader)
+    local response <const>, ms <const> = ask(c.leader, ADD, ONE)
+    assert.equal(503, response.status)
+    assert.is_true(ms < ELECTION_MS, ms)
+  end)
+
+  it("is not repeated if its response is lost during a handover", function()
+    start()
+    assert.equal(200, ask(other, ADD, ONE).status)
+    local outcome <const> = send(other, ADD, ONE)
+    c:run(DELAY_MS + 5)
+    c.world:silence(other, c.leader, "forwarding")
+    transfer()
+    assert.equal(504, c:await(outcome).status)
+    assert.equal(2, sum())
+  end)
+end)
+
+describe("a connection for forwarded writes", function()
+  it("fails no pipelined writes at the end of its idle timeout", function()
+    start { options = { idle_timeout_ms = 1000 } }
+    assert.equal(200, ask(other, ADD, ONE).status)
+    c:run(1000 - DELAY_MS)
+    local stream <close> = c.world:connect(other)
+    stream:write(addition(1):rep(3))
+    c:run(200)
+    assert.equal(4, sum())
+  end)
+
+  it("fails no write if the leader has a shorter idle timeout than the follower", function()
+    start { options = { idle_timeout_ms = 1000 } }
+    c.world:configure { nodes = 3, wire = true, options = { idle_timeout_ms = 60000 } }
+    c.world:kill(other)
+    assert(c.world:restart(other))
+    c:run(1000)
+    assert.equal(200, ask(other, ADD, ONE).status)
+    c:run(1000 - DELAY_MS)
+    assert.equal(200, ask(other, ADD, ONE).status)
+  end)
+
+  it("is replaced if the leader reboots and is elected again", function()
+    start()
+    keep_sending({ other }, ADD, 100, ONE) -- opens several connections
+    local lost <const> = send(other, ADD, ONE)
+    c:run(DELAY_MS + 5)
+    c.world:crash(c.leader)
+    c:run(100)
+    assert(c.world:restart(c.leader))
+    for _, node in ipairs { c.follower, other } do c.world:cut(node, 6 - c.leader - node) end
+    c:run(215)
+    c.world:campaign(c.leader)
+    c:run(200)
+    assert.equal(c.leader, (c.world:leader()))
+    assert.same({ [200] = 100 }, keep_sending({ other }, ADD, 1000, ONE))
+    assert.equal(504, lost().status)
+  end)
+
+  it("outlasts a short hang of the leader, so that a write of Consul's API goes to the successor", function()
+    start()
+    assert.equal(200, ask(other, ADD, ONE).status)
+    c.world:pause(c.leader)
+    local outcome <const> = send(other, "PUT /v1/kv/n", "2")
+    c:run(1100)
+    c.world:resume(c.leader)
+    assert.equal(200, c:await(outcome).status)
+    assert.equal(2, sum())
+  end)
+end)
