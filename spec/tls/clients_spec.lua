@@ -170,6 +170,33 @@ describe("a client certificate", function()
     assert.equal(401, (put(c:client "n1", "other", FORWARDED_OPS)))
   end)
 
+  for _, is_required in ipairs { true, false } do
+    local variant <const> = is_required and "with --tls-required" or "without --tls-required #long"
+    it("gets a temporary error through a node whose certificate has expired, " .. variant, function()
+      local options <const> = options_of "n1"
+      options.listen, options.tls_required = host .. ":7001", is_required
+      keep(http.node(options).server)
+      pki:make("expired", { subject = "n1", issuer = "ca", ends = os.time() - 3600 })
+      pki.directory:write("call", string.pack(">xs4", string.pack("Bs1", 10, "a")))
+      local function forward(certificate, claim, path, ...)
+        local running <close> = curl(7001, path, "-i", "--cert", pki:path(certificate .. ".pem"),
+          "--key", pki:path(certificate .. ".key"), "-HX-Client-Address: 127.0.0.1", "-H" .. claim, ...)
+        return assert(running:wait()).stdout
+      end
+      local name <const> = "X-Forwarded-By-Member: certificate=app"
+      assert.matches("^%S+ 503.*not_ready", forward("expired", name, "/kv/a?raw", "-XPUT", "-d1"))
+      assert.matches('^%S+ 503.*"code":14', forward("expired", name, "/v3/kv/put", '-d{"key":"YQ=="}'))
+      assert.matches("^%S+ 500.*another node", forward("expired", name, "/v1/kv/a", "-XPUT", "-d1"))
+      assert.matches("grpc%-status: 14.*there is no connection available", forward("expired", name,
+        "/etcdserverpb.KV/Put", "--data-binary", "@" .. pki:path "call", "-Hcontent-type: application/grpc"))
+      assert.matches("^%S+ 503", forward("expired", "X-Forwarded-For-Member: n1", "/kv/a"))
+      -- Another node would refuse these clients, too.
+      assert.matches("^%S+ 401", forward("expired", "X-Forwarded-By-Member: n1", "/kv/a"))
+      assert.matches("^%S+ 401", forward("expired", name, "/kv/a", "-HX-Token: wrong"))
+      assert.matches("^%S+ 401", forward("n1", name, "/kv/a"))
+    end)
+  end
+
   for lacks, tokens in pairs { ["--tls-client-ca"] = true, ["--tokens"] = false } do
     it("shares the retries of its token's secret, even at a leader without " .. lacks .. " #long", function()
       local _, secret = start_cluster(function(own)
