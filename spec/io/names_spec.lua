@@ -12,8 +12,8 @@ local WAIT_MS <const> = 20000
 
 -- Runs a script in a child process, and asserts that it succeeds. `names` maps each host name to its addresses; ""
 -- stands for a name server that does not answer.
-local function run(names, source)
-  local around <close> = surroundings.new { names = names }
+local function run(names, source, still_clock)
+  local around <close> = surroundings.new { names = names, still_clock = still_clock }
   local result <const> = child.run({ "-" }, [[
     local cluster, httpclient = require "kvserver.cluster", require "kvserver.httpclient"
     local server, task, uv = require "kvserver.server", require "kvserver.task", require "luv"
@@ -162,5 +162,28 @@ describe("a name that resolves to a loopback address", function()
     local warnings <const> = {}
     for line in node.stderr:gmatch "event=loopback_only (%S+)" do warnings[#warnings + 1] = line end
     assert.same({ "listen=kv1", "peer=n2" }, warnings)
+  end)
+end)
+
+describe("the result of a lookup", function()
+  it("serves the connections that follow at once, but not another lookup", function()
+    run({ kv1 = "127.0.0.1" }, [[
+      local look_up <const> = require("kvserver.program").look_up
+      local function move(ip) io.open(os.getenv "SURROUNDINGS_NAMES", "w"):write("kv1 ", ip, "\n"):close() end
+      local node <close> = assert(server.start { listen = "127.0.0.1:0" })
+      look_up "kv1"
+      move "127.0.0.2"
+      assert(get("kv1", node:port()) == 200)
+      assert(look_up("kv1")[1] == "127.0.0.2")
+    ]], true)
+  end)
+
+  it("expires, so that connections follow a change of the address #long", function()
+    run({ kv1 = "127.0.0.2" }, [[
+      local node <close> = assert(server.start { listen = "127.0.0.1:0" })
+      require("kvserver.program").look_up "kv1"
+      io.open(os.getenv "SURROUNDINGS_NAMES", "w"):write("kv1 127.0.0.1\n"):close()
+      assert(task.wait_until(function() return (pcall(get, "kv1", node:port())) end, 10000))
+    ]])
   end)
 end)

@@ -38,9 +38,11 @@ struct name {
   struct list link; /* link in the list of names, which is ordered by last use; must be the first member */
   struct io_loop *loop;
   struct list waiting;
-  struct io_timer *timer; /* timer for slow lookups; armed while lookups wait */
-  bool is_resolving;      /* a thread is looking up this name, or its result is in the mailbox */
-  bool warned;            /* a warning was logged since the last result */
+  struct io_timer *timer;  /* armed while lookups wait */
+  bool is_resolving;       /* a thread is looking up this name, or its result is in the mailbox */
+  bool warned;             /* a warning was logged since the last result */
+  bool is_reusable;        /* io_lookup_start has asked for the latest result */
+  uint64_t fresh_until_ms; /* connections can reuse the result until this time */
   struct io_addresses known;
   char host[];
 };
@@ -190,6 +192,7 @@ static void take_result(struct question *question) {
   name->is_resolving = false;
   if (question->status == 0) {
     name->known = question->found;
+    name->fresh_until_ms = io_loop_now_ms(name->loop) + IO_NAME_FALLBACK_MS;
     name->warned = false;
   }
   end_lookups(name, question->status == 0 ? "" : gai_strerror(question->status));
@@ -207,9 +210,13 @@ static void on_results(uv_async_t *handle) {
   } while (question != NULL);
 }
 
-static void on_silence(void *context) {
+static void on_timer(void *context) {
   struct name *name = context;
   if (list_empty(&name->waiting)) return;
+  if (!name->is_resolving) { /* the lookups reuse the last result */
+    end_lookups(name, "");
+    return;
+  }
   bool known = name->known.count > 0;
   if (!name->warned)
     LOG_WARN("io", "name_server_silent", LOG_STR("host", name->host),
@@ -250,7 +257,7 @@ static struct name *add_name(struct io_loop *loop, const char *host) {
   size_t host_bytes = strlen(host) + 1;
   struct name *name = xcalloc(1, sizeof *name + host_bytes);
   name->loop = loop;
-  name->timer = io_timer_create(loop, on_silence, name);
+  name->timer = io_timer_create(loop, on_timer, name);
   list_init(&name->link);
   list_init(&name->waiting);
   memcpy(name->host, host, host_bytes);
@@ -266,19 +273,46 @@ bool io_name_known(struct io_loop *loop, const char *host, struct io_addresses *
   return true;
 }
 
-struct io_lookup *io_lookup_start(struct io_loop *loop, const char *host, io_lookup_done *done, void *context) {
+static struct name *use_name(struct io_loop *loop, const char *host) {
   struct name *name = find_name(loop->names, host);
   if (name == NULL) name = add_name(loop, host);
   list_remove(&name->link);
   list_push_back(&loop->names->list, &name->link);
+  return name;
+}
+
+static void ask_resolver(struct name *name) {
+  if (list_empty(&name->waiting) || !name->is_resolving)
+    io_timer_arm(name->timer, name->known.count > 0 ? IO_NAME_FALLBACK_MS : WARN_AFTER_MS);
+  if (!name->is_resolving) start_lookup_thread(name);
+}
+
+static struct io_lookup *add_lookup(struct name *name, io_lookup_done *done, void *context) {
   struct io_lookup *lookup = xcalloc(1, sizeof *lookup);
   lookup->done = done;
   lookup->context = context;
-  if (list_empty(&name->waiting))
-    io_timer_arm(name->timer, name->known.count > 0 ? IO_NAME_FALLBACK_MS : WARN_AFTER_MS);
   list_push_back(&name->waiting, &lookup->link);
-  if (!name->is_resolving) start_lookup_thread(name);
   return lookup;
+}
+
+struct io_lookup *io_lookup_start(struct io_loop *loop, const char *host, io_lookup_done *done, void *context) {
+  struct name *name = use_name(loop, host);
+  name->is_reusable = true;
+  ask_resolver(name);
+  return add_lookup(name, done, context);
+}
+
+struct io_lookup *io_lookup_for_connect(struct io_loop *loop, const char *host, io_lookup_done *done, void *context) {
+  struct name *name = use_name(loop, host);
+  if (name->is_resolving) {
+    ask_resolver(name);
+  } else if (name->is_reusable && io_loop_now_ms(loop) < name->fresh_until_ms) {
+    io_timer_arm(name->timer, 0);
+  } else {
+    name->is_reusable = false;
+    ask_resolver(name);
+  }
+  return add_lookup(name, done, context);
 }
 
 void io_lookup_cancel(struct io_lookup *lookup) {

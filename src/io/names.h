@@ -42,6 +42,9 @@ struct io_lookup;
 typedef void io_lookup_done(void *context, const struct io_addresses *addresses, const char *why);
 /* Looks up the addresses of a name. Keeps the context until `done` runs or the lookup is cancelled. */
 struct io_lookup *io_lookup_start(struct io_loop *loop, const char *host, io_lookup_done *done, void *context);
+/* Like io_lookup_start, but reuses the result of an io_lookup_start for IO_NAME_FALLBACK_MS. So a program that
+ * lists the addresses of a name, and then connects to them, waits for the name server only once. */
+struct io_lookup *io_lookup_for_connect(struct io_loop *loop, const char *host, io_lookup_done *done, void *context);
 void io_lookup_cancel(struct io_lookup *lookup); /* takes `lookup`; do not call this after `done` has run */
 
 #endif

@@ -513,7 +513,7 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
   else if (loop->names == NULL)
     fail(tcp, EHOSTUNREACH);
   else
-    tcp->dial->lookup = io_lookup_start(loop, host, on_found, tcp);
+    tcp->dial->lookup = io_lookup_for_connect(loop, host, on_found, tcp);
   return tcp;
 }
 
