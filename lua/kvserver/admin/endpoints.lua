@@ -58,7 +58,7 @@ end
 -- Its field `is_unanimous` is true if only the addresses within a name differ
 -- @treturn table the position of a target -> the `id` of its node, and its `cluster` if it has one
 function M.compare(node)
-  local list <const>, asked <const> = node:http().targets, {}
+  local list <const>, asked <const> = targets.all(node:http()), {}
   local nodes <const> = {}
   if #list == 1 then return nil, nil, nodes end
   for i, one in ipairs(list) do asked[i] = task.spawn(identify, node, one) end
@@ -99,7 +99,7 @@ end
 
 -- Takes the list of a node without a leader. Returns that of an endpoint with one; or else `old`, with a warning.
 local function replace_old(node, old)
-  local list <const>, asked <const>, current = node:http().targets, {}, nil
+  local list <const>, asked <const>, current = targets.all(node:http()), {}, nil
   for i, one in ipairs(#list > 1 and list or {}) do asked[i] = task.spawn(members_at, node, one) end
   for _, one in ipairs(asked) do
     if current then one:cancel() else current = one:join() end

@@ -78,4 +78,30 @@ function M.connect(list, options)
   return http
 end
 
+--- Gives a new client a target for each address of its endpoints. Waits only for the name of the first endpoint, which
+-- is usually the only one in use. The other names are looked up in the background. Targets are only appended, so
+-- their positions stay valid.
+-- @param http a kvserver.client
+function M.expand(http)
+  local list <const> = http.targets
+  http.lookups = {}
+  for i = 1, #list do
+    http.lookups[i] = task.spawn(function()
+      local found <const> = M.resolve { list[i] }
+      list[i] = found[1]
+      table.move(found, 2, #found, #list + 1, list)
+    end)
+  end
+  http.lookups[1]:join()
+  M.select(http, 1)
+end
+
+--- Returns all targets of a client. Waits for the lookups of M.expand.
+-- @param http a kvserver.client
+-- @treturn {table,...}
+function M.all(http)
+  for _, lookup in ipairs(http.lookups or {}) do lookup:join() end
+  return http.targets
+end
+
 return M

@@ -241,8 +241,10 @@ local function find_node(http, timeout_ms, refused_ms)
   local start_ms <const>, probe_ms = task.now_ms(), PROBE_MS
   while true do
     local problems <const>, seen <const>, is_silent = {}, {}, false
-    local share_ms <const> = math.max(PAUSE_MS, (start_ms + timeout_ms - task.now_ms()) // #http.targets)
-    for _ = 1, #http.targets do
+    local round_ms <const>, tried = start_ms + timeout_ms - task.now_ms(), 0
+    while tried < #http.targets do -- a lookup can add targets meanwhile
+      tried = tried + 1
+      local share_ms <const> = math.max(PAUSE_MS, round_ms // #http.targets)
       local address <const> = http.targets[http.at].address
       local response <const>, kind, text = http:healthz { timeout_ms = math.min(probe_ms, share_ms), retry_ms = 0 }
       if response then
@@ -282,7 +284,7 @@ function M.execute(call)
   if not node then return usage_error((problem:gsub(" %-%-tls%-(%l+):", " --%1:"))) end -- a node's names for the files
   node.timeout_ms = given.timeout_s and timeout_ms
   local _ <close> = node
-  node:resolve()
+  targets.expand(node:http())
   local silence <const> = not verb.connects_itself and find_node(node:http(), timeout_ms, node.timeout_ms or REFUSED_MS)
   if silence then return EXIT.NO_ANSWER, silence end
 

@@ -135,11 +135,11 @@ end
 -- Runs kvctl health. Half of the time is for finding the members, so that the rest is enough to ask them.
 local function run(shell, call)
   local access <const>, timeout_ms <const> = shell.node.access, shell.node.access.retry_ms
-  local deadline_ms <const> = task.now_ms() + timeout_ms
   local endpoints <const> = endpoint.parse_list(call.given.node or shell.node.path)
   if (call.given.node or ""):lower():find "^https:" and not access.ca then error("--node: https needs --ca", 0) end
   local comparing <const> = not call.given.node and task.spawn(compare_clusters, shell.node)
-  local given <const> = call.given.node and endpoints or shell.node:http().targets
+  local given <const> = call.given.node and endpoints or targets.all(shell.node:http())
+  local deadline_ms <const> = task.now_ms() + timeout_ms
   local found, lacks_token
   if not call.given.node then found, lacks_token = find_members(access, given, math.ceil(timeout_ms / 2)) end
   if lacks_token then arguments.warn "health: only the endpoints are asked; to ask all members, set KVSERVER_TOKEN" end

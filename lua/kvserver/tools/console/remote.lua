@@ -7,7 +7,6 @@
 local admin_commands = require "kvserver.admin.commands"
 local client = require "kvserver.client"
 local mistake = require "kvserver.base.mistake"
-local targets = require "kvserver.client.targets"
 local texts = require "kvserver.base.texts"
 
 local M = {}
@@ -26,11 +25,6 @@ end
 function Remote:http()
   self.http_client = self.http_client or client.connect(self.path, self.access)
   return self.http_client
-end
-
---- Lets the client try every address of each endpoint. Call this before the first request.
-function Remote:resolve()
-  self.http_client = targets.connect(targets.resolve(self:http().targets), self.access)
 end
 
 --- Connects to the node, or reconnects after the connection was lost.

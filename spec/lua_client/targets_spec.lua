@@ -1,0 +1,85 @@
+-- Tests which addresses a client tries for its endpoints, and in which order.
+local client = require "kvserver.client"
+local ctl = require "kvserver.tools.ctl"
+local dedicated = require "kvserver.client.dedicated"
+local endpoint = require "kvserver.base.endpoint"
+local http = require "spec.support.http"
+local json = require "kvserver.json"
+local program = require "kvserver.program"
+local targets = require "kvserver.client.targets"
+local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
+
+local ADDRESSES <const> = {
+  n1 = { "1a", "1b", "1c" }, n2 = { "2a", "2b" }, alias = { "3a", "3b" }, all = { "1a", "2a", "3a" },
+  slow = { "4a", "4b" },
+}
+local SLOW_MS <const> = 400
+
+virtual_time.use()
+
+local look_up
+before_each(function()
+  look_up = stub(program, "look_up", function(host)
+    if host == "slow" then task.sleep(SLOW_MS) end
+    return ADDRESSES[host] or { host }
+  end)
+end)
+after_each(function() look_up:revert() end)
+
+-- Returns the addresses that a client tries from now on, if all fail.
+local function round_of(c)
+  local tried <const> = {}
+  for i = 1, #c.targets do tried[i] = c:leave_node():match "[^:]+" end
+  return table.concat(tried, " ")
+end
+
+describe("the client of a lock or a watch", function()
+  local function open()
+    local body <const> = json.encode {
+      ok = true, members = { { address = "n1:1" }, { address = "n2:1" }, { address = "n3:1" } },
+    }
+    return { request = function() return { status = 200, headers = {}, body = body } end }
+  end
+
+  for _, case in ipairs {
+    { "tries the other members before further addresses of a member", "n1:1", "1a n2 n3 1b 1c" },
+    { "does so for several names", "n2:1,n1:1", "2a 1a n3 2b 1b 1c" },
+    { "does so if it has begun at a later address", "n1:1", "1b n2 n3 1a 1c", at = 2 },
+    { "does so for another name of a member", "alias:1", "3a n1 n2 n3 3b" },
+    { "tries all addresses of a name for the whole cluster first", "all:1", "1a 2a 3a n1 n2 n3" },
+  } do
+    it(case[1], function()
+      local parent <const> = targets.connect(targets.resolve(endpoint.parse_list(case[2])), { open = open })
+      targets.select(parent, case.at or 1)
+      assert.equal(case[3], round_of(dedicated.connect(parent, client.connect, 0)))
+    end)
+  end
+
+  it("keeps its place if it has moved to a name before the lookup ended", function()
+    local parent <const> = client.connect("n3:1,slow:1", { open = open })
+    targets.expand(parent)
+    parent:leave_node()
+    targets.all(parent)
+    assert.equal("slow n1 n2 4b n3", round_of(dedicated.connect(parent, client.connect, 0)))
+  end)
+end)
+
+describe("a slow name of a later endpoint", function()
+  it("does not delay kvctl", function()
+    local node <close> = http.node()
+    local endpoints <const> = ("127.0.0.1:%d,slow:1"):format(node.server:port())
+    local start_ms <const> = task.now_ms()
+    assert.equal(1, (ctl.execute(ctl.read { "--endpoints", endpoints, "get", "missing" })))
+    assert.is_true(task.now_ms() - start_ms < SLOW_MS)
+    task.sleep(SLOW_MS) -- the lookup ends
+  end)
+
+  it("adds its addresses when they arrive", function()
+    local c <close> = client.connect "n2:1,slow:1"
+    targets.expand(c)
+    assert.equal("2a slow 2b", round_of(c))
+    assert.equal(4, #targets.all(c))
+    assert.equal("2a 4a 2b 4b", round_of(c))
+  end)
+end)
