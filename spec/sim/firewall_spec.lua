@@ -113,6 +113,19 @@ describe("a leader behind a firewall", function()
     assert_same_leader(c)
   end)
 
+  it("stays if an exhausted rate limit lets only a few attempts pass", function()
+    local c <close> = consul.cluster { nodes = 3, wire = true, byte_ns = 0 }
+    c.term = select(2, c.world:leader())
+    for _ = 1, 2 * HANDOVER_MS // 1000 do
+      block(c, "silent", c.leader)
+      write_through(c, c.follower)
+      c:run(850 + c.world:random(200))
+      block(c, "open", c.leader)
+      c:run(50)
+    end
+    assert_same_leader(c)
+  end)
+
   it("stays if the firewalls of its followers close a few seconds after its own", function()
     local c <close> = start()
     block(c, "refused", c.leader)

@@ -104,7 +104,7 @@ describe("a transfer", function()
   end)
 
   for _, gap_ms in ipairs { 3, 15, 45 } do
-    it(("keeps the order of additions that are pipelined every %d ms, and applies none twice"):format(gap_ms), function()
+    it(("keeps the order of additions pipelined every %d ms, and applies none twice"):format(gap_ms), function()
       start()
       local stream <close> = c.world:connect(other)
       for bit = 0, 29 do

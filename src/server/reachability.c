@@ -18,6 +18,8 @@ enum {
   REPORTS_PER_PAUSE = 40,    /* shorter than the time between pauses, so that the followers' checks overlap */
   VALID_INTERVALS = 3,       /* a finding is dropped if no report confirms it for this long */
   BUSY_ARRIVALS = 128,       /* new connections per interval; a flood can overflow the kernel's queue */
+  RAPID_PAUSE_MS = 40,       /* see try_rapidly; each heartbeat causes a turn */
+  RAPID_CHECKS = 8,          /* at once, so that each has time for a long round trip */
   EXPIRY_MARGIN_S = 10       /* a successor needs its certificate until it has connected to all members */
 };
 
@@ -45,6 +47,9 @@ struct voter {
   uint64_t failures;      /* the number of reports in a row at which the voter accepted no connections */
   uint64_t failing_ms;    /* when the interval before the first of these reports began */
   struct error why;       /* of the last failure */
+
+  struct check rapid[RAPID_CHECKS]; /* a ring; see try_rapidly */
+  uint64_t rapid_count, rapid_due_ms;
 };
 
 struct reachability {
@@ -74,6 +79,8 @@ static void end_check(void *context) {
 static void hang_up(struct voter *voter) {
   end_check(&voter->first);
   end_check(&voter->retry);
+  for (size_t i = 0; i < RAPID_CHECKS; i++)
+    end_check(&voter->rapid[i]);
 }
 
 static void on_connected(void *context) {
@@ -101,16 +108,29 @@ static const struct node_address *address_of(const struct reachability *reachabi
   return at != NULL ? at : &member->at;
 }
 
-static void begin_check(struct reachability *reachability, struct voter *voter) {
+static void dial(struct reachability *reachability, struct voter *voter, struct check *check) {
   static const struct io_tcp_events events = {
       .on_data = on_data, .on_end = end_check, .on_closed = on_closed, .on_writable = on_connected};
   const struct node_address *at = address_of(reachability, voter);
-  struct check *check = voter->first.tcp == NULL ? &voter->first : &voter->retry;
   end_check(check);
+  *check = (struct check){voter, io_connect(reachability->loop, at->host, at->port, &events, check)};
+}
+
+static void begin_check(struct reachability *reachability, struct voter *voter) {
   error_set(&voter->why, STATUS_TIMEOUT, "the attempt to connect has timed out");
   voter->awaits_connection = true;
   voter->checked_ms = io_loop_now_ms(reachability->loop);
-  *check = (struct check){voter, io_connect(reachability->loop, at->host, at->port, &events, check)};
+  dial(reachability, voter, voter->first.tcp == NULL ? &voter->first : &voter->retry);
+}
+
+/* While a crowd of clients exhausts a rate limit, the firewall drops most attempts, but not all. Another leader would
+ * not help, because the crowd would follow. So a follower makes many attempts before it counts its leader as closed. It
+ * does not do so after a refusal, which can come from a limit that counts the refused attempts; see is_paused. */
+static void try_rapidly(struct reachability *reachability, struct voter *leader, uint64_t now_ms) {
+  const bool is_in_doubt = leader->failures > 0 && leader->failures < FAILURES_MAX;
+  if (!is_in_doubt || leader->first.tcp == NULL || now_ms < leader->rapid_due_ms) return;
+  leader->rapid_due_ms = now_ms + RAPID_PAUSE_MS;
+  dial(reachability, leader, &leader->rapid[leader->rapid_count++ % RAPID_CHECKS]);
 }
 
 /* A rate limit such as `ufw limit` counts the refused attempts, too, so checks without a pause would keep it in force
@@ -173,6 +193,8 @@ void reachability_observe(struct reachability *reachability, const struct http_s
   const uint64_t now_ms = io_loop_now_ms(reachability->loop);
   const uint64_t arrivals = http_server_accepted(http) + http_server_refused(http);
   const size_t max = http_server_connections_max(http);
+  struct voter *leader = find_voter(reachability, raft_node_core(reachability->node)->leader);
+  if (leader != NULL) try_rapidly(reachability, leader, now_ms);
   /* A single address is refused before the limit is reached. */
   reachability->has_room =
       http_server_connections(http) + raft_node_members(reachability->node)->count <= max - max / CLIENT_SHARE;
