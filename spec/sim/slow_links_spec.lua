@@ -178,6 +178,39 @@ describe("a leader with slow links", function()
     assert.is_nil(keep_writing(9, LARGE, 10000)[503])
   end)
 
+  -- No pause between these peaks is long enough to end the overload by itself.
+  for name, writers in pairs { ["the links become idle"] = 0, ["other writers keep the links busy #long"] = 2 } do
+    it("serves frequent peaks again after an overload, if " .. name, function()
+      local function refused_in_peak()
+        local outcomes <const>, refused = {}, 0
+        for i = 1, 34 do
+          outcomes[i] = put("k", LARGE:sub(1, 10000))
+          keep_writing(writers, LARGE:sub(1, 10000), 50)
+        end
+        keep_writing(writers, LARGE:sub(1, 10000), 6000)
+        for _, outcome in ipairs(outcomes) do
+          if outcome().status ~= 200 then refused = refused + 1 end
+        end
+        return refused
+      end
+      assert.equal(0, refused_in_peak())
+      assert.equal(503, c:await(burst(20)[20]).status)
+      for _ = 1, 3 do refused_in_peak() end
+      assert.same({ 0, 0 }, { refused_in_peak(), refused_in_peak() })
+    end)
+  end
+
+  it("remembers an overload whose queue empties between bursts, until a long pause #long", function()
+    for round = 1, 12 do -- 1.6 times the bandwidth
+      local outcomes <const> = burst(24)
+      c:run(TIMEOUT_MS // 2)
+      if round > 1 then assert.equal(503, (outcomes[12]() or {}).status) end
+      c:run(3500)
+    end
+    c:run(2 * TIMEOUT_MS)
+    assert.equal(200, c:await(burst(24)[9]).status)
+  end)
+
   it("refuses early if a queue is far too long soon after an overload", function()
     count_statuses(burst(32))
     local response <const>, ms <const> = c:await(burst(32)[16])

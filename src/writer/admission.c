@@ -224,7 +224,8 @@ static const struct held_write *next_held(const struct write_admission *admissio
 /* Returns whether a held write is refused, because the links would not deliver it in time. */
 static bool is_too_late(struct write_admission *admission, const struct held_write *write) {
   if (!admission->links_are_bottleneck || write->command_bytes <= LINK_SMALL_WRITE_BYTES) return false;
-  const struct link_write waiting = {.ahead_bytes = admission->queue->entries.len + write->command_bytes,
+  const struct link_write waiting = {.bytes = write->command_bytes,
+                                     .ahead_bytes = admission->queue->entries.len + write->command_bytes,
                                      .behind_bytes = admission->held.bytes - write->command_bytes,
                                      .since_ms = write->since_ms,
                                      .timeout_ms = write->wait->deadline_ms - write->since_ms};
