@@ -5,6 +5,7 @@ local dedicated = require "kvserver.client.dedicated"
 local endpoint = require "kvserver.base.endpoint"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
+local lock = require "kvserver.tools.ctl.lock"
 local program = require "kvserver.program"
 local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
@@ -73,6 +74,18 @@ describe("a slow name of a later endpoint", function()
     assert.equal(1, (ctl.execute(ctl.read { "--endpoints", endpoints, "get", "missing" })))
     assert.is_true(task.now_ms() - start_ms < SLOW_MS)
     task.sleep(SLOW_MS) -- the lookup ends
+  end)
+
+  it("delays kvctl lock, which needs all addresses", function()
+    local node <close> = http.node()
+    local endpoints <const>, round = ("127.0.0.1:%d,slow:1"):format(node.server:port()), nil
+    local run <const> = stub(lock, "run", function(c)
+      round = round_of(c)
+      return 0
+    end)
+    finally(function() run:revert() end)
+    ctl.execute(ctl.read { "--endpoints", endpoints, "lock", "name", "--", "true" })
+    assert.equal("127.0.0.1 4a 4b", round)
   end)
 
   it("adds its addresses when they arrive", function()

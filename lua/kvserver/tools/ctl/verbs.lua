@@ -31,6 +31,7 @@ local lock = require "kvserver.tools.ctl.lock"
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
 local spelling = require "kvserver.base.spelling"
+local targets = require "kvserver.client.targets"
 local values = require "kvserver.base.values"
 local watch = require "kvserver.tools.ctl.watch"
 
@@ -158,6 +159,7 @@ local LOCK <const> = {
   end,
   run = function(shell, call)
     shell.node:http().retry_ms = call.given.timeout_s and shell.node.access.retry_ms or 0
+    targets.all(shell.node:http()) -- the lock copies the addresses, and may need each of them for its first renewal
     local code <const>, kind = lock.run(shell.node:http(), call.values[1], call.command, call.given)
     return code or EXIT.FAILED, kind
   end,
