@@ -184,6 +184,16 @@ describe("the result of a lookup", function()
       require("kvserver.program").look_up "kv1"
       io.open(os.getenv "SURROUNDINGS_NAMES", "w"):write("kv1 127.0.0.1\n"):close()
       assert(task.wait_until(function() return (pcall(get, "kv1", node:port())) end, 10000))
+      io.open(os.getenv "SURROUNDINGS_NAMES", "w"):write("kv1 127.0.0.2\n"):close()
+      assert(not pcall(get, "kv1", node:port()), "the lookup of a connection was reused")
+    ]])
+  end)
+
+  it("replaces a hanging lookup before a short timeout expires #long", function()
+    run({ kv1 = "127.0.0.1" }, [[
+      assert(require("kvserver.program").look_up "kv1")
+      io.open(os.getenv "SURROUNDINGS_NAMES", "w"):write("kv1 \n"):close()
+      assert(require("kvserver.client.targets").look_up "kv1")
     ]])
   end)
 end)

@@ -124,6 +124,7 @@ describe("a leader behind a firewall", function()
       c:run(50)
     end
     assert_same_leader(c)
+    assert.not_matches("new_connections_fail", c.world:log(c.follower))
   end)
 
   it("stays if the firewalls of its followers close a few seconds after its own", function()
