@@ -243,6 +243,15 @@ describe("the memory of HTTP/2", function()
     assert.is_true(shared:used() < 20 * KIB)
   end)
 
+  it("does not keep the body of a write whose response comes in pieces", function()
+    local shared <const>, body <const> = http.shared(16 * MIB), ("x"):rep(100 * KIB)
+    local c <close> = open { shared = shared }
+    c:send(put(1, #body)):send(data(1, body, true))
+    c.exchanges["/1"]:stream(200, "a/b", "", { next = function() return "", "later" end, finish = function() end })
+    c:read()
+    assert.is_true(shared:used() < 20 * KIB)
+  end)
+
   it("is granted for a body that needs all of it", function()
     local shared <const> = http.shared(MIB)
     local c <close> = open { shared = shared }:send(put(1, MIB) .. put(3, MIB) .. data(3, ("x"):rep(WINDOW)))

@@ -1,11 +1,12 @@
 /* native.forwarder: the connections on which a follower forwards requests (server/forwarder.h), without a node.
  *
  *   local forwarder <close> = require "native.forwarder".open()
- *   forwarder:send(id, port)         starts a write to the member `id` at this port of 127.0.0.1
+ *   forwarder:send(id, port [, body_bytes])   starts a write to the member `id` at this port of 127.0.0.1
  *   forwarder:inflight() -> number   of the writes that have not ended
  *   forwarder:cannot_connect(id) -> boolean */
 #include <lauxlib.h>
 #include <stdio.h>
+#include <string.h>
 
 #include "binding.h"
 #include "http/quota/usage.h"
@@ -36,7 +37,7 @@ static void ignore_outcome(struct forward_receiver *receiver, const struct forwa
 
 static int handle_open(lua_State *L) {
   struct handle *handle = lua_newuserdatauv(L, sizeof *handle, 0);
-  *handle = (struct handle){.config = {.request_timeout_ms = 5000, .connections_bytes = 1 << 20},
+  *handle = (struct handle){.config = {.request_timeout_ms = 5000, .connections_bytes = 8 << 20},
                             .receiver = {.done = ignore_outcome}};
   handle->forwarder = forwarder_create(script_loop(L), NULL, &handle->config);
   luaL_setmetatable(L, type_name);
@@ -55,10 +56,13 @@ static int handle_send(lua_State *L) {
   struct node_address to = {.host = "127.0.0.1", .port = (uint16_t)lua_check_natural(L, 3)};
   snprintf(to.id, sizeof to.id, "%s", luaL_checkstring(L, 2));
   static const char target[] = "/kv/k";
+  const size_t bytes = (size_t)luaL_optinteger(L, 4, 0); /* each size has its own client connection */
+  const void *body = memset(lua_newuserdatauv(L, bytes, 0), 'v', bytes);
   const struct forward_request request = {.kind = FORWARD_WRITE,
                                           .method = "DELETE",
                                           .target = bytes_make(target, sizeof target - 1),
-                                          .origin = {.usage = &handle->usage}};
+                                          .body = bytes_make(body, bytes),
+                                          .origin = {.usage = &handle->usage, .connection = bytes}};
   forwarder_send(handle->forwarder, &to, &request, &handle->receiver);
   return 0;
 }

@@ -34,6 +34,54 @@ describe("the forwarder", function()
     assert.is_false(forwarder:cannot_connect "n2")
   end)
 
+  describe("with a member that reads nothing", function()
+    local UPLOAD_BYTES <const> = 1 << 20
+    local forwarder, listener, sockets
+
+    -- Sends a write on a new connection, and returns the member's socket.
+    local function send(bytes)
+      local socket <const>, arrived <const> = uv.new_tcp(), task.event()
+      table.insert(sockets, socket)
+      assert(listener:listen(1, function()
+        assert(listener:accept(socket))
+        socket:read_start(function()
+          socket:read_stop()
+          arrived:set()
+        end)
+      end))
+      forwarder:send("n1", listener:getsockname().port, bytes)
+      assert(arrived:wait(5000))
+      return socket
+    end
+
+    before_each(function()
+      listener, sockets = uv.new_tcp(), {}
+      assert(listener:bind("127.0.0.1", 0))
+      listener:recv_buffer_size(4096)
+      forwarder = forwarders.open()
+    end)
+
+    after_each(function()
+      local _ <close> = forwarder
+      listener:close()
+      for _, socket in ipairs(sockets) do socket:close() end
+    end)
+
+    it("does not report an upload that takes long", function()
+      send(UPLOAD_BYTES)
+      clock.advance(CONNECT_MS)
+      assert.is_false(forwarder:cannot_connect "n1")
+    end)
+
+    it("does not report a closed connection that has no requests", function()
+      send(UPLOAD_BYTES)
+      send(0):shutdown()
+      repeat task.sleep(1) until forwarder:inflight() < 2
+      clock.advance(CONNECT_MS)
+      assert.same({ 1, false }, { forwarder:inflight(), forwarder:cannot_connect "n1" })
+    end)
+  end)
+
   it("does not report a member that accepts the connection, but never responds", function()
     local listener <const>, socket <const>, arrived <const> = uv.new_tcp(), uv.new_tcp(), task.event()
     finally(function()

@@ -68,6 +68,17 @@ describe("a handover", function()
     end)
   end
 
+  it("returns the held writes of a follower, which sends them to the successor", function()
+    start()
+    local outcomes <const> = {}
+    for i = 1, 70 do -- several share each connection to the leader
+      outcomes[i] = c:send("PUT /kv/k?raw&forward=true", VALUE, { node = c.follower })
+    end
+    c:run(50)
+    c.world:stop(c.leader)
+    for _, outcome in ipairs(outcomes) do assert.equal(200, c:await(outcome).status) end
+  end)
+
   it("waits only if more than half a window is in transit", function()
     local WINDOW_BYTES <const>, COMMAND_BYTES <const> = 8192, 21 -- a command without its value
     for excess, status in pairs { [0] = 307, [1] = 200 } do
