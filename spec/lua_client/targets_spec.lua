@@ -13,7 +13,7 @@ local virtual_time = require "spec.support.virtual_time"
 
 local ADDRESSES <const> = {
   n1 = { "1a", "1b", "1c" }, n2 = { "2a", "2b" }, pair = { "1a", "2a" }, all = { "1a", "2a", "3a" },
-  slow = { "4a", "4b" },
+  slow = { "4a", "4b" }, alias = { "3a", "::3" },
 }
 local SLOW_MS <const> = 400
 
@@ -47,6 +47,7 @@ describe("the client of a lock or a watch", function()
     { "tries the other members before further addresses of a member", "n1:1", "1a n2 n3 1b 1c" },
     { "does so for several names", "n2:1,n1:1", "2a 1a n3 2b 1b 1c" },
     { "does so if it has begun at a later address", "n1:1", "1b n2 n3 1a 1c", at = 2 },
+    { "does so for another name with an IPv4 and an IPv6 address", "alias:1", "3a n1 n2 n3 ::3" },
     { "tries all addresses of a name for the whole cluster first", "all:1", "1a 2a 3a n1 n2 n3" },
     { "does so if that name has only two addresses", "pair:1", "1a 2a n1 n2 n3" },
   } do
