@@ -18,8 +18,8 @@ enum {
   REPORTS_PER_PAUSE = 40,    /* shorter than the time between pauses, so that the followers' checks overlap */
   VALID_INTERVALS = 3,       /* a finding is dropped if no report confirms it for this long */
   BUSY_ARRIVALS = 128,       /* new connections per interval; a flood can overflow the kernel's queue */
-  RAPID_PAUSE_MS = 40,       /* see try_rapidly; each heartbeat causes a turn */
-  RAPID_CHECKS = 8,          /* at once, so that each has time for a long round trip */
+  RAPID_PAUSE_MS = 10,       /* see try_rapidly */
+  RAPID_CHECKS = 16,         /* at once, so that each has time for a long round trip */
   EXPIRY_MARGIN_S = 10       /* a successor needs its certificate until it has connected to all members */
 };
 
@@ -49,13 +49,14 @@ struct voter {
   struct error why;       /* of the last failure */
 
   struct check rapid[RAPID_CHECKS]; /* a ring; see try_rapidly */
-  uint64_t rapid_count, rapid_due_ms;
+  uint64_t rapid_count;
 };
 
 struct reachability {
   struct io_loop *loop;
   struct raft_node *node;
   const struct tls *tls;
+  struct io_timer *rapid_timer;     /* owned */
   struct voter voters[MEMBERS_MAX]; /* by position in the list of members */
   bool has_room;                    /* for the checks of all members, without displacing a client */
   uint64_t arrivals, arrivals_ms;   /* the server's count of new connections at this time */
@@ -123,16 +124,6 @@ static void begin_check(struct reachability *reachability, struct voter *voter) 
   dial(reachability, voter, voter->first.tcp == NULL ? &voter->first : &voter->retry);
 }
 
-/* While a crowd of clients exhausts a rate limit, the firewall drops most attempts, but not all. Another leader would
- * not help, because the crowd would follow. So a follower makes many attempts before it counts its leader as closed. It
- * does not do so after a refusal, which can come from a limit that counts the refused attempts; see is_paused. */
-static void try_rapidly(struct reachability *reachability, struct voter *leader, uint64_t now_ms) {
-  const bool is_in_doubt = leader->failures > 0 && leader->failures < FAILURES_MAX;
-  if (!is_in_doubt || leader->first.tcp == NULL || now_ms < leader->rapid_due_ms) return;
-  leader->rapid_due_ms = now_ms + RAPID_PAUSE_MS;
-  dial(reachability, leader, &leader->rapid[leader->rapid_count++ % RAPID_CHECKS]);
-}
-
 /* A rate limit such as `ufw limit` counts the refused attempts, too, so checks without a pause would keep it in force
  * forever. During a pause, the last failure stands, but is too old to justify a change of leader. */
 static bool is_paused(const struct voter *voter) {
@@ -152,6 +143,18 @@ static struct voter *find_voter(struct reachability *reachability, uint64_t numb
     *voter = (struct voter){.number = number};
   }
   return voter;
+}
+
+/* While a crowd of clients exhausts a rate limit, the firewall drops most attempts, but not all. Another leader would
+ * not help, because the crowd would follow. So a follower makes many attempts before it counts its leader as closed.
+ * Some limits count failed attempts, too (see is_paused), so it waits for the last interval, and stops at a refusal. */
+static void try_rapidly(void *context) {
+  struct reachability *reachability = context;
+  struct voter *leader = find_voter(reachability, raft_node_core(reachability->node)->leader);
+  if (leader == NULL || leader->failures != FAILURES_MAX - 1 || leader->first.tcp == NULL) return;
+  if (io_loop_now_ms(reachability->loop) >= leader->heard_ms + INTERVAL_MS_MIN) return;
+  dial(reachability, leader, &leader->rapid[leader->rapid_count++ % RAPID_CHECKS]);
+  io_timer_arm(reachability->rapid_timer, RAPID_PAUSE_MS);
 }
 
 /* Returns a bit for the position of each voter, except `suspect`, that has passed a check since `since_ms`. */
@@ -193,8 +196,6 @@ void reachability_observe(struct reachability *reachability, const struct http_s
   const uint64_t now_ms = io_loop_now_ms(reachability->loop);
   const uint64_t arrivals = http_server_accepted(http) + http_server_refused(http);
   const size_t max = http_server_connections_max(http);
-  struct voter *leader = find_voter(reachability, raft_node_core(reachability->node)->leader);
-  if (leader != NULL) try_rapidly(reachability, leader, now_ms);
   /* A single address is refused before the limit is reached. */
   reachability->has_room =
       http_server_connections(http) + raft_node_members(reachability->node)->count <= max - max / CLIENT_SHARE;
@@ -296,6 +297,7 @@ uint8_t reachability_receive(struct reachability *reachability, uint64_t number,
   if (raft_leads(core) && (report & REPORT_RECEIVER_FAILS))
     reachability->suspected_until_ms = now_ms + VALID_INTERVALS * interval_ms(reachability);
   check_if_due(reachability, voter, report);
+  if (voter->failures > 0) io_timer_arm(reachability->rapid_timer, RAPID_PAUSE_MS);
   return raft_leads(core) ? 0 : own_report(reachability, voter->failures > 0 && !is_paused(voter));
 }
 
@@ -304,11 +306,13 @@ struct reachability *reachability_create(struct io_loop *loop, struct raft_node 
   reachability->loop = loop;
   reachability->node = node;
   reachability->tls = tls;
+  reachability->rapid_timer = io_timer_create(loop, try_rapidly, reachability);
   return reachability;
 }
 
 void reachability_destroy(struct reachability *reachability) {
   for (size_t i = 0; i < MEMBERS_MAX; i++)
     hang_up(&reachability->voters[i]);
+  io_timer_destroy(reachability->rapid_timer);
   free(reachability);
 }

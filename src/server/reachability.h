@@ -24,7 +24,7 @@ struct tls;
 /* Keeps all arguments. `tls` can be NULL. Returns owned. */
 struct reachability *reachability_create(struct io_loop *loop, struct raft_node *node, const struct tls *tls);
 void reachability_destroy(struct reachability *reachability);
-/* Notes how busy the server of this node is, and continues checks. Call this in each turn. Borrows `http`. */
+/* Notes how busy the server of this node is. Call this in each turn. Borrows `http`. */
 void reachability_observe(struct reachability *reachability, const struct http_server *http);
 /* Notes a sign that the member `number` may accept no new connections. */
 void reachability_suspect(struct reachability *reachability, uint64_t number);
