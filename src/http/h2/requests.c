@@ -126,6 +126,13 @@ static void ask_for_memory(struct h2_stream *stream, size_t bytes) {
   list_push_back(&stream->connection->h2->claimants, &stream->claim_link);
 }
 
+/* A body of unknown length was granted the largest size, which it must not keep until its response. */
+static void return_unused_grant(struct h2_stream *stream) {
+  if (stream->granted_bytes <= stream->body.capacity) return;
+  stream->connection->h2->granted_bytes -= stream->granted_bytes - stream->body.capacity;
+  stream->granted_bytes = stream->body.capacity;
+}
+
 static void take_body(struct h2_stream *stream) {
   const struct h2_head *head = &stream->head;
   size_t arrived = stream->body.len;
@@ -142,6 +149,7 @@ static void take_body(struct h2_stream *stream) {
     h2_refuse(stream, 400, "the body does not have the length that was announced");
   } else if (stream->has_ended) {
     stream->request = REQUEST_TAKEN;
+    return_unused_grant(stream);
     call_handler(add_exchange(stream));
   } else if (stream->body_since_ms == UINT64_MAX) {
     stream->body_since_ms = stream->connection->entered_ms;
