@@ -107,6 +107,16 @@ describe("a transfer", function()
     assert.equal(0, sum())
   end)
 
+  it("fails no upload that still needs seconds to reach the old leader", function()
+    start()
+    c.world:use_production_sizes()
+    c.world:net({ delay_us = DELAY_MS * 1000, bandwidth = 50000 }, other, c.leader)
+    local outcome <const> = send(other, "PUT /kv/large?raw&forward=true", ("v"):rep(100000))
+    c:run(50)
+    transfer()
+    assert.equal(200, c:await(outcome).status)
+  end)
+
   it("does not delay the redirect of a follower that knows a leader", function()
     start()
     transfer()
@@ -212,6 +222,16 @@ describe("a leader that leaves", function()
       end)
     end
   end
+
+  it("by a stop does not wait for a distant member that is down", function()
+    start()
+    c.world:net({ delay_us = 200000 }, other, c.leader)
+    c:run(2000)
+    c.world:kill(other)
+    c:run(3000)
+    stop()
+    assert.is_true(c.world:run(400, function() return c.world:state(c.leader) == "down" end))
+  end)
 
   it("by a stop fails no write if slow disks make the transfer longer than an election timeout", function()
     start()

@@ -4,7 +4,9 @@ local process = require "kvserver.process"
 local TIMEOUT_MS <const> = 120000
 
 describe("routine operations", function()
-  for _, run in ipairs { { "7", "" }, { "46", " #long" }, { "8", " and the real transport #long" } } do
+  for _, run in ipairs {
+    { "7", "" }, { "9", " #long" }, { "46", " #long" }, { "8", " and the real transport #long" },
+  } do
     local seed <const> = run[1]
     it("fail no request at a node that stays, with seed " .. seed .. run[2], function()
       local done <const> = process.run {

@@ -22,7 +22,7 @@ long syscall(long number, ...) {
 }
 
 /* A node whose stop reaches its time limit calls _exit, possibly while it joins a thread. The sanitizer's _exit would
- * report that thread as leaked, so this one bypasses it. A normal exit still checks for leaked threads. */
+ * report that thread as leaked, so each _exit bypasses it. exit() still checks for leaked threads. */
 void _exit(int status) {
   _Exit(status);
 }

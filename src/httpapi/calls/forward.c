@@ -15,11 +15,22 @@ enum {
 /* Returns whether a header is local, and so is not forwarded. Local headers are the hop-by-hop headers, the headers
  * that this node has already checked (access/site.h), and those that only a member may set. */
 static bool is_local_header(const struct http_message *message, struct bytes name) {
-  static const char *const local[] = {"Host",           "Content-Length",   "Transfer-Encoding",
-                                      "Expect",         "Connection",       "Upgrade",
-                                      "Keep-Alive",     "Proxy-Connection", "TE",
-                                      "Trailer",        "Origin",           "Sec-Fetch-Site",
-                                      "Sec-Fetch-Mode", FORWARDED_HEADER,   FOR_MEMBER_HEADER};
+  static const char *const local[] = {"Host",
+                                      "Content-Length",
+                                      "Transfer-Encoding",
+                                      "Expect",
+                                      "Connection",
+                                      "Upgrade",
+                                      "Keep-Alive",
+                                      "Proxy-Connection",
+                                      "TE",
+                                      "Trailer",
+                                      "Origin",
+                                      "Sec-Fetch-Site",
+                                      "Sec-Fetch-Mode",
+                                      FORWARDED_HEADER,
+                                      FOR_MEMBER_HEADER,
+                                      NO_HANDOVER_HEADER};
   struct bytes options;
   for (size_t i = 0; i < sizeof local / sizeof *local; i++)
     if (http_text_equal(name, local[i])) return true;
@@ -108,18 +119,26 @@ static void fail(struct forward_call *call, enum err_code code, const char *why)
   call->done(call, &(struct forward_outcome){.failure = code, .why = why});
 }
 
+/* See forward_outcome.is_declined. During its handover, a leader of an older version just reports a missing leader. */
+static bool is_declined(const struct forward_call *call, const struct forward_outcome *outcome) {
+  const struct dialect *dialect = call->dialect;
+  struct bytes value;
+  if (outcome->head->status == 307) return true;
+  if (dialect->hides_leader || call->is_read) return false;
+  return dialect->reports_no_leader(outcome->body) && !http_header_find(outcome->head, NO_HANDOVER_HEADER, &value);
+}
+
 static void reject(struct forward_call *call, const struct forward_outcome *outcome) {
   if (outcome->rest != NULL) spool_close_reader(outcome->rest);
-  const bool is_declined = outcome->head->status == 307;
-  call->done(call,
-             &(struct forward_outcome){.failure = ERR_NO_LEADER, .why = FORWARD_NO_LEADER, .is_declined = is_declined});
+  call->done(call, &(struct forward_outcome){
+                       .failure = ERR_NO_LEADER, .why = FORWARD_NO_LEADER, .is_declined = is_declined(call, outcome)});
 }
 
 /* Returns whether a member has done nothing, because it does not lead; see dialect.hides_leader. */
 static bool is_leaderless(const struct dialect *dialect, const struct http_message *head) {
   struct bytes seconds;
-  return head->status == 307 || (dialect->hides_leader && head->status == dialect->http_status(ERR_NO_LEADER) &&
-                                 http_header_find(head, "Retry-After", &seconds));
+  return dialect->hides_leader && head->status == dialect->http_status(ERR_NO_LEADER) &&
+         http_header_find(head, "Retry-After", &seconds);
 }
 
 static void on_outcome(struct forward_receiver *receiver, const struct forward_outcome *outcome) {
@@ -129,7 +148,7 @@ static void on_outcome(struct forward_receiver *receiver, const struct forward_o
     call->done(call, outcome);
     return;
   }
-  if (is_leaderless(dialect, outcome->head)) {
+  if (is_declined(call, outcome) || is_leaderless(dialect, outcome->head)) {
     reject(call, outcome);
     return;
   }
