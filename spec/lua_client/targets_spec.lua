@@ -31,7 +31,7 @@ after_each(function() look_up:revert() end)
 -- Returns the addresses that a client tries from now on, if all fail.
 local function round_of(c)
   local tried <const> = {}
-  for i = 1, #c.targets do tried[i] = c:leave_node():match "[^:]+" end
+  for i = 1, #c.targets do tried[i] = c:leave_node():match "^(.*):" end
   return table.concat(tried, " ")
 end
 

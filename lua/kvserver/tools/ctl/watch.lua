@@ -12,6 +12,7 @@ local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
 local spelling = require "kvserver.base.spelling"
 local spool = require "kvserver.admin.transfer.spool"
+local targets = require "kvserver.client.targets"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local values = require "kvserver.base.values"
@@ -140,6 +141,7 @@ local function run(shell, call)
   }, Output)
   local first_page <const> = given.now and read_page(http, what)
   if first_page then what.after = first_page.index end
+  targets.all(http) -- the watch copies the addresses
   local changes <close> = expect(http:watch(what))
   local end_ms <const> = http.clock:now() + (call.options.for_ and texts.ms(call.options.for_) or math.huge)
   if first_page then add_current(output, http, what, first_page) end
