@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 enum { CONGESTED_DIVISOR = 8 }; /* the unsent bytes of a connection can have this fraction of the memory */
-enum { KEEPING_DIVISOR = 8, KEEPING_ALL_DIVISOR = 3 }; /* see keeps_body */
+enum { KEEPING_DIVISOR = 8 };   /* see keeps_body */
 enum { REST_DIVISOR = 4, FRAME_HEAD_BYTES = 9 };
 
 static const struct bytes no_bytes;
@@ -324,15 +324,17 @@ static struct http_exchange *take_step(struct h2_stream *stream) {
 }
 
 /* A step needs the body. An unanswered write may ask for a step later, but its body must not delay other uploads, so it
- * is kept only well below the limits of one connection (h2_claim_bodies) and of one client (http/quota/memory.h). */
+ * is kept only while the largest upload still fits the limits of one connection (h2_claim_bodies) and of one client
+ * (http/quota/memory.h). */
 static bool keeps_body(const struct http_exchange *exchange) {
   const struct http_connection *connection = exchange->connection;
   const struct http_memory *memory = connection->memory;
   if (exchange->step != NULL) return true;
   if (exchange->effect != HTTP_EFFECT_WRITE || exchange->pieces != NULL) return false;
-  return memory == NULL ||
-         (connection->h2->granted_bytes + connection->h2->bytes < memory->bytes_max / KEEPING_DIVISOR &&
-          memory->used < memory->bytes_max / KEEPING_ALL_DIVISOR);
+  if (memory == NULL) return true;
+  const size_t small_bytes = memory->bytes_max / KEEPING_DIVISOR;
+  if (connection->h2->granted_bytes + connection->h2->bytes >= small_bytes) return false;
+  return memory->used < small_bytes || memory->used + connection->limits->body_bytes_max < memory->bytes_max / 2;
 }
 
 void h2_make_response(struct h2_stream *stream) {

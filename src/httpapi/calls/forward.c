@@ -124,7 +124,8 @@ static bool is_declined(const struct forward_call *call, const struct forward_ou
   const struct dialect *dialect = call->dialect;
   struct bytes value;
   if (outcome->head->status == 307) return true;
-  if (dialect->hides_leader || call->is_read) return false;
+  if (dialect->hides_leader || call->is_read || outcome->head->status != dialect->http_status(ERR_NO_LEADER))
+    return false;
   return dialect->reports_no_leader(outcome->body) && !http_header_find(outcome->head, NO_HANDOVER_HEADER, &value);
 }
 
