@@ -1,14 +1,11 @@
--- Runs scenarios/routine.lua. These seeds write little data, but change a token and the leader during large bursts.
+-- Runs scenarios/routine.lua. Seed 8 uses the real transport, and seed 9 the default election timeout.
 local process = require "kvserver.process"
 
 local TIMEOUT_MS <const> = 120000
 
-describe("routine operations", function()
-  for _, run in ipairs {
-    { "7", "" }, { "9", " #long" }, { "46", " #long" }, { "8", " and the real transport #long" },
-  } do
-    local seed <const> = run[1]
-    it("fail no request at a node that stays, with seed " .. seed .. run[2], function()
+describe("routine operations #long", function()
+  for _, seed in ipairs { "7", "8", "9", "46" } do
+    it("fail no request at a node that stays, with seed " .. seed, function()
       local done <const> = process.run {
         args = { process.self(), "--script", "scenarios/routine.lua", "--seed", seed, "--quiet", "--strict" },
         timeout_ms = TIMEOUT_MS,
