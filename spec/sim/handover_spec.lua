@@ -158,7 +158,7 @@ describe("a transfer", function()
     c:run(500)
     stream:write "}"
     c:run(500)
-    assert.matches("^HTTP/1.1 503.*HTTP/1.1 200", (stream:read()))
+    assert.matches("^HTTP/1.1 503.*leader_hint.*HTTP/1.1 200", (stream:read()))
     assert.equal(2, sum())
   end)
 
