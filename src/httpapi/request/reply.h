@@ -13,6 +13,7 @@
 
 #define API_NO_TOKEN      "token: missing; send the header `Authorization: Bearer SECRET` or `X-Token: SECRET`"
 #define API_UNKNOWN_TOKEN "token: unknown or expired; check the secret, or ask an admin for a new one"
+#define API_BAD_FORWARDER "the forwarding node has no valid member certificate; nothing was done, try another node"
 #define API_EMPTY_RANGE   "is greater than max, so no sum would be allowed"
 #define API_NO_LEASE      "lease: does not exist; it may have expired or been released"
 
