@@ -20,6 +20,7 @@ local function draw_config(seed)
   local nodes <const> = random(5) == 1 and random(7) or random(2, 5)
   return {
     nodes = nodes, founders = random(3) > 1 and nodes or random(nodes), down = true, seed = seed,
+    advertised = seed % 3 ~= 0,
     options = { heartbeat_ms = 10, election_ms = "50-120" }, sync_us = random(10000), turn_us = 100,
     snapshot_threshold = random(3) == 1 and 10 or 0, snapshot_tail = random(0, 5),
     net = {
@@ -53,6 +54,12 @@ local faults <const> = {
   crash = function(world, node)
     world:crash(node, "done")
     return function() start(world, node) end
+  end,
+  -- Members that have not stored each other's new addresses could lose contact permanently, so only n1 moves.
+  move = function(world)
+    world:crash(1)
+    world:move(1)
+    return function() start(world, 1) end
   end,
   cut_off = function(world, node, other)
     world:cut(node, other)
@@ -88,10 +95,11 @@ local faults <const> = {
   end,
 }
 
--- The two phases of a run:
+-- The three phases of a run:
 --
 --   1. STORM: the cluster is created, and rarely has time to commit anything.
 --   2. CHANGES: the network works and faults are shorter, so many membership changes are committed.
+--   3. MOVES: a node restarts at new addresses, and must not be taken for a copy of itself.
 --
 -- `ms` is the duration of the phase, `pause_ms` the longest time between two faults, and `undo_ms` the longest duration
 -- of a fault.
@@ -102,6 +110,7 @@ local STORM <const> = { ms = 3000, pause_ms = 100, undo_ms = 400, faults = {
 local CHANGES <const> = { ms = 2500, pause_ms = 100, undo_ms = 60, faults = {
   "lose_disk", "use_copy", "use_copy", "crash", "crash", "cut_off", "transfer", "write", "change", "change", "change",
 } }
+local MOVES <const> = { ms = 1000, pause_ms = 100, undo_ms = 200, faults = { "move", "crash", "cut_oneway", "write" } }
 
 -- Returns the role of each node in the committed configuration, as a string.
 local function roles_of(world, nodes)
@@ -171,13 +180,17 @@ kv.scenario("a cluster survives membership changes and the loss of disks",
       error({ failed = ("liveness: %s; the members are %s"):format(problem, roles_of(world, nodes)) }, 0)
     end
 
+    local function run_and_repair(phase)
+      run_faults(phase)
+      return repair()
+    end
+
     for node = 1, nodes do
       later(random(4) == 1 and random(1000) or random(100), function() start(world, node) end)
     end
-    run_faults(STORM)
-    if repair() then
-      run_faults(CHANGES)
-      repair()
+    if run_and_repair(STORM) and run_and_repair(CHANGES) then
+      world:net(c.world.config.net)
+      run_and_repair(MOVES)
     end
     local counts <const> = world:stats().faults
     c:count("lost disks", counts.wipe)

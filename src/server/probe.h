@@ -20,6 +20,7 @@ struct server_sizes server_sizes_of(const struct config *config);
 struct server_probe {
   struct server_sizes sizes;
   struct disk *disk;
+  bool is_advertised; /* sets raft_node_options.is_advertised, whatever the addresses are */
   /* Replaces the server's transport. NULL: the server uses its own, and calls the next two functions. */
   struct raft_transport *transport;
   /* Returns the transport through which the Raft node must send to `own`. Keeps `own`. */

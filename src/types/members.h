@@ -95,6 +95,13 @@ static inline uint64_t start_make(uint32_t count, uint32_t random) {
 static inline bool start_is_older(uint64_t start, uint64_t known) {
   return start != known && start >> 32 <= known >> 32;
 }
+/* Returns a number that identifies `start`, but is older than any real start (raft/members/copy_check.h). */
+static inline uint64_t start_hide(uint64_t start) {
+  return start % UINT32_MAX + 1;
+}
+static inline bool start_is_hidden(uint64_t start) {
+  return start != 0 && start >> 32 == 0;
+}
 
 /* ---- encoding ----
  *

@@ -33,7 +33,7 @@ local WORLD <const> = {
   snapshot_tail_bytes = "integer", catch_up_bytes = "integer", turn_us = "integer", byte_ns = "integer",
   key_ns = "integer", copy_ns = "integer", turn_work_ms = "integer", backlog_ms = "integer",
   slow_bytes_max = "integer", sync_us = "integer", connections = "boolean", delay_forwarded = "boolean",
-  wire = "boolean", net = { fields = NET },
+  wire = "boolean", advertised = "boolean", net = { fields = NET },
 }
 for _, row in ipairs(sim.thresholds()) do WORLD[row.name] = "integer" end
 local LOAD <const> = {

@@ -60,8 +60,7 @@ return {
     name = "copy-displaces-original", seen = "this project",
     bug = "a copy of a running member's directory takes the member's place",
     spec = SPEC, expect = { "is refused as a copy if the original answers there" },
-    edits = { { RIVALS, "(options->is_advertised || !node_address_equal(&listed->at, &options->self))",
-      "options->is_advertised" } },
+    edits = { { MEMBERS .. "copy_check.c", " || !node_address_equal(&listed->at, &options->self)", "" } },
   },
   {
     name = "reset-start-not-recorded", seen = "this project",
@@ -80,7 +79,7 @@ return {
     name = "wildcard-replaces-host", seen = "this project",
     bug = "a member that restarts on all interfaces is listed as 0.0.0.0",
     spec = SPEC, expect = { "does not replace the listed host of a restarted" },
-    edits = { { MEMBERS .. "discovery.c", "  replace_wildcard(discovery, &seen->at);\n", "" } },
+    edits = { { MEMBERS .. "discovery.c", "  discovery_replace_wildcard(discovery, &seen->at);\n", "" } },
   },
   {
     name = "listening-node-refuses-requests", seen = "this project",

@@ -103,6 +103,7 @@ function make.append(self)
     round = self:number(), entries = raft.encode_entries(entries) }
 end
 
+-- If both followers reported a received_index beyond its log, a leader would stop by design (rollback_spec.lua).
 function make.append_reply(self)
   return { term = self:term(), success = self.random(2) == 1,
     match_index = self:index(), prev_index = self:index(), conflict_index = self:index(),
@@ -178,6 +179,8 @@ function Victim:message()
   message.to = self.random(100) == 1 and 100 or kind ~= "hello" and 1 or nil
   message.start = message.start or self:start_of_other()
   message.cluster = message.cluster or self:one_of(self.state.core.cluster, self.state.core.cluster, 0, self:number())
+  -- Each reply reports the cluster of its sender, so the rule of make.hello applies.
+  if from == 2 and kind:find "_reply$" and message.cluster ~= 0 then message.cluster = self.state.core.cluster end
   return message, 1
 end
 

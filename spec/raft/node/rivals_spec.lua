@@ -235,16 +235,15 @@ describe("a member at another address than the listed one", function()
   after_each(function() n:__close() end)
 
   -- Restarts n3 with these options, and lets another process with the same disk answer its first messages.
-  local function start_beside_original(options, change_reply)
+  local function start_beside_original(options)
     local original <close> = raft.node { self = 3, nodes = 3, start = n[1]:members().n3.start }
     n.own[3] = options
     n:restart(3)
     local sent <const> = n:turn(3)
-    assert.same({ 1, 3 }, { #sent, sent[1].node })
+    assert.equal(3, sent[1].node)
+    for _, message in ipairs(sent) do assert.equal(0, message.start >> 32) end
     original:receive(sent[1])
-    local reply <const> = original:sent()[1]
-    if change_reply then change_reply(reply) end
-    n[3]:receive(reply)
+    n[3]:receive(original:sent()[1])
     assert.is_false(original:failed())
   end
 
@@ -254,14 +253,6 @@ describe("a member at another address than the listed one", function()
     assert.matches("is a copy, and the node n3 runs with the original at 127.0.0.1:7003", n[3]:refused())
     n:run(2000)
     assert.same(before, n[1]:members().n3)
-  end)
-
-  it("is refused as a copy if the original runs the previous version, which does not call it outdated", function()
-    start_beside_original({ address = 9 }, function(reply)
-      assert.is_true(reply.outdated_start ~= 0)
-      reply.outdated_start = 0
-    end)
-    assert.matches("is a copy", n[3]:refused())
   end)
 
   it("is refused as a copy if it advertises the address of the original", function()
@@ -276,7 +267,7 @@ describe("a member at another address than the listed one", function()
     assert.is_nil(n[3]:status().not_ready)
   end)
 
-  it("goes on at once if nothing listens at the old address", function()
+  it("goes on within half an election timeout if nothing listens at the old address", function()
     n.own[3] = { address = 9 }
     n:restart(3)
     n:run(200)

@@ -65,7 +65,7 @@ static uint64_t first_of_term(const struct raft *raft, uint64_t index) {
 /* Returns whether this log has the entry that precedes the new entries. If not, stores in `reply` the index at which
  * the leader should continue. */
 static bool prev_matches(struct raft *raft, const struct raft_append *append, struct raft_append_reply *reply) {
-  if (append->prev_index <= raft->commit_index) return true; /* every leader's log has the same committed entries */
+  if (append->prev_index <= raft->commit_index) return true; /* disputes_append has compared it */
   if (append->prev_index > raft->last_index) {
     reply->conflict_index = raft->last_index + 1;
     return false;
@@ -77,10 +77,15 @@ static bool prev_matches(struct raft *raft, const struct raft_append *append, st
   return false;
 }
 
-/* Returns how many entries of the message are in the log already. Committed entries are never compared. */
-static uint32_t entries_present(const struct raft *raft, const struct raft_append *append) {
+/* Returns how many entries of the message have an index that this node has committed. */
+static uint32_t entries_committed(const struct raft *raft, const struct raft_append *append) {
   uint64_t committed = raft->commit_index > append->prev_index ? raft->commit_index - append->prev_index : 0;
-  uint32_t present = (uint32_t)raft_min(committed, append->entries_count);
+  return (uint32_t)raft_min(committed, append->entries_count);
+}
+
+/* Returns how many entries of the message are in the log already. */
+static uint32_t entries_present(const struct raft *raft, const struct raft_append *append) {
+  uint32_t present = entries_committed(raft, append);
   while (present < append->entries_count) {
     uint64_t index = append->prev_index + 1 + present;
     if (index > raft->last_index || raft_term_of(raft, index) != append->terms[present]) break;
@@ -126,6 +131,54 @@ static void append_rest(struct raft *raft, const struct raft_append *append, uin
   raft->last_term = append->terms[append->entries_count - 1];
 }
 
+/* ---- another history ----
+ *
+ * In Raft, every leader has all committed entries. That no longer holds if a majority was rolled back to older disks.
+ * Both sides can then have acknowledged writes that the other one lacks. So a node that notices the difference keeps
+ * its log, and follows no leader until one shows that it has the disputed entry. */
+
+/* Returns whether a leader's entry is known to differ from the committed entry at the same index. */
+static bool differs_from_committed(const struct raft *raft, uint64_t index, uint64_t term) {
+  if (index == 0 || index > raft->commit_index) return false;
+  const uint64_t base = raft_base_index(raft);
+  return index < base ? term > raft_term_of(raft, base) : term != raft_term_of(raft, index);
+}
+
+bool raft_disputes(struct raft *raft, uint64_t index, uint64_t term, struct raft_output *out) {
+  if (raft->role == RAFT_LEADER) return false;
+  if (differs_from_committed(raft, index, term)) {
+    if (raft->disputed_index == 0 || index < raft->disputed_index) raft->disputed_index = index;
+  } else if (raft->disputed_index != 0 && index >= raft_max(raft->disputed_index, raft_base_index(raft))) {
+    if (index <= raft->last_index && raft_term_of(raft, index) == term) raft->disputed_index = 0;
+  }
+  if (raft->disputed_index == 0) return false;
+  if (raft->leader != RAFT_NONE) {
+    raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
+    out->loss = RAFT_LOSS_OTHER_HISTORY;
+  }
+  return true;
+}
+
+/* Returns true if this node must not follow the sender. Equal entries have equal predecessors, so it is enough to
+ * compare the last committed entry of the message.
+ *
+ * A refusal stops the leader's entries, and makes it go back to an index that this node can compare. A heartbeat at
+ * such an index gets no reply, so that the leader counts this node as down. */
+static bool disputes_append(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+  const struct raft_append *append = &message->as.append;
+  const uint32_t count = entries_committed(raft, append);
+  const uint64_t term = count > 0 ? append->terms[count - 1] : append->prev_term;
+  if (!raft_disputes(raft, append->prev_index + count, term, out)) return false;
+  if (append->prev_index > raft->commit_index || append->entries_count > 0) {
+    struct raft_append_reply *refusal = &append_reply(raft, message, out)->as.append_reply;
+    refusal->received_index = 0;
+    refusal->conflict_index = raft->commit_index + 1;
+  }
+  return true;
+}
+
+/* ---- messages ---- */
+
 /* Handles AppendEntries, by the rules in figure 2 of the Raft paper. Rule 1 is in adopt_term (raft.c).
  *
  * Heartbeats can overtake entries, so the prev_index of a heartbeat is only the index of the
@@ -133,7 +186,7 @@ static void append_rest(struct raft *raft, const struct raft_append *append, uin
  * and the reply are based on all entries that were verified in this term, not only on this message. */
 void raft_handle_append(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_append *append = &message->as.append;
-  if (!terms_are_sane(message) || !accept_leader(raft, message, out)) return;
+  if (!terms_are_sane(message) || disputes_append(raft, message, out) || !accept_leader(raft, message, out)) return;
   /* Only a node without a cluster accepts entries from a different cluster (cluster_allows in raft.c). So the only
    * entry in this log is from a different attempt to found a cluster. That entry can have the same term as the leader's
    * first entry, so comparing terms would not detect the conflict. */
@@ -179,7 +232,7 @@ void raft_refuse_old_install(struct raft *raft, const struct raft_message *messa
 void raft_handle_install(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_install *install = &message->as.install;
   bool sane = install->index > 1 && install->term > 0 && install->term <= message->term;
-  if (!sane || !accept_leader(raft, message, out)) return;
+  if (!sane || raft_disputes(raft, install->index, install->term, out) || !accept_leader(raft, message, out)) return;
   if (install->index <= raft_min(raft->commit_index, raft->durable_index)) {
     install_reply(raft, message, out)->as.install_reply.done = true;
   } else if (install->index > raft->commit_index) {

@@ -54,6 +54,8 @@ void raft_handle_vote_reply(struct raft *raft, const struct raft_message *messag
 
 /* ---- follower.c ---- */
 
+/* Compares an entry of the leader's log with this node's log. Returns true if the node must not follow that leader. */
+bool raft_disputes(struct raft *raft, uint64_t index, uint64_t term, struct raft_output *out);
 void raft_handle_append(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 /* These functions reply to a leader of an earlier term. The higher term in the reply makes that leader step down. */
 void raft_refuse_old_append(struct raft *raft, const struct raft_message *message, struct raft_output *out);

@@ -24,6 +24,13 @@ bool raft_has_contact(const struct raft *raft) {
   return raft_can_decide(raft, members);
 }
 
+bool raft_has_lost_entries(const struct raft *raft) {
+  uint64_t members = 0;
+  for (uint8_t i = 0; i < raft->members.count; i++)
+    if (raft->peers[i].is_ahead) members |= raft_bit(i);
+  return members != 0 && raft_leads(raft) && raft_can_decide(raft, members);
+}
+
 static uint64_t match_index_of(const struct raft_peer *peer) {
   return peer->match_index;
 }
@@ -119,6 +126,7 @@ void raft_try_commit(struct raft *raft, struct raft_output *out) {
   if (raft->config.has_fixed_leader) index = raft_min(index, raft->durable_index);
   if (index < raft->term_first_index) return;
   raft_advance_commit(raft, index);
+  raft->disputed_index = 0; /* the majority has this node's history */
 }
 
 /* ---- reads ---- */

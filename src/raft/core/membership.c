@@ -187,6 +187,11 @@ bool raft_may_campaign(const struct raft *raft) {
   return !raft->config.has_fixed_leader || raft->members.fixed_leader == raft->config.self;
 }
 
+bool raft_can_lead_alone(const struct raft *raft) {
+  if (raft->config.has_fixed_leader) return raft_may_campaign(raft);
+  return raft_can_decide(raft, raft_own_bit(raft)) || can_take_back_growth(raft);
+}
+
 /* Makes this node the leader of a new term if it needs no votes. Returns whether it has. There are two cases:
  * - The second voter has not replied to a pre-vote, and this node can take it back.
  * - This node is the fixed leader. Its log has all committed entries (raft_try_commit). */

@@ -88,6 +88,8 @@ static void send_control(struct raft *raft, uint8_t position, struct raft_output
   if (!peer->heartbeat_due && !takes_round) return;
   uint64_t prev = peer->next_index - 1;
   if (peer->state == RAFT_PEER_REPLICATE) prev = peer->match_index >= raft_base_index(raft) ? peer->match_index : 0;
+  /* The first entry of this term shows such a peer that it has another history, even if that has the same terms. */
+  if (peer->is_ahead) prev = raft_max(raft->term_first_index, raft_base_index(raft));
   if (send_append(raft, position, prev, prev, out) == NULL) return;
   peer->heartbeat_due = false;
   peer->sent_round = raft->round;
@@ -204,6 +206,7 @@ static void advance(const struct raft *raft, struct raft_peer *peer, uint64_t ma
   if (received > peer->received_index) raft_forget_losses(peer);
   if (received > peer->received_index)
     peer->window = (uint32_t)raft_min((uint64_t)2 * peer->window, raft->config.inflight_max);
+  if (match_index > peer->match_index) peer->match_round = raft->round;
   peer->match_index = raft_max(peer->match_index, match_index);
   peer->received_index = raft_max(peer->received_index, received);
   peer->next_index = raft_max(peer->next_index, peer->received_index + 1);
@@ -245,6 +248,8 @@ static uint64_t agreed_at_most(const struct raft *raft, const struct raft_peer *
 
 static void handle_refusal(struct raft *raft, struct raft_peer *peer, const struct raft_append_reply *reply) {
   bool late = reply->round < peer->probe_round || reply->prev_index <= peer->match_index;
+  /* A peer that has lost acknowledged entries also refuses in a new round, which cannot be mistaken for a late one. */
+  if (late && reply->round == raft->round && peer->match_round == raft->round) raft->round++;
   if (late || reply->prev_index > raft->last_index || peer->state == RAFT_PEER_SNAPSHOT) return;
   /* The peer lacks an entry that it had received. So it has restarted, and has lost the entries that were not
    * durable. */
@@ -272,11 +277,12 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   peer->contact_ms = raft->now_ms;
   peer->round_trip_ms = round_trip_ms;
   if (reply->round >= peer->acked_round) raft_note_health(raft, peer, message);
-  if (reply->round <= raft->round) peer->acked_round = raft_max(peer->acked_round, reply->round);
+  /* Only after a rollback can a follower report entries that the leader lacks. Such a reply confirms nothing. */
+  bool possible = reply->match_index <= raft->last_index && reply->received_index <= raft->last_index;
+  peer->is_ahead = raft_leads(raft) && reply->received_index > raft->last_index;
+  if (possible && reply->round <= raft->round) peer->acked_round = raft_max(peer->acked_round, reply->round);
   raft_confirm_rounds(raft);
   if (peer->start != message->start) restarted(raft, peer, message->start);
-  /* A follower cannot acknowledge entries that the leader lacks, so indices above last_index are ignored. */
-  bool possible = reply->match_index <= raft->last_index && reply->received_index <= raft->last_index;
   bool was_behind = peer->match_index < raft->last_index;
   if (possible) advance(raft, peer, reply->match_index, reply->received_index);
   if (was_behind && peer->match_index == raft->last_index) raft_peer_caught_up(raft, message->from);

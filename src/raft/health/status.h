@@ -27,6 +27,9 @@ struct readiness {
   struct stalls stalls;
 };
 
+/* Why a node follows no leader while raft.disputed_index is set. */
+extern const struct raft_unready raft_other_history;
+
 /* Handles an AppendEntries of the current leader. */
 void readiness_receive(struct readiness *readiness, const struct raft_message *message);
 /* Adds to an outgoing message what the followers must know. */

@@ -7,7 +7,7 @@
  *   directories of all these nodes, and none of the directories belongs to a cluster, the core can elect the first
  *   leader (raft/core/election.c).
  * - AN OLDER COPY of a directory is detected if the configuration contains a later start of this directory, or if the
- *   copy lacks entries that were durable before the node restarted. A RAFT_HELLO or a RAFT_IDENTITY informs the node
+ *   copy lacks entries that the node has acknowledged. A RAFT_HELLO or a RAFT_IDENTITY informs the node
  *   that uses the copy, and that node stops. */
 #ifndef KV_RAFT_MEMBERS_DISCOVERY_H
 #define KV_RAFT_MEMBERS_DISCOVERY_H
@@ -45,6 +45,9 @@ void discovery_init(struct discovery *discovery, struct configuration *configura
 /* Returns what the node `id` has reported, borrowed; NULL: nothing. */
 struct seen_node *discovery_find(struct discovery *discovery, const char *id);
 struct seen_node discovery_self(const struct discovery *discovery);
+/* A node that listens on all interfaces may not know its own host. It keeps the host in the configuration, unless it is
+ * the only member. */
+void discovery_replace_wildcard(const struct discovery *discovery, struct node_address *at);
 /* Returns true if the members have changed since the last call. In that case, updates context->members, and sets *out
  * to the configuration for the core. Until the log belongs to a cluster, the members are the founders. */
 bool discovery_take_change(struct discovery *discovery, struct raft_members *out);
@@ -66,6 +69,10 @@ static inline uint32_t discovery_gap_ms(const struct raft_context *context) {
 struct raft_message discovery_hello(const struct raft_context *context, uint64_t to);
 /* Sends a RAFT_HELLO, to learn the member number at `to`. `outdated_start` is that of struct raft_identity. */
 void discovery_say_hello(const struct raft_context *context, const struct node_address *to, uint64_t outdated_start);
+/* Sends `hello` to all other nodes that this node knows. */
+void discovery_send_to_all(const struct discovery *discovery, const struct raft_message *hello);
+/* Stops this node, because the members have seen a later state of its directory. */
+void discovery_refuse_older_copy(struct raft_context *context);
 /* Returns whether this node can handle the message. Returns false in these cases:
  * - The message is addressed to a different directory.
  * - The message comes from an older copy of a member's directory.

@@ -18,9 +18,10 @@ static bool is_restored(const struct raft_context *context) {
   return context->core.last_index >= RESTORED_INDEX_MIN;
 }
 
-void rivals_init(struct rivals *rivals, struct raft_context *context, struct discovery *discovery) {
+void rivals_init(struct rivals *rivals, struct discovery *discovery, const struct copy_check *copy_check) {
+  struct raft_context *context = discovery->context;
   const struct raft_node_options *options = &context->options;
-  *rivals = (struct rivals){.context = context, .discovery = discovery};
+  *rivals = (struct rivals){.context = context, .discovery = discovery, .copy_check = copy_check};
   bool founds_alone = !context->core.members.is_founded && options->founders_count == 1;
   /* A directory has its first start after a restore, and after it was refused. A node with --join or with other nodes
    * in --peers was not meant to be alone. */
@@ -29,9 +30,6 @@ void rivals_init(struct rivals *rivals, struct raft_context *context, struct dis
     rivals->listen_until_ms = context->now_ms + options->listen_ms;
     rivals->listen_limit_ms = rivals->listen_until_ms + raft_timeouts_ms(&context->core, LISTEN_LONGER_TIMEOUTS);
   }
-  const struct member *listed = own_member(context);
-  if (listed != NULL && (options->is_advertised || !node_address_equal(&listed->at, &options->self)))
-    rivals->ask_until_ms = context->now_ms + raft_timeouts_ms(&context->core, NODE_REPLY_TIMEOUTS);
 }
 
 /* ---- another cluster ---- */
@@ -49,6 +47,7 @@ static void claim(struct rivals *rivals, const struct raft_message *identity, st
   *next_ms = context->now_ms + discovery_gap_ms(context); /* the reply to a claim is an identity, too */
   struct raft_message hello = discovery_hello(context, member->number);
   if (!raft_leads(&context->core) || !raft_has_contact(&context->core)) hello.term = 0;
+  if (!copy_check_has_passed(rivals->copy_check)) hello.start = start_hide(hello.start);
   context->transport->ops->send(context->transport, &at, &hello, bytes_make(NULL, 0));
 }
 
@@ -144,31 +143,10 @@ static void meet_foreign_peer(struct rivals *rivals, const struct raft_message *
     give_way_to_peer(rivals);
 }
 
-/* ---- the original ---- */
-
-static void hear_original(struct rivals *rivals, const struct raft_message *identity) {
-  struct raft_context *context = rivals->context;
-  char address[ADDRESS_CHARS_MAX];
-  if (identity->to != context->options.number) return;
-  rivals->ask_until_ms = 0;
-  if (identity->from != context->options.number || identity->start == context->options.start) return;
-  node_address_format(&own_member(context)->at, address);
-  context->is_outdated = true;
-  raft_context_refuse(context,
-                      "the data directory is a copy, and the node %s runs with the original at %s; to add a member, "
-                      "start a node with another id, an empty directory and --join; to get a separate cluster with "
-                      "this data, use --restore",
-                      context->options.self.id, address);
-}
-
 /* ---- events ---- */
 
 bool rivals_receive(struct rivals *rivals, const struct raft_message *message, struct bytes address) {
   struct raft_context *context = rivals->context;
-  if (rivals->ask_until_ms != 0) {
-    if (message->type == RAFT_IDENTITY) hear_original(rivals, message);
-    return message->type == RAFT_HELLO && message->from == context->options.number;
-  }
   if (message->type == RAFT_IDENTITY) {
     claim(rivals, message, address);
     bool is_foreign = message->cluster != 0 && message->cluster != context->members.cluster;
@@ -183,30 +161,18 @@ bool rivals_receive(struct rivals *rivals, const struct raft_message *message, s
   return !context->failed;
 }
 
-void rivals_found_no_original(struct rivals *rivals) {
-  rivals->ask_until_ms = 0;
-}
-
 void rivals_run(struct rivals *rivals) {
   const struct raft_context *context = rivals->context;
   if (rivals->listen_until_ms != 0 && context->now_ms >= rivals->listen_until_ms) {
     rivals->listen_until_ms = 0;
     give_way_to_peer(rivals);
   }
-  if (context->now_ms >= rivals->ask_until_ms) rivals->ask_until_ms = 0;
-  bool asks_original = rivals->ask_until_ms != 0;
-  if (context->now_ms < (asks_original ? rivals->ask_ms : leader_probe_ms(rivals)) || context->failed) return;
+  if (context->now_ms < leader_probe_ms(rivals) || context->failed) return;
   rivals->ask_ms = context->now_ms + discovery_gap_ms(context);
-  if (asks_original) {
-    struct raft_message hello = discovery_hello(context, context->options.number);
-    context->transport->ops->send(context->transport, &own_member(context)->at, &hello, bytes_make(NULL, 0));
-  } else {
-    const struct member *leader = members_find_number(&context->members, context->core.leader);
-    discovery_say_hello(context, raft_context_address(context, leader), 0);
-  }
+  const struct member *leader = members_find_number(&context->members, context->core.leader);
+  discovery_say_hello(context, raft_context_address(context, leader), 0);
 }
 
 uint64_t rivals_deadline_ms(const struct rivals *rivals) {
-  if (rivals->ask_until_ms != 0) return rivals->ask_ms < rivals->ask_until_ms ? rivals->ask_ms : rivals->ask_until_ms;
   return rivals->listen_until_ms != 0 ? rivals->listen_until_ms : leader_probe_ms(rivals);
 }

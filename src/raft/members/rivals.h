@@ -1,26 +1,23 @@
-/* Keeps a node from serving in the place of another one. Raft cannot see this danger, because it identifies members by
- * their directories, while clients find them by their addresses. A node can have two kinds of rivals:
+/* Keeps a node from serving in the place of a cluster. Raft cannot see this danger, because it identifies members by
+ * their directories, while clients find them by their addresses.
  *
- * - A CLUSTER that lists the id and the address of the node with another directory. If the node led a cluster of its
- *   own, clients would reach two stores. So each member that finds a different directory at a listed address sends a
- *   CLAIM there: a RAFT_HELLO that is addressed to the listed directory. A node that would lead alone listens for
- *   claims first. After a claim, a new node founds no cluster, and waits until the leader replaces the listed
- *   directory. A node that already has a cluster of its own stops.
- * - The ORIGINAL of a copied data directory. The copy has the later start, so the members would stop the original. So
- *   a node that may not be the one at its listed address sends a RAFT_HELLO there, before it talks to any member. If
- *   the original replies, the copy stops. */
+ * A node's rival is a cluster that lists the id and the address of the node with another directory. If the node led a
+ * cluster of its own, clients would reach two stores. So each member that finds a different directory at a listed
+ * address sends a CLAIM there: a RAFT_HELLO that is addressed to the listed directory. A node that would lead alone
+ * listens for claims first. After a claim, a new node founds no cluster, and waits until the leader replaces the listed
+ * directory. A node that already has a cluster of its own stops. */
 #ifndef KV_RAFT_MEMBERS_RIVALS_H
 #define KV_RAFT_MEMBERS_RIVALS_H
 
-#include "raft/members/discovery.h"
+#include "raft/members/copy_check.h"
 
 struct rivals {
   struct raft_context *context;
   struct discovery *discovery;
+  const struct copy_check *copy_check;
   uint64_t listen_until_ms;       /* when the node stops listening for claims; 0: it does not listen */
   uint64_t listen_limit_ms;       /* the latest time to which messages of a cluster can postpone listen_until_ms */
-  uint64_t ask_until_ms;          /* when the node stops waiting for a reply of the original; 0: it does not wait */
-  uint64_t ask_ms;                /* when to ask for the original, or for a silent leader, again */
+  uint64_t ask_ms;                /* when to ask for a silent leader again */
   uint64_t claim_ms[MEMBERS_MAX]; /* the earliest time of the next claim to each member */
   /* The first and the last time of a run of replies in which one start of a peer has named another cluster. */
   uint64_t foreign_since_ms;
@@ -30,23 +27,17 @@ struct rivals {
   uint64_t serving_cluster;    /* the last such cluster whose claim came from a leader */
 };
 
-/* Decides which rivals the node must look for. Call this before the first turn, and again if the port changes. */
-void rivals_init(struct rivals *rivals, struct raft_context *context, struct discovery *discovery);
+/* Decides whether the node listens for claims. Call this before the first turn, and again if the port changes. */
+void rivals_init(struct rivals *rivals, struct discovery *discovery, const struct copy_check *copy_check);
 /* Looks at each incoming message. `address` is the `entries` of a RAFT_IDENTITY (raft/base/transport.h). Returns false
  * if the node must not handle the message. */
 bool rivals_receive(struct rivals *rivals, const struct raft_message *message, struct bytes address);
-/* Reports that the connection to the listed address has failed. */
-void rivals_found_no_original(struct rivals *rivals);
 void rivals_run(struct rivals *rivals);
 uint64_t rivals_deadline_ms(const struct rivals *rivals);
 
-/* Returns whether the node may send messages to other members. */
-static inline bool rivals_allow_messages(const struct rivals *rivals) {
-  return rivals->ask_until_ms == 0;
-}
 /* Returns whether the node may start an election. */
 static inline bool rivals_allow_election(const struct rivals *rivals) {
-  return rivals->listen_until_ms == 0 && rivals->ask_until_ms == 0;
+  return rivals->listen_until_ms == 0 && copy_check_has_passed(rivals->copy_check);
 }
 
 #endif

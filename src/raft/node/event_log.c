@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/log.h"
+#include "raft/health/status.h"
 
 /* ---- the leader ---- */
 
@@ -20,6 +21,7 @@ static const char *const loss_names[] = {
     [RAFT_LOSS_DISK_HANGS] = "disk_hangs",
     [RAFT_LOSS_UNREACHABLE] = "unreachable",
     [RAFT_LOSS_CATCHING_UP] = "catching_up",
+    [RAFT_LOSS_OTHER_HISTORY] = "other_history",
 };
 
 void event_log_loss(struct event_log *log, const struct raft *core, enum raft_loss reason) {
@@ -39,6 +41,12 @@ void event_log_leader(struct event_log *log, const struct raft *core, const stru
     LOG_INFO("raft", "leader_known", LOG_STR("leader", leader->at.id), LOG_U64("term", core->hard_state.term));
     memcpy(log->leader, leader->at.id, sizeof log->leader);
   }
+}
+
+void event_log_dispute(const struct raft *core) {
+  LOG_ERROR("raft", "other_history", LOG_U64("index", core->disputed_index), LOG_U64("term", core->hard_state.term),
+            LOG_U64("commit_index", core->commit_index), LOG_STR("why", raft_other_history.text),
+            LOG_STR("advice", raft_other_history.action));
 }
 
 /* ---- the members ---- */

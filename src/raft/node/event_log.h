@@ -18,6 +18,8 @@ struct event_log {
 void event_log_loss(struct event_log *log, const struct raft *core, enum raft_loss reason);
 /* Logs `leader` if it is new. NULL: the node knows no leader. */
 void event_log_leader(struct event_log *log, const struct raft *core, const struct member *leader);
+/* Logs that the leader has another term at a committed index. */
+void event_log_dispute(const struct raft *core);
 /* Logs how the configuration in force differs from the one in the last call. */
 void event_log_members(struct event_log *log, const struct configuration *configuration);
 

@@ -1,0 +1,180 @@
+-- Tests that a copy of a machine never displaces its running original (src/raft/members/copy_check.h).
+local effort = require "spec.support.effort"
+local machines = require "spec.raft.node.machines"
+local seeded = require "spec.support.seeded"
+local sim = require "kvserver.sim"
+
+local IS_A_COPY <const> = "is a copy, and the node n%d runs with the original at 127.0.0.1:700%d"
+
+local function assert_harmless(net, copy)
+  assert.matches(IS_A_COPY, copy.refused or "the copy runs")
+  net:write "afterwards"
+  assert.is_true(net:is_ready(net[copy.id]))
+  assert.equal(net[copy.id].starts, net:leader().node:members()["n" .. copy.id].start)
+end
+
+for where, address in pairs { ["with the name of its original"] = false, ["with its own address"] = 9 } do
+  describe("a copy " .. where, function()
+    for role, id in pairs { leader = 1, follower = 3 } do
+      it(("stops, although it cannot reach the original %s itself"):format(role), function()
+        local net <close> = machines.new()
+        local copy <const> = net:boot(net:image(net[id], address))
+        net.drops = function(from, to) return from == copy and to == net[id] end
+        net:run(500)
+        assert_harmless(net, copy)
+      end)
+    end
+
+    it("stops if its network comes up late", function()
+      local net <close> = machines.new()
+      local copy <const> = net:boot(net:image(net[3], address))
+      net:isolate(copy)
+      net:run(3000)
+      net:heal()
+      net.delays = function(_, to, message) return to == net[3] and message.type == "hello" and 500 or 0 end
+      net:run(1000)
+      assert_harmless(net, copy)
+    end)
+
+    it("stops if its network fails for a while after the first reply", function()
+      local net <close> = machines.new()
+      local copy <const> = net:boot(net:image(net[3], address))
+      net.drops = function(from, to) return from == copy and to == net[3] end
+      net:run(25)
+      net:isolate(copy)
+      net:run(3000)
+      net:heal()
+      net:run(500)
+      assert_harmless(net, copy)
+    end)
+
+    it("stops if its original is a fixed leader", function()
+      local net <close> = machines.new { fixed_leader = 1 }
+      local copy <const> = net:boot(net:image(net[1], address))
+      net:run(500)
+      assert_harmless(net, copy)
+    end)
+  end)
+end
+
+describe("a copy", function()
+  it("stops while other copies of the same member ask, too", function()
+    local net <close> = machines.new()
+    for _ = 1, 3 do net:boot(net:image(net[3])) end
+    net:run(100)
+    for number = 4, 6 do assert.matches(IS_A_COPY, net[number].refused) end
+  end)
+
+  it("waits while its original is down, and stops when the original is back", function()
+    local net <close> = machines.new()
+    local copy <const> = net:boot(net:image(net[3]))
+    net:stop(net[3])
+    net:run(5000)
+    assert.is_nil(copy.refused)
+    net:boot(net[3])
+    net:run(500)
+    assert_harmless(net, copy)
+  end)
+
+  it("can be replaced by an empty directory at the address in --peers, after it has moved the member", function()
+    local net <close> = machines.new()
+    local copy <const> = net:image(net[3], 9)
+    net:write "later"
+    net:stop(net[3])
+    net:boot(copy)
+    net:run(2000)
+    assert.matches("older copy", copy.refused)
+    assert.equal(9, net[1].node:members().n3.address)
+    net[3].storage:wipe()
+    net[3].disk = 103
+    net:boot(net[3])
+    assert.is_true(net:run(2000, function() return net:is_ready(net[3]) end))
+    assert.equal("later", net[3].node:get "k")
+  end)
+end)
+
+describe("a restarted member that is no copy", function()
+  it("continues as soon as a member reaches it, even if all members restart", function()
+    local net <close> = machines.new()
+    net:boot(net[3])
+    assert.is_true(net:run(75, function() return net:is_ready(net[3]) end))
+    for id = 1, 3 do net:boot(net[id]) end
+    assert.is_true(net:run(650, function() return net:is_ready(net[3]) end))
+  end)
+
+  it("ignores late replies to the questions of its previous start", function()
+    local net <close> = machines.new()
+    net.delays = function(_, _, message) return message.type == "identity" and 100 or 0 end
+    for _ = 1, 8 do
+      net:boot(net[3])
+      net:run(50)
+      assert.is_nil(net[3].refused)
+    end
+    net:run(500)
+    assert.is_true(net:is_ready(net[3]))
+  end)
+
+  it("leads if it is needed, although no request reaches it", function()
+    local net <close> = machines.new()
+    net:stop(net[1])
+    net.drops = function(_, to, message) return to == net[3] and not message.token end
+    net:boot(net[3])
+    assert.equal(3, net:leader().id)
+  end)
+
+  it("leads without any reply if it needs no votes", function()
+    for _, options in ipairs { { size = 1 }, { fixed_leader = 1 } } do
+      local net <close> = machines.new(options)
+      net:isolate(net:boot(net[1]))
+      assert.is_true(net:run(options.size and 25 or 175, function() return net[1].node:status().role == "leader" end))
+    end
+  end)
+end)
+
+describe("copies that boot during elections and partitions", function()
+  -- Any link between the members can fail, except the one between the original and its witness.
+  local function run_seed(seed)
+    local random <const> = sim.prng(seed)
+    local net <close> = machines.new { size = random(4) == 1 and 5 or 3, seed = seed }
+    local original <const> = net[random(net.size)]
+    local witness <const> = net[original.id % net.size + 1]
+    local sides <const>, acknowledged <const> = {}, {}
+    net.drops = function(from, to)
+      if from.is_offline or to.is_offline then return true end
+      if from == witness and to.id == original.id or to == witness and from.id == original.id then return false end
+      return sides[from] ~= sides[to]
+    end
+    net.delays = function()
+      if random(5) == 1 then return 0, random(2000) end
+      return random(3) == 1 and random(25) or 0
+    end
+    for step = 1, 12 do
+      for _, machine in ipairs(net) do
+        sides[machine] = random(2)
+        machine.is_offline = machine.is_offline and random(3) > 1
+      end
+      if step % 3 == 1 then net:boot(net:image(original, random(2) == 1 and 10 + step)).is_offline = random(2) == 1 end
+      if random(2) == 1 then net:boot(net[random(net.size)]) end
+      local key <const> = "k" .. step
+      for _, machine in ipairs(net) do
+        if machine.node then machine.node:propose({ op = "put", key = key, value = "v" }, net.now + 1000) end
+      end
+      net:run(random(200, 1500))
+      for id = 1, net.size do
+        assert.is_nil(net[id].refused)
+        acknowledged[key] = acknowledged[key] or net[id].node:get(key)
+      end
+    end
+    net:heal()
+    net:run(3000)
+    for number = net.size + 1, #net do assert_harmless(net, net[number]) end
+    for key in pairs(acknowledged) do assert.equal("v", original.node:get(key)) end
+  end
+
+  it("all stop, and cost no member and no write", function()
+    for seed = seeded.SEED, seeded.SEED + effort.choose(3, 300) - 1 do
+      local ok <const>, why <const> = pcall(run_seed, seed)
+      assert(ok, ("KVSERVER_SPEC_SEED=%d: %s"):format(seed, why))
+    end
+  end)
+end)

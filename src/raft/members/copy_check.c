@@ -1,0 +1,206 @@
+#include "raft/members/copy_check.h"
+
+#include "base/log.h"
+
+enum { ROUNDS_PER_GAP = 3 }; /* a member reports a finding only in a later round, so even a short wait needs several */
+
+static const struct member *own_member(const struct raft_context *context) {
+  return context->core.members.is_founded ? members_find_number(&context->members, context->options.number) : NULL;
+}
+
+/* Returns the sender of the message if it is another member of this node's cluster; otherwise NULL. */
+static const struct member *other_member(const struct raft_context *context, const struct raft_message *message) {
+  if (!context->core.members.is_founded || message->from == context->options.number) return NULL;
+  return members_find_number(&context->members, message->from);
+}
+
+void copy_check_init(struct copy_check *check, struct discovery *discovery) {
+  struct raft_context *context = discovery->context;
+  const struct raft_node_options *options = &context->options;
+  const struct member *listed = own_member(context);
+  *check = (struct copy_check){.context = context, .discovery = discovery};
+  if (listed == NULL) return;
+  const struct seen_node own = discovery_self(discovery);
+  const bool may_resolve_elsewhere = options->has_host_name && context->members.count > 1;
+  check->has_moved = !node_address_equal(&listed->at, &own.at);
+  check->is_pending =
+      options->is_advertised || may_resolve_elsewhere || !node_address_equal(&listed->at, &options->self);
+}
+
+static void send_look_up(const struct raft_context *context, const struct node_address *at, uint64_t to,
+                         uint64_t hidden_start) {
+  struct raft_message hello = discovery_hello(context, to);
+  hello.start = hidden_start;
+  context->transport->ops->send(context->transport, at, &hello, bytes_make(NULL, 0));
+}
+
+/* Returns whether a reply to a look-up comes from another process than the one that has asked. */
+static bool is_finding(const struct raft_message *reply) {
+  return !start_is_hidden(reply->start) && start_hide(reply->start) != reply->as.identity.outdated_start;
+}
+
+/* ---- helping other members ---- */
+
+static const struct copy_finding *finding_for(const struct copy_check *check, uint64_t number, uint64_t hidden_start) {
+  for (size_t i = 0; i < MEMBERS_MAX; i++)
+    if (check->findings[i].number == number && check->findings[i].hidden_start == hidden_start)
+      return &check->findings[i];
+  return NULL;
+}
+
+static void store_finding(struct copy_check *check, const struct raft_message *reply) {
+  const struct member *member = other_member(check->context, reply);
+  const uint64_t hidden_start = reply->as.identity.outdated_start;
+  if (member == NULL || !is_finding(reply) || finding_for(check, member->number, hidden_start) != NULL) return;
+  if (start_is_older(reply->start, member->start)) return; /* an older copy is no original */
+  check->findings[check->next_finding] = (struct copy_finding){member->number, hidden_start, reply->start};
+  check->next_finding = (uint8_t)((check->next_finding + 1) % MEMBERS_MAX);
+}
+
+/* Returns whether this node leads, and already sends to the address in the question. A member that does not get these
+ * messages is of no use to the cluster, so it loses nothing by waiting. A copy would lock out an original that is only
+ * down for a moment. */
+static bool should_wait(const struct copy_check *check, const struct member *member, struct node_address at) {
+  const struct raft_context *context = check->context;
+  discovery_replace_wildcard(check->discovery, &at);
+  return raft_leads(&context->core) && raft_has_contact(&context->core) &&
+         node_address_equal(&at, raft_context_address(context, member));
+}
+
+/* Replies to a question or a look-up. */
+static void answer(const struct copy_check *check, const struct raft_message *hello, void *token) {
+  const struct raft_context *context = check->context;
+  const struct member *member = other_member(context, hello);
+  const bool is_question = hello->as.identity.outdated_start == hello->start;
+  struct raft_message reply = discovery_hello(context, hello->from);
+  reply.type = RAFT_IDENTITY;
+  reply.as.identity.outdated_start = hello->start;
+  if (is_question) {
+    const struct copy_finding *finding = finding_for(check, hello->from, hello->start);
+    reply.start = start_hide(context->options.start);
+    if (member == NULL || !should_wait(check, member, hello->as.identity.at)) reply.term = 0;
+    if (member != NULL && finding != NULL) {
+      reply.from = member->number;
+      reply.start = finding->original_start;
+      reply.as.identity.at = *raft_context_address(context, member);
+    } else if (member != NULL) {
+      send_look_up(context, raft_context_address(context, member), RAFT_NONE, hello->start);
+    }
+  }
+  if (token != NULL) context->transport->ops->reply(context->transport, &hello->as.identity.at, token, &reply);
+}
+
+/* ---- the check of this node ---- */
+
+static void refuse_copy(struct raft_context *context, const struct node_address *original) {
+  char address[ADDRESS_CHARS_MAX];
+  node_address_format(original, address);
+  context->is_outdated = true;
+  raft_context_refuse(context,
+                      "the data directory is a copy, and the node %s runs with the original at %s; to add a member, "
+                      "start a node with another id, an empty directory and --join; to get a separate cluster with "
+                      "this data, use --restore",
+                      context->options.self.id, address);
+}
+
+static void wait_for_leader(struct copy_check *check, const struct raft_message *receipt) {
+  const struct raft_context *context = check->context;
+  check->waited_ms = 0;
+  /* The leader may first have to give up a connection to the previous machine. */
+  if (check->warning_ms == 0) check->warning_ms = context->now_ms + raft_timeouts_ms(&context->core, 2 * LINK_TIMEOUTS);
+  if (context->now_ms < check->warning_ms) return;
+  char address[ADDRESS_CHARS_MAX];
+  const struct seen_node own = discovery_self(check->discovery);
+  node_address_format(&own.at, address);
+  check->warning_ms = UINT64_MAX;
+  LOG_WARN("raft", "address_unreachable", LOG_STR("address", address), LOG_STR("leader", receipt->as.identity.at.id),
+           LOG_STR("effect", "this node waits until a member reaches it at this address; check DNS and the firewall, "
+                             "or stop the node if this machine is a copy"));
+}
+
+/* Handles a reply to a question or a look-up of this start. */
+static void take_reply(struct copy_check *check, const struct raft_message *reply, struct bytes address) {
+  struct raft_context *context = check->context;
+  struct node_address at = reply->as.identity.at;
+  const bool is_own = reply->from == context->options.number;
+  if (address.len > 0 && !node_address_parse(address, &at)) return;
+  if (is_own && is_finding(reply)) {
+    at = reply->as.identity.at;
+    discovery_replace_wildcard(check->discovery, &at);
+    refuse_copy(context, &at);
+  } else if (check->is_pending) {
+    if (is_own || node_address_equal(&at, &own_member(context)->at)) check->address_is_free = true;
+    if (start_is_hidden(reply->start) && reply->term != 0) wait_for_leader(check, reply);
+  }
+}
+
+/* Returns whether a request shows that the members find this process at the address of its member. A node that has
+ * moved also gets requests because it is in --peers, which proves nothing. */
+static bool is_reached(const struct copy_check *check, const struct raft_message *request) {
+  if (!check->has_moved || request->to == check->context->options.number) return true;
+  return request->start == start_hide(check->context->options.start);
+}
+
+bool copy_check_receive(struct copy_check *check, const struct raft_message *message, struct bytes address,
+                        void *token) {
+  const struct raft_context *context = check->context;
+  const bool is_own = message->from == context->options.number;
+  if (check->is_pending && !is_own) {
+    check->has_heard = true;
+    if (!raft_is_reply(message) && is_reached(check, message)) check->is_pending = false;
+  }
+  if (message->type == RAFT_HELLO && start_is_hidden(message->start)) {
+    answer(check, message, token);
+    return false;
+  }
+  if (message->type == RAFT_IDENTITY && start_is_hidden(message->as.identity.outdated_start)) {
+    if (message->as.identity.outdated_start == start_hide(context->options.start))
+      take_reply(check, message, address);
+    else
+      store_finding(check, message);
+    return false;
+  }
+  /* A copy of an older version looks for its original with an ordinary RAFT_HELLO. */
+  if (!check->is_pending || (message->type == RAFT_HELLO && is_own)) return true;
+  raft_context_reply(context, token, NULL);
+  return false;
+}
+
+void copy_check_link_down(struct copy_check *check) {
+  check->address_is_free = true;
+}
+
+/* Returns how long the node waits for a finding. It waits longer if its own look-up has no result yet, or if the
+ * members should be able to reach it. */
+static uint64_t timeout_ms(const struct copy_check *check) {
+  const struct raft_context *context = check->context;
+  const bool expects_members = !check->has_moved && !raft_can_lead_alone(&context->core);
+  if (!check->address_is_free || expects_members) return raft_timeouts_ms(&context->core, NODE_REPLY_TIMEOUTS);
+  if (context->members.count == 1) return 0;
+  return check->has_moved ? context->options.election_min_ms / 2 : discovery_gap_ms(context);
+}
+
+void copy_check_run(struct copy_check *check) {
+  const struct raft_context *context = check->context;
+  if (!check->is_pending || context->failed) return;
+  const uint32_t interval_ms = (discovery_gap_ms(context) + ROUNDS_PER_GAP - 1) / ROUNDS_PER_GAP;
+  const bool is_due = context->now_ms >= check->round_ms;
+  if (is_due && check->round_ms != 0) {
+    if (check->has_heard || raft_can_lead_alone(&context->core))
+      check->waited_ms += interval_ms;
+    else if (check->waited_ms == 0)
+      check->address_is_free = false; /* a look-up also fails if the network is not up yet */
+  }
+  check->is_pending = check->waited_ms < timeout_ms(check);
+  if (!check->is_pending || !is_due) return;
+
+  check->has_heard = false;
+  check->round_ms = context->now_ms + interval_ms;
+  const uint64_t hidden_start = start_hide(context->options.start);
+  send_look_up(context, &own_member(context)->at, context->options.number, hidden_start);
+  if (context->members.count == 1) return;
+  struct raft_message question = discovery_hello(context, RAFT_NONE);
+  question.start = hidden_start;
+  question.as.identity.outdated_start = hidden_start;
+  discovery_send_to_all(check->discovery, &question);
+}

@@ -1,0 +1,69 @@
+/* Keeps a copy of a data directory, such as a cloned machine, from displacing its running original.
+ *
+ * The members accept the latest start of a directory, and stop all earlier ones (discovery.h). They must, or both
+ * processes would vote. A copy has the later start. So a node that may not be the one at its listed address hides its
+ * start, and takes no part in Raft, until it has looked for an original. It asks at the listed address. On a cloned
+ * machine, that address can lead to the copy itself, so the node also has the other members ask.
+ *
+ * - If another process with the same directory replies, the node stops.
+ * - If another member reaches the node at its address, the node continues at once. This is the ordinary restart.
+ * - Otherwise, it continues after a timeout. Only the time in which it hears other nodes counts, because its network
+ *   may not be up yet. The timeout does not run while a leader tries the node's address in vain.
+ *
+ * The messages contain a hidden start (types/members.h). Members of every version take it for an older copy: they store
+ * nothing, and repeat it as `outdated_start`. So a reply shows to which start it belongs, however late it arrives.
+ *
+ *   message   type           start                  outdated_start
+ *   question  RAFT_HELLO     hidden                 the same        asks a member to send a look-up
+ *   look-up   RAFT_HELLO     that of the question   0               goes to the listed address
+ *   finding   RAFT_IDENTITY  that of the original   as requested    the reply to a look-up; members pass it on
+ *   receipt   RAFT_IDENTITY  hidden                 as requested    any other reply; a `term` above 0 means "wait" */
+#ifndef KV_RAFT_MEMBERS_COPY_CHECK_H
+#define KV_RAFT_MEMBERS_COPY_CHECK_H
+
+#include "raft/members/discovery.h"
+
+/* The evidence that a start is a copy: another process with its directory has replied after that start had begun. */
+struct copy_finding {
+  uint64_t number;
+  uint64_t hidden_start; /* of the copy */
+  uint64_t original_start;
+};
+
+struct copy_check {
+  struct raft_context *context;
+  struct discovery *discovery;
+
+  /* The check of this node. It asks in rounds. */
+  bool is_pending;
+  bool has_moved;       /* its address differs from the listed one */
+  bool address_is_free; /* its own look-up has found no original */
+  bool has_heard;       /* another node has sent a message during this round */
+  uint64_t round_ms;    /* when the next round begins */
+  uint64_t waited_ms;   /* the time that counts toward the timeout */
+  uint64_t warning_ms;  /* when to log that the leader does not reach this node; 0: no leader has said "wait" */
+
+  /* What this node has found for other members. A new finding replaces the oldest one. */
+  struct copy_finding findings[MEMBERS_MAX];
+  uint8_t next_finding;
+};
+
+/* Decides whether the node must look for an original. Call this before the first turn, and if the port changes. */
+void copy_check_init(struct copy_check *check, struct discovery *discovery);
+/* Looks at each incoming message. `address` is the `entries` of a RAFT_IDENTITY (raft/base/transport.h). Returns false
+ * if the node must not handle the message; a request has then got its reply. */
+bool copy_check_receive(struct copy_check *check, const struct raft_message *message, struct bytes address,
+                        void *token);
+/* Reports that the connection to the node's listed address has failed. */
+void copy_check_link_down(struct copy_check *check);
+void copy_check_run(struct copy_check *check);
+
+static inline uint64_t copy_check_deadline_ms(const struct copy_check *check) {
+  return check->is_pending ? check->round_ms : UINT64_MAX;
+}
+/* Returns whether the node may reveal its start, and take part in Raft. */
+static inline bool copy_check_has_passed(const struct copy_check *check) {
+  return !check->is_pending;
+}
+
+#endif
