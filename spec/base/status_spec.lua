@@ -11,16 +11,16 @@ describe("status_name", function()
 end)
 
 describe("error_set", function()
-  it("keeps a message of up to 511 bytes unchanged", function()
-    assert.equal(("x"):rep(511), probe.error_text(("x"):rep(511)))
+  it("keeps a message of up to 1023 bytes unchanged", function()
+    assert.equal(("x"):rep(1023), probe.error_text(("x"):rep(1023)))
   end)
 
   it("truncates a longer message, but never inside a UTF-8 character", function()
-    assert.equal(("x"):rep(511), probe.error_text(("x"):rep(600)))
-    for before = 505, 511 do
+    assert.equal(("x"):rep(1023), probe.error_text(("x"):rep(1112)))
+    for before = 1017, 1023 do
       local text = probe.error_text(("x"):rep(before) .. ("\u{1F600}"):rep(10))
       assert.is_truthy(utf8.len(text), ("invalid UTF-8, with %d bytes before the emojis"):format(before))
-      assert.is_true(#text >= 507)
+      assert.is_true(#text >= 1019)
     end
   end)
 end)

@@ -328,7 +328,7 @@ describe("kvserver --inspect of a damaged directory", function()
     local found = report(4)
     assert.same({ "damaged", "wal/0000000000000001.wal", 512 }, { found.log.verdict, found.log.file, found.log.offset })
     assert.equal("a batch is damaged, and later batches exist", found.log.reason)
-    assert.matches("^wal/0000000000000001%.wal at offset 512: a batch is damaged, .*%. Move the data directory away",
+    assert.matches("^wal/0000000000000001%.wal at offset 512: a batch is damaged, .*, move the data directory away",
       found.problems[1])
     assert.equal(1, #found.log.segments)
     local result = inspect()
@@ -364,7 +364,7 @@ describe("kvserver --inspect of a damaged directory", function()
       { snapshot_of(29, 7), "its content has index 29, but its name has index 30" },
     } do
       put(name, case[1])
-      assert.matches(("^snap/000000000000001e%%-0000000000000003%%.snap: %s; move the data"):format(case[2]), problem())
+      assert.matches(("^snap/000000000000001e%%-0000000000000003%%.snap: %s; keep the data"):format(case[2]), problem())
       local snapshot = look().snapshots[1]
       assert.is_false(snapshot.valid)
       d:remove(name)
@@ -391,9 +391,9 @@ describe("kvserver --inspect of a damaged directory", function()
     d:remove("FORMAT")
     assert.equal("FORMAT: missing", report(4).problems[1])
     for _, case in ipairs {
-      { "{", "^FORMAT: Expected .*; move the data directory away" },
+      { "{", "^FORMAT: Expected .*, move the data directory away" },
       { "[]", "^FORMAT: expected the fields format, id" },
-      { '{"format":2}', "^FORMAT: expected the fields format, id, number and starts; move" },
+      { '{"format":2}', "^FORMAT: expected the fields format, id, number and starts; keep" },
       { '{"format":2,"id":"n1","number":"?","starts":1}', "^FORMAT: expected the fields format, id" },
       { '{"format":2,"id":"n1","number":"0a"}', "^FORMAT: expected the fields format, id, number and starts" },
       { '{"format":1,"id":"n1","peers":[1]}', "^FORMAT: expected the fields format, id and peers" },

@@ -129,7 +129,8 @@ describe("the start of a node", function()
   it("is refused if another process uses the data directory; the error includes the pid of that process", function()
     local dir <close> = directory.new()
     local _ <close> = assert(start(dir))
-    local text <const> = "LOCK: in use by process %d; stop that process, or choose another directory with --data"
+    local text <const> = "LOCK: in use by process %d; stop that process, or choose "
+      .. "another directory with --data (an empty one only for a new node)"
     assert_refused(dir, text:format(uv.os_getpid()))
   end)
 
@@ -146,13 +147,13 @@ describe("the start of a node", function()
   it("is refused if the data directory belongs to another node", function()
     local dir <close> = used()
     assert_refused(dir, "FORMAT: the directory belongs to node n1, not to n2; start the node with --id n1, or choose "
-      .. "another directory with --data", { id = "n2" })
+      .. "another directory with --data (an empty one only for a new node)", { id = "n2" })
   end)
 
   it("is refused if --fixed-leader differs from the fixed leader in FORMAT", function()
     local dir <close> = used { listen = PEERS.n1, peers = PEERS, fixed_leader = "n3" }
     local text <const> = "FORMAT: the directory was created with the fixed leader n3, not %s; use the original "
-      .. "--fixed-leader setting, or choose another directory with --data"
+      .. "--fixed-leader setting, or choose another directory with --data (an empty one only for a new node)"
     assert_refused(dir, text:format "none", { peers = PEERS })
     assert_refused(dir, text:format "n1", { peers = PEERS, fixed_leader = "n1" })
   end)
@@ -162,7 +163,7 @@ describe("the start of a node", function()
     for _, version in ipairs { 0, 3 } do
       dir:write("FORMAT", ('{"nodes":[{"format":7}],"format":%d,"id":{"name":"n1"}}'):format(version))
       assert_refused(dir, ("FORMAT: the directory has format %d, this version supports only 2; use the version that "
-        .. "wrote it, or choose another directory with --data"):format(version))
+        .. "wrote it, or choose another directory with --data (an empty one only for a new node)"):format(version))
     end
   end)
 
@@ -194,7 +195,7 @@ describe("the start of a node", function()
       local node, why, kind = start(dir)
       assert.is_nil(node)
       assert.equal(dir.path .. ": FORMAT: " .. row[2], why:sub(1, #dir.path + 10 + #row[2]))
-      assert.matches("; move the directory away and start the node again: it gets all data from the other members", why,
+      assert.matches("; " .. require("kvserver.datadir").ADVICE, why,
         1, true)
       assert.equal("refused", kind)
     end
@@ -221,12 +222,13 @@ end)
 describe("kvserver with a data directory that cannot be used", function()
   local NOBODY <const> = "65534"
   local GOOD <const> = "; the node must be able to read and write this directory; fix the cause of this error, or "
-    .. "choose another directory with --data\n"
+    .. "choose another directory with --data (an empty one only for a new node)\n"
   local rows <const> = {
     { "touch data", "the directory cannot be opened: Not a directory" .. GOOD },
     { "touch file", "the directory cannot be created: Not a directory" .. GOOD, data = "file/data" },
-    { "true", "the directory cannot be created: No such file or directory; create its parent directory first, "
-      .. "or choose another directory with --data\n", data = "nowhere/data" },
+    { "true", "the directory cannot be created: No such file or directory; mount its disk, or create its parent "
+      .. "directory first, or choose another directory with --data (an empty one only for a new node)\n",
+      data = "nowhere/data" },
     { "ln -s nowhere data", "the directory cannot be opened: No such file or directory" .. GOOD },
     { "mkdir -m 0 data", "the directory cannot be opened: Permission denied" .. GOOD },
     { "mkdir -m 500 data", "open LOCK: Permission denied" .. GOOD },
@@ -236,8 +238,8 @@ describe("kvserver with a data directory that cannot be used", function()
       .. "choose an empty or new directory with --data\n" },
     { "ln -s /etc/passwd LOCK && mkdir data && mv LOCK data", "open LOCK: it is a symbolic link, and other users may "
       .. "have made it" .. GOOD },
-    { "ulimit -f 0", "write FORMAT.tmp: File too large; free some space, or choose a directory on another disk with "
-      .. "--data; if the disk has space, check its inodes (df -i)\n" },
+    { "ulimit -f 0", "write FORMAT.tmp: File too large; free some space, or move the directory to another disk, and "
+      .. "name it with --data; if the disk has space, check its inodes (df -i)\n" },
   }
   local home
 

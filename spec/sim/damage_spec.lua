@@ -66,7 +66,7 @@ describe("a node whose damaged entries are neither applied nor in its memory", f
     assert(world:damage(leader, first_file(world, leader, "^wal/%x+%.wal$"), "zero"))
     assert(world:restart(lagging))
     assert.is_true(world:run(8000, function() return world:state(leader) == "failed" end))
-    assert.matches("directory_refused.*has not applied it yet; move the data directory away", world:log(leader))
+    assert.matches("directory_refused.*has not applied it yet; keep the data directory", world:log(leader))
     assert.is_nil(world:violation())
   end)
 end)

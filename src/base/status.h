@@ -29,7 +29,7 @@ const char *status_name(enum status status); /* returns a name such as "not_lead
 /* The end of the advice for STATUS_DISK_FULL. The system reports a lack of inodes with the same error. */
 #define CHECK_INODES "if the disk has space, check its inodes (df -i)"
 
-enum { ERROR_TEXT_MAX = 512 };
+enum { ERROR_TEXT_MAX = 1024 };
 struct error {
   char text[ERROR_TEXT_MAX];
 };

@@ -1,5 +1,6 @@
 #include "server/datadir.h"
 
+#include "base/advice.h"
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/hash.h"
@@ -25,7 +26,7 @@ enum {
   NUMBER_CHARS = 16
 };
 
-static const char *const elsewhere = "choose another directory with --data";
+static const char *const elsewhere = ADVICE_OTHER_DIRECTORY;
 
 static const char *const format_is_missing = "the file is missing, but the directory has the log of a node";
 
@@ -150,11 +151,7 @@ static bool copy_number(uint64_t *out, struct bytes text) {
 }
 
 static enum status damaged(const char *why, struct error *err) {
-  return error_set(err, STATUS_CORRUPT,
-                   FORMAT_NAME
-                   ": %s; move the directory away and start the node again: it gets all data from the other members. "
-                   "A cluster of one node must be restored from a backup",
-                   why);
+  return error_set(err, STATUS_CORRUPT, FORMAT_NAME ": %.*s; " ADVICE_RECOVER, ADVICE_CAUSE_BYTES_MAX, why);
 }
 
 /* Reads the version first, because the other fields can have a different form in other versions. */
@@ -243,6 +240,7 @@ struct names {
   bool has_format;
   bool has_temporary;
   bool has_log_end;
+  bool has_log;                          /* the directory wal/, which also counts as `foreign` */
   bool has_snapshots;                    /* the directory snap/ */
   char foreign[DISK_NAME_BYTES_MAX + 1]; /* name of an unexpected file in a directory without FORMAT; "": none */
 };
@@ -252,6 +250,7 @@ static void on_name(void *context, const char *name) {
   struct names *names = context;
   for (size_t i = 0; i < sizeof ours / sizeof ours[0]; i++)
     if (strcmp(name, ours[i]) == 0) return;
+  if (strcmp(name, WAL_DIRECTORY) == 0) names->has_log = true;
   if (strcmp(name, FORMAT_NAME) == 0)
     names->has_format = true;
   else if (strcmp(name, FORMAT_TEMPORARY) == 0)
@@ -278,7 +277,7 @@ static enum status check_names(struct disk *disk, enum datadir_use use, struct e
   if (names.has_format)
     return error_set(err, STATUS_INVALID,
                      "the directory has the data of a node; choose an empty or new directory with --data");
-  if (names.has_log_end && use == DATADIR_FOR_NODE && strcmp(names.foreign, WAL_DIRECTORY) == 0)
+  if (names.has_log && use == DATADIR_FOR_NODE && (names.has_log_end || check_log(disk, NULL, NULL) == STATUS_CORRUPT))
     return damaged(format_is_missing, err);
   if (names.foreign[0] != '\0')
     return error_set(
@@ -286,13 +285,17 @@ static enum status check_names(struct disk *disk, enum datadir_use use, struct e
         "it contains other files (%s), so it is not a data directory; choose an empty or new directory with --data",
         names.foreign);
   if (!names.has_snapshots) return STATUS_OK;
+  /* The next restore deletes the snapshots of an unfinished one, so those of a node must not be mistaken for them. */
+  bool has_data = false;
+  if (!names.has_temporary || names.has_log_end)
+    status = disk->ops->list(disk, SNAPSHOT_DIRECTORY, on_snapshot, &has_data, err);
+  if (status != STATUS_OK) return status;
+  if (use == DATADIR_FOR_NODE && has_data)
+    return damaged("the file is missing, but the directory has the snapshot of a node", err);
   if (use == DATADIR_FOR_NODE)
     return error_set(err, STATUS_INVALID,
-                     "the directory has an unfinished restore; run kvserver --restore again, or choose another "
-                     "directory with --data");
-  bool has_data = false;
-  if (!names.has_temporary) status = disk->ops->list(disk, SNAPSHOT_DIRECTORY, on_snapshot, &has_data, err);
-  if (status != STATUS_OK || !has_data) return status;
+                     "the directory has an unfinished restore; run kvserver --restore again, or %s", elsewhere);
+  if (!has_data) return STATUS_OK;
   return error_set(err, STATUS_INVALID,
                    "the directory has snapshots (" SNAPSHOT_DIRECTORY
                    "); choose an empty or new directory with --data");

@@ -6,6 +6,7 @@
 #include <string.h>
 #include <sys/stat.h>
 
+#include "base/advice.h"
 #include "base/check.h"
 #include "base/machine.h"
 #include "kvsm/kvsm_check.h"
@@ -315,10 +316,11 @@ static enum status reset_snapshot_directory(struct disk *disk, struct error *err
   return status;
 }
 
-/* Prepends `path` to the error message, and returns `status`. */
+/* Prepends `path` to the error message, and returns `status`. A long path loses its beginning. */
 static enum status prefix_error(enum status status, const char *path, struct error *err) {
   struct error why = *err;
-  return error_set(err, status, "%s: %s", path, why.text);
+  size_t cut = strlen(path) > ADVICE_CAUSE_BYTES_MAX ? strlen(path) - ADVICE_CAUSE_BYTES_MAX : 0;
+  return error_set(err, status, "%s%s: %s", cut > 0 ? "..." : "", path + cut, why.text);
 }
 
 enum status restore_prepare(struct disk *disk, const struct config *config, uint64_t number, struct error *err) {

@@ -20,7 +20,7 @@ local FIRST_CHECK_MS <const> = 500
 
 local REFUSED <const> = "--join: %s refuses this node: %s"
 local NO_CLUSTER <const> = "that node does not belong to a cluster yet; the first nodes of a cluster start without "
-  .. "--join"
+  .. "--join, but if that node had data before, check that its disk is mounted"
 -- These errors show that the members belong to another cluster than the node's data directory.
 local OTHER_CLUSTER <const> = { foreign = true, id_used = true }
 -- Advice that is appended to the error message, by error code.
@@ -133,7 +133,8 @@ local function ask(member, node, config)
   local why <const> = (reply.err_msg or ("HTTP status %d"):format(reply.status)) .. (ADVICE[reply.err_code] or "")
   if standing_of(node) == "alone" and (OTHER_CLUSTER[reply.err_code] or serves_other_cluster(http, node)) then
     return nil, "this node has run alone, so its data directory holds a cluster of its own; to keep its data, start "
-      .. "the node without --join; to be a member, start it with an empty directory"
+      .. "the node without --join; to be a member, keep this directory for --restore, and start it with an empty "
+      .. "directory"
       .. (reply.err_code == "id_used" and "; " .. why or ""), true
   end
   if node:members() then return nil, why, reply.err_code == "foreign" end

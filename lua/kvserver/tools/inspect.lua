@@ -19,8 +19,7 @@ local RECORDS_SHOWN <const> = 100 -- without --records, only this many of the ne
 local ENOENT <const> = 2
 local TRIES <const> = 5 -- maximum number of attempts, because a running node can change the files while they are read
 local RETRY_MS <const> = 20
-local ADVICE <const> = "move the data directory away and start the node again: it gets all data from the other "
-  .. "members. A cluster of one node must be restored from a backup"
+local ADVICE <const> = datadir.ADVICE
 
 local OURS <const> = {
   LOCK = true, FORMAT = true, ["FORMAT.tmp"] = true, wal = true, snap = true, ["admin.sock"] = true,

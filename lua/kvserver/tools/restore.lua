@@ -148,7 +148,7 @@ local function warn_about_others(complete)
       commands[i] = ("kvctl member add %s %s"):format(id, shell_word(complete.peers[id]))
     end
     log.say("kvserver: with services, keep --peers: start this node, wait until it is ready, start the others "
-      .. "with empty data directories, and add them: " .. table.concat(commands, "; "))
+      .. "with empty data directories (keep the old ones), and add them: " .. table.concat(commands, "; "))
   end
 end
 

@@ -61,7 +61,7 @@ describe("a member with a large state that installs a snapshot", function()
     local index <const>, term <const> = n.storage[3]:newest_snapshot()
     assert(n.storage[3]:save_snapshot(index, term, "damaged\n"))
     load_keys()
-    assert.matches("^the received snapshot of index %d+ is damaged on the disk: line 1: .*; move the data directory",
+    assert.matches("^the received snapshot of index %d+ is damaged on the disk: line 1: .*; keep the data directory",
       n[3]:refused())
   end)
 

@@ -26,7 +26,7 @@ function M.outcome(on, options, models, where)
   local w <close>, status, message = wal_world.open(on, options)
   if not w then
     assert.equal("corrupt", status, where)
-    assert.matches("^wal/%S+ at offset %d+: .+%. Move the data directory away and start the node again", message)
+    assert.matches("^wal/%S+ at offset %d+: .+, move the data directory away and start the node again", message)
     return nil
   end
   for place, model in ipairs(models) do

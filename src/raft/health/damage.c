@@ -2,10 +2,8 @@
 
 #include <inttypes.h>
 
+#include "base/advice.h"
 #include "base/log.h"
-
-static const char advice[] = "move the data directory away and start the node again: it gets all data from the other "
-                             "members. A cluster of one node must be restored from a backup";
 
 void damage_note_snapshot(struct raft_context *context, struct snapshot_mark mark, const char *why) {
   struct snapshot_store *store = context->storage->snapshots;
@@ -39,10 +37,10 @@ void damage_give_up_log(struct raft_context *context, uint64_t first, uint64_t l
     raft_context_refuse(context,
                         "one of the entries %" PRIu64 " to %" PRIu64
                         " is damaged on the disk, and the node has not applied it yet; %s",
-                        first, last, advice);
+                        first, last, ADVICE_RECOVER);
 }
 
 void damage_give_up_snapshot(struct raft_context *context, struct snapshot_mark mark, const char *why) {
-  raft_context_refuse(context, "the received snapshot of index %" PRIu64 " is damaged on the disk: %s; %s", mark.index,
-                      why, advice);
+  raft_context_refuse(context, "the received snapshot of index %" PRIu64 " is damaged on the disk: %.*s; %s",
+                      mark.index, ADVICE_CAUSE_BYTES_MAX, why, ADVICE_RECOVER);
 }

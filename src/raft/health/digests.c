@@ -1,10 +1,11 @@
 #include "raft/health/digests.h"
 
+#include "base/advice.h"
 #include "base/log.h"
 
 static const char different_state[] =
-    "the state of this node differs from that of most members, so this node has faulty memory, a faulty disk or a bug; "
-    "replace the machine, or check the machine and start the node with an empty data directory";
+    "the state of this node differs from that of most members, because they were rolled back, or because this node has "
+    "faulty memory, a faulty disk or a bug; " ADVICE_SAVE_BOTH ". Then check or replace the machine. " ADVICE_REJOIN;
 
 enum { DIGEST_VERSION_BITS = 8, DIGEST_BITS = 64 - DIGEST_VERSION_BITS };
 
@@ -73,7 +74,9 @@ static void compare(struct digests *digests, uint8_t position) {
   } else if (known == voters && digests->logged_index != own->index) {
     digests->logged_index = own->index;
     LOG_ERROR("raft", "states_differ", LOG_U64("index", own->index),
-              LOG_STR("effect", "no majority has the same state, so no member stops; compare the data of the members"));
+              LOG_STR("effect",
+                      "no majority has the same state, so no member stops; both sides may have unique writes, "
+                      "so save both, and compare the data of the members"));
   }
 }
 

@@ -129,7 +129,8 @@ void member_request_meet(struct member_request *request, const struct raft_messa
   }
   if (identity->cluster != 0 && identity->cluster != context->members.cluster) {
     refuse(request, ERR_FOREIGN,
-           "the node at this address belongs to another cluster; start it with an empty data directory");
+           "the node at this address belongs to another cluster; if that cluster no longer needs the node, "
+           "keep its directory for --restore, and start it with an empty data directory");
     return;
   }
   if (identity->as.identity.program.level < context->level) {

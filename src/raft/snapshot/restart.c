@@ -5,14 +5,12 @@
 
 #include <inttypes.h>
 
+#include "base/advice.h"
 #include "raft/snapshot/loader.h"
 
 static enum status refuse(struct snapshot_mark mark, const char *why, struct error *err) {
-  return error_set(err, STATUS_CORRUPT,
-                   "the snapshot of index %" PRIu64 ", term %" PRIu64 ": %s; move the data directory away and start "
-                   "the node again: it gets all data from the other members. A cluster of one node must be restored "
-                   "from a backup",
-                   mark.index, mark.term, why);
+  return error_set(err, STATUS_CORRUPT, "the snapshot of index %" PRIu64 ", term %" PRIu64 ": %.*s; " ADVICE_RECOVER,
+                   mark.index, mark.term, ADVICE_CAUSE_BYTES_MAX, why);
 }
 
 static enum status restore_state(struct snapshot_store *store, struct snapshot_mark mark, struct kvsm *sm,

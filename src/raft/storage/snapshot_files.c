@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/advice.h"
 #include "base/check.h"
 #include "base/list.h"
 #include "base/machine.h"
@@ -373,9 +374,7 @@ static void on_name(void *context, const char *name) {
     if (find(listing->files, mark.index) == NULL)
       add_mark(listing->files, mark);
     else
-      problem = "another snapshot has the same index and a different term; move the data directory away and start the "
-                "node again: it gets all data from the other members. A cluster of one node must be restored from a "
-                "backup";
+      problem = "another snapshot has the same index and a different term; " ADVICE_RECOVER;
     break;
   }
   if (problem == NULL || listing->problem != NULL) return;

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/advice.h"
 #include "base/check.h"
 
 enum { WINDOW_BYTES = 1 << 18 }; /* size of one read, unless a batch is larger; fits into the processor's cache */
@@ -37,12 +38,10 @@ static enum status damaged(struct reader *reader, uint64_t sequence, uint64_t of
   scan->file = wal_name_of(WAL_FILE_SEGMENT, sequence);
   scan->offset = offset;
   scan->what = what;
-  return error_set(
-      reader->err, STATUS_CORRUPT,
-      "%s at offset %" PRIu64 ": %s. This damage was not caused by a power cut during a write, and "
-      "ignoring it could lose acknowledged writes. Move the data directory away and start the node again: it "
-      "gets all data from the other members. A cluster of one node must be restored from a backup",
-      scan->file.text, offset, what);
+  return error_set(reader->err, STATUS_CORRUPT,
+                   "%s at offset %" PRIu64 ": %s. This damage was not caused by a power cut during a write, and "
+                   "ignoring it could lose acknowledged writes; " ADVICE_RECOVER,
+                   scan->file.text, offset, what);
 }
 
 /* Appends a zeroed item to an array, and stores `number` in the first member of the item. Returns the grown array. */

@@ -29,6 +29,8 @@
  *
  *   datadir.check_backup(path) -> the same for a backup, which can be compressed or a pipe (server/backup_file.h)
  *
+ *   datadir.ADVICE                                    what to do with a damaged directory (base/advice.h)
+ *
  *   datadir.begin_check() -> check                    checks a backup while it arrives; a `<close>` value
  *     check:feed(piece) -> true                       after a failure, the check is closed
  *     check:finish() -> the same as check_snapshot    closes the check
@@ -43,6 +45,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include "base/advice.h"
 #include "base/check.h"
 #include "io/disk.h"
 #include "kvsm/kvsm_check.h"
@@ -431,5 +434,6 @@ int luaopen_kvserver_datadir(lua_State *L) {
   luaL_setfuncs(L, meta, 0);
   lua_register_type(L, check_type, check_methods);
   luaL_newlib(L, functions);
+  lua_set_string(L, "ADVICE", ADVICE_RECOVER);
   return 1;
 }
