@@ -165,6 +165,7 @@ describe("a running node", function()
   local NOTICED <const> = {
     newest = { "removed", "cut", "zeroed", "older" }, middle = { "removed", "emptied" }, wal = { "removed", "older" },
     snapshot = { "removed", "cut" }, snap = { "removed" }, spare = { "removed", "emptied" }, LOG_END = { "removed" },
+    FORMAT = { "removed", "cut" },
   }
   for role, ways in pairs(NOTICED) do
     for _, way in ipairs(ways) do
@@ -186,6 +187,18 @@ describe("a running node", function()
       end
     end
   end
+
+  it("remains the same member after all its files were removed", function()
+    local dir <close> = directory.new()
+    do
+      local _ <close> = filled(dir)
+      local format <const> = dir:read "data/FORMAT"
+      shell("rm -r '%s'/data/*", dir.path)
+      task.sleep(REPAIR_MS)
+      assert.equal(format, dir:read "data/FORMAT")
+    end
+    assert.same({ KEYS, 3 }, { start(dir.path .. "/data") })
+  end)
 
   it("keeps a second process out of its directory after LOCK was removed", function()
     local dir <close> = directory.new()

@@ -377,6 +377,20 @@ enum status datadir_check(struct disk *disk, struct error *err) {
   return status == STATUS_OK ? check_log(disk, &format, err) : status;
 }
 
+bool datadir_format_is_lost(struct disk *disk) {
+  struct format format;
+  enum status status = read_format(disk, FORMAT_NAME, &format, NULL);
+  return status == STATUS_NOT_FOUND || status == STATUS_CORRUPT;
+}
+
+enum status datadir_rewrite_format(struct disk *disk, const struct config *config, struct datadir_identity identity,
+                                   struct error *err) {
+  struct format format = new_format(config, identity.number);
+  format.starts = identity.start >> 32; /* see start_make */
+  format.has_log = true;
+  return replace_format(disk, &format, err);
+}
+
 enum status datadir_reset_starts(struct disk *disk, struct error *err) {
   struct format format;
   enum status status = read_format(disk, FORMAT_NAME, &format, err);

@@ -52,6 +52,12 @@ enum status datadir_note_log(struct disk *disk, struct error *err);
 /* Makes those checks of datadir_claim that do not depend on the options of the node. Changes nothing. */
 enum status datadir_check(struct disk *disk, struct error *err);
 
+/* Returns whether FORMAT is missing or damaged. An error of the system says nothing about the file. */
+bool datadir_format_is_lost(struct disk *disk);
+/* Writes FORMAT again for a running node. `identity` comes from datadir_claim. */
+enum status datadir_rewrite_format(struct disk *disk, const struct config *config, struct datadir_identity identity,
+                                   struct error *err);
+
 /* Sets the number of starts to 0. Call this when the directory turned out to be an older copy. The other members
  * then recognize the copy, however often it is started. */
 enum status datadir_reset_starts(struct disk *disk, struct error *err);

@@ -14,7 +14,8 @@
 
 struct storage;
 
-/* Creates the storage of a node, in memory if config->data is "". Keeps `probe` (NULL: none). Returns owned. */
+/* Creates the storage of a node, in memory if config->data is "". Keeps `config` and `probe` (NULL: none).
+ * Returns owned. */
 struct storage *storage_create(const struct config *config, uint64_t cache_bytes_max, struct server_probe *probe);
 
 /* Opens the data directory, recovers the log, and loads the newest snapshot into `sm`, which must be empty. Blocks, and
