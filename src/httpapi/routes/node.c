@@ -48,14 +48,14 @@ void route_healthz(struct request *request) {
   write_health(api, request->exchange, &raft, &hint);
 }
 
-enum { UNREADY_TEXT_MAX = 256, BEHIND_TEXT_MAX = 48 };
+enum { BEHIND_TEXT_MAX = 48 };
 
 /* Responds with 503 not_ready. The body gives the reason and says what to do. It also contains `behind`, the number of
  * entries that are not applied yet, unless this number is 0. */
 static void write_not_ready(struct httpapi *api, struct http_exchange *exchange, const struct raft_unready *unready,
                             const struct raft_status *raft) {
   const uint64_t behind = api->stopping ? 0 : raft->lag;
-  char text[UNREADY_TEXT_MAX];
+  char text[ERROR_TEXT_MAX];
   char by[BEHIND_TEXT_MAX] = "";
   if (behind > 0) snprintf(by, sizeof by, ", %" PRIu64 " entries are missing", behind);
   snprintf(text, sizeof text, "%s%s; %s", unready->text, by, unready->action);
