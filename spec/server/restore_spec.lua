@@ -390,3 +390,28 @@ describe("a restore", function()
     assert.is_true(t:wait() > 0)
   end)
 end)
+
+describe("the first start after a restore", function()
+  local function log_of_start(path, id)
+    local node <close> = child.node { "--data", path, "--id", id, "--fixed-leader", id }
+    node:kill "sigterm"
+    return assert(node:wait(60000)).stderr
+  end
+
+  it("logs the source, unlike later starts #long", function()
+    local dir <close> = with_backup()
+    local report <const> = assert(restore(dir.path .. "/./backup", dir.path .. "/new", { fixed_leader = "n1" }))
+    local line <const> = "event=restored source=%s/backup source_index=%d\n"
+    assert.matches(line:format(uv.fs_realpath(dir.path), report.source_index), log_of_start(dir.path .. "/new", "n1"),
+      1, true)
+    assert.not_matches("event=restored", log_of_start(dir.path .. "/new", "n1"))
+  end)
+
+  it("logs the end of a long path with any bytes, also with the longest id #long", function()
+    local dir <close> = with_backup()
+    local id <const>, source <const> = ("n"):rep(63), dir.path .. "/" .. ('"\\\n\xff'):rep(60) .. "end"
+    assert(os.rename(dir.path .. "/backup", source))
+    assert(restore(source, dir.path .. "/new", { id = id, fixed_leader = id }))
+    assert.matches("event=restored source=%.%.%.%?+end ", log_of_start(dir.path .. "/new", id))
+  end)
+end)

@@ -3,6 +3,7 @@
 #include "base/advice.h"
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/encoding.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "faults/disk.h"
@@ -23,6 +24,7 @@
 enum {
   FORMAT_BYTES = DISK_SECTOR_BYTES, /* this version pads FORMAT with spaces to this size */
   FORMAT_BYTES_MAX = 65536,
+  SOURCE_BYTES_MAX = 200, /* fits in FORMAT_BYTES beside the longest ids */
   NUMBER_CHARS = 16
 };
 
@@ -37,6 +39,8 @@ struct format {
   uint64_t starts;
   char fixed_leader[NODE_ID_BYTES_MAX + 1]; /* "": elections */
   bool has_log;
+  char source[SOURCE_BYTES_MAX + 1]; /* of a restore; "": none, or a start has logged it */
+  uint64_t source_index;
 };
 
 static uint64_t check_of(const struct format *format) {
@@ -57,6 +61,8 @@ static void encode(const struct format *format, struct buffer *out) {
   buffer_append_text(out, ",\"fixed_leader\":");
   json_write_string(out, bytes_of(format->fixed_leader));
   if (format->has_log) buffer_append_text(out, ",\"has_log\":true");
+  if (format->source[0] != '\0')
+    buffer_append_format(out, ",\"source\":\"%s\",\"source_index\":%" PRIu64, format->source, format->source_index);
   buffer_append_format(out, ",\"check\":\"%016" PRIx64 "\"}", check_of(format));
   CHECK(out->len < FORMAT_BYTES);
   while (out->len < FORMAT_BYTES - 1)
@@ -121,6 +127,8 @@ struct decoding {
   struct bytes fixed_leader;
   bool has_log;
   struct bytes check;
+  struct bytes source;
+  uint64_t source_index;
 };
 
 #define AT(member) .offset = offsetof(struct decoding, member)
@@ -132,6 +140,8 @@ static const struct json_field fields[] = {
     {"fixed_leader", JSON_STRING, AT(fixed_leader)},
     {"has_log", JSON_BOOLEAN, AT(has_log)},
     {"check", JSON_STRING, AT(check)},
+    {"source", JSON_STRING, AT(source)},
+    {"source_index", JSON_NUMBER, AT(source_index), .max = UINT64_MAX},
 };
 static const struct json_shape shape = {fields, sizeof fields / sizeof fields[0], .required = JSON_BIT(0)};
 static const struct json_shape version_shape = {fields, 1, .required = JSON_BIT(0)};
@@ -148,6 +158,21 @@ static bool copy_number(uint64_t *out, struct bytes text) {
   if (text.len == NUMBER_CHARS) memcpy(hex, text.data, NUMBER_CHARS);
   *out = strtoull(hex, NULL, 16);
   return strspn(hex, "0123456789abcdef") == NUMBER_CHARS && *out != 0;
+}
+
+/* Keeps the end of a long path, and replaces the bytes that JSON would have to escape, so that FORMAT has a bound. */
+static void set_source(struct format *format, struct bytes path, uint64_t index) {
+  const bool is_cut = path.len > SOURCE_BYTES_MAX;
+  const size_t len = is_cut ? SOURCE_BYTES_MAX : path.len;
+  uint8_t *source = (uint8_t *)format->source;
+  for (size_t i = 0; i < len; i++) {
+    uint8_t byte = is_cut && i < strlen("...") ? '.' : path.data[path.len - len + i];
+    source[i] = byte < ' ' || byte == '"' || byte == '\\' ? '?' : byte;
+  }
+  for (size_t valid; (valid = utf8_valid_prefix(bytes_make(source, len))) < len;)
+    source[valid] = '?';
+  source[len] = '\0';
+  format->source_index = index;
 }
 
 static enum status damaged(const char *why, struct error *err) {
@@ -170,6 +195,7 @@ static enum status decode(struct bytes text, struct format *out, struct error *e
                (decoding.fixed_leader.len == 0 || copy_id(out->fixed_leader, decoding.fixed_leader));
   uint64_t check = 0;
   bool matches = decoding.check.len == 0 || (copy_number(&check, decoding.check) && check == check_of(out));
+  if (valid) set_source(out, decoding.source, decoding.source_index);
   buffer_deinit(&strings);
   if (status != STATUS_OK) return damaged(why.text, err);
   if (out->version == 1)
@@ -357,6 +383,9 @@ enum status datadir_claim(struct disk *disk, const struct config *config, uint64
     if (status == STATUS_OK) status = take_newer_count(disk, &format, err);
   }
   if (status != STATUS_OK) return status;
+  if (format.source[0] != '\0')
+    LOG_INFO("server", "restored", LOG_STR("source", format.source), LOG_U64("source_index", format.source_index));
+  format.source[0] = '\0';
   format.starts++;
   *out = (struct datadir_identity){format.number, start_make((uint32_t)format.starts, (uint32_t)random)};
   return replace_format(disk, &format, err);
@@ -403,6 +432,14 @@ enum status datadir_begin_restore(struct disk *disk, const struct config *config
   enum status status = forget_log_end(disk, err);
   if (status == STATUS_OK) status = prepare_format(disk, &format, err);
   return status == STATUS_OK ? disk->ops->sync_directory(disk, ".", err) : status;
+}
+
+enum status datadir_note_source(struct disk *disk, const char *source, uint64_t index, struct error *err) {
+  struct format format;
+  enum status status = read_format(disk, FORMAT_TEMPORARY, &format, err);
+  if (status != STATUS_OK) return status;
+  set_source(&format, bytes_of(source), index);
+  return prepare_format(disk, &format, err);
 }
 
 enum status datadir_end_restore(struct disk *disk, struct error *err) {

@@ -67,5 +67,8 @@ enum status datadir_reset_starts(struct disk *disk, struct error *err);
  * of the restore renames FORMAT.tmp to FORMAT. */
 enum status datadir_begin_restore(struct disk *disk, const struct config *config, uint64_t number, struct error *err);
 enum status datadir_end_restore(struct disk *disk, struct error *err);
+/* Adds the path and the last index of the source to FORMAT.tmp, outside the checksum. The first start logs and removes
+ * them. Call this before the snapshot is written, because a failure removes FORMAT.tmp. */
+enum status datadir_note_source(struct disk *disk, const char *source, uint64_t index, struct error *err);
 
 #endif

@@ -353,6 +353,15 @@ enum status restore_write(struct disk *disk, const struct config *config, uint64
   return write_snapshot(disk, sm, report->source_bytes, err);
 }
 
+static enum status note_source(struct disk *disk, const char *source, struct kvsm *sm, struct error *err) {
+  struct kvsm_stats stats;
+  kvsm_stats(sm, &stats);
+  char *absolute = realpath(source, NULL); /* NULL for a pipe */
+  enum status status = datadir_note_source(disk, absolute != NULL ? absolute : source, stats.last_applied, err);
+  free(absolute);
+  return status;
+}
+
 enum status restore_run(const struct config *config, const char *source, struct restore_clock clock,
                         struct restore_report *report, struct error *err) {
   struct disk *disk;
@@ -369,6 +378,7 @@ enum status restore_run(const struct config *config, const char *source, struct 
   status = restore_prepare(disk, config, number, err);
   if (status == STATUS_OK) {
     status = read_source(source, sm, report, err);
+    if (status == STATUS_OK) status = note_source(disk, source, sm, err);
     if (status == STATUS_OK) status = restore_write(disk, config, number, sm, clock, report, err);
     io_disk_give_to_owner(disk); /* before the end, because only an unfinished restore can be repeated */
     if (status == STATUS_OK) status = datadir_end_restore(disk, err);
