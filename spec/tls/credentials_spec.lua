@@ -84,6 +84,24 @@ describe("a company's certificates", function()
     end
   end)
 
+  it("have their validity dates in an error about the time #long", function()
+    local OLD <const> = "valid from 2020-09-13T12:26:40Z to 2023-11-14T22:13:20Z)"
+    pki:join("own.pem", "public.pem", "public.key")
+    local running <close> = assert(start("own.pem", "own.pem", "ca.pem"))
+    local function refusal(begins, ends)
+      pki:make("untimely", { issuer = "root", begins = begins, ends = ends })
+      pki:join("own.pem", "untimely.pem", "untimely.key")
+      return (select(3, running:reload_tls()))
+    end
+    assert.matches("has expired (" .. OLD, refusal(1600000000, 1700000000), 1, true)
+    assert.matches(os.date("!(valid from %FT%TZ to ", NOW + DAY), refusal(NOW + DAY), 1, true)
+    pki:make("old-ca", { extensions = certificates.AUTHORITY, begins = 1600000000, ends = 1700000000 })
+    pki:make("orphan", { issuer = "old-ca", subject = "n1" })
+    local node <close> = assert(start("orphan.pem", "orphan.key", "old-ca.pem"))
+    local c <close> = connect(node, "old-ca.pem")
+    assert.matches("certificate has expired (its CA is " .. OLD, select(3, c:http("GET", "/livez")), 1, true)
+  end)
+
   it("are not replaced by one that is not yet valid, even if they are unfit for members", function()
     pki:make("future", { issuer = "root", begins = NOW + DAY })
     pki:join("own.pem", "public.pem", "public.key")

@@ -2,6 +2,8 @@
 
 #include <openssl/err.h>
 #include <openssl/x509v3.h>
+#include <stdio.h>
+#include <string.h>
 
 #include "base/check.h"
 
@@ -13,6 +15,32 @@ int64_t chain_seconds(const ASN1_TIME *time) {
   CHECK(epoch != NULL && ASN1_TIME_diff(&days, &seconds, epoch, time) == 1);
   ASN1_TIME_free(epoch);
   return (int64_t)days * 86400 + seconds;
+}
+
+static void append_time(struct chain_dates *dates, const char *label, const ASN1_TIME *time) {
+  const size_t len = strlen(dates->text);
+  struct tm at;
+  if (ASN1_TIME_to_tm(time, &at) != 1) return;
+  snprintf(dates->text + len, sizeof dates->text - len, " %s %04d-%02d-%02dT%02d:%02d:%02dZ", label, at.tm_year + 1900,
+           at.tm_mon + 1, at.tm_mday, at.tm_hour, at.tm_min, at.tm_sec);
+}
+
+struct chain_dates chain_dates(const X509 *certificate) {
+  struct chain_dates dates = {"valid"};
+  append_time(&dates, "from", X509_get0_notBefore(certificate));
+  append_time(&dates, "to", X509_get0_notAfter(certificate));
+  return dates;
+}
+
+void chain_explain(const X509_STORE_CTX *check, struct error *why) {
+  const int result = X509_STORE_CTX_get_error(check);
+  const X509 *certificate = X509_STORE_CTX_get_current_cert(check);
+  const char *text = X509_verify_cert_error_string(result);
+  if (certificate != NULL && (result == X509_V_ERR_CERT_HAS_EXPIRED || result == X509_V_ERR_CERT_NOT_YET_VALID))
+    error_set(why, STATUS_INVALID, "%s (%s%s)", text, X509_STORE_CTX_get_error_depth(check) > 0 ? "its CA is " : "",
+              chain_dates(certificate).text);
+  else
+    error_set(why, STATUS_INVALID, "%s", text);
 }
 
 static bool expires_before(const X509 *a, const X509 *b) {
@@ -80,13 +108,8 @@ bool chain_crosses(const X509_STORE_CTX *check, STACK_OF(X509) * authorities) {
   return false;
 }
 
-int chain_verify(X509_STORE *store, X509 *certificate, STACK_OF(X509) * intermediates, int purpose,
-                 enum chain_time time) {
-  return chain_verify_without(store, NULL, certificate, intermediates, purpose, time);
-}
-
-int chain_verify_without(X509_STORE *store, STACK_OF(X509) * excluded, X509 *certificate,
-                         STACK_OF(X509) * intermediates, int purpose, enum chain_time time) {
+static int verify(X509_STORE *store, STACK_OF(X509) * excluded, X509 *certificate, STACK_OF(X509) * intermediates,
+                  int purpose, enum chain_time time, struct error *why) {
   X509_STORE_CTX *check = X509_STORE_CTX_new();
   CHECK(check != NULL && X509_STORE_CTX_init(check, store, certificate, intermediates) == 1);
   CHECK(X509_STORE_CTX_set_purpose(check, purpose) == 1);
@@ -95,10 +118,26 @@ int chain_verify_without(X509_STORE *store, STACK_OF(X509) * excluded, X509 *cer
   if (X509_verify_cert(check) != 1) {
     result = X509_STORE_CTX_get_error(check);
     if (result == X509_V_OK) result = X509_V_ERR_UNSPECIFIED;
+    chain_explain(check, why);
   } else if (chain_crosses(check, excluded)) {
     result = X509_V_ERR_CERT_REJECTED;
   }
   X509_STORE_CTX_free(check);
   ERR_clear_error();
   return result;
+}
+
+int chain_verify(X509_STORE *store, X509 *certificate, STACK_OF(X509) * intermediates, int purpose,
+                 enum chain_time time) {
+  return verify(store, NULL, certificate, intermediates, purpose, time, NULL);
+}
+
+int chain_verify_now(X509_STORE *store, X509 *certificate, STACK_OF(X509) * intermediates, int purpose,
+                     struct error *why) {
+  return verify(store, NULL, certificate, intermediates, purpose, CHAIN_NOW, why);
+}
+
+int chain_verify_without(X509_STORE *store, STACK_OF(X509) * excluded, X509 *certificate,
+                         STACK_OF(X509) * intermediates, int purpose, enum chain_time time) {
+  return verify(store, excluded, certificate, intermediates, purpose, time, NULL);
 }

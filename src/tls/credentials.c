@@ -215,10 +215,12 @@ static int64_t seconds_until(const ASN1_TIME *time) {
 static enum status check_dates(const struct credentials *loaded, const struct tls_files *files, struct error *err) {
   const X509 *own = sk_X509_value(loaded->chain, 0);
   if (seconds_until(X509_get0_notBefore(own)) > 0)
-    return error_set(err, STATUS_INVALID, "--tls-cert: %s: the certificate is not yet valid by this machine's clock",
-                     files->cert);
+    return error_set(err, STATUS_INVALID,
+                     "--tls-cert: %s: the certificate is not yet valid by this machine's clock (%s)", files->cert,
+                     chain_dates(own).text);
   if (seconds_until(X509_get0_notAfter(own)) <= 0)
-    return error_set(err, STATUS_INVALID, "--tls-cert: %s: the certificate has expired", files->cert);
+    return error_set(err, STATUS_INVALID, "--tls-cert: %s: the certificate has expired (%s)", files->cert,
+                     chain_dates(own).text);
   return STATUS_OK;
 }
 
@@ -228,11 +230,11 @@ static enum status check_member(const struct credentials *loaded, const struct t
     return error_set(err, STATUS_INVALID,
                      "--tls-cert: %s: expected a server certificate with the common name %s and a subjectAltName",
                      files->cert, files->id);
-  int result = chain_verify(SSL_CTX_get_cert_store(loaded->context), sk_X509_value(loaded->chain, 0), loaded->chain,
-                            X509_PURPOSE_SSL_CLIENT, CHAIN_NOW);
+  struct error why;
+  int result = chain_verify_now(SSL_CTX_get_cert_store(loaded->context), sk_X509_value(loaded->chain, 0), loaded->chain,
+                                X509_PURPOSE_SSL_CLIENT, &why);
   if (result == X509_V_OK) return STATUS_OK;
-  return error_set(err, STATUS_INVALID, "--tls-cert: %s: cannot be verified with --tls-ca: %s%s", files->cert,
-                   X509_verify_cert_error_string(result),
+  return error_set(err, STATUS_INVALID, "--tls-cert: %s: cannot be verified with --tls-ca: %s%s", files->cert, why.text,
                    result == X509_V_ERR_INVALID_PURPOSE ? "; a member needs serverAuth and clientAuth" : "");
 }
 

@@ -105,7 +105,10 @@ int tls_verify_peer(X509_STORE_CTX *check, void *unused) {
     X509_STORE_CTX_set_error(check, X509_V_ERR_CERT_REJECTED);
   }
   session->is_own = session->accepts_own && X509_cmp(X509_STORE_CTX_get0_cert(check), SSL_get_certificate(ssl)) == 0;
-  if (session->connects && !session->is_verified && !session->is_own) return 0;
+  if (session->connects && !session->is_verified && !session->is_own) {
+    chain_explain(check, &session->failure);
+    return 0;
+  }
   X509_STORE_CTX_set_error(check, X509_V_OK);
   clear_errors();
   return 1;
@@ -129,15 +132,12 @@ static enum status check_server(struct tls_session *session, X509 *certificate) 
                    session->host);
 }
 
-static int verify_client(const struct tls_session *session, X509_STORE *store, enum chain_time time) {
-  return chain_verify(store, SSL_get0_peer_certificate(session->ssl), SSL_get_peer_cert_chain(session->ssl),
-                      X509_PURPOSE_SSL_CLIENT, time);
-}
-
 /* Takes the name from the certificate of a client, or logs why it proves none. A response cannot always tell the
  * reason, because the clients of etcd recognize an error by its exact text. */
-static void name_client(struct tls_session *session, const X509 *certificate) {
-  int result = verify_client(session, session->client_store, CHAIN_NOW);
+static void name_client(struct tls_session *session, X509 *certificate) {
+  struct error cause;
+  int result = chain_verify_now(session->client_store, certificate, SSL_get_peer_cert_chain(session->ssl),
+                                X509_PURPOSE_SSL_CLIENT, &cause);
   if (result == X509_V_OK) credentials_client_name(certificate, session->client_name);
   if (session->client_name[0] != '\0') return;
   struct error subject = {0}, issuer = {0}, why;
@@ -146,8 +146,7 @@ static void name_client(struct tls_session *session, const X509 *certificate) {
   if (result == X509_V_OK)
     error_set(&why, STATUS_INVALID, "expected one common name that can be the name of a token");
   else
-    error_set(&why, STATUS_INVALID, "cannot be verified with --tls-client-ca: %s",
-              X509_verify_cert_error_string(result));
+    error_set(&why, STATUS_INVALID, "cannot be verified with --tls-client-ca: %s", cause.text);
   LOG_WARN("tls", "client_certificate_ignored", LOG_STR("subject", subject.text), LOG_STR("issuer", issuer.text),
            LOG_STR("why", why.text));
 }
@@ -164,9 +163,9 @@ static void open_session(struct tls_session *session) {
 }
 
 static void fail(struct tls_session *session, long verified) {
+  const struct error refusal = session->failure; /* from tls_verify_peer */
   session->state = TLS_FAILED;
-  error_set(&session->failure, STATUS_INVALID, "TLS: %s",
-            verified != X509_V_OK ? X509_verify_cert_error_string(verified) : pem_last_error());
+  error_set(&session->failure, STATUS_INVALID, "TLS: %s", verified != X509_V_OK ? refusal.text : pem_last_error());
 }
 
 /* Updates the state after an OpenSSL call that returned `result`. */
@@ -269,7 +268,8 @@ static bool have_same_issuer(X509 *a, X509 *b) {
 static bool is_still_trusted(const struct tls_session *session) {
   const struct tls *tls = session->owner;
   if (session->client_name[0] != '\0')
-    return verify_client(session, tls->current.client_store, CHAIN_ANY_TIME) == X509_V_OK;
+    return chain_verify(tls->current.client_store, SSL_get0_peer_certificate(session->ssl),
+                        SSL_get_peer_cert_chain(session->ssl), X509_PURPOSE_SSL_CLIENT, CHAIN_ANY_TIME) == X509_V_OK;
   if (!session->connects && only_member(tls)[0] != '\0' && strcmp(session->peer, only_member(tls)) != 0) return false;
   return chain_verify_without(SSL_CTX_get_cert_store(tls->current.context), tls->current.client_authorities,
                               SSL_get0_peer_certificate(session->ssl), SSL_get_peer_cert_chain(session->ssl),
