@@ -228,6 +228,17 @@ describe("the log event link_down", function()
     assert.same({ "link_down control" }, link_events(c))
     assert.matches(("link_down [^\n]* address=10.0.0.%d:7000"):format(c.follower), c.world:log(c.leader))
   end)
+
+  it("ends with the IP address that was dialed, as does link_up", function()
+    local c <close> = start()
+    c.world:kill(c.follower)
+    c:run(500)
+    c.world:restart(c.follower)
+    c:run(1000)
+    for _, event in ipairs { "link_down", "link_up" } do
+      assert.matches(("%s [^\n]* ip=10.0.0.%d\n"):format(event, c.follower), c.world:log(c.leader))
+    end
+  end)
 end)
 
 describe("a wired world", function()

@@ -36,6 +36,7 @@ struct io_tcp {
   enum tcp_state state;
   struct io_socket *socket; /* owned; NULL before the first address is tried */
   uint8_t peer[16];
+  char dialed_ip[IO_ADDRESS_CHARS];
   int interest;
   bool reading;     /* the owner wants on_data */
   bool read_paused; /* on_readable has returned 0; reading pauses until io_tcp_receive */
@@ -446,6 +447,7 @@ static void try_next_address(struct io_tcp *tcp, int error) {
   while (dial->next < dial->addresses.count) {
     struct sockaddr_storage *address = &dial->addresses.list[dial->next++];
     io_address_set_port(address, dial->port);
+    io_address_text(address, tcp->dialed_ip);
     struct io_socket *socket = tcp->backend->connect(tcp->loop, address);
     if (socket != NULL) {
       set_socket(tcp, socket);
@@ -519,6 +521,10 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
 
 void io_tcp_prefer(struct io_tcp *tcp, const char *ip) {
   if (tcp->dial != NULL) snprintf(tcp->dial->preferred, sizeof tcp->dial->preferred, "%s", ip);
+}
+
+const char *io_tcp_dialed_ip(const struct io_tcp *tcp) {
+  return tcp->dialed_ip;
 }
 
 void io_tcp_label(struct io_tcp *tcp, uint8_t label) {

@@ -3,9 +3,11 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "http/server/server.h"
+#include "io/names.h"
 #include "io/tcp.h"
 #include "tls/tls.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
 
@@ -34,19 +36,20 @@ struct check {
 
 struct voter {
   uint64_t number;
-  uint64_t report_due_ms; /* when this node, as the leader, sends the next report */
-  uint64_t heard_ms;      /* when the voter's last report arrived */
-  uint64_t reports;       /* how many have arrived */
-  bool is_suspected;      /* there was a sign of trouble since the last report */
-  uint64_t trusted_until; /* such signs are ignored until `reports` has this value */
-  struct check first;     /* outlasts its interval, because a slow link or a name with dead addresses needs longer */
-  struct check retry;     /* begins anew in each further interval, because TCP repeats a SYN ever more rarely */
-  bool awaits_connection; /* the last check has not succeeded */
-  uint64_t checked_ms;    /* when the last check began */
-  uint64_t passed_ms;     /* `checked_ms` at the last success */
-  uint64_t failures;      /* the number of reports in a row at which the voter accepted no connections */
-  uint64_t failing_ms;    /* when the interval before the first of these reports began */
-  struct error why;       /* of the last failure */
+  uint64_t report_due_ms;    /* when this node, as the leader, sends the next report */
+  uint64_t heard_ms;         /* when the voter's last report arrived */
+  uint64_t reports;          /* how many have arrived */
+  bool is_suspected;         /* there was a sign of trouble since the last report */
+  uint64_t trusted_until;    /* such signs are ignored until `reports` has this value */
+  struct check first;        /* outlasts its interval, because a slow link or a name with dead addresses needs longer */
+  struct check retry;        /* begins anew in each further interval, because TCP repeats a SYN ever more rarely */
+  bool awaits_connection;    /* the last check has not succeeded */
+  uint64_t checked_ms;       /* when the last check began */
+  uint64_t passed_ms;        /* `checked_ms` at the last success */
+  uint64_t failures;         /* the number of reports in a row at which the voter accepted no connections */
+  uint64_t failing_ms;       /* when the interval before the first of these reports began */
+  struct error why;          /* of the last failure */
+  char ip[IO_ADDRESS_CHARS]; /* of the last check that has ended */
 
   struct check rapid[RAPID_CHECKS]; /* a ring; see try_rapidly */
   uint64_t rapid_count;
@@ -73,7 +76,9 @@ static uint64_t interval_ms(const struct reachability *reachability) {
 
 static void end_check(void *context) {
   struct check *check = context;
-  if (check->tcp != NULL) io_tcp_close(check->tcp);
+  if (check->tcp == NULL) return;
+  snprintf(check->voter->ip, sizeof check->voter->ip, "%s", io_tcp_dialed_ip(check->tcp));
+  io_tcp_close(check->tcp);
   check->tcp = NULL;
 }
 
@@ -247,7 +252,7 @@ static void judge(struct reachability *reachability, struct voter *voter, uint8_
   char address[ADDRESS_CHARS_MAX];
   node_address_format(at, address);
   LOG_WARN("raft", "new_connections_fail", LOG_STR("peer", at->id), LOG_STR("address", address),
-           LOG_STR("why", voter->why.text));
+           LOG_STR("why", voter->why.text), LOG_STR("ip", voter->ip));
 }
 
 /* Tells the Raft node what this follower has found. A successor needs new connections to a majority, so the other

@@ -25,6 +25,8 @@ void http_client_destroy(struct http_client *client);
 
 /* Makes new connections try `ip` before the other addresses of the host. Borrows `ip`. */
 void http_client_prefer(struct http_client *client, const char *ip);
+/* Returns the io_tcp_dialed_ip of the current or last connection, borrowed. */
+const char *http_client_ip(const struct http_client *client);
 
 /* Gives the client's connections a label (io_tcp_label). */
 void http_client_label(struct http_client *client, uint8_t label);
