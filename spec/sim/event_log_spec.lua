@@ -170,3 +170,19 @@ describe("the log", function()
     assert.same({}, logged(c, c.leader, "event=slow_request ms=(%d+)"))
   end)
 end)
+
+describe("the log event log_truncated", function()
+  it("has the range of the entries that a former leader loses", function()
+    local c <close> = start()
+    local kept <const> = c.world:status(c.leader).last_index
+    sim_worlds.isolate(c.world, c.leader)
+    write(c, 3)
+    c:run(2000)
+    local last <const> = c.world:status(c.leader).last_index
+    c.world:heal()
+    c:run(5000)
+    local RANGE <const> = "event=log_truncated (first_index=%d+ last_index=%d+)"
+    assert.same({ ("first_index=%d last_index=%d"):format(kept + 1, last) }, logged(c, c.leader, RANGE))
+    assert.same({}, logged(c, c.a, RANGE))
+  end)
+end)

@@ -49,6 +49,20 @@ void event_log_dispute(const struct raft *core) {
             LOG_STR("advice", raft_other_history.action));
 }
 
+/* ---- the entries ---- */
+
+void event_log_truncation(const struct raft_context *context, const struct raft_output *out) {
+  struct log_store *store = context->storage->log;
+  const uint64_t last = store->ops->last_index(store);
+  uint64_t first = out->truncate_from, last_term = 0;
+  /* A snapshot replaces all entries. If it ends after them, nothing shows whether they contradict it. */
+  if (out->install == RAFT_INSTALL_RESET && last >= context->core.last_index) first = context->last_applied + 1;
+  if (first == 0 || !context->core.members.is_founded) return;
+  (void)store->ops->term_at(store, last, &last_term);
+  LOG_WARN("raft", "log_truncated", LOG_U64("first_index", first), LOG_U64("last_index", last),
+           LOG_U64("last_term", last_term), LOG_U64("term", context->core.hard_state.term));
+}
+
 /* ---- the members ---- */
 
 static void log_change(const struct member *member, const char *change, uint64_t index) {

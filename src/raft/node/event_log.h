@@ -22,5 +22,8 @@ void event_log_leader(struct event_log *log, const struct raft *core, const stru
 void event_log_dispute(const struct raft *core);
 /* Logs how the configuration in force differs from the one in the last call. */
 void event_log_members(struct event_log *log, const struct configuration *configuration);
+/* Logs the entries that `out` removes because they contradict the leader. After a rollback of the other members, they
+ * can be acknowledged writes. Call this before the storage changes. */
+void event_log_truncation(const struct raft_context *context, const struct raft_output *out);
 
 #endif
