@@ -14,7 +14,7 @@ M.WAITING = {
   "manual/tour", "server/member", "console/restart", "manual/cluster", "hooks/hooks", "scenario/waiting",
   "scenario/idle", "testing_programs/clock", "integration/join", "world/disk", "command_line/serve", "world/faults",
   "tls/credentials", "io/names", "ctl/health", "lua_vm/clean_up", "world/network", "integration/cluster_processes",
-  "world/messages",
+  "world/messages", "integration/advice",
 }
 
 --- Files that need the most processor time, slowest first.
