@@ -185,4 +185,19 @@ describe("the log event log_truncated", function()
     assert.same({ ("first_index=%d last_index=%d"):format(kept + 1, last) }, logged(c, c.leader, RANGE))
     assert.same({}, logged(c, c.a, RANGE))
   end)
+
+  it("also has the range if a snapshot replaces the entries", function()
+    local c <close> = start(SMALL_FILES)
+    local former <const>, kept <const> = c.leader, c.world:status(c.leader).last_index
+    sim_worlds.isolate(c.world, former)
+    for number = 1, 100 do c:send(("PUT /kv/%d?raw"):format(number), "v") end
+    c:run(2000)
+    local last <const> = c.world:status(former).last_index
+    c.leader = c.world:status(c.a).role == "leader" and c.a or c.b
+    write(c, 60)
+    c.world:heal()
+    c:run(5000)
+    assert.matches(("log_truncated first_index=%d last_index=%d .*snapshot_installed"):format(kept + 1, last),
+      c.world:log(former))
+  end)
 end)

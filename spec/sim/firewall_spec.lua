@@ -80,6 +80,7 @@ for _, how in ipairs { "refused", "silent" } do
       assert.matches("cannot serve as the leader", transfer(c, c.leader, c.follower).body)
       assert.matches(("new_connections_fail peer=n%d address=10.0.0.%d:7000"):format(c.follower, c.follower),
         c.world:log(c.leader), 1, true)
+      assert.matches(("new_connections_fail [^\n]* ip=10.0.0.%d\n"):format(c.follower), c.world:log(c.leader))
     end)
 
     it("causes no election if a successor could not connect to a majority", function()
