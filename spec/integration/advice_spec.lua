@@ -117,7 +117,6 @@ end
 -- Takes the first step that the message offers for this situation. Without a condition, a step applies to all nodes.
 local function recover(message, refused, row)
   local offers_restore <const> = message:find "If no majority of the voters can start, .*%-%-restore"
-    or message:find "if several nodes say this, .*%-%-restore"
   if #refused > 1 and offers_restore then
     kill_running()
     local sources <const> = newest_first()

@@ -70,8 +70,8 @@ describe("a member that starts with an older copy of its data directory", functi
       c:spawn "n3"
       local ended <const> = assert(c.processes.n3:wait(CATCH_UP_MS))
       assert.equal(4, ended.code)
-      assert.matches("is an older copy, or has lost data: .*; start the node with an empty directory", ended.stderr)
-      assert.matches("if several nodes say this, keep their directories and use --restore", ended.stderr, 1, true)
+      assert.matches("is an older copy, or has lost data: .*; keep the data directory", ended.stderr)
+      assert.matches("%-%-restore.*Only if the cluster accepts writes without this node, move", ended.stderr)
       c.processes.n3 = nil
     end
     local format <const> = dir:read("data/n3/FORMAT"):gsub(',"check":"%x+"', "") -- the count is changed below

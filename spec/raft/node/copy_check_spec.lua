@@ -51,6 +51,9 @@ for where, address in pairs { ["with the name of its original"] = false, ["with 
     it("stops if its original is a fixed leader", function()
       local net <close> = machines.new { fixed_leader = 1 }
       local copy <const> = net:boot(net:image(net[1], address))
+      net:isolate(copy)
+      net:run(2000)
+      net:heal()
       net:run(500)
       assert_harmless(net, copy)
     end)
@@ -65,9 +68,54 @@ describe("a copy", function()
     for number = 4, 6 do assert.matches(IS_A_COPY, net[number].refused) end
   end)
 
+  it("stops if it listens at a host name, and only a slow follower can tell", function()
+    local net <close> = machines.new()
+    local copy <const> = net:image(net[3])
+    copy.host_name = true
+    net:boot(copy)
+    net.drops = function(from, to) return from == copy and to == net[1] end
+    net.delays = function(from, to) return from == net[2] and to == net[3] and 500 or 0 end
+    net:run(1000)
+    assert_harmless(net, copy)
+  end)
+
+  it("stops if it can also reach the copy of another member", function()
+    local net <close> = machines.new()
+    local copies <const> = { [2] = net:boot(net:image(net[2])), [3] = net:boot(net:image(net[3])) }
+    copies[2].hosts, copies[3].hosts = copies, copies
+    net:run(500)
+    for id = 2, 3 do assert_harmless(net, copies[id]) end
+  end)
+
+  it("stops although a new node greets it at its own address, and reveals its start in no claim", function()
+    local net <close> = machines.new()
+    local copy <const> = net:boot(net:image(net[3], 9))
+    local new <const> = { from = 102, start = 1 << 32, id = "n2", host = "127.0.0.1", port = 7002, cluster = 0 }
+    for _, kind in ipairs { "hello", "identity" } do
+      new.type = kind
+      copy.node:receive(new)
+    end
+    local claim <const> = copy.node:sent()[1]
+    assert.same({ "hello", 2, 0 }, { claim.type, claim.to, claim.start >> 32 })
+    net:run(500)
+    assert_harmless(net, copy)
+  end)
+
+  it("keeps running if its original replies only after the members have accepted the copy", function()
+    local net <close> = machines.new()
+    local copy <const> = net:boot(net:image(net[3], 9))
+    local resumes_at <const> = net.now + 2000
+    net.delays = function(from, to) return (from == net[3] or to == net[3]) and resumes_at - net.now or 0 end
+    net:run(3000)
+    assert.matches("older copy", net[3].refused)
+    assert.is_true(net:is_ready(copy))
+  end)
+
   it("waits while its original is down, and stops when the original is back", function()
     local net <close> = machines.new()
-    local copy <const> = net:boot(net:image(net[3]))
+    local copy <const> = net:image(net[3])
+    copy.wildcard = true
+    net:boot(copy)
     net:stop(net[3])
     net:run(5000)
     assert.is_nil(copy.refused)
@@ -122,12 +170,35 @@ describe("a restarted member that is no copy", function()
     assert.equal(3, net:leader().id)
   end)
 
-  it("leads without any reply if it needs no votes", function()
-    for _, options in ipairs { { size = 1 }, { fixed_leader = 1 } } do
-      local net <close> = machines.new(options)
-      net:isolate(net:boot(net[1]))
-      assert.is_true(net:run(options.size and 25 or 175, function() return net[1].node:status().role == "leader" end))
+  it("is not stopped by an older copy at its previous address", function()
+    local net <close> = machines.new()
+    local old <const> = net:image(net[3])
+    net:boot(net[3])
+    net:run(200)
+    local moved <const> = net:boot(net:image(net[3], 9))
+    net:revert(net[3], old)
+    net.drops = function(from, to, message) -- only the look-ups of the members reach the older copy
+      return to == net[3] and (from == moved or message.type ~= "hello" or message.start >> 32 > 0)
     end
+    net:run(500)
+    assert.is_true(net:is_ready(moved))
+  end)
+
+  it("learns soon that it was removed", function()
+    local net <close> = machines.new()
+    net:stop(net[3])
+    net[1].node:change("remove", 3)
+    net:run(200)
+    net:boot(net[3])
+    net:run(250)
+    assert.matches("not a member", net[3].node:status().not_ready)
+  end)
+
+  it("leads at once if it is the only member", function()
+    local net <close> = machines.new { size = 1 }
+    net:boot(net[1])
+    net:run(25)
+    assert.is_true(net:is_ready(net[1]))
   end)
 end)
 

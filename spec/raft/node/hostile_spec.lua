@@ -104,8 +104,8 @@ function make.append(self)
 end
 
 -- If both followers reported a received_index beyond its log, a leader would stop by design (rollback_spec.lua).
-function make.append_reply(self)
-  return { term = self:term(), success = self.random(2) == 1,
+function make.append_reply(self, from)
+  return { term = self:term(), success = self.random(2) == 1, received_index = from == 3 and self:index() or 0,
     match_index = self:index(), prev_index = self:index(), conflict_index = self:index(),
     conflict_term = self:term(), round = self:number(), disk_full = self.random(5) == 1 }
 end

@@ -6,7 +6,8 @@
 --   net.drops = function(from, to, message) return from == copy end
 --   net:run(2000)
 --
--- As on Debian, a machine reaches itself at its own name. The others reach the first machine that has this address.
+-- As on Debian, a machine reaches itself at its own name. The others reach the first machine that has this address,
+-- unless their table `hosts` maps the address to another one.
 local raft = require "native.raft"
 
 local M = {}
@@ -38,7 +39,8 @@ end
 local function create_node(self, machine)
   machine.node = raft.node { self = machine.id, nodes = self.size, storage = machine.storage, now = self.now,
     seed = self.seed + machine.random, start = machine.starts, start_random = machine.random,
-    address = machine.address, advertised = true, disk = machine.disk, fixed_leader = self.fixed_leader }
+    address = machine.address, advertised = not machine.host_name, host_name = machine.host_name,
+    wildcard = machine.wildcard, disk = machine.disk, fixed_leader = self.fixed_leader }
 end
 
 --- Starts or restarts the node of a machine, and returns the machine.
@@ -61,6 +63,7 @@ end
 local function receiver_of(self, from, message)
   if message.token then return self[message.token] end
   if message.node == from.address then return from end
+  if from.hosts and from.hosts[message.node] then return from.hosts[message.node] end
   for _, machine in ipairs(self) do
     if machine.address == message.node then return machine end
   end

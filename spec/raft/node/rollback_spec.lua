@@ -31,32 +31,43 @@ describe("a follower that is reverted with its memory", function()
   end)
 end)
 
-describe("a leader whose followers report entries that it lacks", function()
-  local function run_with_followers_ahead(n, ahead)
-    n:run(200, function(message)
-      if message.type == "append_reply" and ahead[message.from] then message.received_index = 1000 end
-    end)
+describe("a leader that is reverted with its memory", function()
+  -- Two clusters run identically, so the leader of the idle one is the memory image of the other leader.
+  local function revert_leader(net)
+    local past <close> = machines.new()
+    net:write("later", 3)
+    net[1].node, past[1].node = past[1].node, net[1].node
+    net[1].storage, past[1].storage = past[1].storage, net[1].storage
   end
 
-  it("stops as an older copy if they are a majority", function()
-    local n <close> = nodes.new(3)
-    n:elect(1)
-    run_with_followers_ahead(n, { [2] = true })
-    n:run(100)
-    run_with_followers_ahead(n, { [3] = true })
-    assert.is_false(n[1]:failed())
-    run_with_followers_ahead(n, { [2] = true, [3] = true })
-    assert.matches("older copy", n[1]:refused())
+  it("stops as an older copy if a majority has the entries that it lacks", function()
+    local net <close> = machines.new()
+    revert_leader(net)
+    net:run(100)
+    assert.matches("older copy", net[1].refused or "it runs")
+    assert.equal("later", net:leader().node:get "k")
   end)
 
-  it("confirms no read with such a reply", function()
-    local n <close> = nodes.new(2)
-    n:elect(1)
-    local read <const> = n[1]:read(n.clock[1] + 1000)
-    run_with_followers_ahead(n, { [2] = true })
-    assert.is_nil(n[1]:outcome(read))
-    n:run(100)
-    assert.equal("ok", (n[1]:outcome(read)))
+  it("confirms no read, and steps down, if only one follower tells it", function()
+    local net <close> = machines.new()
+    revert_leader(net)
+    net:stop(net[3])
+    local read <const> = net[1].node:read(net.now + 200)
+    net:run(300)
+    assert.equal("timeout", (net[1].node:outcome(read)))
+    assert.equal(2, net:leader().id)
+    net:run(100)
+    assert.equal("later", net[1].node:get "k")
+  end)
+
+  it("commits nothing with the old acknowledgment of that follower", function()
+    local net <close> = machines.new()
+    revert_leader(net)
+    net:stop(net[3])
+    net:run(25)
+    for _ = 1, 3 do net[1].node:propose({ op = "put", key = "k", value = "new" }, net.now + 1000) end
+    net:run(100)
+    assert.equal("first", net[1].node:get "k")
   end)
 end)
 
@@ -93,6 +104,12 @@ describe("a node whose two peers were rolled back", function()
       net:heal()
       net:run(1000)
       assert_keeps_away(net, last_index)
+      net.drops = function(_, to, message) -- an entry that both histories have proves nothing
+        if to == net[1] and message.entries == "" then message.prev_index, message.prev_term = 1, 1 end
+      end
+      net:run(100)
+      assert_keeps_away(net, last_index)
+      net:heal()
       assert(leader.node:transfer(5 - leader.id))
       net:run(1000)
       assert_keeps_away(net, last_index)
@@ -113,6 +130,23 @@ describe("a node whose two peers were rolled back", function()
     net:heal()
     net:run(1000)
     assert_keeps_away(net, status.last_index)
+    local leader <const> = net:leader()
+    assert(leader.node:transfer(5 - leader.id))
+    net:run(1000)
+    assert_keeps_away(net, status.last_index)
+  end)
+
+  it("does not disturb them if it was the leader of the term that they use again", function()
+    local net <close> = machines.new()
+    roll_back(net, 30)
+    local leader <const> = net:leader()
+    local follower <const>, status <const> = net[5 - leader.id], leader.node:status()
+    for _ = 1, 2 do
+      follower.node:receive { type = "append", from = 1, to = follower.id, start = net[1].starts << 32 | net[1].random,
+        cluster = status.core.cluster, term = status.term, prev_index = 3, prev_term = status.term }
+    end
+    net:run(100)
+    assert.is_true(net:is_ready(follower))
   end)
 
   it("serves no read if it has only got heartbeats that fit both histories", function()
@@ -148,5 +182,45 @@ describe("a follower that gets one message with a wrong term for a committed ent
     assert.is_true(net:run(100, function() return not net:is_ready(net[3]) end))
     net:heal()
     assert.is_true(net:run(75, function() return net:is_ready(net[3]) end))
+  end)
+
+  it("is not taken for an older copy when it refuses the next entries", function()
+    local net <close> = machines.new { size = 5 }
+    local function put(drops)
+      net.drops = drops
+      net[1].node:propose({ op = "put", key = "k", value = "v" }, net.now + 1000)
+      net:run(25)
+    end
+    local wrong
+    put(function(_, to, message) -- n3 acknowledges an entry that stays uncommitted
+      if to == net[3] and message.type == "append" then wrong = message end
+      return to.id ~= 1 and to.id ~= 3
+    end)
+    put(function() return true end)
+    wrong.prev_term, wrong.entries, wrong.entries_count = 0, "", 0
+    net[3].node:receive(wrong)
+    net[1].node:read(net.now + 1000) -- begins a round
+    put(function(_, _, message) return message.entries == "" end)
+    net:heal()
+    net:run(500)
+    assert.is_true(net:is_ready(net[3]))
+  end)
+end)
+
+describe("a follower that has removed old entries from its log", function()
+  it("accepts a late message that refers to one of them", function()
+    local n <close> = nodes.new(3, { snapshot_threshold = 10, snapshot_tail = 0 })
+    n:elect(1)
+    n:elect(2)
+    for _ = 1, 20 do
+      n[2]:propose { op = "put", key = "k", value = "v" }
+      n:run(50)
+      while n[3]:work() do end
+    end
+    assert.is_true(n[3]:status().first_index > 10)
+    n:run(100, function(message)
+      if message.type == "append" then message.prev_index, message.prev_term = 2, 1 end
+    end)
+    assert.is_nil(n[3]:status().not_ready)
   end)
 end)

@@ -36,13 +36,14 @@ static bool terms_are_sane(const struct raft_message *message) {
   return term <= message->term;
 }
 
-/* Accepts the sender as the leader of this term. Returns false if the term already has a different leader. */
-static bool accept_leader(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
-  if (raft->role == RAFT_LEADER) return false;
-  if (raft->role == RAFT_FOLLOWER && raft->leader != RAFT_NONE && raft->leader != message->from) return false;
+/* Returns whether this term already has another leader than the sender. */
+static bool has_other_leader(const struct raft *raft, const struct raft_message *message) {
+  return raft->leader != RAFT_NONE && raft->leader != message->from;
+}
+
+static void accept_leader(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   raft_become_follower(raft, out, message->term, message->from);
   raft->leader_contact_ms = raft->now_ms;
-  return true;
 }
 
 /* Returns the index of the first uncommitted entry that has the same term as the entry at `index`. The leader can then
@@ -65,7 +66,7 @@ static uint64_t first_of_term(const struct raft *raft, uint64_t index) {
 /* Returns whether this log has the entry that precedes the new entries. If not, stores in `reply` the index at which
  * the leader should continue. */
 static bool prev_matches(struct raft *raft, const struct raft_append *append, struct raft_append_reply *reply) {
-  if (append->prev_index <= raft->commit_index) return true; /* disputes_append has compared it */
+  if (append->prev_index <= raft->commit_index) return true; /* reject_other_history has compared it */
   if (append->prev_index > raft->last_index) {
     reply->conflict_index = raft->last_index + 1;
     return false;
@@ -144,12 +145,20 @@ static bool differs_from_committed(const struct raft *raft, uint64_t index, uint
   return index < base ? term > raft_term_of(raft, base) : term != raft_term_of(raft, index);
 }
 
-bool raft_disputes(struct raft *raft, uint64_t index, uint64_t term, struct raft_output *out) {
-  if (raft->role == RAFT_LEADER) return false;
+/* Returns whether a leader with this entry must also have the disputed one (the log matching property). */
+static bool ends_dispute(const struct raft *raft, uint64_t index, uint64_t term) {
+  if (raft->is_term_reused || index < raft_max(raft->disputed_index, raft_base_index(raft))) return false;
+  return index <= raft->last_index && raft_term_of(raft, index) == term;
+}
+
+bool raft_reject_other_history(struct raft *raft, uint64_t index, uint64_t term, struct raft_output *out) {
   if (differs_from_committed(raft, index, term)) {
+    /* The majority can elect a second leader for a term that it has forgotten. One message is too little evidence. */
+    if (raft->disputed_index != 0 && term == raft->hard_state.term && term == raft->last_term)
+      raft->is_term_reused = true;
     if (raft->disputed_index == 0 || index < raft->disputed_index) raft->disputed_index = index;
-  } else if (raft->disputed_index != 0 && index >= raft_max(raft->disputed_index, raft_base_index(raft))) {
-    if (index <= raft->last_index && raft_term_of(raft, index) == term) raft->disputed_index = 0;
+  } else if (raft->disputed_index != 0 && ends_dispute(raft, index, term)) {
+    raft->disputed_index = 0;
   }
   if (raft->disputed_index == 0) return false;
   if (raft->leader != RAFT_NONE) {
@@ -159,20 +168,19 @@ bool raft_disputes(struct raft *raft, uint64_t index, uint64_t term, struct raft
   return true;
 }
 
-/* Returns true if this node must not follow the sender. Equal entries have equal predecessors, so it is enough to
- * compare the last committed entry of the message.
+/* Returns true if this node must not follow the sender. Compares the last committed entry of the message.
  *
  * A refusal stops the leader's entries, and makes it go back to an index that this node can compare. A heartbeat at
  * such an index gets no reply, so that the leader counts this node as down. */
-static bool disputes_append(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+static bool reject_other_history(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_append *append = &message->as.append;
   const uint32_t count = entries_committed(raft, append);
   const uint64_t term = count > 0 ? append->terms[count - 1] : append->prev_term;
-  if (!raft_disputes(raft, append->prev_index + count, term, out)) return false;
+  if (!raft_reject_other_history(raft, append->prev_index + count, term, out)) return false;
   if (append->prev_index > raft->commit_index || append->entries_count > 0) {
     struct raft_append_reply *refusal = &append_reply(raft, message, out)->as.append_reply;
     refusal->received_index = 0;
-    refusal->conflict_index = raft->commit_index + 1;
+    if (prev_matches(raft, append, refusal)) refusal->conflict_index = raft->last_index + 1;
   }
   return true;
 }
@@ -186,7 +194,8 @@ static bool disputes_append(struct raft *raft, const struct raft_message *messag
  * and the reply are based on all entries that were verified in this term, not only on this message. */
 void raft_handle_append(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_append *append = &message->as.append;
-  if (!terms_are_sane(message) || disputes_append(raft, message, out) || !accept_leader(raft, message, out)) return;
+  if (!terms_are_sane(message) || has_other_leader(raft, message) || reject_other_history(raft, message, out)) return;
+  accept_leader(raft, message, out);
   /* Only a node without a cluster accepts entries from a different cluster (cluster_allows in raft.c). So the only
    * entry in this log is from a different attempt to found a cluster. That entry can have the same term as the leader's
    * first entry, so comparing terms would not detect the conflict. */
@@ -232,7 +241,9 @@ void raft_refuse_old_install(struct raft *raft, const struct raft_message *messa
 void raft_handle_install(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_install *install = &message->as.install;
   bool sane = install->index > 1 && install->term > 0 && install->term <= message->term;
-  if (!sane || raft_disputes(raft, install->index, install->term, out) || !accept_leader(raft, message, out)) return;
+  if (!sane || has_other_leader(raft, message)) return;
+  if (raft_reject_other_history(raft, install->index, install->term, out)) return;
+  accept_leader(raft, message, out);
   if (install->index <= raft_min(raft->commit_index, raft->durable_index)) {
     install_reply(raft, message, out)->as.install_reply.done = true;
   } else if (install->index > raft->commit_index) {

@@ -54,8 +54,13 @@ void raft_handle_vote_reply(struct raft *raft, const struct raft_message *messag
 
 /* ---- follower.c ---- */
 
-/* Compares an entry of the leader's log with this node's log. Returns true if the node must not follow that leader. */
-bool raft_disputes(struct raft *raft, uint64_t index, uint64_t term, struct raft_output *out);
+/* Returns whether the peer has got entries from this leader that the leader itself no longer has. */
+static inline bool raft_has_forgotten_entries(const struct raft *raft, const struct raft_peer *peer) {
+  return peer->is_ahead && peer->match_index >= raft->term_first_index;
+}
+/* Compares an entry of the leader's log with this node's log. If the node must not follow that leader, forgets
+ * the leader, and returns true. */
+bool raft_reject_other_history(struct raft *raft, uint64_t index, uint64_t term, struct raft_output *out);
 void raft_handle_append(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 /* These functions reply to a leader of an earlier term. The higher term in the reply makes that leader step down. */
 void raft_refuse_old_append(struct raft *raft, const struct raft_message *message, struct raft_output *out);

@@ -127,6 +127,7 @@ void raft_try_commit(struct raft *raft, struct raft_output *out) {
   if (index < raft->term_first_index) return;
   raft_advance_commit(raft, index);
   raft->disputed_index = 0; /* the majority has this node's history */
+  raft->is_term_reused = false;
 }
 
 /* ---- reads ---- */
@@ -176,11 +177,23 @@ static bool is_irreplaceable(const struct raft *raft) {
   return raft->config.has_fixed_leader || (raft_leads(raft) && !raft_can_decide(raft, ~raft_own_bit(raft)));
 }
 
+/* A leader that was reverted with its memory must end its term, or it would give two entries the same index and term. */
+static bool was_reverted(const struct raft *raft) {
+  for (uint8_t i = 0; i < raft->members.count; i++)
+    if (raft_has_forgotten_entries(raft, &raft->peers[i])) return true;
+  return false;
+}
+
 void raft_leader_timeout(struct raft *raft, struct raft_output *out) {
   if (raft->transfer_to != RAFT_NONE && raft->now_ms >= raft->transfer_deadline_ms) {
     raft->transfer_to = RAFT_NONE;
   }
   if (raft->now_ms < raft->heartbeat_deadline_ms) return;
+  if (was_reverted(raft)) {
+    out->loss = RAFT_LOSS_OTHER_HISTORY;
+    raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
+    return;
+  }
   subtract_own_pause(raft);
   if (!is_irreplaceable(raft) && !raft_has_contact(raft)) {
     out->loss = RAFT_LOSS_NO_QUORUM;

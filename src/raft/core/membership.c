@@ -187,8 +187,7 @@ bool raft_may_campaign(const struct raft *raft) {
   return !raft->config.has_fixed_leader || raft->members.fixed_leader == raft->config.self;
 }
 
-bool raft_can_lead_alone(const struct raft *raft) {
-  if (raft->config.has_fixed_leader) return raft_may_campaign(raft);
+bool raft_can_commit_alone(const struct raft *raft) {
   return raft_can_decide(raft, raft_own_bit(raft)) || can_take_back_growth(raft);
 }
 

@@ -115,7 +115,7 @@ struct raft_read_reply {
 };
 
 /* Describes the sender of a RAFT_HELLO or a RAFT_IDENTITY. With these messages, nodes learn each other's member
- * numbers. */
+ * numbers. raft/members/copy_check.h describes those with a hidden start. */
 struct raft_identity {
   struct node_address at;
   struct program program;

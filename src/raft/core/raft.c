@@ -252,7 +252,7 @@ static void synced(struct raft *raft, uint64_t sync, uint64_t index, struct raft
 /* Uses the commit index in the leader's reply to a read, so that the read does not wait for the next heartbeat. */
 static void learn(struct raft *raft, uint64_t term, uint64_t index, struct raft_output *out) {
   if (raft->role != RAFT_FOLLOWER || term != raft->hard_state.term) return;
-  if (raft_disputes(raft, index, term, out)) return; /* the entry at a read index has the leader's term */
+  if (raft_reject_other_history(raft, index, term, out)) return; /* the entry at a read index has the leader's term */
   raft_advance_commit(raft, raft_min(index, raft->verified_index));
 }
 

@@ -88,7 +88,7 @@ static void send_control(struct raft *raft, uint8_t position, struct raft_output
   if (!peer->heartbeat_due && !takes_round) return;
   uint64_t prev = peer->next_index - 1;
   if (peer->state == RAFT_PEER_REPLICATE) prev = peer->match_index >= raft_base_index(raft) ? peer->match_index : 0;
-  /* The first entry of this term shows such a peer that it has another history, even if that has the same terms. */
+  /* A peer with another history notices the difference at the first entry of this term. */
   if (peer->is_ahead) prev = raft_max(raft->term_first_index, raft_base_index(raft));
   if (send_append(raft, position, prev, prev, out) == NULL) return;
   peer->heartbeat_due = false;
@@ -277,9 +277,11 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   peer->contact_ms = raft->now_ms;
   peer->round_trip_ms = round_trip_ms;
   if (reply->round >= peer->acked_round) raft_note_health(raft, peer, message);
-  /* Only after a rollback can a follower report entries that the leader lacks. Such a reply confirms nothing. */
-  bool possible = reply->match_index <= raft->last_index && reply->received_index <= raft->last_index;
-  peer->is_ahead = raft_leads(raft) && reply->received_index > raft->last_index;
+  /* Only after a rollback can a follower have received entries that the leader lacks. Its replies then confirm nothing.
+   * If the leader has forgotten its own entries, this also holds after its log has grown again. */
+  if (raft_leads(raft) && !raft_has_forgotten_entries(raft, peer))
+    peer->is_ahead = reply->received_index > raft->last_index;
+  bool possible = !peer->is_ahead && raft_max(reply->match_index, reply->received_index) <= raft->last_index;
   if (possible && reply->round <= raft->round) peer->acked_round = raft_max(peer->acked_round, reply->round);
   raft_confirm_rounds(raft);
   if (peer->start != message->start) restarted(raft, peer, message->start);

@@ -4,10 +4,6 @@
 
 enum { ROUNDS_PER_GAP = 3 }; /* a member reports a finding only in a later round, so even a short wait needs several */
 
-static const struct member *own_member(const struct raft_context *context) {
-  return context->core.members.is_founded ? members_find_number(&context->members, context->options.number) : NULL;
-}
-
 /* Returns the sender of the message if it is another member of this node's cluster; otherwise NULL. */
 static const struct member *other_member(const struct raft_context *context, const struct raft_message *message) {
   if (!context->core.members.is_founded || message->from == context->options.number) return NULL;
@@ -17,26 +13,48 @@ static const struct member *other_member(const struct raft_context *context, con
 void copy_check_init(struct copy_check *check, struct discovery *discovery) {
   struct raft_context *context = discovery->context;
   const struct raft_node_options *options = &context->options;
-  const struct member *listed = own_member(context);
+  const struct member *listed = raft_context_self(context);
   *check = (struct copy_check){.context = context, .discovery = discovery};
   if (listed == NULL) return;
   const struct seen_node own = discovery_self(discovery);
   const bool may_resolve_elsewhere = options->has_host_name && context->members.count > 1;
   check->has_moved = !node_address_equal(&listed->at, &own.at);
+  check->expects_member = !check->has_moved && !raft_can_commit_alone(&context->core);
   check->is_pending =
       options->is_advertised || may_resolve_elsewhere || !node_address_equal(&listed->at, &options->self);
 }
 
-static void send_look_up(const struct raft_context *context, const struct node_address *at, uint64_t to,
+/* ---- messages ---- */
+
+static void send_look_up(const struct copy_check *check, const struct node_address *at, uint64_t to,
                          uint64_t hidden_start) {
+  const struct raft_context *context = check->context;
   struct raft_message hello = discovery_hello(context, to);
+  if (check->is_pending) hello.term = 0;
   hello.start = hidden_start;
   context->transport->ops->send(context->transport, at, &hello, bytes_make(NULL, 0));
 }
 
+static bool is_question(const struct raft_message *hello) {
+  return hello->as.identity.outdated_start == hello->start;
+}
+
+static bool is_from_pending_node(const struct raft_message *request) {
+  return request->type == RAFT_HELLO && start_is_hidden(request->start) && request->term == 0;
+}
+
+/* Returns the hidden start on whose behalf the request was sent. */
+static uint64_t asking_start(const struct raft_message *reply) {
+  return reply->as.identity.outdated_start;
+}
+
+static bool says_wait(const struct raft_message *reply) {
+  return start_is_hidden(reply->start) && reply->term != 0;
+}
+
 /* Returns whether a reply to a look-up comes from another process than the one that has asked. */
 static bool is_finding(const struct raft_message *reply) {
-  return !start_is_hidden(reply->start) && start_hide(reply->start) != reply->as.identity.outdated_start;
+  return !start_is_hidden(reply->start) && start_hide(reply->start) != asking_start(reply);
 }
 
 /* ---- helping other members ---- */
@@ -50,7 +68,7 @@ static const struct copy_finding *finding_for(const struct copy_check *check, ui
 
 static void store_finding(struct copy_check *check, const struct raft_message *reply) {
   const struct member *member = other_member(check->context, reply);
-  const uint64_t hidden_start = reply->as.identity.outdated_start;
+  const uint64_t hidden_start = asking_start(reply);
   if (member == NULL || !is_finding(reply) || finding_for(check, member->number, hidden_start) != NULL) return;
   if (start_is_older(reply->start, member->start)) return; /* an older copy is no original */
   check->findings[check->next_finding] = (struct copy_finding){member->number, hidden_start, reply->start};
@@ -71,20 +89,20 @@ static bool should_wait(const struct copy_check *check, const struct member *mem
 static void answer(const struct copy_check *check, const struct raft_message *hello, void *token) {
   const struct raft_context *context = check->context;
   const struct member *member = other_member(context, hello);
-  const bool is_question = hello->as.identity.outdated_start == hello->start;
   struct raft_message reply = discovery_hello(context, hello->from);
   reply.type = RAFT_IDENTITY;
   reply.as.identity.outdated_start = hello->start;
-  if (is_question) {
+  if (is_question(hello)) {
     const struct copy_finding *finding = finding_for(check, hello->from, hello->start);
     reply.start = start_hide(context->options.start);
+    reply.as.identity.removed_index = discovery_removed_index(context, hello->from);
     if (member == NULL || !should_wait(check, member, hello->as.identity.at)) reply.term = 0;
     if (member != NULL && finding != NULL) {
       reply.from = member->number;
       reply.start = finding->original_start;
       reply.as.identity.at = *raft_context_address(context, member);
     } else if (member != NULL) {
-      send_look_up(context, raft_context_address(context, member), RAFT_NONE, hello->start);
+      send_look_up(check, raft_context_address(context, member), RAFT_NONE, hello->start);
     }
   }
   if (token != NULL) context->transport->ops->reply(context->transport, &hello->as.identity.at, token, &reply);
@@ -125,12 +143,15 @@ static void take_reply(struct copy_check *check, const struct raft_message *repl
   const bool is_own = reply->from == context->options.number;
   if (address.len > 0 && !node_address_parse(address, &at)) return;
   if (is_own && is_finding(reply)) {
+    /* Once the members have accepted this start, they stop the original. Only one of the two may stop. */
+    if (!check->is_pending && context->members.count > 1) return;
     at = reply->as.identity.at;
     discovery_replace_wildcard(check->discovery, &at);
     refuse_copy(context, &at);
   } else if (check->is_pending) {
-    if (is_own || node_address_equal(&at, &own_member(context)->at)) check->address_is_free = true;
-    if (start_is_hidden(reply->start) && reply->term != 0) wait_for_leader(check, reply);
+    if (is_own || node_address_equal(&at, &raft_context_self(context)->at)) check->address_is_free = true;
+    if (reply->as.identity.removed_index > context->core.members.index) check->expects_member = false;
+    if (says_wait(reply)) wait_for_leader(check, reply);
   }
 }
 
@@ -147,14 +168,19 @@ bool copy_check_receive(struct copy_check *check, const struct raft_message *mes
   const bool is_own = message->from == context->options.number;
   if (check->is_pending && !is_own) {
     check->has_heard = true;
-    if (!raft_is_reply(message) && is_reached(check, message)) check->is_pending = false;
+    if (!raft_is_reply(message) && is_reached(check, message)) {
+      /* Two copies can reach each other, so the other members get some time to report the originals. */
+      check->is_pending = is_from_pending_node(message);
+      check->expects_member = false;
+      check->address_is_free = true;
+    }
   }
   if (message->type == RAFT_HELLO && start_is_hidden(message->start)) {
     answer(check, message, token);
     return false;
   }
-  if (message->type == RAFT_IDENTITY && start_is_hidden(message->as.identity.outdated_start)) {
-    if (message->as.identity.outdated_start == start_hide(context->options.start))
+  if (message->type == RAFT_IDENTITY && start_is_hidden(asking_start(message))) {
+    if (asking_start(message) == start_hide(context->options.start))
       take_reply(check, message, address);
     else
       store_finding(check, message);
@@ -170,14 +196,12 @@ void copy_check_link_down(struct copy_check *check) {
   check->address_is_free = true;
 }
 
-/* Returns how long the node waits for a finding. It waits longer if its own look-up has no result yet, or if the
- * members should be able to reach it. */
+/* Returns how long the node waits for a finding. If nothing suggests that it is a copy, a few round trips are enough,
+ * and the wait ends before the first election timeout. */
 static uint64_t timeout_ms(const struct copy_check *check) {
   const struct raft_context *context = check->context;
-  const bool expects_members = !check->has_moved && !raft_can_lead_alone(&context->core);
-  if (!check->address_is_free || expects_members) return raft_timeouts_ms(&context->core, NODE_REPLY_TIMEOUTS);
-  if (context->members.count == 1) return 0;
-  return check->has_moved ? context->options.election_min_ms / 2 : discovery_gap_ms(context);
+  if (!check->address_is_free || check->expects_member) return raft_timeouts_ms(&context->core, NODE_REPLY_TIMEOUTS);
+  return context->members.count == 1 ? 0 : context->options.election_min_ms / 2;
 }
 
 void copy_check_run(struct copy_check *check) {
@@ -186,7 +210,7 @@ void copy_check_run(struct copy_check *check) {
   const uint32_t interval_ms = (discovery_gap_ms(context) + ROUNDS_PER_GAP - 1) / ROUNDS_PER_GAP;
   const bool is_due = context->now_ms >= check->round_ms;
   if (is_due && check->round_ms != 0) {
-    if (check->has_heard || raft_can_lead_alone(&context->core))
+    if (check->has_heard || raft_can_commit_alone(&context->core))
       check->waited_ms += interval_ms;
     else if (check->waited_ms == 0)
       check->address_is_free = false; /* a look-up also fails if the network is not up yet */
@@ -197,9 +221,10 @@ void copy_check_run(struct copy_check *check) {
   check->has_heard = false;
   check->round_ms = context->now_ms + interval_ms;
   const uint64_t hidden_start = start_hide(context->options.start);
-  send_look_up(context, &own_member(context)->at, context->options.number, hidden_start);
+  send_look_up(check, &raft_context_self(context)->at, context->options.number, hidden_start);
   if (context->members.count == 1) return;
   struct raft_message question = discovery_hello(context, RAFT_NONE);
+  question.term = 0;
   question.start = hidden_start;
   question.as.identity.outdated_start = hidden_start;
   discovery_send_to_all(check->discovery, &question);

@@ -6,18 +6,23 @@
  * machine, that address can lead to the copy itself, so the node also has the other members ask.
  *
  * - If another process with the same directory replies, the node stops.
- * - If another member reaches the node at its address, the node continues at once. This is the ordinary restart.
+ * - If a member that has passed its own check reaches the node, the node continues. This is the ordinary restart.
  * - Otherwise, it continues after a timeout. Only the time in which it hears other nodes counts, because its network
  *   may not be up yet. The timeout does not run while a leader tries the node's address in vain.
  *
  * The messages contain a hidden start (types/members.h). Members of every version take it for an older copy: they store
  * nothing, and repeat it as `outdated_start`. So a reply shows to which start it belongs, however late it arrives.
  *
- *   message   type           start                  outdated_start
- *   question  RAFT_HELLO     hidden                 the same        asks a member to send a look-up
- *   look-up   RAFT_HELLO     that of the question   0               goes to the listed address
- *   finding   RAFT_IDENTITY  that of the original   as requested    the reply to a look-up; members pass it on
- *   receipt   RAFT_IDENTITY  hidden                 as requested    any other reply; a `term` above 0 means "wait" */
+ * Older versions must be able to decode the messages, so these have no fields of their own:
+ *
+ *   message   type           start                  outdated_start   purpose
+ *   question  RAFT_HELLO     hidden                 the same         asks a member to send a look-up
+ *   look-up   RAFT_HELLO     that of the question   0                asks who is at the listed address
+ *   finding   RAFT_IDENTITY  that of the original   as requested     the reply to a look-up; members pass it on
+ *   receipt   RAFT_IDENTITY  hidden                 as requested     the reply to a question without a finding
+ *
+ * As in a claim (rivals.h), the term serves as a flag. It is 0 in the requests of a node whose own check is pending,
+ * and in a receipt, unless a leader tells the node to wait. */
 #ifndef KV_RAFT_MEMBERS_COPY_CHECK_H
 #define KV_RAFT_MEMBERS_COPY_CHECK_H
 
@@ -37,6 +42,7 @@ struct copy_check {
   /* The check of this node. It asks in rounds. */
   bool is_pending;
   bool has_moved;       /* its address differs from the listed one */
+  bool expects_member;  /* a member should reach it soon, unless it is a copy */
   bool address_is_free; /* its own look-up has found no original */
   bool has_heard;       /* another node has sent a message during this round */
   uint64_t round_ms;    /* when the next round begins */

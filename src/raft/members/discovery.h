@@ -69,6 +69,8 @@ static inline uint32_t discovery_gap_ms(const struct raft_context *context) {
 struct raft_message discovery_hello(const struct raft_context *context, uint64_t to);
 /* Sends a RAFT_HELLO, to learn the member number at `to`. `outdated_start` is that of struct raft_identity. */
 void discovery_say_hello(const struct raft_context *context, const struct node_address *to, uint64_t outdated_start);
+/* Returns the commit index if the committed configuration does not contain the directory `number`; otherwise 0. */
+uint64_t discovery_removed_index(const struct raft_context *context, uint64_t number);
 /* Sends `hello` to all other nodes that this node knows. */
 void discovery_send_to_all(const struct discovery *discovery, const struct raft_message *hello);
 /* Stops this node, because the members have seen a later state of its directory. */

@@ -5,13 +5,9 @@
 
 #include "base/log.h"
 
-static const struct member *own_member(const struct raft_context *context) {
-  return context->core.members.is_founded ? members_find_number(&context->members, context->options.number) : NULL;
-}
-
 /* Returns whether the node is the only member of its cluster. */
 static bool is_alone(const struct raft_context *context) {
-  return own_member(context) != NULL && context->members.count == 1;
+  return raft_context_self(context) != NULL && context->members.count == 1;
 }
 
 static bool is_restored(const struct raft_context *context) {
@@ -39,8 +35,9 @@ static void claim(struct rivals *rivals, const struct raft_message *identity, st
   const struct raft_context *context = rivals->context;
   struct node_address at = identity->as.identity.at;
   const struct member *member = members_find(&context->members, at.id);
-  if (own_member(context) == NULL || context->is_removed || identity->cluster == context->members.cluster) return;
-  if (member == NULL || member->number == identity->from || member == own_member(context)) return;
+  if (raft_context_self(context) == NULL || context->is_removed || identity->cluster == context->members.cluster)
+    return;
+  if (member == NULL || member->number == identity->from || member == raft_context_self(context)) return;
   if (address.len > 0 && !node_address_parse(address, &at)) return;
   uint64_t *next_ms = &rivals->claim_ms[member - context->members.list];
   if (!node_address_equal(&at, raft_context_address(context, member)) || context->now_ms < *next_ms) return;
@@ -75,8 +72,9 @@ static void give_way(struct raft_context *context, const struct raft_message *me
   node_address_format(&message->as.identity.at, address);
   context->is_outdated = is_alone(context);
   raft_context_refuse(context,
-                      "this node has a cluster of its own (%016" PRIx64 "), but %s at %s belongs to the cluster "
-                      "%016" PRIx64 " %s; to be a member of that cluster, start this node with an empty directory and "
+                      "this node has a cluster of its own (%016" PRIx64 "), but %s at %.100s belongs to the cluster "
+                      "%016" PRIx64 " %s; keep this directory, which --restore can read, because its writes may be "
+                      "unique; to be a member of that cluster, start this node with an empty directory and "
                       "--join %s; to keep this cluster, %s",
                       context->members.cluster, message->as.identity.at.id, address, message->cluster, relation,
                       address, otherwise);
@@ -118,7 +116,8 @@ static void heed_claim(struct rivals *rivals, const struct raft_message *message
 static void give_way_to_peer(struct rivals *rivals) {
   if (rivals->foreign.cluster != 0 && rivals->foreign.cluster != rivals->dead_cluster)
     give_way(rivals->context, &rivals->foreign, "and is in --peers",
-             "start this node without --peers, and the others with empty directories and --join");
+             "start this node without --peers, and the others with empty directories and --join; "
+             "one node must keep its cluster");
 }
 
 /* Handles the reply of a node in --peers that belongs to another cluster, while this node is alone. This happens if a
