@@ -344,11 +344,10 @@ describe("a client of the admin socket", function()
     assert.equal(dir.path .. "/none: this socket does not exist", why)
   end)
 
-  it("refuses a different user's socket, unless the client runs as root and that user owns the directory", function()
-    if uv.getuid() ~= 0 then return end
-    local dir <close> = directory.new()
+  -- Returns a process of another user that listens on the socket `a`. Makes the directory writable for all users.
+  local function listen_as(uid, dir)
     assert(uv.fs_chmod(dir.path, 511))
-    local listener <close> = process.spawn { args = { "/usr/bin/setpriv", "--reuid", "65534", "--regid", "65534",
+    local listener <const> = process.spawn { args = { "/usr/bin/setpriv", "--reuid", uid, "--regid", uid,
       "--clear-groups", process.self(), "-" }, stdin = ([[
         local uv <const> = require "luv"
         local pipe <const> = uv.new_pipe(false)
@@ -358,6 +357,37 @@ describe("a client of the admin socket", function()
         require("kvserver.task").sleep(60000)
       ]]):format(dir.path) }
     listener:wait_line("ready", 10000)
+    return listener
+  end
+
+  local NOBODY <const>, STRANGER <const> = 65534, 64381
+  for _, row in ipairs {
+    { "trusts a service whose files systemd stores as those of nobody", mode = "700", is_trusted = true },
+    { "refuses a socket that another user has left in a directory of nobody", mode = "700", socket = STRANGER },
+    { "refuses a socket in a directory of nobody to which its group can write", mode = "770" },
+    { "refuses a socket in a directory of nobody to which others can write", mode = "1707" },
+    { "refuses a socket of nobody in a directory of a third user", mode = "700", directory = STRANGER + 1 },
+    { "refuses a link to a socket in a directory of nobody", mode = "700", name = "link" },
+  } do
+    it("as root, " .. row[1], function()
+      if uv.getuid() ~= 0 then return end
+      local dir <close> = directory.new()
+      local _ <close> = listen_as(tostring(STRANGER), dir)
+      assert(uv.fs_symlink("a", dir.path .. "/link"))
+      assert(uv.fs_lchown(dir.path .. "/link", NOBODY, NOBODY))
+      assert(uv.fs_chown(dir.path .. "/a", row.socket or NOBODY, NOBODY))
+      assert(uv.fs_chown(dir.path, row.directory or NOBODY, NOBODY))
+      assert(uv.fs_chmod(dir.path, tonumber(row.mode, 8)))
+      local c <close>, why = admin_client.connect(dir.path .. "/" .. (row.name or "a"))
+      if row.is_trusted then return assert(c, why) end
+      assert.matches("belongs to a process of another user (uid 64381)", why, 1, true)
+    end)
+  end
+
+  it("refuses a different user's socket, unless the client runs as root and that user owns the directory", function()
+    if uv.getuid() ~= 0 then return end
+    local dir <close> = directory.new()
+    local _ <close> = listen_as("65534", dir)
     assert.same({ nil, dir.path .. "/a: this socket belongs to a process of another user (uid 65534); check the "
       .. "path, or run the command as that user" },
       { admin_client.connect(dir.path .. "/a") })

@@ -10,7 +10,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-enum { SOCKET_MODE = 0600 };
+enum { SOCKET_MODE = 0600, NOBODY_UID = 65534 };
 
 static enum status failed(struct error *err, const char *path, int code) {
   return error_set(err, STATUS_IO, "%s: %s", path, errno_text(code).text);
@@ -104,15 +104,27 @@ bool io_unix_peer(int fd, uint32_t *uid, uint32_t *pid) {
   return true;
 }
 
-enum status io_unix_check_peer(int fd, const char *path, struct error *err) {
-  uint32_t uid, pid;
-  if (!io_unix_peer(fd, &uid, &pid)) return failed(err, path, errno);
-  if (uid == geteuid() || uid == 0) return STATUS_OK;
+/* Returns whether the listener with this user id owns the directory of its socket.
+ *
+ * Since version 257, systemd stores the files of a DynamicUser as those of nobody, and only the service sees them as
+ * its own, through an id-mapped mount. A user without this mount cannot create a socket that belongs to nobody. If
+ * others can write to the directory, they could exchange the socket between the connection and this check. */
+static bool owns_directory(uint32_t uid, const char *path) {
   char directory[IO_UNIX_PATH_BYTES_MAX + 2] = "./";
   const char *slash = strrchr(path, '/');
   struct stat about;
   if (slash != NULL) snprintf(directory, sizeof directory, "%.*s", (int)(slash - path) + 1, path);
-  if (geteuid() == 0 && stat(directory, &about) == 0 && about.st_uid == uid) return STATUS_OK;
+  if (stat(directory, &about) != 0) return false;
+  if (about.st_uid == uid) return true;
+  if (about.st_uid != NOBODY_UID || (about.st_mode & (S_IWGRP | S_IWOTH)) != 0) return false;
+  return lstat(path, &about) == 0 && S_ISSOCK(about.st_mode) && about.st_uid == NOBODY_UID;
+}
+
+enum status io_unix_check_peer(int fd, const char *path, struct error *err) {
+  uint32_t uid, pid;
+  if (!io_unix_peer(fd, &uid, &pid)) return failed(err, path, errno);
+  if (uid == geteuid() || uid == 0) return STATUS_OK;
+  if (geteuid() == 0 && owns_directory(uid, path)) return STATUS_OK;
   return error_set(
       err, STATUS_INVALID,
       "%s: this socket belongs to a process of another user (uid %u); check the path, or run the command as that user",

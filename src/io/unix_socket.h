@@ -27,7 +27,8 @@ enum status io_unix_send(const char *address, struct bytes text, struct error *e
  * path of the socket. Returns STATUS_INVALID unless the listener runs as one of these users:
  *   - root
  *   - the user of this process
- *   - the owner of the directory that contains the socket, but only if this process runs as root */
+ *   - the owner of the directory that contains the socket, but only if this process runs as root. This includes a
+ *     service that owns the directory through an id-mapped mount of systemd */
 enum status io_unix_check_peer(int fd, const char *path, struct error *err);
 /* Finds the user and the process at the other end of a connected socket. Returns false and sets errno on failure. */
 bool io_unix_peer(int fd, uint32_t *uid, uint32_t *pid);
