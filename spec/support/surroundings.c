@@ -13,6 +13,7 @@
  *   SURROUNDINGS_PORTS=FILE   each listen on an IPv4 socket appends one byte to this file
  *   SURROUNDINGS_NICE=FILE    setpriority creates this file
  *   SURROUNDINGS_NO_IPV6=1    the kernel has no IPv6
+ *   SURROUNDINGS_NO_CLONE3=1  system leaves ENOSYS in errno, as that of glibc 2.41 does if a sandbox denies clone3
  *   SURROUNDINGS_STILL=1      the monotonic clock stands still, so nothing seems to take time
  *   SURROUNDINGS_FULL=FILE    all file systems pretend to be btrfs. While this file exists, they are full: a pwrite,
  *                             even over existing bytes, can use only the space that this process has freed with
@@ -47,6 +48,16 @@ static void *next_of(const char *name) {
   void *found = dlsym(RTLD_NEXT, name);
   if (found == NULL) abort();
   return found;
+}
+
+/* ---- a sandbox without clone3 ---- */
+
+int system(const char *command) {
+  int (*next)(const char *);
+  *(void **)&next = next_of("system");
+  int status = next(command);
+  if (getenv("SURROUNDINGS_NO_CLONE3") != NULL) errno = ENOSYS;
+  return status;
 }
 
 /* ---- paths that do not exist ---- */
