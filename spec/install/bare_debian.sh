@@ -83,6 +83,7 @@ install -D -t "$work/package/tmp/build" "$package"
 inside package "apt-get update; $(block "A Debian package" 1 | grep -v '^make ')" >"$work/log" ||
   { cat "$work/log"; exit 1; }
 use package /usr
+inside package "test -s /usr/share/doc/kvserver/embedded/lua-luv-dev"
 dpkg-deb --fsys-tarfile "$package" | tar -t | sed -n 's#^\./usr/\(.*[^/]\)$#\1#p' | sed 's#\.1\.gz$#.1#' |
   grep -Ev '^share/doc/kvserver/(changelog\.gz|copyright|embedded/.*)$' | sort >"$work/packaged"
 inside package "apt-get purge kvserver >/dev/null; test ! -e /etc/kvserver.lua; test -e /var/lib/kvserver/kvdata/FORMAT"

@@ -162,6 +162,17 @@ describe("make", function()
     end
   end)
 
+  it("links Debian's luv statically, unless it has no archive #long", function()
+    local dir <close> = project()
+    assert(files.make_directory(dir.path .. "/luv"))
+    dir:write("luv/luv.h", "int luaopen_luv(void *state);\n")
+    for found, flag in pairs { ["/liblua5.4-luv.a"] = "-l:liblua5.4-luv.a", ["liblua5.4-luv.a"] = "-llua5.4-luv" } do
+      imitate(dir, { compiler = ('case $1 in -print-file-name=*luv.a) echo %s ;; *) cc "$@" ;; esac'):format(found) })
+      assert.equal(0, make(dir, "build/link.stamp", "CC=compiler", "LUV_LIBS=-llua5.4-luv", "LUV_CFLAGS=-I.").code)
+      assert.equal(flag, dir:read("build/link.stamp"):match "%-l%S*luv%S*")
+    end
+  end)
+
   it("refuses a library that is too old, and accepts the oldest version that works #long", function()
     local dir <close> = project()
     dir:write("pc/libuv.pc", "Name: libuv\nDescription: old\nVersion: 1.43.9\n")
