@@ -93,7 +93,7 @@ static void log_line(struct machine *machine, struct bytes line) {
   static const char level[] = "level=error";
   (void)machine;
   if (state.shows_log || memmem(line.data, line.len, level, sizeof level - 1) != NULL)
-    log_say(bytes_make(line.data, line.len - 1));
+    log_say(LOG_LEVEL_INFO, bytes_make(line.data, line.len - 1));
 }
 
 static struct machine virtual_machine = {

@@ -7,6 +7,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "base/journal.h"
 #include "base/machine.h"
 #include "base/memory_limit.h"
 
@@ -16,7 +17,8 @@
 
 _Noreturn void check_failed(const char *file, int line, const char *what) {
   char text[512];
-  int len = snprintf(text, sizeof text, "%s:%d: check failed: %s\n", file, line, what);
+  int len =
+      snprintf(text, sizeof text, "%s%s:%d: check failed: %s\n", journal_prefix(LOG_LEVEL_ERROR), file, line, what);
   size_t size = len < 0 ? 0 : (size_t)len < sizeof text ? (size_t)len : sizeof text - 1;
   /* Uses write, because stdio can be in an invalid state. */
   ssize_t written = write(STDERR_FILENO, text, size);
@@ -25,8 +27,10 @@ _Noreturn void check_failed(const char *file, int line, const char *what) {
 }
 
 _Noreturn void out_of_memory(void) {
-  static const char text[] = "kvserver: out of memory; give the process more memory, or raise its limits\n";
-  ssize_t written = write(STDERR_FILENO, text, sizeof text - 1);
+  static const char message[] = "kvserver: out of memory; give the process more memory, or raise its limits\n";
+  char text[JOURNAL_PREFIX_BYTES_MAX + sizeof message];
+  snprintf(text, sizeof text, "%s%s", journal_prefix(LOG_LEVEL_ERROR), message);
+  ssize_t written = write(STDERR_FILENO, text, strlen(text));
   (void)written;
   abort();
 }

@@ -17,6 +17,7 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "base/hash.h"
+#include "base/journal.h"
 #include "base/machine.h"
 
 enum {
@@ -194,6 +195,7 @@ struct line {
   size_t len_max; /* maximum length of the line; further text is left out, and `full` is set */
   bool full;
   bool json;
+  enum log_level level;
 };
 
 static void put(struct line *line, const char *data, size_t len) {
@@ -296,6 +298,7 @@ static void add_field(struct line *line, const struct log_field *field) {
 
 static void begin_line(struct line *line, enum log_level level, const char *module, const char *event) {
   static const char *const level_names[] = {"debug", "info", "warn", "error", [LOG_LEVEL_AUDIT] = "info"};
+  line->level = level;
   line->len = 0;
   line->len_max = LINE_BYTES_MAX - TAIL_BYTES;
   line->json = level == LOG_LEVEL_AUDIT || atomic_load_explicit(&line_format, memory_order_relaxed) == LOG_FORMAT_JSON;
@@ -314,9 +317,13 @@ static void begin_line(struct line *line, enum log_level level, const char *modu
 
 /* ---- functions whose callers hold the lock ---- */
 
-static bool emit(struct bytes line) {
-  recent_add(line);
-  if (sink_write(STDERR_FILENO, line) == SINK_TAKEN) return true;
+static bool emit(const struct line *line) {
+  recent_add(bytes_make(line->data, line->len));
+  char prefixed[JOURNAL_PREFIX_BYTES_MAX + LINE_BYTES_MAX];
+  struct bytes prefix = bytes_of(journal_prefix(line->level));
+  memcpy(prefixed, prefix.data, prefix.len);
+  memcpy(prefixed + prefix.len, line->data, line->len);
+  if (sink_write(STDERR_FILENO, bytes_make(prefixed, prefix.len + line->len)) == SINK_TAKEN) return true;
   dropped++;
   atomic_fetch_add(&dropped_total, 1);
   return false;
@@ -326,7 +333,7 @@ static void end_and_emit(struct line *line) {
   line->len_max = LINE_BYTES_MAX;
   if (dropped > 0) add_field(line, &LOG_U64("dropped_lines", dropped));
   put_text(line, line->json ? "}\n" : "\n");
-  if (emit(bytes_make(line->data, line->len))) dropped = 0;
+  if (emit(line)) dropped = 0;
 }
 
 static void emit_suppressed(const struct limit *limit) {
@@ -422,15 +429,15 @@ bool log_print(struct bytes line) {
   return result != SINK_FULL;
 }
 
-void log_say(struct bytes text) {
+void log_say(enum log_level level, struct bytes text) {
   pthread_mutex_lock(&lock);
   for (size_t start = 0, end; start < text.len; start = end + 1) {
     const uint8_t *newline = memchr(text.data + start, '\n', text.len - start);
     end = newline != NULL ? (size_t)(newline - text.data) : text.len;
-    struct line line = {.len_max = LINE_BYTES_MAX - 1};
+    struct line line = {.len_max = LINE_BYTES_MAX - 1, .level = level};
     put_escaped(&line, bytes_make(text.data + start, end - start), false);
-    line.data[line.len] = '\n';
-    emit(bytes_make(line.data, line.len + 1));
+    line.data[line.len++] = '\n';
+    emit(&line);
   }
   pthread_mutex_unlock(&lock);
 }

@@ -61,8 +61,8 @@ void log_append_recent(struct buffer *out);
 uint64_t log_dropped_total(void);
 uint64_t log_suppressed_total(void);
 /* Writes text to stderr as it is, without a level or a timestamp. Lines are truncated to 4 KiB, and dropped if they
- * cannot be written at once. Borrows `text`. */
-void log_say(struct bytes text);
+ * cannot be written at once. `level` only sets their priority in the journal (base/journal.h). Borrows `text`. */
+void log_say(enum log_level level, struct bytes text);
 /* Writes `line`, which must end with a newline, to stdout. Returns false if stdout is full: try again later. */
 bool log_print(struct bytes line);
 

@@ -21,6 +21,7 @@
 --   environment  the environment variable that is used if the flag is missing
 --   hidden       true: the help does not show the option
 local argparse = require "argparse"
+local diagnostics = require "kvserver.base.diagnostics"
 local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
 local lookalikes = require "kvserver.base.lookalikes"
@@ -63,7 +64,13 @@ end
 --- Tells the user that a valid part of the command line has no effect.
 -- @tparam string text
 function M.warn(text)
-  io.stderr:write(M.program, ": ", text, "\n")
+  diagnostics.warn(M.program .. ": " .. text)
+end
+
+--- Tells the user why the command has failed.
+-- @tparam string text
+function M.report_error(text)
+  diagnostics.error(M.program .. ": " .. text)
 end
 
 --- Returns the row of a flag, or nil.
@@ -200,7 +207,7 @@ end
 -- @tparam string why
 -- @tparam string help
 function M.fail(why, help)
-  io.stderr:write("kvserver: ", why, "\n", help, "\n")
+  diagnostics.error("kvserver: " .. why .. "\n" .. help)
   os.exit(EXIT.USAGE, true)
 end
 

@@ -3,6 +3,7 @@
 -- what the file is. This module also loads the admin scripts that are part of the program (lua/admin).
 --
 --     local chunk <const>, why, is_own = script_file.load("lock.lua")
+local diagnostics = require "kvserver.base.diagnostics"
 local EXIT = require "kvserver.base.exit_codes"
 local lookalikes = require "kvserver.base.lookalikes"
 local program = require "kvserver.program"
@@ -72,7 +73,7 @@ function M.input_lines(next_line)
     is_first = false
     local text <const>, why = plain("stdin", line)
     if not text then
-      io.stderr:write("kvserver: ", why, "\n")
+      diagnostics.error("kvserver: " .. why)
       os.exit(EXIT.FAILED, true)
     end
     return text:find "^#!" and "" or text -- `#list` is a statement of the console

@@ -8,6 +8,7 @@
 -- Each command increments the revision number of the session, and the response contains the new number. If a request
 -- does not carry the newest revision, the response contains the whole recording. This happens if the page was just
 -- loaded, or if another page has sent a command.
+local diagnostics = require "kvserver.base.diagnostics"
 local EXIT = require "kvserver.base.exit_codes"
 local httpserver = require "kvserver.httpserver"
 local json = require "kvserver.json"
@@ -205,7 +206,7 @@ function M.run(path, seed)
   if path then
     local text <const>, why = script_file.read(path)
     if not text then
-      io.stderr:write("kvserver: --lab: ", why, "\n")
+      diagnostics.error("kvserver: --lab: " .. why)
       os.exit(EXIT.FAILED, true)
     end
     source = { text = text, name = path }
@@ -214,7 +215,7 @@ function M.run(path, seed)
   program.end_on_interrupt()
   local lab <close>, why = M.new(source or M.lesson "cluster", seed)
   if not lab then
-    io.stderr:write("kvserver: --lab: ", why, "\n")
+    diagnostics.error("kvserver: --lab: " .. why)
     os.exit(EXIT.FAILED, true)
   end
   local server <close> = assert(httpserver.open {})

@@ -2,6 +2,7 @@
 -- first fault that makes it fail. src/manual/testing-programs.md is the guide.
 local arguments = require "kvserver.base.arguments"
 local data = require "kvserver.scenario.test.data"
+local diagnostics = require "kvserver.base.diagnostics"
 local execution = require "kvserver.scenario.run.execution"
 local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
@@ -177,7 +178,7 @@ local function run_search(options)
   end
   write_junit(options, search.results)
   print(summary.search(search, findings, wall_ms))
-  if search.error then io.stderr:write("kvserver: the search was aborted: ", search.error, "\n") end
+  if search.error then diagnostics.error("kvserver: the search was aborted: " .. search.error) end
   return signal.code or findings[1] and EXIT.FAILED or doubt and EXIT.UNDECIDED or EXIT.DONE
 end
 

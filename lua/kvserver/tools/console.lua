@@ -4,6 +4,7 @@ local backslash = require "kvserver.tools.console.backslash"
 local client = require "kvserver.client"
 local console_node = require "kvserver.tools.console.node"
 local console_options = require "kvserver.tools.console.options"
+local diagnostics = require "kvserver.base.diagnostics"
 local editline = require "kvserver.editline"
 local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
@@ -25,9 +26,9 @@ local STDIN <const>, STDOUT <const>, STDERR <const> = 0, 1, 2
 local function fail(why, code, format)
   if format == "json" then
     local kind <const> = code == EXIT.USAGE and "usage" or "no_node"
-    io.stderr:write(json.encode { ok = false, kind = kind, message = why }, "\n")
+    diagnostics.error(json.encode { ok = false, kind = kind, message = why })
   else
-    io.stderr:write("kvserver: ", why, "\n", code == EXIT.USAGE and "Try kvserver --console --help.\n" or "")
+    diagnostics.error("kvserver: " .. why .. (code == EXIT.USAGE and "\nTry kvserver --console --help." or ""))
   end
   os.exit(code, true)
 end
@@ -111,7 +112,7 @@ function M.run(list)
   local node <const>, problem = console_node.attach(path, given.timeout_s and given.timeout_s * 1000, given.ca)
   if not node then fail(problem, EXIT.NO_ANSWER, given.format) end
   if node.about.version ~= version then
-    io.stderr:write(("kvserver: the node has version %s, but the console has version %s; some commands may fail\n")
+    diagnostics.warn(("kvserver: the node has version %s, but the console has version %s; some commands may fail")
       :format(node.about.version, version))
   end
   local to_terminal <const> = is_terminal(STDOUT)

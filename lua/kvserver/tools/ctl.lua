@@ -310,7 +310,7 @@ function M.execute(call)
 end
 
 local function exit(code, why)
-  if why then arguments.warn(texts.terminal(why:gsub("\0%%", spelling.to_word), true)) end
+  if why then arguments.report_error(texts.terminal(why:gsub("\0%%", spelling.to_word), true)) end
   os.exit(code, true)
 end
 

@@ -6,6 +6,7 @@
 --     print(report.log.verdict, #report.problems)
 local backup = require "kvserver.node.backup"
 local datadir = require "kvserver.datadir"
+local diagnostics = require "kvserver.base.diagnostics"
 local EXIT = require "kvserver.base.exit_codes"
 local json = require "kvserver.json"
 local task = require "kvserver.task"
@@ -481,7 +482,7 @@ end
 local function inspect_backup(given)
   local report <const>, message = backup.look(given.inspect)
   if not report then
-    io.stderr:write("kvserver: ", message, "\n")
+    diagnostics.error("kvserver: " .. message)
     os.exit(EXIT.REFUSED, true)
   end
   io.stdout:write(given.json and json.encode(report) .. "\n" or backup.text(report))
@@ -497,7 +498,7 @@ function M.run(given)
   local show <const> = given.json and function(record) return json.encode(record) end or record_text
   local report <const>, records = M.look(given.inspect, { records = given.records, show = show })
   if not report then
-    io.stderr:write("kvserver: ", records, "\n")
+    diagnostics.error("kvserver: " .. records)
     os.exit(EXIT.REFUSED, true)
   end
   io.stdout:write(given.json and json_text(report, records) or report_text(report, records))

@@ -6,6 +6,7 @@
 --
 -- An argument `client:NAME` creates DIR/clients/NAME/cert.pem and key.pem for the token NAME. Clients have a CA of
 -- their own, DIR/client-ca.pem and DIR/client-ca.key, so that it can be replaced without touching the members.
+local diagnostics = require "kvserver.base.diagnostics"
 local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
 local options = require "kvserver.node.options"
@@ -24,7 +25,7 @@ local QUIET_WAIT_MS <const> = 5000
 local MEMBER_SECONDS <const> = 825 * 86400 -- MEMBER_DAYS in src/tls/certificate.h
 
 local function fail(why, code)
-  io.stderr:write("kvserver: --pki: ", why, "\n")
+  diagnostics.error("kvserver: --pki: " .. why)
   os.exit(code or EXIT.FAILED, true)
 end
 
@@ -123,7 +124,7 @@ local function check_authority(stem, authority)
   if expires_at <= os.time() then
     fail(("%s.pem: the CA has expired on %s; renew it, or choose another directory for a new CA"):format(stem, date))
   elseif expires_at < os.time() + MEMBER_SECONDS then
-    io.stderr:write(("kvserver: --pki: warning: %s.pem expires on %s, and the new certificates stop working then\n")
+    diagnostics.warn(("kvserver: --pki: warning: %s.pem expires on %s, and the new certificates stop working then")
       :format(stem, date))
   end
   return cert

@@ -17,7 +17,7 @@ local CLOCK_TOLERANCE_SECONDS <const> = 60 -- a backup can come from a machine w
 local REFUSED <const> = { invalid = true, corrupt = true, unsupported = true, not_found = true }
 
 local function fail(message, code)
-  log.say("kvserver: " .. message)
+  log.say("kvserver: " .. message, "error")
   os.exit(code, true)
 end
 
@@ -78,7 +78,7 @@ end
 -- ---- restoring ----
 
 local function warn(format, ...)
-  log.say("kvserver: warning: " .. format:format(...))
+  log.say("kvserver: warning: " .. format:format(...), "warn")
 end
 
 -- Returns the commands that start the other nodes, which must join the restored node at `address`.

@@ -1,4 +1,5 @@
 --- Keeps os.exit from reporting success while scenarios have no verdict, or while their verdicts are not yet summed up.
+local diagnostics = require "kvserver.base.diagnostics"
 local EXIT = require "kvserver.base.exit_codes"
 
 local M = {}
@@ -8,7 +9,7 @@ local is_held = false
 
 local function exit(code, ...)
   if not is_held or code ~= nil and code ~= true and code ~= 0 then return original(code, ...) end
-  io.stderr:write("kvserver: os.exit: expected no exit with success before all scenarios have run\n")
+  diagnostics.error "kvserver: os.exit: expected no exit with success before all scenarios have run"
   return original(EXIT.FAILED, ...)
 end
 

@@ -10,6 +10,7 @@
 local arguments = require "kvserver.base.arguments"
 local commands = require "kvserver.tools.console.commands"
 local console_node = require "kvserver.tools.console.node"
+local diagnostics = require "kvserver.base.diagnostics"
 local errors = require "kvserver.errors"
 local EXIT = require "kvserver.base.exit_codes"
 local groups = require "kvserver.tools.console.groups"
@@ -51,7 +52,7 @@ function M.write(file, text)
   if ok then ok, why, code = file:flush() end
   if ok then return end
   if code == EPIPE then os.exit(EXIT.BROKEN_PIPE) end
-  arguments.warn("cannot write: " .. why)
+  arguments.report_error("cannot write: " .. why)
   os.exit(EXIT.FAILED)
 end
 
@@ -113,7 +114,7 @@ function Session:complain(failure)
   end
   if self.stderr_terminal then text = texts.terminal(text, true) end
   if self.stderr_terminal and self.style.colour then text = RED .. text .. NORMAL end
-  M.write(io.stderr, text .. "\n")
+  M.write(io.stderr, diagnostics.format("error", text))
 end
 
 -- ---- running ----

@@ -67,7 +67,7 @@ M.HELP = "Runs a command while holding the lock NAME, so that only one such comm
   .. "holder."
 
 local function say(format, ...)
-  arguments.warn(format:format(...))
+  arguments.report_error(format:format(...))
 end
 
 -- Forwards signals to the command. Before the command runs, a signal ends the wait for the lock; afterwards, it

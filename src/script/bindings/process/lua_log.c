@@ -5,12 +5,14 @@
  *                                                  or non-negative integers
  *   audit(event, {key = value...})                 records an administrative action in the audit log
  *   disable_audit()                                turns the audit log off (log_disable_audit)
- *   say(text)                                      writes a message to the user (log_say)
+ *   say(text [, level])                            writes a message to the user (log_say)
+ *   journal_prefix(level) -> text                  the prefix for a line on stderr (base/journal.h)
  *   print(line) -> false when stdout is full       writes `line`, which must end with a newline, to stdout
  *   recent([count [, pattern]]) -> {line, ...}     the newest lines in memory that match the Lua pattern, oldest first,
  *                                                  without newlines; at most `count` (default: all, about 1000) */
 #include "script/bindings/bindings.h"
 
+#include "base/journal.h"
 #include "base/log.h"
 #include "script/bindings/lua_values.h"
 
@@ -84,8 +86,13 @@ static int disable_audit(lua_State *L) {
 }
 
 static int say(lua_State *L) {
-  log_say(lua_check_bytes(L, 1));
+  log_say((enum log_level)luaL_checkoption(L, 2, "info", level_names), lua_check_bytes(L, 1));
   return 0;
+}
+
+static int prefix(lua_State *L) {
+  lua_pushstring(L, journal_prefix((enum log_level)luaL_checkoption(L, 1, NULL, level_names)));
+  return 1;
 }
 
 static int print_line(lua_State *L) {
@@ -145,9 +152,15 @@ static int recent(lua_State *L) {
 }
 
 int luaopen_kvserver_log(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"configure", configure},         {"write", write_line}, {"recent", recent}, {"say", say}, {"audit", audit},
-      {"disable_audit", disable_audit}, {"print", print_line}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"configure", configure},
+                                       {"write", write_line},
+                                       {"recent", recent},
+                                       {"say", say},
+                                       {"audit", audit},
+                                       {"disable_audit", disable_audit},
+                                       {"print", print_line},
+                                       {"journal_prefix", prefix},
+                                       {NULL, NULL}};
   luaL_newlib(L, functions);
   return 1;
 }
