@@ -123,6 +123,7 @@ describe("a deployment on separate machines", function()
 
   after_each(function()
     if writer then writer:destroy() end
+    writer = nil
     site:close()
   end)
 
@@ -169,6 +170,25 @@ describe("a deployment on separate machines", function()
     run(WORKSTATION, "systemctl start kvserver-backup")
     assert_cluster { 1, 2, 4 }
     stop_load()
+  end)
+
+  it("files a failed hook, a failed backup and a refused start as errors in the journal", function()
+    local function wait_for_error(host, program, text)
+      run(host, ("until journalctl -t %s -p err | grep -F '%s'; do sleep 0.2; done"):format(program, text))
+    end
+    download "KVSERVER_SPEC_PACKAGE"
+    follow(DEPLOYING, "Bootstrap")
+    run(1, [[echo 'error(("%s %s %s"):format(os.execute "exit 3"))' >/etc/kvserver-hooks.lua
+      sed -i 's|^return {|& hooks = "/etc/kvserver-hooks.lua",|' /etc/kvserver.lua; systemctl restart kvserver]])
+    wait_for_error(1, "kvserver", "nil exit 3")
+    assert.not_matches("level=info", run(1, "journalctl -t kvserver -p warning"))
+
+    follow(BACKUPS, "A nightly timer")
+    run(WORKSTATION, "kvctl token rm backup; ! systemctl start kvserver-backup")
+    wait_for_error(WORKSTATION, "kvctl", "kvctl: backup: ")
+
+    run(1, "systemctl stop kvserver; echo damaged >/var/lib/kvserver/kvdata/FORMAT; ! systemctl start kvserver")
+    wait_for_error(1, "kvserver", "FORMAT")
   end)
 
   it("recovers from the loss of a disk, of a prefix, of the quorum and of a machine", function()

@@ -1,15 +1,15 @@
 #!/bin/bash
 # The containers of spec/support/machines.lua. Needs root.
 #
-#   machine.sh make BARE ROOT PACKAGE   copies BARE, a Debian from debootstrap, to ROOT, and installs systemd, sshd, curl
-#                                       and the dependencies of PACKAGE, because the machines reach no mirror
+#   machine.sh make BARE ROOT DEB...    copies BARE, a Debian from debootstrap, to ROOT, and installs systemd, sshd, curl
+#                                       and the dependencies of each DEB, because the machines reach no mirror
 #   machine.sh boot ROOT NETWORK NAME   runs a machine in the network namespace at the path NETWORK. Prints the pid of its
 #                                       systemd, and kills it when stdin has a line or ends
 set -euo pipefail
 
 make_root() {
-  local bare=$1 root=$2 depends
-  depends=$(dpkg-deb --field "$3" Depends)
+  local bare=$1 root=$2 depends package
+  depends=$(for package in "${@:3}"; do dpkg-deb --field "$package" Depends; done | paste -sd ,)
   rm -rf --one-file-system "$root"
   cp -a "$bare" "$root"
   cp /etc/hosts /etc/resolv.conf "$root/etc"
@@ -37,8 +37,10 @@ boot() {
   if [ ${#groups[@]} = 0 ]; then echo "machine.sh: found no hierarchy of control groups" >&2; exit 1; fi
   (
     for group in "${groups[@]}"; do echo "$BASHPID" >"$group/cgroup.procs"; done
+    # systemd 257 gives a service its directory through an id-mapped mount. tmpfs supports that, but an overlay does not.
     exec systemd-nspawn --quiet --boot --directory "$1" --volatile=overlay --network-namespace-path "$2" --machine "$3-$$" \
-      --hostname "$3" --register=no --keep-unit --console=passive --resolv-conf=off --link-journal=no
+      --hostname "$3" --register=no --keep-unit --console=passive --resolv-conf=off --link-journal=no \
+      --tmpfs /var/lib/private:mode=0700
   ) &
   local container=$!
   while [ -z "$systemd" ] && kill -0 "$container"; do
