@@ -30,11 +30,13 @@ local function kvctl(address, line)
     return true
   end
   local write <const>, warn <const>, stdout <const> = sessions.write, arguments.warn, io.stdout
+  local report_error <const> = arguments.report_error
   local _ <close> = setmetatable({}, { __close = function()
-    sessions.write, arguments.warn = write, warn
+    sessions.write, arguments.warn, arguments.report_error = write, warn, report_error
     rawset(io, "stdout", stdout)
   end })
   sessions.write, arguments.warn = keep, function(text) keep(nil, text .. "\n") end
+  arguments.report_error = arguments.warn
   rawset(io, "stdout", { write = keep, flush = function() return true end })
   local code <const>, why = ctl.execute(assert(ctl.read(list)))
   return code, table.concat(printed) .. (why or "")
