@@ -120,6 +120,7 @@ local function recover(message, refused, row)
   if #refused > 1 and offers_restore then
     kill_running()
     local sources <const> = newest_first()
+    if message:find "a directory that was not rolled back" then table.insert(sources, 1, "n1") end
     if message:find "can read none, use a backup" then sources[#sources + 1] = "backup" end
     assert.equal(row.needs_backup or false, restore_cluster(sources) == "backup")
   else
@@ -135,6 +136,15 @@ local function join_named_node(message, refused)
 end
 
 -- ---- the refusals ----
+
+local function make_older_copies(ids)
+  for round = 1, 3 do
+    c:stop(table.unpack(ids))
+    for _, id in ipairs(ids) do shell("[ -e ID.copy ] || cp -a ID ID.copy", id) end
+    start_stopped()
+    write("after-copy-" .. round)
+  end
+end
 
 local function restore_in_place(id)
   shell("mv ID ID.old", id)
@@ -177,15 +187,23 @@ local REFUSALS <const> = {
     start = function(id) spawn(id, ({ n1 = "n2", n2 = "n3", n3 = "n1" })[id]) end, on = { ALL } },
   { "another fixed leader", says = "use the original %-%-fixed%-leader", follow = start_stopped,
     start = function(id) spawn(id, id, "--fixed-leader", id) end },
-  { "an older copy", says = "older copy", on = { ONE, MOST }, cause = "rm -r ID && mv ID.copy ID",
+  { "older copies that have held an election", says = "older copy", on = { MOST },
     prepare = function(ids)
-      for round = 1, 2 do
-        c:stop(table.unpack(ids))
-        for _, id in ipairs(ids) do shell("[ -e ID.copy ] || cp -a ID ID.copy", id) end
-        start_stopped()
-        write("after-copy-" .. round)
+      make_older_copies(ids)
+      kill_running()
+      for _, id in ipairs(ids) do shell("rm -r ID && mv ID.copy ID", id) end
+      for _, id in ipairs(ids) do c:spawn(id) end
+      for _ = 1, inspect.look(path_of "n1").log.last_term do -- their term must exceed that of the intact node
+        local leader <const> = c:wait_leader()
+        local http <close> = c:client(leader, { retry_ms = TIMEOUT_MS })
+        http:transfer_leadership(leader == "n2" and "n3" or "n2")
       end
+      kill_running()
+      assert.not_equal("n1", newest_first()[1])
+      c:spawn "n1"
     end },
+  { "an older copy", says = "older copy", on = { ONE, MOST }, cause = "rm -r ID && mv ID.copy ID",
+    prepare = make_older_copies },
   { "the directory of another cluster", says = "belongs to the cluster .*choose the right directory", on = { ONE },
     follow = "mv ID ID.old && mv ID.right ID",
     cause = function(id)

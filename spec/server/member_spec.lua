@@ -27,6 +27,20 @@ describe("a member that restarts with empty memory and the same seed", function(
   end)
 end)
 
+describe("a member that cannot rewrite its lost FORMAT", function()
+  it("logs the error, and tries again", function()
+    local world <close> = sim.world { nodes = 1, seed = 1 }
+    sim_worlds.await_start(world)
+    world:run(2000)
+    assert.is_true(world:damage(1, "FORMAT", "remove"))
+    world:fail_disk(1, { call = "rename", once = true })
+    world:run(3000)
+    assert.matches("event=format_not_repaired", world:log(1))
+    world:crash(1)
+    assert.is_true(world:restart(1))
+  end)
+end)
+
 describe("a member that starts with an older copy of its data directory", function()
   it("stops, and logs the error, if it cannot reset its start count", function()
     local world <close> = sim.world { nodes = 3, seed = 1 }

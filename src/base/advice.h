@@ -21,6 +21,11 @@
   "keep the data directory. If no majority of the voters can start, " ADVICE_RESTORE                                   \
   "; if --restore can read none, use a backup or a file in snap/. " ADVICE_REJOIN
 
+/* Machines that were rolled back can elect a leader, so that their incomplete logs have the highest term. */
+#define ADVICE_AFTER_ROLLBACK                                                                                          \
+  "After a rollback, SOURCE is a directory that was not rolled back, if there is one, whatever its term; keep the "    \
+  "others, which may have unique writes. If this machine is a clone, leave it off"
+
 /* For a node whose data contradicts that of the majority. */
 #define ADVICE_SAVE_BOTH                                                                                               \
   "both sides may have unique writes, so save both: keep this node's data directory, which kvserver --restore can "    \

@@ -116,7 +116,7 @@ describe("a node whose two peers were rolled back", function()
     end)
   end
 
-  it("notices a shorter log whose last term is also its own", function()
+  it("neither follows nor replaces a shorter log whose last term is also its own", function()
     local net <close> = machines.new()
     roll_back(net, 30, function()
       assert(net[1].node:transfer(2))
@@ -130,9 +130,11 @@ describe("a node whose two peers were rolled back", function()
     net:heal()
     net:run(1000)
     assert_keeps_away(net, status.last_index)
-    local leader <const> = net:leader()
-    assert(leader.node:transfer(5 - leader.id))
-    net:run(1000)
+    net.drops = function(from, _, message) return message.type == "vote" and from ~= net[1] end
+    net:boot(net:leader()) -- it forgets its commit index, and would vote for the longer log
+    net:run(2000)
+    net:heal()
+    net:run(2000)
     assert_keeps_away(net, status.last_index)
   end)
 
@@ -170,6 +172,17 @@ describe("a node whose two peers were rolled back", function()
       cluster = status.core.cluster, term = status.term, index = status.commit_index, snapshot_term = status.term,
       entries = "piece" }, 1)
     assert.same({ { type = "nothing", token = 1 } }, net[1].node:sent())
+  end)
+end)
+
+describe("a rolled-back majority that has heard the commit index of the lost history", function()
+  it("becomes ready without reaching that index", function()
+    local net <close> = machines.new()
+    local images <const> = { [2] = net:image(net[2]), [3] = net:image(net[3]) }
+    net:write("before", 20)
+    net.drops = function(_, to) return to == net[1] end
+    for id = 2, 3 do net:revert(net[id], images[id]) end
+    assert.is_true(net:run(3000, function() return net:is_ready(net[2]) and net:is_ready(net[3]) end))
   end)
 end)
 

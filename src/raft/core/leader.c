@@ -127,7 +127,6 @@ void raft_try_commit(struct raft *raft, struct raft_output *out) {
   if (index < raft->term_first_index) return;
   raft_advance_commit(raft, index);
   raft->disputed_index = 0; /* the majority has this node's history */
-  raft->is_term_reused = false;
 }
 
 /* ---- reads ---- */

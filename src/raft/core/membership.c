@@ -184,6 +184,7 @@ void raft_complete_founding(struct raft *raft, struct raft_output *out) {
  * leader. Such a leader does not count itself as a voter, and soon transfers the leadership (succession.c). */
 bool raft_may_campaign(const struct raft *raft) {
   if (raft_own_bit(raft) == 0) return false;
+  if (raft->is_term_reused) return false; /* its log could pass for the newer one, and replace that of the majority */
   return !raft->config.has_fixed_leader || raft->members.fixed_leader == raft->config.self;
 }
 

@@ -24,8 +24,10 @@ bool freshness_receive(struct freshness *freshness, const struct raft_message *m
   if (core->leader != message->from || message->term != core->hard_state.term) return false;
   freshness->leader_term = message->term;
   hear(freshness, freshness->context->now_ms);
-  if (message->as.append.commit_index > freshness->leader_commit)
+  if (message->as.append.commit_index > freshness->leader_commit) {
     freshness->leader_commit = message->as.append.commit_index;
+    freshness->commit_term = message->term;
+  }
   return true;
 }
 
@@ -111,6 +113,10 @@ void freshness_update(struct freshness *freshness, bool has_queued) {
   uint64_t leader_seen_ms = raft_leads(core) ? context->now_ms : core->leader_contact_ms;
   if (core->leader != RAFT_NONE && leader_seen_ms > freshness->leader_seen_ms)
     freshness->leader_seen_ms = leader_seen_ms;
+
+  /* An entry of a later term comes after all committed entries, unless a rollback of the majority has lost them. */
+  if (core->last_term > freshness->commit_term && core->last_index < freshness->leader_commit)
+    freshness->leader_commit = core->commit_index;
 
   /* One large command can take many turns. A received snapshot does not show that the later entries can arrive. */
   bool has_applied = context->last_applied != freshness->applied && context->last_applied != context->snapshot.index;

@@ -18,6 +18,7 @@ struct freshness {
   struct raft_context *context;
   uint64_t leader_seen_ms; /* when this node last led or heard from a leader; at first, the time of its start */
   uint64_t leader_commit;  /* the highest commit index that a leader has sent */
+  uint64_t commit_term;    /* the term of that leader */
   uint64_t leader_term;    /* the term of the last leader that sent an AppendEntries; 0: none yet */
   uint64_t followed_ms;    /* when this node last applied entries, or lacked no committed entry */
   uint64_t applied;        /* value of last_applied in the previous turn */
