@@ -14,6 +14,11 @@ describe("os.execute", function()
       print(os.execute())]] }
     assert.equal("nil\texit\t3\nnil\tsignal\t9\ntrue\texit\t0\ntrue\n", result.stdout)
   end)
+
+  it("returns the reason if the shell cannot start", function()
+    local LONGER_THAN_ANY_ARGUMENT <const> = 3 << 20
+    assert.same({ nil, "Argument list too long", 7 }, { os.execute(("x"):rep(LONGER_THAN_ANY_ARGUMENT)) })
+  end)
 end)
 
 describe("io.popen", function()
