@@ -396,6 +396,17 @@ describe("a client of the admin socket", function()
     assert.is_nil(c.why_closed)
   end)
 
+  it("as another user than root, refuses the socket of a user who owns its directory", function()
+    if uv.getuid() ~= 0 then return end
+    local dir <close> = directory.new()
+    local _ <close> = listen_as(tostring(STRANGER), dir)
+    assert(uv.fs_chown(dir.path, STRANGER, STRANGER))
+    assert(uv.fs_chmod(dir.path .. "/a", 511))
+    local result <const> = process.run { args = { "/usr/bin/setpriv", "--reuid", tostring(NOBODY), "--regid",
+      tostring(NOBODY), "--clear-groups", process.self(), "--console", dir.path .. "/a", "-e", "status()" } }
+    assert.matches("belongs to a process of another user (uid 64381)", result.stderr, 1, true)
+  end)
+
   it("returns an error for pending and later requests when the node closes the socket", function()
     local w <close> = world()
     local asked <const> = task.spawn(function() return w.client:call("ping") end)

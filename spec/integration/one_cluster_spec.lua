@@ -105,6 +105,29 @@ describe("a node", function()
     assert.is_true(http:put("k", "v").ok)
   end)
 
+  it("is refused as a copy if it resolves the name of its original to itself #long", function()
+    local around <close> = surroundings.new { names = { kv1 = host } }
+    local around_copy <close> = surroundings.new { names = { kv1 = cluster.own_host() } }
+    local function boot(id, data, env)
+      running[#running + 1] = process.spawn { env = env, args = { process.self(), "--id", id, "--insecure",
+        "--data", dir.path .. "/" .. data, "--peers", ("n1=kv1:7001,n2=%s"):format(at(2)) } }
+      return running[#running]
+    end
+    local function write(key)
+      local http <close> = client.connect(at(1), { client_id = key, retry_ms = TIMEOUT_MS })
+      assert.is_true(http:put(key, "v").ok)
+    end
+    local original <const> = boot("n1", "n1", around.env)
+    boot("n2", "n2", around.env)
+    write "before"
+    stop(original)
+    assert.equal(0, process.run { args = { "cp", "-r", dir.path .. "/n1", dir.path .. "/copy" } }.code)
+    boot("n1", "n1", around.env)
+    write "after-restart"
+    assert.matches("is a copy, and the node n1 runs with", refusal(boot("n1", "copy", around_copy.env)))
+    write "after-copy"
+  end)
+
   it("does not listen on a name if its port is taken on one address of the name", function()
     local other <const> = cluster.own_host()
     start("n1", 1, "n1")

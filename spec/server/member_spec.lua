@@ -27,8 +27,19 @@ describe("a member that restarts with empty memory and the same seed", function(
   end)
 end)
 
-describe("a member that cannot rewrite its lost FORMAT", function()
-  it("logs the error, and tries again", function()
+describe("a member that has lost FORMAT", function()
+  it("rewrites it with its fixed leader, and logs this", function()
+    local world <close> = sim.world { nodes = 1, seed = 1, options = { fixed_leader = "n1" } }
+    sim_worlds.await_start(world)
+    world:run(2000)
+    assert.is_true(world:damage(1, "FORMAT", "remove"))
+    world:run(2000)
+    assert.matches("level=warn module=server event=format_repaired", world:log(1))
+    world:crash(1)
+    assert.is_true(world:restart(1))
+  end)
+
+  it("logs the error, and tries again, if it cannot rewrite the file", function()
     local world <close> = sim.world { nodes = 1, seed = 1 }
     sim_worlds.await_start(world)
     world:run(2000)

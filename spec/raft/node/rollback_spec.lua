@@ -197,6 +197,20 @@ describe("a follower that gets one message with a wrong term for a committed ent
     assert.is_true(net:run(75, function() return net:is_ready(net[3]) end))
   end)
 
+  it("forgets the dispute when it has committed an entry as the leader", function()
+    local net <close> = machines.new()
+    net.drops = function(_, to, message)
+      if to == net[3] and message.type == "append" then message.prev_term = 0 end
+    end
+    assert.is_true(net:run(100, function() return not net:is_ready(net[3]) end))
+    net:stop(net[1])
+    net.drops = function(from, _, message) return from == net[2] and message.type == "vote" end
+    assert.equal(3, net:leader().id)
+    net:stop(net[2])
+    net:run(1000)
+    assert.equal("no leader is known", net[3].node:status().not_ready)
+  end)
+
   it("is not taken for an older copy when it refuses the next entries", function()
     local net <close> = machines.new { size = 5 }
     local function put(drops)
@@ -221,8 +235,10 @@ describe("a follower that gets one message with a wrong term for a committed ent
 end)
 
 describe("a follower that has removed old entries from its log", function()
-  it("accepts a late message that refers to one of them", function()
-    local n <close> = nodes.new(3, { snapshot_threshold = 10, snapshot_tail = 0 })
+  local n
+  after_each(function() n:__close() end)
+  before_each(function()
+    n = nodes.new(3, { snapshot_threshold = 10, snapshot_tail = 0 })
     n:elect(1)
     n:elect(2)
     for _ = 1, 20 do
@@ -231,6 +247,17 @@ describe("a follower that has removed old entries from its log", function()
       while n[3]:work() do end
     end
     assert.is_true(n[3]:status().first_index > 10)
+  end)
+
+  it("does not follow a leader that has a later term at one of them", function()
+    n:elect(1)
+    n:run(100, function(message)
+      if message.type == "append" and message.to == 3 then message.prev_index, message.prev_term = 2, message.term end
+    end)
+    assert.matches("the leader lacks entries", n[3]:status().not_ready or "it is ready")
+  end)
+
+  it("accepts a late message that refers to one of them", function()
     n:run(100, function(message)
       if message.type == "append" then message.prev_index, message.prev_term = 2, 1 end
     end)
