@@ -39,6 +39,41 @@ describe("a node that has kept its data", function()
     end)
   end
 
+  it("reports a voter whose replacement it has taken back", function()
+    local n <close> = nodes.new(3, { fixed_leader = 1 })
+    n:wait(function() return not n[1]:status().not_ready end)
+    n:run(500)
+    for number = 2, 3 do n:wipe(number) end
+    n.hung[1] = true -- delays the reversal until n2 has received entries
+    n:wait(function() return n[2]:status().core.cluster ~= 0 end)
+    n.hung[1] = false
+    n:run(WAIT_MS)
+    assert.is_true(is_diagnosed(n[1]))
+    n:restart(1)
+    n:run(WAIT_MS)
+    assert.is_true(is_diagnosed(n[1]))
+  end)
+
+  it("reports it as a fixed leader that has restarted", function()
+    local n <close> = nodes.new(3, { fixed_leader = 1 })
+    n:wait(function() return not n[1]:status().not_ready end)
+    for number = 2, 3 do n:wipe(number) end
+    n:restart(1)
+    n:run(WAIT_MS)
+    assert.is_true(is_diagnosed(n[1]))
+  end)
+
+  it("reports nothing if its readers are empty, and the voters are down", function()
+    local n <close> = with_wiped(4)
+    for number = 3, 4 do
+      n[1]:change("update", number, "reader")
+      n:run(200)
+    end
+    n.down[1] = true
+    for number = 3, 4 do n:wipe(number) end
+    assert_no_diagnosis(n, 2)
+  end)
+
   it("withdraws the report when the empty nodes stop", function()
     local n <close> = with_wiped(3, 1, 2)
     n:wait(function() return is_diagnosed(n[3]) end)

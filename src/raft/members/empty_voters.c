@@ -20,11 +20,13 @@ static const char memory_action[] = "keep this node running, and save its data w
                                     "kvserver --restore with that file, or with an earlier backup. " MAY_LAG;
 
 /* Each list has one diagnosis for each code that a node without a majority can have. */
-enum { CODES = 2 };
+enum { CODES = 3 };
 static const struct raft_unready on_disk[CODES] = {{"no_leader", disk_text, disk_action},
-                                                   {"no_quorum", disk_text, disk_action}};
+                                                   {"no_quorum", disk_text, disk_action},
+                                                   {"not_committed", disk_text, disk_action}};
 static const struct raft_unready in_memory[CODES] = {{"no_leader", memory_text, memory_action},
-                                                     {"no_quorum", memory_text, memory_action}};
+                                                     {"no_quorum", memory_text, memory_action},
+                                                     {"not_committed", memory_text, memory_action}};
 
 static const struct raft_unready *diagnoses(const struct raft_context *context) {
   return context->options.is_in_memory ? in_memory : on_disk;
@@ -33,8 +35,10 @@ static const struct raft_unready *diagnoses(const struct raft_context *context) 
 static bool is_empty_voter(struct discovery *discovery, const struct member *member) {
   const struct raft_context *context = discovery->context;
   const struct seen_node *seen = discovery_find(discovery, member->at.id);
-  if (member->role != MEMBER_VOTER || seen == NULL || seen->number == member->number || seen->cluster != 0)
-    return false;
+  if (member->role != MEMBER_VOTER || seen == NULL || seen->number == member->number) return false;
+  const struct member *earlier = members_find_number(&discovery->configuration->before, seen->number);
+  const bool was_taken_back = earlier != NULL && earlier->role == MEMBER_LEARNER;
+  if (seen->cluster != 0 && !was_taken_back) return false;
   return seen->replied_ms != 0 && context->now_ms - seen->replied_ms < context->options.election_max_ms;
 }
 

@@ -3,7 +3,8 @@
  * node may have the last copy. The module only reports: in the log, and in the text of the node's readiness.
  *
  * A voter counts as empty while its node replies with another member number, and belongs to no cluster. A voter that a
- * leader has replaced belongs to the cluster, so it does not count, even if this node has not heard of the change. */
+ * leader has replaced belongs to the cluster, so it does not count, even if this node has not heard of the change.
+ * It counts again if the leader could not commit the replacement, and has taken it back. */
 #ifndef KV_RAFT_MEMBERS_EMPTY_VOTERS_H
 #define KV_RAFT_MEMBERS_EMPTY_VOTERS_H
 
