@@ -1,10 +1,14 @@
 -- Tests that a copy of a machine never displaces its running original (src/raft/members/copy_check.h).
 local effort = require "spec.support.effort"
+local log = require "kvserver.log"
 local machines = require "spec.raft.node.machines"
 local seeded = require "spec.support.seeded"
 local sim = require "kvserver.sim"
 
 local IS_A_COPY <const> = "is a copy, and the node n%d runs with the original at 127.0.0.1:700%d"
+
+setup(function() log.configure("none", "logfmt") end)
+teardown(function() log.configure("error", "logfmt") end)
 
 local function assert_harmless(net, copy)
   assert.matches(IS_A_COPY, copy.refused or "the copy runs")
@@ -79,6 +83,15 @@ describe("a copy", function()
     assert_harmless(net, copy)
   end)
 
+  it("stops if it has a new address, finds itself at the listed one, and its original is slow", function()
+    local net <close> = machines.new()
+    local copy <const> = net:boot(net:image(net[3], 9))
+    copy.hosts = { [3] = copy }
+    net.delays = function(_, to, message) return to == net[3] and message.type == "hello" and 500 or 0 end
+    net:run(1000)
+    assert_harmless(net, copy)
+  end)
+
   it("stops if it can also reach the copy of another member", function()
     local net <close> = machines.new()
     local copies <const> = { [2] = net:boot(net:image(net[2])), [3] = net:boot(net:image(net[3])) }
@@ -124,21 +137,36 @@ describe("a copy", function()
     assert_harmless(net, copy)
   end)
 
-  it("can be replaced by an empty directory at the address in --peers, after it has moved the member", function()
-    local net <close> = machines.new()
-    local copy <const> = net:image(net[3], 9)
-    net:write "later"
-    net:stop(net[3])
-    net:boot(copy)
-    net:run(2000)
-    assert.matches("older copy", copy.refused)
-    assert.equal(9, net[1].node:members().n3.address)
-    net[3].storage:wipe()
-    net[3].disk = 103
-    net:boot(net[3])
-    assert.is_true(net:run(2000, function() return net:is_ready(net[3]) end))
-    assert.equal("later", net[3].node:get "k")
-  end)
+  for refused, cause in pairs {
+    ["the copy"] = function(net, copy)
+      net:write "later"
+      net:stop(net[3])
+      net:boot(copy)
+      net:run(2000)
+      return copy
+    end,
+    ["the original"] = function(net, copy)
+      net:stop(net[3])
+      net:boot(copy)
+      net:run(2000)
+      net:write "later"
+      net:stop(copy)
+      net:boot(net[3])
+      net:run(2000)
+      return net[3]
+    end,
+  } do
+    it(("that has moved a member is replaced at the address in --peers if %s was refused"):format(refused), function()
+      local net <close> = machines.new()
+      assert.matches("older copy.*kvctl member add.*leave it off$", cause(net, net:image(net[3], 9)).refused)
+      assert.equal(9, net[1].node:members().n3.address)
+      net[3].storage:wipe()
+      net[3].disk = 103
+      net:boot(net[3])
+      assert.is_true(net:run(2000, function() return net:is_ready(net[3]) end))
+      assert.equal("later", net[3].node:get "k")
+    end)
+  end
 end)
 
 describe("a restarted member that is no copy", function()
@@ -182,6 +210,71 @@ describe("a restarted member that is no copy", function()
     end
     net:run(500)
     assert.is_true(net:is_ready(moved))
+  end)
+
+  it("is not replaced by an empty node at its previous address while it restarts", function()
+    local net <close> = machines.new()
+    net:stop(net[3])
+    local moved <const> = net:boot(net:image(net[3], 9))
+    assert.is_true(net:run(2000, function() return net:is_ready(moved) end))
+    net[3].storage:wipe()
+    net[3].disk = 103
+    net:boot(net[3])
+    net:stop(moved)
+    net:run(1500)
+    net:boot(moved)
+    assert.is_true(net:run(2000, function() return net:is_ready(moved) end))
+    assert.equal(3, net[1].node:members().n3.disk)
+  end)
+
+  it("finds members that have moved, too, after they have greeted it once", function()
+    local net <close> = machines.new()
+    net:stop(net[3])
+    for id = 1, 2 do
+      net[id].address = 10 + id
+      net:boot(net[id])
+      net:run(1500)
+    end
+    net:write "moved"
+    net[3].address = 13
+    net:boot(net[3])
+    net:run(1000)
+    net[3].node:receive { type = "hello", from = 1, start = net[1].starts << 32 | net[1].random, id = "n1",
+      host = "127.0.0.1", port = 7011, cluster = net[1].node:status().core.cluster }
+    assert.is_true(net:run(3000, function() return net:is_ready(net[3]) end))
+  end)
+
+  it("does not wait for a leader that has lost its majority", function()
+    local net <close> = machines.new { size = 2 }
+    net.drops = function(_, to, message) return to == net[2] and not message.token end
+    net:boot(net[2])
+    local has_revealed_start
+    net.delays = function(_, to, message)
+      if to == net[1] and message.start >> 32 > 0 then has_revealed_start = true end
+      return 0
+    end
+    assert.is_true(net:run(3000, function() return has_revealed_start end))
+  end)
+
+  it("leads if it is the only voter, and its reader is down", function()
+    local net <close> = machines.new { size = 2 }
+    net[1].node:change("update", 2, "reader")
+    net:run(200)
+    net:stop(net[2])
+    net:boot(net[1])
+    assert.is_true(net:run(200, function() return net:is_ready(net[1]) end))
+  end)
+
+  it("leads if it has added a second voter that was lost before it stored this change", function()
+    local net <close> = machines.new { size = 2 }
+    net[1].node:change("update", 2, "reader")
+    net:run(200)
+    net.drops = function() return net[1].node:members().n2.role == "voter" end
+    net[1].node:change("update", 2, "voter")
+    assert.is_true(net:run(1000, net.drops))
+    net:stop(net[2])
+    net:boot(net[1])
+    assert.is_true(net:run(3000, function() return net:is_ready(net[1]) end))
   end)
 
   it("learns soon that it was removed", function()

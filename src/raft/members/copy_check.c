@@ -149,7 +149,10 @@ static void take_reply(struct copy_check *check, const struct raft_message *repl
     discovery_replace_wildcard(check->discovery, &at);
     refuse_copy(context, &at);
   } else if (check->is_pending) {
-    if (is_own || node_address_equal(&at, &raft_context_self(context)->at)) check->address_is_free = true;
+    /* If a node with a new address finds itself at the listed one, it may be a clone that resolves the name wrongly. */
+    const bool is_doubtful = is_own && check->has_moved && !raft_can_commit_alone(&context->core);
+    const bool is_at_listed = is_own || node_address_equal(&at, &raft_context_self(context)->at);
+    if (is_at_listed && !is_doubtful) check->address_is_free = true;
     if (reply->as.identity.removed_index > context->core.members.index) check->expects_member = false;
     if (says_wait(reply)) wait_for_leader(check, reply);
   }
@@ -188,6 +191,7 @@ bool copy_check_receive(struct copy_check *check, const struct raft_message *mes
   }
   /* A copy of an older version looks for its original with an ordinary RAFT_HELLO. */
   if (!check->is_pending || (message->type == RAFT_HELLO && is_own)) return true;
+  if (message->type == RAFT_HELLO) discovery_note_sender(check->discovery, message); /* it may have moved, too */
   raft_context_reply(context, token, NULL);
   return false;
 }

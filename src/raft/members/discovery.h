@@ -38,7 +38,8 @@ struct discovery {
   /* The highest commit index that this node has received from a leader. Leaders send only to members. So if this node's
    * directory was removed at or before this index, it has been added again. */
   uint64_t member_index;
-  uint64_t removed_index; /* the committed index in the report that set context->is_removed */
+  uint64_t removed_index;  /* the committed index in the report that set context->is_removed */
+  uint64_t refused_number; /* the last member of which this node has refused an older copy; 0: none */
 };
 
 void discovery_init(struct discovery *discovery, struct configuration *configuration);
@@ -81,6 +82,8 @@ void discovery_refuse_older_copy(struct raft_context *context);
  * - The message is a RAFT_READ from a removed member.
  * If it returns false for a request, this function sends the reply. */
 bool discovery_accepts(struct discovery *discovery, const struct raft_message *message, void *token);
+/* Stores the address and the start in a RAFT_HELLO or a RAFT_IDENTITY, unless an older copy has sent it. */
+void discovery_note_sender(struct discovery *discovery, const struct raft_message *message);
 /* Handles a RAFT_HELLO or a RAFT_IDENTITY. */
 void discovery_meet(struct discovery *discovery, const struct raft_message *message, void *token);
 void discovery_run(struct discovery *discovery); /* sends each RAFT_HELLO that is due */
