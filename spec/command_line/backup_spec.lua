@@ -82,7 +82,7 @@ digest of the keys N
 
 Start the node:
   kvserver --id x1 --listen 127.0.0.1:7009 --data %s
-Then start the others, each with an empty data directory:
+Then start the others, each with an empty data directory (keep the old ones):
   kvserver --id ID --listen HOST:PORT --data DIR --join 127.0.0.1:7009
 ]]):format(dir.path, new, new), (result.stdout:gsub("keys %x+\n", "keys N\n"):gsub("at index %d+", "at index N")))
   end)
@@ -114,7 +114,7 @@ Then start the others, each with an empty data directory:
     assert.equal([[
 Start the node:
   kvserver --id n2 --listen 0.0.0.0:7002 --advertise 127.0.0.1:7002 --max-key-bytes 99 --data D/new
-Then start the others, each with an empty data directory:
+Then start the others, each with an empty data directory (keep the old ones):
   kvserver --id n1 --listen 127.0.0.1:7001 --max-key-bytes 99 --data D/new-n1 --join 127.0.0.1:7002
   kvserver --id n3 --listen 127.0.0.1:7003 --max-key-bytes 99 --data D/new-n3 --join 127.0.0.1:7002
 ]], (result.stdout:match("Start the node.*"):gsub(dir.path:gsub("%p", "%%%0"), "D")))

@@ -1,4 +1,5 @@
 -- Causes each refused start on one node and on all, follows the message, and checks the keys (src/base/advice.h).
+local backup = require "kvserver.node.backup"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
@@ -60,21 +61,24 @@ local function assert_keys(ids)
   end
 end
 
-local function write(key)
+local function write(key, ids)
   local http <close> = c:client((c:wait_leader()), { client_id = key, retry_ms = TIMEOUT_MS })
   assert.is_true(http:put(key, "v").ok)
   keys[#keys + 1] = key
-  assert_keys(ALL)
+  assert_keys(ids or ALL)
+end
+
+local function take_snapshot(id)
+  local index <const> = c:status(id).last_applied
+  ask(id, "POST", "/snapshot")
+  wait_until(function() return c:status(id).snapshot_index >= index end)
 end
 
 -- Starts three nodes, which have one key in a snapshot and one in the log, and makes a backup.
 local function fill()
   c = cluster.start { data = dir.path, options = { "--segment-bytes", "65536" } }
   write "early"
-  for _, id in ipairs(ALL) do
-    ask(id, "POST", "/snapshot")
-    wait_until(function() return c:status(id).snapshot_index > 0 end)
-  end
+  for _, id in ipairs(ALL) do take_snapshot(id) end
   write "late"
   dir:write("backup", ask("n1", "GET", "/backup?read=stale").body)
 end
@@ -101,17 +105,45 @@ local function newest_first()
   return ids
 end
 
--- Replaces the cluster with the first source that --restore can read, and returns this source.
-local function restore_cluster(sources)
-  for _, source in ipairs(sources) do
-    if restore(source, "n1", "new").code == 0 then
-      spawn("n1", "new")
-      wait_ready "n1"
-      for _, id in ipairs(MOST) do spawn(id, "new-" .. id, "--join", c.addresses.n1) end
-      return source
+-- Returns the first directory that --restore can read, and its last index. Follows the advice of a failed restore.
+local function readable_directory(ids)
+  for _, id in ipairs(ids) do
+    local source, result = id, restore(id, "n1", "trial-" .. id)
+    if result.stderr:find "a copy of the directory without LOG_END" then
+      shell("cp -a ID ID.cut && rm ID.cut/LOG_END", id)
+      source = id .. ".cut"
+      result = restore(source, "n1", "trial-" .. source)
+    end
+    if result.code == 0 then return source, inspect.look(path_of(source)).log.last_index end
+  end
+  return nil, 0
+end
+
+-- Returns the backup or the valid snapshot with the highest index, and this index.
+local function newest_file()
+  local source, index = "backup", backup.look(path_of "backup").index
+  for _, id in ipairs(ALL) do
+    for _, snapshot in ipairs(inspect.look(path_of(id)).snapshots) do
+      if snapshot.valid and snapshot.index > index then source, index = id .. "/" .. snapshot.file, snapshot.index end
     end
   end
-  error "--restore can read no source"
+  return source, index
+end
+
+local function choose_source(message)
+  if message:find "a directory that was not rolled back" then return "n1" end
+  local source <const>, index <const> = readable_directory(newest_first())
+  local file <const>, file_index <const> = newest_file()
+  if not source then return file end
+  if file_index > index and message:find "a backup or a file in snap/ that has a higher index" then return file end
+  return source
+end
+
+local function restore_cluster(source)
+  assert.equal(0, restore(source, "n1", "new").code)
+  spawn("n1", "new")
+  wait_ready "n1"
+  for _, id in ipairs(MOST) do spawn(id, "new-" .. id, "--join", c.addresses.n1) end
 end
 
 -- Takes the first step that the message offers for this situation. Without a condition, a step applies to all nodes.
@@ -119,10 +151,9 @@ local function recover(message, refused, row)
   local offers_restore <const> = message:find "If no majority of the voters can start, .*%-%-restore"
   if #refused > 1 and offers_restore then
     kill_running()
-    local sources <const> = newest_first()
-    if message:find "a directory that was not rolled back" then table.insert(sources, 1, "n1") end
-    if message:find "can read none, use a backup" then sources[#sources + 1] = "backup" end
-    assert.equal(row.needs_backup or false, restore_cluster(sources) == "backup")
+    local source <const> = choose_source(message)
+    assert.equal(row.needs_backup or false, source == "backup")
+    restore_cluster(source)
   else
     assert.matches("all data from the other members", message)
     for _, id in ipairs(refused) do shell("mv ID ID.old", id) end
@@ -144,6 +175,25 @@ local function make_older_copies(ids)
     start_stopped()
     write("after-copy-" .. round)
   end
+end
+
+local function leave_first_node_behind()
+  c:stop "n1"
+  write("missed", MOST)
+  for _, id in ipairs(MOST) do take_snapshot(id) end
+end
+
+-- Makes a write that the backup lacks, and cuts the log inside a later write.
+local function prepare_cut()
+  write "after-backup"
+  write "cut-off"
+  keys[#keys] = nil
+end
+
+local function cut_log(id)
+  local file <const> = id .. "/" .. table.remove(inspect.look(path_of(id)).log.segments).file
+  local bytes <const> = dir:read(file)
+  dir:write(file, bytes:sub(1, (bytes:find("cut-off", 1, true))))
 end
 
 local function restore_in_place(id)
@@ -172,9 +222,15 @@ local REFUSALS <const> = {
   { "a missing FORMAT", says = "FORMAT: the file is missing", cause = "rm ID/FORMAT" },
   { "only a log and a snapshot", says = "FORMAT: the file is missing", cause = "rm ID/FORMAT* ID/LOG_END" },
   { "only a snapshot", says = "has the snapshot of a node", cause = "rm -r ID/FORMAT ID/wal", needs_backup = true },
+  { "only a snapshot and FORMAT.tmp", says = "has the snapshot of a node", cause = "rm -r ID/FORMAT ID/wal ID/LOG_END",
+    needs_backup = true },
+  { "data in a subdirectory", says = "other files %(kvdata%).*an empty one only for a new node",
+    cause = "mv ID kvdata && mkdir ID && mv kvdata ID", follow = "mv ID/kvdata . && mv -T kvdata ID" },
   { "a missing log", says = "all segments in wal/ are missing", cause = "rm -r ID/wal", needs_backup = true },
   { "a damaged log", says = "head of the segment", cause = "truncate -s 9 ID/wal/0*", needs_backup = true },
-  { "a cut log", says = "more was durable", cause = "truncate -s 512 ID/wal/0*", needs_backup = true },
+  { "a damaged log whose snapshot is newer than the intact node", says = "head of the segment", on = { MOST },
+    prepare = leave_first_node_behind, cause = "truncate -s 9 ID/wal/0*" },
+  { "a cut log", says = "more was durable", prepare = prepare_cut, cause = cut_log },
   { "a missing snapshot", says = "its file is missing", cause = "rm ID/snap/*", needs_backup = true },
   { "a damaged snapshot", says = "the snapshot of index", cause = "truncate -s 99 ID/snap/*", needs_backup = true },
   { "two snapshots of one index", says = "another snapshot has the same index", needs_backup = true,
@@ -297,7 +353,7 @@ describe("the advice #long", function()
   it("does not let a restore delete the snapshot of a node that has lost FORMAT and its log", function()
     fill()
     c:stop "n3"
-    shell "rm -r n3/FORMAT n3/wal"
+    shell "rm -r n3/FORMAT n3/wal n3/LOG_END"
     assert.equal(4, restore("backup", "n3", "n3").code)
     assert.equal(1, #dir:names "n3/snap")
   end)
@@ -335,7 +391,8 @@ describe("the advice #long", function()
     it("keeps the keys if the disks are lost", function()
       unmount()
       kill_running()
-      assert.equal("n1", restore_cluster(newest_first()))
+      assert.equal("n1", newest_first()[1])
+      restore_cluster "n1"
       assert_keys(ALL)
     end)
 
@@ -348,7 +405,7 @@ describe("the advice #long", function()
       assert.not_matches("director", message)
       dir:write("backup", ask("n1", message:match "(GET) ([^;]+)").body)
       kill_running()
-      restore_cluster { "backup" }
+      restore_cluster "backup"
       assert_keys(ALL)
     end)
   end)

@@ -138,8 +138,8 @@ describe("the start of a node", function()
     for _, name in ipairs { "photo.jpg", "wal", "format" } do
       local dir <close> = directory.new()
       dir:write(name, "")
-      assert_refused(dir, ("it contains other files (%s), so it is not a data directory; choose an empty or new "
-        .. "directory with --data"):format(name))
+      assert_refused(dir, ("it contains other files (%s), so it is not a data directory; choose another directory "
+        .. "with --data (an empty one only for a new node)"):format(name))
       assert.same({ name }, dir:names())
     end
   end)
@@ -235,7 +235,7 @@ describe("kvserver with a data directory that cannot be used", function()
     { "mkdir -m 500 above", "the directory cannot be created: Permission denied" .. GOOD, data = "above/data" },
     { "mkdir -p data/LOCK", "open LOCK: Is a directory" .. GOOD },
     { "mkdir data && touch data/photo.jpg", "it contains other files (photo.jpg), so it is not a data directory; "
-      .. "choose an empty or new directory with --data\n" },
+      .. "choose another directory with --data (an empty one only for a new node)\n" },
     { "ln -s /etc/passwd LOCK && mkdir data && mv LOCK data", "open LOCK: it is a symbolic link, and other users may "
       .. "have made it" .. GOOD },
     { "ulimit -f 0", "write FORMAT.tmp: File too large; free some space, or move the directory to another disk, and "

@@ -9,8 +9,11 @@
 #include "base/status.h"
 
 #define ADVICE_RESTORE                                                                                                 \
-  "stop all nodes, and run kvserver --restore SOURCE --data NEW on one of them. SOURCE is the directory with the "     \
-  "newest log (in --inspect, the highest last term, then the highest entry)"
+  "stop all nodes, and run kvserver --restore SOURCE --data NEW on one of them. SOURCE is the readable directory "     \
+  "with "                                                                                                              \
+  "the newest log (in --inspect, the highest term, then the highest entry), or a backup or a file in snap/ that has "  \
+  "a "                                                                                                                 \
+  "higher index"
 
 #define ADVICE_REJOIN                                                                                                  \
   "Only if the cluster accepts writes without this node, move the data directory away and start the node again: it "   \
@@ -18,8 +21,8 @@
 
 /* For a directory that is damaged or outdated. */
 #define ADVICE_RECOVER                                                                                                 \
-  "keep the data directory. If no majority of the voters can start, " ADVICE_RESTORE                                   \
-  "; if --restore can read none, use a backup or a file in snap/. " ADVICE_REJOIN
+  "keep the data directory. If no majority of the voters can start, or this node is the fixed leader, " ADVICE_RESTORE \
+  ". " ADVICE_REJOIN
 
 /* Machines that were rolled back can elect a leader, so that their incomplete logs have the highest term. */
 #define ADVICE_AFTER_ROLLBACK                                                                                          \

@@ -29,6 +29,7 @@ enum {
 };
 
 static const char *const elsewhere = ADVICE_OTHER_DIRECTORY;
+static const char *const choose_empty = "choose an empty or new directory with --data"; /* only for a restore */
 
 static const char *const format_is_missing = "the file is missing, but the directory has the log of a node";
 
@@ -294,26 +295,29 @@ static void on_snapshot(void *context, const char *name) {
   *(bool *)context = true;
 }
 
+/* Returns whether FORMAT.tmp is that of a restore. A node also keeps this file, but has counted its start in it. */
+static bool has_unfinished_restore(struct disk *disk, const struct names *names) {
+  struct format format;
+  if (!names->has_temporary || names->has_log_end) return false;
+  return read_format(disk, FORMAT_TEMPORARY, &format, NULL) != STATUS_OK || format.starts == 0;
+}
+
 /* Checks the file names in the directory to decide whether the directory is suitable for `use`. Call this before any
  * file, even LOCK, is created in the directory. */
 static enum status check_names(struct disk *disk, enum datadir_use use, struct error *err) {
   struct names names = {.has_format = false};
   enum status status = disk->ops->list(disk, ".", on_name, &names, err);
   if (status != STATUS_OK || (names.has_format && use == DATADIR_FOR_NODE)) return status;
-  if (names.has_format)
-    return error_set(err, STATUS_INVALID,
-                     "the directory has the data of a node; choose an empty or new directory with --data");
+  if (names.has_format) return error_set(err, STATUS_INVALID, "the directory has the data of a node; %s", choose_empty);
   if (names.has_log && use == DATADIR_FOR_NODE && (names.has_log_end || check_log(disk, NULL, NULL) == STATUS_CORRUPT))
     return damaged(format_is_missing, err);
   if (names.foreign[0] != '\0')
-    return error_set(
-        err, STATUS_INVALID,
-        "it contains other files (%s), so it is not a data directory; choose an empty or new directory with --data",
-        names.foreign);
+    return error_set(err, STATUS_INVALID, "it contains other files (%s), so it is not a data directory; %s",
+                     names.foreign, use == DATADIR_FOR_NODE ? elsewhere : choose_empty);
   if (!names.has_snapshots) return STATUS_OK;
   /* The next restore deletes the snapshots of an unfinished one, so those of a node must not be mistaken for them. */
   bool has_data = false;
-  if (!names.has_temporary || names.has_log_end)
+  if (!has_unfinished_restore(disk, &names))
     status = disk->ops->list(disk, SNAPSHOT_DIRECTORY, on_snapshot, &has_data, err);
   if (status != STATUS_OK) return status;
   if (use == DATADIR_FOR_NODE && has_data)
@@ -322,9 +326,7 @@ static enum status check_names(struct disk *disk, enum datadir_use use, struct e
     return error_set(err, STATUS_INVALID,
                      "the directory has an unfinished restore; run kvserver --restore again, or %s", elsewhere);
   if (!has_data) return STATUS_OK;
-  return error_set(err, STATUS_INVALID,
-                   "the directory has snapshots (" SNAPSHOT_DIRECTORY
-                   "); choose an empty or new directory with --data");
+  return error_set(err, STATUS_INVALID, "the directory has snapshots (" SNAPSHOT_DIRECTORY "); %s", choose_empty);
 }
 
 enum status datadir_open(const struct config *config, enum datadir_use use, struct io_disk_watch *watch,

@@ -154,9 +154,10 @@ static enum status scan(struct survivor *survivor, const struct wal_visitor *vis
   if (status == STATUS_CORRUPT)
     error_set(survivor->err, status,
               "%s at offset %" PRIu64
-              ": %s; use the directory of another node, or restore a snapshot from " SNAPSHOT_DIRECTORY
-              "/, which lacks the newest writes",
-              scan.file.text, scan.offset, scan.what);
+              ": %s; use the directory of another node, or restore %s, which lacks the newest writes",
+              scan.file.text, scan.offset, scan.what,
+              scan.contradicts_end ? "a copy of the directory without " WAL_END_NAME
+                                   : "a snapshot from " SNAPSHOT_DIRECTORY "/");
   wal_scan_deinit(&scan);
   return status;
 }

@@ -102,7 +102,8 @@ local function next_steps(complete)
   local remote <const> = is_reachable and shell_word(address) or "HOST:" .. address:match "%d+$"
   return start
     .. (is_reachable and "" or ("If other nodes must join, add --advertise %s; HOST is this machine.\n"):format(remote))
-    .. "Then start the others, each with an empty data directory:\n" .. join_commands(complete, remote)
+    .. "Then start the others, each with an empty data directory (keep the old ones):\n"
+    .. join_commands(complete, remote)
 end
 
 local function check_restore_options(complete)

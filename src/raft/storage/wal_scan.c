@@ -348,7 +348,10 @@ enum status wal_scan_run(struct disk *disk, const struct wal_visitor *visitor, s
   status = find_files(&reader);
   if (status == STATUS_NOT_FOUND && scan->segments_count == 0 && durable.sequence != 0) status = STATUS_OK;
   if (status == STATUS_OK) status = scan_segments(&reader);
-  if (status == STATUS_OK) status = compare_end(&reader, durable);
+  if (status == STATUS_OK) {
+    status = compare_end(&reader, durable);
+    scan->contradicts_end = status != STATUS_OK;
+  }
   buffer_deinit(&reader.window);
   return status;
 }

@@ -40,6 +40,7 @@ struct wal_scan {
   struct wal_position settled; /* last position that is certainly durable: before the last batch, if there is one */
   struct buffer tail;          /* owned; payload of the last batch, unless the batch is a seal */
   bool end_is_damaged;         /* LOG_END exists, but says nothing */
+  bool contradicts_end;        /* DAMAGED: the segments are valid, but do not reach the position in LOG_END */
   uint64_t *segments;          /* sequence numbers, ascending; owned, like `spares` and `fillings` */
   size_t segments_count;
   struct wal_spare_found *spares;
