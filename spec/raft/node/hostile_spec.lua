@@ -188,7 +188,7 @@ end
 -- - Time passes.
 -- - A disk write completes.
 -- - A client sends a request.
--- - The node loses power and restarts (rarely).
+-- - The node loses power and restarts. This is rare, unless it suspects a rollback, and so ignores most messages.
 function Victim:cause_events()
   local node <const>, what <const> = self.node, self.random(40)
   if what <= 8 then self.now = self.now + self:one_of(1, 10, 60, self.state.role == "leader" and 100 or 700) end
@@ -198,7 +198,8 @@ function Victim:cause_events()
   if what % 4 == 0 then node:propose(commands[self.random(#commands)], self.now + 100) end
   if what == 21 then node:read(self.now + 100) end
   if what == 22 then node:peer_down(1 + self.random(2)) end
-  if what == 23 and self.random(20) == 1 then
+  local suspects_rollback <const> = (self.state.not_ready or ""):find "the leader lacks entries"
+  if what == 23 and (suspects_rollback or self.random(20) == 1) then
     node:close()
     self.storage:crash()
     self:start()

@@ -138,6 +138,36 @@ describe("a node whose two peers were rolled back", function()
     assert_keeps_away(net, status.last_index)
   end)
 
+  for role, first_leader in pairs { leader = 1, follower = 3 } do
+    it(("follows no second leader of the term in which it was a %s, although all terms match"):format(role), function()
+      local net <close> = machines.new()
+      assert(net[1].node:transfer(2))
+      net:run(100)
+      local images <const> = { [2] = net:image(net[2]), [3] = net:image(net[3]) }
+      assert(net[2].node:transfer(first_leader))
+      net:run(100)
+      net:write("before", 5)
+      for id = 2, 3 do net:stop(net[id]) end
+      net:run(1000)
+      local status <const> = net[1].node:status()
+      net.leaders = {} -- the majority forgets this term, and uses its number again
+      net.drops = function(from, to, message)
+        return from == net[1] or to == net[1] or message.type == "vote" and from == net[3]
+      end
+      for id = 2, 3 do net:revert(net[id], images[id]) end
+      net:run(2000)
+      net:write("after", 20)
+      assert.same({ 2, status.term }, { net:leader().id, net:leader().node:status().term })
+      net:leader().node:peer_down(1)
+      net:heal()
+      net:run(1000)
+      assert_keeps_away(net, status.last_index)
+      assert(net[2].node:transfer(3))
+      net:run(1000)
+      assert_keeps_away(net, status.last_index)
+    end)
+  end
+
   it("does not disturb them if it was the leader of the term that they use again", function()
     local net <close> = machines.new()
     roll_back(net, 30)
@@ -231,6 +261,19 @@ describe("a follower that gets one message with a wrong term for a committed ent
     net:heal()
     net:run(500)
     assert.is_true(net:is_ready(net[3]))
+  end)
+end)
+
+describe("a follower without a leader that gets one message from a second leader of its term", function()
+  it("follows its leader again after the next heartbeat", function()
+    local net <close> = machines.new()
+    net:isolate(net[3])
+    net:run(1000)
+    local status <const> = net[3].node:status()
+    net[3].node:receive { type = "append", from = 2, to = 3, start = net[2].starts << 32 | net[2].random,
+      cluster = status.core.cluster, term = status.term, prev_index = 0, prev_term = 0 }
+    net:heal()
+    assert.is_true(net:run(75, function() return net:is_ready(net[3]) end))
   end)
 end)
 

@@ -36,14 +36,10 @@ static bool terms_are_sane(const struct raft_message *message) {
   return term <= message->term;
 }
 
-/* Returns whether this term already has another leader than the sender. */
-static bool has_other_leader(const struct raft *raft, const struct raft_message *message) {
-  return raft->leader != RAFT_NONE && raft->leader != message->from;
-}
-
 static void accept_leader(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   raft_become_follower(raft, out, message->term, message->from);
   raft->leader_contact_ms = raft->now_ms;
+  raft->term_leader = message->from;
 }
 
 /* Returns the index of the first uncommitted entry that has the same term as the entry at `index`. The leader can then
@@ -168,6 +164,20 @@ bool raft_reject_other_history(struct raft *raft, uint64_t index, uint64_t term,
   return true;
 }
 
+/* Returns true if this term has had another leader than the sender. A majority that has forgotten a term can elect a
+ * second leader for it, whose entries this node cannot distinguish from those of the first one. While the node follows
+ * the first leader, it only ignores the second one. */
+static bool reject_second_leader(struct raft *raft, const struct raft_message *message) {
+  if (raft->leader != RAFT_NONE) return raft->leader != message->from;
+  if (raft->term_leader == RAFT_NONE || raft->term_leader == message->from) return false;
+  if (!raft->members.is_founded || raft->last_term != raft->hard_state.term) return false;
+  if (raft->disputed_index != 0)
+    raft->is_term_reused = true;
+  else
+    raft->disputed_index = raft_max(raft_base_index(raft), 1); /* any entry may differ */
+  return true;
+}
+
 /* Returns true if this node must not follow the sender. Compares the last committed entry of the message.
  *
  * A refusal stops the leader's entries, and makes it go back to an index that this node can compare. A heartbeat at
@@ -194,7 +204,8 @@ static bool reject_other_history(struct raft *raft, const struct raft_message *m
  * and the reply are based on all entries that were verified in this term, not only on this message. */
 void raft_handle_append(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_append *append = &message->as.append;
-  if (!terms_are_sane(message) || has_other_leader(raft, message) || reject_other_history(raft, message, out)) return;
+  if (!terms_are_sane(message) || reject_second_leader(raft, message) || reject_other_history(raft, message, out))
+    return;
   accept_leader(raft, message, out);
   /* Only a node without a cluster accepts entries from a different cluster (cluster_allows in raft.c). So the only
    * entry in this log is from a different attempt to found a cluster. That entry can have the same term as the leader's
@@ -241,7 +252,7 @@ void raft_refuse_old_install(struct raft *raft, const struct raft_message *messa
 void raft_handle_install(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_install *install = &message->as.install;
   bool sane = install->index > 1 && install->term > 0 && install->term <= message->term;
-  if (!sane || has_other_leader(raft, message)) return;
+  if (!sane || reject_second_leader(raft, message)) return;
   if (raft_reject_other_history(raft, install->index, install->term, out)) return;
   accept_leader(raft, message, out);
   if (install->index <= raft_min(raft->commit_index, raft->durable_index)) {

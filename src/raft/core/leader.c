@@ -90,6 +90,7 @@ void raft_append_own(struct raft *raft, enum raft_append_source source, uint32_t
 void raft_become_leader(struct raft *raft, struct raft_output *out) {
   raft->role = RAFT_LEADER;
   raft->leader = raft->config.self;
+  raft->term_leader = raft->config.self;
   raft->round = 0;
   raft->voters_index = 0;
   raft->quiet_until_ms = 0;
