@@ -29,7 +29,7 @@ return {
   {
     name = "clone-keeps-address", seen = "this project",
     bug = "after a copy has moved a member, an empty node at the first address never joins",
-    spec = COPIES, expect = { "is replaced at the address in" },
+    spec = COPIES, expect = { "can be replaced by an empty directory" },
     edits = { { DISCOVERY, "    ask_returned_founder(discovery, message);\n", "" } },
   },
   {

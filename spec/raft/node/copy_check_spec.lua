@@ -137,36 +137,21 @@ describe("a copy", function()
     assert_harmless(net, copy)
   end)
 
-  for refused, cause in pairs {
-    ["the copy"] = function(net, copy)
-      net:write "later"
-      net:stop(net[3])
-      net:boot(copy)
-      net:run(2000)
-      return copy
-    end,
-    ["the original"] = function(net, copy)
-      net:stop(net[3])
-      net:boot(copy)
-      net:run(2000)
-      net:write "later"
-      net:stop(copy)
-      net:boot(net[3])
-      net:run(2000)
-      return net[3]
-    end,
-  } do
-    it(("that has moved a member is replaced at the address in --peers if %s was refused"):format(refused), function()
-      local net <close> = machines.new()
-      assert.matches("older copy.*kvctl member add.*leave it off$", cause(net, net:image(net[3], 9)).refused)
-      assert.equal(9, net[1].node:members().n3.address)
-      net[3].storage:wipe()
-      net[3].disk = 103
-      net:boot(net[3])
-      assert.is_true(net:run(2000, function() return net:is_ready(net[3]) end))
-      assert.equal("later", net[3].node:get "k")
-    end)
-  end
+  it("can be replaced by an empty directory at the address in --peers, after it has moved the member", function()
+    local net <close> = machines.new()
+    local copy <const> = net:image(net[3], 9)
+    net:write "later"
+    net:stop(net[3])
+    net:boot(copy)
+    net:run(2000)
+    assert.matches("older copy.*kvctl member add.*leave it off$", copy.refused)
+    assert.equal(9, net[1].node:members().n3.address)
+    net[3].storage:wipe()
+    net[3].disk = 103
+    net:boot(net[3])
+    assert.is_true(net:run(2000, function() return net:is_ready(net[3]) end))
+    assert.equal("later", net[3].node:get "k")
+  end)
 end)
 
 describe("a restarted member that is no copy", function()
@@ -217,6 +202,8 @@ describe("a restarted member that is no copy", function()
     net:stop(net[3])
     local moved <const> = net:boot(net:image(net[3], 9))
     assert.is_true(net:run(2000, function() return net:is_ready(moved) end))
+    net[1].node:receive { type = "hello", from = 3, start = net[3].starts << 32 | net[3].random, id = "n3",
+      host = "127.0.0.1", port = 7003, cluster = net[1].node:status().core.cluster } -- the old machine boots once
     net[3].storage:wipe()
     net[3].disk = 103
     net:boot(net[3])

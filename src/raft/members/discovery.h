@@ -39,7 +39,7 @@ struct discovery {
    * directory was removed at or before this index, it has been added again. */
   uint64_t member_index;
   uint64_t removed_index;  /* the committed index in the report that set context->is_removed */
-  uint64_t refused_number; /* the last member of which this node has refused an older copy; 0: none */
+  uint64_t refused_number; /* the last member that has lacked an entry which it had acknowledged; 0: none */
 };
 
 void discovery_init(struct discovery *discovery, struct configuration *configuration);
