@@ -113,6 +113,7 @@ local function readable_directory(ids)
       shell("cp -a ID ID.cut && rm ID.cut/LOG_END", id)
       source = id .. ".cut"
       result = restore(source, "n1", "trial-" .. source)
+      assert.equal(0, result.code, result.stderr)
     end
     if result.code == 0 then return source, inspect.look(path_of(source)).log.last_index end
   end
@@ -132,6 +133,7 @@ end
 
 local function choose_source(message)
   if message:find "a directory that was not rolled back" then return "n1" end
+  assert.matches("the highest last term, then the highest entry", message)
   local source <const>, index <const> = readable_directory(newest_first())
   local file <const>, file_index <const> = newest_file()
   if not source then return file end
@@ -224,6 +226,9 @@ local REFUSALS <const> = {
   { "only a snapshot", says = "has the snapshot of a node", cause = "rm -r ID/FORMAT ID/wal", needs_backup = true },
   { "only a snapshot and FORMAT.tmp", says = "has the snapshot of a node", cause = "rm -r ID/FORMAT ID/wal ID/LOG_END",
     needs_backup = true },
+  { "only the snapshot of a node that was refused", says = "has the snapshot of a node", needs_backup = true,
+    cause = [[cd ID && rm -r FORMAT wal LOG_END &&
+      sed -i 's/"starts":1/"starts":0/; s/,"check":"[^"]*"//' FORMAT.tmp]] },
   { "data in a subdirectory", says = "other files %(kvdata%).*an empty one only for a new node",
     cause = "mv ID kvdata && mkdir ID && mv kvdata ID", follow = "mv ID/kvdata . && mv -T kvdata ID" },
   { "a missing log", says = "all segments in wal/ are missing", cause = "rm -r ID/wal", needs_backup = true },

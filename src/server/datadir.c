@@ -295,11 +295,11 @@ static void on_snapshot(void *context, const char *name) {
   *(bool *)context = true;
 }
 
-/* Returns whether FORMAT.tmp is that of a restore. A node also keeps this file, but has counted its start in it. */
+/* Returns whether FORMAT.tmp is that of a restore. A node also keeps this file, but has noted its start or its log in it. */
 static bool has_unfinished_restore(struct disk *disk, const struct names *names) {
   struct format format;
   if (!names->has_temporary || names->has_log_end) return false;
-  return read_format(disk, FORMAT_TEMPORARY, &format, NULL) != STATUS_OK || format.starts == 0;
+  return read_format(disk, FORMAT_TEMPORARY, &format, NULL) != STATUS_OK || (format.starts == 0 && !format.has_log);
 }
 
 /* Checks the file names in the directory to decide whether the directory is suitable for `use`. Call this before any

@@ -350,7 +350,7 @@ enum status wal_scan_run(struct disk *disk, const struct wal_visitor *visitor, s
   if (status == STATUS_OK) status = scan_segments(&reader);
   if (status == STATUS_OK) {
     status = compare_end(&reader, durable);
-    scan->contradicts_end = status != STATUS_OK;
+    scan->contradicts_end = status != STATUS_OK && scan->segments_count > 0;
   }
   buffer_deinit(&reader.window);
   return status;
