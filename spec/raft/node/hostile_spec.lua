@@ -2,6 +2,7 @@
 -- send such messages. The node must keep running.
 local effort = require "spec.support.effort"
 local kvsm = require "native.kvsm"
+local log = require "kvserver.log"
 local raft = require "native.raft"
 local sim = require "kvserver.sim"
 
@@ -206,6 +207,9 @@ function Victim:cause_events()
   end
   self.node:sent()
 end
+
+setup(function() log.configure("none", "logfmt") end)
+teardown(function() log.configure("error", "logfmt") end)
 
 describe("a node that receives well-formed messages with wrong content", function()
   it("keeps running", function()

@@ -1,6 +1,10 @@
 -- Tests that nodes notice when machines have gone back in time.
+local log = require "kvserver.log"
 local machines = require "spec.raft.node.machines"
 local nodes = require "spec.raft.node.nodes"
+
+setup(function() log.configure("none", "logfmt") end)
+teardown(function() log.configure("error", "logfmt") end)
 
 describe("a follower that is reverted with its memory", function()
   it("stops as an older copy, even if no connection breaks", function()
