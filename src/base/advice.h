@@ -10,11 +10,8 @@
 
 #define ADVICE_RESTORE                                                                                                 \
   "stop all nodes, and run kvserver --restore SOURCE --data NEW on one of them. SOURCE is the readable directory "     \
-  "with "                                                                                                              \
-  "the newest log (in --inspect, the highest last term, then the highest entry), or a backup or a file in snap/ that " \
-  "has "                                                                                                               \
-  "a "                                                                                                                 \
-  "higher index"
+  "with the newest log (in --inspect, the highest last term, then the highest entry), or a backup or a file in "       \
+  "snap/ that has a higher index"
 
 #define ADVICE_REJOIN                                                                                                  \
   "Only if the cluster accepts writes without this node, move the data directory away and start the node again: it "   \

@@ -295,7 +295,7 @@ static void on_snapshot(void *context, const char *name) {
   *(bool *)context = true;
 }
 
-/* Returns whether FORMAT.tmp is that of a restore. A node also keeps this file, but has noted its start or its log in it. */
+/* Returns whether FORMAT.tmp is that of a restore. A node also keeps this file, but notes its start or log in it. */
 static bool has_unfinished_restore(struct disk *disk, const struct names *names) {
   struct format format;
   if (!names->has_temporary || names->has_log_end) return false;

@@ -268,16 +268,32 @@ describe("a follower that gets one message with a wrong term for a committed ent
   end)
 end)
 
-describe("a follower without a leader that gets one message from a second leader of its term", function()
-  it("follows its leader again after the next heartbeat", function()
-    local net <close> = machines.new()
-    net:isolate(net[3])
-    net:run(1000)
+describe("a follower without a leader that gets one heartbeat from a wrong leader of its term", function()
+  local function send_wrong_heartbeat(net)
     local status <const> = net[3].node:status()
     net[3].node:receive { type = "append", from = 2, to = 3, start = net[2].starts << 32 | net[2].random,
       cluster = status.core.cluster, term = status.term, prev_index = 0, prev_term = 0 }
+  end
+
+  it("suspects no rollback, and follows its leader again after the next heartbeat", function()
+    local net <close> = machines.new()
+    net:isolate(net[3])
+    net:run(1000)
+    send_wrong_heartbeat(net)
+    assert.equal("no leader is known", net[3].node:status().not_ready)
     net:heal()
     assert.is_true(net:run(75, function() return net:is_ready(net[3]) end))
+  end)
+
+  it("follows its real leader after an election timeout if it has just restarted", function()
+    local net <close> = machines.new()
+    net:isolate(net[3])
+    net:boot(net[3])
+    send_wrong_heartbeat(net)
+    net:heal()
+    net:run(1000)
+    net:write "later"
+    assert.equal("later", net[3].node:get "k")
   end)
 end)
 

@@ -39,7 +39,7 @@ static bool terms_are_sane(const struct raft_message *message) {
 static void accept_leader(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   raft_become_follower(raft, out, message->term, message->from);
   raft->leader_contact_ms = raft->now_ms;
-  raft->term_leader = message->from;
+  raft->second_leader = RAFT_NONE;
 }
 
 /* Returns the index of the first uncommitted entry that has the same term as the entry at `index`. The leader can then
@@ -171,10 +171,11 @@ static bool reject_second_leader(struct raft *raft, const struct raft_message *m
   if (raft->leader != RAFT_NONE) return raft->leader != message->from;
   if (raft->term_leader == RAFT_NONE || raft->term_leader == message->from) return false;
   if (!raft->members.is_founded || raft->last_term != raft->hard_state.term) return false;
-  if (raft->disputed_index != 0)
+  if (raft->second_leader == message->from) { /* one message is too little evidence */
     raft->is_term_reused = true;
-  else
-    raft->disputed_index = raft_max(raft_base_index(raft), 1); /* any entry may differ */
+    if (raft->disputed_index == 0) raft->disputed_index = raft_max(raft_base_index(raft), 1); /* any entry may differ */
+  }
+  raft->second_leader = message->from;
   return true;
 }
 
@@ -219,7 +220,10 @@ void raft_handle_append(struct raft *raft, const struct raft_message *message, s
   uint32_t present = entries_present(raft, append);
   bool has_new = present < append->entries_count;
   if (has_new && contradicts(raft, append, present)) return;
-  if (has_new) append_rest(raft, append, present, out); /* rules 3 and 4 */
+  if (has_new) {
+    append_rest(raft, append, present, out); /* rules 3 and 4 */
+    raft->term_leader = message->from;
+  }
   raft->verified_index = raft_max(raft->verified_index, append->prev_index + append->entries_count);
   raft_advance_commit(raft, raft_min(append->commit_index, raft->verified_index)); /* rule 5 */
 

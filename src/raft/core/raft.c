@@ -80,7 +80,7 @@ void raft_set_hard_state(struct raft *raft, struct raft_output *out, uint64_t te
   struct raft_hard_state *state = &raft->hard_state;
   CHECK(term >= state->term);
   CHECK(term > state->term || state->voted_for == RAFT_NONE || voted_for == state->voted_for);
-  if (term > state->term) raft->term_leader = RAFT_NONE;
+  if (term > state->term) raft->term_leader = raft->second_leader = RAFT_NONE;
   *state = (struct raft_hard_state){term, voted_for};
   out->hard_state_changed = true;
   raft->term_sync = raft_sync_number(raft, out);
