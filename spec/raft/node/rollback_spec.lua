@@ -285,6 +285,17 @@ describe("a follower without a leader that gets one heartbeat from a wrong leade
     assert.is_true(net:run(75, function() return net:is_ready(net[3]) end))
   end)
 
+  it("does not count a wrong heartbeat from before its leader's last message", function()
+    local net <close> = machines.new()
+    for _ = 1, 2 do
+      net:isolate(net[3])
+      net:run(1000)
+      send_wrong_heartbeat(net)
+      net:heal()
+      assert.is_true(net:run(75, function() return net:is_ready(net[3]) end))
+    end
+  end)
+
   it("follows its real leader after an election timeout if it has just restarted", function()
     local net <close> = machines.new()
     net:isolate(net[3])
