@@ -4,6 +4,7 @@ local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
+local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local function write_until_acknowledged(c, key, value)
@@ -126,5 +127,43 @@ describe("scenarios/cluster.lua", function()
     assert.matches("curl -L -X PUT http://" .. host .. ":700", result.stdout, 1, true)
     assert.matches("The data is in " .. data .. ".", result.stdout, 1, true)
     assert.same({ "n1", "n2", "n3" }, dir:names "data")
+  end)
+
+  local function start(temporary, ...)
+    return process.spawn {
+      args = { process.self(), "--script", "scenarios/cluster.lua", cluster.own_host(), ... },
+      env = { TMPDIR = temporary.path },
+    }
+  end
+
+  it("writes the logs to files, and shows only that the leader was killed and replaced", function()
+    local temporary <close> = directory.new()
+    local script <close> = start(temporary, "--memory")
+    local leader, logs, pid = script:wait_line("The leader is (n%d)%..*The logs are in (%S+)%.\n.*kill %-9 (%d+)")
+    assert.matches("event=started", directory.read_file(("%s/%s.log"):format(logs, leader)))
+    assert(uv.kill(tonumber(pid), "sigkill"))
+    script:wait_line("\n" .. leader .. " was killed by signal 9%.\n")
+    script:wait_line(("\nn[^%s] is the new leader, in term %%d+%%.\n"):format(leader:sub(2)))
+    script:kill "sigint"
+    local result <const> = assert(script:wait())
+    assert.same({ 0, "", {} }, { result.code, result.stderr, temporary:names() })
+  end)
+
+  it("shows the log if a log level is given #long", function()
+    local temporary <close> = directory.new()
+    local script <close> = start(temporary, "--memory", "--log-level", "info")
+    script:wait_line "Ctrl%-C stops the nodes"
+    script:kill "sigint"
+    assert.matches("^ts=.* event=leader_known .* event=stopping ", assert(script:wait()).stderr)
+  end)
+
+  it("shows why the nodes did not start", function()
+    local temporary <close> = directory.new()
+    local result = assert(start(temporary, "--memory", "--colour"):wait())
+    assert.equal(1, result.code)
+    assert.matches("^n%d: kvserver: %-%-colour: unknown option.*\nThe logs remain in ", result.stderr)
+    result = assert(start(temporary, "--data", temporary.path .. "/missing/data"):wait())
+    assert.equal(1, result.code)
+    assert.matches("^The nodes did not start; data: ENOENT", result.stderr)
   end)
 end)
