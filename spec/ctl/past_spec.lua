@@ -59,7 +59,7 @@ describe("kvctl", function()
     assert.equal(200, c:http("PUT", "/v1/kv/a?flags=7", { body = "1" }).status)
     local result <const> = run("export --at " .. c:get("a").modified)
     assert.same({ 0, '{"key":"a","value":"1"}\n' }, { result.code, result.stdout })
-    assert.matches("the past has no flags", result.stderr)
+    assert.matches("omits Consul's flags", result.stderr)
   end)
 
   it("passes on the replaced values with watch --previous", function()

@@ -6,13 +6,15 @@ for former, current in pairs { pty = "native.pty", ["kvserver.config_file"] = "k
   package.preload[former] = function() return (require(current)) end
 end
 
--- The first line of a console session has the version.
+-- The first line of a console session has the version, and a warning of `kvctl export --at` has another wording.
 if package.searchpath("spec.support.examples", package.path) then
   local examples <const> = require "spec.support.examples"
   local open <const> = examples.open
   function examples.open(path)
     local page <const> = open(path)
     page.text = page.text:gsub("\nkvserver [%d.]+, node", ("\nkvserver %s, node"):format(require "kvserver.version"))
+    page.text = page.text:gsub("the past has no flags of Consul's API;[^\n]*",
+      "an export with --at omits Consul's flags, because the history does not store them")
     return page
   end
 end

@@ -82,7 +82,7 @@ function M.run(connection, path, options)
       done.flagged))
   end
   if options.at and done.count > 0 then
-    arguments.warn "the past has no flags of Consul's API; if these keys had flags, the export lacks them"
+    arguments.warn "an export with --at omits Consul's flags, because the history does not store them"
   end
   local to <close> = link.open(node)
   if had_leases or not options.at and done.count > 0 and listing.expiring_keys(to, prefix)() then
