@@ -1,0 +1,121 @@
+-- Follows upgrade.md in both directions, with the options that deploying.md sets.
+local certificates = require "spec.support.certificates"
+local client = require "kvserver.client"
+local cluster = require "kvserver.cluster"
+local directory = require "spec.support.directory"
+local process = require "kvserver.process"
+local releases = require "spec.releases.releases"
+local task = require "kvserver.task"
+local uv = require "luv"
+local version = require "kvserver.version"
+local wait_until = require "spec.support.wait_until"
+
+local OLD <const> = { program = uv.cwd() .. "/build/releases/70da479a/build/kvserver", version = "0.9.0" }
+local NEW <const> = { program = process.self(), version = version }
+local PATIENCE_MS <const> = 60000
+local WRITERS <const> = 6
+local SNAPSHOT_THRESHOLD <const> = 50
+
+describe("a cluster of 70da479a with TLS and tokens", function()
+  it("is upgraded and rolled back under load, without losing or repeating a write", function()
+    local dir <close> = directory.new()
+    local host <const> = cluster.own_host()
+    local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
+    local installed <const> = { n1 = OLD, n2 = OLD, n3 = OLD }
+    local access <const> = { ca = pki:path "ca.pem" }
+    local c <close> = cluster.start {
+      host = host, data = dir.path, logs = dir.path, access = access,
+      program = function(id) return installed[id].program end,
+      options = function(id)
+        return {
+          "--tls-cert", pki:path(id .. ".pem"), "--tls-key", pki:path(id .. ".key"), "--tls-ca", access.ca,
+          "--tls-required", "--tokens", "--forward-writes", "--snapshot-threshold", SNAPSHOT_THRESHOLD,
+          "--election-ms", "1000-2000",
+        }
+      end,
+    }
+    local function await_ready(id)
+      local member <close> = c:client(id)
+      wait_until(function() return (member:readyz() or {}).ok end, 50)
+    end
+    for _, id in ipairs(c.ids) do await_ready(id) end
+    access.token = releases.run {
+      OLD.program, "--console", dir.path .. "/n1", "--rw", "-e", "token.create('ops', { admin = true }).secret",
+    }:match "%S+"
+    local function connect(first)
+      local urls <const> = {}
+      for i = 1, 3 do urls[i] = c:url(c.ids[(first + i) % 3 + 1]) end
+      return client.connect(table.concat(urls, ","), {
+        ca = access.ca, token = access.token, client_id = true, retry_ms = PATIENCE_MS,
+      })
+    end
+    local reader <close> = connect(0)
+    assert(reader:put("leased", "x", { ttl = "1h" }).ok)
+    local lease <const> = assert(reader:get("leased").lease)
+
+    -- Each addition returns another sum, unless one was lost. A sum is missing if one was repeated.
+    local sums <const>, is_done = {}, false
+    local function keep_adding(first)
+      local http <close> = connect(first)
+      while not is_done do
+        local result <const> = assert(http:add("sum", 1))
+        assert(result.ok, result.err_code)
+        table.insert(sums, math.tointeger(result.value))
+      end
+    end
+    local writers <close> = setmetatable({}, {
+      __close = function(all) for _, each in ipairs(all) do each:cancel() end end,
+    })
+    for i = 1, WRITERS do writers[i] = task.spawn(keep_adding, i) end
+    local function await_writes(count)
+      local goal <const> = #sums + count
+      wait_until(function() return #sums >= goal end)
+    end
+
+    -- The member stays down until it needs a snapshot, so the versions also exchange snapshots.
+    local function restart_with(release, id)
+      assert.equal(0, c:stop(id).code)
+      await_writes(4 * SNAPSHOT_THRESHOLD)
+      installed[id] = release
+      c:restart(id)
+      await_ready(id)
+      await_writes(SNAPSHOT_THRESHOLD)
+    end
+    local function assert_members_show(release)
+      wait_until(function()
+        for _, member in ipairs(assert(reader:cluster()).members) do
+          if member.version ~= release.version then return false end
+        end
+        return true
+      end, 50)
+    end
+    local function roll_out(release)
+      local leader <const> = c:wait_leader()
+      for _, id in ipairs(c.ids) do
+        if id ~= leader then restart_with(release, id) end
+      end
+      restart_with(release, leader)
+      assert_members_show(release)
+    end
+
+    assert_members_show(OLD)
+    roll_out(NEW)
+    roll_out(OLD)
+    is_done = true
+    for _, each in ipairs(writers) do each:join() end
+
+    table.sort(sums)
+    for i, sum in ipairs(sums) do assert.equal(i, sum) end
+    for _, id in ipairs(c.ids) do
+      local member <close> = c:client(id, { retry_ms = PATIENCE_MS })
+      assert.equal(tostring(#sums), member:get("sum", { read = "readindex" }).value)
+      assert.equal(lease, member:get("leased").lease)
+      assert.matches("event=snapshot_installed", dir:read(id .. ".log"))
+      assert.is_nil(dir:read(id .. ".log"):match "[^\n]* level=error [^\n]*")
+    end
+    wait_until(function()
+      local digest <const> = assert(c:status("n1").state_digest)
+      return c:status("n2").state_digest == digest and c:status("n3").state_digest == digest
+    end, 50)
+  end)
+end)
