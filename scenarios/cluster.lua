@@ -81,7 +81,7 @@ local function has_log_option(arguments)
   return false
 end
 
--- Follows the log files in a directory. `term` is the term of the last announced leader; nil until the guide is printed.
+-- Follows the log files in a directory. `term` is that of the last announced leader; nil until the guide is printed.
 local Logs = {}
 Logs.__index = Logs
 
