@@ -3,6 +3,7 @@ local check = require "kvserver.check"
 local execution = require "kvserver.scenario.run.execution"
 local kv = require "kvserver.scenario"
 local plans = require "kvserver.scenario.verbs.plan"
+local shrunk_file = require "kvserver.scenario.run.shrink.file"
 local task = require "kvserver.task"
 
 local OFTEN <const> = { every = "100ms", lasts = "50ms" }
@@ -154,7 +155,9 @@ describe("the nemesis kind workers", function()
 
   it("lets no scout hit the first steps, and only one the holder of a lease", function()
     local scouts <const> = {}
-    for i = 1, 200 do scouts[i] = { at = 0, name = "kill_worker", lasts = 1, seed = 1000000 + i, nemesis = 1 } end
+    for i = 1, 200 do
+      scouts[i] = { at = 0, name = "kill_worker", lasts = 1, seed = 1000000 + i, nemesis = 1, scout = true }
+    end
     local function hits(steps, ttl)
       return passes(plans.apply({ f = function(c)
         c:nemesis { workers = {} }
@@ -169,6 +172,21 @@ describe("the nemesis kind workers", function()
     assert.equal(2, hits(40))
     assert.is_nil(hits(10))
     assert.equal(1, hits(40, "1s"))
+  end)
+
+  it("makes a planned fault a scout only if it says so, whatever its seed", function()
+    local function hits(scout)
+      local fault <const> = { at = 0, name = "kill_worker", lasts = 1, seed = 1234567, nemesis = 1, scout = scout }
+      local line <const> = assert(load("return " .. shrunk_file.fault_line(fault):match "%b{}"))()
+      local scenario <const> = { name = "s", f = function(c)
+        local w <const> = c:worker("w", function() kv.sleep "10s" end)
+        c:nemesis { workers = {} }
+        w:join()
+      end }
+      return passes(plans.declare({ scenario }, "s", { faults = { line } }, { fault.name }).f).counts.workers
+    end
+    assert.is_not_nil(hits(nil))
+    assert.is_nil(hits(true))
   end)
 
   it("does not turn an error that the worker would handle into a failure, and still kills at other times", function()

@@ -89,7 +89,7 @@ function M.declare(list, name, given, names)
     end
     plan.faults[i] = {
       at = whole_ms(fault.at), name = fault.fault, lasts = whole_ms(fault.lasts), seed = fault.seed or i,
-      nemesis = fault.nemesis or 1,
+      nemesis = fault.nemesis or 1, scout = fault.scout,
     }
     if i > 1 and plan.faults[i].at < plan.faults[i - 1].at then
       mistake.raise(("kv.with_faults: faults[%d].at: expected the faults in the order of their times"):format(i))

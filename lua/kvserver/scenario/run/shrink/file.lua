@@ -69,9 +69,10 @@ end
 
 --- Returns the line of shrunk.lua for a fault, without indentation.
 function M.fault_line(fault)
-  return ('{ at = %s, fault = "%s",%s seed = %d%s }, -- %s'):format(duration(fault.at), fault.name,
+  return ('{ at = %s, fault = "%s",%s seed = %d%s%s }, -- %s'):format(duration(fault.at), fault.name,
     fault.lasts and (" lasts = %s,"):format(duration(fault.lasts)) or "", fault.seed,
-    fault.nemesis > 1 and ", nemesis = " .. fault.nemesis or "", fault.effect or "not possible at this moment")
+    fault.nemesis > 1 and ", nemesis = " .. fault.nemesis or "", fault.scout and ", scout = true" or "",
+    fault.effect or "not possible at this moment")
 end
 
 --- Returns the settings of a plan as the fields of a Lua table, such as `nodes = 3`.
