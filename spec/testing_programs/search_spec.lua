@@ -91,6 +91,14 @@ describe("the search with --kill", function()
     assert.same({ trials[1], trials[4], trials[3], trials[2] }, order.wide_first(trials))
   end)
 
+  it("tries the kills in the later rounds of a loop before the other faults in these rounds", function()
+    local trials <const> = {}
+    for i, kind in ipairs { "late", "kill_program", "late", "kill_program" } do
+      trials[i] = { number = i, fault = { kind = kind }, request_kind = "PUT" }
+    end
+    assert.same({ trials[1], trials[2], trials[4], trials[3] }, order.wide_first(trials))
+  end)
+
   it("admits the longest guessed restart time once", function()
     local search <const> = search_with({ kill = true, requests = requests }, function() end)
     for i, ms in ipairs { 0, 30000, 2000 } do search.trials[i].result.guess = { key = "seen\27", ms = ms } end

@@ -5,6 +5,7 @@
 -- Each kind of request meets each kind of fault once, before any such pair is repeated.
 local http = require "kvserver.http"
 local key_patterns = require "kvserver.scenario.program.key_patterns"
+local kinds = require "kvserver.scenario.program.fault_kinds"
 local values = require "kvserver.base.values"
 
 local M = {}
@@ -23,11 +24,12 @@ function M.kind_of(request)
   return ("%s %s %s"):format(request.method, request.status, table.concat(values.sorted_keys(parts), " "))
 end
 
---- Returns the trials in three rounds: the first one of each pair, the other variants of its fault, and the rest.
+--- Returns the trials in four rounds: the first one of each pair, the other variants of its fault, the other kills,
+-- and the rest. A write has about ten other faults, so a loop's later kills would rarely get their turn among them.
 -- @tparam table trials of kvserver.scenario.test.plan; each round keeps their order
 -- @treturn table
 function M.wide_first(trials)
-  local firsts <const>, variants <const>, repeats <const>, seen <const> = {}, {}, {}, {}
+  local firsts <const>, variants <const>, kills <const>, repeats <const>, seen <const> = {}, {}, {}, {}, {}
   for _, trial in ipairs(trials) do
     local fault <const> = trial.fault
     local pair <const> = fault.kind .. " " .. trial.request_kind
@@ -36,13 +38,15 @@ function M.wide_first(trials)
       table.insert(firsts, trial)
     elseif not seen[variant] then
       table.insert(variants, trial)
+    elseif kinds[fault.kind].kills then
+      table.insert(kills, trial)
     else
       table.insert(repeats, trial)
     end
     seen[pair], seen[variant] = true, true
   end
-  table.move(variants, 1, #variants, #firsts + 1, firsts)
-  return table.move(repeats, 1, #repeats, #firsts + 1, firsts)
+  for _, round in ipairs { variants, kills, repeats } do table.move(round, 1, #round, #firsts + 1, firsts) end
+  return firsts
 end
 
 return M
