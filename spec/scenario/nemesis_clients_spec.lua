@@ -174,6 +174,15 @@ describe("the nemesis kind workers", function()
     assert.equal(1, hits(40, "1s"))
   end)
 
+  it("lets a long job without checkpoints finish, although each of its lines is new to the scouts", function()
+    local job <const> = assert(load("local c, kv = ...\n" .. ('c.kv.put("k", "v") kv.sleep "50ms"\n'):rep(60), "@job"))
+    passes(function(c)
+      local w <const> = c:worker("w", function() job(c, kv) end)
+      c:nemesis { workers = {} }
+      kv.eventually("the job is done", "30s", function() return w:state() == "done" end)
+    end)
+  end)
+
   it("makes a planned fault a scout only if it says so, whatever its seed", function()
     local function hits(scout)
       local fault <const> = { at = 0, name = "kill_worker", lasts = 1, seed = 1234567, nemesis = 1, scout = scout }

@@ -32,7 +32,7 @@ local shared_of <const> = setmetatable({}, { __mode = "k" }) -- not in the clust
 -- @treturn table
 function M.of(cluster)
   shared_of[cluster] = shared_of[cluster] or {
-    list = {}, steps_count = 0,
+    list = {}, steps_count = 0, scout_hits_count = 0,
     first_lease_at = {}, -- a TTL -> when a worker first had such a lease
     has_scouted_holder = false, -- a scout has hit a worker that had a lease
     points = {}, -- a point is listed in order, and by its name

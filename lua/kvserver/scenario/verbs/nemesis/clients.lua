@@ -18,6 +18,7 @@ local COUNTED_ODDS <const> = 4    -- or after a random number of steps, to reach
 local NEW_POINT_ODDS <const> = 12 -- divided by its weight; code that runs only once must be hit at its first visit
 local SCOUT_ODDS <const> = 72     -- the same for a scout, of which about ten wait at a time
 local SCOUT_PATIENCE <const> = 10 -- a scout waits for this many times `every`
+local SCOUT_HITS_MAX <const> = 8  -- in one run; each hit can send a correct worker back to its beginning
 local FIRST_STEPS <const> = 32    -- the highest number of steps for which a fault waits
 local PATIENCE <const> = 2        -- a fault waits for its point or request for this many times `every`
 local LEASE_MS_MAX <const> = 30000
@@ -72,7 +73,7 @@ end
 local function needs_scout(self, worker)
   local all <const> = workers.of(self.cluster)
   if all.has_scouted_holder and next(worker.leases) then return false end
-  return all.steps_count > FIRST_STEPS
+  return all.steps_count > FIRST_STEPS and all.scout_hits_count < SCOUT_HITS_MAX
 end
 
 -- Holds the first worker that reaches `aim.point` or, by chance, a new point; or else takes the last of `aim.steps`.
@@ -117,7 +118,10 @@ end
 local function hit_any(self, how)
   if self.is_scout then
     local caught <const>, position <const> = catch(self, how, { odds = SCOUT_ODDS, patience = SCOUT_PATIENCE })
-    if caught and next(caught.leases) then workers.of(self.cluster).has_scouted_holder = true end
+    if not caught then return nil end
+    local all <const> = workers.of(self.cluster)
+    all.scout_hits_count = all.scout_hits_count + 1
+    if next(caught.leases) then all.has_scouted_holder = true end
     return hit(self, caught, how, position)
   end
   if not has_worker_up(self.cluster) then return nil end
