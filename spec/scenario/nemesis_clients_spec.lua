@@ -221,6 +221,63 @@ describe("the nemesis kind workers", function()
     assert.matches("could not kill w while the error", result.blind_spots["error w"])
   end)
 
+  describe("kills a worker while an error awaits its join, once the worker has handled the same error,", function()
+    local function run_rounds(message_of, has_crash_bug)
+      return run(1, function(c)
+        local is_inside, round = false, 0
+        local w <const> = c:worker("w", function()
+          assert(not (is_inside and has_crash_bug), "it has crashed inside")
+          while round < 10 do
+            round = round + 1
+            local failing <const> = task.spawn(function() error(message_of(), 0) end)
+            kv.sleep "1ms"
+            is_inside = true
+            for _ = 1, 20 do kv.sleep "20ms" end
+            is_inside = false
+            local _, why = pcall(failing.join, failing)
+            assert(why == "expected", why)
+          end
+        end)
+        c:nemesis { workers = { kinds = { "kill" }, every = "100ms", lasts = "1ms" } }
+        w:join()
+      end)
+    end
+    local function expected() return "expected" end
+
+    it("and finds a crash bug there", function()
+      assert.matches("it has crashed inside", run_rounds(expected, true).why)
+    end)
+
+    it("and passes a correct worker", function()
+      assert.equal("pass", run_rounds(expected, false).verdict)
+    end)
+
+    it("but never loses another error", function()
+      for late = 2, 6 do
+        local count = 0
+        local function message_of()
+          count = count + 1
+          return count == late and "another error" or "expected"
+        end
+        assert.matches("another error", run_rounds(message_of, false).why)
+      end
+    end)
+
+    it("and does not count an error as handled that a forgotten task has passed on", function()
+      local result <const> = run(1, function(c)
+        local is_first = true
+        local w <const> = c:worker("w", function()
+          if is_first then task.spawn(function() task.spawn(error, "passed on"):join() end) end
+          is_first = false
+          for _ = 1, 50 do kv.sleep "20ms" end
+        end)
+        kv.sleep "10ms"
+        w:kill()
+      end)
+      assert.matches("passed on", result.why)
+    end)
+  end)
+
   it("pauses a worker that has not yet joined a failed task", function()
     passes(function(c)
       local w <const> = c:worker("w", function()

@@ -33,7 +33,7 @@ end
 function M.new(on_step, on_module)
   has_groups, script_file.on_module = true, note_module
   return setmetatable({
-    tasks = {}, unjoined = {}, live_count = 0, paused_ms = 0, on_step = on_step, on_module = on_module,
+    tasks = {}, unjoined = {}, handled = {}, live_count = 0, paused_ms = 0, on_step = on_step, on_module = on_module,
   }, Group)
 end
 
@@ -128,11 +128,22 @@ function Group:can_stop()
   return true
 end
 
---- Returns whether a task of task.spawn has raised an error that no join has delivered yet.
+--- Notes that a join delivers an error to the running task. Unless that task handles the error, the run fails. A task
+-- of task.spawn does not count, because it can also pass the error on to its own handle.
+-- @param why the error
+function Group:note_delivery(why)
+  for handle in next, self.unjoined do
+    if handle.thread == running() then return end
+  end
+  if type(why) == "string" then self.handled[why] = true end
+end
+
+--- Returns whether a task of task.spawn has raised an error that no join has delivered yet, and that the group has
+-- never handled before.
 -- @treturn boolean
 function Group:has_pending_error()
   for handle in next, self.unjoined do
-    if handle.failure and not handle.is_joined then return true end
+    if handle.failure and not handle.is_joined and not self.handled[handle.failure.why] then return true end
   end
   return false
 end
@@ -175,6 +186,9 @@ function Group:kill(world)
   self:hold(true)
   local tasks <const>, own = self.tasks, nil
   self.tasks, self.is_held = {}, false
+  for handle in next, self.unjoined do
+    if handle.failure and self.handled[handle.failure.why] then handle.is_joined, self.unjoined[handle] = true, nil end
+  end
   world.requests:disconnect_tasks(function(thread) return group_of[thread] == self end)
   for _, task in ipairs(tasks) do
     task.is_killed = true
