@@ -153,6 +153,21 @@ describe("no write fails or is applied twice", function()
   end)
 end)
 
+-- A follower of 0.9.0, or one with a longer idle timeout, can send a write just as the leader closes the link.
+describe("a leader", function()
+  after_each(function() c:__close() end)
+
+  it("ends an idle link with a 307, which tells a follower that its next write was not applied", function()
+    start { idle_timeout_ms = 1000 }
+    local socket <const> = c.world:connect(c.leader)
+    socket:write(("GET /kv/a HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-By-Member: n%d\r\n\r\n"):format(c.follower))
+    c:run(500)
+    assert.matches("^HTTP/1.1 404 ", socket:read())
+    c:run(2000)
+    assert.matches("^HTTP/1.1 307 ", socket:read())
+  end)
+end)
+
 describe("with responses that exceed its memory, a follower", function()
   local VALUE_BYTES <const>, CALLS <const> = 300000, 30
   local FAILING_CAS <const> = json.encode {

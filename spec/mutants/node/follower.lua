@@ -24,6 +24,6 @@ return {
     "serves others before it disconnects",
     { FORWARDER, "return waited_ms <", "return quarter > 0 || waited_ms <" }),
   by_spec("follower-link-closes-silently", "a write that crosses the closing of a link has an unknown outcome",
-    "if it crosses the closing of an idle link",
+    "ends an idle link with a 307",
     { "src/http/h1/responses.c", "== HTTP_SENDER_FORWARDER)", "== HTTP_SENDER_FORWARDER && none.len > 0)" }),
 }
