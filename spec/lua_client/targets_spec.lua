@@ -14,7 +14,7 @@ local watches = require "kvserver.watch"
 
 local ADDRESSES <const> = {
   n1 = { "1a", "1b", "1c" }, n2 = { "2a", "2b" }, pair = { "1a", "2a" }, all = { "1a", "2a", "3a" },
-  slow = { "4a", "4b" }, alias = { "3a", "::3" },
+  slow = { "4a", "4b" }, alias = { "1a", "::1" }, n4 = { "4a", "4b", "::4" },
 }
 local SLOW_MS <const> = 400
 
@@ -37,10 +37,10 @@ local function round_of(c)
 end
 
 describe("the client of a lock or a watch", function()
-  local function open()
-    local body <const> = json.encode {
-      ok = true, members = { { address = "n1:1" }, { address = "n2:1" }, { address = "n3:1" } },
-    }
+  local function open(options) -- serves GET /cluster and GET /healthz
+    local members <const> = {}
+    for i = 1, options.host == "n4" and 4 or 3 do members[i] = { id = "n" .. i, address = ("n%d:1"):format(i) } end
+    local body <const> = json.encode { ok = true, members = members, id = options.host == "alias" and "n1" or nil }
     return { request = function() return { status = 200, headers = {}, body = body } end }
   end
 
@@ -48,7 +48,8 @@ describe("the client of a lock or a watch", function()
     { "tries the other members before further addresses of a member", "n1:1", "1a n2 n3 1b 1c" },
     { "does so for several names", "n2:1,n1:1", "2a 1a n3 2b 1b 1c" },
     { "does so if it has begun at a later address", "n1:1", "1b n2 n3 1a 1c", at = 2 },
-    { "does so for another name with an IPv4 and an IPv6 address", "alias:1", "3a n1 n2 n3 ::3" },
+    { "tries the other IP version of a member before the other members", "n4:1", "4a ::4 n1 n2 n3 4b" },
+    { "does so for another name, and tries the member behind it last", "alias:1", "1a ::1 n2 n3 n1" },
     { "tries all addresses of a name for the whole cluster first", "all:1", "1a 2a 3a n1 n2 n3" },
     { "does so if that name has only two addresses", "pair:1", "1a 2a n1 n2 n3" },
   } do
