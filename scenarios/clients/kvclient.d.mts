@@ -1,5 +1,6 @@
 /**
- * Like Client.request, with the settings of the environment.
+ * Like Client.request, with the settings of the environment. Later writes cancel only an aborted write. One that has
+ * timed out can still be applied after them if calls overlap; a Client prevents this, too.
  * @param {string} method
  * @param {string} path
  * @param {unknown} [body]

@@ -149,7 +149,7 @@ export class Client {
       token: () => text("token", this.token ?? "").trim(),
       timeout: seconds("timeout", timeout, 0.001),
       retryFor: seconds("retryFor", retryFor, 0),
-      retriesUntrusted: false,
+      servesKv: false,
     });
   }
 
@@ -858,7 +858,8 @@ class Transport {
   /**
    * @param {string[]} endpoints
    * @param {{ca?: Buffer, cert?: Buffer, key?: Buffer}} tls
-   * @param {{token: () => string | undefined, timeout: number, retryFor: number, retriesUntrusted: boolean}} settings
+   * @param {{token: () => string | undefined, timeout: number, retryFor: number, servesKv: boolean}} settings
+   *   As in 0.9.0, kv() retries untrusted nodes, and cancels no write after an error
    */
   constructor(endpoints, tls, settings) {
     this.nodes = endpoints.map(endpoint => {
@@ -904,7 +905,7 @@ class Transport {
       if (result.ok) this.abandoned.delete(id); // a higher seq cancels the earlier writes of the same id
       return result;
     } catch (error) {
-      abandon();
+      if (!this.settings.servesKv) abandon();
       throw error;
     } finally {
       call.signal?.removeEventListener("abort", abandon);
@@ -990,7 +991,7 @@ class Transport {
 
       const problem = attempt.describe(onBehalfOf);
       hasResponse ||= attempt.status !== 0;
-      if (attempt.isUntrusted && !this.settings.retriesUntrusted) untrusted.set(node, problem);
+      if (attempt.isUntrusted && !this.settings.servesKv) untrusted.set(node, problem);
       if (untrusted.size > 0 && untried.length === 0 && !hasResponse && attempts >= 3) {
         // If the settings have worked before, a node that is down now may come back with a valid certificate.
         if (!this.cluster || untrusted.size === this.nodes.length) {
@@ -1068,11 +1069,12 @@ class Transport {
 // ---- kv() ----
 
 const moduleTransport = new Transport(defaultEndpoints(), readTlsFiles({}), {
-  token: () => env.KVSERVER_TOKEN, timeout: 7, retryFor: 240, retriesUntrusted: true,
+  token: () => env.KVSERVER_TOKEN, timeout: 7, retryFor: 240, servesKv: true,
 });
 
 /**
- * Like Client.request, with the settings of the environment.
+ * Like Client.request, with the settings of the environment. Later writes cancel only an aborted write. One that has
+ * timed out can still be applied after them if calls overlap; a Client prevents this, too.
  * @param {string} method
  * @param {string} path
  * @param {unknown} [body]

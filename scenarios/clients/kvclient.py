@@ -127,7 +127,7 @@ class Client:
                              "ca=False to turn TLS off")
         self._settings = _Settings(_parse_endpoints(endpoints), _setting(ca, "CA"), _setting(cert, "CLIENT_CERT"),
                                    _setting(key, "CLIENT_KEY"))
-        self._transport = _Transport(self._settings, retries_untrusted=False)
+        self._transport = _Transport(self._settings, serves_kv=False)
         self._timeout = _seconds("timeout", timeout, 0.001)
         self._retry_for = _seconds("retry_for", retry_for, 0)
         self.token = _setting(token, "TOKEN")
@@ -717,9 +717,9 @@ def _is_interruption(error: Exception, is_overdue: bool) -> bool:
 class _Transport:
     """Sends requests, and retries them on other nodes. It has no mutex, because a fork could leave one locked."""
 
-    def __init__(self, settings: _Settings, retries_untrusted: bool) -> None:
+    def __init__(self, settings: _Settings, serves_kv: bool) -> None:
         self._settings = settings
-        self._retries_untrusted = retries_untrusted
+        self._serves_kv = serves_kv  # as in 0.9.0, kv() retries untrusted nodes, and cancels no write after an Error
         self._failed_at: dict[str, float] = {}  # by node; calls prefer the node whose last failure is the oldest
         self._abandoned: set[tuple[str, int]] = set()  # the id and seq of each write that may still be in transit
 
@@ -756,8 +756,8 @@ class _Transport:
         previous = (session.id, session.abandoned_seq)  # a higher seq of the same id cancels this one
         try:
             result = self._result(request, self._retry(session, request))
-        except BaseException:
-            if request.open_attempts:
+        except BaseException as error:
+            if request.open_attempts and not (self._serves_kv and isinstance(error, Error)):
                 session.abandoned_seq = session.seq
                 self._abandoned.add((session.id, session.seq))
                 self._abandoned.discard(previous)
@@ -826,7 +826,7 @@ class _Transport:
 
             problem = response.describe(on_behalf_of or request)
             has_response = has_response or response.status != 0
-            if response.is_untrusted and not self._retries_untrusted:
+            if response.is_untrusted and not self._serves_kv:
                 untrusted[node] = problem
             if untrusted and not untried and not has_response and attempt >= 3:
                 # If the settings have worked before, a node that is down now may come back with a valid certificate.
@@ -901,12 +901,16 @@ def connect(node: str, timeout: float) -> http.client.HTTPConnection:
 
 _module_settings = _Settings.__new__(_Settings)
 _module_settings.__dict__ = globals()  # a program can assign to the variables above at any time
-_module_transport = _Transport(_module_settings, retries_untrusted=True)
+_module_transport = _Transport(_module_settings, serves_kv=True)
 
 
 def kv(method: str, path: str, body: Any = None, headers: Optional[Mapping[str, Any]] = None, *,
        timeout: float = 7, retry_for: float = 240, **query: Any) -> _Json:
-    """Like Client.request, with the settings of the environment. After `retry_for`, it raises a plain TimeoutError."""
+    """Like Client.request, with the settings of the environment. After `retry_for`, it raises a plain TimeoutError.
+
+    Later writes cancel only an interrupted write. One that has timed out can still be applied after them if several
+    threads call kv(); a Client prevents this, too.
+    """
     _check_request(method, path, body, headers or {}, query)
     try:
         return _module_transport.call(_encode_request(method, path, body, headers or {}, query, timeout, retry_for))

@@ -755,6 +755,25 @@ return {
         logging os quote re ssl time urlencode urlsplit uuid Client Entry Error""".split())
   ]=] },
 
+  { "sends the next write of kv() at once after many have timed out", python = [=[
+    ask("hang")
+    kvclient.NODES, barrier = [RELAY], threading.Barrier(5)
+    def put(**limits): return kv("PUT", "/kv/a", {"value": ""}, **limits)
+    together(5, lambda _: (barrier.wait(), fails("timed out", put, timeout=1, retry_for=0)))
+    ask("resume")
+    before = int(ask("count_requests"))
+    assert put()["ok"] and int(ask("count_requests")) == before + 1
+  ]=], javascript = [=[
+    await ask("hang");
+    process.env.KVSERVER_ENDPOINTS = RELAY;
+    const relayed = await import("./kvclient.mjs?relay");
+    const put = options => relayed.kv("PUT", "/kv/a", { value: "" }, options);
+    await together(5, () => fails("timed out", () => put({ timeout: 1, retryFor: 0 })));
+    await ask("resume");
+    const before = Number(await ask("count_requests"));
+    same([(await put()).ok, await ask("count_requests") - before], [true, 1]);
+  ]=] },
+
   { "reads the module variables at each call of kv()", python = [=[
     kv("PUT", "/kv/a", {"value": "x"})
     kvclient.OUTCOMES = {"not_a_number"}
