@@ -818,6 +818,8 @@ class Call {
     this.signal = signal ?? undefined;
     this.writtenKey = writtenKey(this.method, path, body, query);
     this.openAttempts = 0; // the attempts that the cluster may have applied, or may yet apply
+    /** @type {Transport["nodes"][0] | undefined} the node that has answered the last attempt of this client id */
+    this.answeredBy = undefined;
   }
 }
 
@@ -849,7 +851,10 @@ class Attempt {
 /** Sends requests, and retries them on other nodes. */
 class Transport {
   cluster = ""; // the id of the first cluster that answered; versions and leases are valid only there
-  /** @type {{id: string, seq: number}[]} client ids with their last sequence numbers; each serves one call at a time */
+  /**
+   * Client ids with their last sequence numbers; each serves one call at a time.
+   * @type {{id: string, seq: number, answeredBy?: Transport["nodes"][0]}[]}
+   */
   idle = [];
   /** @type {Map<string, number>} the id and seq of each write that has ended, but may still be in transit */
   abandoned = new Map();
@@ -880,14 +885,17 @@ class Transport {
     options.signal?.throwIfAborted();
     if (options.signal instanceof EventTarget) setMaxListeners(Infinity, options.signal); // many calls can share it
     const session = this.idle.pop() ?? { id: randomUUID(), seq: 0 };
+    let call;
     try {
       const headers = {
         "X-Client-Id": session.id, "X-Seq": ++session.seq, "X-Token": this.settings.token(), "X-Cluster": this.cluster,
         ...options.headers,
       };
-      const call = new Call(method, path, body, { ...options, headers, timeout, retryFor });
+      call = new Call(method, path, body, { ...options, headers, timeout, retryFor });
+      call.answeredBy = session.answeredBy;
       return call.writtenKey ? await this.write(session, call) : this.result(call, await this.retry(call));
     } finally {
+      session.answeredBy = call?.answeredBy;
       this.idle.push(session);
     }
   }
@@ -975,12 +983,16 @@ class Transport {
     for (let attempts = 1; ; attempts++) {
       call.signal?.throwIfAborted();
       if (untried.length === 0) untried = this.nodes;
-      const node = untried.reduce((best, other) => other.failedAt < best.failedAt ? other : best);
+      let node = untried.reduce((best, other) => other.failedAt < best.failedAt ? other : best);
+      // One call that fails everywhere must not send the others away from the node that answers them.
+      if (node.failedAt > 0 && call.answeredBy) node = call.answeredBy;
+      call.answeredBy = undefined;
       call.openAttempts++;
       const attempt = await this.send(node, call);
       if (attempt.isRefused) call.openAttempts--;
       if (!TEMPORARY_STATUSES.includes(attempt.status) && attempt.body?.err_code !== "removed") {
         if (attempts > 1) node.failedAt = 0;
+        call.answeredBy = node;
         return attempt;
       }
       call.signal?.throwIfAborted();

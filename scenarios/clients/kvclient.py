@@ -10,8 +10,8 @@
 
 Create one client, and share it between threads, greenlets and forked processes. It fails over between nodes, and the
 cluster applies each call at most once. If a write raises an exception, it may still be applied, but not after a later
-write of the same client, unless the client has switched to another access token. That write can need an extra commit,
-so a time limit must allow for two. All times are seconds. See also help(kvclient.Lock).
+write of the same client, unless the client has switched to another access token. That write first waits for extra
+commits, so a time limit must allow for several. All times are seconds. See also help(kvclient.Lock).
 """
 import base64
 import contextlib
@@ -801,6 +801,9 @@ class _Transport:
             attempt += 1
             untried = untried or list(self._settings.NODES)
             node = min(untried, key=lambda each: self._failed_at.get(each, 0))
+            # One call that fails everywhere must not send the others away from the node that answers them.
+            if node in self._failed_at and session.connection and session.node in untried:
+                node = session.node
             untried.remove(node)
             due = time.monotonic() + request.wait + _SUSPECT_AFTER
             request.open_attempts += 1

@@ -541,6 +541,26 @@ return {
     assert(ask "count_held" ~= "0")
   ]=] },
 
+  { "does not return to a hung node because another call fails at every node", python = [=[
+    ask("hang")
+    both = Client([RELAY, NODE], timeout=3600)
+    together(2, lambda _: both.request("GET", "/kv/a", timeout=0.5))
+    together(8, lambda _: both.request("GET", "/watch", key="a", wait=0.1))
+    held, never = int(ask("count_held")), dict(read="stale", min_index=10**6, timeout=0.2)
+    threading.Thread(target=both.request, args=("GET", "/kv/a"), kwargs=never, daemon=True).start()
+    while int(ask("count_held")) < held + 2: both.get("a")
+  ]=], javascript = [=[
+    await ask("hang");
+    const both = new Client([RELAY, NODE], { timeout: 3600 }), stop = new AbortController();
+    await together(2, () => both.request("GET", "/kv/a", null, { timeout: 0.5 }));
+    const held = Number(await ask("count_held"));
+    const never = { read: "stale", min_index: 1e6, timeout: 0.2, signal: stop.signal };
+    const failing = fails("AbortError", () => both.request("GET", "/kv/a", null, never));
+    while (await ask("count_held") < held + 2) await both.get("a");
+    stop.abort();
+    await failing;
+  ]=] },
+
   { "stays at a node that has closed an idle connection", python = [=[
     both = Client([RELAY, NODE])
     both.add("n")
