@@ -2,7 +2,7 @@
 local console = require "spec.support.console"
 
 describe("kv.delete with dry_run", function()
-  it("returns the keys of all pages without --rw, and deletes nothing", function()
+  it("returns the keys of all pages without --rw, and deletes nothing #long", function()
     local w <close> = console.world()
     local writer <close> = w:console { rw = true }
     local reader <close> = w:console()

@@ -153,7 +153,7 @@ describe("a saved session", function()
     assert.equal(text, again:save())
   end)
 
-  it("has exactly the same events when it runs again, even after many random actions and jumps back", function()
+  it("has exactly the same events when it runs again, even after many random actions and jumps back #long", function()
     local names <const> = {
       "kill", "power_cut", "start", "start", "restart", "pause", "resume", "resume", "wipe", "campaign", "isolate",
       "transfer", "cut", "cut_both", "heal", "drop", "delay", "get", "put", "put", "cas", "delete", "put_many",

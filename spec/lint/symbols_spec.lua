@@ -38,7 +38,7 @@ local function lint(dir)
   return result.stdout, result.code
 end
 
-describe("the lint for the symbols that cross between parts", function()
+describe("the lint for the symbols that cross between parts #long", function()
   local dir
 
   setup(function()

@@ -59,7 +59,7 @@ describe("the nemesis kind workers", function()
     end
   end
 
-  it("hits a rare line about as often as a busy one", function()
+  it("hits a rare line about as often as a busy one #long", function()
     local is_inside, lives = false, 0
     finds({ workers = { every = "1s", kinds = { "kill" } } }, function()
       lives = lives + 1
@@ -118,7 +118,7 @@ describe("the nemesis kind workers", function()
     assert.is_true(verdicts.fail)
   end)
 
-  it("rarely misses a short worker", function()
+  it("rarely misses a short worker #long", function()
     local misses = 0
     for seed = 1, 20 do
       local result <const> = run(seed, function(c)
@@ -133,7 +133,7 @@ describe("the nemesis kind workers", function()
     assert.is_true(misses <= 2, misses)
   end)
 
-  it("hits code that runs only once, after a loop", function()
+  it("hits code that runs only once, after a loop #long", function()
     local hits = 0
     for seed = 1, 8 do
       run(seed, function(c)
@@ -153,7 +153,7 @@ describe("the nemesis kind workers", function()
     assert.is_true(hits >= 4, hits)
   end)
 
-  it("lets no scout hit the first steps, and only one the holder of a lease", function()
+  it("lets no scout hit the first steps, and only one the holder of a lease #long", function()
     local scouts <const> = {}
     for i = 1, 200 do
       scouts[i] = { at = 0, name = "kill_worker", lasts = 1, seed = 1000000 + i, nemesis = 1, scout = true }
@@ -174,7 +174,7 @@ describe("the nemesis kind workers", function()
     assert.equal(1, hits(40, "1s"))
   end)
 
-  it("lets a long job without checkpoints finish, although each of its lines is new to the scouts", function()
+  it("lets a long job without checkpoints finish, although each of its lines is new to the scouts #long", function()
     local job <const> = assert(load("local c, kv = ...\n" .. ('c.kv.put("k", "v") kv.sleep "50ms"\n'):rep(60), "@job"))
     passes(function(c)
       local w <const> = c:worker("w", function() job(c, kv) end)

@@ -187,7 +187,7 @@ end)]])
     assert.matches(":%d+: it has crashed inside", kvserver(dir.path, nil, "out/latest/shrunk.lua").stdout)
   end)
 
-  it("is printed by a failure, and writes a file that fails in the same way without the original", function()
+  it("is printed by a failure, and writes a file that fails in the same way without the original #long", function()
     local dir <close> = directory.new()
     dir:write("mine.lua", scenario(ASSERTION))
     local many <const> = kvserver(dir.path, nil, "mine.lua", "--seeds", "4..4", "--report", "out").stdout

@@ -4,7 +4,7 @@ local process = require "kvserver.process"
 local TIMEOUT_MS <const> = 300000
 
 describe("an event on the connections between members", function()
-  it("causes no more elections, errors and delay than its row allows", function()
+  it("causes no more elections, errors and delay than its row allows #long", function()
     local done <const> = process.run {
       args = { process.self(), "--script", "scenarios/links.lua", "--seeds", "3..3", "--quiet", "--strict" },
       timeout_ms = TIMEOUT_MS,

@@ -14,8 +14,8 @@ local function run(seeds, pattern)
   assert.matches("\n[1-9]%d* passed, 0 failed", done.stdout)
 end
 
-describe("a cluster under load", function()
+describe("a cluster under load #long", function()
   it("returns to normal after a partition", function() run("1..1", "halves") end)
   it("returns to normal after an overload of a follower's link", function() run("2..2", "follower's link") end)
-  it("returns to normal after each fault, with the real transport #long", function() run("4..4", ".") end)
+  it("returns to normal after each fault, with the real transport", function() run("4..4", ".") end)
 end)

@@ -47,7 +47,7 @@ for _, api in ipairs { "native", "consul", "json", "grpc", "service" } do
         true)
     end)
 
-    it("gives no alarm with fencing", function()
+    it("gives no alarm with fencing #long", function()
       assert.matches("the holder of the lock had been paused",
         test(0, contenders(api, "fenced", "threads"), "--fault", "pause:1:" .. WRITES[api][2]))
     end)

@@ -39,14 +39,14 @@ local function compare(code, base, seeds)
   return done.stdout .. done.stderr
 end
 
-describe("the comparison of traces", function()
+describe("the comparison of traces #long", function()
   it("names the scenario and the seed whose digest differs", function()
     local base <close> = new_base "export CHANGE=write"
     assert.matches("\ntiny, seed 2: DIFFERENT\n  base: digest %x+ %(1 passed.*\n1 equal, 1 different, 0 not compared",
       compare(1, base, "1..2"))
   end)
 
-  it("reuses the results of the base until the base changes #long", function()
+  it("reuses the results of the base until the base changes", function()
     local base <close> = new_base ""
     for _ = 1, 2 do assert.matches("1 equal, 0 different", compare(0, base)) end
     assert.equal("\n", base:read "build/kvserver.runs")
