@@ -263,6 +263,20 @@ describe("the nemesis kind workers", function()
       end
     end)
 
+    it("but not if other code has spawned the task, and forgotten it", function()
+      local result <const> = run(1, function(c)
+        local w <const> = c:worker("w", function()
+          local joined <const> = task.spawn(error, "the same error")
+          pcall(joined.join, joined)
+          task.spawn(error, "the same error")
+          kv.sleep "1s"
+        end)
+        kv.sleep "100ms"
+        w:kill()
+      end)
+      assert.matches("the same error", result.why)
+    end)
+
     it("and does not count an error as handled that a forgotten task has passed on", function()
       local result <const> = run(1, function(c)
         local is_first = true

@@ -128,14 +128,24 @@ function Group:can_stop()
   return true
 end
 
+-- Returns a text that is the same for two failed tasks if the same code has spawned them, and they have the same error.
+local function failure_of(handle)
+  local why <const> = handle.failure.why
+  if type(why) ~= "string" then return nil end
+  local text = why
+  for _, frame in ipairs(handle.origin or {}) do text = ("%s %s:%d"):format(text, frame.file, frame.line) end
+  return text
+end
+
 --- Notes that a join delivers an error to the running task. Unless that task handles the error, the run fails. A task
 -- of task.spawn does not count, because it can also pass the error on to its own handle.
--- @param why the error
-function Group:note_delivery(why)
+-- @param failed the handle of the task that has failed
+function Group:note_delivery(failed)
   for handle in next, self.unjoined do
     if handle.thread == running() then return end
   end
-  if type(why) == "string" then self.handled[why] = true end
+  local failure <const> = failure_of(failed)
+  if failure then self.handled[failure] = true end
 end
 
 --- Returns whether a task of task.spawn has raised an error that no join has delivered yet, and that the group has
@@ -143,7 +153,7 @@ end
 -- @treturn boolean
 function Group:has_pending_error()
   for handle in next, self.unjoined do
-    if handle.failure and not handle.is_joined and not self.handled[handle.failure.why] then return true end
+    if handle.failure and not handle.is_joined and not self.handled[failure_of(handle)] then return true end
   end
   return false
 end
@@ -187,7 +197,7 @@ function Group:kill(world)
   local tasks <const>, own = self.tasks, nil
   self.tasks, self.is_held = {}, false
   for handle in next, self.unjoined do
-    if handle.failure and self.handled[handle.failure.why] then handle.is_joined, self.unjoined[handle] = true, nil end
+    if handle.failure and self.handled[failure_of(handle)] then handle.is_joined, self.unjoined[handle] = true, nil end
   end
   world.requests:disconnect_tasks(function(thread) return group_of[thread] == self end)
   for _, task in ipairs(tasks) do
