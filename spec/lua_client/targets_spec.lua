@@ -45,9 +45,9 @@ describe("the client of a lock or a watch", function()
   end
 
   for _, case in ipairs {
-    { "tries the other members before further addresses of a member", "n1:1", "1a n2 n3 1b 1c" },
-    { "does so for several names", "n2:1,n1:1", "2a 1a n3 2b 1b 1c" },
-    { "does so if it has begun at a later address", "n1:1", "1b n2 n3 1a 1c", at = 2 },
+    { "tries the other members after two addresses of a member", "n1:1", "1a 1b n2 n3 1c" },
+    { "does so for several names", "n2:1,n1:1", "2a 1a 2b 1b n3 1c" },
+    { "does so if it has begun at a later address", "n1:1", "1c n2 n3 1b 1a", at = 3 },
     { "tries the other IP version of a member before the other members", "n4:1", "4a ::4 n1 n2 n3 4b" },
     { "does so for another name, and tries the member behind it last", "alias:1", "1a ::1 n2 n3 n1" },
     { "tries all addresses of a name for the whole cluster first", "all:1", "1a 2a 3a n1 n2 n3" },
