@@ -33,7 +33,7 @@ end
 function M.new(on_step, on_module)
   has_groups, script_file.on_module = true, note_module
   return setmetatable({
-    tasks = {}, unjoined = {}, handled = {}, live_count = 0, paused_ms = 0, on_step = on_step, on_module = on_module,
+    tasks = {}, unjoined = {}, live_count = 0, paused_ms = 0, on_step = on_step, on_module = on_module,
   }, Group)
 end
 
@@ -128,32 +128,11 @@ function Group:can_stop()
   return true
 end
 
--- Returns a text that is the same for two failed tasks if the same code has spawned them, and they have the same error.
-local function failure_of(handle)
-  local why <const> = handle.failure.why
-  if type(why) ~= "string" then return nil end
-  local text = why
-  for _, frame in ipairs(handle.origin or {}) do text = ("%s %s:%d"):format(text, frame.file, frame.line) end
-  return text
-end
-
---- Notes that a join delivers an error to the running task. Unless that task handles the error, the run fails. A task
--- of task.spawn does not count, because it can also pass the error on to its own handle.
--- @param failed the handle of the task that has failed
-function Group:note_delivery(failed)
-  for handle in next, self.unjoined do
-    if handle.thread == running() then return end
-  end
-  local failure <const> = failure_of(failed)
-  if failure then self.handled[failure] = true end
-end
-
---- Returns whether a task of task.spawn has raised an error that no join has delivered yet, and that the group has
--- never handled before.
+--- Returns whether a task of task.spawn has raised an error that no join has delivered yet.
 -- @treturn boolean
 function Group:has_pending_error()
   for handle in next, self.unjoined do
-    if handle.failure and not handle.is_joined and not self.handled[failure_of(handle)] then return true end
+    if handle.failure and not handle.is_joined then return true end
   end
   return false
 end
@@ -196,9 +175,6 @@ function Group:kill(world)
   self:hold(true)
   local tasks <const>, own = self.tasks, nil
   self.tasks, self.is_held = {}, false
-  for handle in next, self.unjoined do
-    if handle.failure and self.handled[failure_of(handle)] then handle.is_joined, self.unjoined[handle] = true, nil end
-  end
   world.requests:disconnect_tasks(function(thread) return group_of[thread] == self end)
   for _, task in ipairs(tasks) do
     task.is_killed = true

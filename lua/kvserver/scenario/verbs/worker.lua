@@ -222,7 +222,7 @@ function M.recover(self)
 end
 
 --- Stops the function and all its tasks. None of their `<close>` handlers run. A request that was sent can still be
--- applied. A task's error that the worker has never handled fails the scenario, so a nemesis waits for its join.
+-- applied. A task's error that no join has delivered yet fails the scenario; a nemesis does not kill at that time.
 -- @verb w:kill()
 function Worker:kill()
   if self.is_down then return self.cluster.log("%s is not killed, because it is down", self.name) end
