@@ -154,7 +154,9 @@ describe("scenarios/cluster.lua", function()
     local script <close> = start(temporary, "--memory", "--log-level", "info")
     script:wait_line "Ctrl%-C stops the nodes"
     script:kill "sigint"
-    assert.matches("^ts=.* event=leader_known .* event=stopping ", assert(script:wait()).stderr)
+    local log <const> = assert(script:wait()).stderr
+    assert.matches("^ts=.* event=leader_known .* event=stopping ", log)
+    assert.equal(3, select(2, log:gsub(" event=started ", "")), "expected each line once")
   end)
 
   it("shows why the nodes did not start", function()

@@ -60,6 +60,18 @@ describe("the client of a lock or a watch", function()
     end)
   end
 
+  it("connects although a proxy does not answer GET /healthz", function()
+    local function open_proxy(options)
+      local node <const> = open(options)
+      return { close = function() end, request = function(_, request)
+        if request.target:find "^/healthz" then return nil, "timeout", "no response" end
+        return node:request(request)
+      end }
+    end
+    local parent <const> = targets.connect(targets.resolve(endpoint.parse_list "alias:1"), { open = open_proxy })
+    assert.equal("1a ::1 n1 n2 n3", round_of(dedicated.connect(parent, client.connect, 0)))
+  end)
+
   it("keeps its place if it has moved to a name before the lookup ended", function()
     local parent <const> = client.connect("n3:1,slow:1", { open = open })
     targets.expand(parent)

@@ -91,12 +91,12 @@ describe("the search with --kill", function()
     assert.same({ trials[1], trials[4], trials[3], trials[2] }, order.wide_first(trials))
   end)
 
-  it("tries the kills in the later rounds of a loop before the other faults in these rounds", function()
+  it("tries the kills in the later rounds of a loop after the variants, and before the other repeats", function()
     local trials <const> = {}
-    for i, kind in ipairs { "late", "kill_program", "late", "kill_program" } do
-      trials[i] = { number = i, fault = { kind = kind }, request_kind = "PUT" }
+    for i, kind in ipairs { "late", "kill_program", "late", "kill_program", "late" } do
+      trials[i] = { number = i, fault = { kind = kind, after = i == 5 and 1 or nil }, request_kind = "PUT" }
     end
-    assert.same({ trials[1], trials[2], trials[4], trials[3] }, order.wide_first(trials))
+    assert.same({ trials[1], trials[2], trials[5], trials[4], trials[3] }, order.wide_first(trials))
   end)
 
   it("admits the longest guessed restart time once", function()
