@@ -45,11 +45,12 @@ describe("the client of a lock or a watch", function()
   end
 
   for _, case in ipairs {
-    { "tries the other members after two addresses of a member", "n1:1", "1a 1b n2 n3 1c" },
-    { "does so for several names", "n2:1,n1:1", "2a 1a 2b 1b n3 1c" },
-    { "does so if it has begun at a later address", "n1:1", "1c n2 n3 1b 1a", at = 3 },
-    { "tries the other IP version of a member before the other members", "n4:1", "4a ::4 n1 n2 n3 4b" },
-    { "does so for another name, and tries the member behind it last", "alias:1", "1a ::1 n2 n3 n1" },
+    { "tries the addresses of a member once, and then the other members", "n2:1", "2a 2b n1 n3" },
+    { "keeps all addresses of a member in front, which may use different networks", "n4:1", "4a 4b ::4 n1 n2 n3" },
+    { "does so for several names", "n2:1,n1:1", "2a 1a 2b 1b 1c n3" },
+    { "tries the earlier addresses last if it has begun at a later one", "n1:1", "1b 1c n2 n3 1a", at = 2 },
+    { "tries one more address if it has begun at the last one", "n1:1", "1c 1a n2 n3 1b", at = 3 },
+    { "tries the member behind another name last", "alias:1", "1a ::1 n2 n3 n1" },
     { "tries all addresses of a name for the whole cluster first", "all:1", "1a 2a 3a n1 n2 n3" },
     { "does so if that name has only two addresses", "pair:1", "1a 2a n1 n2 n3" },
   } do
