@@ -50,6 +50,7 @@ describe("the client of a lock or a watch", function()
     { "does so for several names", "n2:1,n1:1", "2a 1a 2b 1b 1c n3" },
     { "tries the earlier addresses last if it has begun at a later one", "n1:1", "1b 1c n2 n3 1a", at = 2 },
     { "tries one more address if it has begun at the last one", "n1:1", "1c 1a n2 n3 1b", at = 3 },
+    { "does so only within a name", "x:1,y:1", "y n1 n2 n3 x", at = 2 },
     { "tries the member behind another name last", "alias:1", "1a ::1 n2 n3 n1" },
     { "tries all addresses of a name for the whole cluster first", "all:1", "1a 2a 3a n1 n2 n3" },
     { "does so if that name has only two addresses", "pair:1", "1a 2a n1 n2 n3" },
