@@ -25,6 +25,11 @@ local PLAIN_RAFT <const> = {
   { { "src/httpapi/routes/node.c", [[\"digest_version\":", KVSM]], [[\"unused\":", KVSM]] } },
 }
 
+-- A student's follower does not notice that its leader lacks committed entries. Ours would refuse such a leader.
+local BELIEVES_LEADERS <const> = {
+  { CORE .. "follower.c", "if (index == 0 || index > raft->commit_index) return false;", "return false;" },
+}
+
 -- A follower of kvserver keeps its committed entries, and reports them to a leader that lacks them. That leader would
 -- ignore the reply, and never commit.
 local BELIEVES_FOLLOWERS <const> = {
@@ -61,12 +66,14 @@ local BUGS <const> = {
     rule = "a leader acknowledges a write only when a majority has stored it",
   },
   {
-    name = "vote-ignores-log", file = "m3_log_repair", changes = { edits_of "log-not-compared", BELIEVES_FOLLOWERS },
+    name = "vote-ignores-log", file = "m3_log_repair",
+    changes = { edits_of "log-not-compared", BELIEVES_FOLLOWERS, BELIEVES_LEADERS },
     bug = "a node votes without a look at the candidate's log",
     rule = "a node votes only for a candidate whose log is at least as up to date",
   },
   {
-    name = "previous-entry-unchecked", file = "m3_log_repair", changes = { edits_of "no-consistency-check" },
+    name = "previous-entry-unchecked", file = "m3_log_repair",
+    changes = { edits_of "no-consistency-check", BELIEVES_LEADERS },
     bug = "a follower does not compare the term of the previous entry",
     rule = "a follower accepts entries only if its previous entry has the same index and term",
   },
