@@ -31,11 +31,12 @@ local BELIEVES_LEADERS <const> = {
 }
 
 -- A follower of kvserver keeps its committed entries, and reports them to a leader that lacks them. That leader would
--- ignore the reply, and never commit.
+-- ignore the reply or stop, and never commit.
 local BELIEVES_FOLLOWERS <const> = {
   { CORE .. "replication.c", "  if (possible) advance(raft, peer, reply->match_index, reply->received_index);",
     "  (void)possible;\n  advance(raft, peer, raft_min(reply->match_index, raft->last_index),\n"
       .. "          raft_min(reply->received_index, raft->last_index));" },
+  { CORE .. "replication.c", "peer->is_ahead = reply->received_index > raft->last_index;", "peer->is_ahead = false;" },
 }
 
 -- ---- bugs that list.lua lacks ----
