@@ -1,4 +1,5 @@
--- Tests that C modules work as they do in lua5.4: they get Lua's API from the program, and keep their own functions.
+-- Tests that C modules work as they do in lua5.4: they get the APIs of Lua and luv from the program, and keep their own
+-- functions.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
@@ -46,7 +47,7 @@ local function assert_calls_its_own(dir, names, loading)
 end
 
 describe("the program", function()
-  it("exports all of Lua's API, and otherwise only names with the prefix kvserver_", function()
+  it("exports all of Lua's API, and otherwise only luv's API and names with the prefix kvserver_", function()
     local api <const>, names <const> = {}, {}
     for name in shell 'nm -D --defined-only "$(command -v lua5.4 || command -v lua)"':gmatch " T (lua[%w_]+)" do
       api[name] = true
@@ -56,7 +57,8 @@ describe("the program", function()
     for name in pairs(is_lua_linked and api or {}) do assert(names[name], name) end
     for name in pairs(names) do
       local is_of_sanitizer <const> = name:find "^__" or name == "syscall"
-      assert(api[name] or name == "lua_ident" or name:find "^kvserver_" or OF_LIBC[name] or is_of_sanitizer, name)
+      local is_api <const> = api[name] or name == "lua_ident" or name == "luaopen_luv" or name:find "^luv_"
+      assert(is_api or name:find "^kvserver_" or OF_LIBC[name] or is_of_sanitizer, name)
     end
     assert.is_true(names.kvserver_buffer_init)
   end)
@@ -68,6 +70,20 @@ describe("a C module", function()
     local names <const> = { "buffer_init", "lua_push_bytes", "llhttp_init", "strbuf_init" }
     build(dir, names)
     assert_calls_its_own(dir, names, 'require "own"')
+  end)
+
+  it("can use the event loop of luv without being linked with luv", function()
+    local dir <close> = directory.new()
+    dir:write("own.c", [[
+      void *luv_loop(void *), lua_pushinteger(void *, long long);
+      unsigned long long uv_now(void *);
+      int luaopen_own(void *L) { lua_pushinteger(L, uv_now(luv_loop(L))); return 1; }
+    ]])
+    shell(CC .. " -shared -fPIC -o own.so own.c", dir.path)
+    local ended <const> = child.run_script(([[package.cpath = "%s/?.so"
+      local now = require "luv".now()
+      io.write(tostring(require "own" == now))]]):format(dir.path))
+    assert.same({ code = 0, signal = 0, stdout = "true", stderr = "" }, ended)
   end)
 
   -- A sanitizer replaces parts of the C library, so the modules get the usual order of the dynamic linker.
