@@ -52,6 +52,14 @@ describe("a plan", function()
     assert.error_matches(declare { { at = "2s", fault = "kill" }, { at = "1s", fault = "kill" } }, "in the order")
     assert.error_matches(declare {}, 'no scenario with the name "absent"')
   end)
+
+  it("refuses a scout that is no fault of a worker", function()
+    local faults <const> = {
+      { at = "1s", fault = "pause_worker", scout = true }, { at = "2s", fault = "kill", scout = true },
+    }
+    assert.error_matches(function() kv.with_faults("absent", { faults = faults }, function() end) end,
+      "faults[2].scout: kill is not a fault of a worker", 1, true)
+  end)
 end)
 
 describe("two failures", function()

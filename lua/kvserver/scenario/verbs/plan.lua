@@ -10,9 +10,11 @@
 --   nodes             the number of nodes
 --   clients           the highest number of clients of a load
 --   duration, slack   the defaults of --for and --slack, as text
+local clients = require "kvserver.scenario.verbs.nemesis.clients"
 local execution = require "kvserver.scenario.run.execution"
 local mistake = require "kvserver.base.mistake"
 local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -86,6 +88,9 @@ function M.declare(list, name, given, names)
   for i, fault in ipairs(given.faults) do
     if not is_known[fault.fault] then
       mistake.raise("kv.with_faults: " .. mistake.unknown("fault", fault.fault, names))
+    end
+    if fault.scout and not values.has(clients.KINDS.workers, fault.fault) then
+      mistake.raise(("kv.with_faults: faults[%d].scout: %s is not a fault of a worker"):format(i, fault.fault))
     end
     plan.faults[i] = {
       at = whole_ms(fault.at), name = fault.fault, lasts = whole_ms(fault.lasts), seed = fault.seed or i,
