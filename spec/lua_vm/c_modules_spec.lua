@@ -61,6 +61,7 @@ describe("the program", function()
       assert(is_api or name:find "^kvserver_" or OF_LIBC[name] or is_of_sanitizer, name)
     end
     assert.is_true(names.kvserver_buffer_init)
+    assert.is_nil(names.luv_bridge_open) -- one of our own functions
   end)
 end)
 
