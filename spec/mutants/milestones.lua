@@ -54,7 +54,7 @@ local ONLY_LEADER_REMEMBERS <const> = {
     "  if (is_deduped && applies_as_leader) kvsm_remember(" },
 }
 local FOLLOWER_READS_LOCALLY <const> = {
-  { "src/raft/reads.c", "  if (stopped || context->core.leader == RAFT_NONE) return STATUS_NO_LEADER;\n",
+  { "src/raft/reads.c", "  if (stopped || !knows_leader) return STATUS_NO_LEADER;\n",
     "  wait->index = 0;\n"
       .. "  if (!stopped && context->core.role != RAFT_LEADER) return reads_queue_applied(reads, wait);\n"
       .. "  if (stopped) return STATUS_NO_LEADER;\n" },

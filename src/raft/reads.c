@@ -111,7 +111,9 @@ enum status reads_queue(struct reads *reads, struct raft_wait *wait) {
   const struct raft_context *context = reads->context;
   bool stopped = context->failed || atomic_load(&context->stopping);
   if (context->is_removed) return STATUS_REMOVED;
-  if (stopped || context->core.leader == RAFT_NONE) return STATUS_NO_LEADER;
+  /* A fixed leader may wait for another member before it begins its term (raft/members/copy_check.h). */
+  bool knows_leader = context->core.leader != RAFT_NONE || raft_is_fixed_leader(&context->core);
+  if (stopped || !knows_leader) return STATUS_NO_LEADER;
   enum status status = add(reads, wait);
   if (status != STATUS_OK) return status;
   wait->index = 0;

@@ -163,6 +163,20 @@ describe("a restarted member that is no copy", function()
     assert.is_true(net:run(650, function() return net:is_ready(net[3]) end))
   end)
 
+  it("holds reads and refuses writes like any fixed leader without a majority, until a member returns", function()
+    local net <close> = machines.new { fixed_leader = 1 }
+    for id = 2, 3 do net:stop(net[id]) end
+    local leader <const> = net:boot(net[1]).node
+    local read <const> = assert(leader:read(net.now + 5000))
+    net:run(3000)
+    assert.is_nil((leader:outcome(read)))
+    assert.same({ nil, "no_quorum" }, { leader:propose({ op = "put", key = "k", value = "v" }, net.now + 1000) })
+    net:boot(net[2])
+    net:run(1000)
+    assert.equal("ok", (leader:outcome(read)))
+    assert.equal("first", leader:get "k")
+  end)
+
   it("ignores late replies to the questions of its previous start", function()
     local net <close> = machines.new()
     net.delays = function(_, _, message) return message.type == "identity" and 100 or 0 end

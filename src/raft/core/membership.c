@@ -192,6 +192,10 @@ bool raft_can_commit_alone(const struct raft *raft) {
   return raft_can_decide(raft, raft_own_bit(raft)) || can_take_back_growth(raft);
 }
 
+bool raft_is_fixed_leader(const struct raft *raft) {
+  return raft->members.fixed_leader == raft->config.self && !raft_is_founding(raft);
+}
+
 /* Makes this node the leader of a new term if it needs no votes. Returns whether it has. There are two cases:
  * - The second voter has not replied to a pre-vote, and this node can take it back.
  * - This node is the fixed leader. Its log has all committed entries (raft_try_commit). */

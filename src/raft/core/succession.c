@@ -239,8 +239,8 @@ void raft_adjust_election_timer(struct raft *raft) {
   /* A leader that could not deliver its entries has the longest log, so it would win any election that it starts. */
   if (raft->was_stuck) raft->election_deadline_ms += raft_timeouts_ms(raft, MAKE_WAY_TIMEOUTS);
   /* If no other node can lead, the election begins at once. */
-  bool leads_without_votes = raft->members.fixed_leader == raft->config.self && !raft_is_founding(raft);
-  if (leads_without_votes || raft_can_decide(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
+  if (raft_is_fixed_leader(raft) || raft_can_decide(raft, raft_own_bit(raft)))
+    raft->election_deadline_ms = raft->now_ms;
 }
 
 /* The first turn is left to the leader, which connects again at once if it is alive. It cannot do so while this node's
