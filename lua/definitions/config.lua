@@ -27,7 +27,7 @@
 --- fast: an election begins at once if the leader's connections end and its port refuses new ones. timeout: only after
 --- --election-ms (default: fast; in scenarios and tests: timeout)
 ---@field failover? "fast"|"timeout"
---- Turn elections off. The member with this id is always the leader, and begins a new term at each start
+--- Turn elections off. Only the member with this id leads, and it begins a new term at each start
 ---@field fixed_leader? string|number
 --- As a follower, forward writes to the leader and return its response, instead of redirecting the client. A request
 --- can override this with ?forward=true or ?forward=false
@@ -155,7 +155,7 @@
 --- fast: an election begins at once if the leader's connections end and its port refuses new ones. timeout: only after
 --- --election-ms (default: fast; in scenarios and tests: timeout)
 ---@field failover? "fast"|"timeout"
---- Turn elections off. The member with this id is always the leader, and begins a new term at each start
+--- Turn elections off. Only the member with this id leads, and it begins a new term at each start
 ---@field fixed_leader? string|number
 --- As a follower, forward writes to the leader and return its response, instead of redirecting the client. A request
 --- can override this with ?forward=true or ?forward=false

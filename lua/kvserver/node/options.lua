@@ -255,7 +255,7 @@ M.rows = {
     help = "fast: an election begins at once if the leader's connections end and its port refuses new ones. timeout: "
       .. "only after --election-ms (default: fast; in scenarios and tests: timeout)" },
   { name = "fixed-leader", argument = "ID", parse = node_id,
-    help = "Turn elections off. The member with this id is always the leader, and begins a new term at each start" },
+    help = "Turn elections off. Only the member with this id leads, and it begins a new term at each start" },
   { name = "data", argument = "DIR", parse = path, completes = "directory", default = "./kvdata",
     help = "Data directory. If it does not exist, the node creates it; its parent directory must exist" },
   { name = "memory", of_process = true, parse = flag, default = false,

@@ -167,9 +167,10 @@ describe("a restarted member that is no copy", function()
     local net <close> = machines.new { fixed_leader = 1 }
     for id = 2, 3 do net:stop(net[id]) end
     local leader <const> = net:boot(net[1]).node
-    local read <const> = assert(leader:read(net.now + 5000))
-    net:run(3000)
+    local read <const> = assert(leader:read(net.now + 10000))
+    net:run(6000)
     assert.is_nil((leader:outcome(read)))
+    assert.equal("ok", leader:freshness().contact) -- otherwise, HTTP refuses watches and tokens at once
     assert.same({ nil, "no_quorum" }, { leader:propose({ op = "put", key = "k", value = "v" }, net.now + 1000) })
     net:boot(net[2])
     net:run(1000)

@@ -110,9 +110,10 @@ static void update_age(struct freshness *freshness) {
 void freshness_update(struct freshness *freshness, bool has_queued) {
   const struct raft_context *context = freshness->context;
   const struct raft *core = &context->core;
-  uint64_t leader_seen_ms = raft_leads(core) ? context->now_ms : core->leader_contact_ms;
-  if (core->leader != RAFT_NONE && leader_seen_ms > freshness->leader_seen_ms)
-    freshness->leader_seen_ms = leader_seen_ms;
+  if (raft_leads(core) || raft_is_fixed_leader(core))
+    freshness->leader_seen_ms = context->now_ms;
+  else if (core->leader != RAFT_NONE && core->leader_contact_ms > freshness->leader_seen_ms)
+    freshness->leader_seen_ms = core->leader_contact_ms;
 
   /* An entry of a later term comes after all committed entries, unless a rollback of the majority has lost them. */
   if (core->last_term > freshness->commit_term && core->last_index < freshness->leader_commit)
