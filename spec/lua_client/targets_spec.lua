@@ -37,28 +37,54 @@ local function round_of(c)
 end
 
 describe("the client of a lock or a watch", function()
+  local silent_count, tried, member_count
+
+  before_each(function() silent_count, tried, member_count = 0, {}, 3 end)
+
   local function open(options) -- serves GET /cluster and GET /healthz
     local members <const> = {}
-    for i = 1, options.host == "n4" and 4 or 3 do members[i] = { id = "n" .. i, address = ("n%d:1"):format(i) } end
+    for i = 1, member_count do members[i] = { id = "n" .. i, address = ("n%d:1"):format(i) } end
     local body <const> = json.encode { ok = true, members = members, id = options.host == "alias" and "n1" or nil }
-    return { request = function() return { status = 200, headers = {}, body = body } end }
+    return { close = function() end, request = function()
+      if #tried >= silent_count then return { status = 200, headers = { ["x-cluster"] = "c" }, body = body } end
+      tried[#tried + 1] = options.ip or options.host
+      return nil, "timeout", "no response"
+    end }
+  end
+
+  local function connect(endpoints, open_connection)
+    local list <const> = targets.resolve(endpoint.parse_list(endpoints))
+    return dedicated.connect(targets.connect(list, { open = open_connection or open }), client.connect, 0)
+  end
+
+  -- Lets as many attempts of a request fail as `expected` has addresses, and returns the addresses of these attempts.
+  local function attempts_of(c, expected)
+    silent_count = select(2, expected:gsub("%S+", ""))
+    assert(c:cluster { retry_ms = 60000 })
+    return table.concat(tried, " ")
   end
 
   for _, case in ipairs {
-    { "tries the addresses of a member once, and then the other members", "n2:1", "2a 2b n1 n3" },
-    { "keeps all addresses of a member in front, which may use different networks", "n4:1", "4a 4b ::4 n1 n2 n3" },
-    { "does so for several names", "n2:1,n1:1", "2a 1a 2b 1b 1c n3" },
-    { "tries the earlier addresses last if it has begun at a later one", "n1:1", "1b 1c n2 n3 1a", at = 2 },
-    { "tries one more address if it has begun at the last one", "n1:1", "1c 1a n2 n3 1b", at = 3 },
-    { "does so only within a name", "x:1,y:1", "y n1 n2 n3 x", at = 2 },
-    { "tries the member behind another name last", "alias:1", "1a ::1 n2 n3 n1" },
+    { "skips a member whose addresses have just failed", "n1:1", "1a 1b 1c n2 n3" },
+    { "does so if that member is not the first one", "n2:1", "2a 2b n1 n3" },
+    { "does so if another name leads to the member", "alias:1", "1a ::1 n2 n3" },
+    { "does so if there are several names", "n1:1,x:1", "1a x 1b 1c n2 n3" },
+    { "tries that member in the second round", "alias:1", "1a ::1 n2 n3 1a ::1 n1 n2" },
+    { "tries that member if it is the only one", "alias:1", "1a ::1 n1", members = 1 },
+    { "tries that member if it has moved to a later address of the name", "n1:1", "1c n1 n2 n3 1a", moves = 2 },
+    { "does so if another name leads to the member, too", "alias:1", "::1 n1 n2 n3 1a", moves = 1 },
+    { "continues with the other members if it has moved to that member", "alias:1", "n1 n2 n3 1a", moves = 2 },
+    { "keeps all addresses of a name in front, which may use different networks", "n4:1", "4a 4b ::4 n1", members = 4 },
     { "tries all addresses of a name for the whole cluster first", "all:1", "1a 2a 3a n1 n2 n3" },
     { "does so if that name has only two addresses", "pair:1", "1a 2a n1 n2 n3" },
   } do
     it(case[1], function()
-      local parent <const> = targets.connect(targets.resolve(endpoint.parse_list(case[2])), { open = open })
-      targets.select(parent, case.at or 1)
-      assert.equal(case[3], round_of(dedicated.connect(parent, client.connect, 0)))
+      member_count = case.members or member_count
+      local c <const> = connect(case[2])
+      for _ = 1, case.moves or 0 do c:leave_node() end
+      c.members_due_ms = 0
+      dedicated.refresh_members(c, 1000)
+      assert.equal(case[3], attempts_of(c, case[3]))
     end)
   end
 
@@ -70,8 +96,7 @@ describe("the client of a lock or a watch", function()
         return node:request(request)
       end }
     end
-    local parent <const> = targets.connect(targets.resolve(endpoint.parse_list "alias:1"), { open = open_proxy })
-    assert.equal("1a ::1 n1 n2 n3", round_of(dedicated.connect(parent, client.connect, 0)))
+    assert.equal("1a ::1 n1 n2 n3", round_of(connect("alias:1", open_proxy)))
   end)
 
   it("keeps its place if it has moved to a name before the lookup ended", function()
