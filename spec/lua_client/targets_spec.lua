@@ -37,18 +37,21 @@ local function round_of(c)
 end
 
 describe("the client of a lock or a watch", function()
-  local silent_count, tried, member_count
+  local FOREIGN <const> = { status = 409, headers = { ["x-cluster"] = "other" },
+    body = json.encode { ok = false, err_code = "other_cluster", err_msg = "another cluster" } }
+  local failing_count, failures, tried, member_count
 
-  before_each(function() silent_count, tried, member_count = 0, {}, 3 end)
+  before_each(function() failing_count, failures, tried, member_count = 0, {}, {}, 3 end)
 
   local function open(options) -- serves GET /cluster and GET /healthz
     local members <const> = {}
     for i = 1, member_count do members[i] = { id = "n" .. i, address = ("n%d:1"):format(i) } end
     local body <const> = json.encode { ok = true, members = members, id = options.host == "alias" and "n1" or nil }
     return { close = function() end, request = function()
-      if #tried >= silent_count then return { status = 200, headers = { ["x-cluster"] = "c" }, body = body } end
+      if #tried >= failing_count then return { status = 200, headers = { ["x-cluster"] = "c" }, body = body } end
       tried[#tried + 1] = options.ip or options.host
-      return nil, "timeout", "no response"
+      if failures[tried[#tried]] == FOREIGN then return FOREIGN end
+      return nil, failures[tried[#tried]] or "timeout", "no response"
     end }
   end
 
@@ -59,7 +62,7 @@ describe("the client of a lock or a watch", function()
 
   -- Lets as many attempts of a request fail as `expected` has addresses, and returns the addresses of these attempts.
   local function attempts_of(c, expected)
-    silent_count = select(2, expected:gsub("%S+", ""))
+    failing_count = select(2, expected:gsub("%S+", ""))
     assert(c:cluster { retry_ms = 60000 })
     return table.concat(tried, " ")
   end
@@ -70,6 +73,11 @@ describe("the client of a lock or a watch", function()
     { "does so if another name leads to the member", "alias:1", "1a ::1 n2 n3" },
     { "does so if there are several names", "n1:1,x:1", "1a x 1b 1c n2 n3" },
     { "tries that member in the second round", "alias:1", "1a ::1 n2 n3 1a ::1 n1 n2" },
+    { "does so although another cluster has responded meanwhile", "alias:1", "1a ::1 n2 n3 1a ::1",
+      failures = { n2 = FOREIGN } },
+    { "tries that member if the name has refused", "alias:1", "1a ::1 n1 n2", failures = { ["::1"] = "connect" } },
+    { "tries that member if the name leads to another cluster", "alias:1", "1a ::1 n1 n2",
+      failures = { ["1a"] = FOREIGN, ["::1"] = FOREIGN } },
     { "tries that member if it is the only one", "alias:1", "1a ::1 n1", members = 1 },
     { "tries that member if it has moved to a later address of the name", "n1:1", "1c n1 n2 n3 1a", moves = 2 },
     { "does so if another name leads to the member, too", "alias:1", "::1 n1 n2 n3 1a", moves = 1 },
@@ -79,7 +87,7 @@ describe("the client of a lock or a watch", function()
     { "does so if that name has only two addresses", "pair:1", "1a 2a n1 n2 n3" },
   } do
     it(case[1], function()
-      member_count = case.members or member_count
+      member_count, failures = case.members or member_count, case.failures or failures
       local c <const> = connect(case[2])
       for _ = 1, case.moves or 0 do c:leave_node() end
       c.members_due_ms = 0
@@ -87,6 +95,15 @@ describe("the client of a lock or a watch", function()
       assert.equal(case[3], attempts_of(c, case[3]))
     end)
   end
+
+  it("forgets its failures at each response", function()
+    local c <const> = connect "alias:1"
+    for _, failure in ipairs { "timeout", "timeout", "connect" } do
+      local expected <const> = failure == "timeout" and "1a ::1 n2 n3" or "1a ::1 n1 n2 n3"
+      tried, failures = {}, { ["1a"] = failure }
+      assert.equal(expected, attempts_of(c, expected))
+    end
+  end)
 
   it("connects although a proxy does not answer GET /healthz", function()
     local function open_proxy(options)
