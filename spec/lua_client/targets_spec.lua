@@ -60,6 +60,11 @@ describe("the client of a lock or a watch", function()
     return dedicated.connect(targets.connect(list, { open = open_connection or open }), client.connect, 0)
   end
 
+  local function refresh(c)
+    c.members_due_ms = 0
+    dedicated.refresh_members(c, 1000)
+  end
+
   -- Lets as many attempts of a request fail as `expected` has addresses, and returns the addresses of these attempts.
   local function attempts_of(c, expected)
     failing_count = select(2, expected:gsub("%S+", ""))
@@ -68,12 +73,12 @@ describe("the client of a lock or a watch", function()
   end
 
   for _, case in ipairs {
-    { "skips a member whose addresses have just failed", "n1:1", "1a 1b 1c n2 n3" },
-    { "does so if that member is not the first one", "n2:1", "2a 2b n1 n3" },
-    { "does so if another name leads to the member", "alias:1", "1a ::1 n2 n3" },
-    { "does so if there are several names", "n1:1,x:1", "1a x 1b 1c n2 n3" },
-    { "tries that member in the second round", "alias:1", "1a ::1 n2 n3 1a ::1 n1 n2" },
-    { "does so although another cluster has responded meanwhile", "alias:1", "1a ::1 n2 n3 1a ::1",
+    { "postpones a member whose addresses have just failed", "n1:1", "1a 1b 1c n2 n3 n1" },
+    { "does so if that member is not the first one", "n2:1", "2a 2b n1 n3 n2" },
+    { "does so if another name leads to the member", "alias:1", "1a ::1 n2 n3 n1" },
+    { "does so if there are several names", "n1:1,x:1", "1a x 1b 1c n2 n3 n1" },
+    { "tries that member before the next round", "alias:1", "1a ::1 n2 n3 n1 1a ::1 n2 n3 n1" },
+    { "does so although another cluster has responded meanwhile", "alias:1", "1a ::1 n2 n3",
       failures = { n2 = FOREIGN } },
     { "tries that member if the name has refused", "alias:1", "1a ::1 n1 n2", failures = { ["::1"] = "connect" } },
     { "tries that member if the name leads to another cluster", "alias:1", "1a ::1 n1 n2",
@@ -90,18 +95,18 @@ describe("the client of a lock or a watch", function()
       member_count, failures = case.members or member_count, case.failures or failures
       local c <const> = connect(case[2])
       for _ = 1, case.moves or 0 do c:leave_node() end
-      c.members_due_ms = 0
-      dedicated.refresh_members(c, 1000)
+      refresh(c)
       assert.equal(case[3], attempts_of(c, case[3]))
     end)
   end
 
-  it("forgets its failures at each response", function()
+  it("forgets its failures at each response, and restores the order", function()
     local c <const> = connect "alias:1"
     for _, failure in ipairs { "timeout", "timeout", "connect" } do
-      local expected <const> = failure == "timeout" and "1a ::1 n2 n3" or "1a ::1 n1 n2 n3"
+      local expected <const> = failure == "timeout" and "1a ::1 n2 n3 n1" or "1a ::1 n1 n2 n3"
       tried, failures = {}, { ["1a"] = failure }
       assert.equal(expected, attempts_of(c, expected))
+      refresh(c)
     end
   end)
 
