@@ -68,7 +68,9 @@ describe("a rolling restart", function()
     local c <close> = steady_cluster { size = 3, data = home.path }
     local leader <const> = c:wait_leader()
     local victim <const> = leader == "n1" and "n2" or "n1"
-    home:write(victim .. "/FORMAT", "{}")
+    -- A running node would repair a damaged FORMAT. It keeps that of another node, and refuses it at its start.
+    home:write("FORMAT", home:read(leader .. "/FORMAT"))
+    assert(os.rename(home.path .. "/FORMAT", ("%s/%s/FORMAT"):format(home.path, victim)))
     local start_ms <const> = task.now_ms()
     local result <const> = console(home.path .. "/" .. leader, "--rw", "-f", patient_script(home))
     assert.equal(1, result.code)
