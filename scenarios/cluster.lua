@@ -147,12 +147,12 @@ local function show_exits(nodes, reported)
   end
 end
 
--- Runs the nodes until a signal arrives. Returns false and the reason if they did not start.
+-- Runs the nodes until a signal arrives. Returns the reason if they did not start, and otherwise nil.
 local function run(host, data, options)
   local stopped = stop_signal()
   local logs <close> = follow_logs(files.make_temporary "logs", has_log_option(options))
   local ok, started = pcall(cluster.start, { host = host, data = data, options = options, logs = logs.directory })
-  if not ok then return false, tostring(started) end
+  if not ok then return tostring(started) end
   local nodes <close> = started
   local leader, term = nodes:wait_leader()
   logs:show_new_lines()
@@ -165,15 +165,14 @@ local function run(host, data, options)
     logs:show_new_lines()
   until stopped:wait(POLL_MS)
   nodes:stop(table.unpack(nodes.ids))
-  return true
 end
 
 io.stdout:setvbuf "line"
 local host = arg[1] and not arg[1]:find("^%-") and table.remove(arg, 1) or "127.0.0.1"
 local data = data_directory(arg)
-local ok, why = run(host, data, table.move(arg, 1, #arg, 1, {}))
-if not ok then
-  local cause = why:match "cluster%.start: ([^\n]*)"
+local failure = run(host, data, table.move(arg, 1, #arg, 1, {}))
+if failure then
+  local cause = failure:match "cluster%.start: ([^\n]*)"
     or ("see the log lines above. Ports 7001 to 7003 on %s must be free"):format(host)
   io.stderr:write(("The nodes did not start; %s.\n"):format(cause))
   os.exit(1, true)
