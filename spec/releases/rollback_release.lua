@@ -72,13 +72,27 @@ describe("a cluster of 70da479a with TLS and tokens", function()
       wait_until(function() return #sums >= goal end)
     end
 
+    -- A leader keeps the entries that a member needs until that member has been silent for an election timeout.
+    local function await_compaction(id)
+      local last <const> = c:status(id).last_index
+      wait_until(function() return c:status(id).first_index > last end, 50)
+    end
+    local function installed_snapshots(id)
+      return select(2, dir:read(id .. ".log"):gsub("event=snapshot_installed", ""))
+    end
+
     -- The member stays down until it needs a snapshot, so the versions also exchange snapshots.
     local function restart_with(release, id)
       assert.equal(0, c:stop(id).code)
-      await_writes(4 * SNAPSHOT_THRESHOLD)
+      local before <const> = installed_snapshots(id)
+      await_writes(SNAPSHOT_THRESHOLD)
+      for _, other in ipairs(c.ids) do
+        if other ~= id then await_compaction(other) end
+      end
       installed[id] = release
       c:restart(id)
       await_ready(id)
+      wait_until(function() return installed_snapshots(id) > before end, 50)
       await_writes(SNAPSHOT_THRESHOLD)
     end
     local function assert_members_show(release)
@@ -110,7 +124,6 @@ describe("a cluster of 70da479a with TLS and tokens", function()
       local member <close> = c:client(id, { retry_ms = PATIENCE_MS })
       assert.equal(tostring(#sums), member:get("sum", { read = "readindex" }).value)
       assert.equal(lease, member:get("leased").lease)
-      assert.matches("event=snapshot_installed", dir:read(id .. ".log"))
       assert.is_nil(dir:read(id .. ".log"):match "[^\n]* level=error [^\n]*")
     end
     wait_until(function()
