@@ -72,10 +72,13 @@ describe("a cluster of 70da479a with TLS and tokens", function()
       wait_until(function() return #sums >= goal end)
     end
 
+    local function status(id) -- c:status returns nil if the member takes more than a second
+      return wait_until(function() return c:status(id) end, 50)
+    end
     -- A leader keeps the entries that a member needs until that member has been silent for an election timeout.
     local function await_compaction(id)
-      local last <const> = c:status(id).last_index
-      wait_until(function() return c:status(id).first_index > last end, 50)
+      local last <const> = status(id).last_index
+      wait_until(function() return status(id).first_index > last end, 50)
     end
     local function installed_snapshots(id)
       return select(2, dir:read(id .. ".log"):gsub("event=snapshot_installed", ""))
@@ -127,8 +130,8 @@ describe("a cluster of 70da479a with TLS and tokens", function()
       assert.is_nil(dir:read(id .. ".log"):match "[^\n]* level=error [^\n]*")
     end
     wait_until(function()
-      local digest <const> = assert(c:status("n1").state_digest)
-      return c:status("n2").state_digest == digest and c:status("n3").state_digest == digest
+      local digest <const> = assert(status("n1").state_digest)
+      return status("n2").state_digest == digest and status("n3").state_digest == digest
     end, 50)
   end)
 end)
