@@ -84,6 +84,7 @@ describe("the client of a lock or a watch", function()
       failures = { ["::1"] = "connect", n1 = "connect", n2 = "connect", n3 = "connect" } },
     { "does so although another cluster has responded meanwhile", "alias:1", "1a ::1 n2 n3",
       failures = { n2 = FOREIGN } },
+    { "postpones each member only once", "n1:1,n4:1", ("1a 4a 1b 4b 1c ::4 n2 n3 n1 n4"):rep(2, " "), members = 4 },
     { "tries that member if the name has refused", "alias:1", "1a ::1 n1 n2", failures = { ["::1"] = "connect" } },
     { "tries that member if the name leads to another cluster", "alias:1", "1a ::1 n1 n2",
       failures = { ["1a"] = FOREIGN, ["::1"] = FOREIGN } },
