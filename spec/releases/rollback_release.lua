@@ -115,9 +115,18 @@ describe("a cluster of 70da479a with TLS and tokens", function()
       assert_members_show(release)
     end
 
+    -- A clean stop seldom makes the writers retry an applied write, so each version also gets this explicit retry.
+    local function add_once()
+      local result <const> = assert(reader:add("once", 1, { client_id = "once", seq = 1 }))
+      assert.equal(1, math.tointeger(result.value))
+    end
+
     assert_members_show(OLD)
+    add_once()
     roll_out(NEW)
+    add_once()
     roll_out(OLD)
+    add_once()
     is_done = true
     for _, each in ipairs(writers) do each:join() end
 
