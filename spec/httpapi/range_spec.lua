@@ -105,6 +105,44 @@ describe("a listing", function()
   end)
 end)
 
+describe("a filter or a preview", function()
+  local NAMES <const> = [[match pattern glob regex filter suffix ends_with contains include exclude except older_than
+    newer_than preview endsWith OLDER-THAN Preview match[] match%5B0%5D filter[name] %6Datch]]
+
+  it("is refused by the deletion of a prefix, with its name and an alternative", function()
+    local node <close> = http.node()
+    node:ask("PUT /kv/k", '{"value":"v"}')
+    for name in NAMES:gmatch "%S+" do
+      local response <const> = node:ask("DELETE /kv?prefix=k&" .. name .. "=*.tmp")
+      assert.equal(400, response.status, name)
+      assert.matches(": not supported here; to .* GET /kv", response.body)
+    end
+    assert.matches('"endsWith: ', node:ask("DELETE /kv?prefix=k&endsWith=a").body)
+    for query in ("preview preview=true preview=1 preview=yes match=false match=&match=a"):gmatch "%S+" do
+      assert.equal(400, node:ask("DELETE /kv?prefix=k&" .. query).status, query)
+    end
+    for body in ('{"match":"a"} {"olderThan":5} {"exclude":["k"]} {"filter":{"a":1}} {"preview":true}'):gmatch "%S+" do
+      assert.equal(400, node:ask("DELETE /kv?prefix=k", body).status, body)
+    end
+    assert.equal(200, node:ask("GET /kv/k").status)
+  end)
+
+  it("is ignored if it restricts nothing, and on other routes", function()
+    local node <close> = http.node()
+    for name in NAMES:gmatch "%S+" do
+      for _, request in ipairs { "DELETE /kv?prefix=k&%s=", "DELETE /kv?prefix=k&%s=%%2A", "GET /kv?%s=a" } do
+        assert.equal(200, node:ask(request:format(name)).status, request:format(name))
+      end
+    end
+    for query in ("match preview=false preview=0 preview=no matches=a colour=red Before=a"):gmatch "%S+" do
+      assert.equal(200, node:ask("DELETE /kv?prefix=k&" .. query).status, query)
+    end
+    assert.equal(200, node:ask("DELETE /kv?prefix=k", '{"match":"","glob":"*","regex":null,"preview":false}').status)
+    assert.equal(200, node:ask("PUT /kv/k?match=a&preview", '{"value":"v","filter":["a"]}').status)
+    assert.equal(200, node:ask("DELETE /kv/k?match=a&preview").status)
+  end)
+end)
+
 describe("a range outside of a listing", function()
   it("is refused if the deletion of a prefix would ignore it", function()
     local c <close> = etcd.cluster {}

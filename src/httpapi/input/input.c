@@ -2,13 +2,22 @@
  *
  * The row of a route declares its parameters and fields. Any other name has one of two fates:
  *   - The request is refused if the client probably relies on the name. This is so for a name of this API in any
- *     spelling, and for a near miss of a name that guards or limits a write. It is also so for a range in DELETE /kv.
+ *     spelling, and for a near miss of a name that guards or limits a write. It is also so for a range, a filter or a
+ *     preview in DELETE /kv.
  *   - Otherwise the request proceeds, and the header X-Ignored of the response lists the name.
  * Headers that would change the meaning of the body are refused here, too. */
 #include "httpapi/input/input.h"
 #include "base/words.h"
 
 #define COUNT(array) (sizeof(array) / sizeof *(array))
+
+/* Removes the text up to the first `separator` from `rest`, and returns this text. The separator is dropped. */
+static struct bytes take_until(struct bytes *rest, char separator) {
+  const uint8_t *end = rest->len > 0 ? memchr(rest->data, separator, rest->len) : NULL;
+  struct bytes text = bytes_make(rest->data, end != NULL ? (size_t)(end - rest->data) : rest->len);
+  *rest = end != NULL ? bytes_make(end + 1, rest->len - text.len - 1) : bytes_make(NULL, 0);
+  return text;
+}
 
 /* ---- spellings ---- */
 
@@ -241,21 +250,6 @@ bool input_judge(const struct request *request, const struct json_shape *shape, 
   return false;
 }
 
-bool input_judge_range(const struct request *request, struct bytes name, struct bytes value, struct error *why) {
-  static const char *const bounds[] = {"before", "end", "range_end", "start"};
-  struct bytes limit;
-  bool excludes_keys = false;
-  if ((request->route->params & PARAM(DELETED_PREFIX)) == 0) return true;
-  for (size_t i = 0; i < COUNT(bounds); i++)
-    if (bytes_equal(name, bytes_of(bounds[i]))) excludes_keys = value.len > 0;
-  if (bytes_equal(name, bytes_of("reverse")) && http_query_find(request->http->query, "limit", &limit))
-    boolean_parse(value, &excludes_keys);
-  if (!excludes_keys) return true;
-  error_set(why, STATUS_INVALID,
-            "not supported here; to delete a range, list its keys with GET /kv, and send them to POST /kv/mdelete");
-  return false;
-}
-
 static bool refuse_name(const struct request *request, struct bytes name, const char *why) {
   char shown[INPUT_SHOWN_BYTES];
   input_show(name, shown);
@@ -267,15 +261,85 @@ static bool check_name(const struct request *request, struct bytes name) {
   return input_judge(request, NULL, name, &why) || refuse_name(request, name, why.text);
 }
 
-/* ---- the query ---- */
+/* ---- names that restrict the deletion of a prefix ---- */
 
-/* Removes the text up to the first `separator` from `rest`, and returns this text. The separator is dropped. */
-static struct bytes take_until(struct bytes *rest, char separator) {
-  const uint8_t *end = rest->len > 0 ? memchr(rest->data, separator, rest->len) : NULL;
-  struct bytes text = bytes_make(rest->data, end != NULL ? (size_t)(end - rest->data) : rest->len);
-  *rest = end != NULL ? bytes_make(end + 1, rest->len - text.len - 1) : bytes_make(NULL, 0);
-  return text;
+enum restriction_kind {
+  RESTRICTION_BOUND,  /* counts only in this spelling */
+  RESTRICTION_ORDER,  /* counts only in this spelling, and together with a limit */
+  RESTRICTION_FILTER, /* counts in any spelling */
+  RESTRICTION_PREVIEW /* counts in any spelling */
+};
+
+/* A client that sends one of these names expects some keys of the prefix to remain. */
+static const struct restriction {
+  const char *name;
+  enum restriction_kind kind;
+} restrictions[] = {
+    {"before", RESTRICTION_BOUND},    {"end", RESTRICTION_BOUND},         {"range_end", RESTRICTION_BOUND},
+    {"start", RESTRICTION_BOUND},     {"reverse", RESTRICTION_ORDER},     {"match", RESTRICTION_FILTER},
+    {"pattern", RESTRICTION_FILTER},  {"glob", RESTRICTION_FILTER},       {"regex", RESTRICTION_FILTER},
+    {"filter", RESTRICTION_FILTER},   {"suffix", RESTRICTION_FILTER},     {"ends_with", RESTRICTION_FILTER},
+    {"contains", RESTRICTION_FILTER}, {"include", RESTRICTION_FILTER},    {"exclude", RESTRICTION_FILTER},
+    {"except", RESTRICTION_FILTER},   {"older_than", RESTRICTION_FILTER}, {"newer_than", RESTRICTION_FILTER},
+    {"preview", RESTRICTION_PREVIEW},
+};
+
+enum value_form {
+  VALUE_TEXT,
+  VALUE_ABSENT, /* a query parameter without "=", which turns a switch on */
+  VALUE_NESTED  /* a JSON array or object, whose content is skipped */
+};
+
+/* A subscript does not count, because libraries send lists and objects as match[]=a, match[0]=a or filter[name]=a. */
+static const struct restriction *find_restriction(struct bytes name) {
+  struct bytes rest = name;
+  struct stem stem;
+  set_stem(&stem, take_until(&rest, '['));
+  for (size_t i = 0; i < COUNT(restrictions); i++) {
+    const struct restriction *row = &restrictions[i];
+    bool is_exact = row->kind == RESTRICTION_BOUND || row->kind == RESTRICTION_ORDER;
+    if (is_exact ? bytes_equal(name, bytes_of(row->name)) : has_stem(row->name, &stem)) return row;
+  }
+  return NULL;
 }
+
+/* Like input_judge_range, for a value in any form. */
+static bool judge_restriction(const struct request *request, struct bytes name, struct bytes value,
+                              enum value_form form, struct error *why) {
+  if ((request->route->params & PARAM(DELETED_PREFIX)) == 0) return true;
+  const struct restriction *restriction = find_restriction(name);
+  if (restriction == NULL) return true;
+  const char *advice = "to delete a range, list its keys with GET /kv, and send them to POST /kv/mdelete";
+  const bool is_set = form == VALUE_NESTED || (value.len > 0 && !bytes_equal(value, bytes_of("*")));
+  bool keeps_keys = false;
+  struct bytes limit;
+  switch (restriction->kind) {
+  case RESTRICTION_BOUND:
+    keeps_keys = value.len > 0;
+    break;
+  case RESTRICTION_ORDER:
+    if (http_query_find(request->http->query, "limit", &limit)) boolean_parse(value, &keeps_keys);
+    break;
+  case RESTRICTION_FILTER:
+    keeps_keys = is_set;
+    advice = "to delete only some keys of the prefix, list them with GET /kv, and send them to POST /kv/mdelete";
+    break;
+  case RESTRICTION_PREVIEW:
+    keeps_keys = form == VALUE_ABSENT || (is_set && !http_text_equal(value, "no") && !http_text_equal(value, "off"));
+    if (value.len > 0) boolean_parse(value, &keeps_keys);
+    advice = "to see which keys would be deleted, send GET /kv with the same prefix";
+    break;
+  }
+  if (keeps_keys) error_set(why, STATUS_INVALID, "not supported here; %s", advice);
+  return !keeps_keys;
+}
+
+/* The JSON reader passes NULL as the text of an array or an object. */
+bool input_judge_range(const struct request *request, struct bytes name, struct bytes value, struct error *why) {
+  return judge_restriction(request, name, value, value.data == NULL ? VALUE_NESTED : VALUE_TEXT, why);
+}
+
+/* ---- the query ---- */
 
 /* Returns the query parameter of the route that has exactly this name; PARAMS if there is none. */
 static int find_taken(const struct route *route, struct bytes name) {
@@ -288,11 +352,12 @@ static int find_taken(const struct route *route, struct bytes name) {
 
 static bool check_unknown_param(const struct request *request, struct bytes name, struct bytes value) {
   struct buffer *decoded_name = &request->api->value, decoded_value = {0};
+  const enum value_form form = value.data == NULL ? VALUE_ABSENT : VALUE_TEXT;
   struct error why;
   buffer_clear(decoded_name);
   if (http_query_decode(name, decoded_name)) name = buffer_view(decoded_name);
   if (http_query_decode(value, &decoded_value)) value = buffer_view(&decoded_value);
-  const bool is_safe = input_judge_range(request, name, value, &why);
+  const bool is_safe = judge_restriction(request, name, value, form, &why);
   buffer_deinit(&decoded_value);
   return is_safe ? check_name(request, name) : refuse_name(request, name, why.text);
 }
