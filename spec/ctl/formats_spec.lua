@@ -8,8 +8,8 @@ local BOM <const> = "\xEF\xBB\xBF"
 local write <const> = import_files.write
 
 -- Returns key -> value (with the flags after a bar), the format, and the notes.
-local function read(text)
-  local keys <const>, entries <const>, name, notes = {}, import_files.read(text)
+local function read(text, format)
+  local keys <const>, entries <const>, name, notes = {}, import_files.read(text, format)
   for _, entry in ipairs(entries) do keys[entry[1]] = entry[2] .. (entry[3] and "|" .. entry[3] or "") end
   return keys, name, notes
 end
@@ -158,6 +158,116 @@ describe("an import", function()
   end)
 end)
 
+describe("an import of a part of an export", function()
+  local KEYS <const> = { ["db/host"] = "db1", ["db/port"] = "5432" }
+  local EXPORT <const> = '{"key":"db/host","flags":0,"value":"ZGIx"}\n{"key":"db/port","flags":0,"value":"NTQzMg=="}\n'
+  local CONSUL <const> = '{"LockIndex":0,"Key":"db/host","Flags":0,"Value":"ZGIx","ModifyIndex":5}\n'
+    .. '{"LockIndex":0,"Key":"db/port","Flags":0,"Value":"NTQzMg==","ModifyIndex":6}\n'
+  local ETCD <const> = '{"key":"ZGIvaG9zdA==","create_revision":2,"mod_revision":2,"version":1,"value":"ZGIx"}\n'
+    .. '{"key":"ZGIvcG9ydA==","create_revision":3,"mod_revision":3,"version":1,"value":"NTQzMg=="}\n'
+  local EMPTY_ETCD <const> = '{"key":"YQ==","create_revision":4,"mod_revision":4,"version":1}\n'
+
+  local function list(records) return "[" .. records:gsub("\n{", ",{") .. "]\n" end
+  local function indented(records) return (records:gsub('([{,])"', '%1\n  "')) end
+  local function refusal(text, format) return tostring(select(2, pcall(read, text, format))) end
+  local function notes_of(text, format) return table.concat(select(3, read(text, format)), "\n") end
+
+  it("refuses the records of Consul and etcd, and names the format that decodes them", function()
+    for text, keys in pairs {
+      [CONSUL] = KEYS, [indented(CONSUL)] = KEYS, [ETCD] = KEYS, [indented(ETCD)] = KEYS,
+      [indented(EMPTY_ETCD)] = { a = "" }, ['{"Key":"a","Value":null,"ModifyIndex":5}'] = { a = "" },
+      ['{"Key":"a","Value":"//4A","Session":"s","ModifyIndex":5}'] = { a = "\xff\xfe\0" },
+      ['{"lease":7,"key":"YQ==","mod_revision":2,"value":"MQ=="}'] = { a = "1" },
+      ['{"key":"a","mod_revision":2,"value":"MQ=="}'] = { a = "1" },
+      ['{"key":"none","mod_revision":2}\n{"key":"a","mod_revision":3,"value":"MQ=="}'] = { none = "", a = "1" },
+      ['[{"Key":"a","Value":null,"ModifyIndex":5}]'] = { a = "" }, ["[]\n" .. list(ETCD)] = KEYS,
+    } do
+      local format <const> = refusal(text):match "^file: line %d+: .* the format (%a+)"
+      assert.is_string(format, text)
+      assert.same(keys, (read(text, format)), text)
+    end
+  end)
+
+  it("decodes lists of etcd's records", function()
+    assert.same({ KEYS, "etcd", {} }, { read(list(ETCD)) })
+    assert.same({ { a = "", ["db/host"] = "db1", ["db/port"] = "5432" }, "etcd", {} },
+      { read(list(EMPTY_ETCD) .. list(ETCD)) })
+  end)
+
+  it("offers the format etcd for records that have only a key and a value", function()
+    for _, text in ipairs { '[{"key":"YQ==","value":""}]', '{"key":"YQ==","value":null}' } do
+      assert.matches("give the format .*etcd", refusal(text))
+      assert.same({ a = "" }, (read(text, "etcd")))
+    end
+  end)
+
+  it("warns about base64 that can be meant as text, and stores the text", function()
+    for text, keys in pairs {
+      [EXPORT] = { ["db/host"] = "ZGIx", ["db/port"] = "NTQzMg==" },
+      ['{"key":"a","flags":7,"value":"MQ=="}'] = { a = "MQ==|7" }, ['{"Key":"a","Value":"MQ=="}'] = { a = "MQ==" },
+      [indented '{"key":"a","value":"MQ=="}'] = { a = "MQ==" }, ['{"a":"MQ=="}'] = { a = "MQ==" },
+      ['{"Key":"a","Value":"5432","ModifyIndex":5}'] = { a = "5432" },
+      ['{"key":"YQ==","mod_revision":2,"value":"a b"}'] = { ["YQ=="] = "a b" },
+      ['{"key":"a","value":"1"}\n{"Key":"b","Value":"MQ==","ModifyIndex":5}'] = { a = "1", b = "MQ==" },
+    } do
+      assert.same(keys, (read(text)))
+      assert.matches("^file: line %d: the .* look like base64, but are stored as text; ", notes_of(text))
+    end
+    assert.matches("give the format consul", notes_of(EXPORT))
+    assert.same({ KEYS, "consul", {} }, { read(EXPORT, "consul") })
+  end)
+
+  it("stores text without a warning if it is decoded, comes from kvctl, or has a named format", function()
+    for _, text in ipairs {
+      '{"Key":"a","Value":"MQ==","ModifyIndex":5}\n{"Key":"b","Value":"a b","ModifyIndex":6}',
+      '{"key":"a","value":"MQ==","flags":0}\n{"key":"b","value":"a b","flags":0}',
+      '{"key":"a","value_base64":"TVE9PQ==","ModifyIndex":5}', '[{"key":"a","value":"MQ==","modified":3}]',
+      '{"a":"MQ==","key":"k","mod_revision":"2"}', (write("jsonl", { { "a", "MQ==" }, { "YQ==", "MQ==", "7" } })),
+    } do
+      assert.same({ "MQ==", "" }, { read(text).a, notes_of(text) }, text)
+    end
+    assert.same({ { ["db/host"] = "ZGIx", ["db/port"] = "NTQzMg==" }, "jsonl", {} }, { read(CONSUL, "jsonl") })
+    assert.same({ { ["ZGIvaG9zdA=="] = "ZGIx", ["ZGIvcG9ydA=="] = "NTQzMg==" }, "json", {} },
+      { read(list(ETCD), "json") })
+  end)
+
+  it("names the format json for a list of Consul whose values are already decoded", function()
+    local text <const> = '[{"key":"a","flags":0,"value":"5432"}]'
+    assert.matches("give the format json", notes_of(text))
+    assert.matches("give the format json", refusal '[{"key":"a","flags":0,"value":"a b"}]')
+    assert.same({ { a = "5432" }, "json", {} }, { read(text, "json") })
+    assert.equal("", notes_of(text, "consul") .. notes_of((write("consul", { { "a", "\xe7\x8d\xf6" } }))))
+  end)
+
+  it("warns if the values are left out", function()
+    local full <const>, keys_only <const> = '{"kvs":' .. list(EMPTY_ETCD .. ETCD) .. "}", '{"kvs":[{"key":"Yg=="}]}'
+    assert.equal("", notes_of(full) .. notes_of '[{"Key":"a","Flags":0,"Value":null}]')
+    for _, text in ipairs { keys_only, full .. keys_only, list(EMPTY_ETCD) } do
+      assert.matches("--keys-only", notes_of(text), 1, true)
+    end
+    assert.matches("the field value is missing", notes_of '[{"key":"a","flags":0}]')
+  end)
+
+  it("refuses other output of etcdctl and consul, and says how to export the keys", function()
+    for text, message in pairs {
+      ['{"header":{},"count":3}'] = "run etcdctl get without --count-only",
+      ['{"Header":{},"Events":[{"kv":{"key":"YQ=="}}]}'] = "etcdctl watch cannot be imported; export the keys with",
+      [list(ETCD .. '{"key":"YQ==","mod_revision":6}\n')] = "like a deletion in etcdctl watch",
+      ['"ClusterID" : 1\n"Key" : "a"\n"Value" : "b=c"\n'] = "run etcdctl get with -w json",
+      ["CreateIndex      12\nKey              a\nValue            b=c\n"] = "run consul kv export",
+    } do
+      assert.matches(message, refusal(text), 1, true)
+    end
+    assert.same({}, (read '{"header":{},"kvs":[],"count":3}'))
+  end)
+
+  it("does not decode text that follows an export", function()
+    local text <const> = '{"key":"port","value":"5432"}'
+    assert.matches("expected a record of etcd", refusal('{"header":{}}' .. text))
+    assert.matches("expected [", refusal(list(EXPORT) .. text), 1, true)
+  end)
+end)
+
 describe("an export", function()
   local TEXTS <const> = {
     "", " ", " a ", "=1+1", "'=1+1", "''@a", "'", "'a", "-5", "'-5", "+a", "\t=a", "\ra", "a\r\nb\n", "a\r", '"',
@@ -174,7 +284,7 @@ describe("an export", function()
           entries[i] = { name ~= "env" and i > 1 and TEXTS[i] or "app/k" .. i, value }
           expected[entries[i][1]] = value
         end
-        assert.same({ expected, name, {} }, { read(write(name, entries)) })
+        assert.same({ expected, name, {} }, { read((write(name, entries))) })
       end
     end)
   end

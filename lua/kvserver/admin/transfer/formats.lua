@@ -29,6 +29,7 @@ M.by_name = {
 }
 
 --- Recognizes the format from the content of a file. Raises an error if that fails, or if the file is not text.
+-- Sets the field `is_format_guessed` of the source, so that the reader can check the guess against the whole file.
 -- @param input a source of kvserver.admin.transfer.source
 -- @tparam[opt] string given the format that the user has named
 -- @treturn string the name of the format
@@ -37,13 +38,18 @@ function M.recognize(input, given)
   local begins_as_env <const> = env.assignment(input.head:match "^[^%s=]*=?") ~= nil
   local kind <const> = not begins_as_env and program.file_kind(input.head)
   if kind then error(("%s: expected text in UTF-8, but the file is %s"):format(input.name, kind), 0) end
+  input.is_format_guessed = not given
   local name <const> = given or not begins_as_env and json_formats.recognize(input)
   if name then return name end
   local count, first, has_assignment = 0, nil, false
   for text, line in input:lines() do
     if text:find "^%s*[^%s#]" then
       count, first = count + 1, first or line
-      if env.assignment(text) then
+      if count == 1 and text:find '^"ClusterID" : %w+$' then
+        input:fail(line, "the output of etcdctl -w fields cannot be imported; run etcdctl get with -w json")
+      elseif count == 1 and text:find "^CreateIndex  +%d+$" then
+        input:fail(line, "the output of consul kv get cannot be imported; run consul kv export")
+      elseif env.assignment(text) then
         -- A quoted value can contain any lines, also one that looks like a header.
         if text:find "['\"]" then return "env" end
         has_assignment = true -- or a line above the header of CSV, such as sep=;

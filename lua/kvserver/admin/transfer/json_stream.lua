@@ -78,6 +78,13 @@ function Stream:value()
   return value
 end
 
+--- Returns whether the value that `value` has just read ends with a text.
+-- @tparam string text
+-- @treturn boolean
+function Stream:value_ends_with(text)
+  return self.at > #text and self.text:sub(self.at - #text, self.at - 1) == text
+end
+
 local function fail_expected(self, what)
   self.input:fail(self.line, "invalid JSON: expected %s%s", what, self:peek() and "" or ", but the file ends")
 end
