@@ -363,6 +363,39 @@ function kv.txn(conditions, operations, otherwise) end
 ---@return any
 function kv.watch(prefix) end
 
+---@class kvserver.kv.history.record
+---@field index any
+---@field op any
+---@field key any
+---@field value any
+---@field reason any
+---@field previous any
+---@field time any
+---@field not_before any
+---@field token any
+---@field [string] any
+
+---@class kvserver.kv.history.key
+---@field from? string
+---@field prefix string
+---@field since? integer|string|string
+---@field [string] kvserver.unknown_option
+
+---@class kvserver.kv.history.options
+---@field from? string
+---@field since? integer|string|string
+---@field [string] kvserver.unknown_option
+
+--- Lists the past changes of a key, or of all keys with a prefix. The list is oldest first, and has the replaced
+--- values. It comes from the memory of the node; or with from, from the directory of kvctl backup --follow, which also
+--- has the times and tokens. since: leave out the changes before this log index, or with from before this time.
+--- * returns a list of records
+--- * `kv.history('greeting')`
+---@param key string|kvserver.kv.history.key
+---@param options? kvserver.kv.history.options
+---@return kvserver.kv.history.record[], any
+function kv.history(key, options) end
+
 ---@class kvserver.export.record
 ---@field keys any
 ---@field format any
@@ -370,15 +403,17 @@ function kv.watch(prefix) end
 ---@field [string] any
 
 ---@class kvserver.export.options
----@field at? integer|string
+---@field at? integer|string|string
 ---@field format? "jsonl"|"csv"|"env"|"consul"
+---@field from? string
 ---@field prefix? string
 ---@field strip_prefix? boolean
 ---@field [string] kvserver.unknown_option
 
 --- Writes keys and values to a file, as they are at one moment. format: jsonl (default), csv, env or consul. The file
 --- appears only when it is complete. It has no TTLs. at: the log index of the moment; such an export lacks Consul's
---- flags.
+--- flags. from: read a backup, or the directory of kvctl backup --follow, instead of the cluster; at can then be a
+--- time, and the flags stay.
 --- * returns a record with the number of keys, and the log index of the moment
 --- * `export('/var/backups/keys.jsonl', { prefix = 'greet' })`
 ---@param path string

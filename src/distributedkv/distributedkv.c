@@ -360,6 +360,10 @@ uint64_t dkv_cluster(struct distributedkv *dkv) {
   return dkv->node->ops->cluster(dkv->node);
 }
 
+enum status dkv_read_applied(struct distributedkv *dkv, struct applied_span span, applied_visit *visit, void *context) {
+  return dkv->node->ops->read_applied(dkv->node, span, visit, context);
+}
+
 enum status dkv_create_snapshot(struct distributedkv *dkv) {
   return dkv->node->ops->create_snapshot(dkv->node);
 }

@@ -464,6 +464,12 @@ void kvsm_snapshot_release(struct kvsm *sm, struct kvsm_snapshot *snapshot) {
   free(snapshot);
 }
 
+void kvsm_raise_level(struct kvsm *sm, uint32_t level) {
+  mutex_lock(&sm->mutex);
+  if (level > sm->state->level) kvsm_state_set_level(sm->state, level);
+  mutex_unlock(&sm->mutex);
+}
+
 uint64_t kvsm_snapshot_index(const struct kvsm_snapshot *snapshot) {
   return snapshot->index;
 }

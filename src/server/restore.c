@@ -363,7 +363,7 @@ static enum status note_source(struct disk *disk, const char *source, struct kvs
   return status;
 }
 
-enum status restore_run(const struct config *config, const char *source, struct restore_clock clock,
+enum status restore_run(const struct config *config, struct restore_source source, struct restore_clock clock,
                         struct restore_report *report, struct error *err) {
   struct disk *disk;
   *report = (struct restore_report){0};
@@ -378,12 +378,12 @@ enum status restore_run(const struct config *config, const char *source, struct 
   const char *failing = config->data;
   status = restore_prepare(disk, config, number, err);
   if (status == STATUS_OK) {
-    status = read_source(source, sm, report, err);
-    if (status == STATUS_OK) status = note_source(disk, source, sm, err);
+    status = read_source(source.path, sm, report, err);
+    if (status == STATUS_OK) status = note_source(disk, source.name, sm, err);
     if (status == STATUS_OK) status = restore_write(disk, config, number, sm, clock, report, err);
     io_disk_give_to_owner(disk); /* before the end, because only an unfinished restore can be repeated */
     if (status == STATUS_OK) status = datadir_end_restore(disk, err);
-    if (report->cluster == 0) failing = source; /* nothing was written yet */
+    if (report->cluster == 0) failing = source.name; /* nothing was written yet */
   }
   kvsm_destroy(sm);
   io_disk_close(disk);

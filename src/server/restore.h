@@ -48,6 +48,11 @@ struct restore_clock {
   enum restore_indices indices;
 };
 
+struct restore_source {
+  const char *path;
+  const char *name; /* for messages and for the log of the new node; differs from `path` if that is a temporary file */
+};
+
 struct restore_report {
   uint64_t source_index; /* the last index in the source */
   uint64_t source_bytes; /* size of the backup, or of the snapshot in the directory */
@@ -64,7 +69,7 @@ struct restore_report {
  *                        obviously wrong
  *   STATUS_CORRUPT       the source is damaged
  *   STATUS_UNSUPPORTED   a newer version wrote the source */
-enum status restore_run(const struct config *config, const char *source, struct restore_clock clock,
+enum status restore_run(const struct config *config, struct restore_source source, struct restore_clock clock,
                         struct restore_report *report, struct error *err);
 
 /* The steps of restore_run before and after it reads the source, for a directory that is already open. `number` is the

@@ -54,6 +54,7 @@ local SUBJECTS <const> = {
   (require "kvserver.admin.commands.keys"),
   (require "kvserver.admin.commands.txn"),
   (require "kvserver.admin.commands.watch"),
+  (require "kvserver.admin.commands.history"),
   (require "kvserver.admin.commands.files"),
   (require "kvserver.admin.commands.leases"),
   (require "kvserver.admin.commands.outcomes"),

@@ -49,9 +49,22 @@ function Line:show(format, ...)
   io.stderr:write(ERASE .. format:format(...))
 end
 
+--- Replaces the line at once, before a long step that cannot show its progress.
+-- @tparam string text
+function Line:show_now(text)
+  self.due_ns = 0
+  self:show("%s", text)
+end
+
+--- Erases the line, so that other output can follow.
+function Line:erase()
+  if self.has_text then io.stderr:write(ERASE) end
+  self.has_text = false
+end
+
 function Line:__close()
   if self.follower then self.follower:cancel() end
-  if self.has_text then io.stderr:write(ERASE) end
+  self:erase()
 end
 
 return M

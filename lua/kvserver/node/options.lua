@@ -18,6 +18,7 @@ local arguments = require "kvserver.base.arguments"
 local endpoint = require "kvserver.base.endpoint"
 local files = require "kvserver.base.files"
 local types = require "kvserver.types"
+local times = require "kvserver.base.times"
 local values = require "kvserver.base.values"
 
 local M = {}
@@ -44,6 +45,11 @@ end
 local function text(value)
   if type(value) ~= "string" or value == "" then return nil, "a non-empty string" end
   return value
+end
+
+local function point(value)
+  local found <const>, expected <const> = times.point(value)
+  return found and value, expected
 end
 
 local function path(value)
@@ -349,12 +355,17 @@ M.rows = {
     help = "Run the command after -- many times, each time against a new simulated cluster and with another fault. "
       .. "--test must be the first argument. `kvserver --test --help` lists its options" },
   { name = "inspect", argument = "DATA", parse = path, completes = "directory", flag_only = true,
-    help = "Show the content of a data directory or a backup, and report whether the data is complete and undamaged. "
-      .. "Changes nothing. A backup can be compressed with gzip; - is standard input" },
+    help = "Show the content of a data directory, a backup or the directory of kvctl backup --follow, and report "
+      .. "whether the data is complete and undamaged. Changes nothing. A backup can be compressed with gzip; - is "
+      .. "standard input" },
   { name = "restore", argument = "FILE|DIR", parse = path, completes = "file", flag_only = true,
     help = "Write the data directory of a new cluster with this node as its only member, and exit. FILE is a backup. "
-      .. "DIR is the data directory of a node whose cluster has lost its quorum, or a directory of format 1. The "
-      .. "target directory (--data) must be empty or new. Restore only one node; the others join it" },
+      .. "DIR is the directory of kvctl backup --follow, the data directory of a node whose cluster has lost its "
+      .. "quorum, or a directory of format 1. The target directory (--data) must be empty or new. Restore only one "
+      .. "node; the others join it" },
+  { name = "at", argument = "INDEX|TIME", parse = point, flag_only = true,
+    help = "With --restore and the directory of kvctl backup --follow: restore the state at this log index, or at "
+      .. 'a time such as 2026-03-02T09:15Z or "2h ago" (default: the newest state)' },
   { name = "revisions", argument = "SIZE", choices = { "small", "large" }, flag_only = true,
     help = "With --restore: small revisions have at most 14 digits. They can go back if the same cluster was ever "
       .. "restored with large ones (default: large if a version before 0.3.0 has founded the cluster)" },
@@ -398,7 +409,7 @@ M.groups = {
     names = "max-data-bytes max-memory-bytes connections-bytes watch-history-bytes snapshot-threshold segment-bytes" },
   { title = "Logging, administration and hooks",
     names = "log-level log-format slow-request-ms admin-socket hooks script-memory-bytes" },
-  { title = "Tools", names = "print-config inspect json records restore revisions pki" },
+  { title = "Tools", names = "print-config inspect json records restore at revisions pki" },
   { title = "Testing", names = "lab seed enable-faults command-level" },
 }
 for _, group in ipairs(M.groups) do
@@ -414,7 +425,7 @@ end
 M.modes = {
   { key = "script", takes = { "config", "seed", "log_level", "log_format", "script_memory_bytes" }, words_max = 0 },
   { key = "inspect", takes = { "json", "records" }, words_max = 0 },
-  { key = "restore", takes = { "config", "revisions" }, of_node = true, words_max = 0 },
+  { key = "restore", takes = { "config", "at", "revisions" }, of_node = true, words_max = 0 },
   { key = "pki", takes = {}, words_max = math.huge },
   { key = "lab", takes = { "seed" }, words_max = 1 },
   { key = "print_config", takes = { "config" }, of_node = true, words_max = 0 },

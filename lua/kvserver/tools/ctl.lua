@@ -1,5 +1,6 @@
 --- The command line `kvctl COMMAND ...`: runs one admin command on a cluster, over HTTP. kvserver.tools.ctl.verbs
 -- derives the commands from the table of admin commands.
+local admin_commands = require "kvserver.admin.commands"
 local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
 local commands = require "kvserver.tools.console.commands"
@@ -264,29 +265,45 @@ local function find_node(http, timeout_ms, refused_ms)
   end
 end
 
+-- Returns a connection that has not contacted a node yet; or nil, and what is wrong with the options.
+local function connect(given, timeout_ms)
+  local _, bad_token <const> = client.default_token()
+  if bad_token then return nil, bad_token end
+  local function has(name) return (given[name] or "") ~= "" end
+  if (has "cert" or has "cert_key") and not (has "cert" and has "cert_key" and has "ca") then
+    return nil, "a client certificate needs all of --cert, --key and --ca"
+  end
+  local node <const>, problem = remote.new(given.endpoints or verbs.ENDPOINTS, {
+    ca = given.ca, client_id = true, timeout_ms = math.min(timeout_ms, ATTEMPT_MS), retry_ms = timeout_ms,
+    is_bounded = true, cert = given.cert, key = given.cert_key,
+  })
+  if not node then return nil, (problem:gsub(" %-%-tls%-(%l+):", " --%1:")) end -- a node's names for the files
+  node.timeout_ms = given.timeout_s and timeout_ms
+  targets.expand(node:http())
+  return node
+end
+
+-- Takes the place of the connection with --from. The verb sets its field `state` (see kvserver.admin.commands.saved).
+local function without_node()
+  return { commands = admin_commands.http_rows, http = function(self) return self.state end }
+end
+
 --- Runs the verb of a call.
 -- @tparam table call a result of M.read
 -- @treturn integer the exit code
 -- @treturn ?string the error message
 function M.execute(call)
   local verb <const>, given <const> = call.verb, call.given
-  local _, bad_token <const> = client.default_token()
-  if bad_token then return usage_error(bad_token) end
-  local function has(name) return (given[name] or "") ~= "" end
-  if (has "cert" or has "cert_key") and not (has "cert" and has "cert_key" and has "ca") then
-    return usage_error "a client certificate needs all of --cert, --key and --ca"
-  end
   local timeout_ms <const> = math.ceil((given.timeout_s or TIMEOUT_S) * 1000)
-  local node <const>, problem = remote.new(given.endpoints or verbs.ENDPOINTS, {
-    ca = given.ca, client_id = true, timeout_ms = math.min(timeout_ms, ATTEMPT_MS), retry_ms = timeout_ms,
-    is_bounded = true, cert = given.cert, key = given.cert_key,
-  })
-  if not node then return usage_error((problem:gsub(" %-%-tls%-(%l+):", " --%1:"))) end -- a node's names for the files
-  node.timeout_ms = given.timeout_s and timeout_ms
-  local _ <close> = node
-  targets.expand(node:http())
-  local silence <const> = not verb.connects_itself and find_node(node:http(), timeout_ms, node.timeout_ms or REFUSED_MS)
-  if silence then return EXIT.NO_ANSWER, silence end
+  local connection, problem
+  if not given.from then connection, problem = connect(given, timeout_ms) end
+  if problem then return usage_error(problem) end
+  local _ <close> = connection
+  if connection and not verb.connects_itself then
+    local silence <const> = find_node(connection:http(), timeout_ms, connection.timeout_ms or REFUSED_MS)
+    if silence then return EXIT.NO_ANSWER, silence end
+  end
+  local node <const> = connection or without_node()
 
   local to_terminal <const> = uv.guess_handle(STDOUT) == "tty"
   local writes <const> = verb.writes and not call.options.dry_run

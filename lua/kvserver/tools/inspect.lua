@@ -489,11 +489,23 @@ local function inspect_backup(given)
   if not report.ok then os.exit(EXIT.REFUSED, true) end
 end
 
+local function inspect_saved_log(given)
+  local saved_report <const> = require "kvserver.admin.saved_log.report"
+  local ok <const>, report <const> = pcall(saved_report.look, given.inspect)
+  if not ok then
+    diagnostics.error("kvserver: " .. report)
+    os.exit(EXIT.REFUSED, true)
+  end
+  io.stdout:write(given.json and json.encode(report) .. "\n" or saved_report.text(report))
+  if not report.ok then os.exit(EXIT.REFUSED, true) end
+end
+
 --- Prints the report. Ends the program with an error code if there is a problem.
--- @tparam table given the options: `inspect` (a data directory or a backup), `json`, `records`
+-- @tparam table given the options: `inspect` (a data directory, a backup or a saved log), `json`, `records`
 function M.run(given)
   local about <const> = uv.fs_stat(given.inspect)
   if given.inspect == "-" or about and about.type ~= "directory" then return inspect_backup(given) end
+  if require("kvserver.admin.saved_log.catalog").folders(given.inspect)[1] then return inspect_saved_log(given) end
   -- Converts each record to text during the scan, because keeping the records as tables needs far more memory.
   local show <const> = given.json and function(record) return json.encode(record) end or record_text
   local report <const>, records = M.look(given.inspect, { records = given.records, show = show })

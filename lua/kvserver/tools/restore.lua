@@ -1,5 +1,5 @@
 --- Implements `kvserver --restore FILE|DIR --data NEW`, which creates the data directory of a new cluster, from a
--- backup or from the data directory of another node. It also converts a directory of format 1.
+-- backup, a saved log or the data directory of another node. It also converts a directory of format 1.
 local config = require "kvserver.node.config"
 local datadir = require "kvserver.datadir"
 local EXIT = require "kvserver.base.exit_codes"
@@ -153,11 +153,28 @@ local function warn_about_others(complete)
   end
 end
 
+-- Returns a temporary file with a backup of one state of a saved log.
+local function replay_to_file(source, at)
+  local file <const> = require("kvserver.admin.transfer.spool").open()
+  local state <close> = require("kvserver.admin.saved_log.state").open(source, at)
+  state:write(file)
+  return file
+end
+
+-- Returns the temporary backup for a saved log; nil if the source is to be read as it is.
+local function replay(complete, source, at)
+  if not at and not require("kvserver.admin.saved_log.catalog").folders(source)[1] then return nil end
+  if uv.fs_lstat(complete.data .. "/FORMAT") then return nil end -- the target is refused, so a replay would be wasted
+  local ok <const>, result <const> = pcall(replay_to_file, source, at)
+  if not ok then fail(tostring(result), EXIT.REFUSED) end
+  return result
+end
+
 --- Writes the data directory of a new cluster, and prints how to start the nodes of this cluster.
 -- @tparam table complete the configuration of the new node
--- @tparam string source a backup, or a data directory
--- @tparam[opt] string revisions "small" or "large"; default: like those of the source
-function M.restore(complete, source, revisions)
+-- @tparam table given the options `restore` (the source), `at` and `revisions`
+function M.restore(complete, given)
+  local source <const> = given.restore
   check_restore_options(complete)
   -- No node can connect to a wildcard address. The stored address changes when the node starts with --advertise.
   local address = address_of(complete)
@@ -165,7 +182,9 @@ function M.restore(complete, source, revisions)
     address = (address:find "^%[" and "[::1]:" or "127.0.0.1:") .. address:match "%d+$"
   end
   local node <const> = config.of_node(copy_with(complete, { advertise = address, peers = false, join = false }))
-  local report <const>, status, message = datadir.restore(node, source, nil, revisions)
+  local replayed <close> = replay(complete, source, given.at)
+  local path <const> = replayed and "/dev/fd/" .. replayed.fd or source
+  local report <const>, status, message = datadir.restore(node, path, nil, given.revisions, source)
   if not report then fail(message, REFUSED[status] and EXIT.REFUSED or EXIT.FAILED) end
   io.stdout:write(([[
 restored %s to %s

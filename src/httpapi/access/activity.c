@@ -90,6 +90,13 @@ struct activity_counts *activity_counts(struct client_activity *client, uint64_t
   return &client->minutes[minute % ACTIVITY_MINUTES];
 }
 
+bool activity_note_poll(struct client_activity *client, uint64_t now_ms, uint64_t interval_ms) {
+  if (client == NULL) return true;
+  if (now_ms < client->next_poll_ms) return false;
+  client->next_poll_ms = now_ms + interval_ms;
+  return true;
+}
+
 /* ---- the list ---- */
 
 struct row {

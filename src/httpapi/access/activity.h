@@ -29,6 +29,7 @@ struct client_activity {
   uint32_t token_bytes;
   char token[NODE_ID_BYTES_MAX + 1]; /* "": no valid token */
   char address[HTTP_ADDRESS_CHARS];
+  uint64_t next_poll_ms;                            /* see activity_note_poll */
   uint64_t minute;                                  /* of the newest counts */
   struct activity_counts minutes[ACTIVITY_MINUTES]; /* by the minute modulo ACTIVITY_MINUTES */
 };
@@ -43,6 +44,8 @@ struct client_activity *activity_hold(struct client_activity *client, enum activ
 void activity_release(struct client_activity *client, enum activity_holder holder);
 /* Returns the counts of the current minute, for the caller to increase. */
 struct activity_counts *activity_counts(struct client_activity *client, uint64_t now_ms);
+/* Returns true for the first poll of a client, and then once per interval. Always returns true if `client` is NULL. */
+bool activity_note_poll(struct client_activity *client, uint64_t now_ms, uint64_t interval_ms);
 /* Appends the JSON fields `clients`, the busiest first, and `more`. */
 void activity_append_json(struct activity *table, uint64_t now_ms, struct buffer *out);
 

@@ -82,9 +82,9 @@ void audit_set_key(struct http_exchange *exchange, struct bytes key) {
   if (key.len > 0) memcpy(record->key, key.data, record->key_bytes);
 }
 
-void audit_set_administrative(struct http_exchange *exchange) {
+void audit_set_administrative(struct http_exchange *exchange, bool is_administrative) {
   struct record *record = record_of(exchange);
-  if (record != NULL) record->is_administrative = true;
+  if (record != NULL) record->is_administrative = is_administrative;
 }
 
 void audit_set_target(struct http_exchange *exchange, struct bytes id) {

@@ -20,8 +20,8 @@ void audit_set_identity(struct http_exchange *exchange, const struct http_messag
 void audit_set_certificate(struct http_exchange *exchange, struct bytes name);
 /* Records the key or prefix for which the client has no right. */
 void audit_set_key(struct http_exchange *exchange, struct bytes key);
-/* Marks the request as an administrative action, which is logged regardless of the status of its response. */
-void audit_set_administrative(struct http_exchange *exchange);
+/* Sets whether the request is an administrative action, which is logged regardless of the status of its response. */
+void audit_set_administrative(struct http_exchange *exchange, bool is_administrative);
 /* Records the id of the token or member that an administrative action affects. */
 void audit_set_target(struct http_exchange *exchange, struct bytes id);
 /* Records the options `admin` and `remove_others` of a new token. */

@@ -32,7 +32,7 @@ bool input_check_charset(const struct request *request);
  * name is outside of the body. Either lists the name as ignored, or returns false and says in *why what is wrong. */
 bool input_judge(const struct request *request, const struct json_shape *shape, struct bytes name, struct error *why);
 /* Returns false, and says why, if a name that the route does not take is meant to exclude keys from the deletion of a
- * prefix. Ignoring it would delete these keys. */
+ * prefix, as a range, a filter or a preview does. Ignoring it would delete these keys. */
 bool input_judge_range(const struct request *request, struct bytes name, struct bytes value, struct error *why);
 
 /* ---- params.c ---- */

@@ -2,9 +2,12 @@
 --
 --     return expect(node:http():put(key, value, merged(SYNC, options))).index
 local errors = require "kvserver.errors"
+local json = require "kvserver.json"
 local signature = require "kvserver.base.signature"
+local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -121,6 +124,25 @@ function M.change_text(change)
   return ("%s %s%s%s"):format(change.op, change.key,
     change.value and " = " .. change.value or change.reason == "expired" and " (expired)" or "",
     change.previous and " (was " .. change.previous.value .. ")" or "")
+end
+
+--- Returns the line of kvctl for a change, in the format of -o.
+-- @param shell see kvserver.tools.ctl
+-- @tparam table change it is modified; its metatable has the `columns`
+-- @tparam string label begins the line if there is no -o
+-- @tparam boolean is_first true: in CSV, the header precedes the line
+-- @treturn string
+function M.change_line(shell, change, label, is_first)
+  local layout <const> = getmetatable(change)
+  if shell.format == "json" then
+    if values.has(layout.columns, "previous") then change.previous = change.previous or json.null end
+    return shell:text(change) .. "\n"
+  elseif shell.format == "csv" then
+    change.previous = change.previous and change.previous.value
+    return shell:piece({ change }, layout, is_first)
+  end
+  change.key = spelling.to_word(change.key)
+  return texts.terminal(label .. " " .. M.change_text(change)) .. "\n"
 end
 
 return M

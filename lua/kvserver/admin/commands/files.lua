@@ -2,6 +2,7 @@
 -- admin/transfer do the work. They are loaded on first use, because a node loads these rows, but never runs them.
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
+local saved = require "kvserver.admin.commands.saved"
 local signature = require "kvserver.base.signature"
 local spelling = require "kvserver.base.spelling"
 local texts = require "kvserver.base.texts"
@@ -11,6 +12,7 @@ local optional <const>, required <const>, with <const> = signature.optional, sig
 local PATH <const> = required("path", "string")
 local EXPORTED <const> = { choices = { "jsonl", "csv", "env", "consul" } }
 local IMPORTED <const> = { choices = { "jsonl", "csv", "env", "consul", "etcd", "json" } }
+local BACKUP <const> = { columns = { "path", "bytes", "index", "keys", "deleted" } }
 
 -- The lists in the result of an import, with the words for a key in the real run and in a dry run.
 local CHANGES <const> = { { "added", "add" }, { "changed", "change" }, { "removed", "remove" } }
@@ -19,30 +21,55 @@ local function keys_text(count)
   return ("%d %s"):format(count, count == 1 and "key" or "keys")
 end
 
+local function print_backup(shell, result)
+  if shell.format then return shell:show(result) end
+  local quality <const> = result.unverified and "complete" or "verified"
+  shell:print(("%s: a %s backup of %s"):format(result.path, quality, keys_text(result.keys)))
+  for _, path in ipairs(result.deleted or {}) do shell:print("deleted " .. path) end
+end
+
+local function follow(shell, call)
+  require("kvserver.admin.saved_log.follow").run(shell.node, call.values[1], {
+    keep = call.options.keep,
+    on_backup = function(result) print_backup(shell, setmetatable(result, BACKUP)) end,
+    on_deleted = function(path)
+      if shell.format then return shell:show { deleted = { path } } end
+      shell:print("deleted " .. path)
+    end,
+  })
+end
+
 return {
   {
     name = "export", output = "part",
-    takes = { PATH, with { prefix = "string", strip_prefix = "boolean", format = EXPORTED, at = "index" } },
+    takes = { PATH, with {
+      prefix = "string", strip_prefix = "boolean", format = EXPORTED, at = saved.POINT, from = "string",
+    } },
     summary = "Writes keys and values to a file, as they are at one moment",
     help = "format: jsonl (default), csv, env or consul. The file appears only when it is complete. It has no TTLs. "
-      .. "at: the log index of the moment; such an export lacks Consul's flags.",
+      .. "at: the log index of the moment; such an export lacks Consul's flags. from: read a backup, or the "
+      .. "directory of kvctl backup --follow, instead of the cluster; at can then be a time, and the flags stay.",
     returns = "a record with the number of keys, and the log index of the moment",
     example = "export('/var/backups/keys.jsonl', { prefix = 'greet' })",
     columns = { "keys", "format", "index" },
-    in_console = function(...) return require("kvserver.admin.transfer.export").run(...) end,
+    in_console = function(node, path, options)
+      local problem <const> = saved.check_point(options or {}, "at", "")
+      if problem then error(problem, 0) end
+      return require("kvserver.admin.transfer.export").run(node, path, options)
+    end,
     kvctl = {
       parameters = { optional("prefix", "string") }, is_bulk = true,
       options = {
         format = "The format: jsonl (default), csv, env or consul", prefix = "The same as PREFIX",
-        strip_prefix = "Write the keys without PREFIX",
-        at = "Print the keys as they were at this log index, without Consul's flags",
+        strip_prefix = "Write the keys without PREFIX", at = false, from = false,
       },
+      more_flags = { saved.AT, saved.FROM },
       summary = "Prints keys and values, as they are at one moment",
       help = "kvctl import gives back the same bytes. An export has no TTLs; only jsonl and consul have Consul's "
-        .. "flags.",
+        .. "flags, and with --at only together with --from.",
       check = function(call)
         if call.given.format then return "-o: choose the format of an export with --format" end
-        return common.check_prefix(call)
+        return common.check_prefix(call) or saved.check(call)
       end,
       run = function(shell, call)
         local prefix <const> = call.options.prefix or ""
@@ -102,26 +129,31 @@ return {
       .. "cluster's newest backups in it are deleted afterwards; more if a node on this disk needs the space.",
     returns = "a record with the path of the file, and the paths of the deleted backups",
     example = "backup('/var/backups/kv', { keep = 24 })",
-    columns = { "path", "bytes", "index", "keys", "deleted" },
+    columns = BACKUP.columns,
     in_console = function(...) return require("kvserver.admin.transfer.backup").run(...) end,
     kvctl = {
       words = "FILE", summary = "Writes a backup of the whole cluster, and verifies it", prints_summary = true,
       options = { keep = "FILE is a directory. Afterwards, delete all but the newest N backups of this cluster in it" },
+      more_flags = { {
+        flag = "--follow",
+        help = "FILE is a directory. Keep running, save each change in it, and take a backup every day",
+      } },
       help = "The file appears only when it is complete, verified and on disk. If FILE is a directory, the file gets a "
-        .. "name with the time and the id of the cluster. - is standard output.",
+        .. "name with the time and the id of the cluster. - is standard output. With --follow, the command runs until "
+        .. "an error, or an outage longer than --timeout; --keep then counts the daily backups, and the log "
+        .. "reaches back to the oldest one.",
       check = function(call)
+        if call.given.follow and (call.values[1] == "" or call.values[1] == "-") then
+          return "--follow: expected a directory"
+        end
         if call.given.format and require("kvserver.admin.transfer.spool").is_stdout(call.values[1]) then
           return "-o: the backup already goes to standard output"
         end
       end,
-      -- Writes a backup, and prints a summary.
       run = function(shell, call)
+        if call.given.follow then return follow(shell, call) end
         local result <const> = shell:call("backup", call.values[1], call.options)
-        if shell.has_file_on_stdout then return end
-        if shell.format then return shell:show(result) end
-        local quality <const> = result.unverified and "complete" or "verified"
-        shell:print(("%s: a %s backup of %s"):format(result.path, quality, keys_text(result.keys)))
-        for _, path in ipairs(result.deleted or {}) do shell:print("deleted " .. path) end
+        if not shell.has_file_on_stdout then print_backup(shell, result) end
       end,
     },
   },

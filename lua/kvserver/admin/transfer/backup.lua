@@ -86,7 +86,8 @@ end
 -- @tparam[opt] table options `keep`: the highest number of backups that stay in the directory
 -- @treturn table `path`, `bytes`, `index`, `keys`; with `keep` also `deleted`, a list of paths; for a backup of a
 -- newer version also `unverified`, the text of the warning
-function M.run(connection, path, options)
+-- @treturn table the figures of the backup (see check_snapshot of kvserver.datadir)
+function M.write(connection, path, options)
   if path == "" then error("path: expected a file or a directory, got an empty string", 0) end
   local keep <const> = options and options.keep
   local node <close> = endpoints.of_one_cluster(connection)
@@ -116,7 +117,14 @@ function M.run(connection, path, options)
   return {
     path = path, bytes = found.bytes, index = found.index, keys = found.keys, unverified = found.unverified,
     deleted = deleted,
-  }
+  }, found
+end
+
+--- Runs the admin command.
+-- @param ... the arguments of M.write
+-- @treturn table its first result
+function M.run(...)
+  return (M.write(...))
 end
 
 --- Deletes old backups if a node on the same disk needs their space, without writing a new one.

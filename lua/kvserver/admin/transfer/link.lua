@@ -78,14 +78,26 @@ local function summary_of(response)
   return { status = response.status, err_code = type(body) == "table" and body.err_code or nil, whole = response }
 end
 
+--- Returns how long a request is retried.
+-- @treturn integer milliseconds
+function Link:retry_ms()
+  return self.options.retry_ms or RETRY_MS
+end
+
+--- Directs the next request to the next endpoint.
+function Link:leave_node()
+  self.at = self.at % #self.targets + 1
+  self.target = self.targets[self.at]
+end
+
 --- Sends a request until a node gives a final response. After a redirect, further requests go to the leader, too.
 -- @tparam string method
 -- @tparam string path
--- @tparam[opt] table request `body`, `headers`
+-- @tparam[opt] table request `body`, `headers`, and `timeout_ms` for the first attempt
 -- @treturn table the response (see kvserver.httpclient), which can be an error that a retry would not change
 function Link:send(method, path, request)
   local transport <const>, tried, has_failed = {}, nil, false
-  local is_stream <const>, retry_ms <const> = self.file and self.file.is_stream, self.options.retry_ms or RETRY_MS
+  local is_stream <const>, retry_ms <const> = self.file and self.file.is_stream, self:retry_ms()
   function transport.send(timeout_ms)
     if self.file then self.file:clear() end
     tried, self.bytes = targets.label(self.target), 0
@@ -110,7 +122,8 @@ function Link:send(method, path, request)
   local result <const> = retry.run(current_client(self).clock, transport, {
     effect = request and request.headers and request.headers["X-Seq"] and "numbered" or "repeatable",
     retry_ms = retry_ms, is_bounded = true,
-    timeout_ms = math.max(current_client(self).timeout_ms, is_stream and retry_ms or 0),
+    timeout_ms = request and request.timeout_ms
+      or math.max(current_client(self).timeout_ms, is_stream and retry_ms or 0),
   })
   local summary = result.response
   -- The last attempt may have gone to a follower, although the leader has said why it refuses.

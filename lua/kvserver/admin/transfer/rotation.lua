@@ -37,6 +37,13 @@ local function index_of(path)
   return math.tointeger((file and file:read(HEADER_BYTES) or ""):match(HEADER))
 end
 
+--- Returns the log index of a backup that has a name from M.new_name.
+-- @tparam string path
+-- @treturn ?integer nil for all other files
+function M.index_of_own(path)
+  return path:match("[^/]*$"):find(OWN_NAME) and index_of(path)
+end
+
 -- Returns the backups of the same cluster that precede the new one, newest first. Warns of the others. Since names
 -- begin with the time, the order of paths is the order of their times.
 local function find_older(new, new_index, is_quiet)

@@ -54,7 +54,7 @@ local Room = {}
 Room.__index = Room
 
 --- Looks for the nodes of this machine.
--- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param[opt] node the connection of a console (see kvserver.tools.console.node); without it, S is estimated
 -- @return the room. After `guard`, it may have the fields `data_bytes` (S), `cluster` and `index` of the cluster
 function M.new(node)
   return setmetatable({ node = node, directories = find_directories() }, Room)
@@ -87,7 +87,7 @@ end
 -- Asks the cluster for S, unless the disk has room for any S. Only etcd's API tells it.
 local function learn_size(self, directories)
   local worst <const> = { snapshots = 2 * GROWTH_MAX * AMPLE.snapshots, margin_bytes = AMPLE.margin_bytes }
-  if self.data_bytes or shortage(self, directories, worst, 0) <= 0 then return end
+  if self.data_bytes or not self.node or shortage(self, directories, worst, 0) <= 0 then return end
   local response <const> = self.node:http():http("POST", "/v3/maintenance/status", { body = "{}" })
   local status <const> = response and response.status == 200 and json.decode(response.body)
   if type(status) ~= "table" then return end

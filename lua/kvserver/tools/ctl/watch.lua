@@ -6,7 +6,6 @@ local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
 local EXIT = require "kvserver.base.exit_codes"
-local json = require "kvserver.json"
 local lock = require "kvserver.tools.ctl.lock"
 local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
@@ -69,22 +68,10 @@ local Output = {}
 Output.__index = Output
 
 function Output:emit(change)
-  local shell <const> = self.shell
-  local layout <const> = self.has_previous and WITH_PREVIOUS or CHANGE
-  setmetatable(change, layout)
-  if self.command then
-    run_for(change, self.command)
-  elseif shell.format == "json" then
-    if self.has_previous then change.previous = change.previous or json.null end
-    shell:print(shell:text(change))
-  elseif shell.format == "csv" then
-    change.previous = change.previous and change.previous.value
-    shell:write(shell:piece({ change }, layout, not self.has_header))
-    self.has_header = true
-  else
-    change.key = spelling.to_word(change.key)
-    shell:print(texts.terminal(change.index .. " " .. common.change_text(change)))
-  end
+  if self.command then return run_for(change, self.command) end
+  setmetatable(change, self.has_previous and WITH_PREVIOUS or CHANGE)
+  self.shell:write(common.change_line(self.shell, change, tostring(change.index), not self.has_header))
+  self.has_header = true
 end
 
 function Output:add(change, index)

@@ -35,10 +35,11 @@
  *     check:feed(piece) -> true                       after a failure, the check is closed
  *     check:finish() -> the same as check_snapshot    closes the check
  *
- *   datadir.restore(options, source [, now_us [, indices]]) -> {source_index =, log_entries =, is_ahead =, cluster =,
- *                                                               index =, keys =, clients =, digest =, keys_digest =}
+ *   datadir.restore(options, source [, now_us [, indices [, name]]]) -> {source_index =, log_entries =, is_ahead =,
+ *                                                       cluster =, index =, keys =, clients =, digest =, keys_digest =}
  *     makes a new data directory (server/restore.h); the options are those of kvserver.server. `now_us` replaces the
- *     wall clock, in microseconds since 1970. `indices` is "source" (the default), "small" or "large" */
+ *     wall clock, in microseconds since 1970. `indices` is "source" (the default), "small" or "large". `name`
+ *     replaces `source` in messages */
 #include "script/bindings/node/lua_datadir.h"
 
 #include <lauxlib.h>
@@ -396,7 +397,8 @@ static int check_format(lua_State *L) {
 }
 
 static int restore(lua_State *L) {
-  const char *source = luaL_checkstring(L, 2);
+  const char *path = luaL_checkstring(L, 2);
+  const struct restore_source source = {path, luaL_optstring(L, 5, path)};
   struct timespec now;
   CHECK(clock_gettime(CLOCK_REALTIME, &now) == 0);
   uint64_t now_us = (uint64_t)luaL_optinteger(L, 3, (lua_Integer)now.tv_sec * 1000000 + now.tv_nsec / 1000);

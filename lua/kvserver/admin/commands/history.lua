@@ -1,0 +1,122 @@
+--- The admin command that lists past changes (see kvserver.admin.commands). They come from the memory of a node, or
+-- from a saved log (kvserver.admin.saved_log.changes).
+local arguments = require "kvserver.base.arguments"
+local common = require "kvserver.admin.commands.common"
+local saved = require "kvserver.admin.commands.saved"
+local signature = require "kvserver.base.signature"
+local times = require "kvserver.base.times"
+
+local expect <const> = common.expect
+
+local OPTIONS <const> = { since = saved.POINT, from = "string" }
+local PREFIX <const> = { fields = { prefix = "string", since = saved.POINT, from = "string" }, needs = { "prefix" } }
+local OF_NODE <const> = { columns = { "index", "op", "key", "value", "reason", "previous" } }
+local OF_LOG <const> = {
+  columns = { "index", "op", "key", "value", "reason", "previous", "time", "not_before", "token" },
+}
+
+-- Returns the next changes after an index that the node still has, and the index after which they begin. A busy node
+-- drops its oldest changes before the next request arrives, so each further attempt leaves out more.
+local function read_kept(http, what, after, last)
+  local margin = 0
+  while true do
+    local news <const>, kind, text = http:changes {
+      key = what.key, prefix = what.prefix, after = after, wait_ms = 0, previous = true,
+    }
+    if not (news and news.err_code == "compacted" and news.first_index) then return expect(news, kind, text), after end
+    local first <const> = math.max(news.first_index, after + 2)
+    after, margin = math.min(first - 1 + margin, last), 2 * margin + 64
+    if after == last then return { events = {}, index = last }, last end
+  end
+end
+
+local function list_of_node(http, what, on_page)
+  local probe <const> = { prefix = what.key or what.prefix, limit = 1, keys_only = true }
+  local last <const> = expect(http:scan(common.merged(common.LINEARIZABLE, probe))).index
+  local after, is_first = math.max(what.since and what.since.index - 1 or 0, 0), true
+  while after < last do
+    local news <const>, start <const> = read_kept(http, what, after, last)
+    if is_first then
+      arguments.warn(("the changes in the node's memory begin at index %d; older ones need a saved log (--from)")
+        :format(start + 1))
+    elseif start > after then
+      arguments.warn(("gap: the node no longer has the changes at the indices %d to %d"):format(after + 1, start))
+    end
+    local page <const> = {}
+    for _, event in ipairs(news.events) do
+      for _, change in ipairs(event.index <= last and event.changes or {}) do
+        change.index, change.created, change.modified = event.index, nil, nil
+        page[#page + 1] = change
+      end
+    end
+    on_page(page, false)
+    after, is_first = news.index, false
+  end
+end
+
+-- Calls `on_page` as `list` of kvserver.admin.saved_log.changes does.
+local function list(node, key, options, on_page)
+  if key == "" then error("key: expected a key, got an empty string", 0) end
+  local what <const> = {
+    key = key, prefix = options.prefix, from = options.from, since = options.since and times.point(options.since),
+  }
+  if what.from then return require("kvserver.admin.saved_log.changes").list(what, on_page) end
+  list_of_node(node:http(), what, on_page)
+end
+
+local function collect(node, key, options)
+  if type(key) == "table" then key, options = nil, common.merged(key, options) end
+  options = options or {}
+  local problem <const>, all <const> = saved.check_point(options, "since", ""), {}
+  if problem then error(problem, 0) end
+  list(node, key, options, function(page) table.move(page, 1, #page, #all + 1, all) end)
+  return all
+end
+
+local function print_changes(shell, call)
+  local layout <const> = call.options.from and OF_LOG or OF_NODE
+  if shell.format == "csv" then shell:print(table.concat(layout.columns, ",")) end
+  list(shell.node, call.values[1], call.options, function(page, is_late)
+    for i, change in ipairs(page) do
+      local label = tostring(change.index)
+      if change.time then
+        label = ("%s %s%s %s"):format(label, is_late and change.not_before .. ".." or "", change.time,
+          change.token or "-")
+      end
+      page[i] = common.change_line(shell, setmetatable(change, layout), label, false)
+    end
+    shell:write(table.concat(page))
+  end)
+end
+
+return {
+  {
+    name = "kv.history",
+    takes = { signature.required("key", { any_of = { "string", PREFIX } }), signature.options(OPTIONS) },
+    summary = "Lists the past changes of a key, or of all keys with a prefix",
+    help = "The list is oldest first, and has the replaced values. It comes from the memory of the node; or with from, "
+      .. "from the directory of kvctl backup --follow, which also has the times and tokens. since: leave out the "
+      .. "changes before this log index, or with from before this time.",
+    returns = "a list of records",
+    example = "kv.history('greeting')",
+    columns = OF_LOG.columns,
+    in_console = collect,
+    kvctl = {
+      words = "KEY | --prefix PREFIX", parameters = { signature.optional("key", "string") }, is_bulk = true,
+      options = { prefix = "List the changes of all keys with this prefix", since = false, from = false },
+      more_flags = {
+        { flag = "--from", key = "from", option = "from", argument = "DIR", completes = "directory",
+          help = "Read the directory of kvctl backup --follow instead of the cluster" },
+        { flag = "--since", key = "option since", option = "since", argument = "INDEX|TIME",
+          help = 'Leave out the changes before this log index. With --from, also before a time, such as "2h ago"' },
+      },
+      help = "The command prints a line for each change, oldest first, with the value that it has replaced. Without "
+        .. "--from, it lists what the node still has in memory. With --from, each line also has the time and the name "
+        .. "of the token, and standard error names each gap.",
+      check = function(call)
+        return common.check_key_or_prefix(call) or saved.check_point(call.options, "since", "--")
+      end,
+      run = print_changes,
+    },
+  },
+}

@@ -1,0 +1,132 @@
+--- Lists the changes in a saved log, for the admin command kv.history.
+--
+--     changes.list({ from = "/var/backups/kvserver", prefix = "config/" }, function(page) print(#page) end)
+local arguments = require "kvserver.base.arguments"
+local catalog = require "kvserver.admin.saved_log.catalog"
+local replay = require "kvserver.admin.saved_log.replay"
+local replica = require "kvserver.replica"
+local spelling = require "kvserver.base.spelling"
+local spool = require "kvserver.admin.transfer.spool"
+local timeline = require "kvserver.admin.saved_log.timeline"
+local times = require "kvserver.base.times"
+
+local M = {}
+
+local PUT <const>, EXPIRE <const> = 0, 2
+local PAGE_CHANGES <const>, PAGE_BYTES <const> = 1000, 1 << 20
+local MEMORY_BYTES <const> = 1 << 22 -- further unverified changes wait in a temporary file
+local BATCH <const> = "<i8 i8 i8" -- since_ms and time_ms of a record, and the size of its changes
+
+-- Keeps changes until a digest has verified them. After a pause of kvctl, millions of entries can precede that digest.
+local Pending = {}
+Pending.__index = Pending
+
+function Pending:add(record, changes)
+  local head <const> = BATCH:pack(record.since_ms, record.time_ms, #changes)
+  self.bytes = self.bytes + #changes
+  if self.bytes <= MEMORY_BYTES then return table.insert(self.batches, { head, changes }) end
+  self.file = self.file or spool.open()
+  self.file:write(head, changes)
+end
+
+-- Calls `visit` with the head and the changes of each batch.
+function Pending:each(visit)
+  for _, batch in ipairs(self.batches) do visit(batch[1], batch[2]) end
+  if self.bytes <= MEMORY_BYTES then return end
+  local stream <const> = self.file:rewind()
+  for head in stream:lines(BATCH:packsize()) do visit(head, stream:read((select(3, BATCH:unpack(head))))) end
+end
+
+function Pending:clear()
+  if self.bytes > MEMORY_BYTES then self.file:clear() end
+  self.batches, self.bytes = {}, 0
+end
+
+function Pending:__close()
+  local _ <close> = self.file
+end
+
+local function decode(head, changes, on_page)
+  local since_ms <const>, time_ms <const> = BATCH:unpack(head)
+  local not_before <const>, time <const> = times.text(since_ms), times.text(time_ms)
+  local page, page_at, at = {}, 1, 1
+  while at <= #changes do
+    local index, kind, token, key, value, created, modified, lease, previous
+    index, kind, token, key, value, created, modified, lease, previous, at = replica.CHANGE:unpack(changes, at)
+    local change <const> = { index = index, key = spelling.of(key), time = time, not_before = not_before }
+    if kind == PUT then
+      change.op, change.value = "put", value
+    else
+      change.op, change.reason = "delete", kind == EXPIRE and "expired" or "deleted"
+    end
+    if token ~= "" then change.token = token end
+    if created ~= 0 then
+      change.previous = {
+        key = change.key, value = previous, created = created, modified = modified, lease = lease ~= 0 and lease or nil,
+      }
+    end
+    page[#page + 1] = change
+    if #page == PAGE_CHANGES or at - page_at >= PAGE_BYTES or at > #changes then
+      on_page(page, time_ms - since_ms > timeline.PRECISION_MS)
+      page, page_at = {}, at
+    end
+  end
+end
+
+local function first_index(saved, since)
+  local index <const> = since and (since.index or timeline.first_index_since(saved, since.time_ms)) or 0
+  local ending <const> = saved.files[#saved.files].ending
+  if index > ending.index + 1 then
+    arguments.warn(("the saved log ends earlier, at index %d, %s"):format(ending.index, times.text(ending.time_ms)))
+  end
+  return index
+end
+
+local function first_base(saved)
+  for _, run in ipairs(saved.runs) do
+    if run.bases[1] then return run.bases[1] end
+  end
+  error(catalog.describe(saved), 0)
+end
+
+--- Lists changes, oldest first, and reports the gaps on standard error. If damage may hide changes, lists the other
+-- changes, and then raises an error.
+-- @tparam table what `from`; `key` or `prefix`; optionally `since`, a point of kvserver.base.times
+-- @tparam function on_page gets a list of changes, and true if they were saved late, so that their time is imprecise
+function M.list(what, on_page)
+  local saved <const> = catalog.read(catalog.choose(what.from))
+  local start <const>, problems <const> = first_base(saved).index, saved.problems
+  local since <const> = first_index(saved, what.since)
+  if what.since and since <= start then arguments.warn(("the saved changes begin at index %d"):format(start + 1)) end
+  local unlisted = math.max(since, start + 1) -- the first index that was neither listed nor reported as a gap
+  local has_gap = false
+  local function report_gap(last)
+    if last < unlisted then return end
+    arguments.warn(("gap: the changes at the indices %d to %d are unknown"):format(unlisted, last))
+    unlisted, has_gap = last + 1, true
+  end
+  local pending <close> = setmetatable({ batches = {}, bytes = 0 }, Pending)
+  replay.all(saved, {
+    key = spelling.bytes(what.key or what.prefix), is_prefix = not what.key, since = since,
+    on_base = function(base)
+      pending:clear()
+      report_gap(base.index)
+    end,
+    on_changes = function(record, changes) pending:add(record, changes) end,
+    on_verified = function(line)
+      if pending.bytes == 0 then return end
+      line:erase()
+      pending:each(function(head, changes) decode(head, changes, on_page) end)
+      pending:clear()
+    end,
+    on_range = function(range) unlisted = math.max(unlisted, range.last_index + 1) end,
+    on_problem = function(message) problems[#problems + 1] = message end,
+  })
+  report_gap(saved.runs[#saved.runs].last_index)
+  if not problems[1] then return end
+  local text <const> = table.concat(problems, "\n")
+  if has_gap or saved.lost_end or since <= start then error("the list may be incomplete: " .. text, 0) end
+  arguments.warn(text)
+end
+
+return M

@@ -1,0 +1,168 @@
+--- The state of a cluster at one point of a saved log, or in one backup. It answers reads like a client, without a
+-- node.
+--
+--     local state <close> = saved_state.open("/var/backups/kvserver", "1h ago")
+--     print(state.index, state:get("a").value)
+local arguments = require "kvserver.base.arguments"
+local catalog = require "kvserver.admin.saved_log.catalog"
+local progress = require "kvserver.base.progress"
+local replay = require "kvserver.admin.saved_log.replay"
+local replica = require "kvserver.replica"
+local spelling = require "kvserver.base.spelling"
+local task = require "kvserver.task"
+local timeline = require "kvserver.admin.saved_log.timeline"
+local times = require "kvserver.base.times"
+local uv = require "luv"
+local values = require "kvserver.base.values"
+
+local M = {}
+
+local PAGE_KEYS <const>, PAGE_BYTES <const> = 10000, 4 << 20
+
+local State = {}
+State.__index = State
+
+-- ---- choosing the point ----
+
+local function run_with(saved, index)
+  for _, run in ipairs(saved.runs) do
+    if run.bases[1] and run.bases[1].index <= index and index <= run.last_index then return run end
+  end
+  return nil
+end
+
+local function newest(saved)
+  if saved.lost_end then
+    error(("%s; choose a state with --at.\n%s"):format(saved.lost_end, catalog.describe(saved)), 0)
+  end
+  for i = #saved.runs, 1, -1 do
+    local run <const> = saved.runs[i]
+    if run.bases[1] then
+      if i < #saved.runs then
+        arguments.warn(("the log continues to index %d, but these entries follow a gap and have no backup")
+          :format(saved.runs[#saved.runs].last_index))
+      end
+      return { index = run.last_index, time_ms = run.files[#run.files].ending.time_ms }
+    end
+  end
+  error(catalog.describe(saved), 0)
+end
+
+-- Returns the `index` of a point, and its `time_ms` if that is known without a replay; then the run that has the point.
+local function locate(saved, point)
+  local found = point
+  if not point then
+    found = newest(saved)
+  elseif point.time_ms then
+    found = timeline.state_at(saved, point.time_ms)
+  end
+  local run <const> = found and run_with(saved, found.index)
+  if run then return found, run end
+  error(("%s is outside the saved ranges.\n%s"):format(point.time_ms and times.text(point.time_ms)
+    or "index " .. point.index, catalog.describe(saved)), 0)
+end
+
+local function open_log(folder, point)
+  local found <const>, run <const> = locate(catalog.read(folder), point)
+  local held <const>, saved_ms <const> = replay.to_index(run, found.index)
+  local time_ms <const> = found.time_ms or saved_ms
+  arguments.warn(("reached index %d, the state at %s"):format(found.index, times.text(time_ms)))
+  if point and point.time_ms and point.time_ms - time_ms > timeline.PRECISION_MS then
+    arguments.warn(("warning: the log was saved late, so this state may lack changes of the %d s before %s")
+      :format((point.time_ms - time_ms + 999) // 1000, times.text(point.time_ms)))
+  end
+  return setmetatable({ replica = held, index = found.index }, State)
+end
+
+local function open_backup(path, point)
+  local self <const> = setmetatable({ replica = replica.new() }, State)
+  local line <close> = progress.open()
+  replay.load(self.replica, path, line)
+  line:erase()
+  self.replica:hold()
+  self.index = self.replica:state()
+  if point and point.index ~= self.index then
+    self.replica:close()
+    error(("%s: a backup has only the state at index %d; other points need the directory of kvctl backup --follow")
+      :format(path, self.index), 0)
+  end
+  arguments.warn(("reached index %d, the state of the backup"):format(self.index))
+  return self
+end
+
+--- Loads a state, and tells the user its index. Raises an error if the files do not have exactly this state.
+-- @tparam string path the directory of `kvctl backup --follow`, one of its folders, or a backup
+-- @tparam[opt] integer|string at a log index or a time (default: the newest state)
+-- @return the state, a `<close>` value with the field `index`
+function M.open(path, at)
+  local point, expected = nil, nil
+  if at then point, expected = times.point(at) end
+  if expected then error(("at: expected %s, got %s"):format(expected, values.quote(at)), 0) end
+  if path == "" then error("from: expected a directory or a backup, got an empty string", 0) end
+  if path == "-" or (uv.fs_stat(path) or { type = "directory" }).type ~= "directory" then
+    return open_backup(path, point)
+  end
+  return catalog.outlast_pruning(open_log, catalog.choose(path), point)
+end
+
+-- ---- reading ----
+
+local function page_of(self, range)
+  task.yield() -- lets signals end a long listing
+  local entries <const>, more <const> = self.replica:scan(spelling.bytes(range.prefix or ""),
+    spelling.bytes(range.after or ""), spelling.bytes(range.before or ""), range.reverse, range.limit or PAGE_KEYS,
+    PAGE_BYTES)
+  for _, entry in ipairs(entries) do entry.key = spelling.of(entry.key) end
+  return { entries = entries, next = more and entries[#entries].key or "", index = self.index }
+end
+
+--- Lists keys, like the method `scan` of kvserver.client.
+-- @tparam table range `prefix`, `after`, `before`, `reverse`, `limit`, `keys_only`
+-- @treturn table `entries`, `next`, `index`
+function State:scan(range)
+  local page <const> = page_of(self, range)
+  for _, entry in ipairs(page.entries) do
+    entry.flags = nil
+    if range.keys_only then entry.value = nil end
+  end
+  return page
+end
+
+--- Reads a key, like the method `get` of kvserver.client.
+-- @tparam string key
+-- @treturn table the entry, or an error response
+function State:get(key)
+  if key == "" then return { err_code = "bad_request", err_msg = "key: expected a key, got an empty string" } end
+  local entry <const> = self:scan({ prefix = key, limit = 1 }).entries[1]
+  return entry and entry.key == key and entry or { err_code = "not_found" }
+end
+
+--- Iterates over the keys with a prefix. Sets the field `has_leases` if one of them has a TTL or a lease.
+-- @tparam string prefix
+-- @treturn function returns a key, its value, and its flags as digits (nil if they are 0)
+function State:entries(prefix)
+  local page, at = page_of(self, { prefix = prefix }), 0
+  return function()
+    if at == #page.entries and page.next ~= "" then
+      page, at = page_of(self, { prefix = prefix, after = page.next }), 0
+    end
+    local entry <const> = page.entries[at + 1]
+    if not entry then return nil end
+    at, self.has_leases = at + 1, self.has_leases or entry.lease ~= nil
+    return entry.key, entry.value, entry.flags and ("%u"):format(entry.flags)
+  end
+end
+
+--- Writes the state as a backup.
+-- @param file an empty file of kvserver.admin.transfer.spool
+function State:write(file)
+  local ok <const>, why <const> = self.replica:write(file.stream)
+  if not ok then error(("%s: %s"):format(file.name, why), 0) end
+  file:rewind()
+end
+
+function State:__close()
+  self.replica:close()
+end
+
+return M

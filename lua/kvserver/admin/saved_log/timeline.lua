@@ -1,0 +1,56 @@
+--- Converts times to the indices of a saved log. The times are those of the machine that has saved the log, and its
+-- clock may have been set back.
+--
+--     local found <const> = timeline.state_at(saved, times.parse "1h ago")
+local format = require "kvserver.admin.saved_log.format"
+local times = require "kvserver.base.times"
+
+local M = {}
+
+--- A time that is less certain than this is reported as such.
+M.PRECISION_MS = 2000
+
+local function state_in(file, time_ms)
+  local stream <close> = format.open(file.path)
+  for record in format.records(file, stream, true) do
+    if record.time_ms > time_ms then return { index = record.after, time_ms = math.min(time_ms, record.since_ms) } end
+  end
+  return { index = file.ending.index, time_ms = math.min(time_ms, file.ending.asked_ms) }
+end
+
+--- Finds the last state that is known to have existed at a time. Raises an error if the time is ambiguous.
+-- @tparam table saved a catalog (kvserver.admin.saved_log.catalog)
+-- @tparam integer time_ms
+-- @treturn ?table `index`, and `time_ms`: the latest time up to the argument at which this state was known to be
+-- current; nil if the log does not cover the time
+function M.state_at(saved, time_ms)
+  local found, previous
+  for _, file in ipairs(saved.files) do
+    if file.start.time_ms <= time_ms and time_ms <= file.ending.time_ms then
+      local state <const> = state_in(file, time_ms)
+      -- Two files share the moment between them, and the later one can have further entries of this moment.
+      local is_shared <const> = previous and previous.sequence == file.previous.sequence
+        and previous.ending.time_ms == file.start.time_ms
+      if found and found.index ~= state.index and not is_shared then
+        error(("%s occurred twice, because the clock of kvctl was set back: at index %d, and at index %d; use an index")
+          :format(times.text(time_ms), found.index, state.index), 0)
+      end
+      found, previous = state, file
+    end
+  end
+  return found
+end
+
+--- Finds the first entry that may have been committed at a time or later. This entry can be in a gap.
+-- @tparam table saved a catalog
+-- @tparam integer time_ms
+-- @treturn integer its index; 0 if the log begins later, and math.maxinteger if it ends earlier
+function M.first_index_since(saved, time_ms)
+  for i, file in ipairs(saved.files) do
+    if file.start.time_ms >= time_ms then return i == 1 and 0 or saved.files[i - 1].ending.index + 1 end
+    if file.ending.time_ms >= time_ms then return state_in(file, time_ms - 1).index + 1 end
+  end
+  return math.maxinteger
+end
+
+return M
