@@ -43,6 +43,20 @@ local function line_of(event, request, status, more)
 end
 
 describe("the audit log", function()
+  it("has one line for the polls of each client of /backup/log, and one for each refusal", function()
+    assert.same({
+      line_of("admin", "POST /tokens", 200, { target = "a", options = "admin" }),
+      line_of("admin", "POST /tokens", 200, { target = "b", options = "admin" }),
+      line_of("admin", "GET /backup/log", 200, { token = "a" }),
+      line_of("admin", "GET /backup/log", 200, { token = "b" }),
+      line_of("unauthorized", "GET /backup/log", 401),
+    }, audit_of [[
+      local node <close>, console = start {}
+      local a <const> = { "X-Token: " .. console:create_token({ id = "a", admin = true }).secret }
+      local b <const> = { "X-Token: " .. console:create_token({ id = "b", admin = true }).secret }
+      for _, headers in ipairs { a, a, b, a, b, {} } do node:ask("GET /backup/log", nil, headers) end]])
+  end)
+
   it("has a JSON line for each administrative action, with its token, target and status", function()
     assert.same({
       line_of("admin", "POST /tokens", 200, { target = "ops", options = "admin" }),

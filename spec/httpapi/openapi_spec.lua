@@ -112,6 +112,7 @@ describe("GET /openapi.json", function()
     ask(200, "GET /usage", "/usage")
     ask(200, "GET /clients", "/clients")
     ask(200, "GET /backup", "/backup?read=stale")
+    ask(200, "GET /backup/log", "/backup/log?after=0")
     for _, file in ipairs { "", "api.js" } do
       ask(200, "GET /ui/{file}", "/ui/" .. file, nil, "Accept-Encoding: gzip")
     end

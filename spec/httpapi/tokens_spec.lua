@@ -76,6 +76,7 @@ local REQUESTS <const> = {
   ["GET /usage"] = { { "read", "GET /usage?prefix=app/" } },
   ["GET /clients"] = { { "admin", "GET /clients" } },
   ["GET /backup"] = { { "admin", "GET /backup" } },
+  ["GET /backup/log"] = { { "admin", "GET /backup/log?after=0" } },
   ["GET /tokens"] = { { "admin", "GET /tokens" } },
   ["POST /tokens"] = { { "admin", "POST /tokens", '{"id":"-","grants":{"":"rw"}}' } },
   ["POST /tokens/{id}/rotate"] = { { "admin", "POST /tokens/nobody/rotate" } },

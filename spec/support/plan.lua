@@ -14,7 +14,7 @@ M.WAITING = {
   "manual/tour", "server/member", "console/restart", "manual/cluster", "hooks/hooks", "scenario/waiting",
   "scenario/idle", "testing_programs/clock", "integration/join", "world/disk", "command_line/serve", "world/faults",
   "tls/credentials", "io/names", "ctl/health", "lua_vm/clean_up", "world/network", "integration/cluster_processes",
-  "world/messages", "integration/advice",
+  "world/messages", "integration/advice", "saved_log/follow", "saved_log/days", "saved_log/faults",
 }
 
 --- Files that need the most processor time, slowest first.
@@ -28,7 +28,7 @@ M.BUSY = {
 M.WITHOUT_OWN_C = {
   "bench/", "install/", "lint/", "manual/", "mutants/", "soak/", "support/", "lab/lessons", "lab/session",
   "scenario/campaign", "scenario/runner", "scenario/shrink", "scenario/newcomer", "scenario/seed",
-  "testing_programs/fencing", "external/", "traces/",
+  "testing_programs/fencing", "external/", "traces/", "saved_log/damage",
 }
 
 --- The only files that ThreadSanitizer runs. In them, the loop shares data with the log thread, the workers, the

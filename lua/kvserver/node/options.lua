@@ -365,7 +365,7 @@ M.rows = {
       .. "node; the others join it" },
   { name = "at", argument = "INDEX|TIME", parse = point, flag_only = true,
     help = "With --restore and the directory of kvctl backup --follow: restore the state at this log index, or at "
-      .. 'a time such as 2026-03-02T09:15Z or "2h ago" (default: the newest state)' },
+      .. "a time such as 2026-03-02T09:15Z or '2h ago' (default: the newest state)" },
   { name = "revisions", argument = "SIZE", choices = { "small", "large" }, flag_only = true,
     help = "With --restore: small revisions have at most 14 digits. They can go back if the same cluster was ever "
       .. "restored with large ones (default: large if a version before 0.3.0 has founded the cluster)" },

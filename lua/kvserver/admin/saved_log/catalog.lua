@@ -267,7 +267,7 @@ function M.describe(self)
   local left_out <const> = math.max(0, #lines - RANGES_NAMED_MAX)
   local text = self.path .. (lines[1] and " can restore:" or " can restore nothing, because it has no usable backup")
   if left_out > 0 then text = ("%s\n  %d older ranges, which kvserver --inspect lists"):format(text, left_out) end
-  if self.problems[1] then lines[#lines + 1] = "\n" .. self.problems[1] end
+  if self.problems[1] then lines[#lines + 1] = "\n" .. (self.lost_end or self.problems[1]) end
   return text .. table.concat(lines, "", left_out + 1)
 end
 

@@ -32,15 +32,16 @@ local function run_with(saved, index)
 end
 
 local function newest(saved)
-  if saved.lost_end then
-    error(("%s; choose a state with --at.\n%s"):format(saved.lost_end, catalog.describe(saved)), 0)
+  local last_run <const> = saved.runs[#saved.runs]
+  if saved.lost_end or saved.problems[1] and not (last_run and last_run.bases[1]) then
+    error("the newest state is lost; choose another one with --at.\n" .. catalog.describe(saved), 0)
   end
   for i = #saved.runs, 1, -1 do
     local run <const> = saved.runs[i]
     if run.bases[1] then
       if i < #saved.runs then
         arguments.warn(("the log continues to index %d, but these entries follow a gap and have no backup")
-          :format(saved.runs[#saved.runs].last_index))
+          :format(last_run.last_index))
       end
       return { index = run.last_index, time_ms = run.files[#run.files].ending.time_ms }
     end
