@@ -16,7 +16,7 @@ local uv = require "luv"
 local BENCHMARKS <const> = {
   "workloads", "etcd_benchmark", "sick", "failover", "followers", "durable", "http", "restart", "members", "sizing",
   "cluster", "leases", "watch", "crowd", "catchup", "report", "tls", "streams", "consul", "transfer", "simulator",
-  "search", "network",
+  "search", "network", "follow",
 }
 local SETS <const> = {
   main = { "durable", "restart", "members", "sizing" },
