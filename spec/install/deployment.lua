@@ -1,4 +1,4 @@
--- Runs the commands of src/manual/deploying.md and src/manual/recovery.md on separate machines with a real systemd,
+-- Runs the commands of the manual's pages on deployment, recovery and backups on separate machines with a real systemd,
 -- under write load, for `make test-deployment`. KVSERVER_SPEC_MACHINE is the root directory of the machines, and
 -- KVSERVER_SPEC_PACKAGE the Debian package. The cluster begins with KVSERVER_SPEC_OLD_PACKAGE. Each step runs
 -- twice, each time in a new shell, and all nodes restart after each stage.
@@ -15,6 +15,10 @@ local TIMEOUT_MS <const> = 300000
 local DEPLOYING <const> = examples.open "src/manual/deploying.md"
 local RECOVERY <const> = examples.open "src/manual/recovery.md"
 local BACKUPS <const> = examples.open "src/manual/backups.md"
+local PAST <const> = examples.open "src/manual/past.md"
+
+local SAVED_LOG <const> = "/var/backups/kvserver-log"
+local CHECK <const> = "systemctl start kvserver-follow-check"
 
 -- Writes a new key at a time, and notes those that were acknowledged. The machines reach no other address.
 local WRITER <const> = [[
@@ -116,6 +120,52 @@ describe("a deployment on separate machines", function()
     assert_cluster { 1, 2, 3 }
   end
 
+  local function wait_for_command(command)
+    run(WORKSTATION, ("until %s; do sleep 1; done"):format(command))
+  end
+
+  -- Installs the service and its check. The check gets a limit of seconds instead of minutes, and may start often.
+  local function start_continuous_backup()
+    follow(BACKUPS, "Continuous backup")
+    run(WORKSTATION, [[systemctl is-active kvserver-follow-check.timer
+      sed -i 's/"5m ago"/"3s ago"/; 1i [Unit]\nStartLimitIntervalSec=0' \
+        /etc/systemd/system/kvserver-follow-check.service
+      systemctl daemon-reload]])
+    wait_for_command(CHECK)
+  end
+
+  -- Writes a key, and waits until the service has saved it.
+  local function wait_until_saved(key)
+    run(WORKSTATION, ("kvctl put %s 1"):format(key))
+    wait_for_command(("kvctl get %s --from %s"):format(key, SAVED_LOG))
+  end
+
+  -- Runs the manual's commands that match a pattern, with this deployment's directory and the given index.
+  local function run_past(pattern, index)
+    local output
+    for _, step in ipairs(PAST:commands()) do
+      if step.command:find(pattern) then
+        output = run(WORKSTATION, (step.command:gsub("%-%-from saved", "--from " .. SAVED_LOG)
+          :gsub("%-%-at %d+", "--at " .. (index or 0))))
+      end
+    end
+    return assert(output, pattern)
+  end
+
+  -- Makes the manual's mistake with enough keys for several indices, and undoes it after a crash of all nodes.
+  local function undo_deletion()
+    run(WORKSTATION, [[seq 25000 | sed 's|.*|config/many/&,&|; 1i key,value' | kvctl import -]])
+    run_past "^kvctl put config/colour"
+    run_past "^kvctl del "
+    run_past "^kvctl put config/size"
+    wait_until_saved "after-deletion"
+    for host = 1, 3 do run(host, "systemctl kill --signal KILL kvserver") end
+    assert_cluster { 1, 2, 3 }
+    run_past("%.jsonl", tonumber(run_past("^kvctl history .*%-%-from"):match "^%d+") - 1)
+    assert.equal("green 20 25000\n", run(WORKSTATION,
+      "echo $(kvctl get config/colour) $(kvctl get config/size) $(kvctl ls config/many/ | wc -l)"))
+  end
+
   before_each(function()
     site, runs, domain = machines.open(WORKSTATION, assert(os.getenv "KVSERVER_SPEC_MACHINE")), 0, "example.com"
     site:name(domain)
@@ -149,7 +199,10 @@ describe("a deployment on separate machines", function()
     end
     assert_cluster { 1, 2, 4 }
 
-    run(WORKSTATION, "cp acknowledged before-backup; kvctl backup kv.backup; kvctl put after-backup 1")
+    start_continuous_backup()
+    local moment <const> = run(WORKSTATION, "cp acknowledged before-backup; sleep 2; date -Ins | tr -d '\\n'")
+    wait_until_saved "after-backup"
+    run_block((BACKUPS:blocks("Restoring a moment")[1]:gsub("%-%-at '.-'", "--at " .. moment)))
     assert.matches("Refused", fail_restore_step(2))
     follow(DEPLOYING, "Restore a backup", 1, 1)
     run(WORKSTATION, "cp before-backup acknowledged")
@@ -157,6 +210,12 @@ describe("a deployment on separate machines", function()
     follow(DEPLOYING, "Restore a backup", 3)
     assert_cluster { 1, 2, 4 }
     assert.equal("lost", run(WORKSTATION, "kvctl get after-backup --default lost"))
+
+    -- The service continues in a new folder, and its check fails until the old one is gone.
+    wait_for_command(("[ $(ls %s/*/SAVED | wc -l) = 2 ]"):format(SAVED_LOG))
+    assert.not_equal(0, site:run(WORKSTATION, CHECK).code)
+    run(WORKSTATION, ("mv $(dirname $(ls -tr %s/*/SAVED | sed -n 1p)) ."):format(SAVED_LOG))
+    wait_for_command(CHECK)
 
     site:renumber()
     site:name(domain)
@@ -168,11 +227,17 @@ describe("a deployment on separate machines", function()
     site:name(domain)
     follow(DEPLOYING, "Change all addresses")
     run(WORKSTATION, "systemctl start kvserver-backup")
+    wait_until_saved "after-move"
     assert_cluster { 1, 2, 4 }
     stop_load()
+
+    follow(BACKUPS, "Removing the services")
+    assert.equal("", run(WORKSTATION, [[find /etc -name 'kvserver-follow*' -o -name 'kvserver-backup*'
+      systemctl list-units --quiet --state active,activating 'kvserver-*']]))
+    assert.equal("app\nops\n", run(WORKSTATION, "kvctl token ls -o csv | sed 1d | cut -d, -f1 | sort"))
   end)
 
-  it("files a failed hook, a failed backup and a refused start as errors in the journal", function()
+  it("files a failed hook, failed backups and a refused start as errors in the journal", function()
     local function wait_for_error(host, program, text)
       run(host, ("until journalctl -t %s -p err | grep -F '%s'; do sleep 0.2; done"):format(program, text))
     end
@@ -187,6 +252,14 @@ describe("a deployment on separate machines", function()
     run(WORKSTATION, "kvctl token rm backup; ! systemctl start kvserver-backup")
     wait_for_error(WORKSTATION, "kvctl", "kvctl: backup: ")
 
+    -- Without its token, the service keeps restarting and saves nothing.
+    start_continuous_backup()
+    run(WORKSTATION, "kvctl token rm follow")
+    wait_for_command("! " .. CHECK)
+    wait_for_error(WORKSTATION, "kvctl", "is outside the saved ranges")
+    run(WORKSTATION, "rm follow.token")
+    start_continuous_backup()
+
     run(1, "systemctl stop kvserver; echo damaged >/var/lib/kvserver/kvdata/FORMAT; ! systemctl start kvserver")
     wait_for_error(1, "kvserver", "FORMAT")
   end)
@@ -200,9 +273,8 @@ describe("a deployment on separate machines", function()
     assert_cluster { 1, 2, 3 }
 
     follow(BACKUPS, "Making backups")
-    run(WORKSTATION, "kvctl del --prefix app/")
-    follow(BACKUPS, "Recovering one prefix")
-    assert.matches("^imported 1 key.*hello$", run(WORKSTATION, "kvctl import app.jsonl; kvctl get app/greeting"))
+    start_continuous_backup()
+    undo_deletion()
 
     -- The timer outlives the operator's token, and its run begins before the names resolve.
     follow(BACKUPS, "A nightly timer")

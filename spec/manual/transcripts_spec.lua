@@ -14,6 +14,7 @@ local ELSEWHERE <const> = {
   ["README.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver ", "^busted " }, -- spec/manual/readme_spec.lua
   ["src/manual/tour.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- spec/manual/tour_spec.lua
   ["src/manual/kvctl.md"] = { "" }, -- spec/ctl/kvctl_spec.lua
+  ["src/manual/past.md"] = { "^kvctl " }, -- spec/manual/past_spec.lua
   ["src/manual/http-api.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- spec/manual/http_api_spec.lua
   ["src/manual/reference/http.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- the same
 }
@@ -62,10 +63,6 @@ local PREPARE <const> = {
   ["src/manual/security.md"] = function(dir)
     local node <const> = node_with_greeting(dir, "data")
     return node, { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }
-  end,
-  ["src/manual/past.md"] = function()
-    local node <const> = http.node()
-    return node, { KVSERVER_ENDPOINTS = node:url() }
   end,
   ["src/manual/recipes.md"] = function()
     local node <const> = http.node()
