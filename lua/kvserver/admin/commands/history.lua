@@ -10,6 +10,7 @@ local expect <const> = common.expect
 
 local OPTIONS <const> = { since = saved.POINT, from = "string" }
 local PREFIX <const> = { fields = { prefix = "string", since = saved.POINT, from = "string" }, needs = { "prefix" } }
+local OLDER <const> = "; the node no longer has the older changes in memory, so they need a saved log (--from)"
 local OF_NODE <const> = { columns = { "index", "op", "key", "value", "reason", "previous" } }
 local OF_LOG <const> = {
   columns = { "index", "op", "key", "value", "reason", "previous", "time", "not_before", "token" },
@@ -37,8 +38,7 @@ local function list_of_node(http, what, on_page)
   while after < last do
     local news <const>, start <const> = read_kept(http, what, after, last)
     if is_first then
-      arguments.warn(("the changes in the node's memory begin at index %d; older ones need a saved log (--from)")
-        :format(start + 1))
+      arguments.warn(("the list begins at index %d%s"):format(start + 1, start > after and OLDER or ""))
     elseif start > after then
       arguments.warn(("gap: the node no longer has the changes at the indices %d to %d"):format(after + 1, start))
     end
