@@ -121,7 +121,8 @@ describe("a filter or a preview", function()
     for query in ("preview preview=true preview=1 preview=yes match=false match=&match=a"):gmatch "%S+" do
       assert.equal(400, node:ask("DELETE /kv?prefix=k&" .. query).status, query)
     end
-    for body in ('{"match":"a"} {"olderThan":5} {"exclude":["k"]} {"filter":{"a":1}} {"preview":true}'):gmatch "%S+" do
+    for body in ([[{"match":"a"} {"olderThan":5} {"exclude":["k"]} {"filter":{"a":1}} {"filter":[{}]}
+      {"preview":true}]]):gmatch "%S+" do
       assert.equal(400, node:ask("DELETE /kv?prefix=k", body).status, body)
     end
     assert.equal(200, node:ask("GET /kv/k").status)
@@ -138,6 +139,7 @@ describe("a filter or a preview", function()
       assert.equal(200, node:ask("DELETE /kv?prefix=k&" .. query).status, query)
     end
     assert.equal(200, node:ask("DELETE /kv?prefix=k", '{"match":"","glob":"*","regex":null,"preview":false}').status)
+    assert.equal(200, node:ask("DELETE /kv?prefix=k", '{"exclude":[],"filter":{},"other":[[1]]}').status)
     assert.equal(200, node:ask("PUT /kv/k?match=a&preview", '{"value":"v","filter":["a"]}').status)
     assert.equal(200, node:ask("DELETE /kv/k?match=a&preview").status)
   end)

@@ -334,7 +334,7 @@ static bool judge_restriction(const struct request *request, struct bytes name, 
   return !keeps_keys;
 }
 
-/* The JSON reader passes NULL as the text of an array or an object. */
+/* The JSON reader passes NULL as the text of an array or an object that is not empty. */
 bool input_judge_range(const struct request *request, struct bytes name, struct bytes value, struct error *why) {
   return judge_restriction(request, name, value, value.data == NULL ? VALUE_NESTED : VALUE_TEXT, why);
 }
