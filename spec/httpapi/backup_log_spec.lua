@@ -5,12 +5,12 @@ local replica = require "kvserver.replica"
 
 local function decode(response)
   assert.equal(200, response.status, response.body)
-  local version, index, _, _, digest, count, at = ("<B i8 I4 I2 c32 B"):unpack(response.body)
+  local version, index, _, _, digest, members, earlier, count, at = ("<B i8 I4 I2 c32 i8 i8 B"):unpack(response.body)
   assert.equal(1, version)
   local entries <const> = response.body:sub(at + 8 * count)
   return {
     index = index, digest = digest, fingerprints = response.body:sub(at, at + 8 * count - 1), entries = entries,
-    count = replica.measure(entries, 0),
+    members = members, earlier = earlier, count = replica.measure(entries, 0),
   }
 end
 
@@ -49,6 +49,15 @@ describe("GET /backup/log", function()
     assert.equal(select(2, replica.measure(before.entries, 64)), decode(c:ask "GET /backup/log?after=68").fingerprints)
     assert.equal(64 * 8, #decode(c:ask "GET /backup/log").fingerprints)
     assert.equal(0, decode(c:ask "GET /backup/log?after=18446744073709551615").count)
+  end)
+
+  it("has the same hash for a configuration, whether it is in the state or only in the log", function()
+    local c <close> = consul.cluster { nodes = 3 }
+    local before <const> = decode(c:ask "GET /backup/log")
+    assert.equal(200, c:ask("DELETE /cluster/members/n" .. c.follower).status)
+    local later <const> = decode(c:ask("GET /backup/log?after=" .. before.index))
+    assert.same({ before.members, before.members }, { before.earlier, later.earlier })
+    assert.not_equal(before.members, later.members)
   end)
 
   it("reads about a megabyte at a time, and little for fingerprints", function()

@@ -157,6 +157,17 @@ describe("kvctl history", function()
     assert.same({ first, last - first + 1 }, { tonumber(text:match "^%d+"), select(2, text:gsub("\n", "")) })
   end)
 
+  it("lists a deletion whose JSON has more than 64 MiB #long", function()
+    local node <close> = http.node()
+    for i = 1, 12 do node:put("big/" .. i, ("\1"):rep(1000000)) end
+    local index <const> = math.tointeger(node:ask("DELETE /kv?prefix=big/").headers["x-raft-index"])
+    local script <const> = '"$0" history --prefix big/ --since $1 -o json --endpoints $2 --timeout 1m | wc -l'
+    local result <const> = process.run {
+      args = { "bash", "-o", "pipefail", "-c", script, kvctl.PATH, index, node:url() }, timeout_ms = 120000,
+    }
+    assert.same({ 0, "12\n" }, { result.code, result.stdout })
+  end)
+
   it("lists changes that exceed its memory, and a long replay shows its progress on a terminal #long", function()
     local w <close> = saved_log.world()
     for i = 1, 34 do w.node:put("big/" .. i, ("x"):rep(1000000)) end

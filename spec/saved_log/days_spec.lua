@@ -1,6 +1,7 @@
 -- Tests what depends on the wall clock of `kvctl backup --follow`: daily backups, --keep, and reads at a time.
 local files = require "kvserver.base.files"
 local format = require "kvserver.admin.saved_log.format"
+local replay = require "kvserver.admin.saved_log.replay"
 local saved_log = require "spec.support.saved_log"
 local times = require "kvserver.base.times"
 local uv = require "luv"
@@ -57,7 +58,7 @@ describe("--follow", function()
     local oldest <const> = pass_day(w, "1")
     local between <const> = w.node:put("day", "between")
     pass_day(w, "2")
-    w:wait(function() return w:catalog().files[1].start.index == oldest end)
+    w:wait(function() return w.deleted[1] and w:catalog().files[1].start.index == oldest end)
     local found <const> = w:inspect()
     assert.same({ true, 2, oldest, 1 }, { found.ok, backup_files(w), found.ranges[1].first_index, #w.deleted })
     assert.same({ day = "between" }, w:keys(between))
@@ -65,6 +66,17 @@ describe("--follow", function()
     for _, name in ipairs(files.list(w.path)) do
       assert.not_matches("password", w.dir:read("saved/" .. name))
     end
+  end)
+
+  it("deletes old backups at its start, if --keep is lower than before", function()
+    local w <close> = saved_log.world()
+    w:follow()
+    w:save()
+    pass_day(w, "1")
+    w:stop_following()
+    w:follow { keep = 1 }
+    w:wait(function() return w.deleted[1] end)
+    assert.equal(1, backup_files(w))
   end)
 
   it("keeps its daily backups however many gaps follow, and at most as many extra ones", function()
@@ -103,12 +115,10 @@ describe("a replay", function()
     w:follow()
     local last <const> = w:save(w.node:put("a", "2"))
     w:stop_following()
-    local records <const> = format.records
-    finally(function() format.records = records end)
-    function format.records(...)
+    local _ <close> = saved_log.replace(format, "records", function(records, ...)
       files.remove_tree(w.path)
       return records(...)
-    end
+    end)
     assert.same({ a = "2" }, w:keys(last))
   end)
 
@@ -119,12 +129,10 @@ describe("a replay", function()
     local first <const> = newest_backup(w).path
     local index <const> = pass_day(w, "1")
     w:stop_following()
-    local open <const> = format.open
-    finally(function() format.open = open end)
-    function format.open(path)
-      if debug.traceback():find "move_to" then uv.fs_unlink(first) end
-      return open(path)
-    end
+    local _ <close> = saved_log.replace(replay, "to_index", function(to_index, ...)
+      uv.fs_unlink(first)
+      return to_index(...)
+    end)
     assert.matches("outside the saved ranges.*index " .. index, refusal(w.keys, w, index - 1))
   end)
 end)
@@ -169,12 +177,30 @@ describe("a time", function()
     end
   end)
 
+  it("that the clock has skipped gets a warning, and counts only until the clock is set back", function()
+    local w <close> = saved_log.world()
+    w:follow()
+    w:save(w.node:put("a", "1"))
+    local skipped <const> = times.text(times.now() + HOUR_MS)
+    w.step_ms = 2 * HOUR_MS
+    w:saved_moment()
+    assert.same({ a = "1" }, w:keys(skipped))
+    assert.is_true(w:has_warned "has jumped over")
+    w.step_ms = HOUR_MS // 2
+    w:saved_moment()
+    w:save(w.node:put("a", "2"))
+    assert.same({ a = "2" }, w:keys(w:saved_moment()))
+    assert.matches("outside the saved ranges", refusal(w.keys, w, skipped))
+  end)
+
   it("is refused if it occurred twice, because the clock was set back", function()
     local w <close> = saved_log.world()
     w:follow()
     w:save(w.node:put("a", "1"))
     local once <const> = w:saved_moment()
+    w:stop_following()
     w.step_ms = 2 * HOUR_MS
+    w:follow()
     w:saved_moment()
     w.step_ms = HOUR_MS
     w:saved_moment()

@@ -1,4 +1,5 @@
 -- Tests how `kvctl backup --follow` continues a log: after a pause, a gap, a rollback or a restore.
+local backup = require "kvserver.admin.transfer.backup"
 local catalog = require "kvserver.admin.saved_log.catalog"
 local closed_port = require "spec.support.closed_port"
 local cluster = require "kvserver.cluster"
@@ -12,6 +13,7 @@ local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
 local remote = require "kvserver.tools.console.remote"
 local saved_log = require "spec.support.saved_log"
+local task = require "kvserver.task"
 local types = require "kvserver.types"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
@@ -112,6 +114,133 @@ describe("--follow", function()
     end)
   end
 
+  -- The last writes of both histories are equal, and too large for the fingerprints to reach the different one.
+  for name, finish in pairs {
+    ["has restarted again since"] = function(w)
+      w:stop_node()
+      w:start_node()
+    end,
+    ["has dropped its log since"] = function(w) w:drop_log() end,
+  } do
+    it("begins a new folder if a cluster that was rolled back " .. name, function()
+      local w <close> = saved_log.world()
+      local function run_job(value)
+        w:start_node { snapshot_threshold = 0 }
+        w.node:put("release", value)
+        return w.node:put("page", ("x"):rep(300000))
+      end
+      w:stop_node()
+      w:copy("data", "image")
+      local last <const> = run_job "first"
+      w:follow()
+      w:save()
+      w:stop_following()
+      w:stop_node()
+      w:copy("image", "data")
+      assert.equal(last, run_job "second")
+      w.node:put("release", "third")
+      finish(w)
+      w:follow()
+      w:wait(function() return w:has_warned "rolled back" end)
+    end)
+  end
+
+  -- The image of a running machine has the same configuration. The spec changes the replies to imitate it.
+  for name, change in pairs {
+    ["has other entries"] = function(reply, after, limit)
+      if after and not limit and reply.fingerprints ~= "" then reply.fingerprints = reply.fingerprints:reverse() end
+      return reply
+    end,
+    ["has other entries in the middle of a poll"] = function(reply, _, limit)
+      if limit then reply.fingerprints = reply.fingerprints:reverse() end
+      return reply
+    end,
+    ["has another digest"] = function(reply, after)
+      if reply.state.index == after then reply.state.digest = reply.state.digest:reverse() end
+      return reply
+    end,
+    ["is behind after a gap"] = function(reply, after, limit)
+      if not after then reply.state.index = 1 end
+      return (limit or not after) and reply or nil
+    end,
+  } do
+    it(("begins a new folder if a cluster that was rolled back without a restart %s"):format(name), function()
+      local w <close> = saved_log.world()
+      w:follow()
+      w:save()
+      w:stop_following()
+      for _ = 1, 2 do w.node:put("a", ("x"):rep(600000)) end
+      local _ <close> = saved_log.replace(feed, "open", function(open, node)
+        local source <const> = open(node)
+        saved_log.replace(source, "read", function(read, _, after, limit)
+          local reply <const> = read(source, after, limit)
+          if w.warnings[1] then return reply end
+          return change(reply, after, limit)
+        end)
+        return source
+      end)
+      w:follow()
+      assert.matches("rolled back", w:wait(function() return w.warnings[1] end))
+    end)
+  end
+
+  it("does not list a backup that is ahead of the log, and so of another history", function()
+    local w <close> = saved_log.world()
+    local _ <close> = saved_log.replace(backup, "write", function(write, ...)
+      local result <const>, found <const> = write(...)
+      found.index = found.index + 1000
+      return result, found
+    end)
+    w:follow()
+    assert.matches("another cluster than the log", wait_until(function() return w.failure end))
+    assert.same({}, w:catalog().backups)
+  end)
+
+  it("repeats a backup that an outage has broken, and gives up only if the log has no base #long", function()
+    local w <close> = saved_log.world()
+    local failures = 1
+    local _ <close> = saved_log.replace(backup, "write", function(write, ...)
+      failures = failures - 1
+      if failures >= 0 then errors.raise("overloaded", "busy") end
+      return write(...)
+    end)
+    local _ <close> = saved_log.replace(task, "sleep", function(sleep, ms) return sleep(math.min(ms, 20)) end)
+    w:follow()
+    w:save()
+    failures, w.step_ms = 5, 2 * 24 * 3600000
+    w:wait(function() return w:catalog().backups[2] end)
+    failures = 5
+    for _, one in ipairs(w:catalog().backups) do assert(os.remove(one.path)) end
+    assert.equal("overloaded: busy", tostring(wait_until(function() return w.failure end)))
+  end)
+
+  it("begins a new file when one is large", function()
+    local w <close> = saved_log.world()
+    local bytes <const> = follow.FILE_BYTES
+    finally(function() follow.FILE_BYTES = bytes end)
+    follow.FILE_BYTES = 1000
+    w:follow()
+    w:save()
+    local index <const> = w.node:put("a", ("x"):rep(1000))
+    w:wait(function() return table.remove(w:catalog().files).start.index == index end)
+  end)
+
+  it("takes a backup at its start if an earlier file since the last one is damaged", function()
+    local w <close> = saved_log.world()
+    w:follow()
+    w:save()
+    w:save(w.node:put("a", "1"))
+    local name <const> = table.remove(w:catalog().files).path:sub(#w.dir.path + 2)
+    w:stop_following()
+    w:follow()
+    w:save(w.node:put("b", "2"))
+    w:stop_following()
+    w.dir:write(name, w.dir:read(name):sub(1, -2))
+    w:follow()
+    w:wait(function() return w:catalog().backups[2] end)
+    assert.same({ a = "1", b = "2" }, w:keys())
+  end)
+
   it("notices a rollback while it runs #long", function()
     local w <close> = saved_log.world()
     w:stop_node()
@@ -189,6 +318,7 @@ describe("--follow", function()
     w:follow()
     w:save()
     w.dir:write("file", "")
+    assert(os.remove(w.path .. "/follow.lock"))
     for path, cause in pairs {
       [w.path] = "another kvctl", [w.dir.path .. "/data"] = "data directory", [w:folder() .. "/"] = "directory above",
       [w.dir.path .. "/file"] = "needs a directory", [w.dir.path .. "/no/parent"] = "no such file",
@@ -201,8 +331,10 @@ describe("--follow", function()
     local w <close> = saved_log.world()
     local function mode(path) return ("%o"):format(uv.fs_stat(path).mode & 511) end
     assert(uv.fs_mkdir(w.path, 0) and uv.fs_chmod(w.path, tonumber("750", 8)))
+    local steps <close> = saved_log.record_disk()
     w:follow()
     w:save()
+    assert.equal("sync saved", steps[1]) -- for the name of the folder
     assert.same({ "750", "700" }, { mode(w.path), mode(w:folder()) })
     for _, name in ipairs(files.list(w.path)) do assert.equal("600", mode(w.path .. "/" .. name), name) end
   end)
@@ -241,6 +373,14 @@ describe("the feed of --follow", function()
     local reader <close> = open(old.address, other:url(), own:url())
     reader.source.cluster = own:ask("GET /healthz").headers["x-cluster"]
     assert.equal(own:put("a", "1"), reader.source:read().state.index)
+  end)
+
+  it("reports an outage if the only node that is new enough is down", function()
+    local old <close> = fake_node(NO_ROUTE)
+    local reader <close> = open(old.address, closed_port.ADDRESS)
+    reader.source.link.options.retry_ms = 100
+    local _, why <const> = pcall(reader.source.read, reader.source)
+    assert.is_true(errors.is_outage(errors.kind_of(why)))
   end)
 
   it("passes a frozen node #long", function()

@@ -21,6 +21,7 @@ local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 local times = require "kvserver.base.times"
 local types = require "kvserver.types"
+local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local M = {}
@@ -34,6 +35,29 @@ function M.capture_warnings()
   local list <const> = setmetatable({}, { __close = function() arguments.warn = warn end })
   function arguments.warn(text) list[#list + 1] = text end
   return list
+end
+
+--- Replaces a function of a module. The replacement gets the original function before the arguments.
+-- @return a `<close>` value that puts the original back
+function M.replace(module, name, replacement)
+  local original <const> = module[name]
+  module[name] = function(...) return replacement(original, ...) end
+  return setmetatable({}, { __close = function() module[name] = original end })
+end
+
+--- Records the writes and syncs that Lua makes through luv.
+-- @treturn table a `<close>` value: a list of texts such as "sync SAVED"
+function M.record_disk()
+  local steps <const>, replaced <const> = {}, {}
+  for name, word in pairs { fs_write = "write ", fs_fsync = "sync ", fs_fdatasync = "sync " } do
+    replaced[name] = M.replace(uv, name, function(original, fd, ...)
+      steps[#steps + 1] = word .. uv.fs_readlink("/proc/self/fd/" .. fd):match "[^/]*$"
+      return original(fd, ...)
+    end)
+  end
+  return setmetatable(steps, { __close = function()
+    for _, one in pairs(replaced) do local _ <close> = one end
+  end })
 end
 
 --- Returns the keys and values of a saved state.

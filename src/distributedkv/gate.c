@@ -89,6 +89,10 @@ struct revisions gate_revisions(struct distributedkv *dkv) {
   return kvsm_revisions(dkv->state.sm);
 }
 
+uint64_t gate_members(struct distributedkv *dkv, struct members *out) {
+  return kvsm_members(dkv->state.sm, out);
+}
+
 uint64_t gate_sessions_index(struct distributedkv *dkv) {
   return kvsm_sessions_index(dkv->state.sm);
 }

@@ -61,6 +61,7 @@ void gate_stats(struct distributedkv *dkv, struct kvsm_stats *out);
 void gate_lease_stats(struct distributedkv *dkv, struct kvsm_lease_stats *out);
 bool gate_describe_room(struct distributedkv *dkv, bool is_tight, struct buffer *out);
 struct revisions gate_revisions(struct distributedkv *dkv);
+uint64_t gate_members(struct distributedkv *dkv, struct members *out);
 uint64_t gate_sessions_index(struct distributedkv *dkv);
 const struct history *gate_history(struct distributedkv *dkv);
 

@@ -24,7 +24,10 @@ function M.make_directory(path)
   return nil, why
 end
 
-local function reason(why)
+--- Returns the cause in an error message of luv, without its code and its path.
+-- @tparam string why
+-- @treturn string
+function M.reason(why)
   return why:match "^%u+: ([^:]+)" or why
 end
 
@@ -41,7 +44,7 @@ function M.make_temporary(purpose, socket_name_bytes)
       local path <const>, why = uv.fs_mkdtemp(parent .. name)
       if path then return path end
       if reported_tmpdir ~= tmpdir then
-        arguments.warn(("TMPDIR: cannot create a directory in %s: %s; using %s instead"):format(tmpdir, reason(why),
+        arguments.warn(("TMPDIR: cannot create a directory in %s: %s; using %s instead"):format(tmpdir, M.reason(why),
           DEFAULT_TMPDIR))
       end
       reported_tmpdir = tmpdir
@@ -49,7 +52,7 @@ function M.make_temporary(purpose, socket_name_bytes)
   end
   local path <const>, why = uv.fs_mkdtemp(DEFAULT_TMPDIR .. name)
   return path or mistake.raise(("cannot create a directory in %s: %s; set TMPDIR to a writable directory%s")
-    :format(DEFAULT_TMPDIR, reason(why), socket_name_bytes and " with a short path" or ""))
+    :format(DEFAULT_TMPDIR, M.reason(why), socket_name_bytes and " with a short path" or ""))
 end
 
 -- Returns the entries of a directory: {{name =, type =}, ...}; an empty list if the directory does not exist. Does not

@@ -3,14 +3,16 @@
  *
  *   u8 version = 1
  *   u64 applied index | u32 command level | u16 version of the digest | the digest as 32 hex digits
+ *   u64 hash of the configuration at the applied index | u64 the same at `after`, or 0 if the node no longer knows it
  *   u8 count | count u64 fingerprints, of the entries that end at `after`
  *   the entries after `after`, each as u64 term | u32 command bytes | command
  *
- * The entries end at the applied index, or at the index `at`, or after about BODY_BYTES_MAX. Without `after`, the
- * response has no entries, and its fingerprints end at the applied index.
+ * The entries end at the applied index, or at the index `at`, or after about BODY_BYTES_MAX. The default of `after` is
+ * the applied index.
  *
- * A cluster that was rolled back to an image keeps its id, and can reuse both terms and indices. The client notices
- * this by the fingerprints, or by the digest if there are no new entries. */
+ * A cluster that was rolled back to an image keeps its id, and can repeat terms, indices and even commands. But each
+ * start of a node puts a random number into the configuration, so the client notices the rollback by that hash. The
+ * fingerprints and the digest also reveal an image of a running machine, whose node has not started again. */
 #include "base/hash.h"
 #include "base/time_units.h"
 #include "httpapi/access/audit.h"
@@ -22,7 +24,7 @@ enum {
   BODY_BYTES_MAX = 1 << 20,
   FINGERPRINT_BYTES = 8,
   FINGERPRINTS_MAX = 64,
-  FINGERPRINTED_BYTES_MAX = 1 << 16, /* of the entries; if they are larger, only the last one gets a fingerprint */
+  FINGERPRINTED_BYTES_MAX = 1 << 18, /* of the entries that are read for them */
   AUDIT_INTERVAL_MS = 60 * MS_PER_SECOND
 };
 
@@ -32,34 +34,52 @@ struct log_read {
   uint64_t at; /* UINT64_MAX: none */
 };
 
-static void append_fingerprint(void *out, uint64_t term, struct bytes command) {
+static void append_fingerprint(void *out, uint64_t index, uint64_t term, struct bytes command) {
+  (void)index;
   buffer_append_le(out, hash64_of(command, term), FINGERPRINT_BYTES);
 }
 
-static void append_entry(void *out, uint64_t term, struct bytes command) {
+static void append_entry(void *out, uint64_t index, uint64_t term, struct bytes command) {
+  (void)index;
   buffer_append_le(out, term, 8);
   buffer_append_le(out, command.len, 4);
   buffer_append_bytes(out, command);
 }
 
-/* Appends the fingerprints of the entries first .. last, after their count. Appends nothing if that fails. */
-static bool append_fingerprints(struct httpapi *api, uint64_t first, uint64_t last, struct buffer *out) {
-  const size_t start = out->len, count = (size_t)(last - first + 1);
-  const struct applied_span span = {first, last, FINGERPRINTED_BYTES_MAX};
-  buffer_append_le(out, count, 1);
-  const enum status status = dkv_read_applied(api->dkv, span, append_fingerprint, out);
-  if (status == STATUS_OK && out->len == start + 1 + count * FINGERPRINT_BYTES) return true;
-  out->len = start;
-  return false;
+/* Appends the fingerprints of the last entries up to `last`, after their count. */
+static void append_fingerprints(struct httpapi *api, uint64_t last, struct buffer *out) {
+  const uint64_t first = last > FINGERPRINTS_MAX ? last - FINGERPRINTS_MAX + 1 : 1;
+  const struct applied_span span = {SPAN_LAST, first, last, FINGERPRINTED_BYTES_MAX};
+  const size_t count_at = out->len;
+  buffer_append_le(out, 0, 1);
+  if (dkv_read_applied(api->dkv, span, append_fingerprint, out) != STATUS_OK) out->len = count_at + 1;
+  out->data[count_at] = (uint8_t)((out->len - count_at - 1) / FINGERPRINT_BYTES);
 }
 
-/* Appends as many fingerprints up to the entry `last` as are cheap to compute. The log begins at `first_index`. */
-static void append_overlap(struct httpapi *api, uint64_t first_index, uint64_t last, struct buffer *out) {
-  if (last >= first_index) {
-    const uint64_t first = last - first_index < FINGERPRINTS_MAX ? first_index : last - FINGERPRINTS_MAX + 1;
-    if (append_fingerprints(api, first, last, out) || append_fingerprints(api, last, last, out)) return;
-  }
-  buffer_append_le(out, 0, 1);
+/* Saved logs contain this hash, so it must not depend on the encoding of the members. */
+static uint64_t hash_members(uint64_t index, const struct members *members) {
+  uint64_t hash = hash64_mix(0, index);
+  for (uint8_t i = 0; i < members->count; i++)
+    hash = hash64_mix(hash64_mix(hash, members->list[i].number), members->list[i].start);
+  return hash;
+}
+
+static void hash_members_entry(void *hash, uint64_t index, uint64_t term, struct bytes encoded) {
+  struct command command;
+  struct members members;
+  (void)term;
+  if (command_decode(encoded, &command) == STATUS_OK && members_decode(command.value, &members) == STATUS_OK)
+    *(uint64_t *)hash = hash_members(index, &members);
+}
+
+static void append_members(struct httpapi *api, uint64_t after, struct buffer *out) {
+  struct members members;
+  const uint64_t index = gate_members(api->dkv, &members), current = hash_members(index, &members);
+  uint64_t earlier = index <= after ? current : 0;
+  if (index > after)
+    (void)dkv_read_applied(api->dkv, (struct applied_span){SPAN_MEMBERS, 1, after, 0}, hash_members_entry, &earlier);
+  buffer_append_le(out, current, 8);
+  buffer_append_le(out, earlier, 8);
 }
 
 static void append_state(const struct kvsm_stats *stats, struct buffer *out) {
@@ -74,20 +94,20 @@ static void append_state(const struct kvsm_stats *stats, struct buffer *out) {
 static void finish_log(struct call *call, struct gate_state *state) {
   const struct log_read *read = CALL_DATA(call, struct log_read);
   struct httpapi *api = call->api;
-  struct raft_status raft;
   struct kvsm_stats stats;
   struct buffer body = {0};
   (void)state;
-  dkv_status(api->dkv, &raft, &stats);
+  gate_stats(api->dkv, &stats);
   const uint64_t after = read->has_after ? read->after : stats.last_applied;
   const uint64_t last = read->at < stats.last_applied ? read->at : stats.last_applied;
   buffer_append_le(&body, BODY_VERSION, 1);
   append_state(&stats, &body);
+  append_members(api, after, &body);
   if (after < last || !read->has_after)
-    append_overlap(api, raft.first_index, after, &body);
-  else
+    append_fingerprints(api, after, &body);
+  else /* the last entry of an idle cluster can be large, and the digest is a better check */
     buffer_append_le(&body, 0, 1);
-  const struct applied_span span = {after + 1, last, BODY_BYTES_MAX};
+  const struct applied_span span = {SPAN_FIRST, after + 1, last, BODY_BYTES_MAX};
   if (after < last && dkv_read_applied(api->dkv, span, append_entry, &body) != STATUS_OK)
     api_write_error(api, call->exchange, ERR_COMPACTED, "after: this node no longer has the next entry");
   else

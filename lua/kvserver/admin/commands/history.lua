@@ -4,12 +4,14 @@ local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local saved = require "kvserver.admin.commands.saved"
 local signature = require "kvserver.base.signature"
+local targets = require "kvserver.client.targets"
 local times = require "kvserver.base.times"
 
 local expect <const> = common.expect
 
 local OPTIONS <const> = { since = saved.POINT, from = "string" }
 local PREFIX <const> = { fields = { prefix = "string", since = saved.POINT, from = "string" }, needs = { "prefix" } }
+local BODY_BYTES_MAX <const> = 1 << 30 -- the changes of one command are never split
 local OLDER <const> = "; the node no longer has the older changes in memory, so they need a saved log (--from)"
 local OF_NODE <const> = { columns = { "index", "op", "key", "value", "reason", "previous" } }
 local OF_LOG <const> = {
@@ -31,9 +33,11 @@ local function read_kept(http, what, after, last)
   end
 end
 
-local function list_of_node(http, what, on_page)
+local function list_of_node(node, what, on_page)
   local probe <const> = { prefix = what.key or what.prefix, limit = 1, keys_only = true }
-  local last <const> = expect(http:scan(common.merged(common.LINEARIZABLE, probe))).index
+  local last <const> = expect(node:http():scan(common.merged(common.LINEARIZABLE, probe))).index
+  local http <close> = targets.connect(node:http().targets, common.merged(node.access, { max_body = BODY_BYTES_MAX }))
+  targets.select(http, node:http().at)
   local after, is_first = math.max(what.since and what.since.index - 1 or 0, 0), true
   while after < last do
     local news <const>, start <const> = read_kept(http, what, after, last)
@@ -61,7 +65,7 @@ local function list(node, key, options, on_page)
     key = key, prefix = options.prefix, from = options.from, since = options.since and times.point(options.since),
   }
   if what.from then return require("kvserver.admin.saved_log.changes").list(what, on_page) end
-  list_of_node(node:http(), what, on_page)
+  list_of_node(node, what, on_page)
 end
 
 local function collect(node, key, options)

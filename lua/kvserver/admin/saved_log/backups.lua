@@ -5,6 +5,7 @@
 --
 -- Daily backups are taken by time, not by the size of the log, and the extra ones after gaps are counted separately. So
 -- a runaway writer cannot push the good backups out.
+local catalog = require "kvserver.admin.saved_log.catalog"
 local files = require "kvserver.base.files"
 local format = require "kvserver.admin.saved_log.format"
 local rotation = require "kvserver.admin.transfer.rotation"
@@ -21,6 +22,14 @@ local function has_backup(saved, is_wanted)
   return false
 end
 
+--- Returns whether a folder has a backup at or after an index.
+-- @tparam table saved its catalog (kvserver.admin.saved_log.catalog)
+-- @tparam integer index
+-- @treturn boolean
+function M.has_base(saved, index)
+  return has_backup(saved, function(backup) return backup.index >= index end)
+end
+
 --- Returns the kind of backup that a folder needs now.
 -- @tparam table saved its catalog (kvserver.admin.saved_log.catalog)
 -- @tparam integer run_start the index since which the log has no gap
@@ -32,7 +41,7 @@ function M.due(saved, run_start)
     return backup.kind == "daily" and math.abs(now_ms - backup.time_ms) < times.DAY_MS
   end
   if not has_backup(saved, is_recent) then return "daily" end
-  if not has_backup(saved, function(backup) return backup.index >= run_start end) then return "extra" end
+  if not M.has_base(saved, run_start) then return "extra" end
   return nil
 end
 
@@ -44,45 +53,38 @@ local function delete(path)
   if why and not why:find "^ENOENT" then error("cannot delete an old file: " .. why, 0) end
 end
 
--- Returns the set of the paths of the backups that stay, and the oldest daily one among them.
+-- Returns a table from the path of each listed backup to whether it stays; the oldest backup that stays; and the
+-- sequence number of the first log file that this backup needs.
 local function choose_kept(saved, keep)
-  local kept <const>, counts <const>, oldest = {}, { daily = 0, extra = 0 }, nil
-  for i = #saved.backups, 1, -1 do
-    local backup <const> = saved.backups[i]
-    if counts.daily == keep then break end
-    counts[backup.kind] = counts[backup.kind] + 1
-    kept[backup.path] = counts[backup.kind] <= keep
-    if backup.kind == "daily" then oldest = backup end
+  local stays <const>, counts <const>, oldest, first_sequence = {}, { daily = 0, extra = 0 }, nil, nil
+  for file in catalog.walk_back(saved) do
+    local backup <const> = file.backup
+    if backup and backup.exists then
+      stays[backup.path] = counts.daily < keep and counts[backup.kind] < keep
+      counts[backup.kind] = counts[backup.kind] + 1
+      if stays[backup.path] then oldest, first_sequence = backup, nil end
+    end
+    if oldest and not first_sequence and file.start.index <= oldest.index then first_sequence = file.sequence end
   end
-  return kept, oldest
+  return stays, oldest, first_sequence or 0
 end
 
---- Deletes old backups, and the log before the oldest daily backup that stays. Deletes the backups first, and the
+--- Deletes old backups, and the log before the oldest backup that stays. Deletes the backups first, and the
 -- oldest log file first, so that a crash leaves no hole.
 -- @tparam table saved a catalog
 -- @tparam integer keep the number of daily backups that stay, and the highest number of extra ones
 -- @treturn {string,...} the paths of the deleted backups
 function M.prune(saved, keep)
-  local kept <const>, oldest <const> = choose_kept(saved, keep)
-  local deleted <const>, listed <const>, first_sequence = {}, {}, 0
+  local stays <const>, oldest <const>, first_sequence <const> = choose_kept(saved, keep)
+  local deleted <const> = {}
   if not oldest then return deleted end
-  local first_kept = oldest
-  for _, backup in ipairs(saved.backups) do
-    listed[backup.path] = true
-    if kept[backup.path] and backup.sequence < first_kept.sequence then first_kept = backup end
-  end
-  for _, file in ipairs(saved.files) do
-    if file.start.index <= first_kept.index and file.sequence <= first_kept.sequence then
-      first_sequence = file.sequence
-    end
-  end
   local names <const> = files.names(saved.path)
   for _, name in ipairs(names) do
     local path <const> = saved.path .. "/" .. name
-    -- A crash can leave a backup that the log does not list.
-    local is_old <const> = listed[path] and not kept[path]
-      or not listed[path] and (rotation.index_of_own(path) or math.maxinteger) < first_kept.index
-    if is_old then
+    if stays[path] == nil then -- a crash can leave a backup that the log does not list
+      stays[path] = (rotation.index_of_own(path) or math.maxinteger) >= oldest.index
+    end
+    if not stays[path] then
       delete(path)
       deleted[#deleted + 1] = path
     end

@@ -112,21 +112,66 @@ local function read_end(folder)
   return unless_damaged(format.read_end, path)
 end
 
-local function read_heads(self, ending)
-  local sequences <const>, unreadable <const> = {}, {}
-  for _, name in ipairs(files.names(self.path)) do sequences[#sequences + 1] = format.sequence_of(name) end
-  self.last_sequence = math.max(sequences[#sequences] or 0, ending and ending.sequence or 0)
-  for i, sequence in ipairs(sequences) do
-    local path <const> = self.path .. "/" .. format.log_name(sequence)
-    local is_uncommitted <const> = i == #sequences and ending and sequence > ending.sequence
-    if is_uncommitted and (uv.fs_stat(path) or { size = 0 }).size <= format.HEAD_BYTES then
-      self.unfinished = path
-    else
-      local file <const>, why <const> = unless_damaged(format.read_head, path, sequence)
-      if file then file.path = path end
-      self.files[#self.files + 1], self.problems[#self.problems + 1], unreadable[sequence] = file, why, why
+local function list_sequences(folder)
+  local sequences <const> = {}
+  for _, name in ipairs(files.names(folder)) do sequences[#sequences + 1] = format.sequence_of(name) end
+  return sequences
+end
+
+local function read_file(folder, sequence)
+  local path <const> = folder .. "/" .. format.log_name(sequence)
+  local file <const>, why <const> = unless_damaged(format.read_head, path, sequence)
+  if not file then return nil, why end
+  file.path = path
+  local backup <const> = file.backup
+  if backup then
+    backup.path, backup.sequence = folder .. "/" .. backup.name, sequence
+    backup.exists = uv.fs_stat(backup.path) ~= nil
+  end
+  if sequence % HEADS_PER_TURN == 0 then task.yield() end
+  return file
+end
+
+--- Iterates over the readable log files of a folder, newest first, without keeping them in memory.
+-- @tparam table self a catalog; later files than its last one are left out
+-- @treturn function returns a file without its `ending`. Its `backup`, if it lists one, has the field `exists`
+function M.walk_back(self)
+  local sequences <const>, last <const> = list_sequences(self.path), self.files[#self.files] or { sequence = 0 }
+  return function()
+    while sequences[1] do
+      local sequence <const> = table.remove(sequences)
+      local file <const> = sequence <= last.sequence and read_file(self.path, sequence)
+      if file then return file end
     end
-    if i % HEADS_PER_TURN == 0 then task.yield() end
+  end
+end
+
+-- Returns the position of the first of these files that a replay from the newest daily backup needs.
+local function first_recent(folder, sequences)
+  local daily
+  for i = #sequences, 1, -1 do
+    local file <const> = read_file(folder, sequences[i])
+    if not daily and file and file.backup and file.backup.exists and file.backup.kind == "daily" then
+      daily = file.backup
+    end
+    if daily and file and file.start.index <= daily.index then return i end
+  end
+  return 1
+end
+
+local function read_heads(self, ending, is_recent_only)
+  local sequences <const>, unreadable <const> = list_sequences(self.path), {}
+  local last <const> = sequences[#sequences] or 0
+  self.last_sequence = math.max(last, ending and ending.sequence or 0)
+  if ending and last > ending.sequence then
+    local path <const> = self.path .. "/" .. format.log_name(last)
+    if (uv.fs_stat(path) or { size = 0 }).size <= format.HEAD_BYTES then
+      self.unfinished, sequences[#sequences] = path, nil
+    end
+  end
+  for i = is_recent_only and first_recent(self.path, sequences) or 1, #sequences do
+    local file <const>, why <const> = read_file(self.path, sequences[i])
+    self.files[#self.files + 1], self.problems[#self.problems + 1], unreadable[sequences[i]] = file, why, why
   end
   return unreadable
 end
@@ -163,16 +208,12 @@ end
 
 -- `--keep` deletes backups that remaining files list, but never the newest one, and never the log after a backup.
 local function find_backups(self)
-  local missing
+  local newest
   for _, file in ipairs(self.files) do
-    local backup <const> = file.backup
-    if backup then
-      backup.path, backup.sequence = self.path .. "/" .. backup.name, file.sequence
-      missing = not uv.fs_stat(backup.path) and backup.path
-      if not missing then table.insert(self.backups, backup) end
-    end
+    newest = file.backup or newest
+    if file.backup and file.backup.exists then table.insert(self.backups, file.backup) end
   end
-  if missing then table.insert(self.problems, missing .. ": the newest backup is missing") end
+  if newest and not newest.exists then table.insert(self.problems, newest.path .. ": the newest backup is missing") end
   local oldest <const> = self.backups[1]
   if oldest and oldest.index < self.files[1].start.index then
     table.insert(self.problems, ("%s: the log file after this backup is missing or damaged"):format(oldest.path))
@@ -197,12 +238,12 @@ local function find_runs(self)
   end
 end
 
-local function read_once(path)
+local function read_once(path, is_recent_only)
   local is_readable <const>, refusal <const> = uv.fs_access(path, "rx")
   if not is_readable then error(("%s: %s"):format(path, refusal or "Permission denied"), 0) end
   local self <const> = { path = path, files = {}, backups = {}, runs = {}, problems = {} }
   local ending <const>, why <const> = read_end(path)
-  local unreadable <const> = read_heads(self, ending)
+  local unreadable <const> = read_heads(self, ending, is_recent_only)
   link_files(self, ending, unreadable)
   check_end(self, ending, why)
   find_backups(self)
@@ -216,9 +257,11 @@ end
 
 --- Reads the catalog of a folder, also while kvctl writes to it.
 -- @tparam string path
+-- @tparam[opt] boolean is_recent_only true: leave out the files before the newest daily backup, so that the catalog
+-- does not grow with the age of the log
 -- @treturn table
-function M.read(path)
-  return M.outlast_pruning(read_once, path)
+function M.read(path, is_recent_only)
+  return M.outlast_pruning(read_once, path, is_recent_only)
 end
 
 -- ---- ranges ----
@@ -283,7 +326,7 @@ function M.choose(path)
   end
   if found[1] then return found[1] end
   local about <const>, why <const> = uv.fs_stat(path)
-  if not about then error(("%s: %s"):format(path, why:match "^%u+: ([^:]+)" or why), 0) end
+  if not about then error(("%s: %s"):format(path, files.reason(why)), 0) end
   if not uv.fs_access(path, "r") then error(path .. ": permission denied", 0) end
   error(path .. ": has no saved log; expected the directory of kvctl backup --follow", 0)
 end

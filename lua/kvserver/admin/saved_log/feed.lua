@@ -5,16 +5,17 @@
 --
 -- Any node can answer. So a node that is frozen, too old, or of another cluster only makes the feed use the next one.
 local errors = require "kvserver.errors"
+local format = require "kvserver.admin.saved_log.format"
 local link = require "kvserver.admin.transfer.link"
 local retry = require "kvserver.client.retry"
 local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
 local times = require "kvserver.base.times"
+local uv = require "luv"
 
 local M = {}
 
-local BODY_VERSION <const>, STATE <const> = 1, "<i8 I4 I2 c32 B"
-local FINGERPRINT_BYTES <const> = 8
+local BODY_VERSION <const>, STATE <const> = 1, "<i8 I4 I2 c32 i8 i8 B"
 local OK <const>, NOT_FOUND <const>, GONE <const> = 200, 404, 410
 local ATTEMPT_MS <const> = 1000 -- after this silence, the request goes to the next node; then it doubles
 
@@ -32,18 +33,18 @@ local function decode(body)
   if body:byte() ~= BODY_VERSION or #body <= STATE:packsize() then
     error("the node's response has an unknown format; upgrade kvctl", 0)
   end
-  local index <const>, level <const>, digest_version <const>, digest <const>, count <const>, at <const> =
+  local state <const>, reply <const> = {}, {}
+  local count, at
+  state.index, state.level, state.digest_version, state.digest, state.members, reply.members, count, at =
     STATE:unpack(body, 2)
-  local entries_at <const> = at + count * FINGERPRINT_BYTES
-  return {
-    state = { index = index, level = level, digest_version = digest_version, digest = digest },
-    fingerprints = body:sub(at, entries_at - 1), entries = body:sub(entries_at),
-  }
+  local entries_at <const> = at + count * format.FINGERPRINT_BYTES
+  reply.state, reply.fingerprints, reply.entries = state, body:sub(at, entries_at - 1), body:sub(entries_at)
+  return reply
 end
 
 local function refusal_of(response)
   if response.status == NOT_FOUND then
-    return errors.failure("unsupported", "--follow: the node is too old to send its log; upgrade it first")
+    return errors.failure("unsupported", "the node is too old to send its log; upgrade it first")
   end
   local failure <const> = link.failure(response)
   if failure.kind ~= "other_cluster" then return failure end
@@ -51,32 +52,52 @@ local function refusal_of(response)
     .. "folder")
 end
 
--- Returns the first successful response of any node; nil if all nodes that respond lack the entries.
-local function ask(self, path)
-  local to <const>, retry_ms <const> = self.link, self.link:retry_ms()
-  local request <const> = {
-    headers = { ["X-Cluster"] = self.cluster }, timeout_ms = math.min(ATTEMPT_MS, retry_ms // (2 * #to.targets) + 1),
-  }
-  local deadline_ms <const>, refusals <const>, refusing, is_gone = task.now_ms() + retry_ms, {}, 0, false
+-- Sends a request to each node in turn, and returns the first successful response; or nil, the refusals by the
+-- position of their node, and whether all nodes have responded.
+local function ask_each(to, path, request)
+  local refusals <const>, count = {}, 0
   while true do
     local response <const> = to:send("GET", path, request)
     if response.status == OK then return response end
-    is_gone = is_gone or response.status == GONE
-    local count <const> = (refusals[to.at] or 0) + 1
-    refusals[to.at], refusing = count, count == 1 and refusing + 1 or refusing
-    -- After two rounds, a node that has not responded is down, and waiting for it would only widen the gap.
-    if is_gone and (refusing == #to.targets or count > 2) then return nil end
-    if refusing == #to.targets or not is_gone and task.now_ms() >= deadline_ms then error(refusal_of(response)) end
-    if count > 1 then task.sleep(retry.PAUSE_MS) end
+    local is_repeated <const> = refusals[to.at] ~= nil
+    refusals[to.at], count = response, is_repeated and count or count + 1
     to:leave_node()
+    if is_repeated or count == #to.targets then return nil, refusals, count == #to.targets end
+  end
+end
+
+-- Returns the first successful response of any node; nil if the nodes have dropped the entries.
+local function ask(self, path)
+  local to <const>, retry_ms <const> = self.link, self.link:retry_ms()
+  local deadline_ms <const> = task.now_ms() + retry_ms
+  local request <const> = {
+    headers = { ["X-Cluster"] = self.cluster }, timeout_ms = math.min(ATTEMPT_MS, retry_ms // (2 * #to.targets) + 1),
+  }
+  for round = 1, math.maxinteger do
+    local response <const>, refusals <const>, have_all_refused <const> = ask_each(to, path, request)
+    if response then return response end
+    local _, refusal = next(refusals)
+    for _, other in pairs(refusals) do
+      if other.status == GONE then refusal = other end
+    end
+    if refusal.status == GONE then
+      -- A node that is silent for two rounds is down, and waiting for it would only widen the gap.
+      if have_all_refused or round > 1 then return nil end
+    elseif have_all_refused then
+      error(refusal_of(refusal))
+    elseif task.now_ms() >= deadline_ms then
+      errors.raise("timeout", ("a node does not respond, and the others refuse: %s"):format(refusal_of(refusal)))
+    end
+    task.sleep(retry.PAUSE_MS)
   end
 end
 
 --- Reads the next entries. Raises an error if no node responds within the timeout of the connection.
 -- @tparam ?integer after nil: only read the state
 -- @tparam ?integer last read no entry after this index
--- @treturn ?table nil if the nodes have dropped the entry after `after`. Otherwise `entries`; the `fingerprints` that
--- end at `after`; and `state`: the cluster's position (kvserver.admin.saved_log.format), without its fingerprints
+-- @treturn ?table nil if the nodes have dropped the entry after `after`. Otherwise `entries`; the `fingerprints` and
+-- the hash of the `members` (0: unknown) at `after`; and `state`: the cluster's position without its fingerprints
+-- (kvserver.admin.saved_log.format), and with `monotonic_ms` beside its `time_ms`
 function Feed:read(after, last)
   local query <const> = (after and "?after=" .. after or "") .. (last and "&at=" .. last or "")
   local asked_ms <const> = times.now()
@@ -87,7 +108,7 @@ function Feed:read(after, last)
     error("the response lacks the header X-Cluster; expected a kvserver node", 0)
   end
   local reply <const> = decode(response.body)
-  reply.state.time_ms = times.now() + 1
+  reply.state.time_ms, reply.state.monotonic_ms = times.now() + 1, uv.hrtime() // 1000000
   reply.state.asked_ms = math.min(asked_ms, reply.state.time_ms)
   return reply
 end

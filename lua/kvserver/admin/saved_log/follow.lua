@@ -17,48 +17,52 @@ local format = require "kvserver.admin.saved_log.format"
 local program = require "kvserver.program"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
+local timeline = require "kvserver.admin.saved_log.timeline"
 local times = require "kvserver.base.times"
 local uv = require "luv"
 local writer = require "kvserver.admin.saved_log.writer"
 
 local M = {}
 
-local PRIVATE_DIRECTORY <const>, PRIVATE_FILE <const> = tonumber("700", 8), tonumber("600", 8)
+--- A new log file begins after this size.
+M.FILE_BYTES = 1 << 26
+
+local PRIVATE_DIRECTORY <const> = tonumber("700", 8)
 local LOCK_NAME <const> = "follow.lock"
-local FILE_BYTES <const> = 1 << 26
 local PAUSE_MS <const> = 100
 local BUSY_BYTES <const>, BUSY_PAUSE_MS <const> = 1 << 15, 20 -- a busy node soon drops what it has just committed
 local COMMIT_PAUSE_MS <const> = 200
-local BACKUP_ATTEMPTS <const> = 3
+local BACKUP_ATTEMPTS <const>, BACKUP_RETRY_MS <const>, BACKUP_RETRY_MS_MAX <const> = 3, 2000, 600000
 local REST_FACTOR <const> = 10 -- many gaps must not keep the cluster busy with backups
+local ROLLED_BACK <const> = {} -- the error that ends the log in a folder
 
 -- ---- the directory ----
 
 local function make_directory(path)
   local made <const>, why <const>, code <const> = uv.fs_mkdir(path, PRIVATE_DIRECTORY)
-  if not made and code ~= "EEXIST" then error(("%s: %s"):format(path, why:match "^%u+: ([^:]+)" or why), 0) end
+  if not made and code ~= "EEXIST" then error(("%s: %s"):format(path, files.reason(why)), 0) end
   if (uv.fs_stat(path) or {}).type ~= "directory" then error(path .. ": --follow needs a directory", 0) end
   if made then spool.sync_directory(path .. "/..") end
 end
 
--- Returns a `<close>` value that holds the lock.
-local function lock_directory(directory)
-  make_directory(directory)
+local function check_directory(directory)
   if catalog.is_data_directory(directory) then
     error(directory .. ": is the data directory of a node; use a directory of its own, on another machine", 0)
   end
   if catalog.folders(directory)[1] == directory then
     error(directory .. ": is one folder of a saved log; name the directory above it", 0)
   end
-  local fd <const>, why <const> = uv.fs_open(directory .. "/" .. LOCK_NAME, "a", PRIVATE_FILE)
-  if not fd then error(("%s: cannot create a file: %s"):format(directory, why:match "^%u+: ([^:]+)" or why), 0) end
+end
+
+-- Returns a `<close>` value that holds the lock; nil and a message if the file system has no such locks.
+local function lock(directory, path, mode)
+  local fd <const>, why <const> = uv.fs_open(path, mode, format.MODE)
+  if not fd then error(("%s: %s"):format(path, files.reason(why)), 0) end
   local is_locked <const>, problem <const> = program.lock_file(fd)
-  if not is_locked then
-    uv.fs_close(fd)
-    error(("%s: %s"):format(directory, problem and "cannot lock it: " .. problem
-      or "another kvctl backup --follow is using this directory"), 0)
-  end
-  return setmetatable({}, { __close = function() uv.fs_close(fd) end })
+  if is_locked then return setmetatable({}, { __close = function() uv.fs_close(fd) end }) end
+  uv.fs_close(fd)
+  if problem then return nil, problem end
+  error(directory .. ": another kvctl backup --follow is using this directory", 0)
 end
 
 local function last_folder_number(directory, cluster)
@@ -72,14 +76,16 @@ end
 
 -- ---- polling ----
 
--- Returns whether a reply continues the history that ends at `last`, which has an `index` and its `fingerprints`.
+-- Returns whether a reply continues the history that ends at a position.
 local function continues(last, reply)
   local state <const> = reply.state
+  if state.index < last.index then return false end
+  if reply.members ~= 0 and last.members and reply.members ~= last.members then return false end
   if state.index == last.index then
     return state.digest == last.digest or state.digest_version ~= last.digest_version
   end
   local bytes <const> = math.min(#last.fingerprints, #reply.fingerprints)
-  return state.index > last.index and (bytes == 0 or last.fingerprints:sub(-bytes) == reply.fingerprints:sub(-bytes))
+  return bytes == 0 or last.fingerprints:sub(-bytes) == reply.fingerprints:sub(-bytes)
 end
 
 local function current_position(source)
@@ -88,36 +94,47 @@ local function current_position(source)
   return reply.state
 end
 
+-- Returns the entries after a position, up to the index `limit`; nil if the nodes have dropped them. Raises ROLLED_BACK
+-- if the cluster has another history.
+local function read_after(source, last, limit)
+  local reply <const> = source:read(last.index, limit)
+  if not continues(last, reply or source:read(last.index, last.index)) then error(ROLLED_BACK) end
+  return reply
+end
+
 local function skip_gap(self)
   local start <const> = current_position(self.source)
-  if start.index <= self.position.index then return "rolled_back" end
+  if start.index <= self.position.index then error(ROLLED_BACK) end
   arguments.warn(("gap: the nodes have dropped entries before they were saved; the log lacks the indices %d to %d")
     :format(self.position.index + 1, start.index))
   self.writer:begin_file(start)
   self.position = start
-  return "busy"
 end
 
--- Saves the entries up to the state that the first reply of a poll has reported. Returns "idle", "busy", "behind" or
--- "rolled_back".
+-- Begins a file if the wall clock has jumped since the last poll, so that the times of each file are continuous.
+local function note_clock_step(self, goal)
+  local from <const> = self.position
+  local is_back <const> = goal.time_ms < from.time_ms
+  local skipped_ms <const> = from.monotonic_ms and goal.time_ms - from.time_ms - (goal.monotonic_ms - from.monotonic_ms)
+  if not is_back and (skipped_ms or 0) <= timeline.PRECISION_MS then return end
+  if is_back then from.asked_ms = 0 end
+  from.time_ms = goal.time_ms
+  self.writer:begin_file(from)
+end
+
+-- Saves the entries up to the state that the first reply of a poll has reported. Returns the pause before the next
+-- poll.
 local function save_poll(self, reply)
-  local from <const>, goal <const> = self.position, reply.state
-  local since_ms = math.min(from.asked_ms, goal.time_ms)
-  if goal.time_ms < from.time_ms then -- the clock was set back, but the times within a file must not decrease
-    since_ms = 0
-    self.writer:begin_file(setmetatable({ asked_ms = since_ms, time_ms = goal.time_ms }, { __index = from }))
-  end
-  local last, pace = from, #reply.entries >= BUSY_BYTES and "busy" or "idle"
+  local goal <const> = reply.state
+  note_clock_step(self, goal)
+  local last, pause_ms = self.position, #reply.entries >= BUSY_BYTES and BUSY_PAUSE_MS or PAUSE_MS
   while last.index < goal.index do
-    if last ~= from then
-      pace, reply = "behind", self.source:read(last.index, goal.index)
-      if not reply then return skip_gap(self) end
-      if not continues(last, reply) then return "rolled_back" end
-    end
+    if last ~= self.position then pause_ms, reply = 0, read_after(self.source, last, goal.index) end
+    if not reply then return skip_gap(self) end
     local count <const>, fingerprints <const> = format.measure(reply.entries, last.fingerprints)
     if (count or 0) == 0 or last.index + count > goal.index then error("the node has sent invalid entries", 0) end
     local record <const> = {
-      after = last.index, last = last.index + count, entries = reply.entries, since_ms = since_ms,
+      after = last.index, last = last.index + count, entries = reply.entries, since_ms = self.position.asked_ms,
       time_ms = goal.time_ms,
     }
     self.writer:append(record, record.last == goal.index and goal or nil)
@@ -126,7 +143,7 @@ local function save_poll(self, reply)
   goal.fingerprints = last.fingerprints
   self.position = goal
   self.writer:advance(goal)
-  return pace
+  return pause_ms
 end
 
 -- ---- backups ----
@@ -138,13 +155,16 @@ local function after_next_poll(self, f)
   self.request.done:wait()
 end
 
+-- While the log has an older base, it stays restorable, so only then may a backup fail for any length of time.
 local function download(self)
-  for attempt = 1, BACKUP_ATTEMPTS do
+  for attempt = 1, math.maxinteger do
     self.source:share_node()
     local ok <const>, result <const>, found <const> = pcall(backup.write, self.node, self.folder .. "/")
     if ok then return result, found end
-    if attempt == BACKUP_ATTEMPTS or not errors.is_outage(errors.kind_of(result)) then error(result, 0) end
+    local may_repeat <const> = attempt < BACKUP_ATTEMPTS or backups.has_base(self.saved, self.writer.run_start)
+    if not (may_repeat and errors.is_outage(errors.kind_of(result))) then error(result, 0) end
     arguments.warn(("the backup has failed, and is tried again: %s"):format(result))
+    task.sleep(math.min((attempt - 1) * BACKUP_RETRY_MS, BACKUP_RETRY_MS_MAX))
   end
 end
 
@@ -170,11 +190,27 @@ local function take_backup(self, kind)
   end)
   if not is_listed then error(result.path .. ": the backup is from another cluster than the log", 0) end
   self.options.on_backup(result)
-  self.saved = catalog.read(self.folder)
+  self.saved = catalog.read(self.folder, true)
   prune(self)
 end
 
+-- Damage in the log since the newest backup would make all further entries useless, so it counts as a gap.
+local function check_recent_log(self)
+  local run <const> = self.saved.runs[#self.saved.runs]
+  local base <const> = run and run.bases[#run.bases]
+  if not base then return end
+  for i = catalog.first_file(run, base.index), #run.files - 1 do -- writer.resume has read the last file
+    local ok <const>, why <const> = pcall(format.check, run.files[i])
+    if not ok and not errors.kind_of(why) then error(why, 0) end
+    if not ok then
+      arguments.warn(why.message .. "; taking a new backup")
+      self.writer.run_start = math.max(self.writer.run_start, run.files[i].ending.index)
+    end
+  end
+end
+
 local function keep_backups(self)
+  check_recent_log(self)
   while true do
     local kind <const>, start_ms <const> = backups.due(self.saved, self.writer.run_start), task.now_ms()
     if kind then take_backup(self, kind) end
@@ -191,44 +227,40 @@ local function keep_durable(self)
   end
 end
 
--- Returns when the cluster was rolled back.
 local function keep_polling(self, reply)
   local request
   while true do
-    local pace <const> = reply and save_poll(self, reply) or skip_gap(self)
-    if pace == "rolled_back" then return end
+    local pause_ms
+    if reply then pause_ms = save_poll(self, reply) else skip_gap(self) end
     if request then
       request.run()
       request.done:set()
-    elseif self.writer:record_bytes() >= FILE_BYTES then
+    elseif self.writer:record_bytes() >= M.FILE_BYTES then
       self.writer:begin_file(self.position)
     end
-    if pace ~= "behind" then self.wake:wait(pace == "busy" and BUSY_PAUSE_MS or PAUSE_MS) end
+    if (pause_ms or 0) > 0 then self.wake:wait(pause_ms) end
     request, self.request, self.wake = self.request, nil, task.event()
-    reply = self.source:read(self.position.index)
-    if reply and not continues(self.position, reply) then return end
+    reply = read_after(self.source, self.position)
   end
 end
 
--- Runs functions as tasks, until the first one returns or fails. Then cancels the others.
+-- Runs functions as tasks, until the first one fails. Then cancels the others, and raises its error.
 local function race(...)
   local over <const>, tasks <const> = task.event(), {}
   local _ <close> = setmetatable({}, { __close = function()
     for _, one in ipairs(tasks) do one:cancel() end
   end })
-  for i, f in ipairs { ... } do tasks[i] = task.spawn(function() over:set(pcall(f)) end) end
-  local _, ok <const>, why <const> = over:wait()
-  if not ok then error(why, 0) end
+  for i, f in ipairs { ... } do tasks[i] = task.spawn(function() over:set(select(2, pcall(f))) end) end
+  error(select(2, over:wait()), 0)
 end
 
--- Saves the log in one folder. Returns when the cluster turns out to have another history than the folder.
+-- Saves the log in one folder, until an error.
 local function follow_history(self)
   make_directory(self.folder)
-  self.saved = catalog.read(self.folder)
+  self.saved = catalog.read(self.folder, true)
   local resumed <const>, loss <const> = writer.resume(self.saved)
   self.position = resumed or current_position(self.source)
-  local reply <const> = self.source:read(self.position.index)
-  if resumed and reply and not continues(resumed, reply) then return end
+  local reply <const> = read_after(self.source, self.position)
   if loss and self.saved.last_sequence > 0 then
     arguments.warn(loss .. "; the entries are fetched again if the nodes still have them")
   end
@@ -248,13 +280,19 @@ end
 -- @tparam function options.on_deleted gets the path of each deleted backup
 function M.run(connection, directory, options)
   directory = directory:gsub("(.)/+$", "%1")
-  local _ <close> = lock_directory(directory)
+  make_directory(directory)
+  check_directory(directory)
+  -- Only the lock of a file reaches other machines, and only that of the directory survives a careless `rm`.
+  local _ <close> = lock(directory, directory, "r")
+  local file_lock <close>, problem <const> = lock(directory, directory .. "/" .. LOCK_NAME, "a")
+  if not file_lock then error(("%s: cannot lock it: %s"):format(directory, problem), 0) end
   local node <close> = endpoints.of_one_cluster(connection)
   local source <close> = feed.open(node)
   source:read()
   for number = last_folder_number(directory, source.cluster), math.maxinteger do
     local folder <const> = directory .. "/" .. catalog.folder_name(source.cluster, number)
-    follow_history { folder = folder, node = node, source = source, options = options }
+    local _, why <const> = pcall(follow_history, { folder = folder, node = node, source = source, options = options })
+    if why ~= ROLLED_BACK then error(why, 0) end
     arguments.warn(("the cluster was rolled back, so its log no longer continues that in %s; saving it in %s")
       :format(folder, catalog.folder_name(source.cluster, number + 1)))
   end

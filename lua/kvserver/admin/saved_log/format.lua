@@ -6,13 +6,14 @@
 -- A POSITION is a state of the cluster at the end of a poll:
 --
 --     index, level, digest, digest_version   as the node has reported them
---     fingerprints                           of the last entries up to `index`; they reveal a rollback
---     asked_ms, time_ms                      the start and the end of the poll, by the wall clock of kvctl. The state
---                                            was current at some moment between the two
+--     members, fingerprints                  hashes of the configuration and of the last entries; they reveal a
+--     rollback asked_ms, time_ms                      the start and the end of the poll, by the wall clock of kvctl.
+--                                            The state was current at some moment between the two
 --
 -- Readers raise a failure (kvserver.errors) of the kind "damaged" for wrong bytes, and "vanished" for a deleted file.
 local errors = require "kvserver.errors"
 local replica = require "kvserver.replica"
+local task = require "kvserver.task"
 local types = require "kvserver.types"
 
 local M = {}
@@ -21,7 +22,14 @@ local MAGIC <const>, VERSION <const> = "kvserver-log", 1
 local ENOENT <const> = 2
 local CHECKSUM <const> = "<i8"
 local CHECKSUM_BYTES <const> = CHECKSUM:packsize()
-local FINGERPRINT_BYTES <const>, FINGERPRINTS_MAX <const> = 8, 64
+local FINGERPRINTS_MAX <const> = 64
+local TURN_BYTES <const> = 1 << 18 -- other tasks get a turn after this
+
+--- The size of the fingerprint of an entry.
+M.FINGERPRINT_BYTES = 8
+
+--- The mode of the files.
+M.MODE = tonumber("600", 8)
 
 -- Each layout lists the fields of a block: the name, and the format of string.pack. A checksum follows the fields.
 local function layout(fields)
@@ -35,11 +43,11 @@ local PREFIX <const> = layout "magic:c12 version:I4"
 local HEAD <const> = layout [[
   sequence:i8 cluster:c16
   previous_sequence:i8 previous_index:i8 previous_asked_ms:i8 previous_time_ms:i8
-  index:i8 time_ms:i8 level:I4 digest_version:I2 digest:c32 fingerprints_count:I2 fingerprints:c512
+  index:i8 time_ms:i8 level:I4 digest_version:I2 digest:c32 members:i8 fingerprints_count:I2 fingerprints:c512
   backup_kind:c8 backup_index:i8 backup_time_ms:i8 backup_digest:c32 backup_name:c96
 ]]
 local RECORD <const> = layout [[
-  after:i8 last:i8 since_ms:i8 time_ms:i8 level:I4 digest_version:I2 digest:c32 bytes:I4 checksum:i8
+  after:i8 last:i8 since_ms:i8 time_ms:i8 level:I4 digest_version:I2 digest:c32 members:i8 bytes:I4 checksum:i8
 ]]
 local END <const> = layout "sequence:i8 index:i8 asked_ms:i8 time_ms:i8"
 
@@ -158,7 +166,7 @@ function M.encode_head(head)
     previous_sequence = previous.sequence, previous_index = previous.index, previous_asked_ms = previous.asked_ms,
     previous_time_ms = previous.time_ms,
     index = start.index, time_ms = start.time_ms, level = start.level, digest_version = start.digest_version,
-    digest = start.digest, fingerprints_count = #start.fingerprints // FINGERPRINT_BYTES,
+    digest = start.digest, members = start.members, fingerprints_count = #start.fingerprints // M.FINGERPRINT_BYTES,
     fingerprints = start.fingerprints,
     backup_kind = backup.kind or "", backup_index = backup.index or 0, backup_time_ms = backup.time_ms or 0,
     backup_digest = backup.digest or "", backup_name = backup.name or "",
@@ -181,8 +189,8 @@ function M.read_head(path, sequence)
     },
     start = {
       index = fields.index, level = fields.level, digest_version = fields.digest_version, digest = fields.digest,
-      fingerprints = fields.fingerprints:sub(1, fields.fingerprints_count * FINGERPRINT_BYTES),
-      asked_ms = 0, time_ms = fields.time_ms,
+      fingerprints = fields.fingerprints:sub(1, fields.fingerprints_count * M.FINGERPRINT_BYTES),
+      members = fields.members, asked_ms = 0, time_ms = fields.time_ms,
     },
     backup = kind ~= "" and {
       kind = kind, name = without_padding(fields.backup_name), index = fields.backup_index,
@@ -201,16 +209,17 @@ end
 -- @tparam ?table position the position at `last`, if the record is the last one of its poll
 -- @treturn string
 function M.encode_record(record, position)
-  position = position or { level = 0, digest_version = 0, digest = "" }
+  position = position or { level = 0, digest_version = 0, digest = "", members = 0 }
   return encode(RECORD, {
     after = record.after, last = record.last, since_ms = record.since_ms, time_ms = record.time_ms,
     level = position.level, digest_version = position.digest_version, digest = position.digest,
-    bytes = #record.entries, checksum = types.hash(record.entries),
+    members = position.members, bytes = #record.entries, checksum = types.hash(record.entries),
   }) .. record.entries
 end
 
 --- Iterates over the records of a log file, up to its end. Whatever follows this end is the torn rest of a crash.
--- A record has the fields of M.encode_record; the last one of a poll also has `level`, `digest` and `digest_version`.
+-- A record has the fields of M.encode_record; the last one of a poll also has `digest` and the other fields of a
+-- position.
 -- @tparam table file `path`, `start`, and `ending` with its `index`
 -- @param stream the open file
 -- @tparam[opt] boolean skips_entries true: the records lack `entries`, which are neither read nor checked
@@ -238,6 +247,20 @@ function M.records(file, stream, skips_entries)
   end
 end
 
+--- Reads all records of a log file, and raises a failure at the first damage.
+-- @tparam table file as for M.records
+function M.check(file)
+  local stream <close> = M.open(file.path)
+  local bytes = 0
+  for record in M.records(file, stream) do
+    bytes = bytes + RECORD.bytes + record.bytes
+    if bytes >= TURN_BYTES then
+      bytes = 0
+      task.yield()
+    end
+  end
+end
+
 --- Counts entries, and continues the fingerprints of the entries before them.
 -- @tparam string entries
 -- @tparam string fingerprints
@@ -246,7 +269,7 @@ end
 function M.measure(entries, fingerprints)
   local count <const>, added <const> = replica.measure(entries, FINGERPRINTS_MAX)
   if not count then return nil end
-  return count, (fingerprints .. added):sub(-FINGERPRINTS_MAX * FINGERPRINT_BYTES)
+  return count, (fingerprints .. added):sub(-FINGERPRINTS_MAX * M.FINGERPRINT_BYTES)
 end
 
 --- Reads a log file up to its end or its first damage.
@@ -262,7 +285,7 @@ function M.last_position(file)
       if record.digest then
         position = {
           index = record.last, level = record.level, digest = record.digest, digest_version = record.digest_version,
-          fingerprints = fingerprints, asked_ms = record.since_ms, time_ms = record.time_ms,
+          members = record.members, fingerprints = fingerprints, asked_ms = record.since_ms, time_ms = record.time_ms,
         }
       end
     end

@@ -18,7 +18,7 @@ local uv = require "luv"
 
 local M = {}
 
-local OPEN_FILES_MAX <const> = 256
+local OPEN_FILES_MAX <const> = 100
 local LARGE_BACKUP_BYTES <const> = 1 << 25 -- its loading is announced, because it shows no progress
 local TURN_BYTES <const>, RECORD_WORK_BYTES <const> = 1 << 20, 1 << 10 -- other tasks and signals get a turn after this
 
@@ -94,10 +94,10 @@ end
 
 -- Applies a record. Returns true if the job is done.
 local function play_record(job, record)
-  if job.target and not job.held_ms and record.last >= job.target then
+  if job.target and not job.is_holding and record.last >= job.target then
     apply(job, record, job.target)
     job.state:hold()
-    job.held_ms = record.time_ms
+    job.is_holding, job.target_ms = true, record.time_ms
   end
   local changes <const> = apply(job, record, record.last)
   if changes ~= "" then job.on_changes(record, changes) end
@@ -105,7 +105,7 @@ local function play_record(job, record)
   compare(job, record)
   job.verified, job.first_ms, job.verified_ms = record.last, job.first_ms or record.time_ms, record.time_ms
   if job.on_verified then job.on_verified(job.line) end
-  return job.held_ms ~= nil
+  return job.is_holding
 end
 
 local function start_record(file)
@@ -162,7 +162,7 @@ function M.to_index(run, index)
       if failure then arguments.warn(failure.message .. "; trying an older backup") end
       local job <const> = { run = run, base = run.bases[i], target = index, state = replica.new() }
       local ok <const>, why <const> = pcall(play, job)
-      if ok then return job.state, job.held_ms end
+      if ok then return job.state, job.target_ms end
       job.state:close()
       if errors.kind_of(why) ~= "damaged_backup" then error(why, 0) end
       failure = why

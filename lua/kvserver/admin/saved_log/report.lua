@@ -20,12 +20,6 @@ local function check_backup(backup)
   replay.check_identity(backup, found.index, found.digest)
 end
 
-local function check_file(file)
-  local stream <close> = format.open(file.path)
-  local next_record <const> = format.records(file, stream)
-  repeat until not next_record()
-end
-
 local function is_replayed(file, ranges)
   for _, range in ipairs(ranges) do
     if range.first_index <= file.start.index and file.ending.index <= range.last_index then return true end
@@ -55,7 +49,7 @@ local function check_folder(path)
     if not loaded[backup] then check(check_backup, backup) end
   end
   for _, file in ipairs(saved.files) do
-    if not is_replayed(file, saved.ranges) then check(check_file, file) end
+    if not is_replayed(file, saved.ranges) then check(format.check, file) end
   end
   return saved
 end

@@ -68,7 +68,10 @@ local function open_log(folder, point)
   local held <const>, saved_ms <const> = replay.to_index(run, found.index)
   local time_ms <const> = found.time_ms or saved_ms
   arguments.warn(("reached index %d, the state at %s"):format(found.index, times.text(time_ms)))
-  if point and point.time_ms and point.time_ms - time_ms > timeline.PRECISION_MS then
+  if found.is_skipped then
+    arguments.warn(("warning: the clock of kvctl has jumped over %s, so this state can be older or newer; an index is "
+      .. "exact"):format(times.text(point.time_ms)))
+  elseif point and point.time_ms and point.time_ms - time_ms > timeline.PRECISION_MS then
     arguments.warn(("warning: the log was saved late, so this state may lack changes of the %d s before %s")
       :format((point.time_ms - time_ms + 999) // 1000, times.text(point.time_ms)))
   end

@@ -18,11 +18,27 @@ local function state_in(file, time_ms)
   return { index = file.ending.index, time_ms = math.min(time_ms, file.ending.asked_ms) }
 end
 
+-- Finds the state during a time that the clock has skipped, because it was set forward or its machine was suspended.
+-- The jump was a mistake if the clock has later returned to an earlier time.
+local function state_in_jump(saved, time_ms)
+  local found
+  for i, file in ipairs(saved.files) do
+    local before <const> = saved.files[i - 1]
+    if file.start.time_ms <= time_ms then
+      found = nil
+    elseif before and before.sequence == file.previous.sequence and before.ending.index == file.start.index
+      and before.ending.time_ms < time_ms then
+      found = { index = file.start.index, time_ms = before.ending.asked_ms, is_skipped = true }
+    end
+  end
+  return found
+end
+
 --- Finds the last state that is known to have existed at a time. Raises an error if the time is ambiguous.
 -- @tparam table saved a catalog (kvserver.admin.saved_log.catalog)
 -- @tparam integer time_ms
--- @treturn ?table `index`, and `time_ms`: the latest time up to the argument at which this state was known to be
--- current; nil if the log does not cover the time
+-- @treturn ?table `index`; `time_ms`, the latest time up to the argument at which this state was known to be current;
+-- and `is_skipped` if the clock has jumped over the time. nil if the log does not cover the time
 function M.state_at(saved, time_ms)
   local found, previous
   for _, file in ipairs(saved.files) do
@@ -38,7 +54,7 @@ function M.state_at(saved, time_ms)
       found, previous = state, file
     end
   end
-  return found
+  return found or state_in_jump(saved, time_ms)
 end
 
 --- Finds the first entry that may have been committed at a time or later. This entry can be in a gap.

@@ -9,6 +9,7 @@
 -- log is synced. So the rest of a crash needs no repair, and a missing end cannot be mistaken for one. A new process
 -- never appends to an old file. A file is committed before its successor is created, and a head before any record
 -- follows it.
+local files = require "kvserver.base.files"
 local format = require "kvserver.admin.saved_log.format"
 local space = require "kvserver.admin.transfer.space"
 local spool = require "kvserver.admin.transfer.spool"
@@ -17,19 +18,18 @@ local uv = require "luv"
 
 local M = {}
 
-local PRIVATE <const> = tonumber("600", 8)
 local SYNC_MS_MAX <const> = 120000 -- a healthy disk can need many seconds while it also syncs a large backup
 
 local Writer = {}
 Writer.__index = Writer
 
 local function check(file, result, why)
-  return result or error(("%s: %s"):format(file.name, why:match "^%u+: ([^:]+)" or why), 0)
+  return result or error(("%s: %s"):format(file.name, files.reason(why)), 0)
 end
 
 local function open_file(path, mode)
   local file <const> = { name = path }
-  file.fd = check(file, uv.fs_open(path, mode, PRIVATE))
+  file.fd = check(file, uv.fs_open(path, mode, format.MODE))
   return file
 end
 

@@ -40,8 +40,8 @@ function M.open(node, file)
     target = http.targets[http.at], clients = {}, bytes = 0 }, Link)
   for name, value in pairs(node.access) do options[name] = value end
   options.client_id = nil
+  options.max_body = math.maxinteger
   if file then
-    options.max_body = math.maxinteger
     function options.open(to)
       function to.on_piece(piece)
         file:write(piece)

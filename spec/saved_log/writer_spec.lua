@@ -1,0 +1,175 @@
+-- Tests the order of the writes and syncs in a folder, and which files --keep deletes. The positions are made up.
+local backups = require "kvserver.admin.saved_log.backups"
+local catalog = require "kvserver.admin.saved_log.catalog"
+local changes = require "kvserver.admin.saved_log.changes"
+local directory = require "spec.support.directory"
+local format = require "kvserver.admin.saved_log.format"
+local saved_log = require "spec.support.saved_log"
+local times = require "kvserver.base.times"
+local uv = require "luv"
+local writer = require "kvserver.admin.saved_log.writer"
+
+local NO_OP <const> = ("<i8 I4"):pack(1, 0)
+local refusal <const> = saved_log.refusal
+
+local function position(index)
+  return {
+    index = index, level = 1, digest_version = 2, digest = ("0"):rep(32), members = 1, fingerprints = "", asked_ms = 1,
+    time_ms = 2,
+  }
+end
+
+describe("a folder", function()
+  local dir, out
+  local function open()
+    if out then out:__close() end
+    local saved <const> = catalog.read(dir.path)
+    out = writer.open(saved, writer.resume(saved), { cluster = ("a"):rep(16) })
+  end
+  before_each(function()
+    dir, out = directory.new(), nil
+    open()
+    out:begin_file(position(1))
+  end)
+  after_each(function()
+    out:__close()
+    dir:remove()
+  end)
+
+  local function append(index)
+    out:append({ after = index - 1, last = index, entries = NO_OP, since_ms = 1, time_ms = 2 }, position(index))
+    out:advance(position(index))
+  end
+
+  local function list_backup(at, name, kind, index, time_ms)
+    dir:write(name, "")
+    out:begin_file(position(at), { name = name, kind = kind, index = index, time_ms = time_ms or 0 })
+  end
+
+  local function names()
+    return (table.concat(dir:names(), " "):gsub("0*(%d+)%.kvlog", "%1"))
+  end
+
+  describe("is written", function()
+    local function steps_of(f)
+      local steps <close> = saved_log.record_disk()
+      f()
+      return (table.concat(steps, ", "):gsub("0*(%d+)%.kvlog", "%1"):gsub("kvserver%-spec%-%w+", "folder"))
+    end
+
+    it("so that SAVED never names what is not durable, and a file is complete before the next one begins", function()
+      assert.equal("write 1, sync 1, write SAVED, sync SAVED, write 2, sync folder, sync 2, write SAVED, sync SAVED",
+        steps_of(function()
+          append(2)
+          out:begin_file(position(2))
+        end))
+    end)
+
+    it("without a sync if only the time has advanced", function()
+      out:advance(position(1))
+      assert.equal("write SAVED", steps_of(function() out:commit() end))
+    end)
+
+    it("only after its last file is synced, if SAVED was lost", function()
+      append(2)
+      out:commit()
+      assert(os.remove(dir.path .. "/SAVED"))
+      assert.matches("^sync 1, sync ", steps_of(open))
+      assert.equal(2, catalog.read(dir.path).runs[1].last_index)
+    end)
+
+    it("no further after a sync has failed, although the next one would succeed", function()
+      append(2)
+      do
+        local _ <close> = saved_log.replace(uv, "fs_fdatasync", function() return nil, "EIO: i/o error" end)
+        assert.matches("kvlog: i/o error", refusal(out.commit, out))
+      end
+      refusal(out.commit, out)
+      assert.equal(1, catalog.read(dir.path).runs[1].last_index)
+    end)
+
+    for _, name in ipairs { "SAVED", format.log_name(1) } do
+      it(("no further after %s was deleted"):format(name), function()
+        append(2)
+        assert(os.remove(dir.path .. "/" .. name))
+        assert.matches(name .. ": the file was deleted", refusal(out.commit, out), 1, true)
+      end)
+    end
+
+    it("without the file that a crash has left unfinished", function()
+      dir:write(format.log_name(2), "kvserver")
+      open()
+      out:begin_file(position(1))
+      assert.same({ "1 3 SAVED", {} }, { names(), catalog.read(dir.path).problems })
+    end)
+  end)
+
+  it("is read again if a file begins meanwhile", function()
+    local has_begun = false
+    local _ <close> = saved_log.replace(format, "read_end", function(read_end, path)
+      local ending <const> = read_end(path)
+      if not has_begun then
+        has_begun = true
+        out:begin_file(position(1))
+        append(2)
+        out:commit()
+      end
+      return ending
+    end)
+    local saved <const> = catalog.read(dir.path)
+    assert.same({ {}, 2 }, { saved.problems, saved.runs[1].last_index })
+  end)
+
+  it("keeps the log from its oldest backup on, although a later file lists that backup", function()
+    list_backup(1, "old", "daily", 1)
+    append(2)
+    out:begin_file(position(2))
+    append(3)
+    append(4)
+    list_backup(4, "new", "daily", 3)
+    assert.same({ dir.path .. "/old" }, backups.prune(catalog.read(dir.path, true), 1))
+    assert.equal("3 4 SAVED new", names())
+  end)
+
+  it("keeps its last backup if the next one is listed only by an unfinished file", function()
+    list_backup(1, "old", "daily", 1)
+    local ending <const> = dir:read "SAVED"
+    list_backup(1, "new", "daily", 1)
+    dir:write("SAVED", ending)
+    assert.same({}, backups.prune(catalog.read(dir.path, true), 1))
+  end)
+
+  it("gives --follow only the files since its newest daily backup", function()
+    for day = 2, 5 do
+      append(day)
+      list_backup(day, "day" .. day, "daily", day)
+    end
+    assert.same({ 1, 5 }, { #catalog.read(dir.path, true).files, #catalog.read(dir.path).files })
+  end)
+
+  it("needs a daily backup if the last one is a day old, or a day in the future", function()
+    for number, case in ipairs { { -1.1, "daily" }, { 1.1, "daily" }, { 0.9 } } do
+      list_backup(1, "day" .. number, "daily", 1, times.now() + math.floor(case[1] * times.DAY_MS))
+      assert.equal(case[2], backups.due(catalog.read(dir.path, true), 1))
+    end
+  end)
+end)
+
+describe("the history", function()
+  it("reports a gap at its end, which has no backup yet", function()
+    local w <close> = saved_log.world()
+    w:follow()
+    local last <const> = w:save(w.node:put("a", "1"))
+    w:stop_following()
+    do
+      local saved <const> = w:catalog()
+      local out <close> = writer.open(saved, writer.resume(saved), { cluster = saved.cluster })
+      out:begin_file(position(last + 5))
+    end
+    changes.list({ from = w.path, key = "a" }, function() end)
+    assert.same({ ("gap: the changes at the indices %d to %d are unknown"):format(last + 1, last + 5) },
+      { table.unpack(w.warnings) })
+    assert.same({ a = "1" }, w:keys())
+    assert.is_true(w:has_warned "have no backup")
+  end)
+end)
