@@ -85,6 +85,21 @@ describe("--follow", function()
     assert.is_true(w:has_warned(("gap: the changes at the indices %d to %d are unknown"):format(lost, after)))
   end)
 
+  it("sees no rollback in a restart, although the node has dropped the entry of its earlier configuration", function()
+    local w <close> = saved_log.world { snapshot_threshold = 0 }
+    w:follow()
+    w:save(w.node:put("a", "1"))
+    w:stop_following()
+    w:drop_log()
+    w:stop_node()
+    w:start_node { snapshot_threshold = 0 }
+    assert.is_true(w.node.server:status().first_index > 2)
+    w:follow()
+    local last <const> = w.node:put("a", "2")
+    w:wait(function() return w.warnings[1] or (saved_log.last_index(w:folder()) or 0) >= last end)
+    assert.same({}, { table.unpack(w.warnings) })
+  end)
+
   -- Both histories have the same terms, and end with the same write.
   for name, extra in pairs { ["fewer entries"] = -1, ["as many entries"] = 0, ["more entries"] = 1 } do
     it("begins a new folder if a cluster that was rolled back has " .. name, function()

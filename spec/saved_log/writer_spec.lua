@@ -5,6 +5,7 @@ local changes = require "kvserver.admin.saved_log.changes"
 local directory = require "spec.support.directory"
 local format = require "kvserver.admin.saved_log.format"
 local saved_log = require "spec.support.saved_log"
+local timeline = require "kvserver.admin.saved_log.timeline"
 local times = require "kvserver.base.times"
 local uv = require "luv"
 local writer = require "kvserver.admin.saved_log.writer"
@@ -12,10 +13,10 @@ local writer = require "kvserver.admin.saved_log.writer"
 local NO_OP <const> = ("<i8 I4"):pack(1, 0)
 local refusal <const> = saved_log.refusal
 
-local function position(index)
+local function position(index, time_ms)
   return {
     index = index, level = 1, digest_version = 2, digest = ("0"):rep(32), members = 1, fingerprints = "", asked_ms = 1,
-    time_ms = 2,
+    time_ms = time_ms or 2,
   }
 end
 
@@ -137,6 +138,36 @@ describe("a folder", function()
     list_backup(1, "new", "daily", 1)
     dir:write("SAVED", ending)
     assert.same({}, backups.prune(catalog.read(dir.path, true), 1))
+  end)
+
+  it("does not count a missing backup for --keep, and deletes an extra one before the oldest daily one", function()
+    list_backup(1, "extra", "extra", 1)
+    for day = 1, 3 do list_backup(1, "day" .. day, "daily", 1) end
+    assert(os.remove(dir.path .. "/day2"))
+    assert.same({ dir.path .. "/extra" }, backups.prune(catalog.read(dir.path, true), 2))
+  end)
+
+  it("gives --follow the file in which its newest daily backup begins", function()
+    append(2)
+    append(3)
+    list_backup(3, "day", "daily", 2)
+    assert.equal(2, catalog.read(dir.path, true).runs[1].bases[1].index)
+  end)
+
+  it("needs no daily backup if the one of today precedes one with a wrong time", function()
+    list_backup(1, "today", "daily", 1, times.now())
+    list_backup(1, "wrong", "daily", 1, times.now() + 30 * times.DAY_MS)
+    assert.is_nil(backups.due(catalog.read(dir.path, true), 1))
+  end)
+
+  it("has a state for a time that its clock has skipped, but not in a gap or after a wrong time", function()
+    local function index_at(time_ms) return (timeline.state_at(catalog.read(dir.path), time_ms) or {}).index end
+    out:begin_file(position(1, 100))
+    out:begin_file(position(5, 200))
+    assert.same({ 1 }, { index_at(50), index_at(150) })
+    out:begin_file(position(5, 10))
+    out:begin_file(position(5, 300))
+    assert.same({ [3] = 5 }, { index_at(50), index_at(150), index_at(250) })
   end)
 
   it("gives --follow only the files since its newest daily backup", function()

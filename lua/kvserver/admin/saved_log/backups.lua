@@ -22,6 +22,18 @@ local function has_backup(saved, is_wanted)
   return false
 end
 
+-- Adds an older backup to a catalog that has only the recent files. After the clock was wrong for a moment, the backup
+-- of today precedes the one with the wrong time.
+local function recall(saved, is_wanted)
+  for file in catalog.walk_back(saved) do
+    if file.backup and file.backup.exists and is_wanted(file.backup) then
+      table.insert(saved.backups, 1, file.backup)
+      return true
+    end
+  end
+  return false
+end
+
 --- Returns whether a folder has a backup at or after an index.
 -- @tparam table saved its catalog (kvserver.admin.saved_log.catalog)
 -- @tparam integer index
@@ -40,7 +52,7 @@ function M.due(saved, run_start)
   local function is_recent(backup)
     return backup.kind == "daily" and math.abs(now_ms - backup.time_ms) < times.DAY_MS
   end
-  if not has_backup(saved, is_recent) then return "daily" end
+  if not has_backup(saved, is_recent) and not recall(saved, is_recent) then return "daily" end
   if not M.has_base(saved, run_start) then return "extra" end
   return nil
 end

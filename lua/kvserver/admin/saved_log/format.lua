@@ -6,9 +6,9 @@
 -- A POSITION is a state of the cluster at the end of a poll:
 --
 --     index, level, digest, digest_version   as the node has reported them
---     members, fingerprints                  hashes of the configuration and of the last entries; they reveal a
---     rollback asked_ms, time_ms                      the start and the end of the poll, by the wall clock of kvctl.
---                                            The state was current at some moment between the two
+--     members, fingerprints                  hashes of the configuration and the last entries, to reveal a rollback
+--     asked_ms, time_ms                      the start and the end of the poll, by the wall clock of kvctl. The state
+--                                            was current at some moment between the two
 --
 -- Readers raise a failure (kvserver.errors) of the kind "damaged" for wrong bytes, and "vanished" for a deleted file.
 local errors = require "kvserver.errors"

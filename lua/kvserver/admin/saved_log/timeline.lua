@@ -19,19 +19,22 @@ local function state_in(file, time_ms)
 end
 
 -- Finds the state during a time that the clock has skipped, because it was set forward or its machine was suspended.
--- The jump was a mistake if the clock has later returned to an earlier time.
+-- The jump counts only if all files before it are earlier than the time, and all files after it are later. Otherwise
+-- the clock was wrong before or after the jump.
 local function state_in_jump(saved, time_ms)
-  local found
-  for i, file in ipairs(saved.files) do
-    local before <const> = saved.files[i - 1]
-    if file.start.time_ms <= time_ms then
-      found = nil
-    elseif before and before.sequence == file.previous.sequence and before.ending.index == file.start.index
-      and before.ending.time_ms < time_ms then
-      found = { index = file.start.index, time_ms = before.ending.asked_ms, is_skipped = true }
+  local before, after
+  for _, file in ipairs(saved.files) do
+    if file.start.time_ms > time_ms then
+      after = after or file
+    elseif after then
+      return nil
+    else
+      before = file
     end
   end
-  return found
+  if not (before and after) or before.sequence ~= after.previous.sequence then return nil end
+  if before.ending.index ~= after.start.index then return nil end
+  return { index = after.start.index, time_ms = before.ending.asked_ms, is_skipped = true }
 end
 
 --- Finds the last state that is known to have existed at a time. Raises an error if the time is ambiguous.
