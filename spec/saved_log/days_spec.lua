@@ -230,6 +230,7 @@ describe("a time", function()
     w:save(w.node:put("a", "2"))
     local twice <const> = w:saved_moment()
     w.step_ms = 3 * HOUR_MS
+    w:saved_moment() -- the time up to the next poll belongs to the jump
     assert.same({ { a = "1" }, { a = "2" } }, { w:keys(once), w:keys(w:saved_moment()) })
     assert.matches("occurred twice, because the clock", refusal(w.keys, w, twice))
     local found <const> = w:inspect()

@@ -157,7 +157,19 @@ describe("a folder", function()
   it("needs no daily backup if the one of today precedes one with a wrong time", function()
     list_backup(1, "today", "daily", 1, times.now())
     list_backup(1, "wrong", "daily", 1, times.now() + 30 * times.DAY_MS)
-    assert.is_nil(backups.due(catalog.read(dir.path, true), 1))
+    local saved <const> = catalog.read(dir.path, true)
+    assert.is_nil(backups.due(saved, 1))
+    do -- the question comes ten times per second
+      local _ <close> = saved_log.replace(catalog, "walk_back", error)
+      assert.is_nil(backups.due(saved, 1))
+    end
+    assert(os.remove(dir.path .. "/today"))
+    assert.equal("daily", backups.due(catalog.read(dir.path, true), 1))
+  end)
+
+  it("needs daily backups again after its clock was set back by days", function()
+    for day = 0, 3 do list_backup(1, "day" .. day, "daily", 1, times.now() + day * 2 * times.DAY_MS) end
+    assert.equal("daily", backups.due(catalog.read(dir.path, true), 1))
   end)
 
   it("has a state for a time that its clock has skipped, but not in a gap or after a wrong time", function()
@@ -165,9 +177,9 @@ describe("a folder", function()
     out:begin_file(position(1, 100))
     out:begin_file(position(5, 200))
     assert.same({ 1 }, { index_at(50), index_at(150) })
-    out:begin_file(position(5, 10))
-    out:begin_file(position(5, 300))
-    assert.same({ [3] = 5 }, { index_at(50), index_at(150), index_at(250) })
+    out:begin_file(position(9, 160)) -- after another gap, with a clock that is behind
+    out:begin_file(position(9, 300))
+    assert.same({}, { index_at(50), index_at(250) })
   end)
 
   it("gives --follow only the files since its newest daily backup", function()

@@ -22,12 +22,16 @@ local function has_backup(saved, is_wanted)
   return false
 end
 
--- Adds an older backup to a catalog that has only the recent files. After the clock was wrong for a moment, the backup
--- of today precedes the one with the wrong time.
+-- Returns whether the daily backup before the newest one is wanted, and then adds it to the catalog, which has only the
+-- recent files. After the clock was wrong for a moment, that backup is the one of today.
 local function recall(saved, is_wanted)
+  local count = 0
   for file in catalog.walk_back(saved) do
-    if file.backup and file.backup.exists and is_wanted(file.backup) then
-      table.insert(saved.backups, 1, file.backup)
+    local backup <const> = file.backup
+    if backup and backup.kind == "daily" then count = count + 1 end
+    if count == 2 then
+      if not (backup.exists and is_wanted(backup)) then return false end
+      table.insert(saved.backups, 1, backup)
       return true
     end
   end
@@ -43,7 +47,7 @@ function M.has_base(saved, index)
 end
 
 --- Returns the kind of backup that a folder needs now.
--- @tparam table saved its catalog (kvserver.admin.saved_log.catalog)
+-- @tparam table saved its catalog (kvserver.admin.saved_log.catalog), which can gain an older backup
 -- @tparam integer run_start the index since which the log has no gap
 -- @treturn ?string "daily", "extra", or nil
 function M.due(saved, run_start)

@@ -6,8 +6,8 @@
 -- DIR has a folder for each history: for each cluster, and for each time that a cluster was rolled back. A catalog has:
 --
 --     path, cluster
---     files           the readable log files: `path`, `sequence`, `start` (a position) and `ending` (`index`,
---                     `asked_ms`, `time_ms`). The times within a file never decrease
+--     files           the readable log files: their heads (see encode_head in format.lua), each with its `path` and
+--                     its `ending` (`index`, `asked_ms`, `time_ms`). The times within a file never decrease
 --     backups         the listed backups that exist, oldest first (see encode_head in format.lua), each with its `path`
 --                     and the `sequence` of the file that lists it
 --     runs            the parts of the log without a gap: `files`, `first_index`, `last_index`, and `bases`, the

@@ -155,7 +155,7 @@ local function after_next_poll(self, f)
   self.request.done:wait()
 end
 
--- While the log has an older base, it stays restorable, so only then may a backup fail for any length of time.
+-- Retries without a limit only while an older base keeps the log restorable.
 local function download(self)
   for attempt = 1, math.maxinteger do
     self.source:share_node()

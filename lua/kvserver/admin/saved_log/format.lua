@@ -217,9 +217,9 @@ function M.encode_record(record, position)
   }) .. record.entries
 end
 
---- Iterates over the records of a log file, up to its end. Whatever follows this end is the torn rest of a crash.
--- A record has the fields of M.encode_record; the last one of a poll also has `digest` and the other fields of a
--- position.
+--- Iterates over the records of a log file, up to its end. A crash can leave further bytes, which do not count.
+-- A record has the fields of M.encode_record; the last one of a poll also has `level`, `digest`, `digest_version` and
+-- `members`.
 -- @tparam table file `path`, `start`, and `ending` with its `index`
 -- @param stream the open file
 -- @tparam[opt] boolean skips_entries true: the records lack `entries`, which are neither read nor checked

@@ -18,6 +18,7 @@ local values = require "kvserver.base.values"
 local M = {}
 
 local PAGE_KEYS <const>, PAGE_BYTES <const> = 10000, 4 << 20
+local SET_BACK <const> = ", or the clock of kvctl has skipped it; this clock was also set back, so use an index"
 
 local State = {}
 State.__index = State
@@ -59,8 +60,9 @@ local function locate(saved, point)
   end
   local run <const> = found and run_with(saved, found.index)
   if run then return found, run end
-  error(("%s is outside the saved ranges.\n%s"):format(point.time_ms and times.text(point.time_ms)
-    or "index " .. point.index, catalog.describe(saved)), 0)
+  local name <const> = point.time_ms and times.text(point.time_ms) or "index " .. point.index
+  local hint <const> = point.time_ms and timeline.was_set_back(saved) and SET_BACK or ""
+  error(("%s is outside the saved ranges%s.\n%s"):format(name, hint, catalog.describe(saved)), 0)
 end
 
 local function open_log(folder, point)

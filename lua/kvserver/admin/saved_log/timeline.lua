@@ -1,5 +1,5 @@
 --- Converts times to the indices of a saved log. The times are those of the machine that has saved the log, and its
--- clock may have been set back.
+-- clock may have jumped.
 --
 --     local found <const> = timeline.state_at(saved, times.parse "1h ago")
 local format = require "kvserver.admin.saved_log.format"
@@ -7,7 +7,7 @@ local times = require "kvserver.base.times"
 
 local M = {}
 
---- A time that is less certain than this is reported as such.
+--- A time that is less certain than this is reported as such. A larger step of the clock counts as a jump.
 M.PRECISION_MS = 2000
 
 local function state_in(file, time_ms)
@@ -18,23 +18,28 @@ local function state_in(file, time_ms)
   return { index = file.ending.index, time_ms = math.min(time_ms, file.ending.asked_ms) }
 end
 
+--- Returns whether the clock was ever set back while a log was saved.
+-- @tparam table saved a catalog (kvserver.admin.saved_log.catalog)
+-- @treturn boolean
+function M.was_set_back(saved)
+  for i = 2, #saved.files do
+    if saved.files[i].start.time_ms < saved.files[i - 1].ending.time_ms then return true end
+  end
+  return false
+end
+
 -- Finds the state during a time that the clock has skipped, because it was set forward or its machine was suspended.
--- The jump counts only if all files before it are earlier than the time, and all files after it are later. Otherwise
--- the clock was wrong before or after the jump.
+-- If the clock was also set back, the jump may only be a mistake or its correction, and the state is unknown.
 local function state_in_jump(saved, time_ms)
-  local before, after
-  for _, file in ipairs(saved.files) do
-    if file.start.time_ms > time_ms then
-      after = after or file
-    elseif after then
-      return nil
-    else
-      before = file
+  if M.was_set_back(saved) then return nil end
+  for i = 2, #saved.files do
+    local before <const>, after <const> = saved.files[i - 1], saved.files[i]
+    local is_continued <const> = before.sequence == after.previous.sequence and before.ending.index == after.start.index
+    if is_continued and before.ending.time_ms < time_ms and time_ms < after.start.time_ms then
+      return { index = after.start.index, time_ms = before.ending.asked_ms, is_skipped = true }
     end
   end
-  if not (before and after) or before.sequence ~= after.previous.sequence then return nil end
-  if before.ending.index ~= after.start.index then return nil end
-  return { index = after.start.index, time_ms = before.ending.asked_ms, is_skipped = true }
+  return nil
 end
 
 --- Finds the last state that is known to have existed at a time. Raises an error if the time is ambiguous.

@@ -6,9 +6,8 @@
 --     out:commit()
 --
 -- The file SAVED is the commit record: readers see the log up to the position in it, and it is written only after the
--- log is synced. So the rest of a crash needs no repair, and a missing end cannot be mistaken for one. A new process
--- never appends to an old file. A file is committed before its successor is created, and a head before any record
--- follows it.
+-- log is synced. So a crash needs no repair, and lost entries cannot be mistaken for a crash. A new process never
+-- appends to an old file. A file is committed before its successor is created, and a head before any record follows it.
 local files = require "kvserver.base.files"
 local format = require "kvserver.admin.saved_log.format"
 local space = require "kvserver.admin.transfer.space"
