@@ -177,20 +177,16 @@ describe("a time", function()
     end
   end)
 
-  it("that the clock has skipped gets a warning, and counts only until the clock is set back", function()
+  it("that the clock has skipped is refused with the index of the jump", function()
     local w <close> = saved_log.world()
     w:follow()
-    w:save(w.node:put("a", "1"))
+    local index <const> = w:save(w.node:put("a", "1"))
     local skipped <const> = times.text(times.now() + HOUR_MS)
     w.step_ms = 2 * HOUR_MS
     w:saved_moment()
-    assert.same({ a = "1" }, w:keys(skipped))
-    assert.is_true(w:has_warned "has jumped over")
-    w.step_ms = HOUR_MS // 2
-    w:saved_moment()
     w:save(w.node:put("a", "2"))
-    assert.same({ a = "2" }, w:keys(w:saved_moment()))
-    assert.matches("outside the saved ranges", refusal(w.keys, w, skipped))
+    assert.matches(("clock of kvctl has jumped over .* at index %d;"):format(index), refusal(w.keys, w, skipped))
+    assert.same({ { a = "1" }, { a = "2" } }, { w:keys(index), w:keys(w:saved_moment()) })
   end)
 
   it("has no lower bound for a change during which the clock was set back", function()

@@ -172,14 +172,12 @@ describe("a folder", function()
     assert.equal("daily", backups.due(catalog.read(dir.path, true), 1))
   end)
 
-  it("has a state for a time that its clock has skipped, but not in a gap or after a wrong time", function()
-    local function index_at(time_ms) return (timeline.state_at(catalog.read(dir.path), time_ms) or {}).index end
-    out:begin_file(position(1, 100))
+  it("has no state for a time in a gap, even if a clock that was behind has then skipped this time", function()
+    out:begin_file(position(5, 100))
     out:begin_file(position(5, 200))
-    assert.same({ 1 }, { index_at(50), index_at(150) })
-    out:begin_file(position(9, 160)) -- after another gap, with a clock that is behind
-    out:begin_file(position(9, 300))
-    assert.same({}, { index_at(50), index_at(250) })
+    local saved <const> = catalog.read(dir.path)
+    assert.is_nil(timeline.state_at(saved, 50))
+    assert.error_matches(function() timeline.state_at(saved, 150) end, "has jumped over .* at index 5;")
   end)
 
   it("gives --follow only the files since its newest daily backup", function()

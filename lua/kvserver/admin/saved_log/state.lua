@@ -18,7 +18,6 @@ local values = require "kvserver.base.values"
 local M = {}
 
 local PAGE_KEYS <const>, PAGE_BYTES <const> = 10000, 4 << 20
-local SET_BACK <const> = ", or the clock of kvctl has skipped it; this clock was also set back, so use an index"
 
 local State = {}
 State.__index = State
@@ -61,8 +60,7 @@ local function locate(saved, point)
   local run <const> = found and run_with(saved, found.index)
   if run then return found, run end
   local name <const> = point.time_ms and times.text(point.time_ms) or "index " .. point.index
-  local hint <const> = point.time_ms and timeline.was_set_back(saved) and SET_BACK or ""
-  error(("%s is outside the saved ranges%s.\n%s"):format(name, hint, catalog.describe(saved)), 0)
+  error(("%s is outside the saved ranges.\n%s"):format(name, catalog.describe(saved)), 0)
 end
 
 local function open_log(folder, point)
@@ -70,10 +68,7 @@ local function open_log(folder, point)
   local held <const>, saved_ms <const> = replay.to_index(run, found.index)
   local time_ms <const> = found.time_ms or saved_ms
   arguments.warn(("reached index %d, the state at %s"):format(found.index, times.text(time_ms)))
-  if found.is_skipped then
-    arguments.warn(("warning: the clock of kvctl has jumped over %s, so this state can be older or newer; an index is "
-      .. "exact"):format(times.text(point.time_ms)))
-  elseif point and point.time_ms and point.time_ms - time_ms > timeline.PRECISION_MS then
+  if point and point.time_ms and point.time_ms - time_ms > timeline.PRECISION_MS then
     arguments.warn(("warning: the log was saved late, so this state may lack changes of the %d s before %s")
       :format((point.time_ms - time_ms + 999) // 1000, times.text(point.time_ms)))
   end

@@ -18,35 +18,25 @@ local function state_in(file, time_ms)
   return { index = file.ending.index, time_ms = math.min(time_ms, file.ending.asked_ms) }
 end
 
---- Returns whether the clock was ever set back while a log was saved.
--- @tparam table saved a catalog (kvserver.admin.saved_log.catalog)
--- @treturn boolean
-function M.was_set_back(saved)
-  for i = 2, #saved.files do
-    if saved.files[i].start.time_ms < saved.files[i - 1].ending.time_ms then return true end
-  end
-  return false
-end
-
--- Finds the state during a time that the clock has skipped, because it was set forward or its machine was suspended.
--- If the clock was also set back, the jump may only be a mistake or its correction, and the state is unknown.
-local function state_in_jump(saved, time_ms)
-  if M.was_set_back(saved) then return nil end
+-- Raises an error if the clock has skipped a time. The log cannot tell a suspended machine from a clock that was behind
+-- and was corrected, and in the second case its state during the jump is newer than this time.
+local function refuse_skipped(saved, time_ms)
   for i = 2, #saved.files do
     local before <const>, after <const> = saved.files[i - 1], saved.files[i]
     local is_continued <const> = before.sequence == after.previous.sequence and before.ending.index == after.start.index
     if is_continued and before.ending.time_ms < time_ms and time_ms < after.start.time_ms then
-      return { index = after.start.index, time_ms = before.ending.asked_ms, is_skipped = true }
+      error(("the clock of kvctl has jumped over %s: from %s to %s, at index %d; use an index"):format(
+        times.text(time_ms), times.text(before.ending.time_ms), times.text(after.start.time_ms), after.start.index), 0)
     end
   end
-  return nil
 end
 
---- Finds the last state that is known to have existed at a time. Raises an error if the time is ambiguous.
+--- Finds the last state that is known to have existed at a time. Raises an error if the clock has skipped or
+-- repeated this time.
 -- @tparam table saved a catalog (kvserver.admin.saved_log.catalog)
 -- @tparam integer time_ms
--- @treturn ?table `index`; `time_ms`, the latest time up to the argument at which this state was known to be current;
--- and `is_skipped` if the clock has jumped over the time. nil if the log does not cover the time
+-- @treturn ?table `index`, and `time_ms`, the latest time up to the argument at which this state was known to be
+-- current; nil if the log does not cover the time
 function M.state_at(saved, time_ms)
   local found, previous
   for _, file in ipairs(saved.files) do
@@ -62,7 +52,8 @@ function M.state_at(saved, time_ms)
       found, previous = state, file
     end
   end
-  return found or state_in_jump(saved, time_ms)
+  if not found then refuse_skipped(saved, time_ms) end
+  return found
 end
 
 --- Finds the first entry that may have been committed at a time or later. This entry can be in a gap.
