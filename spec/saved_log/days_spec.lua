@@ -177,7 +177,7 @@ describe("a time", function()
     end
   end)
 
-  it("that the clock has skipped is refused with the index of the jump", function()
+  it("that the clock has skipped is refused with the index of the jump, unless it occurs later", function()
     local w <close> = saved_log.world()
     w:follow()
     local index <const> = w:save(w.node:put("a", "1"))
@@ -187,6 +187,10 @@ describe("a time", function()
     w:save(w.node:put("a", "2"))
     assert.matches(("clock of kvctl has jumped over .* at index %d;"):format(index), refusal(w.keys, w, skipped))
     assert.same({ { a = "1" }, { a = "2" } }, { w:keys(index), w:keys(w:saved_moment()) })
+    w.step_ms = HOUR_MS // 2 -- a corrected clock passes through the skipped times
+    w:saved_moment()
+    w:save(w.node:put("a", "3"))
+    assert.same({ a = "3" }, w:keys(w:saved_moment()))
   end)
 
   it("has no lower bound for a change during which the clock was set back", function()

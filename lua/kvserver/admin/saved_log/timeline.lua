@@ -25,8 +25,9 @@ local function refuse_skipped(saved, time_ms)
     local before <const>, after <const> = saved.files[i - 1], saved.files[i]
     local is_continued <const> = before.sequence == after.previous.sequence and before.ending.index == after.start.index
     if is_continued and before.ending.time_ms < time_ms and time_ms < after.start.time_ms then
-      error(("the clock of kvctl has jumped over %s: from %s to %s, at index %d; use an index"):format(
-        times.text(time_ms), times.text(before.ending.time_ms), times.text(after.start.time_ms), after.start.index), 0)
+      local jump <const> = ("from %s to %s"):format(times.text(before.ending.time_ms), times.text(after.start.time_ms))
+      error(("the clock of kvctl has jumped over %s: %s, at index %d; that state can be newer than this time, so "
+        .. "choose an index with kvctl history"):format(times.text(time_ms), jump, after.start.index), 0)
     end
   end
 end
