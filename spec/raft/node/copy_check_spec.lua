@@ -83,6 +83,17 @@ describe("a copy", function()
     assert_harmless(net, copy)
   end)
 
+  for role, id in pairs { leader = 1, follower = 3 } do
+    it(("stops if it has taken over the name of the %s, and only one member still reaches that"):format(role), function()
+      local net <close> = machines.new()
+      local copy <const> = net:image(net[id])
+      net[2].hosts = { [id] = copy }
+      net:boot(copy)
+      net:run(1000)
+      assert_harmless(net, copy)
+    end)
+  end
+
   it("stops if it has a new address, finds itself at the listed one, and its original is slow", function()
     local net <close> = machines.new()
     local copy <const> = net:boot(net:image(net[3], 9))
@@ -155,10 +166,10 @@ describe("a copy", function()
 end)
 
 describe("a restarted member that is no copy", function()
-  it("continues as soon as a member reaches it, even if all members restart", function()
+  it("continues before an election timeout if a member reaches it, even if all members restart", function()
     local net <close> = machines.new()
     net:boot(net[3])
-    assert.is_true(net:run(75, function() return net:is_ready(net[3]) end))
+    assert.is_true(net:run(225, function() return net:is_ready(net[3]) end))
     for id = 1, 3 do net:boot(net[id]) end
     assert.is_true(net:run(650, function() return net:is_ready(net[3]) end))
   end)

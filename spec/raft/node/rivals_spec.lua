@@ -260,10 +260,10 @@ describe("a member at another address than the listed one", function()
     assert.matches("is a copy", n[3]:refused())
   end)
 
-  it("goes on at once if it answers at its advertised address itself", function()
+  it("goes on soon if it answers at its advertised address itself", function()
     n.own[3] = { advertised = true }
     n:restart(3)
-    n:run(100)
+    n:run(100 + 150) -- its check for an original takes half of the shortest election timeout
     assert.is_nil(n[3]:status().not_ready)
   end)
 
@@ -306,7 +306,13 @@ describe("a wildcard address", function()
       n:elect(1)
       n.own[3] = { wildcard = true }
       n:restart(3)
-      if role == "leader" then n:elect(3) end
+      if role == "leader" then
+        for _ = 1, 4 do -- the rounds of its check for an original
+          n:advance(3, 50)
+          n:settle()
+        end
+        n:elect(3)
+      end
       n:run(1000)
       assert.equal(n.starts, n[2]:members().n3.start)
       assert.is_nil(n[2]:members().n3.wildcard)

@@ -154,7 +154,7 @@ static void take_reply(struct copy_check *check, const struct raft_message *repl
     const bool is_at_listed = is_own || node_address_equal(&at, &raft_context_self(context)->at);
     if (is_at_listed && !is_doubtful) check->address_is_free = true;
     if (reply->as.identity.removed_index > context->core.members.index) check->expects_member = false;
-    if (says_wait(reply)) wait_for_leader(check, reply);
+    if (says_wait(reply) && !check->was_reached) wait_for_leader(check, reply);
   }
 }
 
@@ -172,8 +172,8 @@ bool copy_check_receive(struct copy_check *check, const struct raft_message *mes
   if (check->is_pending && !is_own) {
     check->has_heard = true;
     if (!raft_is_reply(message) && is_reached(check, message)) {
-      /* Two copies can reach each other, so the other members get some time to report the originals. */
-      check->is_pending = is_from_pending_node(message);
+      /* The check goes on for a few rounds, because another member may still be connected to an original. */
+      if (!is_from_pending_node(message)) check->was_reached = true; /* two copies can reach each other */
       check->expects_member = false;
       check->address_is_free = true;
     }

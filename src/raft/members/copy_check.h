@@ -6,7 +6,9 @@
  * machine, that address can lead to the copy itself, so the node also has the other members ask.
  *
  * - If another process with the same directory replies, the node stops.
- * - If a member that has passed its own check reaches the node, the node continues. This is the ordinary restart.
+ * - If a member that has passed its own check reaches the node, the node continues after a few more rounds. This is the
+ *   ordinary restart. It cannot continue at once, because a copy can take over the name of its original: new
+ *   connections then lead to the copy, and only the open ones still show the original.
  * - Otherwise, it continues after a timeout. Only the time in which it hears other nodes counts, because its network
  *   may not be up yet. The timeout does not run while a leader tries the node's address in vain.
  *
@@ -44,6 +46,7 @@ struct copy_check {
   bool has_moved;       /* its address differs from the listed one */
   bool expects_member;  /* a member should reach it soon, unless it is a copy */
   bool address_is_free; /* its own look-up has found no original */
+  bool was_reached;     /* by a member that has passed its own check */
   bool has_heard;       /* another node has sent a message during this round */
   uint64_t round_ms;    /* when the next round begins */
   uint64_t waited_ms;   /* the time that counts toward the timeout */
