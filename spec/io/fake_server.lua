@@ -19,12 +19,14 @@ function Fake:__close()
   self.listener:close()
 end
 
---- Starts the server on a free port.
+--- Starts the server, by default on a free port of 127.0.0.1.
 -- @tparam function respond `respond(connection, input, number)`: `input` is all data that the connection has received;
 -- `number` is the number of the connection, starting at 1
-function M.start(respond)
+-- @tparam[opt] string host
+-- @tparam[opt] integer port
+function M.start(respond, host, port)
   local self = setmetatable({ listener = uv.new_tcp(), connections = {} }, Fake)
-  assert(self.listener:bind("127.0.0.1", 0))
+  assert(self.listener:bind(host or "127.0.0.1", port or 0))
   self.port = self.listener:getsockname().port
   assert(self.listener:listen(16, function()
     local connection = uv.new_tcp()

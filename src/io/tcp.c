@@ -428,7 +428,8 @@ struct dial {
   struct io_addresses addresses;
   size_t next;
   uint16_t port;
-  char preferred[IO_ADDRESS_CHARS]; /* see io_tcp_prefer; "": none */
+  char known_ip[IO_ADDRESS_CHARS]; /* see io_tcp_prefer and io_tcp_avoid; "": none */
+  bool avoids_known_ip;
 };
 
 static void end_dial(struct io_tcp *tcp) {
@@ -496,7 +497,8 @@ static void on_found(void *context, const struct io_addresses *addresses, const 
   size_t first = 0;
   char text[IO_ADDRESS_CHARS];
   for (size_t i = 0; i < addresses->count; i++)
-    if (strcmp(io_address_text(&addresses->list[i], text), tcp->dial->preferred) == 0) first = i;
+    if (strcmp(io_address_text(&addresses->list[i], text), tcp->dial->known_ip) == 0)
+      first = tcp->dial->avoids_known_ip ? i + 1 : i;
   for (size_t i = 0; i < addresses->count; i++)
     tcp->dial->addresses.list[i] = addresses->list[(first + i) % addresses->count];
   tcp->dial->addresses.count = addresses->count;
@@ -520,7 +522,12 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
 }
 
 void io_tcp_prefer(struct io_tcp *tcp, const char *ip) {
-  if (tcp->dial != NULL) snprintf(tcp->dial->preferred, sizeof tcp->dial->preferred, "%s", ip);
+  if (tcp->dial != NULL) snprintf(tcp->dial->known_ip, sizeof tcp->dial->known_ip, "%s", ip);
+}
+
+void io_tcp_avoid(struct io_tcp *tcp, const char *ip) {
+  io_tcp_prefer(tcp, ip);
+  if (tcp->dial != NULL) tcp->dial->avoids_known_ip = true;
 }
 
 const char *io_tcp_dialed_ip(const struct io_tcp *tcp) {

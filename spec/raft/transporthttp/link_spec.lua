@@ -1,6 +1,7 @@
 local closed_port = require "spec.support.closed_port"
 local fake_server = require "spec.io.fake_server"
 local raft = require "native.raft"
+local raftrpc = require "native.raftrpc"
 local relay = require "spec.support.relay"
 local rpc = require "spec.raft.transporthttp.rpc"
 local task = require "kvserver.task"
@@ -278,6 +279,79 @@ describe("a link between two Raft nodes", function()
     local a <close> = rpc.serve("n1", { n2 = fake.port })
     for _ = 1, 3 do a:send(rpc.messages.vote) end
     for _ = 1, 2 do assert.equal(2, rpc.take(a).down) end
+  end)
+
+  describe("that may lead to the wrong node", function()
+    local HELLO <const> = { type = "hello", to = 2, id = "n1", host = "127.0.0.1", port = 1, cluster = 7 }
+
+    local function identity(status, id, cluster)
+      local body <const> = raftrpc.encode("binary", rpc.cluster "n2",
+        { type = "identity", from = 9, to = 1, id = id, host = "127.0.0.1", port = 2, cluster = cluster })
+      return ("HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s"):format(status, #body, body)
+    end
+
+    -- Returns a server that gives each request the same response.
+    local function answer_all(response)
+      local answered <const> = {}
+      return fake_server.start(function(connection, input, number)
+        connection:write(response:rep(requests_in(input) - (answered[number] or 0)))
+        answered[number] = requests_in(input)
+      end)
+    end
+
+    -- Sends a hello every 20 ms for a second. Returns how many connections the server has got.
+    local function count_connections(fake)
+      local a <close> = rpc.serve("n1", { n2 = fake.port })
+      for _ = 1, 50 do
+        a:send(HELLO)
+        task.sleep(20)
+      end
+      return #fake.connections
+    end
+
+    for _, case in ipairs {
+      { "the status 403", responses[1][2] },
+      { "an invalid message", responses[3][2] },
+      { "a refusal by another node", identity(421, "n3", 7) },
+      { "a refusal by another directory of the peer", identity(421, "n2", 7) },
+      { "the identity of another node", identity(200, "n3", 7) },
+      { "the identity of a namesake in another cluster", identity(200, "n2", 8) },
+    } do
+      it(("reconnects after %s, but no more often than to a peer that is down"):format(case[1]), function()
+        local wrong <close> = answer_all(case[2])
+        local down <close> = fake_server.start(function(it) it:close() end)
+        local connections <const> = count_connections(wrong)
+        assert.is_true(connections >= 3 and connections <= count_connections(down), tostring(connections))
+      end)
+    end
+
+    for _, cluster in ipairs { 7, 0 } do
+      it(("stays connected after the identity of the peer with the cluster %d"):format(cluster), function()
+        local right <close> = answer_all(identity(200, "n2", cluster))
+        assert.equal(1, count_connections(right))
+      end)
+    end
+
+    it("delivers the replies to all requests in flight before it reconnects", function()
+      local fake <close> = answer_all(identity(200, "n3", 7))
+      local a <close> = rpc.serve("n1", { n2 = fake.port })
+      for _ = 1, 2 do
+        for _ = 1, 3 do a:send(HELLO) end
+        for _ = 1, 3 do assert.equal("n3", rpc.take(a).message.id) end
+      end
+      assert.equal(2, #fake.connections)
+    end)
+
+    it("keeps its backoff if the server closes the connection after each refusal", function()
+      local fake <close> = fake_server.start(function(connection)
+        connection:write(responses[1][2])
+        task.spawn(function()
+          task.sleep(30) -- the next request is waiting by then
+          if not connection:is_closing() then connection:close() end
+        end)
+      end)
+      assert.is_true(count_connections(fake) <= 10)
+    end)
   end)
 
   it("keeps the connection if the peer sends a response without a Raft message", function()

@@ -4,7 +4,8 @@
  * A node has one connection per lane (raft/core/message.h) to each member, and pipelines its requests. Sending never
  * blocks. Each request gets a response, or its failure is reported. After a failure, new requests on that lane wait
  * before they are sent. This delay doubles with each failure, up to a limit. While a member accepts no new connections,
- * a lane without a connection uses that of the control lane.
+ * a lane without a connection uses that of the control lane. If a response may come from another node than the peer,
+ * the connection is replaced.
  *
  * The node and the transport refer to each other, so the order of the calls matters:
  *   - to start: transporthttp_create, raft_node_create, transporthttp_start;
