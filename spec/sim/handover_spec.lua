@@ -187,6 +187,94 @@ describe("a transfer", function()
   end
 end)
 
+describe("writes that wait through a handover", function()
+  local function put(node, key, value)
+    local stream <const> = c.world:connect(node)
+    stream:write(("PUT /kv/%s?raw&forward=true HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%s")
+      :format(key, #value, value))
+    return stream
+  end
+
+  local function value_of(key) return ask(c.follower, "GET /kv/" .. key).json.value end
+
+  -- The transfer lasts for half a second. If it succeeds, the old leader forwards the writes that it holds.
+  local function stall_transfer(succeeds)
+    start()
+    c.world:pause(c.follower)
+    transfer()
+    c:run(1)
+    return function()
+      if succeeds then c.world:resume(c.follower) end
+      c:run(1000)
+      c.world:resume(c.follower)
+      c:run(1000)
+    end
+  end
+
+  it("enter the log in the order of their arrival, also among those that arrive at its end", function()
+    local finish <const>, streams <const> = stall_transfer(false), {}
+    for i = 1, 120 do
+      streams[i] = c.world:connect(c.leader)
+      streams[i]:write(addition(1))
+      if i % 3 == 0 then streams[i]:control "shutdown" end
+      c:run(7)
+    end
+    finish()
+    for i, stream in ipairs(streams) do assert.matches(('^HTTP/1.1 200.*"value":"%d"'):format(i), (stream:read())) end
+  end)
+
+  for _, case in ipairs {
+    { "the transfer fails", at = "leader" },
+    { "the transfer fails, and a follower forwards them", at = "other" },
+    { "the old leader forwards them", at = "leader", succeeds = true },
+    { "a follower forwards them to the successor", at = "other", succeeds = true },
+  } do
+    it("are not overwritten by larger ones that their clients have given up, if " .. case[1], function()
+      local finish <const> = stall_transfer(case.succeeds)
+      local node <const>, streams <const> = case.at == "leader" and c.leader or other, {}
+      c.world:use_production_sizes()
+      c.world:net { delay_us = DELAY_MS * 1000, jitter_us = 5000 }
+      for key = 1, 4 do streams[key] = put(node, key, ("o"):rep(key % 2 * 200000 + 1)) end
+      c:run(60)
+      for key = 1, 4 do
+        streams[key]:control "close"
+        c:run(9)
+        streams[key] = put(node, key, "new")
+      end
+      finish()
+      for key = 1, 4 do
+        assert.matches("^HTTP/1.1 200", (streams[key]:read()))
+        assert.equal("new", value_of(key):sub(1, 3))
+      end
+    end)
+  end
+
+  it("are forwarded together even if their clients have closed their sending side, and get their responses", function()
+    stall_transfer(true)
+    local streams <const> = {}
+    for key = 1, 30 do
+      streams[key] = put(c.leader, key, "v")
+      streams[key]:control "shutdown"
+    end
+    c:run(50)
+    local later <const> = send(c.leader, ADD, ONE)
+    c.world:resume(c.follower)
+    local response <const>, ms <const> = c:await(later)
+    assert.equal(200, response.status)
+    assert.is_true(ms < 25 * DELAY_MS, ms)
+    for key = 1, 30 do assert.matches("^HTTP/1.1 200", (streams[key]:read())) end
+  end)
+
+  it("delay no write once the handover is over, even under steady load", function()
+    local finish <const> = stall_transfer(true)
+    put(other, "a", "v"):control "close"
+    keep_sending({ other }, ADD, 400, ONE, { [100] = function() c.world:resume(c.follower) end })
+    assert.matches('="election"} 0\n', ask(other, "GET /metrics").body)
+    finish()
+    assert.equal(40, sum())
+  end)
+end)
+
 describe("a leader that leaves", function()
   for _, at in ipairs { "leader", "follower" } do
     it("answers the request for its removal that the " .. at .. " may forward", function()

@@ -1,6 +1,7 @@
 #include "httpapi/calls/forward.h"
 
 #include "httpapi/access/access.h"
+#include "httpapi/request/retries.h"
 #include "types/json.h"
 
 enum {
@@ -15,22 +16,12 @@ enum {
 /* Returns whether a header is local, and so is not forwarded. Local headers are the hop-by-hop headers, the headers
  * that this node has already checked (access/site.h), and those that only a member may set. */
 static bool is_local_header(const struct http_message *message, struct bytes name) {
-  static const char *const local[] = {"Host",
-                                      "Content-Length",
-                                      "Transfer-Encoding",
-                                      "Expect",
-                                      "Connection",
-                                      "Upgrade",
-                                      "Keep-Alive",
-                                      "Proxy-Connection",
-                                      "TE",
-                                      "Trailer",
-                                      "Origin",
-                                      "Sec-Fetch-Site",
-                                      "Sec-Fetch-Mode",
-                                      FORWARDED_HEADER,
-                                      FOR_MEMBER_HEADER,
-                                      NO_HANDOVER_HEADER};
+  static const char *const local[] = {"Host",           "Content-Length",   "Transfer-Encoding",
+                                      "Expect",         "Connection",       "Upgrade",
+                                      "Keep-Alive",     "Proxy-Connection", "TE",
+                                      "Trailer",        "Origin",           "Sec-Fetch-Site",
+                                      "Sec-Fetch-Mode", FORWARDED_HEADER,   FOR_MEMBER_HEADER,
+                                      RESPONDER_HEADER, NO_HANDOVER_HEADER};
   struct bytes options;
   for (size_t i = 0; i < sizeof local / sizeof *local; i++)
     if (http_text_equal(name, local[i])) return true;
@@ -184,6 +175,16 @@ uint64_t forward_wait_until_ms(const struct forward_call *call) {
 
 /* ---- sending ---- */
 
+/* An outdated name can lead to the leader of another cluster, which must not apply the request. */
+static void name_cluster(struct forward_client *client, struct forward_request *request) {
+  struct httpapi *api = client->api;
+  if (dkv_cluster(api->dkv) == 0) return;
+  request->cluster = api_cluster_id(api);
+  if (client->headers_count + ADDED_HEADERS >= HTTP_HEADERS_MAX) return; /* the client has used up all headers */
+  buffer_append_bytes(&client->headers, api_cluster_line(api));
+  client->headers_count++;
+}
+
 /* Takes `client`. Returns the result of httpapi_options.forward. */
 static bool send_request(struct forward_client *client, struct forward_request *request, struct forward_call *call) {
   const struct httpapi_options *options = &client->api->options;
@@ -195,6 +196,7 @@ static bool send_request(struct forward_client *client, struct forward_request *
   call->is_repeatable = request->is_repeatable;
   call->sent_ms = dkv_now_ms(client->api->dkv);
   call->revision_min = call->is_read ? lag_shown_revision(&client->api->lag) : 0;
+  name_cluster(client, request);
   request->origin = client->origin;
   request->headers = buffer_view(&client->headers);
   /* The member would reject an oversized head by closing the connection, which other clients share. */

@@ -8,6 +8,7 @@
 
 #include "httpapi/calls/forward.h"
 #include "httpapi/etcd/internal.h"
+#include "httpapi/request/retries.h"
 #include "types/etcd.h"
 
 struct deputy;

@@ -25,6 +25,9 @@ struct io_loop;
 #define CLIENT_ADDRESS_HEADER "X-Client-Address"
 /* The header with the id of the cluster. Every response has it. A request can use it to name the expected cluster. */
 #define CLUSTER_HEADER "X-Cluster"
+/* The header with the id of the member that responds to a forwarded request, so that the forwarding member notices an
+ * outdated address. A leader leaves it out for writes, which are meant for it anyway. Versions up to 0.10.0 lack it. */
+#define RESPONDER_HEADER "X-Responding-Member"
 
 /* The client whose share pays for a forwarded request. The functions http_exchange_* give these values. */
 struct forward_origin {
@@ -44,6 +47,7 @@ struct forward_request {
   struct bytes target;  /* the path and the query */
   struct bytes headers; /* complete lines */
   struct bytes body;
+  struct bytes cluster; /* the CLUSTER_HEADER that the response must have; kept. Empty: unknown */
   struct forward_origin origin;
   enum forward_kind kind;
   bool is_optional;   /* this node could answer, so the request ends with ERR_TIMEOUT as soon as the leader is lost */

@@ -1,4 +1,5 @@
 #include "httpapi/request/reply.h"
+#include "httpapi/request/retries.h"
 
 #include "types/json.h"
 

@@ -10,6 +10,7 @@
 
 struct http_exchange;
 struct httpapi;
+struct retry;
 
 enum wait_name {
   WAIT_NONE,
@@ -31,6 +32,7 @@ struct waits {
   uint32_t total_ms[WAITS]; /* of those that have ended; a request can have the same wait many times */
   uint64_t since_ms;
   uint64_t handover_until_ms; /* the end of its wait for a handover; 0: it has met none */
+  struct retry *retry;        /* of request/retries.c; NULL: none */
 };
 
 const char *wait_text(enum wait_name name);
