@@ -197,12 +197,12 @@ describe("writes that wait through a handover", function()
 
   local function value_of(key) return ask(c.follower, "GET /kv/" .. key).json.value end
 
-  -- The transfer lasts for half a second. If it succeeds, the old leader forwards the writes that it holds.
+  -- Begins a transfer to a paused node, and returns a function that lets it end.
   local function stall_transfer(succeeds)
     start()
     c.world:pause(c.follower)
     transfer()
-    c:run(1)
+    c:run(12) -- so that the rounds of retries do not coincide with the end of the transfer
     return function()
       if succeeds then c.world:resume(c.follower) end
       c:run(1000)
@@ -211,17 +211,19 @@ describe("writes that wait through a handover", function()
     end
   end
 
-  it("enter the log in the order of their arrival, also among those that arrive at its end", function()
-    local finish <const>, streams <const> = stall_transfer(false), {}
-    for i = 1, 120 do
-      streams[i] = c.world:connect(c.leader)
-      streams[i]:write(addition(1))
-      if i % 3 == 0 then streams[i]:control "shutdown" end
-      c:run(7)
-    end
-    finish()
-    for i, stream in ipairs(streams) do assert.matches(('^HTTP/1.1 200.*"value":"%d"'):format(i), (stream:read())) end
-  end)
+  for clients, half_closes in pairs { ["stay connected"] = false, ["close their sending side"] = true } do
+    it("enter the log in order, also with those that arrive at its end, if some clients " .. clients, function()
+      local finish <const>, streams <const> = stall_transfer(false), {}
+      for i = 1, 120 do
+        streams[i] = c.world:connect(c.leader)
+        streams[i]:write(addition(1))
+        if half_closes and i % 3 == 0 then streams[i]:control "shutdown" end
+        c:run(7)
+      end
+      finish()
+      for i, stream in ipairs(streams) do assert.matches(('^HTTP/1.1 200.*"value":"%d"'):format(i), (stream:read())) end
+    end)
+  end
 
   for _, case in ipairs {
     { "the transfer fails", at = "leader" },
@@ -229,16 +231,16 @@ describe("writes that wait through a handover", function()
     { "the old leader forwards them", at = "leader", succeeds = true },
     { "a follower forwards them to the successor", at = "other", succeeds = true },
   } do
-    it("are not overwritten by larger ones that their clients have given up, if " .. case[1], function()
+    it("are not overwritten by earlier ones that their clients have given up, if " .. case[1], function()
       local finish <const> = stall_transfer(case.succeeds)
       local node <const>, streams <const> = case.at == "leader" and c.leader or other, {}
       c.world:use_production_sizes()
       c.world:net { delay_us = DELAY_MS * 1000, jitter_us = 5000 }
-      for key = 1, 4 do streams[key] = put(node, key, ("o"):rep(key % 2 * 200000 + 1)) end
-      c:run(60)
       for key = 1, 4 do
-        streams[key]:control "close"
-        c:run(9)
+        local old <const> = put(node, key, ("o"):rep((key - 1) % 2 * 200000 + 1))
+        c:run(45)
+        old:control "close"
+        c:run(5)
         streams[key] = put(node, key, "new")
       end
       finish()
@@ -255,6 +257,7 @@ describe("writes that wait through a handover", function()
     for key = 1, 30 do
       streams[key] = put(c.leader, key, "v")
       streams[key]:control "shutdown"
+      c:run(1)
     end
     c:run(50)
     local later <const> = send(c.leader, ADD, ONE)
@@ -265,13 +268,15 @@ describe("writes that wait through a handover", function()
     for key = 1, 30 do assert.matches("^HTTP/1.1 200", (streams[key]:read())) end
   end)
 
-  it("delay no write once the handover is over, even under steady load", function()
-    local finish <const> = stall_transfer(true)
-    put(other, "a", "v"):control "close"
-    keep_sending({ other }, ADD, 400, ONE, { [100] = function() c.world:resume(c.follower) end })
-    assert.matches('="election"} 0\n', ask(other, "GET /metrics").body)
-    finish()
-    assert.equal(40, sum())
+  it("delay no write once the handover is over, even under steady load from clients that half-close", function()
+    stall_transfer(true)
+    for step = 1, 100 do
+      if step == 20 then c.world:resume(c.follower) end
+      local stream <const> = put(other, "a", "v")
+      c:run(4)
+      stream:control "shutdown"
+      if step > 80 then assert.matches('="election"} 0\n', ask(other, "GET /metrics").body) end
+    end
   end)
 end)
 

@@ -299,11 +299,12 @@ describe("a link between two Raft nodes", function()
       end)
     end
 
-    -- Sends a hello every 20 ms for a second. Returns how many connections the server has got.
-    local function count_connections(fake)
+    -- Sends a hello every 20 ms for a second, and then calls `after_send`. Returns the server's number of connections.
+    local function count_connections(fake, after_send)
       local a <close> = rpc.serve("n1", { n2 = fake.port })
       for _ = 1, 50 do
         a:send(HELLO)
+        if after_send then after_send() end
         task.sleep(20)
       end
       return #fake.connections
@@ -343,14 +344,12 @@ describe("a link between two Raft nodes", function()
     end)
 
     it("keeps its backoff if the server closes the connection after each refusal", function()
-      local fake <close> = fake_server.start(function(connection)
-        connection:write(responses[1][2])
-        task.spawn(function()
-          task.sleep(30) -- the next request is waiting by then
-          if not connection:is_closing() then connection:close() end
-        end)
+      local fake <close> = answer_all(responses[1][2])
+      local connections <const> = count_connections(fake, function() -- the next request is waiting by then
+        local last <const> = fake.connections[#fake.connections]
+        if last and not last:is_closing() then last:shutdown() end
       end)
-      assert.is_true(count_connections(fake) <= 10)
+      assert.is_true(connections <= 10, tostring(connections))
     end)
   end)
 
