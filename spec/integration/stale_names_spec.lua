@@ -135,6 +135,21 @@ describe("an outdated name #long", function()
     end)
   end)
 
+  it("in --join does not hide its cluster from a node that has run alone", function()
+    local data <const> = dir.path .. "/n2"
+    spawn("n1", hosts.n1, nil, "--memory", "--host-names", "kv")
+    local alone <const> = spawn("n2", hosts.n2, nil, "--data", data)
+    for _, id in ipairs { "n1", "n2" } do
+      assert(task.wait_until(function() return call(hosts[id], "put", id, "v").ok end, TIMEOUT_MS))
+    end
+    kill(alone)
+    dns:set_names { kv = own_host() .. " " .. own_host() }
+    local joining <const> = spawn("n2", hosts.n2, dns.env, "--data", data, "--join", "kv:7000")
+    assert(task.wait_until(function() return joining.stderr:find "event=not_added" end, TIMEOUT_MS))
+    dns:set_names { kv = own_host() .. " " .. hosts.n1 }
+    assert.matches("this node has run alone", assert(joining:wait(TIMEOUT_MS)).stderr)
+  end)
+
   it("does not let a clone that has taken it over stop the original", function()
     start_cluster("--fixed-leader", "n1")
     local clone_host <const> = own_host()
