@@ -372,6 +372,18 @@ describe("a request without a leader", function()
     end)
   end
 
+  it("gets 503 in the next round although an abandoned write of Consul's API still waits", function()
+    start()
+    isolate(other)
+    c:run(ELECTION_MS + DELAY_MS)
+    local stream <const> = c.world:connect(other)
+    stream:write "PUT /v1/kv/n HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\n1"
+    c:run(10)
+    stream:control "close"
+    c:run(100)
+    assert_refused(other, ADD, 30)
+  end)
+
   it("gets 503 at once if the leader has lost its majority, and the follower does not know yet", function()
     start { nodes = 5 }
     for node = 1, 5 do

@@ -6,7 +6,7 @@
 
 enum {
   ADDED_HEADERS = 2,      /* Host and Content-Length */
-  ADDED_HEAD_BYTES = 1024 /* maximum size of these headers and the request line, without the target */
+  ADDED_HEAD_BYTES = 1024 /* maximum size of these, CLUSTER_HEADER, and the request line without the target */
 };
 
 #define CLIENT_SCHEME_HEADER "X-Client-Scheme" /* of a passed read */
@@ -180,9 +180,8 @@ static void name_cluster(struct forward_client *client, struct forward_request *
   struct httpapi *api = client->api;
   if (dkv_cluster(api->dkv) == 0) return;
   request->cluster = api_cluster_id(api);
-  if (client->headers_count + ADDED_HEADERS >= HTTP_HEADERS_MAX) return; /* the client has used up all headers */
-  buffer_append_bytes(&client->headers, api_cluster_line(api));
-  client->headers_count++;
+  if (client->headers_count + ADDED_HEADERS < HTTP_HEADERS_MAX) /* a client may use up all headers */
+    buffer_append_bytes(&client->headers, api_cluster_line(api));
 }
 
 /* Takes `client`. Returns the result of httpapi_options.forward. */
@@ -196,15 +195,16 @@ static bool send_request(struct forward_client *client, struct forward_request *
   call->is_repeatable = request->is_repeatable;
   call->sent_ms = dkv_now_ms(client->api->dkv);
   call->revision_min = call->is_read ? lag_shown_revision(&client->api->lag) : 0;
-  name_cluster(client, request);
   request->origin = client->origin;
-  request->headers = buffer_view(&client->headers);
   /* The member would reject an oversized head by closing the connection, which other clients share. */
   if (client->headers_count + ADDED_HEADERS > HTTP_HEADERS_MAX ||
-      request->target.len + request->headers.len + ADDED_HEAD_BYTES > HTTP_HEAD_BYTES_MAX)
+      request->target.len + client->headers.len + ADDED_HEAD_BYTES > HTTP_HEAD_BYTES_MAX) {
     fail(call, ERR_TOO_LARGE, "the headers are too large to be forwarded; send the request to the leader");
-  else
+  } else {
+    name_cluster(client, request);
+    request->headers = buffer_view(&client->headers);
     is_taken = options->forward(options->context, request, &call->receiver);
+  }
   forward_client_deinit(client);
   return is_taken;
 }

@@ -77,10 +77,13 @@ static void insert_by_arrival(struct list *list, struct list *link, struct retry
   list_push_back(later, link);
 }
 
-/* Returns whether a write must wait for an earlier one whose client has left. Without a leader, it cannot overtake any,
- * and may have to fail at once. Abandoned writes do not wait for each other, which would take a commit each. */
+/* Returns whether a write must wait for an earlier one whose client has left. Abandoned writes do not wait for each
+ * other, which would take a commit each. Nor does any write wait while no leader is within reach: it cannot overtake
+ * another one then, and its client may need the error at once. */
 static bool follows_abandoned(const struct retries *retries, const struct http_exchange *exchange) {
-  if (list_empty(&retries->abandoned) || retries->api->leader == 0 || http_exchange_input_ended(exchange)) return false;
+  struct distributedkv *dkv = retries->api->dkv;
+  if (list_empty(&retries->abandoned) || http_exchange_input_ended(exchange)) return false;
+  if (!dkv_is_leader(dkv) && !dkv_freshness(dkv).reaches_leader) return false;
   return abandoned_at(retries->abandoned.next)->arrived_us < http_exchange_started_us(exchange);
 }
 
