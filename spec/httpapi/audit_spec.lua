@@ -196,6 +196,37 @@ describe("the audit log", function()
     assert.same({ "command log.level", "command_failed log.level", "command node.stop" }, commands)
   end)
 
+  it("has a line for each expired token that a creation drops, or may have dropped #long", function()
+    local result <const> = child.run_script(PREAMBLE .. [[
+      local c <close> = require("spec.support.nodes").cluster { tokens = true, enable_faults = true }
+      require("native.clock").show_log()
+      local leader, others = c:wait_leader()
+      local function create(id, count, expires_in_ms)
+        local grants <const> = {}
+        for i = 1, count do grants[("%04d"):format(i):rep(250)] = "r" end
+        return c:client(leader, { token = c.servers[leader]:console_secret(), timeout_ms = 60000, follow = false })
+          :create_token { id = id, grants = grants, expires_in_ms = expires_in_ms }
+      end
+      for _, id in ipairs { "a", "b", "c" } do assert(create(id, 50, 0).ok) end
+      for i = 1, 9 do assert(create("t" .. i, 99).ok) end
+      assert(create("first", 100).ok)
+      assert(create("refused", 100).err_code == "too_large")
+      for _, id in ipairs(others) do c.servers[leader]:fault_hold(id) end
+      assert(create("overwritten", 50).err_code == "not_leader")
+      c:crash(leader)
+      leader, others = c:wait_leader()
+      assert(create("refused", 100).err_code == "too_large")
+      c:crash(others[1])
+      assert(create("uncommitted", 50).err_code == "timeout")]])
+    assert.equal(0, result.code, result.stderr)
+    local lines <const> = {}
+    for line in result.stderr:gmatch '[^\n]*"token_dropped"[^\n]*' do lines[#lines + 1] = line end
+    assert.same({
+      { event = "token_dropped", target = "a" }, { event = "token_dropped", target = "b" },
+      { event = "token_dropped", target = "c", outcome = "unknown" },
+    }, decode(table.concat(lines, "\n")))
+  end)
+
   it("does not exist without --tokens", function()
     assert.same({}, audit_of [[
       local node <close> = http.node()

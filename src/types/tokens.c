@@ -112,6 +112,26 @@ bool tokens_find_secret(struct bytes list, const uint8_t hash[SECRET_HASH_BYTES]
   return false;
 }
 
+/* Returns when the last secret of a token expires; UINT64_MAX: never. The old secret can outlast the new one. */
+static uint64_t last_expiry_ms(const struct token *token) {
+  uint64_t last_ms = 0;
+  for (uint8_t i = 0; i < token->secrets_count; i++) {
+    if (token->secrets[i].expires_ms == 0) return UINT64_MAX;
+    if (token->secrets[i].expires_ms > last_ms) last_ms = token->secrets[i].expires_ms;
+  }
+  return last_ms;
+}
+
+bool tokens_find_longest_expired(struct bytes list, struct bytes except, uint64_t now_ms, struct token *out) {
+  uint64_t before_ms = now_ms + 1;
+  for (struct token token; tokens_next(&list, &token);) {
+    if (last_expiry_ms(&token) >= before_ms || bytes_equal(token.id, except)) continue;
+    before_ms = last_expiry_ms(&token);
+    *out = token;
+  }
+  return before_ms <= now_ms;
+}
+
 static bool keeps_secrets(const struct token *before, const struct token *after, uint64_t now_ms) {
   for (uint8_t i = 0; i < before->secrets_count; i++) {
     bool is_kept = false;
