@@ -86,6 +86,17 @@ describe("a first start", function()
     end)
   end
 
+  -- The node starts its own threads first, and then libuv starts its workers.
+  for _, threads in ipairs { 0, 3 } do
+    it(("names the limits if it can start only %d threads"):format(threads), function()
+      local dir <close> = directory.new()
+      local around <close> = surroundings.new { threads = threads }
+      local result <const> = child.run({ "--listen", "127.0.0.1:0", "--data", dir.path }, nil, around.env)
+      assert.same({ 1, 0 }, { result.code, result.signal })
+      assert.matches("kvserver: cannot start a thread; raise [^\n]*ulimit %-u", result.stderr)
+    end)
+  end
+
   it("logs each warning once, and only for its own options", function()
     local dir <close> = directory.new()
     local node <close> = child.node({ "--data", dir.path, "--max-connections", "500" },

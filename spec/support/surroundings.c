@@ -14,6 +14,7 @@
  *   SURROUNDINGS_NICE=FILE    setpriority creates this file
  *   SURROUNDINGS_NO_IPV6=1    the kernel has no IPv6
  *   SURROUNDINGS_NO_CLONE3=1  system leaves ENOSYS in errno, as that of glibc 2.41 does if a sandbox denies clone3
+ *   SURROUNDINGS_THREADS=N    only the first N calls of pthread_create succeed; `ulimit -u` would not bind root
  *   SURROUNDINGS_STILL=1      the monotonic clock stands still, so nothing seems to take time
  *   SURROUNDINGS_FULL=FILE    all file systems pretend to be btrfs. While this file exists, they are full: a pwrite,
  *                             even over existing bytes, can use only the space that this process has freed with
@@ -28,6 +29,7 @@
 #include <linux/fs.h>
 #include <linux/magic.h>
 #include <netdb.h>
+#include <pthread.h>
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -58,6 +60,17 @@ int system(const char *command) {
   int status = next(command);
   if (getenv("SURROUNDINGS_NO_CLONE3") != NULL) errno = ENOSYS;
   return status;
+}
+
+/* ---- a limit of threads ---- */
+
+int pthread_create(pthread_t *thread, const pthread_attr_t *attributes, void *(*run)(void *), void *context) {
+  static atomic_long calls;
+  int (*next)(pthread_t *, const pthread_attr_t *, void *(*)(void *), void *);
+  *(void **)&next = next_of("pthread_create");
+  const char *limit = getenv("SURROUNDINGS_THREADS");
+  if (limit != NULL && atomic_fetch_add(&calls, 1) >= strtol(limit, NULL, 10)) return EAGAIN;
+  return next(thread, attributes, run, context);
 }
 
 /* ---- paths that do not exist ---- */

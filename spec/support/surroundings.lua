@@ -64,7 +64,7 @@ end
 --- Creates an environment for child processes.
 -- @tparam table options `names`: see set_names; `hide`: a path that does not exist for these processes;
 -- `copy_on_write`: all file systems pretend to be btrfs; `still_clock`: the monotonic clock stands still; `no_ipv6`:
--- the kernel has no IPv6; `no_clone3`: a sandbox denies clone3
+-- the kernel has no IPv6; `no_clone3`: a sandbox denies clone3; `threads`: a process can start only so many
 -- @return a `<close>` value; its field `env` has the environment variables to pass to kvserver.process
 function M.new(options)
   local dir <const> = directory.new()
@@ -77,6 +77,7 @@ function M.new(options)
     SURROUNDINGS_HANG = dir.path .. "/hang", SURROUNDINGS_SYNCS = dir.path .. "/syncs",
     SURROUNDINGS_SLOW = dir.path .. "/slow", SURROUNDINGS_STILL = options.still_clock and "1" or nil,
     SURROUNDINGS_FULL = options.copy_on_write and dir.path .. "/full" or nil, SURROUNDINGS_NICE = dir.path .. "/nice",
+    SURROUNDINGS_THREADS = options.threads and tostring(options.threads),
     SURROUNDINGS_NO_IPV6 = options.no_ipv6 and "1" or nil, SURROUNDINGS_PORTS = dir.path .. "/ports",
     SURROUNDINGS_NO_CLONE3 = options.no_clone3 and "1" or nil,
   }

@@ -1,9 +1,12 @@
 #include "io/uv/internal.h"
 
 #include "base/check.h"
+#include "base/log.h"
 #include "base/mutex.h"
 
 #include <pthread.h>
+#include <signal.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
@@ -15,6 +18,27 @@ void io_lower_priority(void) {
   static _Thread_local bool is_nice;
   if (!is_nice) (void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICENESS); /* on Linux, each thread has a nice value */
   is_nice = true;
+}
+
+/* ---- threads that cannot start ---- */
+
+/* Ends the process. This is also a handler for SIGABRT; abort calls it synchronously, so it may use the log. */
+static _Noreturn void exit_without_thread(int signal_number) {
+  (void)signal_number;
+  log_say(LOG_LEVEL_ERROR, bytes_of("kvserver: cannot start a thread; raise the limit of processes (ulimit -u, "
+                                    "systemd's TasksMax, a container's pids limit), or of memory"));
+  _exit(EXIT_FAILURE);
+}
+
+/* Like uv_queue_work. libuv starts its workers with the first job, and aborts without a message if it cannot. */
+static void queue_work(struct io_loop *loop, uv_work_t *job, uv_work_cb work, uv_after_work_cb done) {
+  static atomic_bool has_workers;
+  struct sigaction usual;
+  bool is_first = !atomic_exchange(&has_workers, true);
+  if (is_first) CHECK(sigaction(SIGABRT, &(struct sigaction){.sa_handler = exit_without_thread}, &usual) == 0);
+  int code = uv_queue_work(io_loop_uv(loop), job, work, done);
+  if (is_first) CHECK(sigaction(SIGABRT, &usual, NULL) == 0);
+  CHECK(code == 0);
 }
 
 /* ---- a thread ---- */
@@ -76,7 +100,7 @@ static struct io_thread *thread_create(struct io_loop *loop) {
   CHECK(pthread_cond_init(&thread->arrived, NULL) == 0);
   CHECK(uv_async_init(io_loop_uv(loop), &thread->finished, on_finished) == 0);
   thread->finished.data = thread;
-  CHECK(pthread_create(&thread->pthread, NULL, run_jobs, thread) == 0);
+  if (pthread_create(&thread->pthread, NULL, run_jobs, thread) != 0) exit_without_thread(0);
   return &thread->base;
 }
 
@@ -175,7 +199,7 @@ static void pool_run(struct io_pool *base, void (*work)(void *subject), void (*d
   struct pool_job *job = xcalloc(1, sizeof *job);
   *job = (struct pool_job){.pool = pool, .work = work, .done = done, .owner = owner, .subject = subject};
   pool->submitted++;
-  CHECK(uv_queue_work(io_loop_uv(base->loop), &job->uv, on_worker, on_loop) == 0);
+  queue_work(base->loop, &job->uv, on_worker, on_loop);
 }
 
 static void pool_destroy(struct io_pool *base) {
@@ -232,7 +256,7 @@ void io_use_small_stacks(struct io_loop *loop) {
   for (unsigned i = 0; i < workers; i++) {
     uv_work_t *job = xcalloc(1, sizeof *job);
     job->data = &shrunk;
-    CHECK(uv_queue_work(io_loop_uv(loop), job, shrink_stack, free_job) == 0);
+    queue_work(loop, job, shrink_stack, free_job);
   }
   (void)setrlimit(RLIMIT_STACK, &usual);
   (void)uv_barrier_wait(&shrunk);
