@@ -1,4 +1,5 @@
 -- Tests the console's commands for the sessions, holders and flags of Consul's API.
+local child = require "spec.support.child"
 local client = require "kvserver.client"
 local console = require "spec.support.console"
 local json = require "kvserver.json"
@@ -49,6 +50,19 @@ describe("the commands for Consul's API", function()
       assert.same({ {}, 1 }, { c:run "consul.locks 'a b/', #consul.sessions()" })
     end)
   end
+
+  it("need neither memory for the values of the keys nor a temporary file #long", function()
+    local w <close> = console.world()
+    local http <close> = client.connect("127.0.0.1:" .. w.node:port(), { timeout_ms = 60000 })
+    local id <const> = put(http, "/v1/session/create", '{"TTL":"1h","Name":"pg"}').ID
+    for i = 1, 80 do assert(http:put("k" .. i, ("v"):rep(1000000)).ok) end
+    assert.is_true(put(http, "/v1/kv/k40?acquire=" .. id, ("v"):rep(1000000)))
+    local result <const> = child.run({ "--console", w.path, "-X", "-e", [[
+      require("kvserver.program").set_memory_max(20000000)
+      for _, lock in ipairs(consul.locks()) do print(lock.key .. " " .. lock.name) end]],
+    }, nil, { TMPDIR = w.dir.path .. "/missing" })
+    assert.same({ code = 0, signal = 0, stdout = "k40 pg\n", stderr = "" }, result)
+  end)
 
   it("show only what the token of the console allows, and name the reason of a refusal", function()
     local w <close> = console.world { tokens = true }

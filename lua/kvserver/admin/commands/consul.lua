@@ -5,38 +5,75 @@ local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
 local signature = require "kvserver.base.signature"
+local splitter = require "kvserver.base.splitter"
 
 local optional <const>, required <const> = signature.optional, signature.required
 
 local NS_PER_MS <const> = 1000000
 local CONSUL_KEY_COLUMNS <const> = { "key", "session", "name", "flags", "lock_index", "created", "modified" }
+local KEY_START <const>, SESSION_START <const> = '{"LockIndex":', '{"ID":'
 
--- Returns the list that a route responds with; for a missing key or prefix, an empty list. Flags become strings,
--- because a number in JSON loses digits above 2^53.
-local function get(node, target)
-  local to <close> = link.open(node)
-  local response <const> = to:send("GET", target)
+-- Decodes an item of a list, with the comma or bracket after it. Flags become strings, because a number in JSON loses
+-- digits above 2^53.
+local function decode(text)
+  local item <const>, why = json.decode((text:sub(1, -2):gsub(',"Flags":(%d+),', ',"Flags":"%1",', 1)))
+  if type(item) ~= "table" then errors.raise("bad_response", why or "expected a list") end
+  return item
+end
+
+-- Returns a record for each item of the list that a route responds with; for a missing key or prefix, an empty list.
+-- Each item begins with `start`. `record_of` gets its text, and returns nil to leave it out. The response can be as
+-- large as the store, so it is read while it arrives.
+local function list(node, target, start, record_of)
+  local sink <const>, records, input = {}, nil, nil
+  local function add(text)
+    if text ~= "[" and text ~= "[]" then records[#records + 1] = record_of(text) end
+  end
+  function sink.clear() records, input = {}, splitter.new(start, add) end
+  function sink.write(_, piece) input:write(piece) end
+  local response <const> = link.download(node, target, sink)
   if response.status == 404 and response.body == "" then return {} end
   if response.status == 404 then error("this node does not have Consul's API; upgrade it", 0) end
   if response.status ~= 200 then error(errors.failure(link.failure(response).kind, response.body)) end
-  local list <const>, why = json.decode((response.body:gsub(',"Flags":(%d+),', ',"Flags":"%1",')))
-  if type(list) ~= "table" then errors.raise("bad_response", why or "expected a list") end
-  return list
+  local last <const> = input:rest()
+  if last ~= "[]" and last:sub(1, #start) ~= start then errors.raise("bad_response", "expected a list") end
+  add(last)
+  return records
 end
 
--- Converts entries to records. The name of a holder is missing if its session belongs to another token.
-local function describe_keys(node, entries)
-  local records <const>, names = {}, nil
-  for i, entry in ipairs(entries) do
-    if entry.Session and not names then
-      names = {}
-      for _, session in ipairs(get(node, "/v1/session/list")) do names[session.ID] = session.Name end
-    end
-    records[i] = {
-      key = entry.Key, session = entry.Session, name = entry.Session and names[entry.Session], flags = entry.Flags,
-      lock_index = entry.LockIndex, created = entry.CreateIndex, modified = entry.ModifyIndex,
-    }
+local function session_record(text)
+  local session <const> = decode(text)
+  return {
+    session = session.ID, name = session.Name, node = session.Node, ttl = session.TTL,
+    lock_delay_ms = math.floor(session.LockDelay / NS_PER_MS + 0.5), behavior = session.Behavior,
+    created = session.CreateIndex,
+  }
+end
+
+local function key_record(text)
+  local entry <const> = decode(text)
+  return {
+    key = entry.Key, session = entry.Session, flags = entry.Flags, lock_index = entry.LockIndex,
+    created = entry.CreateIndex, modified = entry.ModifyIndex,
+  }
+end
+
+local function lock_record(text)
+  return text:find('"Session":"', 1, true) and key_record(text) or nil
+end
+
+-- Adds the names of the holders to records of keys. A name is missing if its session belongs to another token.
+local function add_names(node, records)
+  local names <const> = {}
+  for _, record in ipairs(records) do
+    if record.session then names[record.session] = false end
   end
+  if not next(names) then return records end
+  list(node, "/v1/session/list", SESSION_START, function(text)
+    local id <const> = text:match '^{"ID":"([^"]*)'
+    if names[id] ~= nil then names[id] = decode(text).Name end
+  end)
+  for _, record in ipairs(records) do record.name = names[record.session] or nil end
   return records
 end
 
@@ -51,14 +88,7 @@ return {
     example = "consul.sessions()",
     columns = { "session", "name", "node", "ttl", "lock_delay_ms", "behavior", "created" },
     in_console = function(node)
-      local records <const> = {}
-      for i, session in ipairs(get(node, "/v1/session/list")) do
-        records[i] = {
-          session = session.ID, name = session.Name, node = session.Node, ttl = session.TTL,
-          lock_delay_ms = math.floor(session.LockDelay / NS_PER_MS + 0.5), behavior = session.Behavior,
-          created = session.CreateIndex,
-        }
-      end
+      local records <const> = list(node, "/v1/session/list", SESSION_START, session_record)
       table.sort(records, function(a, b) return a.created < b.created end)
       return records
     end,
@@ -72,11 +102,8 @@ return {
     example = "consul.locks('service/')",
     columns = CONSUL_KEY_COLUMNS,
     in_console = function(node, prefix)
-      local held <const> = {}
-      for _, entry in ipairs(get(node, ("/v1/kv/%s?recurse"):format(httpclient.percent_encode(prefix or "")))) do
-        if entry.Session then held[#held + 1] = entry end
-      end
-      return describe_keys(node, held)
+      local target <const> = ("/v1/kv/%s?recurse"):format(httpclient.percent_encode(prefix or ""))
+      return add_names(node, list(node, target, KEY_START, lock_record))
     end,
   },
   {
@@ -88,7 +115,7 @@ return {
     example = "consul.key('greeting')",
     columns = CONSUL_KEY_COLUMNS,
     in_console = function(node, key)
-      return describe_keys(node, get(node, "/v1/kv/" .. httpclient.percent_encode(key)))[1]
+      return add_names(node, list(node, "/v1/kv/" .. httpclient.percent_encode(key), KEY_START, key_record))[1]
     end,
   },
 }
