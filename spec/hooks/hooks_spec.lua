@@ -227,6 +227,45 @@ describe("--hooks", function()
     wait_log(node, "got small")
   end)
 
+  it("passes on the changes before and after one that does not fit into the memory #long", function()
+    start('while not kv.get "go" do require("kvserver.task").sleep(10) end ' .. PRINTER,
+      { "--memory", "--script-memory-bytes", "8000000", "--max-value-bytes", "7000000" })
+    local huge <const> = {}
+    for _, value in ipairs { "first", "second", "third" } do
+      c:put("k", value)
+      huge[#huge + 1] = value ~= "third" and assert(c:put("k", ("v"):rep(7000000)).index) or nil
+    end
+    c:put("go", "")
+    c:put("k", "last")
+    wait_log(node, "event=loaded", 3)
+    wait_log(node, "got last")
+    assert.equal("first second third last", values_printed())
+    for _, index in ipairs(huge) do
+      assert.matches(("after index %d were missed, up to index %d: not enough"):format(index - 1, index), node.stderr)
+    end
+  end)
+
+  it("passes on all changes of a backlog that does not fit into the memory as a whole #long", function()
+    start([[
+      while not kv.get "go" do require("kvserver.task").sleep(10) end
+      local calls = 0
+      on("change", "k", function(change)
+        calls = calls + 1
+        if change.key == "klast" then print("calls " .. calls) end
+      end)]], { "--memory", "--script-memory-bytes", "8000000" })
+    for _ = 1, 50 do assert(c:put("k", ("v"):rep(100000)).ok) end
+    c:put("klast", "")
+    c:put("go", "")
+    assert.equal("51", wait_log(node, "calls (%d+)"))
+    assert.equal(0, metric(c, "errors"))
+  end)
+
+  it("reports the exit code of a command that fails in the example of its page #long", function()
+    start(EXAMPLES[3], nil, { PATH = dir.path })
+    c:put("config/app", "port=1")
+    assert.matches("sync failed: exit 127", wait_log(node, "event=failed ([^\n]*)\n"))
+  end)
+
   for _, signal in ipairs { "sigterm", "sigkill" } do
     it("ends a blocked process and its commands when the node gets " .. signal, function()
       start 'os.execute "echo pids $PPID $$; exec sleep 600"'

@@ -8,6 +8,7 @@ local client = require "kvserver.client"
 local console_node = require "kvserver.tools.console.node"
 local events = require "kvserver.node.hooks.events"
 local EXIT = require "kvserver.base.exit_codes"
+local hook_reader = require "kvserver.tools.hook_reader"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
 local mistake = require "kvserver.base.mistake"
@@ -127,20 +128,25 @@ end
 local function follow_changes(hook, position)
   local options <const> = { max_body = BODY_BYTES_MAX }
   for name, value in pairs(node.access) do options[name] = value end
-  local http <const> = client.connect(node.about.address, options)
-  local _, why <const> = pcall(position.follow, position, http, http, {
+  local cluster <const> = client.connect(node.about.address, options)
+  local reader <const> = hook_reader.new(node.about.address, node.access)
+  local on <const> = {
     changed = function(change) call(hook, change) end,
     missed = function(first, last)
       send_error(hook.name, ("changes after index %d were missed, up to index %d, because they are no longer in the "
         .. "history of the node (--watch-history-bytes)"):format(first - 1, last))
     end,
     failed = function(problem) send_error(hook.name, "cannot watch the keys: " .. problem) end,
-  })
-  -- The next changes do not fit into the memory. They would end each later process, too, and with it all other hooks.
+  }
+  pcall(position.follow, position, reader.client, cluster, on) -- ends if a response does not fit into the memory
+  reader.is_cutting = true
+  local _, why <const> = pcall(position.follow, position, reader.client, cluster, on)
   program.set_memory_max(0)
-  local after <const> = position.after
-  position:move(applied_index(), 0)
-  give_up(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, position.after, why))
+  local after <const>, last <const> = position.after, reader.first_index or position.gap_end or 0
+  if last <= after then error(why, 0) end
+  -- One event does not fit. It would end each later process, too, and with it all other hooks.
+  position:move(last, 0)
+  give_up(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, last, why))
 end
 
 local function start_hooks_for_changes()

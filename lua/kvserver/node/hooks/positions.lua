@@ -167,7 +167,8 @@ local function fill_gap(self, cluster, last, changed)
   return true
 end
 
---- Passes on each change after the position, in the order of the log. Never returns.
+--- Passes on each change after the position, in the order of the log. Never returns. If an error ends it while it
+-- fetches changes from other members, the field `gap_end` is the last index that it wanted from them.
 -- @param client a kvserver.client that asks only the node of the hooks, so that a hook can read from this node what it
 -- was told
 -- @param cluster a client whose `watch` asks all members. It is used for changes that the node has applied, but that
@@ -190,6 +191,7 @@ function Position:follow(client, cluster, on)
       -- Up to log_end, nobody knows which changes the hook has got before the node started. So they are not fetched.
       local is_doubtful <const> = self.after < log_end
       local last = math.min(news.first_index - 1, is_doubtful and log_end or math.maxinteger)
+      self.gap_end = last
       if is_doubtful or not fill_gap(self, cluster, last, on.changed) then
         -- The start of a busy history moves on before the next request arrives, so the second attempt begins halfway.
         local now <const> = was_overtaken and client:changes { prefix = self.prefix, wait_ms = 0 }
