@@ -14,11 +14,12 @@ local progress = require "kvserver.base.progress"
 local retry = require "kvserver.client.retry"
 local targets = require "kvserver.client.targets"
 local texts = require "kvserver.base.texts"
+local web_page = require "kvserver.client.web_page"
 
 local M = {}
 
 local RETRY_MS <const> = 10000 -- default time for the attempts of a request
-local REDIRECT <const> = 307
+local OK <const>, REDIRECT <const> = 200, 307
 local MESSAGE_BYTES_MAX <const> = 300
 local KINDS <const> = {
   [307] = "not_leader", [408] = "request_timeout", [429] = "too_many_requests", [500] = "no_leader",
@@ -44,6 +45,8 @@ function M.open(node, file)
   if file then
     function options.open(to)
       function to.on_piece(piece)
+        local page <const> = self.bytes == 0 and web_page.problem { status = OK, headers = {}, body = piece }
+        if page then error(page, 0) end
         file:write(piece)
         self.bytes = self.bytes + #piece
       end
@@ -62,7 +65,7 @@ function M.failure(response)
   if type(body) == "table" and body.err_code then
     return errors.failure(body.err_code, ("%s: %s"):format(body.err_code, body.err_msg))
   end
-  return errors.failure(KINDS[response.status], ("status %d: %s"):format(response.status,
+  return errors.failure(KINDS[response.status], web_page.problem(response) or ("status %d: %s"):format(response.status,
     texts.short(response.body:gsub("%s+$", ""), MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX)))
 end
 
@@ -105,6 +108,8 @@ function Link:send(method, path, request)
       { body = request and request.body, headers = request and request.headers, follow = false,
         timeout_ms = timeout_ms })
     if kind == "invalid" then error(text, 0) end
+    local page <const> = response and response.status == OK and web_page.problem(response)
+    if page then return nil, "bad_response", page end
     return response and summary_of(response), kind, text
   end
   function transport.move_on(summary)
@@ -147,7 +152,9 @@ function M.download(node, path, file)
   local _ <close> = not file.is_terminal and progress.follow(function()
     return ("downloaded %.1f MB"):format(self.bytes / 1e6)
   end)
-  return self:send("GET", path)
+  local response <const> = self:send("GET", path)
+  if web_page.problem(response) then error(M.failure(response)) end
+  return response
 end
 
 return M

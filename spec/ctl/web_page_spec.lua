@@ -1,0 +1,42 @@
+-- Tests what kvctl says if a proxy, or another web server, answers with a page instead of the node.
+local fake_server = require "spec.io.fake_server"
+local kvctl = require "spec.support.kvctl"
+
+local PAGE <const> = "<!DOCTYPE html>\n<html><head><TITLE>\n  Please sign in\n</TITLE></head><body></body></html>"
+local COMMANDS <const> = { "get a", "get --prefix a", "export", "backup -", "consul locks", "import - --format env" }
+
+-- Starts a server that answers with the page, except on the path `passed`.
+local function proxy(status, passed)
+  return fake_server.start(function(connection, input)
+    local head, body = ("%d Any\r\nContent-Type: text/html; charset=utf-8"):format(status), PAGE
+    if input:match ".*%u (/%S*) HTTP/1.1" == passed then head, body = "200 OK", '{"ok":true,"leader_id":"n1"}' end
+    connection:write(("HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n%s"):format(head, #body, body))
+  end)
+end
+
+local function expect_message(fake, status, line)
+  local words <const> = {}
+  for word in line:gmatch "%S+" do words[#words + 1] = word end
+  local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, timeout = "2s", stdin = "a=1" },
+    table.unpack(words))
+  local output <const> = result.stdout .. result.stderr
+  assert.matches(('got a web page with the status %d ("Please sign in"); check'):format(status), output, 1, true)
+  assert.not_matches("<html>", output)
+  assert.not_equal(0, result.code)
+end
+
+describe("kvctl behind a proxy that sends a web page", function()
+  it("names the status and the title of the page in the table of health", function()
+    local fake <close> = proxy(502)
+    local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port }, "health")
+    assert.equal(3, result.code)
+    assert.matches('got a web page with the status 502 ("Please sign in"); check', result.stdout, 1, true)
+  end)
+
+  for _, status in ipairs { 200, 404 } do
+    it(("names a page with the status %d in each way of sending requests #long"):format(status), function()
+      local fake <close> = proxy(status, "/healthz")
+      for _, line in ipairs(COMMANDS) do expect_message(fake, status, line) end
+    end)
+  end
+end)
