@@ -129,6 +129,33 @@ describe("kvctl health", function()
     assert.matches("founding", outcome[2])
   end)
 
+  -- Runs kvctl health on fake members. Each has the `offset` of its clock in seconds, unless it sends no Date.
+  local function health_of_clocks(...)
+    local members <const>, fakes <const>, now <const> = {}, {}, os.time()
+    finally(function() for _, fake in ipairs(fakes) do fake:__close() end end)
+    for i, member in ipairs { ... } do
+      local date <const> = member.offset and os.date("!Date: %a, %d %b %Y %H:%M:%S GMT\r\n", now + member.offset) or ""
+      fakes[i] = fake_server.start(function(connection)
+        local body <const> = json.encode { ok = true, id = "n" .. i, leader_id = "n1", members = members }
+        connection:write(("HTTP/1.1 200 OK\r\n%sContent-Length: %d\r\n\r\n%s"):format(date, #body, body))
+      end)
+      members[i] = { id = "n" .. i, address = "127.0.0.1:" .. fakes[i].port }
+    end
+    return health { endpoints = members[1].address }
+  end
+
+  it("warns if the clocks of the members differ by over a minute, and keeps its exit code", function()
+    local outcome <const>, message <const> = health_of_clocks({ offset = 0 }, {}, { offset = -7200 }, { offset = 5 })
+    assert.same({ 0, "n1 ready, n2 ready, n3 ready, n4 ready" }, outcome)
+    assert.matches("^kvctl: health: the clock of n4 is at least 7%d%d%d s ahead of that of n3; [^\n]*tokens[^\n]*\n$",
+      message)
+  end)
+
+  it("does not warn of a clock that only differs from its own, or of a member without Date #long", function()
+    assert.same({ { 0, "n1 ready, n2 ready, n3 ready" }, "" },
+      { health_of_clocks({ offset = 7200 }, {}, { offset = 7260 }) })
+  end)
+
   it("uses TLS, and needs a token only to find the members", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tokens = true })))

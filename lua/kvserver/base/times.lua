@@ -8,6 +8,7 @@ local uv = require "luv"
 local M = {}
 
 local MINUTE_MS <const> = 60 * 1000
+local MONTHS <const> = "JanFebMarAprMayJunJulAugSepOctNovDec"
 local EXAMPLES <const> = '2026-03-02T09:15:00Z, "2026-03-02 10:15+01:00" or "90m ago"'
 
 --- The length of a day.
@@ -71,6 +72,15 @@ function M.parse(text)
   if not day_ms or hour > 23 or minute > 59 or seconds > 60 then return nil, "a date and a time that exist" end
   local fraction_ms <const> = tonumber(((fraction or "") .. "000"):sub(1, 3))
   return day_ms + (hour * 60 + minute) * MINUTE_MS + seconds * 1000 + fraction_ms - offset_ms
+end
+
+--- Parses the header Date of HTTP.
+-- @tparam string text such as "Mon, 02 Mar 2026 09:15:00 GMT"
+-- @treturn ?integer the time; nil if the text is invalid
+function M.parse_http(text)
+  local day <const>, name, year, time = text:match "^%a+, (%d%d) (%u%l%l) (%d+) (%S+) GMT$"
+  local at <const> = name and MONTHS:find(name, 1, true)
+  return at and M.parse(("%s-%02d-%sT%sZ"):format(year, (at + 2) // 3, day, time))
 end
 
 --- Parses a point in the history of a cluster.

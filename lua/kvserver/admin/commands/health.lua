@@ -1,6 +1,7 @@
 --- The admin command that shows whether nodes are ready (see kvserver.admin.commands).
 local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
+local clocks = require "kvserver.admin.clocks"
 local common = require "kvserver.admin.commands.common"
 local endpoint = require "kvserver.base.endpoint"
 local compare_clusters = require("kvserver.admin.endpoints").compare
@@ -8,10 +9,12 @@ local errors = require "kvserver.errors"
 local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
+local uv = require "luv"
 
 local checked <const> = common.checked
 
 local ATTEMPT_MS <const> = 1000 -- the first wait for the list of members, which a follower gets from the leader
+local NS_PER_MS <const> = 1000000
 local ROWS <const> = { columns = { "id", "address", "ready", "reason", "behind", "next_action" } }
 local NO_RESPONSE <const> = "no_response"
 local LEADERLESS <const> = { no_leader = true, no_quorum = true, founding = true, [NO_RESPONSE] = true }
@@ -80,21 +83,24 @@ local function find_members(access, endpoints, timeout_ms)
   error(refusal)
 end
 
--- Returns the record of one node. If `member` has an id, the node must have this id, and belong to `cluster`.
+-- Returns the record of one node, with the reading of its `clock`. If `member` has an id, the node must have this id,
+-- and belong to `cluster`.
 local function ask_node(access, target, member, cluster, timeout_ms)
   local http <close> = targets.connect({ target }, access)
+  local sent_ms <const> = uv.hrtime() // NS_PER_MS
   local now <const>, _, text = http:readyz { timeout_ms = timeout_ms, retry_ms = 0 }
   if not now then return silent(text) end
+  local clock <const> = clocks.reading(member.id or member.address, http.last_date, sent_ms, uv.hrtime() // NS_PER_MS)
   if not now.ok then
     local action <const> = now.store_full and now.err_msg .. "; " .. now.store_full or now.err_msg
-    return { reason = now.reason or now.err_code, behind = now.behind, next_action = action }
+    return { reason = now.reason or now.err_code, behind = now.behind, next_action = action, clock = clock }
   end
   if member.id and (now.id ~= member.id or (http.last_cluster or cluster) ~= cluster) then
     return { reason = "other_node", next_action = ("the node %s of the cluster %s has the address of this member")
       :format(now.id, http.last_cluster) }
   end
-  if not now.store_full then return { id = now.id, ready = true } end
-  return { id = now.id, ready = true, reason = "store_full",
+  if not now.store_full then return { id = now.id, ready = true, clock = clock } end
+  return { id = now.id, ready = true, reason = "store_full", clock = clock,
     next_action = ("the store is full; %s; delete keys (see kvctl du), or raise this limit"):format(now.store_full) }
 end
 
@@ -150,10 +156,11 @@ local function run(shell, call)
     answers[i] = task.spawn(ask_member, access, given, member, found.cluster, left_ms)
   end
   local rows <const>, problems <const>, is_led = setmetatable({}, ROWS), {}, false
-  local hint = ""
+  local readings <const>, hint = {}, ""
   for i, member in ipairs(members) do
     local row <const> = answers[i]:join()
     row.id, row.address, row.ready = member.id or row.id, member.address, row.ready or false
+    readings[#readings + 1], row.clock = row.clock, nil
     row.behind = row.behind ~= 0 and row.behind or nil
     rows[i], is_led = setmetatable(row, ROWS), is_led or not LEADERLESS[row.reason]
     if not row.ready then problems[#problems + 1] = ("%s (%s)"):format(row.id or row.address, row.reason) end
@@ -162,6 +169,8 @@ local function run(shell, call)
     end
   end
   shell:show(rows)
+  local skew <const> = clocks.compare(readings)
+  if skew then arguments.warn(texts.terminal("health: " .. skew)) end
   local mixed, majority, nodes
   if comparing then mixed, majority, nodes = comparing:join() end
   if found.members then warn_of_strangers(given, nodes, found) end
