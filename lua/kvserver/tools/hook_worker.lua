@@ -32,7 +32,6 @@ local POSITIONS_FD <const>, LIFELINE_FD <const> = 6, 7
 local TIMEOUT_MS <const> = 600000 -- default time limit for one call of a hook
 local ALIVE_MS <const> = 1000 -- time between two signs of life
 local RETRY_MS <const> = 10000 -- a command waits this long for a leader
-local BODY_BYTES_MAX <const> = 1 << 30 -- of a response with changes; the memory limit for Lua values is usually lower
 local INTERVAL_MS_MIN <const> = 10
 local MESSAGE_BYTES_MAX <const> = 2000
 local NICENESS <const> = 5
@@ -126,9 +125,7 @@ local function applied_index()
 end
 
 local function follow_changes(hook, position)
-  local options <const> = { max_body = BODY_BYTES_MAX }
-  for name, value in pairs(node.access) do options[name] = value end
-  local cluster <const> = client.connect(node.about.address, options)
+  local cluster <const> = client.connect(node.about.address, node.access)
   local reader <const> = hook_reader.new(node.about.address, node.access)
   local on <const> = {
     changed = function(change) call(hook, change) end,

@@ -4,14 +4,12 @@ local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local saved = require "kvserver.admin.commands.saved"
 local signature = require "kvserver.base.signature"
-local targets = require "kvserver.client.targets"
 local times = require "kvserver.base.times"
 
 local expect <const> = common.expect
 
 local OPTIONS <const> = { since = saved.POINT, from = "string" }
 local PREFIX <const> = { fields = { prefix = "string", since = saved.POINT, from = "string" }, needs = { "prefix" } }
-local BODY_BYTES_MAX <const> = 1 << 30 -- the changes of one command are never split
 local OLDER <const> = "; the node no longer has the older changes in memory, so they need a saved log (--from)"
 local OF_NODE <const> = { columns = { "index", "op", "key", "value", "reason", "previous" } }
 local OF_LOG <const> = {
@@ -36,11 +34,9 @@ end
 local function list_of_node(node, what, on_page)
   local probe <const> = { prefix = what.key or what.prefix, limit = 1, keys_only = true }
   local last <const> = expect(node:http():scan(common.merged(common.LINEARIZABLE, probe))).index
-  local http <close> = targets.connect(node:http().targets, common.merged(node.access, { max_body = BODY_BYTES_MAX }))
-  targets.select(http, node:http().at)
   local after, is_first = math.max(what.since and what.since.index - 1 or 0, 0), true
   while after < last do
-    local news <const>, start <const> = read_kept(http, what, after, last)
+    local news <const>, start <const> = read_kept(node:http(), what, after, last)
     if is_first then
       arguments.warn(("the list begins at index %d%s"):format(start + 1, start > after and OLDER or ""))
     elseif start > after then

@@ -56,7 +56,7 @@ function Node:connect(timeout_ms)
   for _, row in ipairs(self.user_rows or {}) do table.insert(self.commands, row) end
   self.access = about.access or {}
   self.access.token = client.default_token() or not self.access.ca and self.access.token
-  self.access.user = user_name()
+  self.access.user, self.access.max_body = user_name(), remote.RESPONSE_BYTES_MAX
   if about.uncertified then self.access.token = self.access.token or about.uncertified.token end
   learn(self, about)
   return true

@@ -11,6 +11,9 @@ local texts = require "kvserver.base.texts"
 
 local M = {}
 
+--- The `max_body` of all consoles. A client's default is too small for many values, or for a large deletion.
+M.RESPONSE_BYTES_MAX = 1 << 30
+
 local Remote = {}
 Remote.__index = Remote
 
@@ -65,6 +68,7 @@ function M.new(endpoints, access)
   if endpoints:lower():find "https://" and not access.ca then
     return nil, endpoints .. ": expected --ca for a TLS connection; give the path of the cluster's ca.pem"
   end
+  access.max_body = M.RESPONSE_BYTES_MAX
   local self <const> = setmetatable({
     path = endpoints, about = { address = endpoints }, commands = admin_commands.http_rows, access = access,
   }, Remote)
