@@ -84,7 +84,7 @@ describe("a copy", function()
   end)
 
   for role, id in pairs { leader = 1, follower = 3 } do
-    it(("stops if it has taken over the name of the %s, and only one member still reaches that"):format(role), function()
+    it(("stops if it has taken over the name of the %s, whom one member still reaches"):format(role), function()
       local net <close> = machines.new()
       local copy <const> = net:image(net[id])
       net[2].hosts = { [id] = copy }
