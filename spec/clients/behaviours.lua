@@ -1,6 +1,6 @@
 -- The behaviours of the clients, each with a program for every language to which it applies. They are run by
 -- spec/support/client_programs.lua. `is_quick` rows belong to `make test`, `is_secure` rows get TLS and tokens, and
--- `option` is passed to the node.
+-- `option` is passed to the node. A row with the field `tls` always or never runs with TLS; the others run both ways.
 return {
   -- ---- operations ----
 
@@ -469,9 +469,11 @@ return {
     same(await value("a"), "sent");
   ]=] },
 
-  { "cancels timed-out writes at a node that has no room for further connections", javascript = [=[
+  { "cancels timed-out writes at a node that has no room for further connections", tls = false, javascript = [=[
     let isUp = false, admitted = new Set();
-    const server = (await import("node:http")).createServer((request, response) => {
+    const { default: http } = await import("node:http");
+    if (!http.globalAgent.keepAlive) http.globalAgent = new http.Agent({ keepAlive: true }); // as in Node.js 19
+    const server = http.createServer((request, response) => {
       if (!isUp) return;
       if (admitted.size < 4) admitted.add(request.socket);
       if (!admitted.has(request.socket)) return response.writeHead(503, { Connection: "close" }).end();
@@ -623,7 +625,7 @@ return {
     await fails("timeout Error", () => new Client(RELAY, { timeout: 0.1, retryFor: 0.3 }).get("a"));
   ]=] },
 
-  { "waits only one timeout for the TLS handshake of a hung node", javascript = [=[
+  { "waits only one timeout for the TLS handshake of a hung node", tls = false, javascript = [=[
     await ask("hang");
     const signal = AbortSignal.timeout(3900), hung = new Client(`https://${RELAY}`, { timeout: 2, retryFor: 0 });
     await fails("timed out", () => hung.get("a", { signal }));
@@ -692,7 +694,7 @@ return {
     await fails("untrusted", () => new Client([NODE, down], { ca, retryFor: 3600 }).get("n"));
   ]=] },
 
-  { "does not turn TLS off for an empty CA, and shows no token in an error", python = [=[
+  { "does not turn TLS off for an empty CA, and shows no token in an error", tls = false, python = [=[
     assert not Client(ca=None, token=None).get("a")
     os.environ["KVSERVER_CA"] = "ca.pem"
     for empty in None, "": fails("ca=False", Client, ca=empty)

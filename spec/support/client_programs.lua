@@ -1,13 +1,16 @@
 --- Turns the rows of spec/clients/behaviours.lua into specs. Each program gets a new node, and these definitions:
 --
 --   client, kv   a client of the node; in Python and JavaScript also the request function
---   NODE, RELAY  the address of the node, and that of a relay to it, which can hang
+--   NODE, RELAY  the address of the node, and that of a relay to it, which can hang. Both have the same port
+--   resolve      in Python and JavaScript: makes a host name resolve to the hosts of these addresses, and returns the
+--                name with the port. The nodes' certificates contain this name
 --   fails        checks that a function raises an error whose code or message contains a text
 --   ask          runs one of the ACTIONS below in the spec, and returns its result as text
 --
 --     client_programs.describe(rows, { "python", "lua" })
 local assert = require "luassert"
 local busted = require "busted"
+local certificates = require "spec.support.certificates"
 local clients = require "spec.support.clients"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
@@ -19,11 +22,12 @@ local uv = require "luv"
 local M = {}
 
 local TIMEOUT_MS <const> = 120000
-local NODE_PORT <const>, RELAY_PORT <const> = 7000, 7100
+local PORT <const>, PORT_BEHIND_TLS <const> = 7000, 7100
+local BACKLOG <const> = 512
 
 local LANGUAGES <const> = {
   python = { file = "program.py", run = "/usr/bin/python3", prelude = [[
-import os, signal, sys, threading, time, warnings
+import os, signal, socket, sys, threading, time, warnings
 import kvclient
 from kvclient import Client, Error, kv
 client, NODE, RELAY = Client(), os.getenv("KVSERVER_ENDPOINTS"), os.getenv("RELAY")
@@ -38,9 +42,15 @@ def together(count, function):
     return list(ThreadPoolExecutor(count).map(function, range(count)))
 def until(condition):
     while not condition(): time.sleep(0.01)
+def resolve(*addresses, name="nodes", look_up=socket.getaddrinfo):
+    hosts = [address.rpartition(":")[0] for address in addresses]
+    socket.getaddrinfo = lambda host, *rest: [
+        found for each in (hosts if host == name else [host]) for found in look_up(each, *rest)]
+    return name + NODE[NODE.index(":"):]
 ]] },
   javascript = { file = "program.mjs", run = "node", prelude = [[
 import assert, { deepEqual as same } from "node:assert/strict";
+import dns from "node:dns";
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Error as ClientError, kv } from "./kvclient.mjs";
@@ -56,6 +66,14 @@ const together = (length, f) => Promise.all(Array.from({ length }, (_, i) => f(i
 async function until(condition) { while (!await condition()) await sleep(10); }
 async function list(entries, all = []) { for await (const entry of entries) all.push(entry); return all; }
 const value = async key => (await client.get(key)).value;
+function resolve(addresses, name = "nodes") {
+  const found = addresses.map(each => ({ address: each.replace(/:\d+$/, ""), family: each.startsWith(":") ? 6 : 4 }));
+  dns.lookup = (host, { all }, done) => {
+    const list = host === name ? found : [{ address: host, family: 4 }];
+    setImmediate(done, null, ...all ? [list] : [list[0].address, list[0].family]);
+  };
+  return name + NODE.slice(NODE.indexOf(":"));
+}
 ]] },
   lua = { file = "program.lua", run = process.self(), prelude = [[
 local task, NODE, RELAY = require "kvserver.task", os.getenv "KVSERVER_ENDPOINTS", os.getenv "RELAY"
@@ -82,11 +100,15 @@ local function await(what, condition)
 end
 
 local function start_node(run, host)
-  local address <const> = ("%s:%d"):format(host, NODE_PORT)
-  local node <const> = process.spawn {
-    args = { process.self(), "--memory", "--listen", address, run.option },
-  }
-  table.insert(run.nodes, node)
+  local address <const> = ("%s:%d"):format(host, PORT)
+  local args <const> = { process.self(), "--memory", "--id", "n1", "--listen", address, run.option }
+  if run.pki then
+    table.insert(args, "--tls-cert=" .. run.pki:path "n1.pem")
+    table.insert(args, "--tls-key=" .. run.pki:path "n1.key")
+    table.insert(args, "--tls-ca=" .. run.pki:path "ca.pem")
+  end
+  local node <const> = process.spawn { args = args }
+  table.insert(run.processes, node)
   node:wait_line("ready on", TIMEOUT_MS)
   return address
 end
@@ -96,20 +118,37 @@ local function new_socket(run)
   return run.sockets[#run.sockets]
 end
 
+-- Puts TLS in front of the relay, which has to read the requests.
+local function start_tls_terminator(run)
+  local terminator <const> = process.spawn { args = {
+    run.node_js, "spec/support/tls_terminator.mjs", run.relay_host, tostring(PORT), tostring(PORT_BEHIND_TLS),
+    run.pki:path "n1.pem", run.pki:path "n1.key",
+  } }
+  table.insert(run.processes, terminator)
+  terminator:wait_line("ready", TIMEOUT_MS)
+end
+
 -- Forwards each connection to the node. While `run.holds` names a direction, its data goes to `run.held` instead.
 local function start_relay(run)
   local server <const> = new_socket(run)
-  assert(server:bind(run.host, RELAY_PORT))
-  assert(server:listen(64, function()
+  assert(server:bind(run.relay_host, run.pki and PORT_BEHIND_TLS or PORT))
+  assert(server:listen(BACKLOG, function()
     local near <const>, far <const> = new_socket(run), new_socket(run)
     server:accept(near)
-    far:connect(run.host, NODE_PORT, function(why)
+    local pipelined = 0 -- the requests since the last response
+    local function respond(data)
+      pipelined = 0
+      near:write(data)
+    end
+    far:connect(run.host, PORT, function(why)
       if why then return end
       near:read_start(function(_, data)
         if not data then return end
         if run.stale[near] then return near:shutdown() end
         run.bytes = run.bytes + #data
-        run.requests = run.requests + select(2, data:gsub("HTTP/1.1", ""))
+        local count <const> = select(2, data:gsub("HTTP/1.1", ""))
+        run.requests, pipelined = run.requests + count, pipelined + count
+        run.pipelined_max = math.max(run.pipelined_max, pipelined)
         if run.trigger and data:find(run.trigger) then run.holds, run.trigger = "responses", nil end
         if run.holds ~= "requests" then return far:write(data) end
         if run.answer and data:find "}$" then near:write(run.answer) end
@@ -121,14 +160,15 @@ local function start_relay(run)
         if run.delay_ms then
           return task.spawn(function()
             task.sleep(run.delay_ms)
-            if not near:is_closing() then near:write(data) end
+            if not near:is_closing() then respond(data) end
           end)
         end
-        if not run.holds then return near:write(data) end
+        if not run.holds then return respond(data) end
         if run.holds == "responses" then run.held[near] = (run.held[near] or "") .. data end
       end)
     end)
   end))
+  if run.pki then start_tls_terminator(run) end
 end
 
 local function count_held(run)
@@ -145,16 +185,32 @@ local function await_expiry(run)
   await("the lock to expire", function() return kvctl(run, "get", "lock").code == 1 or task.sleep(100) and nil end)
 end
 
+local function error_response(status, code)
+  local body <const> = ('{"ok":false,"err_code":"%s"}'):format(code)
+  return ("HTTP/1.1 %d \r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"):format(status, #body, body)
+end
+
 local ACTIONS <const> = {
   hang = function(run) run.holds = "requests" end,
   -- Holds each write, and responds like a node that has waited too long for its commit.
-  hang_with_504 = function(run)
-    local body <const> = '{"ok":false,"err_code":"timeout"}'
-    run.holds = "requests"
-    run.answer = ("HTTP/1.1 504 \r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body)
+  hang_with_504 = function(run) run.holds, run.answer = "requests", error_response(504, "timeout") end,
+  -- Responds to each write like a node that is cut off from the others.
+  refuse_with_503 = function(run) run.holds, run.answer = "requests", error_response(503, "no_leader") end,
+  -- Returns the address of a new server that answers a TLS handshake with plain HTTP.
+  server_without_tls = function(run)
+    local server <const>, host <const> = new_socket(run), cluster.own_host()
+    assert(server:bind(host, PORT))
+    assert(server:listen(BACKLOG, function()
+      local connection <const> = new_socket(run)
+      server:accept(connection)
+      connection:write(error_response(400, "bad_request"))
+    end))
+    return ("%s:%d"):format(host, PORT)
   end,
+  closed_address = function() return ("%s:%d"):format(cluster.own_host(), PORT) end,
   hold_responses_from_put = function(run) run.trigger = "^PUT" end,
   count_requests = function(run) return run.requests end,
+  count_pipelined = function(run) return run.pipelined_max end,
   count_bytes = function(run) return run.bytes end,
   delay_responses = function(run) run.delay_ms = 1100 end,
   -- One response takes over half of a timeout of 8 s, and leaves the rest for a stall of the machine.
@@ -182,9 +238,9 @@ local ACTIONS <const> = {
     run.program:kill "sigcont"
   end,
   try_kvctl_lock = function(run) return kvctl(run, "lock", "--wait", "0s", "lock", "--", "true").code == 0 end,
-  other_cluster = function(run) return start_node(run, cluster.own_host()) end,
+  other_cluster = function(run) return start_node(run, run.other_host) end,
   replace_cluster = function(run)
-    run.nodes[1]:destroy()
+    run.processes[1]:destroy()
     start_node(run, run.host)
   end,
   rotate_token = function(run) return assert(run.site.client:rotate_token(run.site.token_id).secret) end,
@@ -193,10 +249,15 @@ local ACTIONS <const> = {
 
 local function close(run)
   for _, socket in ipairs(run.sockets) do socket:close() end
-  for _, node in ipairs(run.nodes) do node:destroy() end
+  for _, each in ipairs(run.processes) do each:destroy() end
+  if run.pki then run.pki:__close() end
 end
 
-local function run_program(row, language, text)
+local function run_program(row, language_name, options)
+  local language <const>, text <const> = LANGUAGES[language_name], row[language_name]
+  local function runtime(of)
+    return options.programs and options.programs .. "/" .. of.run:match "[^/]+$" or of.run
+  end
   local dir <close> = directory.new()
   for _, name in ipairs { "kvclient.py", "kvclient.mjs" } do
     dir:write(name, directory.read_file("scenarios/clients/" .. name))
@@ -205,18 +266,25 @@ local function run_program(row, language, text)
 
   local site <close> = row.is_secure and clients.site { secure = "", certificate = "app" } or nil
   local run <close> = setmetatable({
-    host = cluster.own_host(), site = site, option = row.option, nodes = {}, sockets = {}, held = {}, requests = 0,
-    bytes = 0, stale = {},
+    host = cluster.own_host(), relay_host = cluster.own_host(), other_host = cluster.own_host(), site = site,
+    option = row.option, node_js = runtime(LANGUAGES.javascript), processes = {}, sockets = {}, held = {}, requests = 0,
+    pipelined_max = 0, bytes = 0, stale = {},
   }, { __close = close })
   if site then
     run.env = { KVSERVER_ENDPOINTS = site.address, KVSERVER_CA = site.pki:path "ca.pem", KVSERVER_TOKEN = site.token }
   else
-    run.env = { KVSERVER_ENDPOINTS = start_node(run, run.host), RELAY = ("%s:%d"):format(run.host, RELAY_PORT) }
+    if row.tls or (options.tls and row.tls == nil) then
+      run.pki = certificates.new({ "n1" }, table.concat({ run.host, run.relay_host, run.other_host, "nodes" }, ","))
+    end
+    run.env = {
+      KVSERVER_ENDPOINTS = start_node(run, run.host), KVSERVER_CA = run.pki and run.pki:path "ca.pem",
+      RELAY = ("%s:%d"):format(run.relay_host, PORT),
+    }
     start_relay(run)
   end
 
   local program <close> = process.spawn {
-    args = { language.run, language.file }, cwd = dir.path, env = run.env, keeps_stdin = true,
+    args = { runtime(language), language.file }, cwd = dir.path, env = run.env, keeps_stdin = true,
   }
   run.program = program
   local position = 1
@@ -235,11 +303,13 @@ end
 --- Declares a spec for each row and each language in which it has a program.
 -- @tparam {table,...} rows
 -- @tparam {string,...} names the languages: "python", "javascript" or "lua"
-function M.describe(rows, names)
+-- @tparam[opt] table options `tls`: the default for the rows' field of this name. `programs`: the folder with python3
+-- and node (default: those of the system)
+function M.describe(rows, names, options)
   for _, name in ipairs(names) do
     busted.describe("the client for " .. name, function()
       for _, row in ipairs(rows) do
-        if row[name] then busted.it(row[1], function() run_program(row, LANGUAGES[name], row[name]) end) end
+        if row[name] then busted.it(row[1], function() run_program(row, name, options or {}) end) end
       end
     end)
   end
