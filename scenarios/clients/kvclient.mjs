@@ -1021,8 +1021,12 @@ class Transport {
   /** Makes one attempt. @param {{url: URL, failedAt: number}} node @param {Call} call */
   async send(node, { method, target, headers, data, timeout, wait, signal }) {
     const attempt = new Attempt(node.url), due = now() + wait + SUSPECT_AFTER;
-    const options = { method, path: target, headers, timeout: milliseconds(timeout + wait), ...this.tls };
-    const request = (node.url.protocol === "https:" ? https : http).request(node.url, options);
+    const { protocol, port } = node.url;
+    // Given a URL, https.request of Node.js 18 would ignore `path`.
+    const request = (protocol === "https:" ? https : http).request({
+      protocol, hostname: node.url.hostname.replace(/^\[|\]$/g, ""), port, method, path: target, headers,
+      timeout: milliseconds(timeout + wait), ...this.tls,
+    });
     const abort = () => {
       if (now() > due) node.failedAt = now(); // with a time limit below the timeout, no call would leave a hung node
       request.destroy(new Error("aborted"));

@@ -674,6 +674,15 @@ return {
     assert(client:update("a", tostring).value == "nil" and other:update("a", tostring).value == "nil")
   ]=] },
 
+  { "sends its requests through the global agent", javascript = [=[
+    const { default: protocol } = await import(process.env.KVSERVER_CA ? "node:https" : "node:http"), hosts = [];
+    protocol.globalAgent = new class extends protocol.Agent {
+      createConnection(options) { return hosts.push(options.host), super.createConnection(options); }
+    }();
+    assert(await new Client(resolve([NODE])).put("a", "1"));
+    same([await value("a"), hosts], ["1", ["nodes", NODE.split(":")[0] ] ]);
+  ]=] },
+
   { "uses a rotated token, and does not keep retrying with a wrong CA", is_secure = true, python = [=[
     with client.lock("lock", ttl=3600):
         secret = [ask("rotate_token") for _ in range(2)][1]  # the second rotation revokes the first secret
