@@ -12,6 +12,12 @@
 // write throws or is aborted, it may still be applied, but not after a later write of the same client, unless the
 // client has switched to another access token. That write can need an extra commit, so a time limit must allow for
 // two. All times are seconds.
+//
+// A client has at most 128 calls in flight, and queues the others. `timeout` and `retryFor` begin when a call leaves
+// the queue, so only a `signal` limits the total time. Watches and locks do not wait in the queue.
+//
+// Requests use Node's global agents. In Node.js 18, these open a connection for each request, which is slow with TLS.
+// To reuse connections there, set https.globalAgent.keepAlive = true.
 import { randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
@@ -31,6 +37,7 @@ const POLL_WAIT = 2; // long polls are short, because a node that waits cannot b
 const POLL_TIMEOUT = 3;
 const SUSPECT_AFTER = 0.05; // an aborted call leaves its node if the response was this late
 const EXTRA_CANCELLERS_MAX = 32; // connections that cancel abandoned writes, in addition to one for each waiting write
+const CALLS_MAX = 128; // in flight; each needs a connection, and thousands of TLS handshakes at once would time out
 const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory accepts a body of this size
 
 /** @typedef {string | Uint8Array} Value */
@@ -160,16 +167,7 @@ export class Client {
    * @returns {Promise<Entry>}
    */
   async get(key, options = {}) {
-    checkOptions(options, ["signal"]);
-    try {
-      const reply = await this.#transport.call("GET", keyPath(key), null, options);
-      return this.#entry(key, reply, reply.raft_index);
-    } catch (error) {
-      if (!(error instanceof ClientError && error.code === "too_large")) throw error;
-    }
-    // The key does not fit into a URL.
-    const reply = await this.#transport.call("POST", "/txn", { then: [{ get: key }] }, options);
-    return this.#entry(key, reply.results[0], reply.raft_index);
+    return this.#read(key, options, "call");
   }
 
   /**
@@ -263,8 +261,9 @@ export class Client {
       }
     }
     // The cluster may still have the key, but a lost lock stays lost.
-    if (conditions.some(each => each instanceof Lock && !each.isHeld())) return false;
-    const reply = await this.#transport.call("POST", "/txn", body, options);
+    const locks = conditions.filter(each => each instanceof Lock);
+    const reply = await this.#transport.call("POST", "/txn", body, options, () => locks.every(lock => lock.isHeld()));
+    if (!reply) return false;
     if (!reply.ok) throw new ClientError(`${reply.err_code}: ${reply.err_msg}`, reply.err_code);
     return reply.succeeded;
   }
@@ -297,15 +296,15 @@ export class Client {
    * @returns {AsyncGenerator<Entry, void, void>}
    */
   async* watch(key, options = {}) {
-    const timeout = Math.min(this.#transport.settings.timeout, POLL_TIMEOUT);
-    let entry = await this.get(key, options);
+    const transport = this.#transport, timeout = Math.min(transport.settings.timeout, POLL_TIMEOUT);
+    let entry = await this.#read(key, options, "callNow");
     let index = entry.index;
     yield entry;
     for (;;) {
-      await this.#transport.call("GET", "/watch", null, { ...options, key, after: index, wait: POLL_WAIT, timeout });
+      await transport.callNow("GET", "/watch", null, { ...options, key, after: index, wait: POLL_WAIT, timeout });
       // The poll only waits. A read also sees the changes that a lagging node lacks, or that were compacted.
       const headers = entry.data ? { "If-None-Match": `"${entry.modified}"` } : {};
-      const reply = await this.#transport.call("GET", keyPath(key), null, { ...options, headers });
+      const reply = await transport.callNow("GET", keyPath(key), null, { ...options, headers });
       index = reply.raft_index;
       const isDeleted = entry.data && reply.err_code === "not_found";
       if (reply.ok || isDeleted) {
@@ -363,6 +362,20 @@ export class Client {
     return this.#transport.call(method, path, body, checkRequest(method, path, body, options, extra));
   }
 
+  /** @param {string} key @param {Abortable} options @param {"call" | "callNow"} send the method of the transport */
+  async #read(key, options, send) {
+    checkOptions(options, ["signal"]);
+    try {
+      const reply = await this.#transport[send]("GET", keyPath(key), null, options);
+      return this.#entry(key, reply, reply.raft_index);
+    } catch (error) {
+      if (!(error instanceof ClientError && error.code === "too_large")) throw error;
+    }
+    // The key does not fit into a URL.
+    const reply = await this.#transport[send]("POST", "/txn", { then: [{ get: key }] }, options);
+    return this.#entry(key, reply.results[0], reply.raft_index);
+  }
+
   /** @param {string} key @param {{value?: string, lease?: number}} fields @param {number} index */
   #entry(key, fields, index) {
     const entry = new Entry(key, fields, index);
@@ -413,11 +426,11 @@ class Holder {
    */
   async take(signal) {
     const { transport, name, ttl } = this;
-    this.lease = (await transport.call("POST", "/leases", expiry({ ttl }), { signal })).lease;
+    this.lease = (await transport.callNow("POST", "/leases", expiry({ ttl }), { signal })).lease;
     this.latency = now() - this.renewedAt;
     const body = { value: hostname(), lease: this.lease }, headers = { "If-None-Match": "*" };
-    const reply = await transport.call("PUT", keyPath(name), body, { headers, signal }).catch(async error => {
-      await transport.call("DELETE", `/leases/${this.lease}`, null, { timeout: 1, retryFor: 0.1 }).catch(() => {});
+    const reply = await transport.callNow("PUT", keyPath(name), body, { headers, signal }).catch(async error => {
+      await transport.callNow("DELETE", `/leases/${this.lease}`, null, { timeout: 1, retryFor: 0.1 }).catch(() => {});
       throw error;
     });
     if (reply.ok) {
@@ -472,7 +485,7 @@ class Holder {
     while (now() < deadline && !this.released.signal.aborted && !this.loss) {
       const start = now();
       try {
-        const reply = await this.transport.call("POST", path, null, { timeout, retryFor: timeout });
+        const reply = await this.transport.callNow("POST", path, null, { timeout, retryFor: timeout });
         if (reply.ok) [this.renewedAt, this.latency] = [start, now() - start];
         else this.loss = "its lease has ended";
         return;
@@ -488,7 +501,7 @@ class Holder {
   /** Notices if somebody has deleted or overwritten the key, which does not end the lease. */
   async checkKey() {
     const options = { timeout: this.timeout(), retryFor: 0 };
-    const reply = await this.transport.call("GET", keyPath(this.name), null, options).catch(() => null);
+    const reply = await this.transport.callNow("GET", keyPath(this.name), null, options).catch(() => null);
     if (reply && reply.lease !== this.lease) this.loss = "its key was deleted or overwritten";
   }
 
@@ -498,7 +511,7 @@ class Holder {
     this.released.abort();
     const timeout = this.timeout(), retryFor = Math.min(this.ttl, timeout + 5);
     try {
-      const reply = await this.transport.call("DELETE", `/leases/${this.lease}`, null, { timeout, retryFor });
+      const reply = await this.transport.callNow("DELETE", `/leases/${this.lease}`, null, { timeout, retryFor });
       // An expiry after the callback is no loss.
       if (!loss && !reply.deleted && this.timeLeft() > 0) return "its key was deleted or overwritten";
     } catch (error) {
@@ -812,14 +825,21 @@ class Call {
     this.data = encodeBody(body, isRaw(headers, parameters));
     /** @type {Record<string, any>} */
     this.headers = { "Content-Length": Buffer.byteLength(this.data), ...headers };
-    for (const name in this.headers) if (!this.headers[name]) delete this.headers[name];
     this.timeout = timeout;
-    this.deadline = now() + Number(this.wait + retryFor);
+    this.retryFor = retryFor;
+    this.deadline = 0;
     this.signal = signal ?? undefined;
     this.writtenKey = writtenKey(this.method, path, body, query);
     this.openAttempts = 0; // the attempts that the cluster may have applied, or may yet apply
     /** @type {Transport["nodes"][0] | undefined} the node that has answered the last attempt of this client id */
     this.answeredBy = undefined;
+  }
+
+  /** Starts the retry time, and completes the headers. @param {Record<string, unknown>} [defaults] */
+  begin(defaults) {
+    this.deadline = now() + Number(this.wait + this.retryFor);
+    this.headers = { ...defaults, ...this.headers };
+    for (const name in this.headers) if (!this.headers[name]) delete this.headers[name];
   }
 }
 
@@ -848,6 +868,74 @@ class Attempt {
 
 // ---- connections and retries ----
 
+/** A call that waits in a queue. */
+class Waiter {
+  /**
+   * @param {(value?: unknown) => void} resolve @param {(reason: unknown) => void} reject
+   * @param {AbortSignal} [signal]
+   */
+  constructor(resolve, reject, signal) {
+    this.resolve = resolve;
+    this.reject = reject;
+    this.signal = signal;
+  }
+}
+
+/** Limits the calls in flight. The others get a slot in their order of arrival. */
+class Queue {
+  #freeSlots = CALLS_MAX;
+  /** @type {Set<Waiter>} */
+  #waiters = new Set();
+  #oldest = this.#waiters.values(); // a new iterator would have to step over all the deleted entries
+  /**
+   * Waiters share one listener per signal, because adding a listener takes longer with each one that a signal has.
+   * @type {Map<AbortSignal, Set<Waiter>>}
+   */
+  #bySignal = new Map();
+
+  /** Takes a slot if one is free, and returns whether it was. */
+  tryEnter() {
+    if (this.#freeSlots === 0) return false;
+    this.#freeSlots--;
+    return true;
+  }
+
+  /** Waits for the slot of another call. @param {AbortSignal} [signal] */
+  wait(signal) {
+    return new Promise((resolve, reject) => {
+      const waiter = new Waiter(resolve, reject, signal);
+      this.#waiters.add(waiter);
+      if (!signal) return;
+      this.#bySignal.set(signal, (this.#bySignal.get(signal) ?? new Set()).add(waiter));
+      signal.addEventListener("abort", this.#abort); // has no effect the second time
+    });
+  }
+
+  /** Passes a slot on to the oldest waiter, or frees it. */
+  leave() {
+    if (this.#waiters.size === 0) this.#freeSlots++;
+    else this.#remove(/** @type {Waiter} */ (this.#oldest.next().value)).resolve();
+  }
+
+  /** @param {Event} event */
+  #abort = event => {
+    const signal = /** @type {AbortSignal} */ (event.target);
+    for (const waiter of this.#bySignal.get(signal) ?? []) this.#remove(waiter).reject(signal.reason);
+  };
+
+  /** @param {Waiter} waiter */
+  #remove(waiter) {
+    this.#waiters.delete(waiter);
+    const { signal } = waiter, group = signal && this.#bySignal.get(signal);
+    group?.delete(waiter);
+    if (signal && group?.size === 0) {
+      this.#bySignal.delete(signal);
+      signal.removeEventListener("abort", this.#abort);
+    }
+    return waiter;
+  }
+}
+
 /** Sends requests, and retries them on other nodes. */
 class Transport {
   cluster = ""; // the id of the first cluster that answered; versions and leases are valid only there
@@ -859,6 +947,8 @@ class Transport {
   /** @type {Map<string, number>} the id and seq of each write that has ended, but may still be in transit */
   abandoned = new Map();
   extraCancellers = 0;
+  calls = new Queue();
+  renewals = new Queue(); // behind a burst of other calls, a lease would expire
 
   /**
    * @param {string[]} endpoints
@@ -877,25 +967,55 @@ class Transport {
   }
 
   /**
+   * Sends a request when its turn has come.
+   * @param {string} method @param {string} path @param {unknown} body @param {RequestOptions} options
+   * @param {() => boolean} [isWanted] is asked before and after the wait. If it is false, the result is null
+   * @returns {Promise<any>}
+   */
+  async call(method, path, body, options, isWanted) {
+    if (isWanted?.() === false) return null;
+    const call = this.encode(method, path, body, options);
+    // A long poll would keep its slot while it waits, perhaps for a write that is queued behind it.
+    if (path === "/watch" || options.wait != null) return this.run(call);
+    const queue = path.startsWith("/leases/") && path.endsWith("/renew") ? this.renewals : this.calls;
+    if (!queue.tryEnter()) await queue.wait(call.signal);
+    try {
+      return isWanted?.() === false ? null : await this.run(call);
+    } finally {
+      queue.leave();
+    }
+  }
+
+  /**
+   * Sends a request of a watch or a lock, which a burst of other calls must not delay.
    * @param {string} method @param {string} path @param {unknown} body @param {RequestOptions} options
    * @returns {Promise<any>}
    */
-  async call(method, path, body, options) {
+  async callNow(method, path, body, options) {
+    return this.run(this.encode(method, path, body, options));
+  }
+
+  /**
+   * Fixes the arguments and the token of a call, so that the program can change them while the call is queued.
+   * @param {string} method @param {string} path @param {unknown} body @param {RequestOptions} options
+   */
+  encode(method, path, body, options) {
     const { timeout = this.settings.timeout, retryFor = this.settings.retryFor } = options;
     options.signal?.throwIfAborted();
     if (options.signal instanceof EventTarget) setMaxListeners(Infinity, options.signal); // many calls can share it
+    const headers = { "X-Token": this.settings.token(), ...options.headers };
+    return new Call(method, path, body, { ...options, headers, timeout, retryFor });
+  }
+
+  /** Sends a call with a client id that no other call is using. @param {Call} call */
+  async run(call) {
     const session = this.idle.pop() ?? { id: randomUUID(), seq: 0 };
-    let call;
     try {
-      const headers = {
-        "X-Client-Id": session.id, "X-Seq": ++session.seq, "X-Token": this.settings.token(), "X-Cluster": this.cluster,
-        ...options.headers,
-      };
-      call = new Call(method, path, body, { ...options, headers, timeout, retryFor });
+      call.begin({ "X-Client-Id": session.id, "X-Seq": ++session.seq, "X-Cluster": this.cluster });
       call.answeredBy = session.answeredBy;
       return call.writtenKey ? await this.write(session, call) : this.result(call, await this.retry(call));
     } finally {
-      session.answeredBy = call?.answeredBy;
+      session.answeredBy = call.answeredBy;
       this.idle.push(session);
     }
   }
@@ -943,6 +1063,7 @@ class Transport {
       const headers = { ...Object.fromEntries(shared), "X-Client-Id": id, "X-Seq": seq };
       const options = { headers, timeout: call.timeout, retryFor: call.deadline - now(), signal: call.signal };
       const nothing = new Call("POST", "/txn", { else: [{ delete: call.writtenKey }] }, options);
+      nothing.begin();
       const attempt = await this.retry(nothing, call);
       if (attempt.status !== 200 && !attempt.headers["x-replay"]) {
         throw new ClientError(attempt.describe(call), attempt.body?.err_code ?? "bad_response");

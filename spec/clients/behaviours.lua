@@ -721,6 +721,88 @@ return {
     await new Client({ ca: false }).get("a");
   ]=] },
 
+  -- ---- bursts ----
+
+  { "applies a burst of writes over few connections, and keeps its lock", tls = true, javascript = [=[
+    const sums = await client.lock("lock", { ttl: 10 }, () => together(2000, () => client.add("n")));
+    same([new Set(sums).size, await value("n")], [2000, "2000"]);
+    assert((await kv("GET", "/status")).clients < 140);
+  ]=] },
+
+  { "starts the time limits of a call when it leaves the queue", javascript = [=[
+    await ask("hang");
+    const hung = new Client(RELAY, { timeout: 3600 }), stop = new AbortController();
+    const first = together(128, () => fails("AbortError", () => hung.get("a", { signal: stop.signal })));
+    const queued = hung.request("GET", "/kv/a", null, { timeout: 1, retryFor: 4 });
+    await sleep(4000);
+    await until(async () => await ask("count_held") >= 128);
+    same(await ask("count_held"), "128");
+    stop.abort();
+    await first;
+    await until(async () => await ask("count_held") >= 130);
+    await ask("resume");
+    same((await queued).err_code, "not_found");
+  ]=] },
+
+  { "delays no watch, lock, long poll or renewal behind a full queue", javascript = [=[
+    const other = new Client(), stop = new AbortController(), { signal } = stop;
+    const { lease } = await client.request("POST", "/leases", { ttl: "1h" });
+    const endless = (path, options) => fails("AbortError", () => client.request("GET", path, null, options));
+    const polls = together(128, () => endless("/watch", { key: "quiet", wait: 600, signal }));
+    await client.put("a", "1");
+    const reads = together(128, () => endless("/kv/a", { read: "stale", min_index: 1e6, timeout: 3600, signal }));
+    const queued = fails("AbortError", () => client.put("a", "queued", { signal }));
+    const entries = client.watch("a");
+    same((await entries.next()).value.value, "1");
+    await other.put("a", "2");
+    same((await entries.next()).value.value, "2");
+    same((await client.request("GET", "/watch", null, { key: "a", wait: 0.01 })).events, []);
+    assert((await client.request("POST", `/leases/${lease}/renew`)).ok);
+    await client.lock("lock", { ttl: 3600 }, () => {});
+    await fails("lock_lost", () => client.lock("lock", { ttl: 4 }, async lock => {
+      await other.put("timer", "", { ttl: 4 });
+      await until(async () => !(await other.get("timer")).data);
+      assert(lock.isHeld() && await other.delete("lock"));
+      await until(() => !lock.isHeld());
+    }));
+    stop.abort();
+    await Promise.all([polls, reads, queued]);
+    same(await value("a"), "2");
+  ]=] },
+
+  { "sends queued calls in order and unchanged, except those that were aborted", javascript = [=[
+    const { getEventListeners } = await import("node:events");
+    const [one, others, unwanted, unused] = await together(4, () => new AbortController());
+    const never = { read: "stale", min_index: 1e6, timeout: 3600 }, body = { key: "n" };
+    const block = ({ signal }) => fails("AbortError", () => client.request("GET", "/kv/a", null, { ...never, signal }));
+    const blockers = together(128, i => block(i ? others : one));
+    const aborted = together(50000, () => client.add("n", { signal: unwanted.signal }).catch(error => error));
+    const sums = together(4, i => client.request("POST", "/kv/add", Object.assign(body, { by: 10 ** i }), {
+      signal: unused.signal,
+    }));
+    same(getEventListeners(unwanted.signal, "abort").length, 1);
+    unwanted.abort("unwanted");
+    same(new Set(await aborted), new Set(["unwanted"]));
+    one.abort();
+    same((await sums).map(reply => reply.value), ["1", "11", "111", "1111"]);
+    same([unwanted, unused].flatMap(each => getEventListeners(each.signal, "abort")), []);
+    others.abort();
+    await blockers;
+  ]=] },
+
+  { "does not send a write whose lock was lost in the queue", javascript = [=[
+    const stop = new AbortController(), never = { read: "stale", min_index: 1e6, timeout: 3600, signal: stop.signal };
+    await fails("lock_lost", () => client.lock("lock", { ttl: 60 }, async lock => {
+      const blockers = together(128, () => fails("AbortError", () => client.request("GET", "/kv/a", null, never)));
+      const queued = client.put("a", "x", { ifUnchanged: lock }), now = performance.now.bind(performance);
+      // The lease expires for the client, but not yet for the node.
+      Object.defineProperty(performance, "now", { value: () => now() + 60000 });
+      stop.abort();
+      await blockers;
+      same([await queued, await value("a")], [false, null]);
+    }));
+  ]=] },
+
   -- ---- kv() ----
 
   { "drops no condition of kv() silently", python = [=[
