@@ -19,10 +19,12 @@
 // Requests use Node's global agents. In Node.js 18, these open a connection for each request, which is slow with TLS.
 // To reuse connections there, set https.globalAgent.keepAlive = true.
 import { randomUUID } from "node:crypto";
+import dns from "node:dns";
 import { setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
+import { isIP } from "node:net";
 import { hostname } from "node:os";
 import { emitWarning, env } from "node:process";
 import { setTimeout as delay } from "node:timers/promises";
@@ -37,6 +39,7 @@ const POLL_WAIT = 2; // long polls are short, because a node that waits cannot b
 const POLL_TIMEOUT = 3;
 const SUSPECT_AFTER = 0.05; // an aborted call leaves its node if the response was this late
 const EXTRA_CANCELLERS_MAX = 32; // connections that cancel abandoned writes, in addition to one for each waiting write
+const IDLE_MAX = 60; // a node closes a connection that has been idle for this long
 const CALLS_MAX = 128; // in flight; each needs a connection, and thousands of TLS handshakes at once would time out
 const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory accepts a body of this size
 
@@ -831,7 +834,7 @@ class Call {
     this.signal = signal ?? undefined;
     this.writtenKey = writtenKey(this.method, path, body, query);
     this.openAttempts = 0; // the attempts that the cluster may have applied, or may yet apply
-    /** @type {Transport["nodes"][0] | undefined} the node that has answered the last attempt of this client id */
+    /** @type {Route | undefined} where the last attempt of this client id was answered */
     this.answeredBy = undefined;
   }
 
@@ -867,6 +870,93 @@ class Attempt {
 }
 
 // ---- connections and retries ----
+
+/** Where an attempt goes. The addresses stay empty unless the endpoint is a host name. */
+class Route {
+  dialed = ""; // the first address that a new connection has tried; Node.js can go on to others
+  address = ""; // the address of the connection
+
+  /** @param {Endpoint} node @param {boolean} isRetry @param {string} previous the address that answered last */
+  constructor(node, isRetry, previous = "") {
+    this.node = node;
+    this.isRetry = isRetry;
+    this.previous = previous;
+  }
+}
+
+/**
+ * An endpoint, and what has failed there. Calls prefer the endpoint whose last failure is the oldest, and likewise
+ * among the addresses of a name. Node.js alone would stay at the first address that accepts connections, which a hung
+ * node does, too. Requests still go to the name, because certificates and proxies depend on it.
+ */
+class Endpoint {
+  failedAt = 0;
+  /** @type {string[]} the result of the last lookup */
+  addresses = [];
+  /** @type {Map<string, number>} the time of the last failure, by address */
+  failures = new Map();
+
+  /** @param {URL} url */
+  constructor(url) {
+    this.url = url;
+    this.hostname = url.hostname.replace(/^\[|\]$/g, "");
+    this.isName = !isIP(this.hostname);
+  }
+
+  /** @param {Route} route */
+  noteFailure({ dialed, address }) {
+    this.failedAt = now();
+    for (const each of [dialed, address]) if (each) this.failures.set(each, this.failedAt);
+  }
+
+  /** @param {Route} route */
+  noteRecovery({ address }) {
+    this.failedAt = 0;
+    this.failures.delete(address);
+  }
+
+  /** Notes the address of a connection. A first choice that Node.js has passed over has failed. @param {Route} route */
+  noteConnection(route, address = "") {
+    route.address = address;
+    if (route.dialed && route.dialed !== address) this.failures.set(route.dialed, now());
+  }
+
+  /** Returns whether the last lookup has found an address that has not failed. */
+  hasGoodAddress() {
+    return this.addresses.some(address => !this.failures.has(address));
+  }
+
+  /**
+   * Returns whether an attempt should refuse an idle connection. The agent pools them by name, so it also offers those
+   * to an address that has failed. Even without a better address, a retry wants a new lookup.
+   * @param {Route} route
+   */
+  avoids({ address, isRetry }) {
+    return this.failures.has(address) && (isRetry || this.hasGoodAddress());
+  }
+
+  /**
+   * Returns a replacement for dns.lookup that puts the best address first, and notes it in `route`.
+   * @param {Route} route
+   * @returns {import("node:net").LookupFunction}
+   */
+  lookup(route) {
+    return (name, options, done) => dns.lookup(name, { ...options, all: true }, (error, found) => {
+      if (error) return done(error, []);
+      this.addresses = found.map(each => each.address);
+      for (const [address, time] of this.failures) {
+        // An address that has left the name can still have idle connections.
+        if (!this.addresses.includes(address) && now() - time > IDLE_MAX) this.failures.delete(address);
+      }
+      // One call that fails everywhere must not send the others away from the address that answers them.
+      const favourite = this.hasGoodAddress() ? "" : route.previous;
+      const rank = (/** @type {string} */ address) => address === favourite ? 0 : this.failures.get(address) ?? 0;
+      const sorted = [...found].sort((a, b) => rank(a.address) - rank(b.address));
+      route.dialed = sorted[0]?.address;
+      return options.all ? done(null, sorted) : done(null, route.dialed, sorted[0]?.family);
+    });
+  }
+}
 
 /** A call that waits in a queue. */
 class Waiter {
@@ -941,7 +1031,7 @@ class Transport {
   cluster = ""; // the id of the first cluster that answered; versions and leases are valid only there
   /**
    * Client ids with their last sequence numbers; each serves one call at a time.
-   * @type {{id: string, seq: number, answeredBy?: Transport["nodes"][0]}[]}
+   * @type {{id: string, seq: number, answeredBy?: Route}[]}
    */
   idle = [];
   /** @type {Map<string, number>} the id and seq of each write that has ended, but may still be in transit */
@@ -959,8 +1049,7 @@ class Transport {
   constructor(endpoints, tls, settings) {
     this.nodes = endpoints.map(endpoint => {
       const scheme = tls.ca || endpoint.startsWith("https://") ? "https://" : "http://";
-      // Calls prefer the node whose last failure is the oldest.
-      return { url: new URL(scheme + endpoint.split("://").pop()), failedAt: 0 };
+      return new Endpoint(new URL(scheme + endpoint.split("://").pop()));
     });
     this.tls = tls;
     this.settings = settings;
@@ -1106,26 +1195,29 @@ class Transport {
       if (untried.length === 0) untried = this.nodes;
       let node = untried.reduce((best, other) => other.failedAt < best.failedAt ? other : best);
       // One call that fails everywhere must not send the others away from the node that answers them.
-      if (node.failedAt > 0 && call.answeredBy) node = call.answeredBy;
+      if (node.failedAt > 0 && call.answeredBy) node = call.answeredBy.node;
+      const route = new Route(node, attempts > 1, call.answeredBy?.address);
       call.answeredBy = undefined;
       call.openAttempts++;
-      const attempt = await this.send(node, call);
+      const attempt = await this.send(route, call);
       if (attempt.isRefused) call.openAttempts--;
       if (!TEMPORARY_STATUSES.includes(attempt.status) && attempt.body?.err_code !== "removed") {
-        if (attempts > 1) node.failedAt = 0;
-        call.answeredBy = node;
+        if (attempts > 1) node.noteRecovery(route);
+        call.answeredBy = route;
         return attempt;
       }
       call.signal?.throwIfAborted();
       if (!attempt.isStale || attempts > 1) { // other calls can refill the pool, so a node is excused only once
-        node.failedAt = now();
+        node.noteFailure(route);
         untried = untried.filter(other => other !== node);
       }
 
       const problem = attempt.describe(onBehalfOf);
       hasResponse ||= attempt.status !== 0;
       if (attempt.isUntrusted && !this.settings.servesKv) untrusted.set(node, problem);
-      if (untrusted.size > 0 && untried.length === 0 && !hasResponse && attempts >= 3) {
+      const hasTriedAll = untried.length === 0 &&
+        this.nodes.every(each => attempts >= each.addresses.length * this.nodes.length);
+      if (untrusted.size > 0 && hasTriedAll && !hasResponse && attempts >= 3) {
         // If the settings have worked before, a node that is down now may come back with a valid certificate.
         if (!this.cluster || untrusted.size === this.nodes.length) {
           throw new ClientError([...untrusted.values()].join("; "), "untrusted");
@@ -1139,17 +1231,19 @@ class Transport {
     }
   }
 
-  /** Makes one attempt. @param {{url: URL, failedAt: number}} node @param {Call} call */
-  async send(node, { method, target, headers, data, timeout, wait, signal }) {
-    const attempt = new Attempt(node.url), due = now() + wait + SUSPECT_AFTER;
+  /** Makes one attempt. @param {Route} route @param {Call} call @returns {Promise<Attempt>} */
+  async send(route, call) {
+    const { method, target, headers, data, timeout, wait, signal } = call;
+    const { node } = route, attempt = new Attempt(node.url), due = now() + wait + SUSPECT_AFTER;
     const { protocol, port } = node.url;
     // Given a URL, https.request of Node.js 18 would ignore `path`.
     const request = (protocol === "https:" ? https : http).request({
-      protocol, hostname: node.url.hostname.replace(/^\[|\]$/g, ""), port, method, path: target, headers,
-      timeout: milliseconds(timeout + wait), ...this.tls,
+      protocol, hostname: node.hostname, port, method, path: target, headers, timeout: milliseconds(timeout + wait),
+      lookup: node.isName ? node.lookup(route) : undefined, ...this.tls,
     });
+    let isMisrouted = false;
     const abort = () => {
-      if (now() > due) node.failedAt = now(); // with a time limit below the timeout, no call would leave a hung node
+      if (now() > due) node.noteFailure(route); // with a time limit below the timeout, no call would leave a hung node
       request.destroy(new Error("aborted"));
     };
     signal?.addEventListener("abort", abort);
@@ -1169,13 +1263,21 @@ class Transport {
             request.destroy(/** @type {Error} */ (error));
           }
         };
-        // Node.js takes a write that waits for the TLS handshake for progress, and then waits a second timeout.
         request.on("socket", socket => {
-          if ("encrypted" in socket && socket.connecting) socket.once("secureConnect", end);
+          if (node.isName) {
+            const noteAddress = () => node.noteConnection(route, socket.remoteAddress);
+            if (socket.connecting) socket.once("connect", noteAddress);
+            else noteAddress();
+            isMisrouted = request.reusedSocket && node.avoids(route);
+          }
+          if (isMisrouted) request.destroy(new Error("not sent, because this address has failed"));
+          // Node.js takes a write that waits for the TLS handshake for progress, and then waits a second timeout.
+          else if ("encrypted" in socket && socket.connecting) socket.once("secureConnect", end);
           else end();
         });
       });
     } catch (error) {
+      if (isMisrouted && !signal?.aborted) return this.send(Object.assign(route, { address: "" }), call);
       const socket = /** @type {import("node:tls").TLSSocket | null} */ (request.socket);
       const isUntrusted = Boolean(socket?.authorizationError) || String(error).includes("wrong version number");
       const isRefused = isUntrusted || ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"].includes(Object(error).code);

@@ -657,6 +657,7 @@ class _Session:
 
     def __init__(self) -> None:
         self.connection: Optional[http.client.HTTPConnection] = None
+        self.dialer = _Dialer(_Addresses())  # of the last connection
         self.node = ""
         self.used_at = 0.0
         self.process = _process()
@@ -707,9 +708,60 @@ def _connect(node: str, timeout: float, ca: Optional[str], cert: Optional[str],
     return http.client.HTTPSConnection(url.netloc, timeout=timeout, context=tls)
 
 
-def _is_interruption(error: Exception, is_overdue: bool) -> bool:
+class _Addresses:
+    """The addresses of an endpoint's name, and their failures."""
+
+    def __init__(self) -> None:
+        self.found: list[str] = []  # by the last lookup
+        self.failed_at: dict[str, float] = {}
+
+    def look_up(self, host: str, port: int) -> list[tuple[str, int]]:
+        """Returns the addresses, those without a failure first, and then the one whose last failure is the oldest."""
+        ports: dict[str, int] = {}
+        for *_, found in socket.getaddrinfo(host, port, 0, socket.SOCK_STREAM):
+            scope = "".join(f"%{number}" for number in found[3:] if number)  # of a link-local IPv6 address
+            ports[f"{found[0]}{scope}"] = int(found[1])
+        self.found = list(ports)
+        for address, failed_at in self.failed_at.copy().items():
+            # An address that has left the name can still have idle connections.
+            if address not in ports and time.monotonic() - failed_at > _IDLE_MAX:
+                self.failed_at.pop(address, None)
+        return sorted(ports.items(), key=lambda each: self.failed_at.get(each[0], 0))
+
+    def has_better(self, address: str) -> bool:
+        """Returns whether an address has failed, and another one has not."""
+        return address in self.failed_at and any(other not in self.failed_at for other in self.found)
+
+
+class _Dialer:
+    """Replaces socket.create_connection for one connection, and notes the address that it has reached.
+
+    That function takes the first address that accepts connections, which a hung node does, too. The connection keeps
+    its host name, so the Host header and the check of the certificate do not change.
+    """
+
+    def __init__(self, addresses: _Addresses) -> None:
+        self.addresses = addresses
+        self.address = ""
+
+    def __call__(self, target: tuple[str, int], timeout: float, *arguments: Any) -> socket.socket:
+        untried = self.addresses.look_up(*target)
+        while untried:
+            start = time.monotonic()
+            self.address, port = untried.pop(0)
+            try:
+                return socket.create_connection((self.address, port), timeout, *arguments)
+            except OSError as error:
+                if not untried or _is_interruption(error, start, timeout):
+                    raise
+                self.addresses.failed_at[self.address] = time.monotonic()
+        raise socket.gaierror(f"{target[0]} has no address")
+
+
+def _is_interruption(error: Exception, start: float, timeout: float) -> bool:
     """Distinguishes the program's own time limit, such as a TimeoutError from a SIGALRM handler, from a socket's."""
     if isinstance(error, TimeoutError) and error.errno != errno.ETIMEDOUT:
+        is_overdue = time.monotonic() - start > 0.9 * timeout - 0.01
         return not (is_overdue and type(error) is TimeoutError and str(error).endswith("timed out"))
     return isinstance(error, InterruptedError)
 
@@ -721,6 +773,7 @@ class _Transport:
         self._settings = settings
         self._serves_kv = serves_kv  # as in 0.9.0, kv() retries untrusted nodes, and cancels no write after an Error
         self._failed_at: dict[str, float] = {}  # by node; calls prefer the node whose last failure is the oldest
+        self._addresses: dict[str, _Addresses] = {}  # by node
         self._abandoned: set[tuple[str, int]] = set()  # the id and seq of each write that may still be in transit
 
     def call(self, request: _Request) -> _Json:
@@ -812,7 +865,7 @@ class _Transport:
             except BaseException:
                 session.disconnect()
                 if time.monotonic() > due:  # with a time limit below the timeout, no call would leave a hung node
-                    self._failed_at[node] = time.monotonic()
+                    self._note_failure(session, node)
                 raise
             response.node = node
             if response.is_refused:
@@ -820,18 +873,21 @@ class _Transport:
             if response.status not in _TEMPORARY_STATUSES and response.body.get("err_code") != "removed":
                 if attempt > 1:
                     self._failed_at.pop(node, None)
+                    session.dialer.addresses.failed_at.pop(session.dialer.address, None)
                 return response
             session.disconnect()
             if response.is_stale and time.monotonic() < request.deadline:  # without a retry, the node may be down
                 untried.insert(0, node)
             else:
-                self._failed_at[node] = time.monotonic()
+                self._note_failure(session, node)
 
             problem = response.describe(on_behalf_of or request)
             has_response = has_response or response.status != 0
             if response.is_untrusted and not self._serves_kv:
                 untrusted[node] = problem
-            if untrusted and not untried and not has_response and attempt >= 3:
+            rounds = max((len(each.found) for each in self._addresses.copy().values()), default=1)
+            has_tried_all = not untried and attempt >= rounds * len(self._settings.NODES)
+            if untrusted and has_tried_all and not has_response and attempt >= 3:
                 # If the settings have worked before, a node that is down now may come back with a valid certificate.
                 if not self._settings.cluster or untrusted.keys() == set(self._settings.NODES):
                     raise Error("; ".join(untrusted.values()), "untrusted")
@@ -843,14 +899,31 @@ class _Transport:
             if time.monotonic() >= request.deadline + 30:  # after a long pause, the retry window may have passed
                 raise _Timeout(problem, "timeout")
 
+    def _note_failure(self, session: _Session, node: str) -> None:
+        self._failed_at[node] = time.monotonic()
+        if session.dialer.address:
+            session.dialer.addresses.failed_at[session.dialer.address] = time.monotonic()
+
+    def _connection(self, session: _Session, node: str, timeout: float) -> http.client.HTTPConnection:
+        """Returns the connection of a session if it suits the next attempt, and otherwise a new one."""
+        is_usable = session.node == node and time.monotonic() - session.used_at <= _IDLE_MAX
+        if not is_usable or session.dialer.addresses.has_better(session.dialer.address):
+            session.disconnect()
+        session.node = ""  # until the whole response has been read, the connection cannot be reused
+        if not session.connection:
+            session.dialer = _Dialer(self._addresses.setdefault(node, _Addresses()))
+            session.connection = self._settings.connect(node, timeout)
+            # A program that replaces connect() can have its own way to open the socket.
+            if getattr(session.connection, "_create_connection", None) is socket.create_connection:
+                setattr(session.connection, "_create_connection", session.dialer)
+        return session.connection
+
     def _send(self, session: _Session, node: str, request: _Request) -> _Response:
         """Makes one attempt."""
         start, process = time.monotonic(), _process()
-        if session.node != node or start - session.used_at > _IDLE_MAX:
-            session.disconnect()
-        session.node = ""  # until the whole response has been read, the connection cannot be reused
-        is_reused = bool(session.connection and session.connection.sock)
-        connection = session.connection = session.connection or self._settings.connect(node, request.timeout)
+        previous = session.connection
+        connection = self._connection(session, node, request.timeout)
+        is_reused = connection is previous and bool(connection.sock)
         timeout = connection.timeout = request.timeout
         try:
             if connection.sock:
@@ -862,7 +935,7 @@ class _Transport:
             response = connection.getresponse()
             text = response.read().decode(errors="replace")
         except (OSError, http.client.HTTPException) as error:
-            if _is_interruption(error, time.monotonic() - start > 0.9 * timeout - 0.01):
+            if _is_interruption(error, start, timeout):
                 raise
             is_untrusted = getattr(error, "reason", "") in ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER")
             is_refused = is_untrusted or isinstance(error, (ConnectionRefusedError, socket.gaierror))

@@ -803,6 +803,113 @@ return {
     }));
   ]=] },
 
+  -- ---- a name with several addresses ----
+
+  { "leaves a hung address of a name, and its idle connections", python = [=[
+    named = Client(resolve(RELAY, NODE), timeout=3600)
+    together(8, lambda _: named.request("GET", "/watch", key="a", wait=0.5))
+    ask("hang")
+    named.request("GET", "/kv/a", timeout=1, retry_for=5)
+    together(8, lambda _: named.request("GET", "/watch", key="a", wait=0.1))
+    assert ask("count_held") != "0"
+  ]=], javascript = [=[
+    const named = new Client(resolve([RELAY, NODE]), { timeout: 3600 });
+    await together(8, () => named.get("a"));
+    await ask("hang");
+    await named.request("GET", "/kv/a", null, { timeout: 1, retryFor: 5 });
+    await together(8, () => named.get("a"));
+    assert(await ask("count_held") > 0);
+  ]=] },
+
+  { "leaves an address that responds with 503, in whichever order the name lists it", python = [=[
+    ask("refuse_with_503")
+    named = Client(resolve(RELAY, NODE), retry_for=0)
+    fails("no_leader", named.add, "n")
+    resolve(ask("closed_address"), RELAY, NODE)
+    assert [named.add("n"), named.add("n"), ask("count_held")] == [1, 2, "1"]
+  ]=], javascript = [=[
+    await ask("refuse_with_503");
+    const named = new Client(resolve([RELAY, NODE]), { retryFor: 0 });
+    await fails("no_leader", () => named.add("n"));
+    resolve([await ask("closed_address"), RELAY, NODE]);
+    assert((await named.request("PUT", "/kv/n", { value: "1" }, { retryFor: 10 })).ok);
+    resolve([RELAY, NODE]);
+    same([await named.add("n"), await ask("count_held")], [2, "1"]);
+  ]=] },
+
+  { "reaches the one good address of a name with IPv4 and IPv6", python = [=[
+    ask("hang")
+    named = Client(resolve(ask("closed_address"), "::ffff:" + RELAY, NODE), timeout=1, retry_for=10)
+    assert named.put("a", "1")
+  ]=], javascript = [=[
+    await ask("hang");
+    const name = resolve([await ask("closed_address"), NODE, "::ffff:" + RELAY]); // Node.js alternates the families
+    assert(await new Client(name, { timeout: 1, retryFor: 10 }).put("a", "1"));
+  ]=] },
+
+  { "follows a name to its new address if the old one hangs", python = [=[
+    named = Client(resolve(RELAY), timeout=3600)
+    together(8, lambda _: named.request("GET", "/watch", key="a", wait=0.5))
+    ask("hang"), resolve(NODE)
+    named.request("GET", "/kv/a", timeout=1, retry_for=5)
+    together(8, lambda _: named.request("GET", "/watch", key="a", wait=0.1))
+  ]=], javascript = [=[
+    const named = new Client(resolve([RELAY]), { timeout: 3600 });
+    await together(8, () => named.get("a"));
+    await ask("hang"), resolve([NODE]);
+    await named.request("GET", "/kv/a", null, { timeout: 1, retryFor: 2 });
+    await together(8, () => named.get("a"));
+  ]=] },
+
+  { "does not return to a hung address because another call fails at every address", python = [=[
+    ask("hang")
+    named = Client(resolve(RELAY, NODE), timeout=3600)
+    together(2, lambda _: named.request("GET", "/kv/a", timeout=0.5, retry_for=10))
+    together(8, lambda _: named.request("GET", "/watch", key="a", wait=0.1))
+    held, never = int(ask("count_held")), dict(read="stale", min_index=10**6, timeout=0.2)
+    threading.Thread(target=named.request, args=("GET", "/kv/a"), kwargs=never, daemon=True).start()
+    while int(ask("count_held")) < held + 2: named.get("a")
+  ]=], javascript = [=[
+    await ask("hang");
+    const named = new Client(resolve([RELAY, NODE]), { timeout: 3600 }), stop = new AbortController();
+    await together(2, () => named.request("GET", "/kv/a", null, { timeout: 0.5, retryFor: 10 }));
+    const held = Number(await ask("count_held"));
+    const never = { read: "stale", min_index: 1e6, timeout: 0.2, signal: stop.signal };
+    const failing = fails("AbortError", () => named.request("GET", "/kv/a", null, never));
+    while (await ask("count_held") < held + 2) await named.get("a");
+    stop.abort();
+    await failing;
+  ]=] },
+
+  { "keeps reusing connections after an abort, if the name has no other address that works", javascript = [=[
+    const { default: protocol } = await import(process.env.KVSERVER_CA ? "node:https" : "node:http");
+    protocol.globalAgent.keepAlive = true;
+    (await import("node:net")).setDefaultAutoSelectFamily(true);
+    for (const addresses of [[NODE], [NODE, await ask("closed_address")] ]) {
+      const named = new Client(resolve(addresses)), { lookup } = dns, stop = new AbortController();
+      let connections = 0;
+      dns.lookup = (...given) => (connections++, lookup(...given));
+      await together(8, () => named.get("a"));
+      const late = named.request("GET", "/kv/a", null, { read: "stale", min_index: 1e6, signal: stop.signal });
+      await sleep(100);
+      stop.abort();
+      await fails("AbortError", () => late);
+      connections = 0;
+      for (let i = 0; i < 5; i++) await named.get("a");
+      same(connections, addresses.length - 1);
+    }
+  ]=] },
+
+  { "checks the certificate for the name, and tries each address before it gives up", tls = true, python = [=[
+    assert Client(resolve(*[ask("server_without_tls") for _ in range(3)], NODE)).put("a", "1")
+    fails("untrusted", Client(resolve(RELAY, NODE, name="other"), retry_for=3600).get, "a")
+  ]=], javascript = [=[
+    const plain = [];
+    while (plain.length < 3) plain.push(await ask("server_without_tls"));
+    assert(await new Client(resolve([...plain, NODE])).put("a", "1"));
+    await fails("untrusted", () => new Client(resolve([RELAY, NODE], "other"), { retryFor: 3600 }).get("a"));
+  ]=] },
+
   -- ---- kv() ----
 
   { "drops no condition of kv() silently", python = [=[
