@@ -71,6 +71,7 @@ class Error(RuntimeError):
 
     - "timeout": no node has served the request within `retry_for`. This error is also a TimeoutError.
     - "untrusted": no endpoint has a certificate that the client can verify.
+    - "lock_taken": another holder still had a lock after `wait`.
     - "lock_lost": a lock was lost before its block ended.
     - "bad_response": the response does not come from kvserver.
     """
@@ -220,29 +221,20 @@ class Client:
                 yield self._entry(fields["key"], fields, page["raft_index"])
             after = page["next"]
 
-    def watch(self, key: str) -> Generator[Entry, None, None]:
+    def watch(self, key: str, heartbeat: bool = False) -> Generator[Entry, None, None]:
         """Yields a key's current entry, and then the latest one after each change, including a deletion.
 
-        Versions can be skipped. Like every call, a watch raises Error if the cluster is unavailable for `retry_for`.
+        With `heartbeat`, it also yields the unchanged entry about every two seconds, so that its thread can end.
+        Versions can be skipped. Like every call, a watch waits during an outage, and raises Error after `retry_for`.
         """
-        timeout = min(self._timeout, _POLL_TIMEOUT)
-        entry = self.get(key)
-        index = entry.index
-        yield entry
-        while True:
-            self._call("GET", "/watch", key=key, after=index, wait=_POLL_WAIT, timeout=timeout)
-            # The poll only waits. A read also sees the changes that a lagging node lacks, or that were compacted.
-            known = {"If-None-Match": f'"{entry.modified}"'} if entry else {}
-            reply = self._call("GET", _key_path(key), headers=known)
-            index = reply["raft_index"]
-            is_deleted = bool(entry) and reply.get("err_code") == "not_found"
-            if reply["ok"] or is_deleted:
-                entry = self._entry(key, reply, index)
-                yield entry
+        yield from self._watch(key, heartbeat, math.inf)
 
     @contextlib.contextmanager
-    def lock(self, name: str, ttl: float = 30) -> Iterator["Lock"]:
+    def lock(self, name: str, ttl: float = 30, wait: float = math.inf) -> Iterator["Lock"]:
         """Waits for a lock, and holds it during a `with` block. It is neither reentrant nor fair.
+
+        If another holder still has it after `wait`, this raises Error with the code "lock_taken"; 0 tries once. During
+        an outage, `retry_for` applies instead.
 
         `name` is an ordinary key, which exists while the lock is held. Do not store data in it: overwriting the key
         loses the lock, and a permanent key blocks all waiters.
@@ -254,7 +246,7 @@ class Client:
         condition of your writes. Leaving the block then raises Error with the code "lock_lost", unless another
         exception is under way.
         """
-        lock = self._acquire(name, ttl)
+        lock = self._acquire(name, ttl, wait)
         try:
             for work in (lock._keep, lock._check_key):  # in a slow cluster, a check must not delay a renewal
                 threading.Thread(target=work, name=f"kvserver lock {name!r}", daemon=True).start()
@@ -304,22 +296,48 @@ class Client:
             raise Error(f"the condition on {fields['key']!r} comes from another cluster", "other_cluster")
         return fields
 
-    def _acquire(self, name: str, ttl: float) -> "Lock":
+    def _watch(self, key: str, heartbeat: bool, deadline: float) -> Generator[Entry, None, None]:
+        """Implements `watch`. No poll waits beyond `deadline`."""
+        timeout = min(self._timeout, _POLL_TIMEOUT)
+        entry = self.get(key)
+        index = entry.index
+        yield entry
+        while True:
+            wait = min(_POLL_WAIT, _time_until(deadline))
+            self._call("GET", "/watch", key=key, after=index, wait=wait, timeout=timeout)
+            # The poll only waits. A read also sees the changes that a lagging node lacks, or that were compacted.
+            known = {"If-None-Match": f'"{entry.modified}"'} if entry else {}
+            reply = self._call("GET", _key_path(key), headers=known)
+            index = reply["raft_index"]
+            is_deleted = bool(entry) and reply.get("err_code") == "not_found"
+            if reply["ok"] or is_deleted:
+                entry = self._entry(key, reply, index)
+                yield entry
+            elif heartbeat:
+                yield entry
+
+    def _acquire(self, name: str, ttl: float, wait: float) -> "Lock":
         _seconds("ttl", ttl, 0.5)
+        deadline = time.monotonic() + _seconds("wait", wait, 0)
         pause, has_warned = 0.0, False
         while True:
-            for holder in self.watch(name):
+            for holder in self._watch(name, True, deadline):
                 if not holder:
                     break
+                if time.monotonic() >= deadline:
+                    raise Error(f"the lock {name!r} is taken", "lock_taken")
                 if not holder._lease and not has_warned:
                     _log.warning("the key of the lock %r never expires; waiting until somebody deletes it", name)
                     has_warned = True
             start = time.monotonic()
             lock = Lock(self, name, ttl)
-            if lock._take():
+            failure = lock._take()
+            if not failure:
                 return lock
+            if time.monotonic() >= deadline:
+                raise failure
             pause = min(2 * pause + time.monotonic() - start, 2)  # the losers of a race spread out
-            time.sleep(_random.uniform(0, pause))
+            time.sleep(min(_random.uniform(0, pause), _time_until(deadline)))
 
 
 class Lock:
@@ -365,8 +383,11 @@ class Lock:
         """Returns a timeout that leaves time for other nodes, but is long enough for a slow cluster."""
         return min(max(self._ttl / 8, 2 * self._latency), self._ttl / 2, self._client._timeout)
 
-    def _take(self) -> bool:
-        """Tries to create the key. The lease comes first, so that an interrupted attempt can be undone."""
+    def _take(self) -> Optional[Error]:
+        """Tries to create the key. Returns None, or the reason why another attempt is needed.
+
+        The lease comes first, so that an interrupted attempt can be undone.
+        """
         self._lease = self._client._call("POST", "/leases", _expiry(self._ttl))["lease"]
         self._latency = time.monotonic() - self._renewed_at
         try:
@@ -377,15 +398,17 @@ class Lock:
                 if self._time_left() < self._ttl * 3 / 4:  # after a late response, the lease may even have ended
                     self._renew(time.monotonic() + self._ttl)
                 if self.is_held():
-                    return True
+                    return None
         except BaseException:
             with contextlib.suppress(Error):
                 self._client._call("DELETE", f"/leases/{self._lease}", timeout=1, retry_for=0.1)
             raise
-        if reply.get("err_code") != "condition_failed":
-            _log.warning("the TTL of the lock %r has passed during its acquisition; trying again", self.name)
         self._release()
-        return False
+        if reply.get("err_code") == "condition_failed":
+            return Error(f"the lock {self.name!r} is taken", "lock_taken")
+        failure = _Timeout(f"the TTL of the lock {self.name!r} has passed during its acquisition", "timeout")
+        _log.warning("%s", failure)
+        return failure
 
     def _keep(self) -> None:
         """Renews the lease after each quarter of its TTL, until the lock is released or lost."""
@@ -458,6 +481,10 @@ def _seconds(name: str, value: object, least: float) -> float:
     if math.isnan(value) or value < least:
         raise ValueError(f"{name}: expected at least {least} seconds, got {value}")
     return value
+
+
+def _time_until(deadline: float) -> float:
+    return max(0, deadline - time.monotonic())
 
 
 def _setting(given: Union[str, Literal[False], None], variable: str) -> Optional[str]:

@@ -239,6 +239,13 @@ return {
     await fails("enough", next);
   ]=] },
 
+  { "repeats the unchanged entry as a heartbeat", python = [=[
+    entries = client.watch("a", heartbeat=True)
+    assert not next(entries) and not next(entries)
+    client.put("a", "1")
+    assert next(entries) == next(entries) == client.get("a")
+  ]=] },
+
   -- ---- locks ----
 
   { "excludes other holders and kvctl, and releases its lock after an exception", python = [=[
@@ -265,6 +272,25 @@ return {
   ]=], lua = [=[
     local lock <close> = assert(client:lock("lock", { ttl = "1h" }))
     assert(ask "try_kvctl_lock" == "false")
+  ]=] },
+
+  { "tries a lock once, or waits for a limited time", is_quick = true, python = [=[
+    with client.lock("lock", wait=0) as lock:
+        for wait in 0, 0.05: fails("lock_taken", client.lock("lock", wait=wait).__enter__)
+        assert client.txn([lock], [])
+    for wrong in None, -1, float("nan"): fails("wait", client.lock("lock", wait=wrong).__enter__)
+    client.put("lock", "", ttl=3600)
+    threading.Thread(target=lambda: (until(lambda: kv("GET", "/status")["watchers"]), client.delete("lock"))).start()
+    with client.lock("lock", wait=3600) as lock: assert lock.is_held()
+  ]=] },
+
+  { "gives up a lock that another client takes first, and keeps no lease", python = [=[
+    class Overtaken(Client):
+        def get(self, key):
+            assert not client.get(key), "a second try"
+            return (super().get(key), client.put(key, "theirs"))[0]
+    fails("lock_taken", Overtaken().lock("lock", ttl=3600, wait=0).__enter__)
+    assert client.get("lock").value == "theirs" and kv("GET", "/status")["leases"] == 0
   ]=] },
 
   { "learns that it has lost its lock", python = [=[
