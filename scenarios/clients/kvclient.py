@@ -15,8 +15,11 @@ commits, so a time limit must allow for several. All times are seconds. See also
 """
 import base64
 import contextlib
+import copy
 import errno
 import http.client
+import io
+import itertools
 import json
 import logging
 import math
@@ -40,6 +43,7 @@ __all__ = ["Client", "Entry", "Error", "kv", "connect", "NODES", "CA", "TOKEN", 
            "Optional", "http", "json", "logging", "os", "quote", "re", "ssl", "time", "urlencode", "urlsplit", "uuid"]
 
 _Json = dict[str, Any]
+_WriteId = tuple[str, int]  # a client id and a seq
 _Value = TypeVar("_Value", bound=Union[str, bytes])
 
 _OUTCOMES = frozenset({"condition_failed", "cas_failed", "out_of_range", "lease_not_found", "compacted"})
@@ -50,6 +54,7 @@ _IDLE_MAX = 50  # a node closes a connection that has been idle for a minute
 _POLL_WAIT = 2  # long polls are short, because a node that waits cannot be distinguished from one that hangs
 _POLL_TIMEOUT = 3
 _SUSPECT_AFTER = 0.05  # an interrupted call leaves its node if the response was this late
+_PIPELINE_MAX = 64  # a node handles this many requests of a connection at once
 _SAFE_BODY_BYTES = 1500000  # by default, even a node with little memory accepts a body of this size
 
 _log = logging.getLogger(__name__)
@@ -585,6 +590,10 @@ class _Request:
     written_key: Optional[str]  # None unless the request writes keys
     open_attempts: int = 0  # the attempts that the cluster may have applied, or may yet apply
 
+    @property
+    def target(self) -> str:
+        return f"{quote(self.path)}?{self.query}"
+
 
 @dataclass
 class _Response:
@@ -665,6 +674,23 @@ def _encode_request(method: str, path: str, body: Any, headers: Mapping[str, Any
     deadline = time.monotonic() + wait + retry_for
     return _Request(method, path, urlencode(parameters), data, headers, wait, timeout, deadline,
                     _written_key(method, path, body, query))
+
+
+def _cancellation(write: _WriteId, request: _Request) -> _Request:
+    """Returns a request that uses up the seq of an abandoned write, so that `request` can follow.
+
+    The cluster applies only the first request with an id and a seq, so the write is then either past or void. The
+    transaction has no condition, so its deletion never runs. It needs no room, and only the rights of `request`.
+    """
+    headers = {name: value for name, value in request.headers.items()
+               if not name.startswith(("If-", "Content-", "Idempotency-"))}
+    headers.update({"X-Client-Id": write[0], "X-Seq": str(write[1])})
+    return _encode_request("POST", "/txn", {"else": [{"delete": request.written_key}]}, headers, {}, request.timeout,
+                           request.deadline - time.monotonic())
+
+
+def _has_cancelled(response: Union[_Response, http.client.HTTPResponse]) -> bool:
+    return response.status == 200 or "X-Replay" in response.headers
 
 
 # ---- connections and retries ----
@@ -793,6 +819,30 @@ def _is_interruption(error: Exception, start: float, timeout: float) -> bool:
     return isinstance(error, InterruptedError)
 
 
+class _SharedInput(io.BufferedReader):
+    """Stands in for the socket of several HTTPResponses. With a buffer of its own, each would swallow the next ones."""
+
+    def makefile(self, mode: str) -> "_SharedInput":
+        return self
+
+    def close(self) -> None:
+        pass
+
+
+def _pipeline(connection: http.client.HTTPConnection,
+              requests: list[_Request]) -> Generator[http.client.HTTPResponse, None, None]:
+    """Sends small requests on an open connection without waiting in between, and yields their responses."""
+    for request in requests:  # a connection object refuses a second request before the first response
+        copy.copy(connection).request(request.method, request.target, request.data, request.headers)
+    with connection.sock.makefile("rb", buffering=0) as raw:
+        shared: Any = _SharedInput(raw)
+        for _ in requests:
+            with http.client.HTTPResponse(shared) as response:
+                response.begin()
+                response.read()
+            yield response
+
+
 class _Transport:
     """Sends requests, and retries them on other nodes. It has no mutex, because a fork could leave one locked."""
 
@@ -801,7 +851,8 @@ class _Transport:
         self._serves_kv = serves_kv  # as in 0.9.0, kv() retries untrusted nodes, and cancels no write after an Error
         self._failed_at: dict[str, float] = {}  # by node; calls prefer the node whose last failure is the oldest
         self._addresses: dict[str, _Addresses] = {}  # by node
-        self._abandoned: set[tuple[str, int]] = set()  # the id and seq of each write that may still be in transit
+        self._abandoned: set[_WriteId] = set()  # the writes that have ended, but may still be in transit
+        self._pipelined: set[_WriteId] = set()  # those that a call is cancelling, so that others need not pipeline them
 
     def call(self, request: _Request) -> _Json:
         session = self._take_session()
@@ -847,29 +898,62 @@ class _Transport:
         return result
 
     def _cancel_abandoned(self, session: _Session, request: _Request) -> None:
-        """Uses up the seq of each abandoned write of another id.
+        """Cancels each abandoned write of another id.
 
-        The cluster applies only the first request with an id and a seq, so the write is then either past or void. The
-        transaction has no condition, so its deletion never runs. It needs no room, and only the rights of `request`.
-        All cancellations together can take one timeout beyond the deadline. The next write continues with the rest.
+        A single cancellation finds a node that works, and reports lasting errors. The others follow in a pipeline, so
+        that they share commits. Together they can take one timeout beyond the deadline. The next write does the rest.
         """
         writes = [write for write in self._abandoned.copy() if write[0] != request.headers.get("X-Client-Id")]
         _random.shuffle(writes)  # concurrent callers then share the work
-        for client_id, seq in writes:
-            if (client_id, seq) not in self._abandoned:
+        may_pipeline = True
+        for write in writes:
+            if write not in self._abandoned:
                 continue
-            headers = {name: value for name, value in request.headers.items()
-                       if not name.startswith(("If-", "Content-", "Idempotency-"))}
-            headers.update({"X-Client-Id": client_id, "X-Seq": str(seq)})
-            nothing = _encode_request("POST", "/txn", {"else": [{"delete": request.written_key}]}, headers, {},
-                                      request.timeout, request.deadline - time.monotonic())
-            response = self._retry(session, nothing, request)
-            if response.status != 200 and "X-Replay" not in response.headers:
+            response = self._retry(session, _cancellation(write, request), request)
+            if not _has_cancelled(response):
                 raise Error(response.describe(request), response.body.get("err_code", "bad_response"))
-            self._abandoned.discard((client_id, seq))
+            self._abandoned.discard(write)
+            if may_pipeline:
+                may_pipeline = self._cancel_in_pipeline(session, writes, request)
             if time.monotonic() >= request.deadline + request.timeout:
                 raise _Timeout(f"{request.method} {request.path}: not sent, because the client was still cancelling "
                                "earlier writes that had failed", "timeout")
+
+    def _cancel_in_pipeline(self, session: _Session, writes: list[_WriteId], request: _Request) -> bool:
+        """Cancels writes on the session's connection, until one fails or the time is up.
+
+        Returns False if a response is overdue, because a proxy that cannot pipeline would cost a timeout each time.
+        """
+        node, end = session.node, request.deadline + request.timeout
+        unclaimed = (write for write in writes if write in self._abandoned and write not in self._pipelined)
+        while session.connection and session.connection.sock and time.monotonic() < end:
+            batch = list(itertools.islice(unclaimed, _PIPELINE_MAX))
+            if not batch:
+                break
+            start, session.node = time.monotonic(), ""  # the connection cannot be reused before the last response
+            responses = _pipeline(session.connection, [_cancellation(write, request) for write in batch])
+            try:
+                self._pipelined.update(batch)
+                for write, response in zip(batch, responses):
+                    if session.process != _process() or not _has_cancelled(response):
+                        return True
+                    self._abandoned.discard(write)
+                    if time.monotonic() >= end:
+                        return True
+                session.node, session.used_at = node, time.monotonic()
+            except (OSError, http.client.HTTPException) as error:
+                if _is_interruption(error, start, request.timeout):
+                    raise
+                if not isinstance(error, socket.timeout):
+                    return True
+                self._note_failure(session, node)
+                return False
+            finally:
+                self._pipelined.difference_update(batch)
+                responses.close()
+                if not session.node:
+                    session.disconnect()
+        return True
 
     def _retry(self, session: _Session, request: _Request, on_behalf_of: Optional[_Request] = None) -> _Response:
         """Tries the nodes in turn, and returns the first response that is not a temporary error."""
@@ -955,7 +1039,7 @@ class _Transport:
         try:
             if connection.sock:
                 connection.sock.settimeout(timeout)
-            connection.request(request.method, f"{quote(request.path)}?{request.query}", request.data, request.headers)
+            connection.request(request.method, request.target, request.data, request.headers)
             if request.wait:
                 timeout += request.wait
                 connection.sock.settimeout(timeout)

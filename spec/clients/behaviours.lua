@@ -483,6 +483,45 @@ return {
     same(await value("a"), "later");
   ]=] },
 
+  { "pipelines the cancellations of many timed-out writes, and shares them among its threads", python = [=[
+    ask("hang")
+    slow, barrier = Client(RELAY, timeout=60, retry_for=0), threading.Barrier(150)
+    def put(i): slow.request("PUT", f"/kv/late/{i}", {"value": ""}, timeout=8)
+    together(150, lambda i: (barrier.wait(), fails("timeout", put, i)))
+    assert ask("count_held") == "150"
+    ask("resume"), ask("delay_responses")
+    together(10, lambda i: slow.put(f"later/{i}", ""))
+    assert int(ask("count_pipelined")) == 64 and int(ask("count_requests")) < 450
+    ask("deliver")
+    assert [entry.key for entry in client.scan("late")] == [f"later/{i}" for i in range(10)]
+  ]=] },
+
+  { "cancels each timed-out write although its pipeline is refused, closed and ignored", tls = false, python = [=[
+    import http.server
+    late, cancelled, faults, unsafe = set(), [], {3: "refuse", 6: "close", 9: "ignore"}, []
+    class Handler(http.server.BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+        def do_DELETE(self): late.add(self.headers["X-Client-Id"])
+        def do_POST(self):
+            is_write = b'"put"' in self.rfile.read(int(self.headers["Content-Length"]))
+            fault = faults.pop(len(cancelled), None)
+            if fault:
+                if fault == "refuse": self.wfile.write(b"HTTP/1.1 503 \r\nContent-Length: 0\r\n\r\n")
+                if fault != "close": self.rfile.read()
+                self.close_connection = True
+                return
+            cancelled.append(self.headers["X-Client-Id"])
+            if is_write: unsafe.append(late - set(cancelled))
+            self.wfile.write(b"HTTP/1.1 200 \r\nContent-Type: application/json\r\nContent-Length: 18\r\n\r\n"
+                             b'{"succeeded":true}')
+    http.server.ThreadingHTTPServer.request_queue_size = 64
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    proxied, barrier = Client(f"127.0.0.1:{server.server_port}", timeout=3), threading.Barrier(20)
+    together(20, lambda _: (barrier.wait(), fails("timeout", proxied.request, "DELETE", "/kv/a", retry_for=0)))
+    assert proxied.put("a", "") and (len(late), faults, unsafe) == (20, {}, [set()])
+  ]=] },
+
   { "sends a write although another task keeps abandoning its own", javascript = [=[
     await ask("delay_responses");
     const slow = new Client(RELAY, { retryFor: 20 });
