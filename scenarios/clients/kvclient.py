@@ -56,6 +56,7 @@ _POLL_TIMEOUT = 3
 _SUSPECT_AFTER = 0.05  # an interrupted call leaves its node if the response was this late
 _PIPELINE_MAX = 64  # a node handles this many requests of a connection at once
 _SAFE_BODY_BYTES = 1500000  # by default, even a node with little memory accepts a body of this size
+_UPLOAD_STEP_BYTES = 65536
 
 _log = logging.getLogger(__name__)
 _random = random.SystemRandom()  # forked workers must not draw the same numbers
@@ -819,6 +820,31 @@ def _is_interruption(error: Exception, start: float, timeout: float) -> bool:
     return isinstance(error, InterruptedError)
 
 
+def _upload(connection: http.client.HTTPConnection, request: _Request,
+            data: bytes) -> Optional[http.client.HTTPResponse]:
+    """Sends a request with a large body. If a final response arrives meanwhile, it stops, and returns that response.
+
+    A node refuses a body that is too large at once, and soon closes the connection. A client that kept sending would
+    see only the broken connection, and retry.
+    """
+    connection.request(request.method, request.target, None, {"Content-Length": str(len(data)), **request.headers})
+    with contextlib.ExitStack() as cleanup:
+        response = cleanup.enter_context(http.client.HTTPResponse(connection.sock))
+        for start in range(0, len(data), _UPLOAD_STEP_BYTES):
+            connection.sock.settimeout(0)
+            try:
+                received = response.fp.peek()
+            except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                received = b""
+            connection.sock.settimeout(request.timeout)
+            if re.match(rb"HTTP/1\.. [2-5]", received):
+                response.begin()
+                cleanup.pop_all()
+                return response
+            connection.send(data[start:start + _UPLOAD_STEP_BYTES])
+    return None
+
+
 class _SharedInput(io.BufferedReader):
     """Stands in for the socket of several HTTPResponses. With a buffer of its own, each would swallow the next ones."""
 
@@ -1039,12 +1065,18 @@ class _Transport:
         try:
             if connection.sock:
                 connection.sock.settimeout(timeout)
-            connection.request(request.method, request.target, request.data, request.headers)
+            early_response = None
+            if request.data and len(request.data) > _SAFE_BODY_BYTES:
+                early_response = _upload(connection, request, request.data)
+            else:
+                connection.request(request.method, request.target, request.data, request.headers)
             if request.wait:
                 timeout += request.wait
                 connection.sock.settimeout(timeout)
-            response = connection.getresponse()
+            response = early_response or connection.getresponse()
             text = response.read().decode(errors="replace")
+            if early_response:
+                session.disconnect()
         except (OSError, http.client.HTTPException) as error:
             if _is_interruption(error, start, timeout):
                 raise

@@ -203,6 +203,18 @@ return {
     assert(client:get("a").value == "\255\0\255\0")
   ]=] },
 
+  { "fails at once for a value that is far too large", python = [=[
+    patient = Client(retry_for=3600)
+    fails("too_large", patient.put, "a", "x" * (70 << 20))
+    fails("too_large", patient.request, "PUT", "/kv/a", bytes(200 << 20), raw=True)
+    assert patient.put("a", "1")
+  ]=], javascript = [=[
+    const patient = new Client({ retryFor: 3600 });
+    await fails("too_large", () => patient.put("a", "x".repeat(70 << 20)));
+    await fails("too_large", () => patient.request("PUT", "/kv/a", Buffer.alloc(200 << 20), { raw: true }));
+    assert(await patient.put("a", "1"));
+  ]=] },
+
   { "sends a text as base64 only if escapes would make the request too large", python = [=[
     relayed = Client(RELAY)
     assert relayed.txn([], [{"put": key, "value": "x" * 1000000} for key in "ab"]) and int(ask("count_bytes")) < 2001000
