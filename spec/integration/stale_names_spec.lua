@@ -3,6 +3,7 @@
 local certificates = require "spec.support.certificates"
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
+local fake_server = require "spec.io.fake_server"
 local own_host = require("kvserver.cluster").own_host
 local process = require "kvserver.process"
 local surroundings = require "spec.support.surroundings"
@@ -97,6 +98,26 @@ describe("an outdated name #long", function()
     await_writes()
   end)
 
+  for kind, respond in pairs { closes = function(it) it:close() end, ignores = function() end } do
+    it(("does not hide the right address behind one that accepts connections, and %s them"):format(kind), function()
+      local host <const> = own_host()
+      local _ <close> = fake_server.start(respond, host, 7000)
+      dns:set_names(with(hosts, "n2", host .. " " .. hosts.n2))
+      start_cluster("--fixed-leader", "n1")
+    end)
+  end
+
+  it("does not make a member avoid the right address for good after a refusal", function()
+    local host <const> = own_host()
+    local _ <close> = fake_server.start(function(it) it:close() end, host, 7000)
+    dns:set_names(with(hosts, "n2", hosts.n2 .. " " .. host))
+    start_cluster("--fixed-leader", "n1")
+    kill(nodes.n2)
+    assert.equal(0, process.run { args = { "rm", "-r", dir.path .. "/n2" } }.code)
+    boot("n2", "--fixed-leader", "n1") -- it refuses the messages for its lost directory
+    await_writes()
+  end)
+
   describe("of the leader", function()
     -- Lets n2 forward a write to `host`, and returns the response. Then corrects the name.
     local function misdirect_write(host)
@@ -128,7 +149,7 @@ describe("an outdated name #long", function()
 
     it("lets no other kind of server acknowledge a forwarded write", function()
       local host <const> = own_host()
-      local _ <close> = require("spec.io.fake_server").start(function(connection)
+      local _ <close> = fake_server.start(function(connection)
         connection:write 'HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 11\r\n\r\n{"ok":true}'
       end, host, 7000)
       assert.matches("does not belong to this cluster.*outcome is unknown", misdirect_write(host).err_msg)

@@ -251,6 +251,23 @@ describe("writes that wait through a handover", function()
     end)
   end
 
+  it("are not overwritten by one that was given up on its way to the leader, at any moment #long", function()
+    for patience_ms = 200, 400, 4 do
+      local finish <const> = stall_transfer(false)
+      c.world:net({ delay_us = 40000 }, other, c.leader)
+      c.world:net({ delay_us = 40000 }, c.leader, other)
+      local old <const> = put(other, "a", "old")
+      c:run(patience_ms)
+      old:control "close"
+      c:run(1)
+      put(other, "a", "new")
+      finish()
+      assert.equal("new", value_of "a", patience_ms)
+      c:__close()
+    end
+    start()
+  end)
+
   it("are forwarded together even if their clients have closed their sending side, and get their responses", function()
     stall_transfer(true)
     local streams <const> = {}
@@ -372,7 +389,7 @@ describe("a request without a leader", function()
     end)
   end
 
-  it("gets 503 in the next round although an abandoned write of Consul's API still waits", function()
+  it("gets 503 at once although an abandoned write of Consul's API still waits", function()
     start()
     isolate(other)
     c:run(ELECTION_MS + DELAY_MS)
@@ -381,7 +398,7 @@ describe("a request without a leader", function()
     c:run(10)
     stream:control "close"
     c:run(100)
-    assert_refused(other, ADD, 30)
+    assert_refused(other, ADD, 5)
   end)
 
   it("gets 503 at once if the leader has lost its majority, and the follower does not know yet", function()
@@ -446,6 +463,21 @@ describe("a connection for forwarded writes", function()
     stream:write(addition(1):rep(3))
     c:run(200)
     assert.equal(4, sum())
+  end)
+
+  it("stays open if the right member responds, whose name the client does not get", function()
+    start()
+    local function accepted()
+      return ask(c.leader, "GET /metrics").body:match "\nkvserver_http_connections_accepted_total (%d+)"
+    end
+    local function forward()
+      local response <const> = ask(other, "GET /cluster?forward=true")
+      assert.same({ 200 }, { response.status, response.headers["x-responding-member"] })
+    end
+    forward()
+    local first <const>, second <const> = accepted(), accepted()
+    for _ = 1, 5 do forward() end
+    assert.equal(second - first, accepted() - second)
   end)
 
   it("fails no write if the leader has a shorter idle timeout than the follower", function()

@@ -148,6 +148,20 @@ describe("a copy", function()
     assert_harmless(net, copy)
   end)
 
+  it("keeps waiting for its original although the copy of another member reaches it", function()
+    local net <close> = machines.new { size = 5 }
+    local copies <const> = { [2] = net:image(net[2]), [3] = net:image(net[3]) }
+    for id, copy in pairs(copies) do
+      copy.hosts = copies
+      net:stop(net[id])
+    end
+    for id = 2, 3 do net:boot(copies[id]) end
+    net:run(3000)
+    for id = 2, 3 do net:boot(net[id]) end
+    net:run(1000)
+    for id = 2, 3 do assert_harmless(net, copies[id]) end
+  end)
+
   it("can be replaced by an empty directory at the address in --peers, after it has moved the member", function()
     local net <close> = machines.new()
     local copy <const> = net:image(net[3], 9)

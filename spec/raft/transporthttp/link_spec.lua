@@ -343,6 +343,21 @@ describe("a link between two Raft nodes", function()
       assert.equal(2, #fake.connections)
     end)
 
+    it("keeps later requests for the next connection, so that a busy one ends, too", function()
+      local inputs <const>, wrong <const> = {}, identity(200, "n3", 7)
+      local fake <close> = fake_server.start(function(_, input, number) inputs[number] = input end)
+      local a <close> = rpc.serve("n1", { n2 = fake.port })
+      for _ = 1, 2 do a:send(HELLO) end
+      task.sleep(1)
+      fake.connections[1]:write(wrong)
+      rpc.take(a)
+      a:send(HELLO)
+      task.sleep(1)
+      fake.connections[1]:write(wrong)
+      task.sleep(1)
+      assert.same({ 2, 1 }, { requests_in(inputs[1]), requests_in(inputs[2] or "") })
+    end)
+
     it("keeps its backoff if the server closes the connection after each refusal", function()
       local fake <close> = answer_all(responses[1][2])
       local connections <const> = count_connections(fake, function() -- the next request is waiting by then

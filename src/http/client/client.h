@@ -25,6 +25,9 @@ void http_client_destroy(struct http_client *client);
 
 /* Makes new connections try `ip` before the other addresses of the host. Borrows `ip`. */
 void http_client_prefer(struct http_client *client, const char *ip);
+/* Makes the client go on to the next address of the host if a connection ends without a response. Otherwise it would
+ * keep returning to an address that accepts connections, but fails the handshake, closes them, or stays silent. */
+void http_client_rotate_addresses(struct http_client *client);
 /* Returns the io_tcp_dialed_ip of the current or last connection, borrowed. */
 const char *http_client_ip(const struct http_client *client);
 

@@ -26,7 +26,8 @@ struct io_loop;
 /* The header with the id of the cluster. Every response has it. A request can use it to name the expected cluster. */
 #define CLUSTER_HEADER "X-Cluster"
 /* The header with the id of the member that responds to a forwarded request, so that the forwarding member notices an
- * outdated address. A leader leaves it out for writes, which are meant for it anyway. Versions up to 0.10.0 lack it. */
+ * outdated address. A leader leaves it out for writes, because a write that reaches it has found the right member.
+ * Versions up to 0.10.0 lack it. */
 #define RESPONDER_HEADER "X-Responding-Member"
 
 /* The client whose share pays for a forwarded request. The functions http_exchange_* give these values. */

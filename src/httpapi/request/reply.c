@@ -1,6 +1,6 @@
 #include "httpapi/request/reply.h"
-#include "httpapi/request/retries.h"
 
+#include "httpapi/request/retries.h"
 #include "types/json.h"
 
 #include <inttypes.h>

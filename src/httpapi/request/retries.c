@@ -10,27 +10,33 @@ enum {
   HANDOVER_WAIT_TIMEOUTS = 4 /* in election timeouts; a leader can attempt one transfer after the other */
 };
 
-/* The lists contain struct retry. All but `others` are sorted by the time of arrival. */
+/* The earlier writes that a write must not overtake. Both lists are sorted by the time of arrival. */
+struct unsettled {
+  struct list refused;   /* writes that have found no leader at least once, whether they are held or on their way */
+  struct list abandoned; /* those of them whose connection is closed; they leave `refused` */
+};
+
+/* The lists contain struct retry. `writes` and `due` are sorted by the time of arrival. */
 struct retries {
   struct httpapi *api;
   struct api_pause pause; /* until the next round; its timer is owned */
   struct list writes;     /* the writes that keep their order, and wait for the next round */
-  struct list due;        /* such writes in the current round; the first one has been continued */
-  struct list others;     /* all other requests that wait for the next round */
-  struct list abandoned;  /* by `abandoned_link`: refused writes whose connection is closed, whether held or not */
-  size_t refused_writes;  /* in `writes` and `due` */
+  struct list due;    /* such writes in the current round; the first one only waits for its connection's next step */
+  struct list others; /* all other requests that wait for the next round */
+  /* By dialect.hides_leader. A native write must get its error or its redirect at once, so it must not wait for a write
+   * of another API, which keeps trying until its timeout. */
+  struct unsettled unsettled[2];
 };
 
 /* A request that is or was held. It exists until retries_release. */
 struct retry {
-  struct list link; /* must be the first member */
-  struct list abandoned_link;
+  struct list link;           /* in a list of struct retries; must be the first member */
+  struct list unsettled_link; /* in a list of struct unsettled */
   struct retries *retries;
   struct http_exchange *exchange;
   struct retry **owner; /* waits.retry of the request */
   uint64_t arrived_us;
-  bool keeps_order;
-  bool is_refused; /* false: it has only waited for earlier writes so far */
+  struct unsettled *earlier; /* NULL: the request does not keep its order */
 };
 
 /* ---- pauses ---- */
@@ -54,19 +60,20 @@ void api_set_leader(struct httpapi *api, uint64_t leader) {
 
 /* ---- the order of writes ---- */
 
-/* Renewals and waiters for a lock overwrite nothing. */
-static bool keeps_order(const struct httpapi *api, const struct http_exchange *exchange) {
-  const struct route *route = api_route_of(api, exchange);
-  if (route == NULL || !http_exchange_is_ordered(exchange)) return false;
-  return route_writes(route) && !route->is_repeatable && !route->is_local;
+/* Returns the writes among which a request keeps its order; NULL if it need not. Renewals and waiters for a lock
+ * overwrite nothing. */
+static struct unsettled *unsettled_of(struct retries *retries, const struct http_exchange *exchange) {
+  const struct route *route = api_route_of(retries->api, exchange);
+  if (route == NULL || !route_writes(route) || route->is_repeatable || route->is_local) return NULL;
+  return http_exchange_is_ordered(exchange) ? &retries->unsettled[route->dialect->hides_leader] : NULL;
 }
 
 static struct retry *retry_at(struct list *link) {
   return (struct retry *)(void *)link;
 }
 
-static struct retry *abandoned_at(struct list *link) {
-  return CONTAINER_OF(link, struct retry, abandoned_link);
+static struct retry *unsettled_at(struct list *link) {
+  return CONTAINER_OF(link, struct retry, unsettled_link);
 }
 
 /* `owner_of` returns the request that contains a link. Requests mostly come in order, so the search is short. */
@@ -77,14 +84,27 @@ static void insert_by_arrival(struct list *list, struct list *link, struct retry
   list_push_back(later, link);
 }
 
+/* Finds the refused writes whose clients have left. A write that has used up its time no longer counts, so that none
+ * can delay the others for long. */
+static void review(const struct httpapi *api, struct unsettled *unsettled) {
+  for (struct list *link = unsettled->refused.next, *next; link != &unsettled->refused; link = next) {
+    const struct http_exchange *exchange = unsettled_at(link)->exchange;
+    next = link->next;
+    if (!http_exchange_input_ended(exchange) && api_time_left_ms(api, exchange) > 0) continue;
+    list_remove(link);
+    insert_by_arrival(&unsettled->abandoned, link, unsettled_at);
+  }
+  while (!list_empty(&unsettled->abandoned) &&
+         api_time_left_ms(api, unsettled_at(unsettled->abandoned.next)->exchange) == 0)
+    list_pop_front(&unsettled->abandoned);
+}
+
 /* Returns whether a write must wait for an earlier one whose client has left. Abandoned writes do not wait for each
- * other, which would take a commit each. Nor does any write wait while no leader is within reach: it cannot overtake
- * another one then, and its client may need the error at once. */
-static bool follows_abandoned(const struct retries *retries, const struct http_exchange *exchange) {
-  struct distributedkv *dkv = retries->api->dkv;
-  if (list_empty(&retries->abandoned) || http_exchange_input_ended(exchange)) return false;
-  if (!dkv_is_leader(dkv) && !dkv_freshness(dkv).reaches_leader) return false;
-  return abandoned_at(retries->abandoned.next)->arrived_us < http_exchange_started_us(exchange);
+ * other, which would take a commit each. */
+static bool follows_abandoned(const struct retry *retry) {
+  const struct unsettled *earlier = retry->earlier;
+  if (earlier == NULL || list_empty(&earlier->abandoned) || http_exchange_input_ended(retry->exchange)) return false;
+  return unsettled_at(earlier->abandoned.next)->arrived_us < retry->arrived_us;
 }
 
 /* ---- rounds ---- */
@@ -93,38 +113,23 @@ static void continue_first(const struct retries *retries) {
   if (!list_empty(&retries->due)) http_exchange_continue(retry_at(retries->due.next)->exchange);
 }
 
-static void continue_all(struct list *list) {
-  while (!list_empty(list))
-    http_exchange_continue(retry_at(list_pop_front(list))->exchange);
-}
-
 static void await_round(struct retries *retries) {
   if (list_empty(&retries->pause.link)) api_pause_begin(retries->api, &retries->pause);
-}
-
-/* Updates `abandoned`. A request that has used up its time leaves it, so that none can block the others for long. */
-static void review_abandoned(struct retries *retries) {
-  for (struct list *link = retries->due.next; link != &retries->due; link = link->next) {
-    struct retry *retry = retry_at(link);
-    if (retry->is_refused && http_exchange_input_ended(retry->exchange) && list_empty(&retry->abandoned_link))
-      insert_by_arrival(&retries->abandoned, &retry->abandoned_link, abandoned_at);
-  }
-  while (!list_empty(&retries->abandoned) &&
-         api_time_left_ms(retries->api, abandoned_at(retries->abandoned.next)->exchange) == 0)
-    list_pop_front(&retries->abandoned);
 }
 
 static void begin_round(void *context) {
   struct retries *retries = context;
   list_remove(&retries->pause.link);
-  continue_all(&retries->others);
-  /* The previous round may be stuck at a connection that is not served, for example because it is throttled. Its turn
-   * passes, and the rest of that round joins this one. */
+  while (!list_empty(&retries->others))
+    http_exchange_continue(retry_at(list_pop_front(&retries->others))->exchange);
+  /* The previous round may be stuck at a connection that is not served, for example because it is throttled. The other
+   * writes of that round stop waiting for this connection, and join the new round. */
   list_pop_front(&retries->due);
   while (!list_empty(&retries->due))
     insert_by_arrival(&retries->writes, list_pop_front(&retries->due), retry_at);
   list_move_all(&retries->writes, &retries->due);
-  review_abandoned(retries);
+  review(retries->api, &retries->unsettled[false]);
+  review(retries->api, &retries->unsettled[true]);
   continue_first(retries);
   if (!list_empty(&retries->due)) await_round(retries);
 }
@@ -134,58 +139,57 @@ static bool hold(struct httpapi *api, struct http_exchange *exchange, bool is_re
 static void try_again(void *context, const struct http_message *message) {
   struct retry *retry = context;
   struct retries *retries = retry->retries;
-  struct http_exchange *exchange = retry->exchange;
   const bool was_first = retries->due.next == &retry->link;
   list_remove(&retry->link);
-  if (retry->keeps_order && retry->is_refused) retries->refused_writes--;
   if (was_first) continue_first(retries); /* the step of the next write runs after this one */
   if (message == NULL)
-    api_drop(exchange, 500);
-  else if (!retry->keeps_order || !follows_abandoned(retries, exchange) || !hold(retries->api, exchange, false))
-    retries->api->admit_again(retries->api, message, exchange);
+    api_drop(retry->exchange, 500);
+  else if (!follows_abandoned(retry) || !hold(retries->api, retry->exchange, false))
+    retries->api->admit_again(retries->api, message, retry->exchange);
 }
 
 /* ---- holding requests ---- */
 
-static struct retry *retry_of(struct httpapi *api, struct http_exchange *exchange) {
+static struct retry *retry_of(struct retries *retries, struct http_exchange *exchange) {
   struct waits *waits = http_exchange_note(exchange);
   if (waits->retry != NULL) return waits->retry;
   struct retry *retry = waits->retry = xmalloc(sizeof *retry);
-  *retry = (struct retry){.retries = api->retries,
+  *retry = (struct retry){.retries = retries,
                           .exchange = exchange,
                           .owner = &waits->retry,
                           .arrived_us = http_exchange_started_us(exchange),
-                          .keeps_order = keeps_order(api, exchange)};
+                          .earlier = unsettled_of(retries, exchange)};
   list_init(&retry->link);
-  list_init(&retry->abandoned_link);
+  list_init(&retry->unsettled_link);
   return retry;
 }
 
+/* `is_refused` is false for a write that only waits for earlier ones. Such a write makes no further write wait, or the
+ * rounds could go on under steady load. */
 static bool hold(struct httpapi *api, struct http_exchange *exchange, bool is_refused) {
   struct retries *retries = api->retries;
   uint64_t left_ms = api_time_left_ms(api, exchange), waited_ms = api->config->request_timeout_ms - left_ms;
   /* A node that stops waits for its successor, but not for a cluster that has lost its majority. */
   if (left_ms == 0 || (api->stopping && waited_ms >= api->config->election_max_ms)) return false;
-  struct retry *retry = retry_of(api, exchange);
-  retry->is_refused |= is_refused;
-  if (retry->keeps_order)
+  struct retry *retry = retry_of(retries, exchange);
+  if (retry->earlier != NULL)
     insert_by_arrival(&retries->writes, &retry->link, retry_at);
   else
     list_push_back(&retries->others, &retry->link);
-  if (retry->keeps_order && retry->is_refused) retries->refused_writes++;
+  if (retry->earlier != NULL && is_refused && list_empty(&retry->unsettled_link))
+    insert_by_arrival(&retry->earlier->refused, &retry->unsettled_link, unsettled_at);
   await_round(retries);
   wait_begin(api, exchange, WAIT_ELECTION);
   http_exchange_hold(exchange, try_again, retry);
   return true;
 }
 
-/* Writes that only wait for others make no further write wait. Otherwise the rounds could go on under steady load. */
+/* A forwarded write is not held: it would delay the other clients of its connection. */
 bool retries_hold_new(const struct request *request) {
-  const struct retries *retries = request->api->retries;
-  struct http_exchange *exchange = request->exchange;
-  if (retries->refused_writes == 0 && !follows_abandoned(retries, exchange)) return false;
-  if (request->is_forwarded || http_exchange_lacks_body(exchange)) return false;
-  return keeps_order(request->api, exchange) && hold(request->api, exchange, false);
+  const struct unsettled *earlier = unsettled_of(request->api->retries, request->exchange);
+  if (earlier == NULL || (list_empty(&earlier->refused) && list_empty(&earlier->abandoned))) return false;
+  if (request->is_forwarded || http_exchange_lacks_body(request->exchange)) return false;
+  return hold(request->api, request->exchange, false);
 }
 
 void retries_release(struct httpapi *api, const struct waits *waits) {
@@ -193,9 +197,9 @@ void retries_release(struct httpapi *api, const struct waits *waits) {
   struct retry *retry = waits->retry;
   if (retry == NULL) return;
   CHECK(list_empty(&retry->link));
-  const bool was_abandoned = !list_empty(&retry->abandoned_link);
-  list_remove(&retry->abandoned_link);
-  if (was_abandoned && list_empty(&retries->abandoned) && !list_empty(&retries->writes))
+  const bool had_abandoned = retry->earlier != NULL && !list_empty(&retry->earlier->abandoned);
+  list_remove(&retry->unsettled_link);
+  if (had_abandoned && list_empty(&retry->earlier->abandoned) && !list_empty(&retries->writes))
     io_timer_arm(retries->pause.timer, 0);
   *retry->owner = NULL;
   free(retry);
@@ -236,7 +240,10 @@ struct retries *retries_create(struct httpapi *api) {
   list_init(&retries->writes);
   list_init(&retries->due);
   list_init(&retries->others);
-  list_init(&retries->abandoned);
+  for (size_t i = 0; i < sizeof retries->unsettled / sizeof *retries->unsettled; i++) {
+    list_init(&retries->unsettled[i].refused);
+    list_init(&retries->unsettled[i].abandoned);
+  }
   return retries;
 }
 

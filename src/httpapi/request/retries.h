@@ -5,10 +5,11 @@
  * cannot be dropped either, because a client that has left looks like one that has only closed its sending side. So the
  * writes that reach this node over HTTP/1.1 keep their order of arrival:
  *   - A round admits them one after the other, the oldest first.
- *   - A new write waits for the next round while a refused one is held.
+ *   - A new write waits for the next round while an earlier one, which has found no leader, is still open.
  *   - After its admission, a write can still be overtaken, for example on its way to the leader. So if its client has
  *     closed the connection, the later writes of connected clients also wait until it is in the log, or has failed.
  *
+ * A write that is pipelined behind a held one arrives here only after that one, and so has no place in this order.
  * HTTP/2 needs none of this: a client resets the stream of a request that it gives up, which drops the request. */
 #ifndef KV_HTTPAPI_REQUEST_RETRIES_H
 #define KV_HTTPAPI_REQUEST_RETRIES_H
