@@ -40,3 +40,17 @@ describe("kvctl behind a proxy that sends a web page", function()
     end)
   end
 end)
+
+describe("kvctl behind a proxy that hides the end of a connection", function()
+  it("does not take a part of Consul's listing for the whole #long", function()
+    for _, list in ipairs { '[{"LockIndex":0,"Key":"a","Value":"YW', '[{"LockIndex":0,"Key":"a}]' } do
+      local fake <close> = fake_server.start(function(connection, input)
+        local body <const> = input:match ".*%u (/%S*) HTTP/1.1" == "/healthz" and '{"ok":true,"leader_id":"n1"}' or list
+        connection:write(("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body))
+      end)
+      local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, timeout = "2s" }, "consul", "locks")
+      assert.matches("expected a complete list", result.stderr)
+      assert.not_equal(0, result.code)
+    end
+  end)
+end)

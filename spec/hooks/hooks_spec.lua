@@ -228,7 +228,7 @@ describe("--hooks", function()
   end)
 
   it("passes on the changes before and after one that does not fit into the memory #long", function()
-    start('while not kv.get "go" do require("kvserver.task").sleep(10) end ' .. PRINTER,
+    start('while not kv.get "go" do require("kvserver.task").sleep(10) end every("10ms", function() end) ' .. PRINTER,
       { "--memory", "--script-memory-bytes", "8000000", "--max-value-bytes", "7000000" })
     local huge <const> = {}
     for _, value in ipairs { "first", "second", "third" } do
@@ -243,6 +243,13 @@ describe("--hooks", function()
     for _, index in ipairs(huge) do
       assert.matches(("after index %d were missed, up to index %d: not enough"):format(index - 1, index), node.stderr)
     end
+  end)
+
+  it("passes on a change that takes over a third of the memory #long", function()
+    start('on("change", "k", function(change) print("got " .. #change.value) end)',
+      { "--memory", "--script-memory-bytes", "16000000", "--max-value-bytes", "6000000" })
+    assert(c:put("k", ("v"):rep(6000000)).ok)
+    assert.equal("6000000", wait_log(node, "got (%d+)"))
   end)
 
   it("passes on all changes of a backlog that does not fit into the memory as a whole #long", function()

@@ -1,5 +1,5 @@
---- Splits a text that arrives in pieces, so that only one part of it is in memory. Each part but the first begins with
--- a marker. A marker such as `{"name":` finds the objects of a JSON list, because strings have no unescaped quotes.
+--- Splits a text that arrives in pieces, so that it need not be in memory as a whole. Each part but the first begins
+-- with a marker. One such as `{"name":` finds the objects of a JSON list, because strings have no unescaped quotes.
 --
 --     local input <const> = splitter.new('{"id":', print)
 --     input:write '[{"id":1},{"i'     --> [

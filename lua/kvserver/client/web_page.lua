@@ -17,7 +17,7 @@ function M.problem(response)
   local from <const>, to <const> = text:lower():match "<title>%s*()[^<]*[^<%s]()"
   local title <const> = from and texts.short(text:sub(from, to - 1), TITLE_BYTES_MAX, TITLE_BYTES_MAX)
   return ("expected a response of kvserver, got a web page with the status %d%s; check the address, and any proxy "
-    .. "before the node"):format(response.status, title and (' ("%s")'):format(title) or "")
+    .. "in front of the node"):format(response.status, title and (' ("%s")'):format(title) or "")
 end
 
 return M

@@ -32,6 +32,7 @@ local POSITIONS_FD <const>, LIFELINE_FD <const> = 6, 7
 local TIMEOUT_MS <const> = 600000 -- default time limit for one call of a hook
 local ALIVE_MS <const> = 1000 -- time between two signs of life
 local RETRY_MS <const> = 10000 -- a command waits this long for a leader
+local EVENT_COPIES <const> = 4 -- an event that is read in pieces needs this many times its size in memory
 local INTERVAL_MS_MIN <const> = 10
 local MESSAGE_BYTES_MAX <const> = 2000
 local NICENESS <const> = 5
@@ -42,7 +43,7 @@ local kept <const> = positions.new(positions.file(POSITIONS_FD))
 local running <const> = {} -- a hook that is being called -> the deadline of the call
 local loaded <const> = task.event()
 local silence_ms = 0 -- the longest timeout of all hooks
-local node, session
+local node, session, memory_bytes_max
 
 -- ---- reports to the node ----
 
@@ -125,23 +126,19 @@ local function applied_index()
 end
 
 local function follow_changes(hook, position)
-  local cluster <const> = client.connect(node.about.address, node.access)
-  local reader <const> = hook_reader.new(node.about.address, node.access)
-  local on <const> = {
+  local reader <const> = hook_reader.new(node.about.address, node.access, memory_bytes_max // EVENT_COPIES)
+  local _, why <const> = pcall(position.follow, position, reader, reader.client, {
     changed = function(change) call(hook, change) end,
     missed = function(first, last)
       send_error(hook.name, ("changes after index %d were missed, up to index %d, because they are no longer in the "
         .. "history of the node (--watch-history-bytes)"):format(first - 1, last))
     end,
     failed = function(problem) send_error(hook.name, "cannot watch the keys: " .. problem) end,
-  }
-  pcall(position.follow, position, reader.client, cluster, on) -- ends if a response does not fit into the memory
-  reader.is_cutting = true
-  local _, why <const> = pcall(position.follow, position, reader.client, cluster, on)
+  })
   program.set_memory_max(0)
-  local after <const>, last <const> = position.after, reader.first_index or position.gap_end or 0
-  if last <= after then error(why, 0) end
-  -- One event does not fit. It would end each later process, too, and with it all other hooks.
+  local after <const>, last <const> = position.after, reader.failed_index or position.gap_end
+  if not last then error(why, 0) end
+  -- The next changes do not fit into the memory. They would end each later process, too, and with it all other hooks.
   position:move(last, 0)
   give_up(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, last, why))
 end
@@ -263,7 +260,8 @@ function M.run(path, lua_bytes)
   use_retrying_clients()
   session = sessions.new(node, { rw = true })
   add_functions(session.environment)
-  program.set_memory_max(math.tointeger(lua_bytes))
+  memory_bytes_max = math.tointeger(lua_bytes)
+  program.set_memory_max(memory_bytes_max)
   local chunk <const>, problem = script_file.load(path:find "/" and path or "./" .. path, session.environment)
   if not chunk then give_up("load", problem) end
   task.spawn(guard, "process", keep_alive)

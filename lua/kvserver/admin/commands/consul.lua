@@ -27,7 +27,7 @@ end
 local function list(node, target, start, record_of)
   local sink <const>, records, input = {}, nil, nil
   local function add(text)
-    if text ~= "[" and text ~= "[]" then records[#records + 1] = record_of(text) end
+    if text ~= "[" then records[#records + 1] = record_of(text) end
   end
   function sink.clear() records, input = {}, splitter.new(start, add) end
   function sink.write(_, piece) input:write(piece) end
@@ -36,7 +36,11 @@ local function list(node, target, start, record_of)
   if response.status == 404 then error("this node does not have Consul's API; upgrade it", 0) end
   if response.status ~= 200 then error(errors.failure(link.failure(response).kind, response.body)) end
   local last <const> = input:rest()
-  if last ~= "[]" and last:sub(1, #start) ~= start then errors.raise("bad_response", "expected a list") end
+  if last == "[]" then return records end
+  -- A proxy can pass on a response that was cut short as if it were complete.
+  if last:sub(1, #start) ~= start or last:sub(-2) ~= "}]" or not json.decode(last:sub(1, -2)) then
+    errors.raise("bad_response", "expected a complete list")
+  end
   add(last)
   return records
 end

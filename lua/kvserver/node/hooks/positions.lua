@@ -167,8 +167,8 @@ local function fill_gap(self, cluster, last, changed)
   return true
 end
 
---- Passes on each change after the position, in the order of the log. Never returns. If an error ends it while it
--- fetches changes from other members, the field `gap_end` is the last index that it wanted from them.
+--- Passes on each change after the position, in the order of the log. Only an error ends this function. While it
+-- fetches changes from other members, the field `gap_end` is the last index that it wants from them.
 -- @param client a kvserver.client that asks only the node of the hooks, so that a hook can read from this node what it
 -- was told
 -- @param cluster a client whose `watch` asks all members. It is used for changes that the node has applied, but that
@@ -200,6 +200,7 @@ function Position:follow(client, cluster, on)
         on.missed(self.after + 1, last)
         self:move(last, 0)
       end
+      self.gap_end = nil
     else
       local problem <const> = ("%s: %s"):format(news and news.err_code or kind, news and news.err_msg or text)
       if not errors.can_retry(news, kind) and problem ~= last_problem then

@@ -11,7 +11,7 @@ local texts = require "kvserver.base.texts"
 
 local M = {}
 
---- The `max_body` of all consoles. A client's default is too small for many values, or for a large deletion.
+--- The `max_body` of all consoles. One response can have hundreds of large values, which exceeds a client's default.
 M.RESPONSE_BYTES_MAX = 1 << 30
 
 local Remote = {}
