@@ -24,10 +24,11 @@ import { setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
-import { isIP } from "node:net";
+import net from "node:net";
 import { hostname } from "node:os";
 import { emitWarning, env } from "node:process";
 import { setTimeout as delay } from "node:timers/promises";
+import { urlToHttpOptions } from "node:url";
 import { types } from "node:util";
 
 const OUTCOMES = ["condition_failed", "cas_failed", "out_of_range", "lease_not_found", "compacted"];
@@ -40,6 +41,7 @@ const POLL_TIMEOUT = 3;
 const SUSPECT_AFTER = 0.05; // an aborted call leaves its node if the response was this late
 const EXTRA_CANCELLERS_MAX = 32; // connections that cancel abandoned writes, in addition to one for each waiting write
 const IDLE_MAX = 60; // a node closes a connection that has been idle for this long
+const PROBE_TIME = 1; // the connect timeout for the other addresses of a name, and the pause between their probes
 const CALLS_MAX = 128; // in flight; each needs a connection, and thousands of TLS handshakes at once would time out
 const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory accepts a body of this size
 
@@ -871,90 +873,118 @@ class Attempt {
 
 // ---- connections and retries ----
 
-/** Where an attempt goes. The addresses stay empty unless the endpoint is a host name. */
+/** Where an attempt goes. */
 class Route {
-  dialed = ""; // the first address that a new connection has tried; Node.js can go on to others
-  address = ""; // the address of the connection
+  start = now();
+  address = ""; // of the connection, or the one that is being dialed
 
-  /** @param {Endpoint} node @param {boolean} isRetry @param {string} previous the address that answered last */
-  constructor(node, isRetry, previous = "") {
+  /**
+   * @param {Endpoint} node
+   * @param {string} [goodAddress] the address that has answered the last attempt of this client id
+   * @param {string} [failedAddress] the address at which the last attempt of this call has failed
+   */
+  constructor(node, goodAddress, failedAddress) {
     this.node = node;
-    this.isRetry = isRetry;
-    this.previous = previous;
+    this.failedAddress = failedAddress;
+    const reachable = node.addresses.filter(address => node.reachable.has(address));
+    let [best = ""] = reachable.sort((a, b) => this.rank(a) - this.rank(b));
+    // One call that fails everywhere must not send the others away from the address that answers them.
+    if (this.rank(best) > 0 && goodAddress && reachable.includes(goodAddress)) best = goodAddress;
+    /** The address that leads around a failed one. If it is empty, Node.js dials the name in its own way. */
+    this.detour = node.addresses.some(other => other !== best && this.rank(other) > 0) ? best : "";
   }
+
+  /** Returns 0 if an address has not failed, and otherwise more for a later failure. @param {string} address */
+  rank(address) {
+    return address === this.failedAddress ? Infinity : this.node.failures.get(address) ?? 0;
+  }
+
+  /** Returns whether to refuse an idle connection. The agent pools them by name, whatever their address is. */
+  refusesConnection() {
+    const { node, address, detour } = this;
+    if (this.rank(address) === 0 || node.addresses.length === 0) return false;
+    if (node.addresses.includes(address)) return detour !== "" && detour !== address;
+    return address !== node.redialed; // the address has left the name, unless it belongs to a proxy
+  }
+
+  /**
+   * Replaces dns.lookup, and returns only the detour if the name still has this address.
+   * @type {net.LookupFunction}
+   */
+  lookup = (name, options, done) => dns.lookup(name, { ...options, all: true }, (_, found) => {
+    const detour = Array.isArray(found) && found.find(each => each.address === this.detour);
+    if (!detour) return dns.lookup(name, options, done);
+    return options.all ? done(null, [detour]) : done(null, detour.address, detour.family);
+  });
 }
 
 /**
  * An endpoint, and what has failed there. Calls prefer the endpoint whose last failure is the oldest, and likewise
  * among the addresses of a name. Node.js alone would stay at the first address that accepts connections, which a hung
  * node does, too. Requests still go to the name, because certificates and proxies depend on it.
+ *
+ * The other addresses are looked up only after a failure, and used only after they have accepted a probe. An address
+ * that drops packets therefore cannot use up the timeout of a call.
  */
 class Endpoint {
   failedAt = 0;
-  /** @type {string[]} the result of the last lookup */
-  addresses = [];
-  /** @type {Map<string, number>} the time of the last failure, by address */
+  /** @type {Map<string, number>} the time of the last failure, by address, until its next success */
   failures = new Map();
+  /** @type {string[]} the result of the last search */
+  addresses = [];
+  /** @type {Set<string>} the addresses that have accepted their last probe */
+  reachable = new Set();
+  redialed = ""; // the last failed address to which a new connection has led
+  isSearching = false;
+  searchedAt = -Infinity;
+  waitUntil = 0; // the longest that attempts wait for the current search
 
   /** @param {URL} url */
   constructor(url) {
     this.url = url;
-    this.hostname = url.hostname.replace(/^\[|\]$/g, "");
-    this.isName = !isIP(this.hostname);
+    this.isName = !url.hostname.startsWith("[") && !net.isIP(url.hostname);
   }
 
   /** @param {Route} route */
-  noteFailure({ dialed, address }) {
+  noteFailure({ address, start }) {
     this.failedAt = now();
-    for (const each of [dialed, address]) if (each) this.failures.set(each, this.failedAt);
+    if (!address) return;
+    this.failures.set(address, now());
+    if (this.isSearching || now() < this.searchedAt + PROBE_TIME) return;
+    // The wait is short compared with another failure like this one.
+    this.waitUntil = now() + Math.min(Math.max((now() - start) / 4, SUSPECT_AFTER), PROBE_TIME);
+    this.isSearching = true;
+    this.search().catch(() => this.addresses = []).finally(() => [this.isSearching, this.searchedAt] = [false, now()]);
   }
 
-  /** @param {Route} route */
-  noteRecovery({ address }) {
-    this.failedAt = 0;
-    this.failures.delete(address);
+  /** Notes where a new connection has led. @param {Route} route */
+  noteConnection({ address, detour }) {
+    if (address !== detour) this.reachable.delete(detour);
+    if (this.failures.has(address)) this.redialed = address;
   }
 
-  /** Notes the address of a connection. A first choice that Node.js has passed over has failed. @param {Route} route */
-  noteConnection(route, address = "") {
-    route.address = address;
-    if (route.dialed && route.dialed !== address) this.failures.set(route.dialed, now());
-  }
-
-  /** Returns whether the last lookup has found an address that has not failed. */
-  hasGoodAddress() {
-    return this.addresses.some(address => !this.failures.has(address));
-  }
-
-  /**
-   * Returns whether an attempt should refuse an idle connection. The agent pools them by name, so it also offers those
-   * to an address that has failed. Even without a better address, a retry wants a new lookup.
-   * @param {Route} route
-   */
-  avoids({ address, isRetry }) {
-    return this.failures.has(address) && (isRetry || this.hasGoodAddress());
-  }
-
-  /**
-   * Returns a replacement for dns.lookup that puts the best address first, and notes it in `route`.
-   * @param {Route} route
-   * @returns {import("node:net").LookupFunction}
-   */
-  lookup(route) {
-    return (name, options, done) => dns.lookup(name, { ...options, all: true }, (error, found) => {
-      if (error) return done(error, []);
-      this.addresses = found.map(each => each.address);
-      for (const [address, time] of this.failures) {
-        // An address that has left the name can still have idle connections.
-        if (!this.addresses.includes(address) && now() - time > IDLE_MAX) this.failures.delete(address);
-      }
-      // One call that fails everywhere must not send the others away from the address that answers them.
-      const favourite = this.hasGoodAddress() ? "" : route.previous;
-      const rank = (/** @type {string} */ address) => address === favourite ? 0 : this.failures.get(address) ?? 0;
-      const sorted = [...found].sort((a, b) => rank(a.address) - rank(b.address));
-      route.dialed = sorted[0]?.address;
-      return options.all ? done(null, sorted) : done(null, route.dialed, sorted[0]?.family);
-    });
+  /** Looks up the name. If one of several addresses has failed, finds out which of them accept connections. */
+  async search() {
+    const { hostname, port, protocol } = this.url;
+    /** @type {dns.LookupAddress[]} */
+    const found = await new Promise(resolve => dns.lookup(hostname, { all: true }, (_, list) => resolve(list)));
+    const addresses = this.addresses = Array.isArray(found) ? [...new Set(found.map(each => each.address))] : [];
+    for (const address of this.reachable) if (!addresses.includes(address)) this.reachable.delete(address);
+    for (const [address, time] of this.failures) {
+      // An address that has left the name can still have idle connections.
+      if (!addresses.includes(address) && now() - time > IDLE_MAX) this.failures.delete(address);
+    }
+    if (addresses.length < 2 || !addresses.some(address => this.failures.has(address))) return;
+    const options = { port: Number(port) || (protocol === "https:" ? 443 : 80), timeout: milliseconds(PROBE_TIME) };
+    await Promise.all(addresses.map(async host => {
+      const probe = net.connect({ host, ...options });
+      const hasAccepted = await new Promise(resolve => {
+        for (const event of ["connect", "error", "timeout"]) probe.on(event, () => resolve(event === "connect"));
+      });
+      probe.destroy();
+      if (hasAccepted) this.reachable.add(host);
+      else this.reachable.delete(host);
+    }));
   }
 }
 
@@ -1189,34 +1219,40 @@ class Transport {
    */
   async retry(call, onBehalfOf = call) {
     const untrusted = new Map();
+    /** @type {Map<Endpoint, string>} */
+    const failedAddresses = new Map();
     let untried = this.nodes, hasResponse = false;
     for (let attempts = 1; ; attempts++) {
-      call.signal?.throwIfAborted();
       if (untried.length === 0) untried = this.nodes;
       let node = untried.reduce((best, other) => other.failedAt < best.failedAt ? other : best);
       // One call that fails everywhere must not send the others away from the node that answers them.
       if (node.failedAt > 0 && call.answeredBy) node = call.answeredBy.node;
-      const route = new Route(node, attempts > 1, call.answeredBy?.address);
+      while (node.isSearching && now() < node.waitUntil) await sleep(0.005, call.signal);
+      call.signal?.throwIfAborted();
+      const route = new Route(node, call.answeredBy?.address, failedAddresses.get(node));
       call.answeredBy = undefined;
       call.openAttempts++;
       const attempt = await this.send(route, call);
       if (attempt.isRefused) call.openAttempts--;
       if (!TEMPORARY_STATUSES.includes(attempt.status) && attempt.body?.err_code !== "removed") {
-        if (attempts > 1) node.noteRecovery(route);
+        if (attempts > 1) node.failedAt = 0;
+        node.failures.delete(route.address);
         call.answeredBy = route;
         return attempt;
       }
       call.signal?.throwIfAborted();
       if (!attempt.isStale || attempts > 1) { // other calls can refill the pool, so a node is excused only once
         node.noteFailure(route);
+        failedAddresses.set(node, route.address);
         untried = untried.filter(other => other !== node);
       }
 
       const problem = attempt.describe(onBehalfOf);
       hasResponse ||= attempt.status !== 0;
       if (attempt.isUntrusted && !this.settings.servesKv) untrusted.set(node, problem);
+      // Attempts can repeat an address before the probes have ended.
       const hasTriedAll = untried.length === 0 &&
-        this.nodes.every(each => attempts >= each.addresses.length * this.nodes.length);
+        this.nodes.every(each => attempts >= (2 * each.addresses.length - 1) * this.nodes.length);
       if (untrusted.size > 0 && hasTriedAll && !hasResponse && attempts >= 3) {
         // If the settings have worked before, a node that is down now may come back with a valid certificate.
         if (!this.cluster || untrusted.size === this.nodes.length) {
@@ -1235,13 +1271,32 @@ class Transport {
   async send(route, call) {
     const { method, target, headers, data, timeout, wait, signal } = call;
     const { node } = route, attempt = new Attempt(node.url), due = now() + wait + SUSPECT_AFTER;
-    const { protocol, port } = node.url;
     // Given a URL, https.request of Node.js 18 would ignore `path`.
+    const { protocol, hostname, port, auth } = urlToHttpOptions(node.url);
     const request = (protocol === "https:" ? https : http).request({
-      protocol, hostname: node.hostname, port, method, path: target, headers, timeout: milliseconds(timeout + wait),
-      lookup: node.isName ? node.lookup(route) : undefined, ...this.tls,
+      protocol, hostname, port, auth, method, path: target, headers, timeout: milliseconds(timeout + wait),
+      ...route.detour ? { lookup: route.lookup } : {}, ...this.tls,
     });
-    let isMisrouted = false;
+    let isMisrouted = false, isDialingDetour = false, dialTimer;
+    /** Follows the address of a connection. @param {net.Socket} socket */
+    const observe = socket => {
+      if (!socket.connecting) {
+        route.address = socket.remoteAddress ?? "";
+        isMisrouted = request.reusedSocket && route.refusesConnection();
+        return;
+      }
+      socket.once("lookup", (_, address) => {
+        route.address = address ?? "";
+        isDialingDetour = address === route.detour;
+        if (!isDialingDetour) return;
+        const giveUp = () => isDialingDetour && request.destroy(new Error("timed out"));
+        dialTimer = setTimeout(giveUp, milliseconds(Math.min(timeout / 2 || Infinity, PROBE_TIME)));
+      });
+      socket.once("connect", () => {
+        [route.address, isDialingDetour] = [socket.remoteAddress ?? "", false];
+        node.noteConnection(route);
+      });
+    };
     const abort = () => {
       if (now() > due) node.noteFailure(route); // with a time limit below the timeout, no call would leave a hung node
       request.destroy(new Error("aborted"));
@@ -1264,12 +1319,7 @@ class Transport {
           }
         };
         request.on("socket", socket => {
-          if (node.isName) {
-            const noteAddress = () => node.noteConnection(route, socket.remoteAddress);
-            if (socket.connecting) socket.once("connect", noteAddress);
-            else noteAddress();
-            isMisrouted = request.reusedSocket && node.avoids(route);
-          }
+          if (node.isName) observe(socket);
           if (isMisrouted) request.destroy(new Error("not sent, because this address has failed"));
           // Node.js takes a write that waits for the TLS handshake for progress, and then waits a second timeout.
           else if ("encrypted" in socket && socket.connecting) socket.once("secureConnect", end);
@@ -1277,13 +1327,20 @@ class Transport {
         });
       });
     } catch (error) {
-      if (isMisrouted && !signal?.aborted) return this.send(Object.assign(route, { address: "" }), call);
+      if (isDialingDetour) {
+        node.reachable.delete(route.detour);
+        route.detour = "";
+      }
+      if ((isMisrouted || isDialingDetour) && !signal?.aborted) { // nothing was sent
+        return this.send(Object.assign(route, { address: "" }), call);
+      }
       const socket = /** @type {import("node:tls").TLSSocket | null} */ (request.socket);
       const isUntrusted = Boolean(socket?.authorizationError) || String(error).includes("wrong version number");
       const isRefused = isUntrusted || ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"].includes(Object(error).code);
       const isStale = request.reusedSocket && ["ECONNRESET", "EPIPE"].includes(Object(error).code);
       return Object.assign(new Attempt(node.url), { text: String(error), isUntrusted, isRefused, isStale });
     } finally {
+      clearTimeout(dialTimer);
       signal?.removeEventListener("abort", abort);
     }
     if (attempt.text && attempt.headers["content-type"] === "application/json") attempt.body = JSON.parse(attempt.text);

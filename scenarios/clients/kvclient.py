@@ -54,6 +54,8 @@ _IDLE_MAX = 50  # a node closes a connection that has been idle for a minute
 _POLL_WAIT = 2  # long polls are short, because a node that waits cannot be distinguished from one that hangs
 _POLL_TIMEOUT = 3
 _SUSPECT_AFTER = 0.05  # an interrupted call leaves its node if the response was this late
+_DETOUR_TIMEOUT = 0.5  # the longest wait for a connection to another address of a name
+_RECHECK_AFTER = 10  # until then, an unreachable address is skipped, and a name with one address is not looked up
 _PIPELINE_MAX = 64  # a node handles this many requests of a connection at once
 _SAFE_BODY_BYTES = 1500000  # by default, even a node with little memory accepts a body of this size
 _UPLOAD_STEP_BYTES = 65536
@@ -712,6 +714,7 @@ class _Session:
     def __init__(self) -> None:
         self.connection: Optional[http.client.HTTPConnection] = None
         self.dialer = _Dialer(_Addresses())  # of the last connection
+        self.failed_address = ""  # where the current call has last failed; other calls may succeed there
         self.node = ""
         self.used_at = 0.0
         self.process = _process()
@@ -762,54 +765,86 @@ def _connect(node: str, timeout: float, ca: Optional[str], cert: Optional[str],
     return http.client.HTTPSConnection(url.netloc, timeout=timeout, context=tls)
 
 
+def _host(socket_address: Any) -> str:
+    """Returns the IP address, with the scope of a link-local one. For other sockets, it returns an empty string."""
+    if not isinstance(socket_address, tuple):
+        return ""
+    return str(socket_address[0]) + "".join(f"%{scope}" for scope in socket_address[3:] if scope)
+
+
 class _Addresses:
     """The addresses of an endpoint's name, and their failures."""
 
     def __init__(self) -> None:
-        self.found: list[str] = []  # by the last lookup
-        self.failed_at: dict[str, float] = {}
+        self.found: dict[str, int] = {}  # the addresses of the last lookup, with their ports
+        self.found_at = -math.inf
+        self.latest = ""  # the address of the newest connection
+        self.failed_at: dict[str, float] = {}  # by address, until its next success
+        self.skipped_until: dict[str, float] = {}  # for the addresses that have not accepted a connection
 
-    def look_up(self, host: str, port: int) -> list[tuple[str, int]]:
-        """Returns the addresses, those without a failure first, and then the one whose last failure is the oldest."""
-        ports: dict[str, int] = {}
-        for *_, found in socket.getaddrinfo(host, port, 0, socket.SOCK_STREAM):
-            scope = "".join(f"%{number}" for number in found[3:] if number)  # of a link-local IPv6 address
-            ports[f"{found[0]}{scope}"] = int(found[1])
-        self.found = list(ports)
-        for address, failed_at in self.failed_at.copy().items():
-            # An address that has left the name can still have idle connections.
-            if address not in ports and time.monotonic() - failed_at > _IDLE_MAX:
-                self.failed_at.pop(address, None)
-        return sorted(ports.items(), key=lambda each: self.failed_at.get(each[0], 0))
+    def detours(self, target: tuple[str, int], avoided: str) -> list[tuple[str, int]]:
+        """Returns the addresses that lead around a failed one, if any, ordered by their last failure."""
+        if not self.failed_at and not avoided:
+            return []
+        if len(self.found) > 1 or time.monotonic() > self.found_at + _RECHECK_AFTER:
+            self._look_up(*target)
+        found = self.found
+        ranks = {address: math.inf if address == avoided else self.failed_at.get(address, 0) for address in found}
+        failed = {address for address in found if ranks[address]}
+        return [(address, found[address]) for address in sorted(found, key=ranks.__getitem__)
+                if failed - {address} and time.monotonic() > self.skipped_until.get(address, 0)]
 
     def has_better(self, address: str) -> bool:
-        """Returns whether an address has failed, and another one has not."""
-        return address in self.failed_at and any(other not in self.failed_at for other in self.found)
+        """Returns whether an address has failed, and a new connection has reached one that has not."""
+        return address in self.failed_at and self.latest not in self.failed_at
+
+    def _look_up(self, host: str, port: int) -> None:
+        try:
+            self.found = {_host(each[4]): int(each[4][1])
+                          for each in socket.getaddrinfo(host, port, 0, socket.SOCK_STREAM)}
+        except OSError as error:
+            if _is_interruption(error, time.monotonic(), math.inf):
+                raise
+            self.found = {}
+        self.found_at = time.monotonic()
+        for times in self.failed_at, self.skipped_until:
+            for address, moment in times.copy().items():
+                # An address that has left the name can still have idle connections.
+                if address not in self.found and self.found_at - moment > _IDLE_MAX:
+                    times.pop(address, None)
 
 
 class _Dialer:
-    """Replaces socket.create_connection for one connection, and notes the address that it has reached.
+    """Calls socket.create_connection for one connection, and notes the address that it has reached.
 
-    That function takes the first address that accepts connections, which a hung node does, too. The connection keeps
-    its host name, so the Host header and the check of the certificate do not change.
+    Given a name, that function takes the first address that accepts connections, which a hung node does, too. After a
+    failure, the other addresses therefore come first. Their timeout is short, because they may drop packets. The
+    connection keeps its host name, so the Host header and the check of the certificate do not change.
     """
 
-    def __init__(self, addresses: _Addresses) -> None:
+    def __init__(self, addresses: _Addresses, avoided: str = "") -> None:
         self.addresses = addresses
+        self.avoided = avoided
         self.address = ""
 
     def __call__(self, target: tuple[str, int], timeout: float, *arguments: Any) -> socket.socket:
-        untried = self.addresses.look_up(*target)
-        while untried:
-            start = time.monotonic()
-            self.address, port = untried.pop(0)
+        avoided, self.avoided = self.avoided, ""  # http.client dials again if the node has closed the connection
+        for detour in self.addresses.detours(target, avoided):
+            start, short_timeout = time.monotonic(), min((timeout or math.inf) / 4, _DETOUR_TIMEOUT)
             try:
-                return socket.create_connection((self.address, port), timeout, *arguments)
-            except OSError as error:
-                if not untried or _is_interruption(error, start, timeout):
+                sock = socket.create_connection(detour, short_timeout, *arguments)
+            except BaseException as error:
+                self.addresses.skipped_until[detour[0]] = time.monotonic() + _RECHECK_AFTER
+                if not isinstance(error, OSError) or _is_interruption(error, start, short_timeout):
                     raise
-                self.addresses.failed_at[self.address] = time.monotonic()
-        raise socket.gaierror(f"{target[0]} has no address")
+            else:
+                sock.settimeout(timeout)
+                break
+        else:
+            sock = socket.create_connection(target, timeout, *arguments)
+        if hasattr(sock, "getpeername"):  # a program can replace that function
+            self.address = self.addresses.latest = _host(sock.getpeername())
+        return sock
 
 
 def _is_interruption(error: Exception, start: float, timeout: float) -> bool:
@@ -882,6 +917,7 @@ class _Transport:
 
     def call(self, request: _Request) -> _Json:
         session = self._take_session()
+        session.failed_address = ""
         try:
             session.seq += 1
             headers = {"X-Client-Id": session.id, "X-Seq": str(session.seq), "X-Token": self._settings.TOKEN,
@@ -1010,7 +1046,7 @@ class _Transport:
             if response.status not in _TEMPORARY_STATUSES and response.body.get("err_code") != "removed":
                 if attempt > 1:
                     self._failed_at.pop(node, None)
-                    session.dialer.addresses.failed_at.pop(session.dialer.address, None)
+                session.dialer.addresses.failed_at.pop(session.dialer.address, None)
                 return response
             session.disconnect()
             if response.is_stale and time.monotonic() < request.deadline:  # without a retry, the node may be down
@@ -1038,6 +1074,7 @@ class _Transport:
 
     def _note_failure(self, session: _Session, node: str) -> None:
         self._failed_at[node] = time.monotonic()
+        session.failed_address = session.dialer.address
         if session.dialer.address:
             session.dialer.addresses.failed_at[session.dialer.address] = time.monotonic()
 
@@ -1048,7 +1085,8 @@ class _Transport:
             session.disconnect()
         session.node = ""  # until the whole response has been read, the connection cannot be reused
         if not session.connection:
-            session.dialer = _Dialer(self._addresses.setdefault(node, _Addresses()))
+            addresses = self._addresses.setdefault(node, _Addresses())
+            session.dialer = _Dialer(addresses, session.failed_address if addresses is session.dialer.addresses else "")
             session.connection = self._settings.connect(node, timeout)
             # A program that replaces connect() can have its own way to open the socket.
             if getattr(session.connection, "_create_connection", None) is socket.create_connection:

@@ -958,23 +958,157 @@ return {
     await failing;
   ]=] },
 
-  { "keeps reusing connections after an abort, if the name has no other address that works", javascript = [=[
+  { "keeps reusing connections after failures, if the name has no other address that works", javascript = [=[
     const { default: protocol } = await import(process.env.KVSERVER_CA ? "node:https" : "node:http");
-    protocol.globalAgent.keepAlive = true;
-    (await import("node:net")).setDefaultAutoSelectFamily(true);
-    for (const addresses of [[NODE], [NODE, await ask("closed_address")] ]) {
-      const named = new Client(resolve(addresses)), { lookup } = dns, stop = new AbortController();
-      let connections = 0;
-      dns.lookup = (...given) => (connections++, lookup(...given));
+    let connections = 0;
+    protocol.globalAgent = new class extends protocol.Agent {
+      createConnection(options) { return connections++, super.createConnection(options); }
+    }({ keepAlive: true });
+    for (const addresses of [[RELAY], [RELAY, await ask("closed_address")] ]) {
+      const named = new Client(resolve(addresses)), stop = new AbortController();
+      await ask("resume");
       await together(8, () => named.get("a"));
+      connections = 0;
       const late = named.request("GET", "/kv/a", null, { read: "stale", min_index: 1e6, signal: stop.signal });
       await sleep(100);
       stop.abort();
       await fails("AbortError", () => late);
-      connections = 0;
       for (let i = 0; i < 5; i++) await named.get("a");
-      same(connections, addresses.length - 1);
+      await ask("refuse_with_503");
+      await fails("no_leader", () => named.request("POST", "/leases", { ttl: "1h" }, { retryFor: 0.5 }));
+      same(connections, 0);
+      protocol.globalAgent.destroy();
+      await until(() => Object.keys(protocol.globalAgent.freeSockets).length === 0);
     }
+  ]=] },
+
+  { "spends no timeout on an address that drops packets, after a failure at the other one", python = [=[
+    dead, dial, timeouts = ask("dropping_address"), socket.create_connection, []
+    def note(target, timeout, *rest):
+        if target[0] == dead.split(":")[0]: timeouts.append(timeout)
+        return dial(target, timeout, *rest)
+    socket.create_connection, kvclient._RECHECK_AFTER = note, 3600
+    named = Client(resolve(NODE, dead), timeout=10, retry_for=0)
+    for _ in range(3):
+        named.get("a")
+        fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.2)
+    assert timeouts == [0.5], timeouts
+  ]=], javascript = [=[
+    (await import("node:net")).setDefaultAutoSelectFamily?.(false); // as in Node.js 18
+    const named = new Client(resolve([NODE, await ask("dropping_address")]), { timeout: 10, retryFor: 0 });
+    for (let i = 0; i < 3; i++) {
+      const never = { read: "stale", min_index: 1e6, timeout: 0.2 };
+      await fails("timeout", () => named.request("GET", "/kv/a", null, never));
+      await named.get("a");
+    }
+  ]=] },
+
+  { "dials the name again if its other address stops accepting connections", tls = false, javascript = [=[
+    const { default: http } = await import("node:http"), other = await ask("closed_address");
+    const server = http.createServer((_, response) => {
+      response.writeHead(200, { "Content-Type": "application/json", Connection: "close" }).end('{"value":"other"}');
+    });
+    await once(server.listen(...other.split(":").reverse()), "listening");
+    const named = new Client(resolve([NODE, other]), { retryFor: 0 });
+    const never = { read: "stale", min_index: 1e6, timeout: 0.5, retryFor: 60 };
+    same((await named.request("GET", "/kv/a", null, never)).value, "other");
+    await new Promise(done => server.close(done));
+    same((await named.get("a")).value, null);
+  ]=] },
+
+  { "leaves the idle connections of a hung address, although each address has failed before", python = [=[
+    named, never = Client(resolve(RELAY, NODE), timeout=10, retry_for=0), dict(read="stale", min_index=10**6)
+    for _ in range(2): fails("timeout", named.request, "GET", "/kv/a", timeout=1, **never)
+    together(8, lambda _: named.request("GET", "/watch", key="a", wait=0.5))
+    ask("hang")
+    fails("timeout", named.request, "GET", "/kv/a", timeout=0.5)
+    named.get("a")
+    together(8, lambda _: named.request("GET", "/watch", key="a", wait=0.1))
+  ]=], javascript = [=[
+    const { default: protocol } = await import(process.env.KVSERVER_CA ? "node:https" : "node:http");
+    protocol.globalAgent = new protocol.Agent({ keepAlive: true });
+    const named = new Client(resolve([RELAY, NODE]), { timeout: 10, retryFor: 0 });
+    const never = { read: "stale", min_index: 1e6, timeout: 2 };
+    for (let i = 0; i < 2; i++) await fails("timeout", () => named.request("GET", "/kv/a", null, never));
+    await together(8, () => named.get("a"));
+    await ask("hang");
+    await fails("timeout", () => named.request("GET", "/kv/a", null, { timeout: 0.5 }));
+    await named.get("a");
+    await together(8, () => named.get("a"));
+  ]=] },
+
+  { "leaves the order of the addresses to Node.js while the one that it reaches works", javascript = [=[
+    const { default: protocol } = await import(process.env.KVSERVER_CA ? "node:https" : "node:http"), hooks = [];
+    protocol.globalAgent = new class extends protocol.Agent {
+      createConnection(options) {
+        hooks.push("lookup" in options);
+        return super.createConnection({ ...options, autoSelectFamily: true });
+      }
+    }();
+    const named = new Client(resolve([await ask("closed_address"), NODE]), { retryFor: 0 });
+    for (let i = 0; i < 2; i++) await named.get("a");
+    same(hooks, [false, false]);
+  ]=] },
+
+  { "lets the program resolve the name in its own way, also after a failure", python = [=[
+    dial, targets = socket.create_connection, set()
+    socket.create_connection = lambda target, *rest: targets.add(target[0]) or dial(tuple(NODE.split(":")), *rest)
+    for name in resolve(), resolve(ask("closed_address"), RELAY):
+        named = Client(name, retry_for=0)
+        fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.5)
+        assert named.put("a", "1") and targets == {"nodes"}
+  ]=], javascript = [=[
+    (await import("node:net")).setDefaultAutoSelectFamily?.(false); // as in Node.js 18
+    const { default: protocol } = await import(process.env.KVSERVER_CA ? "node:https" : "node:http");
+    const lookup = (_name, _options, done) => setImmediate(done, null, NODE.split(":")[0], 4);
+    async function check(name) {
+      const named = new Client(name, { retryFor: 0 });
+      const never = { read: "stale", min_index: 1e6, timeout: 0.5 };
+      await fails("timed out", () => named.request("GET", "/kv/a", null, never));
+      assert(await named.put("a", "1"));
+    }
+    const name = resolve([]);
+    dns.lookup = lookup;
+    await check(name);
+    protocol.globalAgent = new class extends protocol.Agent {
+      createConnection(options) { return super.createConnection({ lookup, ...options }); }
+    }();
+    await ask("hang");
+    await check(resolve([RELAY, await ask("closed_address")]));
+  ]=] },
+
+  { "reports a failed lookup, also after it has left an address", python = [=[
+    ask("hang")
+    named = Client(resolve(RELAY, NODE), retry_for=0)
+    fails("timed out", named.request, "GET", "/kv/a", timeout=0.5)
+    def unknown(*_): raise socket.gaierror("no such name")
+    socket.getaddrinfo = unknown
+    fails("no such name", named.get, "a")
+  ]=], javascript = [=[
+    await ask("hang");
+    const name = resolve([RELAY, NODE]), named = new Client(name, { retryFor: 0 });
+    await fails("timed out", () => named.request("GET", "/kv/a", null, { timeout: 0.5 }));
+    dns.lookup = (_name, _options, done) => setImmediate(done, new Error("no such name"));
+    for (const each of [named, new Client(name, { retryFor: 0 })]) await fails("no such name", () => each.get("a"));
+  ]=] },
+
+  { "passes on the program's own TimeoutError while it dials another address", python = [=[
+    dead, dial = ask("dropping_address"), socket.create_connection
+    def interrupt(*_): raise TimeoutError("mine")
+    signal.signal(signal.SIGALRM, interrupt)
+    def dial_with_alarm(target, *rest):
+        if target[0] == dead.split(":")[0]: signal.setitimer(signal.ITIMER_REAL, 0.01)
+        return dial(target, *rest)
+    socket.create_connection = dial_with_alarm
+    named = Client(resolve(NODE, dead), retry_for=0)
+    fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.5)
+    fails("mine", named.get, "a")
+  ]=] },
+
+  { "connects to a literal IPv6 address", tls = false, python = [=[
+    assert Client("[::ffff:%s]:%s" % tuple(NODE.split(":")), retry_for=0).put("a", "1")
+  ]=], javascript = [=[
+    assert(await new Client(`[::ffff:${NODE.replace(":", "]:")}`, { retryFor: 0 }).put("a", "1"));
   ]=] },
 
   { "checks the certificate for the name, and tries each address before it gives up", tls = true, python = [=[
@@ -1069,6 +1203,17 @@ return {
     await ask("resume");
     const before = Number(await ask("count_requests"));
     same([(await put()).ok, await ask("count_requests") - before], [true, 1]);
+  ]=] },
+
+  { "sends the user and the password of an endpoint with kv()", tls = false, javascript = [=[
+    const server = (await import("node:http")).createServer((request, response) => {
+      response.writeHead(200, { "Content-Type": "application/json" }).end(JSON.stringify(request.headers));
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    process.env.KVSERVER_ENDPOINTS = `http://user:p%40ss@127.0.0.1:${server.address().port}`;
+    const proxied = await import("./kvclient.mjs?proxy");
+    same((await proxied.kv("GET", "/kv/a")).authorization, `Basic ${btoa("user:p@ss")}`);
+    server.close(), server.closeAllConnections();
   ]=] },
 
   { "reads the module variables at each call of kv()", python = [=[

@@ -208,6 +208,19 @@ local ACTIONS <const> = {
     return ("%s:%d"):format(host, PORT)
   end,
   closed_address = function() return ("%s:%d"):format(cluster.own_host(), PORT) end,
+  -- Returns an address that drops connection requests, because the backlog of its server is full.
+  dropping_address = function(run)
+    local server <const>, host <const> = new_socket(run), cluster.own_host()
+    local events = 0
+    local function count() events = events + 1 end
+    assert(server:bind(host, PORT))
+    assert(server:listen(1, count)) -- libuv takes one connection, and the kernel queues two
+    for i = 1, 3 do
+      new_socket(run):connect(host, PORT, count)
+      await("a connection", function() return events > i end)
+    end
+    return ("%s:%d"):format(host, PORT)
+  end,
   hold_responses_from_put = function(run) run.trigger = "^PUT" end,
   count_requests = function(run) return run.requests end,
   count_pipelined = function(run) return run.pipelined_max end,
