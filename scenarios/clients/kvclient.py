@@ -984,8 +984,11 @@ class _Transport:
     def _cancel_in_pipeline(self, session: _Session, writes: list[_WriteId], request: _Request) -> bool:
         """Cancels writes on the session's connection, until one fails or the time is up.
 
-        Returns False if a response is overdue, because a proxy that cannot pipeline would cost a timeout each time.
+        Returns whether another pipeline is worth trying; True does not mean that all writes were cancelled. It is False
+        after an overdue response, because a proxy that cannot pipeline would cost a timeout each time.
         """
+        if type(session.connection) not in (http.client.HTTPConnection, http.client.HTTPSConnection):
+            return True  # a replaced connect() can return an object that cannot be copied
         node, end = session.node, request.deadline + request.timeout
         unclaimed = (write for write in writes if write in self._abandoned and write not in self._pipelined)
         while session.connection and session.connection.sock and time.monotonic() < end:

@@ -1216,6 +1216,22 @@ return {
     server.close(), server.closeAllConnections();
   ]=] },
 
+  { "cancels interrupted writes of kv() on a connection that the program has wrapped", python = [=[
+    class Interruption(Exception): pass
+    class Wrapper:
+        def __init__(self, inner): self.inner = inner
+        def __getattr__(self, name):
+            if name == "getresponse" and barrier:
+                barrier.wait()
+                raise Interruption
+            return getattr(self.inner, name)
+    connect, barrier = kvclient.connect, threading.Barrier(5)
+    kvclient.connect = lambda *given: Wrapper(connect(*given))
+    together(5, lambda _: fails("Interruption", kv, "PUT", "/kv/a", {"value": "late"}))
+    barrier = None
+    assert kv("PUT", "/kv/a", {"value": "later"})["ok"] and client.get("a").value == "later"
+  ]=] },
+
   { "reads the module variables at each call of kv()", python = [=[
     kv("PUT", "/kv/a", {"value": "x"})
     kvclient.OUTCOMES = {"not_a_number"}
