@@ -215,6 +215,21 @@ return {
     assert(await patient.put("a", "1"));
   ]=] },
 
+  { "does not reuse a connection whose upload it has stopped", tls = false, python = [=[
+    server = socket.create_server(("127.0.0.1", 0))
+    def serve(status, body):
+        connection = server.accept()[0]
+        connection.recv(1)
+        connection.sendall(b"HTTP/1.1 %d \r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
+                           % (status, len(body), body))
+        while connection.recv(65536): pass
+    threading.Thread(target=lambda: (serve(413, b'{"err_code":"too_large"}'), serve(200, b'{"value":"1"}')),
+                     daemon=True).start()
+    proxied = Client("127.0.0.1:%d" % server.getsockname()[1], retry_for=0)
+    fails("too_large", proxied.request, "PUT", "/kv/a", bytes(50 << 20), raw=True)
+    assert proxied.get("a").value == "1"
+  ]=] },
+
   { "sends a text as base64 only if escapes would make the request too large", python = [=[
     relayed = Client(RELAY)
     assert relayed.txn([], [{"put": key, "value": "x" * 1000000} for key in "ab"]) and int(ask("count_bytes")) < 2001000
@@ -303,6 +318,13 @@ return {
             return (super().get(key), client.put(key, "theirs"))[0]
     fails("lock_taken", Overtaken().lock("lock", ttl=3600, wait=0).__enter__)
     assert client.get("lock").value == "theirs" and kv("GET", "/status")["leases"] == 0
+  ]=] },
+
+  { "lets neither a poll nor a pause outlast the wait for a lock", python = [=[
+    kvclient._POLL_WAIT, kvclient._random.uniform = 600, lambda *_: 600
+    class Overtaken(Client):
+        def get(self, key): return (super().get(key), client.put(key, "theirs", ttl=3600))[0]
+    for waiter in Overtaken(), client: fails("lock_taken", waiter.lock("lock", wait=1).__enter__)
   ]=] },
 
   { "learns that it has lost its lock", python = [=[
@@ -532,6 +554,36 @@ return {
     proxied, barrier = Client(f"127.0.0.1:{server.server_port}", timeout=3), threading.Barrier(20)
     together(20, lambda _: (barrier.wait(), fails("timeout", proxied.request, "DELETE", "/kv/a", retry_for=0)))
     assert proxied.put("a", "") and (len(late), faults, unsafe) == (20, {}, [set()])
+  ]=] },
+
+  { "passes on the program's own TimeoutError from a pipeline, and leaves its writes to the next one", python = [=[
+    ask("hang")
+    slow, barrier = Client(RELAY, timeout=60, retry_for=60), threading.Barrier(6)
+    together(6, lambda _: (barrier.wait(), fails("timeout", slow.request, "DELETE", "/kv/a", timeout=2, retry_for=0)))
+    ask("resume"), ask("delay_responses")
+    pipeline, sizes = kvclient._pipeline, []
+    def interrupted(connection, requests):
+        sizes.append(len(requests))
+        if len(sizes) == 1: raise TimeoutError("mine")
+        yield from pipeline(connection, requests)
+    kvclient._pipeline = interrupted
+    fails("mine", slow.put, "a", "")
+    assert slow.put("a", "") and sizes == [4, 3], sizes
+  ]=] },
+
+  { "trusts no response of a pipeline after a fork", python = [=[
+    ask("hang")
+    slow, barrier = Client(RELAY, timeout=60, retry_for=60), threading.Barrier(3)
+    together(3, lambda _: (barrier.wait(), fails("timeout", slow.request, "DELETE", "/kv/a", timeout=2, retry_for=0)))
+    ask("resume")
+    before, pipeline = int(ask("count_requests")), kvclient._pipeline
+    def forking(*given):
+        for response in pipeline(*given):
+            if os.fork(): os._exit(os.wait()[1] != 0)
+            yield response
+    kvclient._pipeline = forking
+    slow.put("a", "")
+    assert int(ask("count_requests")) == before + 4  # two cancellations, the second one again, and the write
   ]=] },
 
   { "sends a write although another task keeps abandoning its own", javascript = [=[
@@ -845,6 +897,20 @@ return {
     stop.abort();
     await Promise.all([polls, reads, queued]);
     same(await value("a"), "2");
+  ]=] },
+
+  { "reads a long key for a watch, and undoes an acquisition, although the queue is full",
+    option = "--max-key-bytes=65535", javascript = [=[
+    const relayed = new Client(RELAY), [blocking, waiting] = await together(2, () => new AbortController());
+    const never = { read: "stale", min_index: 1e6, timeout: 3600, signal: blocking.signal };
+    const blockers = together(128, () => fails("AbortError", () => relayed.request("GET", "/kv/a", null, never)));
+    same((await relayed.watch("\u20ac".repeat(21800)).next()).value.value, null);
+    await ask("hold_responses_from_put");
+    until(() => value("lock")).then(() => waiting.abort());
+    await fails("AbortError", () => relayed.lock("lock", { ttl: 3600, signal: waiting.signal }, assert.fail));
+    await until(async () => await value("lock") === null);
+    blocking.abort();
+    await blockers;
   ]=] },
 
   { "sends queued calls in order and unchanged, except those that were aborted", javascript = [=[
