@@ -13,11 +13,14 @@
 // client has switched to another access token. That write can need an extra commit, so a time limit must allow for
 // two. All times are seconds.
 //
-// A client has at most 128 calls in flight, and queues the others. `timeout` and `retryFor` begin when a call leaves
-// the queue, so only a `signal` limits the total time. Watches and locks do not wait in the queue.
+// A client sends 128 ordinary calls at a time, and queues the others. The requests that `watch` and `lock` make
+// themselves, long polls and lease renewals do not wait behind them, but the calls in a lock's callback do. `timeout`
+// and `retryFor` begin when a call leaves the queue. During an outage, a long queue therefore takes `retryFor` for
+// every 128 calls, and only a `signal` limits the total time.
 //
-// Requests use Node's global agents. In Node.js 18, these open a connection for each request, which is slow with TLS.
-// To reuse connections there, set https.globalAgent.keepAlive = true.
+// Requests use Node's global agents. In Node.js 18, each request then needs a DNS lookup, a connection and possibly a
+// TLS handshake, so a burst can delay the renewal of a lock until it is lost. To reuse connections there, set
+// keepAlive = true on both http.globalAgent and https.globalAgent.
 import { randomUUID } from "node:crypto";
 import dns from "node:dns";
 import { setMaxListeners } from "node:events";
@@ -1115,7 +1118,7 @@ class Transport {
   }
 
   /**
-   * Fixes the arguments and the token of a call, so that the program can change them while the call is queued.
+   * Captures the arguments and the token of a call, so that the program can change them while the call is queued.
    * @param {string} method @param {string} path @param {unknown} body @param {RequestOptions} options
    */
   encode(method, path, body, options) {
