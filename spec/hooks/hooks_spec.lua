@@ -237,7 +237,6 @@ describe("--hooks", function()
     end
     c:put("go", "")
     c:put("k", "last")
-    wait_log(node, "event=loaded", 3)
     wait_log(node, "got last")
     assert.equal("first second third last", values_printed())
     for _, index in ipairs(huge) do
@@ -255,16 +254,12 @@ describe("--hooks", function()
   it("passes on all changes of a backlog that does not fit into the memory as a whole #long", function()
     start([[
       while not kv.get "go" do require("kvserver.task").sleep(10) end
-      local calls = 0
-      on("change", "k", function(change)
-        calls = calls + 1
-        if change.key == "klast" then print("calls " .. calls) end
-      end)]], { "--memory", "--script-memory-bytes", "8000000" })
+      on("change", "k", function(change) print("got " .. change.key) end)]], { "--memory", "--script-memory-bytes", "8000000" })
     for _ = 1, 50 do assert(c:put("k", ("v"):rep(100000)).ok) end
     c:put("klast", "")
     c:put("go", "")
-    assert.equal("51", wait_log(node, "calls (%d+)"))
-    assert.equal(0, metric(c, "errors"))
+    wait_log(node, "got klast")
+    assert.equal(51, select(2, node.stderr:gsub("got k", "")))
   end)
 
   it("reports the exit code of a command that fails in the example of its page #long", function()

@@ -107,6 +107,21 @@ describe("an outdated name #long", function()
     end)
   end
 
+  it("does not lead forwarded writes to a dead address after they have timed out at the right one", function()
+    local host <const> = own_host()
+    local dead <close> = fake_server.start(function(it) it:close() end, host, 7000)
+    dns:set_names(with(hosts, "n1", hosts.n1 .. " " .. host))
+    boot("n1", "--fixed-leader", "n1")
+    nodes.n1:wait_line("ready on", TIMEOUT_MS)
+    for _, id in ipairs { "n2", "n3" } do boot(id, "--fixed-leader", "n1", "--request-timeout-ms", "500") end
+    assert(task.wait_until(function() return call(hosts.n2, "readyz").ok end, TIMEOUT_MS))
+    nodes.n1:kill "sigstop"
+    assert.equal("timeout", call(hosts.n2, "put", "lost", "v").err_code)
+    nodes.n1:kill "sigcont"
+    await_writes()
+    assert.equal(0, #dead.connections)
+  end)
+
   it("does not make a member avoid the right address for good after a refusal", function()
     local host <const> = own_host()
     local _ <close> = fake_server.start(function(it) it:close() end, host, 7000)
@@ -138,6 +153,14 @@ describe("an outdated name #long", function()
         assert.equal("no_leader", misdirect_write(hosts[id]).err_code)
       end)
     end
+
+    it("does not hide its right address from forwarded writes", function()
+      dns:set_names(with(hosts, "n1", hosts.n3 .. " " .. hosts.n1))
+      boot("n3", "--fixed-leader", "n1")
+      nodes.n3:wait_line("ready on", TIMEOUT_MS)
+      for _, id in ipairs { "n1", "n2" } do boot(id, "--fixed-leader", "n1") end
+      await_writes()
+    end)
 
     it("lets no forwarded write into another cluster", function()
       local host <const> = own_host()

@@ -428,8 +428,8 @@ struct dial {
   struct io_addresses addresses;
   size_t next;
   uint16_t port;
-  char known_ip[IO_ADDRESS_CHARS]; /* see io_tcp_prefer and io_tcp_avoid; "": none */
-  bool avoids_known_ip;
+  char preferred[IO_ADDRESS_CHARS]; /* see io_tcp_prefer; "": none */
+  char avoided[IO_ADDRESS_CHARS];   /* see io_tcp_avoid; "": none */
 };
 
 static void end_dial(struct io_tcp *tcp) {
@@ -497,8 +497,9 @@ static void on_found(void *context, const struct io_addresses *addresses, const 
   size_t first = 0;
   char text[IO_ADDRESS_CHARS];
   for (size_t i = 0; i < addresses->count; i++)
-    if (strcmp(io_address_text(&addresses->list[i], text), tcp->dial->known_ip) == 0)
-      first = tcp->dial->avoids_known_ip ? i + 1 : i;
+    if (strcmp(io_address_text(&addresses->list[i], text), tcp->dial->avoided) == 0) first = i + 1;
+  for (size_t i = 0; i < addresses->count; i++)
+    if (strcmp(io_address_text(&addresses->list[i], text), tcp->dial->preferred) == 0) first = i;
   for (size_t i = 0; i < addresses->count; i++)
     tcp->dial->addresses.list[i] = addresses->list[(first + i) % addresses->count];
   tcp->dial->addresses.count = addresses->count;
@@ -522,12 +523,11 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
 }
 
 void io_tcp_prefer(struct io_tcp *tcp, const char *ip) {
-  if (tcp->dial != NULL) snprintf(tcp->dial->known_ip, sizeof tcp->dial->known_ip, "%s", ip);
+  if (tcp->dial != NULL) snprintf(tcp->dial->preferred, sizeof tcp->dial->preferred, "%s", ip);
 }
 
 void io_tcp_avoid(struct io_tcp *tcp, const char *ip) {
-  io_tcp_prefer(tcp, ip);
-  if (tcp->dial != NULL) tcp->dial->avoids_known_ip = true;
+  if (tcp->dial != NULL) snprintf(tcp->dial->avoided, sizeof tcp->dial->avoided, "%s", ip);
 }
 
 const char *io_tcp_dialed_ip(const struct io_tcp *tcp) {

@@ -76,7 +76,7 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
                           void *context);
 /* Tries `ip` first if it is among the addresses of the name. Borrows `ip`. Call this right after io_connect. */
 void io_tcp_prefer(struct io_tcp *tcp, const char *ip);
-/* Like io_tcp_prefer, but begins with the address after `ip`, and so tries `ip` last. */
+/* Begins with the address after `ip`, unless the name has the preferred address. Otherwise like io_tcp_prefer. */
 void io_tcp_avoid(struct io_tcp *tcp, const char *ip);
 /* Returns the IP address that an outgoing connection uses or has tried last, borrowed; "": none is known. */
 const char *io_tcp_dialed_ip(const struct io_tcp *tcp);

@@ -57,8 +57,8 @@ bool tokens_find(struct bytes list, struct bytes id, struct token *out);
 /* Finds the token that has a secret with this hash. Returns false if there is no such token, or if the secret has
  * expired. */
 bool tokens_find_secret(struct bytes list, const uint8_t hash[SECRET_HASH_BYTES], uint64_t now_ms, struct token *out);
-/* Finds the token that has been without a valid secret for longest, other than the one with the id `except`. Returns false if each of
- * these tokens has an unexpired secret. */
+/* Finds the token that has had no valid secret for longest, other than the one with the id `except`. Returns false if
+ * each of these tokens has an unexpired secret. */
 bool tokens_find_longest_expired(struct bytes list, struct bytes except, uint64_t now_ms, struct token *out);
 
 struct token_numbers {

@@ -1,92 +1,48 @@
---- Reads the changes for a hook (see kvserver.tools.hook_worker), even if a response does not fit into the memory.
+--- Reads the beginning of a response of GET /watch that did not fit into the memory of a hook (see
+-- kvserver.tools.hook_worker).
 --
---     local reader <const> = hook_reader.new(address, access, 64 << 20)
---     local ok <const> = pcall(reader.changes, reader, { prefix = "a/", after = 7 })
---     if not ok then print("this event is too large:", reader.failed_index) end
+--     local news <const> = hook_reader.read_leading(address, access, { prefix = "a/", after = 7 })
 --
--- A response of GET /watch has several events, and an event has all changes of one log entry. If a response does not
--- fit, the hook must skip only the event that is too large. So the reader repeats the request, and then stops reading
--- after the first event, as if the node had had no further ones.
+-- An event has all changes of one log entry. The node ends a large response after its current event, so only the last
+-- event can be huge.
 local client = require "kvserver.client"
 local httpclient = require "kvserver.httpclient"
-local splitter = require "kvserver.base.splitter"
 
 local M = {}
 
 local OK <const> = 200
-local EVENT_START <const> = '{"index":'
-local EVENT_INDEX <const> = EVENT_START .. "(%d+),"
-local HEAD_BYTES <const> = 100 -- the beginning of a response, with the index of its first event
+local BYTES_MAX <const> = 8 << 20 -- more than the node sends before the last event begins
+local LAST_EVENT <const> = '^(.*){"index":(%d+),' -- JSON strings cannot contain this, because their quotes are escaped
 
-local Reader = {}
-Reader.__index = Reader
-
--- Sends a request on a connection whose pieces go to `self.on_piece`. Returns the response, without the events that
--- end after the piece that completes the first one.
-local function receive_first_event(self, connection, request)
-  local parts, head, bytes = {}, "", 0 -- the first part is the text before the events
-  local input <const> = splitter.new(EVENT_START, function(part) parts[#parts + 1] = part end)
-  function self.on_piece(piece)
-    if #head < HEAD_BYTES then
-      head = head .. piece:sub(1, HEAD_BYTES)
-      self.failed_index = math.tointeger(tonumber(head:match(EVENT_INDEX)))
-    end
-    input:write(piece)
-    bytes = bytes + #piece
-    -- An error is the only way to end a request early. Lua's memory limit does not apply in this callback.
-    if #parts > 1 or bytes > self.event_bytes_max then error("not enough memory", 0) end
+-- Returns a connection for kvserver.client that removes the last event from each response, without reading all of it.
+local function open(options)
+  local pieces <const>, bytes = {}, 0
+  function options.on_piece(piece)
+    pieces[#pieces + 1], bytes = piece, bytes + #piece
+    if bytes > BYTES_MAX then error("the rest is not needed", 0) end -- only an error ends a request early
   end
-  local response, kind, text = connection:request(request)
-  self.on_piece = nil
-  if #parts > 1 then
-    local last <const> = parts[#parts]
-    parts[#parts] = ('%s],"index":%s}'):format(last:sub(1, -2), last:match(EVENT_INDEX))
-    response = { status = OK, headers = {} }
-  elseif kind == "invalid" then
-    error(text, 0)
-  elseif not response or response.status ~= OK then
-    return response, kind, text
-  else
-    parts[#parts + 1] = input:rest()
+  local connection <const> = httpclient.open(options)
+  local function request(_, sent)
+    connection:request(sent)
+    local leading <const>, index <const> = table.concat(pieces):match(LAST_EVENT)
+    if not leading then return nil, "bad_response", "expected an event" end
+    return { status = OK, headers = {}, body = ('%s],"index":%d}'):format(leading:gsub(",$", ""), index - 1) }
   end
-  response.body = table.concat(parts)
-  return response
+  return { request = request, close = function() connection:close() end }
 end
 
---- Like `changes` of kvserver.client. If even the first event does not fit, raises an error, and sets the field
--- `failed_index` to the index of this event.
--- @tparam table options
--- @treturn ?table the response; or nil, the kind of the failure, and a message
-function Reader:changes(options)
-  local fits, news, kind, text = pcall(self.client.changes, self.client, options)
-  if not fits then
-    collectgarbage()
-    news, kind, text = self.cutting_client:changes(options)
-    self.failed_index = nil
-  end
-  return news, kind, text
-end
-
---- Creates a reader.
+--- Like `changes` of kvserver.client, but ends before the last event, whose index is `index` + 1.
 -- @tparam string address
 -- @tparam table access the options of kvserver.client.connect
--- @tparam integer event_bytes_max the largest event that is still read after its response did not fit
--- @treturn table the reader; its fields `client` and `clock` are an ordinary kvserver.client and its clock
-function M.new(address, access, event_bytes_max)
-  local self <const> = setmetatable({ client = client.connect(address, access), event_bytes_max = event_bytes_max },
-    Reader)
-  local options <const> = {}
-  for name, value in pairs(access) do options[name] = value end
-  function options.open(to)
-    function to.on_piece(piece) self.on_piece(piece) end
-    local connection <const> = httpclient.open(to)
-    return {
-      request = function(_, request) return receive_first_event(self, connection, request) end,
-      close = function() connection:close() end,
-    }
-  end
-  self.cutting_client, self.clock = client.connect(address, options), self.client.clock
-  return self
+-- @tparam table options `prefix` and `after`
+-- @treturn ?table the response; nil if the node sends no event, or if even this part is too large
+function M.read_leading(address, access, options)
+  local connect_options <const> = { open = open }
+  for name, value in pairs(access) do connect_options[name] = value end
+  local http <close> = client.connect(address, connect_options)
+  local ok <const>, news <const> = pcall(http.changes, http,
+    { prefix = options.prefix, after = options.after, wait_ms = 0, retry_ms = 0 })
+  return ok and news or nil
 end
 
 return M

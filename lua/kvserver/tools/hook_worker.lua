@@ -32,7 +32,6 @@ local POSITIONS_FD <const>, LIFELINE_FD <const> = 6, 7
 local TIMEOUT_MS <const> = 600000 -- default time limit for one call of a hook
 local ALIVE_MS <const> = 1000 -- time between two signs of life
 local RETRY_MS <const> = 10000 -- a command waits this long for a leader
-local EVENT_COPIES <const> = 4 -- an event that is read in pieces needs this many times its size in memory
 local INTERVAL_MS_MIN <const> = 10
 local MESSAGE_BYTES_MAX <const> = 2000
 local NICENESS <const> = 5
@@ -43,7 +42,7 @@ local kept <const> = positions.new(positions.file(POSITIONS_FD))
 local running <const> = {} -- a hook that is being called -> the deadline of the call
 local loaded <const> = task.event()
 local silence_ms = 0 -- the longest timeout of all hooks
-local node, session, memory_bytes_max
+local node, session
 
 -- ---- reports to the node ----
 
@@ -126,21 +125,26 @@ local function applied_index()
 end
 
 local function follow_changes(hook, position)
-  local reader <const> = hook_reader.new(node.about.address, node.access, memory_bytes_max // EVENT_COPIES)
-  local _, why <const> = pcall(position.follow, position, reader, reader.client, {
-    changed = function(change) call(hook, change) end,
+  local http <const> = client.connect(node.about.address, node.access)
+  local function changed(change) call(hook, change) end
+  local _, why <const> = pcall(position.follow, position, http, http, {
+    changed = changed,
     missed = function(first, last)
       send_error(hook.name, ("changes after index %d were missed, up to index %d, because they are no longer in the "
         .. "history of the node (--watch-history-bytes)"):format(first - 1, last))
     end,
     failed = function(problem) send_error(hook.name, "cannot watch the keys: " .. problem) end,
   })
-  program.set_memory_max(0)
-  local after <const>, last <const> = position.after, reader.failed_index or position.gap_end
-  if not last then error(why, 0) end
   -- The next changes do not fit into the memory. They would end each later process, too, and with it all other hooks.
-  position:move(last, 0)
-  give_up(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, last, why))
+  program.set_memory_max(0)
+  local after <const> = position.after
+  local news <const> = hook_reader.read_leading(node.about.address, node.access, position)
+  if news and news.events[1] then -- the last event may fit by itself, so the next process tries it
+    position:deliver(news, changed)
+    give_up(hook.name, why)
+  end
+  position:move(news and news.index + 1 or applied_index(), 0)
+  give_up(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, position.after, why))
 end
 
 local function start_hooks_for_changes()
@@ -260,8 +264,7 @@ function M.run(path, lua_bytes)
   use_retrying_clients()
   session = sessions.new(node, { rw = true })
   add_functions(session.environment)
-  memory_bytes_max = math.tointeger(lua_bytes)
-  program.set_memory_max(memory_bytes_max)
+  program.set_memory_max(math.tointeger(lua_bytes))
   local chunk <const>, problem = script_file.load(path:find "/" and path or "./" .. path, session.environment)
   if not chunk then give_up("load", problem) end
   task.spawn(guard, "process", keep_alive)

@@ -100,10 +100,13 @@ static void review(const struct httpapi *api, struct unsettled *unsettled) {
 }
 
 /* Returns whether a write must wait for an earlier one whose client has left. Abandoned writes do not wait for each
- * other, which would take a commit each. */
+ * other, which would take a commit each. Nor does any write wait while no leader is within reach: it cannot overtake
+ * another one then, and its client may need the error at once. */
 static bool follows_abandoned(const struct retry *retry) {
   const struct unsettled *earlier = retry->earlier;
   if (earlier == NULL || list_empty(&earlier->abandoned) || http_exchange_input_ended(retry->exchange)) return false;
+  struct distributedkv *dkv = retry->retries->api->dkv;
+  if (!dkv_is_leader(dkv) && !dkv_freshness(dkv).reaches_leader) return false;
   return unsettled_at(earlier->abandoned.next)->arrived_us < retry->arrived_us;
 }
 
@@ -184,11 +187,20 @@ static bool hold(struct httpapi *api, struct http_exchange *exchange, bool is_re
   return true;
 }
 
+/* Returns whether a new write could overtake one that is held, or whose client has left. */
+static bool could_overtake(struct unsettled *earlier) {
+  for (struct list *link = earlier->refused.next; link != &earlier->refused; link = link->next) {
+    const struct retry *retry = unsettled_at(link);
+    if (!list_empty(&retry->link) || http_exchange_input_ended(retry->exchange)) return true;
+  }
+  return !list_empty(&earlier->abandoned);
+}
+
 /* A forwarded write is not held: it would delay the other clients of its connection. */
 bool retries_hold_new(const struct request *request) {
-  const struct unsettled *earlier = unsettled_of(request->api->retries, request->exchange);
-  if (earlier == NULL || (list_empty(&earlier->refused) && list_empty(&earlier->abandoned))) return false;
-  if (request->is_forwarded || http_exchange_lacks_body(request->exchange)) return false;
+  struct unsettled *earlier = unsettled_of(request->api->retries, request->exchange);
+  if (earlier == NULL || request->is_forwarded || !could_overtake(earlier)) return false;
+  if (http_exchange_lacks_body(request->exchange)) return false;
   return hold(request->api, request->exchange, false);
 }
 

@@ -3,9 +3,9 @@
  *
  * A client can give up a held write, and write the same key again. The old write must not overwrite the new one. It
  * cannot be dropped either, because a client that has left looks like one that has only closed its sending side. So the
- * writes that reach this node over HTTP/1.1 keep their order of arrival:
+ * writes that reach this node over HTTP/1.1 and through the same API keep their order of arrival:
  *   - A round admits them one after the other, the oldest first.
- *   - A new write waits for the next round while an earlier one, which has found no leader, is still open.
+ *   - A new write waits for the next round while an earlier one, which has found no leader, is held.
  *   - After its admission, a write can still be overtaken, for example on its way to the leader. So if its client has
  *     closed the connection, the later writes of connected clients also wait until it is in the log, or has failed.
  *

@@ -140,9 +140,11 @@ function Position:move(after, count)
   if self.at then set(self.owner, self.at, self.id, after, count) end
 end
 
--- Passes on the changes of a response. The position moves before each call, so a change that ends the process is not
+--- Passes on the changes of a response. The position moves before each call, so a change that ends the process is not
 -- passed to the next process.
-local function deliver(self, news, changed)
+-- @tparam table news a result of the client's `changes`
+-- @tparam function changed gets each change
+function Position:deliver(news, changed)
   for _, event in ipairs(news.events) do
     for number = event.index == self.after + 1 and self.count + 1 or 1, #event.changes do
       self:move(event.index - 1, number)
@@ -162,13 +164,12 @@ local function fill_gap(self, cluster, last, changed)
     local event <const>, why = changes:next(GAP_WAIT)
     if not event and why ~= "timeout" then return false end
     local index <const> = event and event.index or changes.after
-    deliver(self, { events = { index <= last and event or nil }, index = math.min(index, last) }, changed)
+    self:deliver({ events = { index <= last and event or nil }, index = math.min(index, last) }, changed)
   end
   return true
 end
 
---- Passes on each change after the position, in the order of the log. Only an error ends this function. While it
--- fetches changes from other members, the field `gap_end` is the last index that it wants from them.
+--- Passes on each change after the position, in the order of the log. Never returns.
 -- @param client a kvserver.client that asks only the node of the hooks, so that a hook can read from this node what it
 -- was told
 -- @param cluster a client whose `watch` asks all members. It is used for changes that the node has applied, but that
@@ -186,12 +187,11 @@ function Position:follow(client, cluster, on)
     local news <const>, kind, text = client:changes { prefix = self.prefix, after = self.after, wait_ms = WAIT_MS }
     if news and news.ok then
       last_problem, was_overtaken = nil, false
-      deliver(self, news, on.changed)
+      self:deliver(news, on.changed)
     elseif news and news.err_code == "compacted" and news.first_index - 1 > self.after then
       -- Up to log_end, nobody knows which changes the hook has got before the node started. So they are not fetched.
       local is_doubtful <const> = self.after < log_end
       local last = math.min(news.first_index - 1, is_doubtful and log_end or math.maxinteger)
-      self.gap_end = last
       if is_doubtful or not fill_gap(self, cluster, last, on.changed) then
         -- The start of a busy history moves on before the next request arrives, so the second attempt begins halfway.
         local now <const> = was_overtaken and client:changes { prefix = self.prefix, wait_ms = 0 }
@@ -200,7 +200,6 @@ function Position:follow(client, cluster, on)
         on.missed(self.after + 1, last)
         self:move(last, 0)
       end
-      self.gap_end = nil
     else
       local problem <const> = ("%s: %s"):format(news and news.err_code or kind, news and news.err_msg or text)
       if not errors.can_retry(news, kind) and problem ~= last_problem then
