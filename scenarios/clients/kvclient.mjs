@@ -20,7 +20,8 @@
 //
 // Requests use Node's global agents. In Node.js 18, each request then needs a DNS lookup, a connection and possibly a
 // TLS handshake, so a burst can delay the renewal of a lock until it is lost. To reuse connections there, set
-// keepAlive = true on both http.globalAgent and https.globalAgent.
+// keepAlive = true on both http.globalAgent and https.globalAgent. Only after a failure at a host name does the client
+// look the name up itself, and test its other addresses with plain TCP connections.
 import { randomUUID } from "node:crypto";
 import dns from "node:dns";
 import { setMaxListeners } from "node:events";
@@ -44,6 +45,7 @@ const POLL_TIMEOUT = 3;
 const SUSPECT_AFTER = 0.05; // an aborted call leaves its node if the response was this late
 const EXTRA_CANCELLERS_MAX = 32; // connections that cancel abandoned writes, in addition to one for each waiting write
 const IDLE_MAX = 60; // a node closes a connection that has been idle for this long
+const RECHECK_AFTER = 10; // how long an error from another address of a name is a reason to stay
 const PROBE_TIME = 1; // the connect timeout for the other addresses of a name, and the pause between their probes
 const CALLS_MAX = 128; // in flight; each needs a connection, and thousands of TLS handshakes at once would time out
 const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory accepts a body of this size
@@ -880,6 +882,7 @@ class Attempt {
 class Route {
   start = now();
   address = ""; // of the connection, or the one that is being dialed
+  hasMetStranger = false; // the detour has led to a server outside the client's cluster
 
   /**
    * @param {Endpoint} node
@@ -906,8 +909,11 @@ class Route {
   refusesConnection() {
     const { node, address, detour } = this;
     if (this.rank(address) === 0 || node.addresses.length === 0) return false;
-    if (node.addresses.includes(address)) return detour !== "" && detour !== address;
-    return address !== node.redialed; // the address has left the name, unless it belongs to a proxy
+    // The address has left the name, unless new connections still lead there.
+    if (!node.addresses.includes(address)) return address !== node.redialed;
+    if (detour === "" || detour === address) return false;
+    // While all addresses respond with errors, the fault is that of the cluster, and new connections would not help.
+    return node.silent.has(address) || this.rank(detour) === 0 || now() - this.rank(detour) > RECHECK_AFTER;
   }
 
   /**
@@ -927,12 +933,14 @@ class Route {
  * node does, too. Requests still go to the name, because certificates and proxies depend on it.
  *
  * The other addresses are looked up only after a failure, and used only after they have accepted a probe. An address
- * that drops packets therefore cannot use up the timeout of a call.
+ * that drops packets therefore delays a call by at most a quarter of its timeout. An aborted call is no such failure.
  */
 class Endpoint {
   failedAt = 0;
   /** @type {Map<string, number>} the time of the last failure, by address, until its next success */
   failures = new Map();
+  /** @type {Set<string>} the addresses whose last failure had no response */
+  silent = new Set();
   /** @type {string[]} the result of the last search */
   addresses = [];
   /** @type {Set<string>} the addresses that have accepted their last probe */
@@ -945,16 +953,20 @@ class Endpoint {
   /** @param {URL} url */
   constructor(url) {
     this.url = url;
+    this.port = Number(url.port) || (url.protocol === "https:" ? 443 : 80);
     this.isName = !url.hostname.startsWith("[") && !net.isIP(url.hostname);
   }
 
-  /** @param {Route} route */
-  noteFailure({ address, start }) {
+  /** @param {Route} route @param {boolean} hasResponse */
+  noteFailure({ address, start, hasMetStranger }, hasResponse) {
     this.failedAt = now();
-    if (!address) return;
+    if (hasMetStranger) this.failures.clear(); // Node.js dials the name in its own way again
+    if (!address || hasMetStranger) return;
     this.failures.set(address, now());
+    if (hasResponse) this.silent.delete(address);
+    else this.silent.add(address);
     if (this.isSearching || now() < this.searchedAt + PROBE_TIME) return;
-    // The wait is short compared with another failure like this one.
+    // Waiting for the search costs less than another attempt at the failed address.
     this.waitUntil = now() + Math.min(Math.max((now() - start) / 4, SUSPECT_AFTER), PROBE_TIME);
     this.isSearching = true;
     this.search().catch(() => this.addresses = []).finally(() => [this.isSearching, this.searchedAt] = [false, now()]);
@@ -968,7 +980,8 @@ class Endpoint {
 
   /** Looks up the name. If one of several addresses has failed, finds out which of them accept connections. */
   async search() {
-    const { hostname, port, protocol } = this.url;
+    const { hostname } = this.url;
+    this.addresses = []; // until DNS answers, no other address can be dialed
     /** @type {dns.LookupAddress[]} */
     const found = await new Promise(resolve => dns.lookup(hostname, { all: true }, (_, list) => resolve(list)));
     const addresses = this.addresses = Array.isArray(found) ? [...new Set(found.map(each => each.address))] : [];
@@ -977,8 +990,9 @@ class Endpoint {
       // An address that has left the name can still have idle connections.
       if (!addresses.includes(address) && now() - time > IDLE_MAX) this.failures.delete(address);
     }
+    for (const address of this.silent) if (!this.failures.has(address)) this.silent.delete(address);
     if (addresses.length < 2 || !addresses.some(address => this.failures.has(address))) return;
-    const options = { port: Number(port) || (protocol === "https:" ? 443 : 80), timeout: milliseconds(PROBE_TIME) };
+    const options = { port: this.port, timeout: milliseconds(PROBE_TIME) };
     await Promise.all(addresses.map(async host => {
       const probe = net.connect({ host, ...options });
       const hasAccepted = await new Promise(resolve => {
@@ -1230,7 +1244,8 @@ class Transport {
       let node = untried.reduce((best, other) => other.failedAt < best.failedAt ? other : best);
       // One call that fails everywhere must not send the others away from the node that answers them.
       if (node.failedAt > 0 && call.answeredBy) node = call.answeredBy.node;
-      while (node.isSearching && now() < node.waitUntil) await sleep(0.005, call.signal);
+      const latest = now() + (call.timeout || Infinity) / 4;
+      while (node.isSearching && now() < Math.min(node.waitUntil, latest)) await sleep(0.005, call.signal);
       call.signal?.throwIfAborted();
       const route = new Route(node, call.answeredBy?.address, failedAddresses.get(node));
       call.answeredBy = undefined;
@@ -1245,8 +1260,8 @@ class Transport {
       }
       call.signal?.throwIfAborted();
       if (!attempt.isStale || attempts > 1) { // other calls can refill the pool, so a node is excused only once
-        node.noteFailure(route);
-        failedAddresses.set(node, route.address);
+        node.noteFailure(route, attempt.status !== 0);
+        failedAddresses.set(node, route.hasMetStranger ? "" : route.address);
         untried = untried.filter(other => other !== node);
       }
 
@@ -1283,31 +1298,41 @@ class Transport {
     let isMisrouted = false, isDialingDetour = false, dialTimer;
     /** Follows the address of a connection. @param {net.Socket} socket */
     const observe = socket => {
+      // A connection to another port leads to a proxy, which chooses the address itself.
+      const addressOf = () => socket.remotePort === node.port ? socket.remoteAddress ?? "" : "";
       if (!socket.connecting) {
-        route.address = socket.remoteAddress ?? "";
+        route.address = addressOf();
         isMisrouted = request.reusedSocket && route.refusesConnection();
         return;
       }
       socket.once("lookup", (_, address) => {
         route.address = address ?? "";
-        isDialingDetour = address === route.detour;
+        isDialingDetour = route.detour !== "" && address === route.detour;
         if (!isDialingDetour) return;
         const giveUp = () => isDialingDetour && request.destroy(new Error("timed out"));
         dialTimer = setTimeout(giveUp, milliseconds(Math.min(timeout / 2 || Infinity, PROBE_TIME)));
       });
       socket.once("connect", () => {
-        [route.address, isDialingDetour] = [socket.remoteAddress ?? "", false];
+        [route.address, isDialingDetour] = [addressOf(), false];
         node.noteConnection(route);
       });
     };
     const abort = () => {
-      if (now() > due) node.noteFailure(route); // with a time limit below the timeout, no call would leave a hung node
+      if (now() > due) node.failedAt = now(); // with a time limit below the timeout, no call would leave a hung node
       request.destroy(new Error("aborted"));
     };
     signal?.addEventListener("abort", abort);
     try {
       await new Promise((resolve, reject) => {
         request.on("response", response => {
+          const isDetour = route.detour !== "" && route.address === route.detour;
+          route.hasMetStranger = isDetour && this.cluster !== "" && response.headers["x-cluster"] !== this.cluster;
+          if (route.hasMetStranger) {
+            reject(new Error(`the server at ${route.address} does not belong to the cluster`));
+            response.on("error", () => {});
+            request.destroy(); // the agent must not offer this connection again
+            return;
+          }
           response.setEncoding("utf8").on("data", chunk => attempt.text += chunk).on("error", reject);
           response.on("end", () => {
             resolve(Object.assign(attempt, { status: response.statusCode, headers: response.headers }));

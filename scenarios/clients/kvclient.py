@@ -55,7 +55,7 @@ _POLL_WAIT = 2  # long polls are short, because a node that waits cannot be dist
 _POLL_TIMEOUT = 3
 _SUSPECT_AFTER = 0.05  # an interrupted call leaves its node if the response was this late
 _DETOUR_TIMEOUT = 0.5  # the longest wait for a connection to another address of a name
-_RECHECK_AFTER = 10  # until then, an unreachable address is skipped, and a name with one address is not looked up
+_RECHECK_AFTER = 10  # how long an address that has not accepted a connection is skipped
 _PIPELINE_MAX = 64  # a node handles this many requests of a connection at once
 _SAFE_BODY_BYTES = 1500000  # by default, even a node with little memory accepts a body of this size
 _UPLOAD_STEP_BYTES = 65536
@@ -777,17 +777,13 @@ class _Addresses:
 
     def __init__(self) -> None:
         self.found: dict[str, int] = {}  # the addresses of the last lookup, with their ports
-        self.found_at = -math.inf
         self.latest = ""  # the address of the newest connection
         self.failed_at: dict[str, float] = {}  # by address, until its next success
         self.skipped_until: dict[str, float] = {}  # for the addresses that have not accepted a connection
 
     def detours(self, target: tuple[str, int], avoided: str) -> list[tuple[str, int]]:
-        """Returns the addresses that lead around a failed one, if any, ordered by their last failure."""
-        if not self.failed_at and not avoided:
-            return []
-        if len(self.found) > 1 or time.monotonic() > self.found_at + _RECHECK_AFTER:
-            self._look_up(*target)
+        """Looks up the name, and returns the addresses that lead around a failed one, ordered by their last failure."""
+        self._look_up(*target)
         found = self.found
         ranks = {address: math.inf if address == avoided else self.failed_at.get(address, 0) for address in found}
         failed = {address for address in found if ranks[address]}
@@ -806,11 +802,10 @@ class _Addresses:
             if _is_interruption(error, time.monotonic(), math.inf):
                 raise
             self.found = {}
-        self.found_at = time.monotonic()
         for times in self.failed_at, self.skipped_until:
             for address, moment in times.copy().items():
                 # An address that has left the name can still have idle connections.
-                if address not in self.found and self.found_at - moment > _IDLE_MAX:
+                if address not in self.found and time.monotonic() - moment > _IDLE_MAX:
                     times.pop(address, None)
 
 
@@ -826,9 +821,10 @@ class _Dialer:
         self.addresses = addresses
         self.avoided = avoided
         self.address = ""
+        self.is_detour = False
 
-    def __call__(self, target: tuple[str, int], timeout: float, *arguments: Any) -> socket.socket:
-        avoided, self.avoided = self.avoided, ""  # http.client dials again if the node has closed the connection
+    def _dial_detour(self, target: tuple[str, int], avoided: str, timeout: float,
+                     *arguments: Any) -> Optional[socket.socket]:
         for detour in self.addresses.detours(target, avoided):
             start, short_timeout = time.monotonic(), min((timeout or math.inf) / 4, _DETOUR_TIMEOUT)
             try:
@@ -839,8 +835,18 @@ class _Dialer:
                     raise
             else:
                 sock.settimeout(timeout)
-                break
-        else:
+                return sock
+        return None
+
+    def __call__(self, target: tuple[str, int], timeout: float, *arguments: Any) -> socket.socket:
+        avoided, self.avoided = self.avoided, ""  # http.client dials again if the node has closed the connection
+        has_failure = bool(avoided or self.addresses.failed_at)
+        sock = self._dial_detour(target, avoided, timeout, *arguments) if has_failure else None
+        self.is_detour = sock is not None
+        if sock is None:
+            found = list(self.addresses.found.items())
+            if has_failure and len(found) == 1 and found[0][0] == self.addresses.latest:
+                target = found[0]  # a second lookup would take as long as the first one
             sock = socket.create_connection(target, timeout, *arguments)
         if hasattr(sock, "getpeername"):  # a program can replace that function
             self.address = self.addresses.latest = _host(sock.getpeername())
@@ -988,7 +994,7 @@ class _Transport:
         after an overdue response, because a proxy that cannot pipeline would cost a timeout each time.
         """
         if type(session.connection) not in (http.client.HTTPConnection, http.client.HTTPSConnection):
-            return True  # a replaced connect() can return an object that cannot be copied
+            return False  # a replaced connect() can return an object that cannot be copied
         node, end = session.node, request.deadline + request.timeout
         unclaimed = (write for write in writes if write in self._abandoned and write not in self._pipelined)
         while session.connection and session.connection.sock and time.monotonic() < end:
@@ -1041,7 +1047,7 @@ class _Transport:
             except BaseException:
                 session.disconnect()
                 if time.monotonic() > due:  # with a time limit below the timeout, no call would leave a hung node
-                    self._note_failure(session, node)
+                    self._failed_at[node] = time.monotonic()
                 raise
             response.node = node
             if response.is_refused:
@@ -1127,6 +1133,12 @@ class _Transport:
             return _Response(0, repr(error), is_untrusted=is_untrusted, is_refused=is_refused, is_stale=is_stale)
         if process != _process():  # a fork copies waiting greenlets, and the response may be meant for the parent
             return _Response(0, "the process has forked during the request")
+        cluster = self._settings.cluster
+        if session.dialer.is_detour and cluster and response.headers["X-Cluster"] != cluster:
+            problem = f"the server at {session.dialer.address} does not belong to the cluster"
+            session.dialer.addresses.failed_at.clear()  # the next attempt dials the name in the usual way
+            session.dialer.address = ""
+            return _Response(0, problem)
         session.node, session.used_at = node, time.monotonic()
         is_json = text and response.headers["Content-Type"] == "application/json"
         body = json.loads(text) if is_json else {}

@@ -1048,6 +1048,21 @@ return {
     }
   ]=] },
 
+  { "keeps reusing connections while all addresses of a name respond with errors", tls = false, javascript = [=[
+    const { default: http } = await import("node:http"), addresses = [];
+    let connections = 0;
+    http.globalAgent = new http.Agent({ keepAlive: true });
+    for (const i of [0, 1]) {
+      addresses[i] = await ask("closed_address");
+      const server = http.createServer((_, response) => response.writeHead(503).end()).unref();
+      server.on("connection", () => connections++);
+      await once(server.listen(...addresses[i].split(":").reverse()), "listening");
+    }
+    await fails("timeout", () => new Client(resolve(addresses), { retryFor: 1.5 }).get("a"));
+    assert(connections <= 6, connections); // one for each address, and their probes
+    http.globalAgent.destroy();
+  ]=] },
+
   { "spends no timeout on an address that drops packets, after a failure at the other one", python = [=[
     dead, dial, timeouts = ask("dropping_address"), socket.create_connection, []
     def note(target, timeout, *rest):
@@ -1101,6 +1116,61 @@ return {
     await fails("timeout", () => named.request("GET", "/kv/a", null, { timeout: 0.5 }));
     await named.get("a");
     await together(8, () => named.get("a"));
+  ]=] },
+
+  { "returns from an address of the name at which another server responds", tls = false, python = [=[
+    import http.server
+    host, port = ask("closed_address").split(":")
+    class Stranger(http.server.BaseHTTPRequestHandler):
+        def do_GET(self): requests.append(self.path), self.send_error(404)
+        def log_message(*_): pass
+    requests, server = [], http.server.ThreadingHTTPServer((host, int(port)), Stranger)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    named = Client(resolve(NODE, f"{host}:{port}"))
+    named.put("a", "1")
+    fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.2, retry_for=0)
+    assert [named.get("a").value for _ in range(3)] == ["1"] * 3 and len(requests) == 1
+  ]=], javascript = [=[
+    const { default: http } = await import("node:http"), other = await ask("closed_address");
+    let requests = 0;
+    const server = http.createServer((_, response) => (requests++, response.writeHead(404).end()));
+    await once(server.listen(...other.split(":").reverse()), "listening");
+    const named = new Client(resolve([NODE, other]));
+    await named.put("a", "1");
+    const never = { read: "stale", min_index: 1e6, timeout: 2, retryFor: 0 };
+    await fails("timeout", () => named.request("GET", "/kv/a", null, never));
+    for (let i = 0; i < 3; i++) same((await named.get("a")).value, "1");
+    same(requests, 1);
+    server.close();
+  ]=] },
+
+  { "stays at an address after a call was interrupted there", python = [=[
+    def interrupt(*_): raise TimeoutError("mine")
+    signal.signal(signal.SIGALRM, interrupt)
+    named = Client(resolve(NODE, RELAY))
+    signal.setitimer(signal.ITIMER_REAL, 0.5)
+    fails("mine", named.request, "GET", "/kv/a", read="stale", min_index=10**6)
+    assert not named.get("a") and ask("count_requests") == "0"
+  ]=], javascript = [=[
+    const named = new Client(resolve([NODE, RELAY]));
+    const never = { read: "stale", min_index: 1e6, signal: AbortSignal.timeout(500) };
+    await fails("TimeoutError", () => named.request("GET", "/kv/a", null, never));
+    same([(await named.get("a")).value, await ask("count_requests")], [null, "0"]);
+  ]=] },
+
+  { "looks up a name with one address only once for the connection after a failure", python = [=[
+    named = Client(resolve(NODE), retry_for=0)
+    fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.2)
+    look_up, hosts = socket.getaddrinfo, []
+    socket.getaddrinfo = lambda host, *rest: hosts.append(host) or look_up(host, *rest)
+    assert not named.get("a") and hosts.count("nodes") == 1
+  ]=] },
+
+  { "gives up if the agent's own lookup fails", tls = false, javascript = [=[
+    const { default: http } = await import("node:http");
+    const lookup = (_name, _options, done) => setImmediate(done, new Error("no such name"), "", 0);
+    http.globalAgent = new http.Agent({ lookup, family: 4 });
+    await fails("no such name", () => new Client(resolve([NODE]), { retryFor: 0 }).get("a"));
   ]=] },
 
   { "leaves the order of the addresses to Node.js while the one that it reaches works", javascript = [=[

@@ -254,7 +254,8 @@ describe("--hooks", function()
   it("passes on all changes of a backlog that does not fit into the memory as a whole #long", function()
     start([[
       while not kv.get "go" do require("kvserver.task").sleep(10) end
-      on("change", "k", function(change) print("got " .. change.key) end)]], { "--memory", "--script-memory-bytes", "8000000" })
+      on("change", "k", function(change) print("got " .. change.key) end)]],
+      { "--memory", "--script-memory-bytes", "8000000" })
     for _ = 1, 50 do assert(c:put("k", ("v"):rep(100000)).ok) end
     c:put("klast", "")
     c:put("go", "")
