@@ -251,16 +251,14 @@ describe("--hooks", function()
     assert.equal("6000000", wait_log(node, "got (%d+)"))
   end)
 
-  it("passes on all changes of a backlog that does not fit into the memory as a whole #long", function()
-    start([[
-      while not kv.get "go" do require("kvserver.task").sleep(10) end
-      on("change", "k", function(change) print("got " .. change.key) end)]],
+  it("skips a backlog of small changes that does not fit into the memory at once, and then keeps up #long", function()
+    start('while not kv.get "go" do require("kvserver.task").sleep(10) end ' .. PRINTER,
       { "--memory", "--script-memory-bytes", "8000000" })
-    for _ = 1, 50 do assert(c:put("k", ("v"):rep(100000)).ok) end
-    c:put("klast", "")
-    c:put("go", "")
-    wait_log(node, "got klast")
-    assert.equal(51, select(2, node.stderr:gsub("got k", "")))
+    for _ = 1, 100 do assert(c:put("k", ("v"):rep(100000)).ok) end
+    local index <const> = c:put("go", "").index
+    assert.equal(tostring(index), wait_log(node, "were missed, up to index (%d+)"))
+    c:put("k", "later")
+    wait_log(node, "got later")
   end)
 
   it("reports the exit code of a command that fails in the example of its page #long", function()

@@ -1,6 +1,5 @@
 -- Tests with real processes that a host name which leads to the wrong machine for a while does no lasting harm. Each
 -- machine is a loopback address. scenarios/links.lua has further such events in the simulator.
-local certificates = require "spec.support.certificates"
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local fake_server = require "spec.io.fake_server"
@@ -79,57 +78,12 @@ describe("an outdated name #long", function()
     await_writes()
   end)
 
-  it("does not hide the right address behind that of another member", function()
-    dns:set_names { n1 = hosts.n1, n2 = hosts.n3 .. " " .. hosts.n2, n3 = hosts.n3 }
-    boot("n3", "--fixed-leader", "n1")
-    nodes.n3:wait_line("ready on", TIMEOUT_MS)
-    for _, id in ipairs { "n1", "n2" } do boot(id, "--fixed-leader", "n1") end
-    await_writes()
-  end)
-
-  it("does not hide the right address behind that of a member with another certificate", function()
-    local pki <close> = certificates.new(IDS)
-    dns:set_names { n1 = hosts.n1, n2 = hosts.n3 .. " " .. hosts.n2, n3 = hosts.n3 }
-    for _, id in ipairs { "n3", "n1", "n2" } do
-      boot(id, "--fixed-leader", "n1", "--tls-ca", pki:path "ca.pem", "--tls-cert", pki:path(id .. ".pem"),
-        "--tls-key", pki:path(id .. ".key"))
-      nodes[id]:wait_line("ready on", TIMEOUT_MS)
-    end
-    await_writes()
-  end)
-
-  for kind, respond in pairs { closes = function(it) it:close() end, ignores = function() end } do
-    it(("does not hide the right address behind one that accepts connections, and %s them"):format(kind), function()
-      local host <const> = own_host()
-      local _ <close> = fake_server.start(respond, host, 7000)
-      dns:set_names(with(hosts, "n2", host .. " " .. hosts.n2))
-      start_cluster("--fixed-leader", "n1")
-    end)
-  end
-
-  it("does not lead forwarded writes to a dead address after they have timed out at the right one", function()
-    local host <const> = own_host()
-    local dead <close> = fake_server.start(function(it) it:close() end, host, 7000)
-    dns:set_names(with(hosts, "n1", hosts.n1 .. " " .. host))
-    boot("n1", "--fixed-leader", "n1")
-    nodes.n1:wait_line("ready on", TIMEOUT_MS)
-    for _, id in ipairs { "n2", "n3" } do boot(id, "--fixed-leader", "n1", "--request-timeout-ms", "500") end
-    assert(task.wait_until(function() return call(hosts.n2, "readyz").ok end, TIMEOUT_MS))
-    nodes.n1:kill "sigstop"
-    assert.equal("timeout", call(hosts.n2, "put", "lost", "v").err_code)
-    nodes.n1:kill "sigcont"
-    await_writes()
-    assert.equal(0, #dead.connections)
-  end)
-
-  it("does not make a member avoid the right address for good after a refusal", function()
-    local host <const> = own_host()
-    local _ <close> = fake_server.start(function(it) it:close() end, host, 7000)
-    dns:set_names(with(hosts, "n2", hosts.n2 .. " " .. host))
+  it("keeps no member at its second address, to which the others went while the member was down", function()
     start_cluster("--fixed-leader", "n1")
+    dns:set_names(with(hosts, "n2", hosts.n2 .. " " .. hosts.n3))
     kill(nodes.n2)
-    assert.equal(0, process.run { args = { "rm", "-r", dir.path .. "/n2" } }.code)
-    boot("n2", "--fixed-leader", "n1") -- it refuses the messages for its lost directory
+    assert(task.wait_until(function() return nodes.n1.stderr:find "the node at this address is n3" end, TIMEOUT_MS))
+    boot("n2", "--fixed-leader", "n1")
     await_writes()
   end)
 
@@ -153,14 +107,6 @@ describe("an outdated name #long", function()
         assert.equal("no_leader", misdirect_write(hosts[id]).err_code)
       end)
     end
-
-    it("does not hide its right address from forwarded writes", function()
-      dns:set_names(with(hosts, "n1", hosts.n3 .. " " .. hosts.n1))
-      boot("n3", "--fixed-leader", "n1")
-      nodes.n3:wait_line("ready on", TIMEOUT_MS)
-      for _, id in ipairs { "n1", "n2" } do boot(id, "--fixed-leader", "n1") end
-      await_writes()
-    end)
 
     it("lets no forwarded write into another cluster", function()
       local host <const> = own_host()

@@ -429,7 +429,6 @@ struct dial {
   size_t next;
   uint16_t port;
   char preferred[IO_ADDRESS_CHARS]; /* see io_tcp_prefer; "": none */
-  char avoided[IO_ADDRESS_CHARS];   /* see io_tcp_avoid; "": none */
 };
 
 static void end_dial(struct io_tcp *tcp) {
@@ -497,8 +496,6 @@ static void on_found(void *context, const struct io_addresses *addresses, const 
   size_t first = 0;
   char text[IO_ADDRESS_CHARS];
   for (size_t i = 0; i < addresses->count; i++)
-    if (strcmp(io_address_text(&addresses->list[i], text), tcp->dial->avoided) == 0) first = i + 1;
-  for (size_t i = 0; i < addresses->count; i++)
     if (strcmp(io_address_text(&addresses->list[i], text), tcp->dial->preferred) == 0) first = i;
   for (size_t i = 0; i < addresses->count; i++)
     tcp->dial->addresses.list[i] = addresses->list[(first + i) % addresses->count];
@@ -524,10 +521,6 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
 
 void io_tcp_prefer(struct io_tcp *tcp, const char *ip) {
   if (tcp->dial != NULL) snprintf(tcp->dial->preferred, sizeof tcp->dial->preferred, "%s", ip);
-}
-
-void io_tcp_avoid(struct io_tcp *tcp, const char *ip) {
-  if (tcp->dial != NULL) snprintf(tcp->dial->avoided, sizeof tcp->dial->avoided, "%s", ip);
 }
 
 const char *io_tcp_dialed_ip(const struct io_tcp *tcp) {

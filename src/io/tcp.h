@@ -76,8 +76,6 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
                           void *context);
 /* Tries `ip` first if it is among the addresses of the name. Borrows `ip`. Call this right after io_connect. */
 void io_tcp_prefer(struct io_tcp *tcp, const char *ip);
-/* Begins with the address after `ip`, unless the name has the preferred address. Otherwise like io_tcp_prefer. */
-void io_tcp_avoid(struct io_tcp *tcp, const char *ip);
 /* Returns the IP address that an outgoing connection uses or has tried last, borrowed; "": none is known. */
 const char *io_tcp_dialed_ip(const struct io_tcp *tcp);
 /* Tells the simulator what the connection is for, so that a fault can aim at it. Real sockets ignore the label.

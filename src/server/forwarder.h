@@ -17,15 +17,12 @@
 struct forwarder;
 struct io_loop;
 struct tls;
-struct transporthttp;
 
 enum { FORWARDER_LINKS = 32 };
 
 /* Creates a forwarder. Keeps all arguments. If `tls` is NULL, connections to members are not encrypted. Returns
  * owned. */
 struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const struct config *config);
-/* Makes new connections prefer the IP addresses at which `transport` has found the members. Keeps `transport`. */
-void forwarder_follow(struct forwarder *forwarder, struct transporthttp *transport);
 /* Sets the limit for requests in flight, and that for unread responses. At first, both are --connections-bytes. */
 void forwarder_resize(struct forwarder *forwarder, size_t bytes_max);
 size_t forwarder_bytes(const struct forwarder *forwarder); /* the size of both */

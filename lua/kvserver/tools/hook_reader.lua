@@ -25,7 +25,7 @@ local function open(options)
   local function request(_, sent)
     connection:request(sent)
     local leading <const>, index <const> = table.concat(pieces):match(LAST_EVENT)
-    if not leading then return nil, "bad_response", "expected an event" end
+    if not leading or #leading > bytes // 2 then return nil, "bad_response", "expected a large last event" end
     return { status = OK, headers = {}, body = ('%s],"index":%d}'):format(leading:gsub(",$", ""), index - 1) }
   end
   return { request = request, close = function() connection:close() end }
@@ -35,7 +35,7 @@ end
 -- @tparam string address
 -- @tparam table access the options of kvserver.client.connect
 -- @tparam table options `prefix` and `after`
--- @treturn ?table the response; nil if the node sends no event, or if even this part is too large
+-- @treturn ?table the response; nil unless the last event is larger than all others together
 function M.read_leading(address, access, options)
   local connect_options <const> = { open = open }
   for name, value in pairs(access) do connect_options[name] = value end

@@ -137,12 +137,10 @@ local function follow_changes(hook, position)
   })
   -- The next changes do not fit into the memory. They would end each later process, too, and with it all other hooks.
   program.set_memory_max(0)
-  local after <const> = position.after
+  -- If one event is the cause, only that is skipped. A backlog is skipped as a whole, or the hook might never catch up.
   local news <const> = hook_reader.read_leading(node.about.address, node.access, position)
-  if news and news.events[1] then -- the last event may fit by itself, so the next process tries it
-    position:deliver(news, changed)
-    give_up(hook.name, why)
-  end
+  if news then position:deliver(news, changed) end
+  local after <const> = position.after
   position:move(news and news.index + 1 or applied_index(), 0)
   give_up(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, position.after, why))
 end

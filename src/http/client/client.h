@@ -25,15 +25,6 @@ void http_client_destroy(struct http_client *client);
 
 /* Makes new connections try `ip` before the other addresses of the host. Borrows `ip`. */
 void http_client_prefer(struct http_client *client, const char *ip);
-/* Makes the client find the address of the host at which the right server responds, and prefer it until
- * http_client_leave_server. Meanwhile, each connection that fails without a response makes it go on to the next address.
- * Otherwise it would keep returning to one that accepts connections, but fails the handshake, closes them, or is silent. */
-void http_client_search_addresses(struct http_client *client);
-const char *http_client_preferred_ip(const struct http_client *client); /* borrowed; "": none */
-/* Makes each new connection ask `guide` for the preferred address, so that no request is spent on a search. The client
- * borrows the result; "": none. */
-typedef const char *http_client_guide(void *context);
-void http_client_set_guide(struct http_client *client, http_client_guide *guide, void *context);
 /* Returns the io_tcp_dialed_ip of the current or last connection, borrowed. */
 const char *http_client_ip(const struct http_client *client);
 

@@ -73,9 +73,6 @@ struct raft_transport *transporthttp_base(struct transporthttp *transport);
 /* Starts sending messages and passing incoming messages to `events`. Before this call, all messages are dropped. */
 void transporthttp_start(struct transporthttp *transport, const struct transporthttp_events *events);
 
-/* Returns the IP address at which the member at `at` has last responded, borrowed; "": none is known. */
-const char *transporthttp_ip_of(struct transporthttp *transport, const struct node_address *at);
-
 /* Returns true if requests for this path must be passed to transporthttp_handle. The HTTP server must classify these
  * requests as writes (HTTP_EFFECT_WRITE). */
 bool transporthttp_has_path(struct bytes path);
