@@ -54,8 +54,8 @@ bool http_client_is_paused(const struct http_client *client);
 bool http_client_is_connected(const struct http_client *client);
 /* Ends all requests during this call: with STATUS_CLOSED if the client is connected, otherwise with STATUS_IO. */
 void http_client_abort(struct http_client *client, const char *why);
-/* Replaces a connection that leads to the wrong server, without failing a request. The requests so far still use it, and
- * it closes after their responses. Later ones wait for a new connection, which looks the name up again. */
+/* Replaces a connection that leads to the wrong server, without failing a request. The requests so far still use it,
+ * and it closes after their responses. Later ones wait for a new connection, which looks the name up again. */
 void http_client_leave_server(struct http_client *client);
 
 /* Makes the timeouts measure silence, so that a large request or response can cross a slow link. Each received byte
