@@ -905,6 +905,13 @@ class Route {
     return address === this.failedAddress ? Infinity : this.node.failures.get(address) ?? 0;
   }
 
+  /** Sets `hasMetStranger`. @param {string} found the cluster of a response @param {string} known that of the client */
+  noteCluster(found, known) {
+    const { node, address, detour } = this, expected = known || node.cluster;
+    if (detour === "" || address !== detour) node.cluster = /^0*$/.test(found) ? "" : found;
+    else this.hasMetStranger = found === "" || (expected !== "" && found !== expected);
+  }
+
   /** Returns whether to refuse an idle connection. The agent pools them by name, whatever their address is. */
   refusesConnection() {
     const { node, address, detour } = this;
@@ -933,7 +940,7 @@ class Route {
  * node does, too. Requests still go to the name, because certificates and proxies depend on it.
  *
  * The other addresses are looked up only after a failure, and used only after they have accepted a probe. An address
- * that drops packets therefore delays a call by at most a quarter of its timeout. An aborted call is no such failure.
+ * that drops packets therefore costs an attempt only a part of its timeout. An aborted call is no such failure.
  */
 class Endpoint {
   failedAt = 0;
@@ -945,6 +952,7 @@ class Endpoint {
   addresses = [];
   /** @type {Set<string>} the addresses that have accepted their last probe */
   reachable = new Set();
+  cluster = ""; // of the last response without a detour, even if it was an error
   redialed = ""; // the last failed address to which a new connection has led
   isSearching = false;
   searchedAt = -Infinity;
@@ -1325,8 +1333,7 @@ class Transport {
     try {
       await new Promise((resolve, reject) => {
         request.on("response", response => {
-          const isDetour = route.detour !== "" && route.address === route.detour;
-          route.hasMetStranger = isDetour && this.cluster !== "" && response.headers["x-cluster"] !== this.cluster;
+          route.noteCluster(String(response.headers["x-cluster"] ?? ""), this.cluster);
           if (route.hasMetStranger) {
             reject(new Error(`the server at ${route.address} does not belong to the cluster`));
             response.on("error", () => {});

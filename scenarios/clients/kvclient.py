@@ -777,6 +777,7 @@ class _Addresses:
 
     def __init__(self) -> None:
         self.found: dict[str, int] = {}  # the addresses of the last lookup, with their ports
+        self.cluster = ""  # of the last response without a detour, even if it was an error
         self.latest = ""  # the address of the newest connection
         self.failed_at: dict[str, float] = {}  # by address, until its next success
         self.skipped_until: dict[str, float] = {}  # for the addresses that have not accepted a connection
@@ -807,6 +808,17 @@ class _Addresses:
                 # An address that has left the name can still have idle connections.
                 if address not in self.found and time.monotonic() - moment > _IDLE_MAX:
                     times.pop(address, None)
+
+
+def _dial_in_turn(targets: list[tuple[str, int]], timeout: float, *arguments: Any) -> socket.socket:
+    for target in targets[:-1]:
+        start = time.monotonic()
+        try:
+            return socket.create_connection(target, timeout, *arguments)
+        except OSError as error:
+            if _is_interruption(error, start, timeout):
+                raise
+    return socket.create_connection(targets[-1], timeout, *arguments)
 
 
 class _Dialer:
@@ -844,10 +856,10 @@ class _Dialer:
         sock = self._dial_detour(target, avoided, timeout, *arguments) if has_failure else None
         self.is_detour = sock is not None
         if sock is None:
-            found = list(self.addresses.found.items())
-            if has_failure and len(found) == 1 and found[0][0] == self.addresses.latest:
-                target = found[0]  # a second lookup would take as long as the first one
-            sock = socket.create_connection(target, timeout, *arguments)
+            # A second lookup would take as long as the first one. But a program's own function may need the name.
+            may_reuse = has_failure and getattr(socket.create_connection, "__module__", "") == "socket"
+            found = list(self.addresses.found.items()) if may_reuse else []
+            sock = _dial_in_turn(found or [target], timeout, *arguments)
         if hasattr(sock, "getpeername"):  # a program can replace that function
             self.address = self.addresses.latest = _host(sock.getpeername())
         return sock
@@ -1102,6 +1114,14 @@ class _Transport:
                 setattr(session.connection, "_create_connection", session.dialer)
         return session.connection
 
+    def _is_stranger(self, dialer: _Dialer, cluster: Optional[str]) -> bool:
+        """Returns whether a detour has led to a server outside the cluster. Otherwise notes the cluster of the name."""
+        if not dialer.is_detour:
+            dialer.addresses.cluster = cluster if cluster and cluster.strip("0") else ""
+            return False
+        expected = self._settings.cluster or dialer.addresses.cluster
+        return not cluster or bool(expected) and cluster != expected
+
     def _send(self, session: _Session, node: str, request: _Request) -> _Response:
         """Makes one attempt."""
         start, process = time.monotonic(), _process()
@@ -1133,8 +1153,7 @@ class _Transport:
             return _Response(0, repr(error), is_untrusted=is_untrusted, is_refused=is_refused, is_stale=is_stale)
         if process != _process():  # a fork copies waiting greenlets, and the response may be meant for the parent
             return _Response(0, "the process has forked during the request")
-        cluster = self._settings.cluster
-        if session.dialer.is_detour and cluster and response.headers["X-Cluster"] != cluster:
+        if self._is_stranger(session.dialer, response.headers["X-Cluster"]):
             problem = f"the server at {session.dialer.address} does not belong to the cluster"
             session.dialer.addresses.failed_at.clear()  # the next attempt dials the name in the usual way
             session.dialer.address = ""

@@ -1054,7 +1054,7 @@ return {
     http.globalAgent = new http.Agent({ keepAlive: true });
     for (const i of [0, 1]) {
       addresses[i] = await ask("closed_address");
-      const server = http.createServer((_, response) => response.writeHead(503).end()).unref();
+      const server = http.createServer((_, response) => response.writeHead(503, { "X-Cluster": "1" }).end()).unref();
       server.on("connection", () => connections++);
       await once(server.listen(...addresses[i].split(":").reverse()), "listening");
     }
@@ -1087,7 +1087,8 @@ return {
   { "dials the name again if its other address stops accepting connections", tls = false, javascript = [=[
     const { default: http } = await import("node:http"), other = await ask("closed_address");
     const server = http.createServer((_, response) => {
-      response.writeHead(200, { "Content-Type": "application/json", Connection: "close" }).end('{"value":"other"}');
+      response.writeHead(200, { "Content-Type": "application/json", "X-Cluster": "1", Connection: "close" });
+      response.end('{"value":"other"}');
     });
     await once(server.listen(...other.split(":").reverse()), "listening");
     const named = new Client(resolve([NODE, other]), { retryFor: 0 });
@@ -1144,6 +1145,21 @@ return {
     server.close();
   ]=] },
 
+  { "does not move to another cluster behind its name while its own has given only errors", tls = false, python = [=[
+    import http.server
+    host, port = ask("closed_address").split(":")
+    class Leaderless(http.server.BaseHTTPRequestHandler):
+        def do_GET(self): self.wfile.write(b"HTTP/1.0 503 \r\nX-Cluster: 1\r\n\r\n")
+    threading.Thread(target=http.server.HTTPServer((host, int(port)), Leaderless).serve_forever, daemon=True).start()
+    fails("timeout", Client(resolve(f"{host}:{port}", NODE), retry_for=1).get, "a")
+  ]=], javascript = [=[
+    const { default: http } = await import("node:http"), own = await ask("closed_address");
+    const server = http.createServer((_, response) => response.writeHead(503, { "X-Cluster": "1" }).end()).unref();
+    await once(server.listen(...own.split(":").reverse()), "listening");
+    await fails("timeout", () => new Client(resolve([own, NODE]), { retryFor: 1 }).get("a"));
+    server.closeAllConnections();
+  ]=] },
+
   { "stays at an address after a call was interrupted there", python = [=[
     def interrupt(*_): raise TimeoutError("mine")
     signal.signal(signal.SIGALRM, interrupt)
@@ -1158,12 +1174,13 @@ return {
     same([(await named.get("a")).value, await ask("count_requests")], [null, "0"]);
   ]=] },
 
-  { "looks up a name with one address only once for the connection after a failure", python = [=[
-    named = Client(resolve(NODE), retry_for=0)
-    fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.2)
-    look_up, hosts = socket.getaddrinfo, []
-    socket.getaddrinfo = lambda host, *rest: hosts.append(host) or look_up(host, *rest)
-    assert not named.get("a") and hosts.count("nodes") == 1
+  { "looks up a name only once for the connection after a failure", python = [=[
+    for addresses in [NODE], [ask("closed_address"), NODE]:
+        named = Client(resolve(*addresses), retry_for=0)
+        fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.2)
+        look_up, hosts = socket.getaddrinfo, []
+        socket.getaddrinfo = lambda host, *rest: hosts.append(host) or look_up(host, *rest)
+        assert not named.get("a") and hosts.count("nodes") == 1
   ]=] },
 
   { "gives up if the agent's own lookup fails", tls = false, javascript = [=[
@@ -1189,8 +1206,8 @@ return {
   { "lets the program resolve the name in its own way, also after a failure", python = [=[
     dial, targets = socket.create_connection, set()
     socket.create_connection = lambda target, *rest: targets.add(target[0]) or dial(tuple(NODE.split(":")), *rest)
-    for name in resolve(), resolve(ask("closed_address"), RELAY):
-        named = Client(name, retry_for=0)
+    for addresses in [], [NODE], [ask("closed_address"), RELAY]:
+        named = Client(resolve(*addresses), retry_for=0)
         fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.5)
         assert named.put("a", "1") and targets == {"nodes"}
   ]=], javascript = [=[

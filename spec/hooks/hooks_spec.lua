@@ -239,6 +239,7 @@ describe("--hooks", function()
     c:put("k", "last")
     wait_log(node, "got last")
     assert.equal("first second third last", values_printed())
+    assert.equal(2, select(2, node.stderr:gsub("event=loaded", "")))
     for _, index in ipairs(huge) do
       assert.matches(("after index %d were missed, up to index %d: not enough"):format(index - 1, index), node.stderr)
     end

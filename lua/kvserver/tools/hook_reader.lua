@@ -26,12 +26,14 @@ local function open(options)
     connection:request(sent)
     local leading <const>, index <const> = table.concat(pieces):match(LAST_EVENT)
     if not leading or #leading > bytes // 2 then return nil, "bad_response", "expected a large last event" end
-    return { status = OK, headers = {}, body = ('%s],"index":%d}'):format(leading:gsub(",$", ""), index - 1) }
+    local body <const> = ('%s],"index":%d,"last_bytes":%d}'):format(leading:gsub(",$", ""), index - 1, bytes - #leading)
+    return { status = OK, headers = {}, body = body }
   end
   return { request = request, close = function() connection:close() end }
 end
 
---- Like `changes` of kvserver.client, but ends before the last event, whose index is `index` + 1.
+--- Like `changes` of kvserver.client, but ends before the last event, whose index is `index` + 1. That event has at
+-- least `last_bytes` bytes.
 -- @tparam string address
 -- @tparam table access the options of kvserver.client.connect
 -- @tparam table options `prefix` and `after`

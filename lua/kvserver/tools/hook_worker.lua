@@ -124,6 +124,29 @@ local function applied_index()
   return assert(node:call "status").applied
 end
 
+-- If one large event has used up the memory, passes on the changes before it, and skips only that event. The similar
+-- events that follow are skipped now, too, because each would cost a restart with a longer delay. For the same reason,
+-- a backlog of small events is skipped as a whole.
+local function skip_what_does_not_fit(hook, position, changed, why)
+  local function skip(last, is_final)
+    local after <const> = position.after
+    position:move(last, 0)
+    send_error(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, last, why), is_final)
+  end
+  local applied <const> = applied_index()
+  local news = hook_reader.read_leading(node.about.address, node.access, position)
+  if not news then return skip(applied, true) end
+  local similar_bytes <const> = news.last_bytes // 2
+  while true do
+    position:deliver(news, changed)
+    local large <const> = news.index + 1
+    news = large < applied
+      and hook_reader.read_leading(node.about.address, node.access, { prefix = position.prefix, after = large })
+    if not news or news.last_bytes < similar_bytes then return skip(large, true) end
+    skip(large, false)
+  end
+end
+
 local function follow_changes(hook, position)
   local http <const> = client.connect(node.about.address, node.access)
   local function changed(change) call(hook, change) end
@@ -137,12 +160,8 @@ local function follow_changes(hook, position)
   })
   -- The next changes do not fit into the memory. They would end each later process, too, and with it all other hooks.
   program.set_memory_max(0)
-  -- If one event is the cause, only that is skipped. A backlog is skipped as a whole, or the hook might never catch up.
-  local news <const> = hook_reader.read_leading(node.about.address, node.access, position)
-  if news then position:deliver(news, changed) end
-  local after <const> = position.after
-  position:move(news and news.index + 1 or applied_index(), 0)
-  give_up(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, position.after, why))
+  skip_what_does_not_fit(hook, position, changed, why)
+  os.exit(EXIT.FAILED)
 end
 
 local function start_hooks_for_changes()
