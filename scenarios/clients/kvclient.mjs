@@ -1295,7 +1295,10 @@ class Transport {
 
   /** Makes one attempt. @param {Route} route @param {Call} call @returns {Promise<Attempt>} */
   async send(route, call) {
-    const { method, target, headers, data, timeout, wait, signal } = call;
+    const { method, target, data, timeout, wait, signal } = call;
+    // Even before the client's first result, no other cluster may apply a request on a detour.
+    const expected = route.detour && route.node.cluster;
+    const headers = expected ? { "X-Cluster": expected, ...call.headers } : call.headers;
     const { node } = route, attempt = new Attempt(node.url), due = now() + wait + SUSPECT_AFTER;
     // Given a URL, https.request of Node.js 18 would ignore `path`.
     const { protocol, hostname, port, auth } = urlToHttpOptions(node.url);

@@ -33,7 +33,7 @@ import time
 import uuid
 import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Optional, TypeVar, Union
 from urllib.parse import quote, urlencode, urlsplit
 
@@ -857,8 +857,9 @@ class _Dialer:
         self.is_detour = sock is not None
         if sock is None:
             # A second lookup would take as long as the first one. But a program's own function may need the name.
-            may_reuse = has_failure and getattr(socket.create_connection, "__module__", "") == "socket"
-            found = list(self.addresses.found.items()) if may_reuse else []
+            dial = socket.create_connection
+            is_original = getattr(dial, "__module__", "") == "socket" and not hasattr(dial, "__wrapped__")
+            found = list(self.addresses.found.items()) if has_failure and is_original else []
             sock = _dial_in_turn(found or [target], timeout, *arguments)
         if hasattr(sock, "getpeername"):  # a program can replace that function
             self.address = self.addresses.latest = _host(sock.getpeername())
@@ -1114,6 +1115,16 @@ class _Transport:
                 setattr(session.connection, "_create_connection", session.dialer)
         return session.connection
 
+    def _with_cluster(self, dialer: _Dialer, connection: http.client.HTTPConnection, request: _Request) -> _Request:
+        """Before the client's first result, names the expected cluster on a detour, so that no other one applies it."""
+        if "X-Cluster" in request.headers or not dialer.addresses.cluster or not dialer.addresses.failed_at:
+            return request
+        if not connection.sock:
+            connection.connect()  # only this shows whether the connection is a detour
+        if not dialer.is_detour:
+            return request
+        return replace(request, headers={**request.headers, "X-Cluster": dialer.addresses.cluster})
+
     def _is_stranger(self, dialer: _Dialer, cluster: Optional[str]) -> bool:
         """Returns whether a detour has led to a server outside the cluster. Otherwise notes the cluster of the name."""
         if not dialer.is_detour:
@@ -1133,6 +1144,7 @@ class _Transport:
             if connection.sock:
                 connection.sock.settimeout(timeout)
             early_response = None
+            request = self._with_cluster(session.dialer, connection, request)
             if request.data and len(request.data) > _SAFE_BODY_BYTES:
                 early_response = _upload(connection, request, request.data)
             else:

@@ -1149,14 +1149,18 @@ return {
     import http.server
     host, port = ask("closed_address").split(":")
     class Leaderless(http.server.BaseHTTPRequestHandler):
-        def do_GET(self): self.wfile.write(b"HTTP/1.0 503 \r\nX-Cluster: 1\r\n\r\n")
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.wfile.write(b"HTTP/1.0 503 \r\nX-Cluster: 1\r\n\r\n")
     threading.Thread(target=http.server.HTTPServer((host, int(port)), Leaderless).serve_forever, daemon=True).start()
-    fails("timeout", Client(resolve(f"{host}:{port}", NODE), retry_for=1).get, "a")
+    fails("timeout", Client(resolve(f"{host}:{port}", NODE), retry_for=1).put, "a", "1")
+    assert not client.get("a")
   ]=], javascript = [=[
     const { default: http } = await import("node:http"), own = await ask("closed_address");
     const server = http.createServer((_, response) => response.writeHead(503, { "X-Cluster": "1" }).end()).unref();
     await once(server.listen(...own.split(":").reverse()), "listening");
-    await fails("timeout", () => new Client(resolve([own, NODE]), { retryFor: 1 }).get("a"));
+    await fails("timeout", () => new Client(resolve([own, NODE]), { retryFor: 1 }).put("a", "1"));
+    same(await value("a"), null);
     server.closeAllConnections();
   ]=] },
 

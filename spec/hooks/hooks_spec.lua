@@ -245,6 +245,21 @@ describe("--hooks", function()
     end
   end)
 
+  it("restarts once for changes that do not fit into the memory, with many others between them #long", function()
+    start('while not kv.get "go" do require("kvserver.task").sleep(10) end '
+      .. 'on("change", "k", function(change) print("got " .. #change.value) end)',
+      { "--memory", "--script-memory-bytes", "12000000", "--max-value-bytes", "7000000" })
+    for _ = 1, 2 do
+      assert(c:put("k", ("v"):rep(7000000)).ok)
+      for _ = 1, 6 do assert(c:put("k", ("v"):rep(900000)).ok) end
+    end
+    c:put("k", "last")
+    c:put("go", "")
+    wait_log(node, "got 4%f[%D]")
+    assert.equal(12, select(2, node.stderr:gsub("got 900000%f[%D]", "")))
+    assert.equal(2, select(2, node.stderr:gsub("event=loaded", "")))
+  end)
+
   it("passes on a change that takes over a third of the memory #long", function()
     start('on("change", "k", function(change) print("got " .. #change.value) end)',
       { "--memory", "--script-memory-bytes", "16000000", "--max-value-bytes", "6000000" })

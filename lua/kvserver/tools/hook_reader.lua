@@ -25,19 +25,20 @@ local function open(options)
   local function request(_, sent)
     connection:request(sent)
     local leading <const>, index <const> = table.concat(pieces):match(LAST_EVENT)
-    if not leading or #leading > bytes // 2 then return nil, "bad_response", "expected a large last event" end
-    local body <const> = ('%s],"index":%d,"last_bytes":%d}'):format(leading:gsub(",$", ""), index - 1, bytes - #leading)
+    if not leading then return nil, "bad_response", "expected an event" end
+    local body <const> = ('%s],"index":%d,"leading_bytes":%d,"last_bytes":%d}')
+      :format(leading:gsub(",$", ""), index - 1, #leading, bytes - #leading)
     return { status = OK, headers = {}, body = body }
   end
   return { request = request, close = function() connection:close() end }
 end
 
 --- Like `changes` of kvserver.client, but ends before the last event, whose index is `index` + 1. That event has at
--- least `last_bytes` bytes.
+-- least `last_bytes` bytes, and the others have `leading_bytes` together.
 -- @tparam string address
 -- @tparam table access the options of kvserver.client.connect
 -- @tparam table options `prefix` and `after`
--- @treturn ?table the response; nil unless the last event is larger than all others together
+-- @treturn ?table the response; nil if the node sends no event
 function M.read_leading(address, access, options)
   local connect_options <const> = { open = open }
   for name, value in pairs(access) do connect_options[name] = value end

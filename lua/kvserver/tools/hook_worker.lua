@@ -124,26 +124,28 @@ local function applied_index()
   return assert(node:call "status").applied
 end
 
--- If one large event has used up the memory, passes on the changes before it, and skips only that event. The similar
--- events that follow are skipped now, too, because each would cost a restart with a longer delay. For the same reason,
--- a backlog of small events is skipped as a whole.
+-- If one large event has used up the memory, skips only that event and similar ones, and passes on the others. This
+-- goes on up to the applied index, because each event that is left to the next process could cost a restart with a
+-- longer delay. A backlog of small events is skipped as a whole, or the hook might never catch up.
 local function skip_what_does_not_fit(hook, position, changed, why)
-  local function skip(last, is_final)
+  local applied <const> = applied_index()
+  local function skip(last)
     local after <const> = position.after
     position:move(last, 0)
-    send_error(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, last, why), is_final)
+    send_error(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, last, why), true)
   end
-  local applied <const> = applied_index()
-  local news = hook_reader.read_leading(node.about.address, node.access, position)
-  if not news then return skip(applied, true) end
-  local similar_bytes <const> = news.last_bytes // 2
-  while true do
+  local function read()
+    local news <const> = hook_reader.read_leading(node.about.address, node.access, position)
+    return news and news.index < applied and news or nil
+  end
+
+  local news = read()
+  if not news or news.last_bytes <= news.leading_bytes then return skip(applied) end
+  local large_bytes <const> = news.last_bytes // 2
+  while news and (news.events[1] or news.last_bytes >= large_bytes) do
     position:deliver(news, changed)
-    local large <const> = news.index + 1
-    news = large < applied
-      and hook_reader.read_leading(node.about.address, node.access, { prefix = position.prefix, after = large })
-    if not news or news.last_bytes < similar_bytes then return skip(large, true) end
-    skip(large, false)
+    if news.last_bytes >= large_bytes then skip(news.index + 1) end
+    news = read()
   end
 end
 
