@@ -882,6 +882,7 @@ class Attempt {
 class Route {
   start = now();
   address = ""; // of the connection, or the one that is being dialed
+  detour = ""; // the address that leads around a failed one; without one, Node.js dials the name in its own way
   hasMetStranger = false; // the detour has led to a server outside the client's cluster
 
   /**
@@ -892,11 +893,11 @@ class Route {
   constructor(node, goodAddress, failedAddress) {
     this.node = node;
     this.failedAddress = failedAddress;
+    if (node.addresses.length < 2) return;
     const reachable = node.addresses.filter(address => node.reachable.has(address));
     let [best = ""] = reachable.sort((a, b) => this.rank(a) - this.rank(b));
     // One call that fails everywhere must not send the others away from the address that answers them.
     if (this.rank(best) > 0 && goodAddress && reachable.includes(goodAddress)) best = goodAddress;
-    /** The address that leads around a failed one. If it is empty, Node.js dials the name in its own way. */
     this.detour = node.addresses.some(other => other !== best && this.rank(other) > 0) ? best : "";
   }
 
@@ -961,6 +962,7 @@ class Endpoint {
   /** @param {URL} url */
   constructor(url) {
     this.url = url;
+    this.options = urlToHttpOptions(url); // given a URL, https.request of Node.js 18 would ignore `path`
     this.port = Number(url.port) || (url.protocol === "https:" ? 443 : 80);
     this.isName = !url.hostname.startsWith("[") && !net.isIP(url.hostname);
   }
@@ -1300,8 +1302,7 @@ class Transport {
     const expected = route.detour && route.node.cluster;
     const headers = expected ? { "X-Cluster": expected, ...call.headers } : call.headers;
     const { node } = route, attempt = new Attempt(node.url), due = now() + wait + SUSPECT_AFTER;
-    // Given a URL, https.request of Node.js 18 would ignore `path`.
-    const { protocol, hostname, port, auth } = urlToHttpOptions(node.url);
+    const { protocol, hostname, port, auth } = node.options;
     const request = (protocol === "https:" ? https : http).request({
       protocol, hostname, port, auth, method, path: target, headers, timeout: milliseconds(timeout + wait),
       ...route.detour ? { lookup: route.lookup } : {}, ...this.tls,
