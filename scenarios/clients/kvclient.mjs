@@ -1338,6 +1338,10 @@ class Transport {
       await new Promise((resolve, reject) => {
         request.on("response", response => {
           route.noteCluster(String(response.headers["x-cluster"] ?? ""), this.cluster);
+          // The name can have moved to another cluster, which then refuses the added header.
+          if (expected && !call.headers["X-Cluster"] && response.headers["x-cluster"] !== expected) {
+            route.hasMetStranger = true;
+          }
           if (route.hasMetStranger) {
             reject(new Error(`the server at ${route.address} does not belong to the cluster`));
             response.on("error", () => {});

@@ -1117,7 +1117,7 @@ class _Transport:
 
     def _with_cluster(self, dialer: _Dialer, connection: http.client.HTTPConnection, request: _Request) -> _Request:
         """Before the client's first result, names the expected cluster on a detour, so that no other one applies it."""
-        if "X-Cluster" in request.headers or not dialer.addresses.cluster or not dialer.addresses.failed_at:
+        if "X-Cluster" in request.headers or not dialer.addresses.cluster:
             return request
         if not connection.sock:
             connection.connect()  # only this shows whether the connection is a detour

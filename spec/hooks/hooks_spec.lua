@@ -239,6 +239,9 @@ describe("--hooks", function()
     c:put("k", "last")
     wait_log(node, "got last")
     assert.equal("first second third last", values_printed())
+    wait_log(node, "event=loaded", 2)
+    c:put("k", "later")
+    wait_log(node, "got later")
     assert.equal(2, select(2, node.stderr:gsub("event=loaded", "")))
     for _, index in ipairs(huge) do
       assert.matches(("after index %d were missed, up to index %d: not enough"):format(index - 1, index), node.stderr)
@@ -257,7 +260,22 @@ describe("--hooks", function()
     c:put("go", "")
     wait_log(node, "got 4%f[%D]")
     assert.equal(12, select(2, node.stderr:gsub("got 900000%f[%D]", "")))
+    wait_log(node, "event=loaded", 2)
+    c:put("k", "later")
+    wait_log(node, "got 5%f[%D]")
     assert.equal(2, select(2, node.stderr:gsub("event=loaded", "")))
+  end)
+
+  it("leaves no change from before a lack of memory to the next process #long", function()
+    start('while not kv.get "go" do require("kvserver.task").sleep(10) end '
+      .. 'on("change", "k", function(change) print("got " .. #change.value) end)',
+      { "--memory", "--script-memory-bytes", "6000000", "--max-value-bytes", "7000000" })
+    for _, bytes in ipairs { 7000000, 3200000 } do assert(c:put("k", ("v"):rep(bytes)).ok) end
+    c:put("go", "")
+    wait_log(node, "event=loaded", 2)
+    c:put("k", "last")
+    wait_log(node, "got 4%f[%D]")
+    assert.matches("got 3200000", node.stderr)
   end)
 
   it("passes on a change that takes over a third of the memory #long", function()

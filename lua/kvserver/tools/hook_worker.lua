@@ -127,25 +127,28 @@ end
 -- If one large event has used up the memory, skips only that event and similar ones, and passes on the others. This
 -- goes on up to the applied index, because each event that is left to the next process could cost a restart with a
 -- longer delay. A backlog of small events is skipped as a whole, or the hook might never catch up.
-local function skip_what_does_not_fit(hook, position, changed, why)
+local function skip_what_does_not_fit(hook, position, http, changed, why)
   local applied <const> = applied_index()
   local function skip(last)
     local after <const> = position.after
     position:move(last, 0)
     send_error(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, last, why), true)
   end
-  local function read()
-    local news <const> = hook_reader.read_leading(node.about.address, node.access, position)
-    return news and news.index < applied and news or nil
-  end
 
-  local news = read()
-  if not news or news.last_bytes <= news.leading_bytes then return skip(applied) end
+  local news = hook_reader.read_leading(node.about.address, node.access, position)
+  if not news or news.index >= applied or news.last_bytes <= news.leading_bytes then return skip(applied) end
   local large_bytes <const> = news.last_bytes // 2
-  while news and (news.events[1] or news.last_bytes >= large_bytes) do
-    position:deliver(news, changed)
-    if news.last_bytes >= large_bytes then skip(news.index + 1) end
-    news = read()
+  while position.after < applied do
+    local before <const> = position.after
+    if news and (news.events[1] or news.last_bytes >= large_bytes) then
+      position:deliver(news, changed)
+      if news.index < applied and news.last_bytes >= large_bytes then skip(news.index + 1) end
+    else -- at most one small event is left
+      local rest <const> = http:changes { prefix = position.prefix, after = before, wait_ms = 0 }
+      if rest and rest.ok then position:deliver(rest, changed) end
+    end
+    if position.after == before then return skip(applied) end
+    news = hook_reader.read_leading(node.about.address, node.access, position)
   end
 end
 
@@ -162,7 +165,7 @@ local function follow_changes(hook, position)
   })
   -- The next changes do not fit into the memory. They would end each later process, too, and with it all other hooks.
   program.set_memory_max(0)
-  skip_what_does_not_fit(hook, position, changed, why)
+  skip_what_does_not_fit(hook, position, http, changed, why)
   os.exit(EXIT.FAILED)
 end
 
