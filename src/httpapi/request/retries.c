@@ -204,10 +204,10 @@ bool retries_hold_new(const struct request *request) {
   return hold(request->api, request->exchange, false);
 }
 
-void retries_release(struct httpapi *api, const struct waits *waits) {
-  struct retries *retries = api->retries;
+void retries_release(const struct waits *waits) {
   struct retry *retry = waits->retry;
   if (retry == NULL) return;
+  struct retries *retries = retry->retries;
   CHECK(list_empty(&retry->link));
   const bool had_abandoned = retry->earlier != NULL && !list_empty(&retry->earlier->abandoned);
   list_remove(&retry->unsettled_link);

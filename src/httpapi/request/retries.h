@@ -34,7 +34,7 @@ bool api_outwait_handover(struct httpapi *api, struct http_exchange *exchange, b
 /* Holds a new request, and returns true, if it must not overtake an earlier write. */
 bool retries_hold_new(const struct request *request);
 /* Notes that no later write can overtake this request, because it has its place in the log, or has ended. */
-void retries_release(struct httpapi *api, const struct waits *waits);
+void retries_release(const struct waits *waits);
 
 /* The pause before another attempt to reach a leader. Its owner removes `link` when the timer fires or is destroyed. */
 struct api_pause {
