@@ -33,7 +33,7 @@ kv.scenario("a queue counts each job once, although its workers crash", { nodes 
   local workers <const> = {}
   for i = 1, 3 do workers[i] = c:worker("w" .. i, function() work(c) end) end
   local nemesis <const> = c:nemesis {
-    workers = { every = "300ms" }, requests = { every = "300ms" }, kill = { every = "1s" },
+    workers = { every = "300ms", long_pauses = true }, requests = { every = "300ms" }, kill = { every = "1s" },
   }
   for _, worker in ipairs(workers) do worker:join() end
   nemesis:stop()

@@ -6,7 +6,8 @@ local check = {}
 
 --- `check.linearizable(history)`: Checks that each key behaves as if every operation took effect at one moment between
 --- its call and its return (linearizability: Herlihy and Wing, 1990). Ignores stale reads. Needs at least one read, cas
---- or delete with a result.
+--- or delete with a result. It does not check that a request with several keys is atomic; its line then ends with "key
+--- by key". Use c:invariant, or assert the values of a read.
 --- * `history`: the field `history` of a load or a cluster
 ---@param history kvserver.History
 ---@return boolean

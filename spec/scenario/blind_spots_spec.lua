@@ -2,15 +2,23 @@
 local blind_spots = require "kvserver.scenario.verbs.blind_spots"
 local directory = require "spec.support.directory"
 local execution = require "kvserver.scenario.run.execution"
+local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
 local process = require "kvserver.process"
 local uv = require "luv"
 
-local function spots_of(f)
+local function found_by(f)
   local result <const> = execution.run("a scenario", { nodes = 1 }, f, { world = "sim", seed = 1 })
   result.cluster:destroy()
   assert.equal("pass", result.verdict, result.why)
-  return table.concat(blind_spots.lines(result.blind_spots), "\n")
+  return result.blind_spots
+end
+
+-- Returns the lines, except for the one that each nemesis with the default pauses has.
+local function spots_of(f)
+  local found <const> = found_by(f)
+  found.pauses = nil
+  return table.concat(blind_spots.lines(found), "\n")
 end
 
 local function idle()
@@ -61,15 +69,16 @@ describe("the lease of a worker", function()
     { "connect", "31s", is_blind = true }, { "client", "31s", is_blind = true }, { "txn", "10s", is_blind = true },
     { "connect", "30s" }, { "client", "30s" }, { "put", "60s" }, { "connect", "60s", kind = "kill" },
     { "connect", "3s", lasts = "2s", is_blind = true }, { "connect", "60s", lasts = "60s" },
-    { "connect", "20s", time = "5s", is_blind = true },
+    { "connect", "20s", time = "5s", is_blind = true }, { "connect", "4s", lasts = "2s", long_pauses = true },
   } do
     local how <const>, ttl <const>, kind <const> = row[1], row[2], row.kind or "pause"
     local title <const> = ("from %s for %s, with a %s of %s,"):format(how, ttl, kind, row.lasts or "the default length")
     it(title .. (row.is_blind and " is a blind spot" or " is no blind spot"), function()
-      local text <const> = under_nemesis({ kinds = { kind }, lasts = row.lasts }, function(c)
-        TAKE[how](c, ttl)
-        idle()
-      end, row.time or "62s")
+      local text <const> = under_nemesis({ kinds = { kind }, lasts = row.lasts, long_pauses = row.long_pauses },
+        function(c)
+          TAKE[how](c, ttl)
+          idle()
+        end, row.time or "62s")
       assert.matches(row.is_blind and ("^not tested: no pause outlasts the lease of %s that w"):format(ttl) or "^$",
         text)
     end)
@@ -119,6 +128,111 @@ describe("the lease of a worker", function()
       w:pause()
       kv.sleep "2s"
       w:resume()
+    end))
+  end)
+end)
+
+describe("the length of the pauses", function()
+  local function line_of(options, finish)
+    return found_by(function(c)
+      local w <const> = c:worker("w", idle)
+      local nemesis <const> = c:nemesis { workers = options }
+      kv.sleep "3s"
+      nemesis:stop()
+      if finish then finish(w) end
+    end).pauses
+  end
+
+  it("is a blind spot with the defaults, which names the longest pause and the option", function()
+    assert.matches("^the longest pause of a worker was 0%.%d+ s; .*long_pauses = true", line_of {})
+    assert.matches("was 7%.000 s", line_of({ every = "100ms" }, function(w)
+      w:pause()
+      kv.sleep "7s"
+      w:resume()
+    end))
+  end)
+
+  it("is none if the scenario has chosen it, or if there are no pauses", function()
+    for name, value in pairs { long_pauses = false, lasts = "1ms", kinds = { "kill" } } do
+      assert.is_nil(line_of { [name] = value })
+    end
+    assert.is_nil(line_of { long_pauses = true })
+  end)
+
+  it("includes a pause that lasts until the end", function()
+    assert.matches("was [45]%.%d+ s", found_by(function(c)
+      c:worker("w", function()
+        c:client():lock("l", { ttl = "20s" })
+        idle()
+      end)
+      c:nemesis { workers = { kinds = { "pause" } } }
+      kv.sleep "5s"
+    end).pauses)
+  end)
+
+  it("is the longest of all seeds", function()
+    local all <const> = {}
+    for _, seconds in ipairs { 9, 10, 2 } do blind_spots.merge(all, { pauses = ("was %.3f s"):format(seconds) }) end
+    assert.same({ pauses = "was 10.000 s" }, all)
+  end)
+end)
+
+describe("a refused conditional write", function()
+  local IF_MISSING <const> = { { key = "k", exists = false } }
+  local WRITES <const> = {
+    cas = function(client) return client:cas("k", "", "x") end,
+    put = function(client) return client:put("k", "x", { if_none_match = "*" }) end,
+    delete = function(client) return client:delete("k", { if_match = 1 }) end,
+    add = function(client) return client:add("k", 1, { max = 1 }) end,
+    txn = function(client) return client:txn { ["if"] = IF_MISSING, ["then"] = { { put = "k", value = "x" } } } end,
+  }
+  local function after_put(f)
+    return spots_of(function(c)
+      c.kv.put("k", "1")
+      f(c:client(), c)
+    end)
+  end
+
+  for name, write in pairs(WRITES) do
+    it(("of %s is a blind spot until any field of its result is read"):format(name), function()
+      local line
+      local text <const> = after_put(function(client)
+        line = debug.getinfo(1, "l").currentline + 1
+        write(client)
+        write(client)
+      end)
+      assert.matches(("^not tested: [^\n]*_spec.lua:%d: [^\n]* nobody has read[^\n]*$"):format(line), text)
+      assert.equal("", after_put(function(client)
+        local results <const> = { write(client), write(client), write(client), (write(client)) }
+        assert.equal("ok", results[1].outcome)
+        assert.equal("n1", results[2].node)
+        assert.is_nil(results[3].absent)
+        assert.matches('"node":"n1"', json.encode(results[4]))
+      end))
+    end)
+  end
+
+  it("is none in a load, in c.kv, or if the transaction writes in its other branch", function()
+    assert.equal("", after_put(function(client, c)
+      client:get "missing"
+      c.kv.cas("k", "", "x")
+      c.kv.txn(IF_MISSING, { { put = "k", value = "x" } })
+      client:txn { ["if"] = IF_MISSING, ["then"] = { { delete = "a" } }, ["else"] = { { delete = "b" } } }
+      local load <const> = c:load { clients = 2, mix = { mine = WRITES.cas, other = WRITES.txn } }
+      kv.sleep "50ms"
+      load:stop()
+    end))
+  end)
+
+  it("is none if a kill has kept the worker from reading it", function()
+    assert.equal("", after_put(function(client, c)
+      local w <const> = c:worker("w", function()
+        local result <const> = WRITES.cas(client)
+        kv.sleep "1s"
+        assert.is_false(result.ok)
+      end)
+      kv.sleep "500ms"
+      w:kill()
     end))
   end)
 end)
@@ -198,7 +312,7 @@ describe("a blind spot", function()
           while true do kv.sleep "1ms" end
         end)
         kv.sleep "20ms"
-        c:nemesis { workers = { kinds = { "pause" } } }
+        c:nemesis { workers = { kinds = { "pause" }, long_pauses = false } }
         kv.sleep "100ms"
       end)]])
     for _, seeds in ipairs { "--seed=1", "--seeds=1..3" } do

@@ -51,6 +51,9 @@ local CASES <const> = {
     { "undecided", "no read is about a key that the check can judge", function(c) c:client():add "k" get(c) end },
     { "pass", "2 operations are linearizable, and 1 are left out",
       function(c) put(c, "a") get(c) get(c, { read = "stale" }) end },
+    { "pass", "are linearizable; checked key by key\n", function(c) c.kv.mget { "a", "b" } end },
+    { "pass", "; checked key by key\n", function(c) put(c, "a") get(c) c.kv.scan "k" end },
+    { "pass", "are linearizable\n", function(c) c.kv.txn({}, { { put = "a", value = "2" }, { get = "a" } }) end },
     { "pass", "the keys of clients with record = false are left out: k\n", function(c)
       c:client { record = false }:put("k", "unrecorded")
       c:client():mget { "k", "other" }

@@ -148,7 +148,7 @@ export function recordText(record) {
   case "operation": {
     const fields = (record.item ?? record).fields ?? record.operation;
     const now = record.operation ?? fields;
-    return ((record.item ?? record).lane ?? now.client) + ": " + operationText(now) + ": " +
+    return ((record.item ?? record).lane ?? now.worker ?? now.client) + ": " + operationText(now) + ": " +
       (now.outcome === "unknown" && now.returned === undefined ? "begins" : outcomeText(now));
   }
   case "mark": case "program": return record.text;

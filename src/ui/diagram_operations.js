@@ -17,8 +17,8 @@ const PALE = 0.12; // the opacity of operations that do not match the filter
 /** @type {Record<string, string>} */
 const OUTCOME_SIGNS = { unknown: " ?", fail: " ✗", ok: "" };
 
-/** @type {(operation: Item) => string} the process of a program (requests.js), or the client */
-const laneOf = (operation) => operation.lane ?? operation.fields.client;
+/** @type {(operation: Item) => string} the process of a program (requests.js), the worker, or the client */
+const laneOf = ({ lane, fields }) => lane ?? fields.worker ?? fields.client;
 
 /**
  * Returns the lane of a `request_fault` or of a `program` record.
@@ -39,7 +39,8 @@ export function placeOperations(view) {
   const newest = new Map(), ends = /** @type {number[]} */ ([]);
   const sharedRowsMax = view.ownLanes.length > 0 ? OTHER_ROWS_MAX : ROWS_MAX;
   for (const operation of view.run.operations) {
-    const { returned } = operation.fields, client = laneOf(operation), previous = newest.get(client);
+    const { returned } = operation.fields, client = operation.lane ?? operation.fields.client;
+    const previous = newest.get(client);
     operation.end = returned ?? (operation.noted > operation.at ? operation.noted : view.run.end);
     operation.isRead = operation.fields.kind === "get";
     if (previous?.fields.returned === undefined && previous?.at < operation.at && previous.lane === undefined)

@@ -39,8 +39,10 @@ const UNCERTAIN_RESPONSES = ["timeout", "closed"]; // after these, a client cann
 
 /** @type {(operation: Operation) => Attempt[]} */
 const attemptsOf = ({ fields }) => Array.isArray(fields.attempts) ? fields.attempts : [];
-/** @type {(operation: Operation) => string} the client, or the process of a program */
-const senderOf = ({ lane, fields }) => lane ?? fields.client;
+/** @type {(operation: Operation) => string} the process of a program (requests.js), the worker, or the client */
+export const senderOf = ({ lane, fields }) => lane ?? authorOf(fields);
+/** @type {(fields: Operation["fields"]) => string} the name of the sender in the record of a fault */
+const authorOf = (fields) => fields.worker ?? fields.client;
 /** @type {(operation: Operation) => number} */
 const endOf = ({ fields, noted }) => fields.returned ?? noted;
 /** @type {(operation: Operation) => string | undefined} */
@@ -292,7 +294,7 @@ function tellLostUpdate(story, operations) {
  * @param {Operation} last
  */
 function tellAssertion(story, last) {
-  const { run } = story, { client, key } = last.fields;
+  const { run } = story, { key } = last.fields, client = authorOf(last.fields);
   const operations = onSameKey(run, last).filter((operation) => operation.at <= run.violation.at);
   for (const fault of suspectsOf(run)) {
     const isOfKey = Array.isArray(fault.operations) &&
@@ -302,7 +304,7 @@ function tellAssertion(story, last) {
   if (hasRead(last) && tellRead(story, last, RANKS.proof)) return;
   if (!hasWritten(last) || run.violation.at - endOf(last) < OLD_WRITE_MS) {
     tellOperation(story, last, RANKS.proof);
-    const previous = run.operations.findLast(({ fields }) => fields.client === client && fields.id < last.fields.id);
+    const previous = run.operations.findLast(({ fields }) => authorOf(fields) === client && fields.id < last.fields.id);
     tellOperation(story, previous, RANKS.context);
   }
   const doubtful = operations.filter((operation) => mayHaveWritten(operation) &&
@@ -313,7 +315,7 @@ function tellAssertion(story, last) {
     const isUnknown = operation.fields.outcome === "unknown";
     tellOperation(story, operation, RANKS.cause);
     const next = isUnknown && operations.find((other) =>
-      other.at > operation.at && other.fields.client === operation.fields.client && hasWritten(other));
+      other.at > operation.at && authorOf(other.fields) === authorOf(operation.fields) && hasWritten(other));
     const twice = `the write of ${timeText(operation.at, 3)} ${applied[0] ? "takes" : "may take"} effect twice`;
     if (next) tellOperation(story, next, RANKS.cause, "If this is a retry, " + twice);
   }
@@ -328,7 +330,7 @@ export function tellWorkers(story) {
   const { operations } = story.run;
   const hits = suspectsOf(story.run).filter(({ fault }) => String(fault).endsWith("_worker"));
   for (const hit of hits.slice(-WORKER_HITS_MAX)) {
-    const last = operations.findLast(({ fields, at }) => fields.client === hit.client && at <= hit.at);
+    const last = operations.findLast(({ fields, at }) => authorOf(fields) === hit.client && at <= hit.at);
     tellOperation(story, last, RANKS.related);
     tellRequestFault(story, hit, RANKS.proof);
   }

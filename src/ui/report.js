@@ -8,7 +8,7 @@ import { recordText, shortIds, timeText, valueText, violationText } from "./desc
 import { h, plural } from "./dom.js";
 import { explain, namesIn } from "./explain.js";
 import { endingText, findHolds, unawareText } from "./locks.js";
-import { hasManySuspects } from "./operations.js";
+import { hasManySuspects, senderOf } from "./operations.js";
 import { findRequests, keyText } from "./requests.js";
 
 const CONTEXT_MS = 25; // the time in view before and after the moment that a link names
@@ -184,7 +184,7 @@ if (violation) {
 }
 
 // Programs and their processes have their own lanes. So have clients with faults or with a part in the story.
-const owners = [violation?.client, ...story.operations.map(({ lane, fields }) => lane ?? fields.client).reverse(),
+const owners = [violation?.client, ...story.operations.map(senderOf).reverse(),
   ...run.requestFaults.map(({ client }) => client)].filter(Boolean);
 const laned = new Set([...new Set(owners)].slice(0, STORY_LANES_MAX));
 for (const lane of [...lanes.keys(), ...run.requestFaults.map(({ client }) => client)])

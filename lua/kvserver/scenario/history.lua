@@ -4,6 +4,7 @@
 --
 --   id                the index of the operation in the list
 --   client, seq       the client_id (or the name of the program) and the seq of the request
+--   worker            the name of the worker that has sent the request through c.kv, or a c:client without `id`
 --   kind              "get", "put", "cas", "add" or "delete"; "request" for a request of a program that has no key
 --   key               the key that the operation reads or writes
 --   value             the value that a put, cas or add writes
@@ -32,6 +33,7 @@
 --   waits             true for a request that the node holds on purpose, such as a blocking read
 --   is_of_check       true for a read that a check has sent
 --   index             for a delete, the log index in the response
+--   log_index         the index in a response of the native API, unless it is a replay
 --   node              the node that answered
 --   attempts          for each HTTP request, a table with node, at (milliseconds) and response ("ok", "timeout", ...).
 --                     The request of a program also has its number, and the fault that was injected
@@ -137,7 +139,7 @@ local FIELDS <const> = {
   "id", "client", "kind", "key", "value", "expected", "condition", "saw", "modified", "outcome", "called", "returned",
   "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more", "request", "response",
   "number", "ends_with", "entries", "after", "last", "unchecked", "process", "lock", "lease", "ends_lease", "range",
-  "unchecked_prefix", "before", "reverse",
+  "unchecked_prefix", "before", "reverse", "worker",
 }
 
 --- Returns those fields of an operation that are written to reports.
@@ -266,7 +268,7 @@ function M.sentence(op)
       attempt.fault and (" (%s)"):format(attempt.fault) or "")
   end
   local asked <const> = #tries > 1 and ("; requests to %s"):format(table.concat(tries, ", ")) or ""
-  return ("%s by %s, %s: %s%s"):format(M.what(op), op.client, M.when(op), M.outcome(op), asked)
+  return ("%s by %s, %s: %s%s"):format(M.what(op), op.worker or op.client, M.when(op), M.outcome(op), asked)
 end
 
 -- Returns the chosen operations, and other operations on the same key between `from` and `to`, sorted by start time. If
@@ -311,8 +313,8 @@ function M.draw(history, chosen)
   from, to = math.max(0, from - margin), to + margin
   local lines = { ("  %-10.1f%s%10.1f ms"):format(from, (" "):rep(WIDTH - 20), to) }
   for _, op in ipairs(choose(history, chosen[1].key, from, to, chosen)) do
-    lines[#lines + 1] = ("%s %s  %-4s %s: %s"):format(op == chosen[1] and ">" or " ", bar(op, from, to), op.client,
-      M.what(op), M.outcome(op))
+    lines[#lines + 1] = ("%s %s  %-4s %s: %s"):format(op == chosen[1] and ">" or " ", bar(op, from, to),
+      op.worker or op.client, M.what(op), M.outcome(op))
   end
   return table.concat(lines, "\n")
 end

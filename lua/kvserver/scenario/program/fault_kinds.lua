@@ -434,7 +434,7 @@ local function cut(faults, fault, request, lease_ms, moment)
     if fault.has_ended then return false end
     return not (belongs and other.process) or belongs(other.process)
   end
-  local name <const>, others <const> = root and root.name or sender.name, {}
+  local name <const>, others <const> = root and root.name or request.author or sender.name, {}
   local lasts <const> = fault.lasts or not lease_ms and PAUSE_WITHOUT_LEASE
   sender.cuts[covers] = true
   faults:tell(fault, request, moment:format(name, lasts and "for " .. lasts or "until its lease had ended"))

@@ -5,6 +5,7 @@
 -- A request has these fields:
 --
 --   sender, number    who sends the request, and how many requests that sender has sent with this one
+--   author            its sender's name in the output, if it has one of its own: the name of a worker
 --   process           the process of a program that sends it, if that is known (kvserver.scenario.program.owners)
 --   node              the id of the node
 --   method, target    as in HTTP
@@ -168,7 +169,7 @@ end
 -- @tparam table request
 -- @tparam string what the rest of a sentence that begins with the request
 function Faults:tell(fault, request, what)
-  local sender <const>, ids <const> = request.sender, {}
+  local sender <const>, name <const>, ids <const> = request.sender, request.author or request.sender.name, {}
   if not request.told then
     if request.fault == fault.kind then self.cluster:count(fault.kind) end
     request.told = {}
@@ -177,12 +178,12 @@ function Faults:tell(fault, request, what)
   end
   local is_first <const> = not fault.text
   fault.text = ("%s, %s"):format(self:name(request), what)
-  if is_first and fault.on_hit then fault.on_hit(sender.name .. ": " .. fault.text) end
+  if is_first and fault.on_hit then fault.on_hit(name .. ": " .. fault.text) end
   request.told.text, self.cluster.has_had_fault = fault.text, true
   for i, op in ipairs(request.operations) do ids[i] = op.id end
-  self.cluster.log("%s: %s", sender.name, fault.text)
+  self.cluster.log("%s: %s", name, fault.text)
   self.world:note("request_fault", {
-    fault = fault.kind, client = sender.name, node = request.node, operations = ids[1] and ids, text = fault.text,
+    fault = fault.kind, client = name, node = request.node, operations = ids[1] and ids, text = fault.text,
     pid = request.process and request.process.pid,
   })
 end
@@ -304,15 +305,17 @@ end
 -- @tparam table op the request, for kvserver.world.requests
 -- @tparam table attempt its entry in `attempts`
 -- @tparam number timeout_ms
+-- @tparam ?table worker the kvserver.world.group after which the output names and numbers the request
 -- @treturn ?function the value for `op.intercept`; nil if the cluster has no faults of this kind
-function M.interceptor(client, op, attempt, timeout_ms)
+function M.interceptor(client, op, attempt, timeout_ms, worker)
   local sender <const>, faults <const> = client.sender, client.cluster.faults
-  sender.requests_count = sender.requests_count + 1
+  local author <const> = worker or sender
+  author.requests_count = author.requests_count + 1
   if op.ttl_ms and (op.op == "lease" or op.if_none_match) then sender.leases[op.ttl_ms] = op.ttl_ms end
   return faults and function(method, target, deliver)
     local end_ms <const> = faults.world:now() + timeout_ms
     local request <const> = {
-      sender = sender, number = sender.requests_count, node = attempt.node, method = method,
+      sender = sender, author = author.name, number = author.requests_count, node = attempt.node, method = method,
       target = target:match "^[^?]*", -- the query has only options that the scenario did not write
       meaning = { writes = not op.is_read, stale = op.read == "stale", waits = op.op == "watch" },
       takes_lock = op.ttl_ms ~= nil and op.if_none_match ~= nil,

@@ -8,6 +8,7 @@
 -- the keys. Each time the run checks it, it applies the changes that a feed (kvserver.scenario.history.feed) has
 -- collected, one write after the other, and calls the user's function after each.
 local assertions = require "kvserver.scenario.run.assertions"
+local authors = require "kvserver.scenario.history.authors"
 local common = require "kvserver.admin.commands.common"
 local conditions = require "kvserver.scenario.run.conditions"
 local failure = require "kvserver.world.failure"
@@ -16,6 +17,7 @@ local mistake = require "kvserver.base.mistake"
 local spelling = require "kvserver.base.spelling"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
+local workers = require "kvserver.scenario.verbs.worker"
 
 local M = {}
 
@@ -48,6 +50,21 @@ local function write_text(event)
   for i = 1, math.min(#event.changes, SHOWN_MAX) do parts[i] = change_text(event.changes[i]) end
   if #event.changes > SHOWN_MAX then parts[#parts + 1] = ("and %d more"):format(#event.changes - SHOWN_MAX) end
   return table.concat(parts, ", ")
+end
+
+-- Names the worker that has made a write, or each one that may have.
+local function author_text(cluster, event)
+  if not event.changes then return "" end
+  local names <const>, is_worker <const>, has_worker = {}, {}, false
+  for _, worker in ipairs(workers.of(cluster).list) do is_worker[worker.name] = true end
+  local ops <const>, is_certain <const> = authors.of(cluster.history, event)
+  for _, op in ipairs(ops) do
+    local name <const> = op.worker or op.client
+    names[name], has_worker = true, has_worker or is_worker[name]
+  end
+  if not has_worker then return "" end
+  local list <const> = texts.terminal(table.concat(values.sorted_keys(names), " or "))
+  return (is_certain and ", by " or ", probably by ") .. list
 end
 
 -- Lists some keys in byte order. If there are too many, those of the write take precedence.
@@ -117,8 +134,8 @@ function Invariant:check()
     local why <const>, event <const> = conditions.check(self.condition), self.unchecked
     self.unchecked, self.count = nil, self.count + 1
     if why then
-      why.failed = ("%s\nlog index %d: %s\nkeys: %s"):format(why.failed, event.index, write_text(event),
-        state_text(self.keys, event))
+      why.failed = ("%s\nlog index %d: %s%s\nkeys: %s"):format(why.failed, event.index, write_text(event),
+        author_text(self.cluster, event), state_text(self.keys, event))
       if self.misuse then why.failed = ("%s\n%s: %s"):format(why.failed, self.name, self.misuse) end
       return why
     end

@@ -36,7 +36,8 @@ function M.of(cluster)
     first_lease_at = {}, -- a TTL -> when a worker first had such a lease
     has_scouted_holder = false, -- a scout has hit a worker that had a lease
     points = {}, -- a point is listed in order, and by its name
-    traps = {}, -- functions that get each step of a worker: its point, whether this is new, and its position as text
+    traps = {}, -- functions that get each step of a worker: its point, whether this is new, and a function that
+                -- returns its position as text
     joins = {}, -- a waiting w:join -> when it began
     nemeses = {}, -- a running nemesis with the kind `workers` -> the limits of its pauses (nemesis/clients.lua)
     spots = blind_spots.new(),
@@ -134,8 +135,8 @@ local function on_step(self, request)
   local point <const>, is_new <const> = point_of(self.all.points, trace, request)
   point.worker, self.all.steps_count = self, self.all.steps_count + 1
   note_blind_spots(self, request)
-  local position <const> = self.all.traps[1] and position_of(trace, request)
-  for _, trap in ipairs(self.all.traps) do trap(point, is_new, position) end
+  local function locate() return position_of(trace, request) end
+  for _, trap in ipairs(self.all.traps) do trap(point, is_new, locate) end
 end
 
 local function launch(self)
@@ -162,6 +163,7 @@ function M.new(cluster, name, f)
   self.group = groups.new(function(request) on_step(self, request) end,
     function(module, path) self.all.spots:note_module(self, module, path) end)
   self.group.name, self.group.owner = name, cluster.run:current_owner() or true
+  self.group.requests_count = 0
   table.insert(self.all.list, self)
   launch(self)
   return self

@@ -22,6 +22,8 @@ local SCOUT_HITS_MAX <const> = 8  -- in one run; each hit can send a correct wor
 local FIRST_STEPS <const> = 32    -- the highest number of steps for which a fault waits
 local PATIENCE <const> = 2        -- a fault waits for its point or request for this many times `every`
 local LEASE_MS_MAX <const> = 30000
+local LONG_PAUSE_ODDS <const> = 3
+local LONG_PAUSE_MS_MIN <const>, LONG_PAUSE_MS_MAX <const> = 250, 30000
 local LATE_MS <const> = 10000     -- a late request that has not arrived after this time is lost
 -- By the role of a point. Just before a write, the most work is half done, and the most decisions can become stale.
 local WEIGHTS <const> = { write = 6, written = 3, other = 1 }
@@ -81,7 +83,8 @@ end
 local function catch(self, how, aim)
   local traps <const>, steps = workers.of(self.cluster).traps, aim.steps
   local caught, position, life
-  local function trap(point, is_new, where)
+  local function trap(point, is_new, locate)
+    if self.is_scout and not is_new then return end -- many scouts wait at a time, so this must be fast
     if not workers.can_hit(point.worker, how) then return end
     if self.is_scout and not needs_scout(self, point.worker) then return end
     local is_chosen
@@ -91,7 +94,7 @@ local function catch(self, how, aim)
       is_chosen = point == aim.point or is_new and self.random(aim.odds or NEW_POINT_ODDS) <= WEIGHTS[point.role]
     end
     if caught or not is_chosen then return end
-    caught, position, life = point.worker, where, point.worker.task
+    caught, position, life = point.worker, locate(), point.worker.task
     caught.group:hold(true)
     shared.wake(self)
   end
@@ -149,6 +152,8 @@ end
 -- A pause does the most harm if a lease expires meanwhile. One that has missed its point has probably hit an idle
 -- worker, and stays short.
 function M.faults.pause_worker(self, options)
+  local run <const> = self.cluster.run
+  if options.long_pauses and run:is_in_overtime() then return nil end -- or a stuck scenario might never time out
   local worker <const>, missed <const> = hit_any(self, "paused")
   local lease_ms = 0
   if not worker then return nil end
@@ -157,12 +162,24 @@ function M.faults.pause_worker(self, options)
   end
   local all <const> = workers.of(self.cluster)
   local from <const> = math.max(self.from, all.first_lease_at[worker.longest_lease_ms] or 0)
-  local end_pause <const> = all.spots:begin_pause(worker.name, worker.longest_lease_ms, from)
-  if not options.lasts and not missed then shared.wait(self, lease_ms) end
+  local end_pause <const> = all.spots:begin_pause(worker.name, worker.longest_lease_ms, from, worker.hit_ms)
+  local awaits_lease <const> = not options.lasts and not missed
+  if options.long_pauses then run:stop_timeout_for(self.lasts_ms + (awaits_lease and lease_ms or 0)) end
+  if awaits_lease then shared.wait(self, lease_ms) end
   return function()
     end_pause(self.stopped and self.cluster.world:now() or nil)
     worker:resume()
   end
+end
+
+--- Returns the length of a pause under the option `long_pauses`. The timeouts in the user's code are unknown, so each
+-- order of magnitude is equally likely.
+-- @tparam integer lasts_ms the length without this option
+-- @tparam function random returns random numbers, like math.random
+-- @treturn integer
+function M.draw_long_pause(lasts_ms, random)
+  if random(LONG_PAUSE_ODDS) > 1 then return lasts_ms end
+  return math.max(lasts_ms, math.floor(LONG_PAUSE_MS_MIN * (LONG_PAUSE_MS_MAX / LONG_PAUSE_MS_MIN) ^ random()))
 end
 
 --- Returns how long the pauses of a nemesis can be.
@@ -171,7 +188,8 @@ end
 -- @treturn table `pause_ms` (nil without pauses), and `lease_ms`: the longest lease for which a pause is prolonged
 function M.pause_limits(options, lasts_ms_max)
   if options.kinds and not values.has(options.kinds, "pause") then return {} end
-  return { pause_ms = lasts_ms_max, lease_ms = options.lasts and 0 or LEASE_MS_MAX }
+  local pause_ms <const> = math.max(lasts_ms_max, options.long_pauses and LONG_PAUSE_MS_MAX or 0)
+  return { pause_ms = pause_ms, lease_ms = options.lasts and 0 or LEASE_MS_MAX }
 end
 
 -- ---- requests ----
