@@ -4,8 +4,8 @@
 --     local seen = observer.watch(c)
 --     kv.sometimes("a snapshot is installed", seen.snapshot_installed)
 --
--- The module reads the status of all nodes at intervals of 30 ms or more. It misses events that begin and end between
--- two reads.
+-- The module reads the status of all nodes at intervals of 30 ms or more, and whenever the scenario itself calls a
+-- condition. It misses events that begin and end between two reads.
 local signature = require "kvserver.base.signature"
 local verbs = require "kvserver.scenario.verbs.signatures"
 
@@ -13,7 +13,7 @@ local M = {}
 
 local next <const> = next -- the order of the nodes does not matter, and the `next` of the sandbox is slower
 
-local READ_MS <const> = 30 -- the shortest time between two reads of the status
+local READ_MS <const> = 30 -- the shortest time between two periodic reads of the status
 
 -- Detects that a node has installed a snapshot. A node also shortens its log after a snapshot of its own, so only its
 -- counter tells. The simulator has one counter for all nodes.
@@ -25,7 +25,7 @@ local function detect_snapshot(self, id, status)
   local count <const> = world:snapshots_installed(id)
   if not count then return end
   self.installed[counter] = self.installed[counter] or self.has_read and 0 or count
-  self.seen.snapshot_installed = count > self.installed[counter]
+  if count > self.installed[counter] then self.seen.snapshot_installed = true end
 end
 
 -- Detects that a node has truncated its log: the former last entry was removed or replaced, without a restart.
@@ -37,7 +37,7 @@ local function detect_truncation(self, id, last, status)
   elseif status.last_term ~= last.last_term and index >= status.first_index then
     local entries <const> = self.cluster:node(id):raft_log(index, index)
     local entry <const> = entries and entries[1]
-    self.seen.log_truncated = entry ~= nil and entry.term ~= last.last_term
+    if entry and entry.term ~= last.last_term then self.seen.log_truncated = true end
   end
 end
 
@@ -70,17 +70,23 @@ local function detect_lagging(self, all, leader)
   end
 end
 
+-- Reads the status of all nodes. Reading real nodes takes time, so another task can overtake this read. The read then
+-- returns false, because an outdated status would look like a truncated log.
 local function read_status(self)
-  local world <const>, last <const> = self.cluster.world, self.last
+  local world <const>, last <const>, number <const> = self.cluster.world, self.last, self.reads + 1
   local all <const> = world.positions and world:positions() or self.cluster:status()
+  if self.reads >= number then return false end
+  self.reads = number
   for id, status in next, all do
     local before <const> = last[id]
     detect_snapshot(self, id, status)
     if before then detect_truncation(self, id, before, status) end
+    if self.reads > number then return false end
     last[id] = status
   end
   self.has_read = true
   detect_lagging(self, all, detect_leaders(self, all))
+  return true
 end
 
 --- Starts to detect events in a cluster.
@@ -91,7 +97,7 @@ end
 -- two_leaders (two nodes led at the same time, in different terms), election_while_one_lags (a leader was elected while
 -- a node needed a snapshot)
 function M.watch(cluster)
-  local self = { cluster = cluster, last = {}, seen = {}, installed = {} }
+  local self = { cluster = cluster, last = {}, seen = {}, installed = {}, reads = 0 }
   local world <const>, seen <const>, conditions <const>, read_at = cluster.world, self.seen, {}, -math.huge
   local function poll()
     local now <const> = world:now()
@@ -103,7 +109,13 @@ function M.watch(cluster)
   end
   for _, name in ipairs { "snapshot_installed", "log_truncated", "two_leaders", "election_while_one_lags" } do
     conditions[name] = function()
-      return seen[name] or poll() and seen[name] == true
+      if seen[name] or cluster.is_gone then return seen[name] == true end
+      if cluster.run and cluster.run.watcher_thread == coroutine.running() then
+        poll() -- kv.sometimes, kv.always and kv.never ask too often for a read each time
+      else
+        repeat until read_status(self)
+      end
+      return seen[name] == true
     end
   end
   poll()

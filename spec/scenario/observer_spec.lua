@@ -46,6 +46,39 @@ describe("kvserver.observer", function()
     assert.same({}, seen { calm, grown, grown })
   end)
 
+  -- Returns the conditions for a cluster whose watcher is the caller. `status` returns the fields of n1.
+  local function watch_one(status)
+    local cluster <const> = {
+      world = { now = function() return 0 end, snapshots_installed = function() return 0 end },
+      run = { watch = function() end, watcher_thread = coroutine.running() },
+      status = function() return { n1 = status_with(status()) } end,
+    }
+    return observer.watch(cluster)
+  end
+
+  it("reads the status for each question of the scenario, but not for each check of kv.sometimes", function()
+    local fields = {}
+    local conditions <const> = watch_one(function() return fields end)
+    fields = { last_index = 5 }
+    assert.is_false(conditions.log_truncated())
+    assert.is_true(coroutine.wrap(conditions.log_truncated)())
+  end)
+
+  it("repeats a read that another task has overtaken", function()
+    local index, is_slow = 10, false
+    local conditions <const> = watch_one(function()
+      local fields <const> = { last_index = index }
+      if is_slow then coroutine.yield "waits" end
+      return fields
+    end)
+    local slow <const> = coroutine.wrap(conditions.log_truncated)
+    is_slow = true
+    assert.equal("waits", slow())
+    index, is_slow = 20, false
+    assert.is_false(coroutine.wrap(conditions.log_truncated)())
+    assert.is_false(slow())
+  end)
+
   it("gets the same values from the positions of a simulated world as from the status of its nodes", function()
     local world <close> = require("kvserver.world").open("sim", { nodes = 3, seed = 1, config = {
       snapshot_threshold = 2, segment_bytes = 4096,
