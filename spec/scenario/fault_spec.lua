@@ -97,6 +97,20 @@ describe("a fault of a request", function()
     end, { nodes = 1 })
   end)
 
+  it("names the first keys of a transaction, shortened and escaped", function()
+    run(function(c)
+      local function name_of(...)
+        local fault <const>, items <const> = c:fault { kind = "slow", path = "/txn" }, {}
+        for i, key in ipairs { ... } do items[i] = { put = key, value = "v" } end
+        assert(c:connect():txn { ["then"] = items })
+        return fault.text:match "^request 1, POST /txn%S* (.*), was delayed"
+      end
+      assert.equal("(key a)", name_of "a")
+      assert.equal(("(keys a\\u{202e}, %s..., c and 2 more)"):format(("b"):rep(57)),
+        name_of("a\u{202e}", ("b"):rep(100), "c", "d", "e"))
+    end, { nodes = 1 })
+  end)
+
   it("delivers a late request after its retry, or after a number of requests", function()
     run(function(c, leader)
       local fault <const> = c:fault { kind = "late", path = "/kv/add" }

@@ -61,7 +61,10 @@ export function valueText(value, lengthMax = 40) {
 // Describes an operation, such as "put k3 = c1-7".
 export function operationText(fields) {
   const value = fields.value ?? fields.value_base64;
-  if (fields.request !== undefined) return shortIds(fields.request);
+  if (fields.request !== undefined) {
+    const lacksKey = /^POST \/txn(\?|$)/.test(fields.request) && fields.key !== undefined;
+    return shortIds(fields.request) + (lacksKey ? ` (key ${valueText(fields.key)})` : "");
+  }
   if (fields.kind === "put") return "put " + fields.key + " = " + valueText(value);
   if (fields.kind === "cas") {
     const expected = fields.expected ?? fields.expected_base64;

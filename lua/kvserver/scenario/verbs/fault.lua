@@ -35,6 +35,8 @@ local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
 
+local SHOWN_KEYS_MAX <const>, KEY_BYTES_MAX <const> = 3, 60 -- in the name of a transaction
+
 local Faults, Fault = {}, {}
 Faults.__index, Fault.__index = Faults, Fault
 
@@ -155,12 +157,23 @@ end
 
 -- ---- passing ----
 
---- Names a request, without the secrets in its target.
+local function keys_text(keys)
+  local shown <const> = {}
+  for i = 1, math.min(#keys, SHOWN_KEYS_MAX) do
+    shown[i] = texts.short(spelling.bytes(keys[i]), KEY_BYTES_MAX, KEY_BYTES_MAX - 3)
+  end
+  local rest <const> = #keys > #shown and (" and %d more"):format(#keys - #shown) or ""
+  return (" (%s %s%s)"):format(#keys == 1 and "key" or "keys", table.concat(shown, ", "), rest)
+end
+
+--- Names a request, without the secrets in its target. The path of a transaction has no keys, so they follow it.
 -- @tparam table request
--- @treturn string such as "request 3, PUT /kv/count"
+-- @treturn string such as "request 3, PUT /kv/count" or "request 4, POST /txn (keys a, b)"
 function Faults.name(_, request)
-  local key <const> = request.meaning.etcd and request.meaning.keys[1]
-  local line <const> = traffic_http.with_key(traffic_http.parse(request).line, key and spelling.bytes(key))
+  local parsed <const>, keys <const> = traffic_http.parse(request), request.meaning.keys or {}
+  local key <const> = request.meaning.etcd and keys[1]
+  local line = traffic_http.with_key(parsed.line, key and spelling.bytes(key))
+  if parsed.path == "/txn" and keys[1] then line = line .. keys_text(keys) end
   return ("request %d, %s"):format(request.number, texts.terminal(line))
 end
 
