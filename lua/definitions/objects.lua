@@ -48,6 +48,7 @@
 ---The environment of the nodes. Scenarios that test kvserver itself use its other fields, which can change.
 ---@class kvserver.World
 ---@field name string the value of --world, such as "sim"
+---@field release fun(self: kvserver.World, from: string, to: string) ends c.net:hold for the link between two node ids
 ---@field [string] any
 
 ---@class kvserver.Node
