@@ -2,6 +2,7 @@
 local authors = require "kvserver.scenario.history.authors"
 local histories = require "kvserver.scenario.history"
 local kv = require "kvserver.scenario"
+local verdict = require "kvserver.scenario.run.verdict"
 local verdicts = require "spec.support.verdicts"
 
 describe("a request of a worker", function()
@@ -31,6 +32,16 @@ describe("a request of a worker", function()
       c:fault { kind = "lose_response", key = "order" }
       c:worker("shop", function() c.kv.put("order", "1") end):join()
     end)
+  end)
+end)
+
+describe("an error in a worker", function()
+  it("names the worker", function()
+    local result <const> = verdicts.expect("fail", "wrong", function(c)
+      c:worker("shop", function() kv.spawn(function() error "wrong" end):join() end):join()
+    end)
+    assert.matches("\nin the worker shop$", verdict.text(result))
+    assert.is_nil(verdicts.expect("fail", "wrong", function() error "wrong" end).worker)
   end)
 end)
 

@@ -126,6 +126,16 @@ describe("a fault that lasts", function()
     end)
   end
 
+  it("passes if c.world:release has ended the holds of the leader's links", function()
+    expect("pass", nil, function(c)
+      local leader <const> = c:wait_leader()
+      for _, other in ipairs(c:others(leader)) do c.net:hold { from = leader, to = other, type = "append" } end
+      kv.sleep "100ms"
+      for _, other in ipairs(c:others(leader)) do c.world:release(leader.id, other.id) end
+      c:wait_leader { within = "3s" }
+    end)
+  end)
+
   it("passes if a full disk has refused a write, although its node is ready again", function()
     expect("pass", nil, function(c)
       c:node(1).disk:full()

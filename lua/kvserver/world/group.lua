@@ -45,6 +45,13 @@ function M.current(world)
   return group_of[running()] or group_of[world.tasks:current()]
 end
 
+--- Returns the group of a task.
+-- @tparam ?thread thread the coroutine of the task
+-- @return the group, or nil
+function M.of(thread)
+  return group_of[thread]
+end
+
 --- Returns the clock for the laboratory's time limits. It stands still while the calling task is paused, because such a
 -- limit would otherwise blame the cluster for the pause.
 -- @param world
