@@ -26,6 +26,17 @@ describe("a request of a worker", function()
     end)
   end)
 
+  it("has no name if it belongs to a load", function()
+    verdicts.expect("pass", "", function(c)
+      c:worker("shop", function()
+        local load <const> = c:load { clients = 1 }
+        kv.sleep "50ms"
+        load:stop()
+      end):join()
+      for _, op in ipairs(c.history) do assert.is_nil(op.worker) end
+    end)
+  end)
+
   it("is named and numbered after the worker in the line of a fault", function()
     verdicts.expect("pass", "shop: request 1, PUT /kv/order", function(c)
       c.kv.put("k", "v")

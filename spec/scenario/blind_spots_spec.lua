@@ -212,6 +212,15 @@ describe("a refused conditional write", function()
     end)
   end
 
+  it("keeps all fields of its result after `ok` is read", function()
+    after_put(function(client)
+      local result <const> = WRITES.cas(client)
+      assert.is_false(result.ok)
+      assert.equal("n1", result.node)
+      assert.is_number(result.index)
+    end)
+  end)
+
   it("is none in a load, in c.kv, or if the transaction writes in its other branch", function()
     assert.equal("", after_put(function(client, c)
       client:get "missing"

@@ -72,6 +72,29 @@ describe("long pauses", function()
     assert.near(6500, timeout_under(true) - plain_ms, 1000)
   end)
 
+  it("extend the timeout by the wait for a lease", function()
+    local result <const> = run(function(c)
+      local w <const> = c:worker("w", function()
+        c:client():lock("l", { ttl = "20s" })
+        for _ = 1, 40 do c.kv.put("k", "v") end
+      end)
+      kv.sleep "10ms"
+      pauses(c, true)
+      w:join()
+    end, "5s", 1, { { at = 0, name = "pause_worker", lasts = 1, seed = 1, nemesis = 1 } })
+    assert.equal("pass", result.verdict, result.why)
+    assert.is_true(result.ms > 20000)
+  end)
+
+  it("are not recommended after a plan of faults", function()
+    local result <const> = run(function(c)
+      c:worker("w", idle)
+      pauses(c)
+      kv.sleep "3s"
+    end, nil, 1, { { at = 1000, name = "pause_worker", lasts = 10, seed = 1, nemesis = 1 } })
+    assert.same({}, result.blind_spots)
+  end)
+
   it("do not keep a stuck scenario from timing out", function()
     local result <const> = run(function(c)
       for i = 1, 20 do c:worker("w" .. i, idle) end
