@@ -70,6 +70,14 @@ describe("a broken invariant", function()
     expect('put k = "v", by shop\n', function(c) assert(c:connect { retry_ms = 1000 }:put("k", "v").ok) end)
   end)
 
+  it("names the worker that uses a client, whichever one has created it", function()
+    expect('put k = "v", by shop\n', function(c)
+      local client <const> = c:worker("creator", function() return c:connect { retry_ms = 1000 } end):join()
+      assert(client:put("k", "v").ok)
+    end)
+    expect('put k = "v", by shop\n', function(c) assert(c:client { id = "alice" }:put("k", "v").ok) end)
+  end)
+
   it("names the worker whose response is lost", function()
     expect('put k = "v", probably by shop\n', function(c)
       c:fault { kind = "lose_response", key = "k" }
@@ -81,6 +89,7 @@ end)
 describe("the authors of a change without a response", function()
   local function authors_of(change, history)
     local found <const> = {}
+    history.omitted_keys, history.omitted_prefixes = { unrecorded = true }, { ["a/unrecorded/"] = true }
     for i, op in ipairs((authors.of(history, { index = 9, changes = { change } }))) do found[i] = op.id end
     return found
   end
@@ -97,6 +106,12 @@ describe("the authors of a change without a response", function()
       { id = 8, kind = "add", key = "k", called = 5 },
       { id = 9, kind = "delete", key = "k", called = 5 },
     }))
+  end)
+
+  it("are unknown if a client without a record has written the key", function()
+    local history <const> = { { id = 1, kind = "delete", key = "", is_prefix = true, called = 1 } }
+    assert.same({}, authors_of({ op = "delete", key = "unrecorded" }, history))
+    assert.same({}, authors_of({ op = "delete", key = "a/unrecorded/b" }, history))
   end)
 
   it("include the deletion of a prefix, but not if the key's lease has ended", function()

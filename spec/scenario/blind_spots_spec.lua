@@ -233,6 +233,14 @@ describe("a refused conditional write", function()
     end))
   end)
 
+  it("forgets a field that the scenario has cleared", function()
+    after_put(function(client)
+      local result <const> = WRITES.cas(client)
+      result.node = nil
+      assert.same({ false, "nil" }, { result.ok, tostring(result.node) })
+    end)
+  end)
+
   it("is none if a kill has kept the worker from reading it", function()
     assert.equal("", after_put(function(client, c)
       local w <const> = c:worker("w", function()

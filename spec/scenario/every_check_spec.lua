@@ -53,6 +53,7 @@ local CASES <const> = {
       function(c) put(c, "a") get(c) get(c, { read = "stale" }) end },
     { "pass", "are linearizable; checked key by key\n", function(c) c.kv.mget { "a", "b" } end },
     { "pass", "; checked key by key\n", function(c) put(c, "a") get(c) c.kv.scan "k" end },
+    { "pass", "key by key\n", function(c) c.kv.txn({ { key = "b", exists = false } }, { { get = "a" } }) end },
     { "pass", "are linearizable\n", function(c) c.kv.txn({}, { { put = "a", value = "2" }, { get = "a" } }) end },
     { "pass", "the keys of clients with record = false are left out: k\n", function(c)
       c:client { record = false }:put("k", "unrecorded")

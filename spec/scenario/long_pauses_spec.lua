@@ -95,6 +95,34 @@ describe("long pauses", function()
     assert.same({}, result.blind_spots)
   end)
 
+  it("leave a later nemesis time for its faults", function()
+    local result <const> = run(function(c)
+      local w <const> = c:worker("w", function() for _ = 1, 50 do c.kv.put("k", "v") end end)
+      for round = 1, 2 do
+        if round == 2 then w:start() end
+        local nemesis <const> = pauses(c, true)
+        w:join()
+        nemesis:stop()
+        assert.equal(1, nemesis.counts.workers)
+      end
+    end, "10s", 1, {
+      { at = 0, name = "pause_worker", lasts = 20000, seed = 2, nemesis = 1 },
+      { at = 0, name = "pause_worker", lasts = 1000, seed = 2, nemesis = 2 },
+    })
+    assert.equal("pass", result.verdict, result.why)
+  end)
+
+  it("extend the timeout only until the nemesis stops", function()
+    local result <const> = run(function(c)
+      c:worker("w", idle)
+      local nemesis <const> = pauses(c, true)
+      kv.sleep "2s"
+      nemesis:stop()
+      kv.sleep "1h"
+    end, "10s", 1, { { at = 1000, name = "pause_worker", lasts = 30000, seed = 1, nemesis = 1 } })
+    assert.near(11500, result.ms, 1000)
+  end)
+
   it("do not keep a stuck scenario from timing out", function()
     local result <const> = run(function(c)
       for i = 1, 20 do c:worker("w" .. i, idle) end

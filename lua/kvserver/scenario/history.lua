@@ -5,6 +5,7 @@
 --   id                the index of the operation in the list
 --   client, seq       the client_id (or the name of the program) and the seq of the request
 --   worker            the name of the worker that has sent the request through c.kv, or a c:client without `id`
+--   sent_by           the name of the worker that has sent the request, through any client
 --   kind              "get", "put", "cas", "add" or "delete"; "request" for a request of a program that has no key
 --   key               the key that the operation reads or writes
 --   value             the value that a put, cas or add writes
@@ -40,6 +41,7 @@
 --   op_id             the id of an asynchronous write. The outcome is "unknown" until client:outcome is called
 --   is_pending        true for an asynchronous write until client:outcome has returned
 --   batch             a number that all operations of the same mput, mget, mdelete or transaction share
+--   has_other_keys    true if the transaction also has a condition on another key
 --   request, response for a raw HTTP request, the request line and a summary of the response
 --   number            the number of a program's request; after retries, that of the first one
 --   process           the process of a program that sent the request: pid and name

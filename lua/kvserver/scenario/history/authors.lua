@@ -15,6 +15,13 @@ local function can_cause(op, change)
   return op.value == nil or op.value == change.value
 end
 
+local function has_unrecorded_writer(history, key)
+  for prefix in pairs(history.omitted_prefixes) do
+    if key:sub(1, #prefix) == prefix then return true end
+  end
+  return history.omitted_keys[key]
+end
+
 --- Returns the operation whose response has the index of an event. If there is none, because the response is late or
 -- lost, returns all operations that fit the event's first change.
 -- @tparam table history
@@ -29,7 +36,7 @@ function M.of(history, event)
     if index and index < event.index then not_before = op.called end
   end
   local change <const>, found <const> = event.changes[1], {}
-  if change.reason == "expired" then return found, false end
+  if change.reason == "expired" or has_unrecorded_writer(history, change.key) then return found, false end
   for _, op in ipairs(history) do
     local is_open <const> = not op.log_index and (op.returned or math.huge) >= not_before
     if is_open and may_have_written(op) and can_cause(op, change) then found[#found + 1] = op end

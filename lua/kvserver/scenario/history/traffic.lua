@@ -101,6 +101,7 @@ local function begin_call(self, given, request, action)
   for _, op in ipairs(call.ops) do
     op.client, op.number, op.request, op.attempts = given.client, given.number, request.line, call.attempts
     op.seq, op.batch, op.stale, op.waits = action.seq, batch, action.stale or nil, action.waits or nil
+    op.sent_by = given.sent_by
     op.process = given.process and { pid = given.process.pid, name = given.process.name }
     self.history:begin(op)
   end
@@ -150,8 +151,8 @@ end
 
 --- Records that a program has sent a request. Call this before the request can reach a node.
 -- @tparam table given client (the name of the program), node (an id), number (of the request), method, target, headers
--- (with names in lower case), body, and process (pid and name) if it is known. With `only_keys`, a request that neither
--- reads nor changes keys is not recorded, and the result is nil
+-- (with names in lower case), body, and if they are known, process (pid and name) and sent_by (a worker's name). With
+-- `only_keys`, a request that neither reads nor changes keys is not recorded, and the result is nil
 -- @treturn table the entry of the request, with the method `finish`, `operations` (at least one) and `meaning`. The
 -- meaning has the booleans writes, stale, overwrites (an unconditional put or delete), has_seq, waits and consul, and
 -- the list keys. If the request succeeds, `finish` can add fields. `lease` is something that expires and can act as

@@ -52,6 +52,7 @@ local function begin(self, channel, message)
   if self.process then self.process.requests_count = self.process.requests_count + 1 end
   local request <const> = {
     sender = sender, client = sender.name, number = sender.requests_count, node = self.node.id, method = message.method,
+    sent_by = message.sent_by,
     target = message.path .. (message.query ~= "" and "?" .. message.query or ""), body = message.body,
     process = self.process,
   }

@@ -17,7 +17,6 @@ local mistake = require "kvserver.base.mistake"
 local spelling = require "kvserver.base.spelling"
 local texts = require "kvserver.base.texts"
 local values = require "kvserver.base.values"
-local workers = require "kvserver.scenario.verbs.worker"
 
 local M = {}
 
@@ -55,12 +54,10 @@ end
 -- Names the worker that has made a write, or each one that may have.
 local function author_text(cluster, event)
   if not event.changes then return "" end
-  local names <const>, is_worker <const>, has_worker = {}, {}, false
-  for _, worker in ipairs(workers.of(cluster).list) do is_worker[worker.name] = true end
+  local names <const>, has_worker = {}, false
   local ops <const>, is_certain <const> = authors.of(cluster.history, event)
   for _, op in ipairs(ops) do
-    local name <const> = op.worker or op.client
-    names[name], has_worker = true, has_worker or is_worker[name]
+    names[op.sent_by or op.client], has_worker = true, has_worker or op.sent_by
   end
   if not has_worker then return "" end
   local list <const> = texts.terminal(table.concat(values.sorted_keys(names), " or "))

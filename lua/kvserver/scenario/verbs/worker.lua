@@ -61,7 +61,7 @@ end
 local function must_finish(self)
   local deadline <const> = self.run.deadline
   for _, since in next, self.all.joins do
-    if self.world:now() >= (deadline and deadline / 2 or since + JOIN_MS) then
+    if self.world:now() >= (deadline and (deadline + self.run.overtime_ms) / 2 or since + JOIN_MS) then
       self.cluster:log_once "the nemesis stops hitting the workers, so that they can finish in time"
       return true
     end

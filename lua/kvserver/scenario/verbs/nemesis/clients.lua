@@ -153,7 +153,8 @@ end
 -- worker, and stays short.
 function M.faults.pause_worker(self, options)
   local run <const> = self.cluster.run
-  if options.long_pauses and run:is_in_overtime() then return nil end -- or a stuck scenario might never time out
+  -- Endless pauses could keep a stuck scenario from timing out. A nemesis that starts late still needs one fault.
+  if options.long_pauses and self.counts.workers and run:is_in_overtime() then return nil end
   local worker <const>, missed <const> = hit_any(self, "paused")
   local lease_ms = 0
   if not worker then return nil end
@@ -168,6 +169,7 @@ function M.faults.pause_worker(self, options)
   if awaits_lease then shared.wait(self, lease_ms) end
   return function()
     end_pause(self.stopped and self.cluster.world:now() or nil)
+    if options.long_pauses then run:resume_timeout() end
     worker:resume()
   end
 end
