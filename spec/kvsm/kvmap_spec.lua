@@ -31,8 +31,25 @@ local function sorted(model)
   return keys, values
 end
 
+-- Counts the whole map, and some ranges between its keys or just behind them.
+local function assert_counts(keys, view)
+  local own <close> = view.snapshot and view:snapshot()
+  local snapshot <const> = own or view
+  assert.equal(#keys, snapshot:count_range("", "\0"))
+  for part = 1, #keys > 2 and 6 or 0 do
+    local first <const> = 1 + #keys * (part - 1) // 13
+    local last <const> = #keys - (#keys - first) * (part - 1) // 7
+    assert.equal(#keys - first + 1, snapshot:count_range(keys[first], "\0"))
+    if #keys[last] > 1 then -- the bounds "" and "\0" have special meanings
+      assert.equal(last - first, snapshot:count_range(keys[first], keys[last]))
+      assert.equal(last - first, snapshot:count_range(keys[first] .. "\0", keys[last] .. "\0"))
+    end
+  end
+end
+
 local function assert_equals_model(model, view)
   local keys, values = sorted(model)
+  assert_counts(keys, view)
   local got_keys, got_values = view:entries()
   assert.equal(#keys, view:count())
   assert.same(keys, got_keys)
@@ -352,6 +369,44 @@ describe("kvmap", function()
       end
       map:delete_prefix("", math.maxinteger)
       assert_equals_model({}, map)
+    end))
+
+    -- The keys of a node share a long prefix, which the search skips. The probes differ from the keys inside it.
+    it("finds and counts keys in a deep tree with long common prefixes", seeded.run(function(random)
+      local map <close>, model <const>, held <const> = kvsm.map(), {}, {}
+      local function folder() return ("x"):rep(random.int(0, 2) * 9) .. random.int(3) .. "/a long common prefix/" end
+      local function probe()
+        local key <const> = folder() .. random.int(9000)
+        local at <const> = random.int(#key)
+        return key:sub(1, at - 1) .. random.bytes(1, { "\0", "/", "y" }) .. key:sub(at + 1, random.int(at, #key))
+      end
+      for _ = 1, effort.choose(2, 8) do
+        for _ = 1, effort.choose(5000, 40000) do
+          local key <const> = random.chance(1) and probe() or folder() .. random.int(99999)
+          map:put(key, "")
+          model[key] = ""
+        end
+        local keys <const> = sorted(model)
+        for _ = 1, 200 do
+          local key <const>, low, high = probe(), 1, #keys + 1
+          while low < high do
+            local middle <const> = (low + high) // 2
+            if keys[middle] < key then low = middle + 1 else high = middle end
+          end
+          assert.equal(keys[low], map:entries(key, 1)[1])
+        end
+        held[#held + 1] = { snapshot = map:snapshot(), keys = keys }
+        for _ = 1, 12 do
+          local prefix <const> = folder() .. (random.chance(50) and random.int(9) or "")
+          local doomed <const> = map:entries(prefix, random.int(#keys // 8))
+          for i = 1, map:delete_prefix(prefix, #doomed) do model[doomed[i]] = nil end
+        end
+        assert_counts((sorted(model)), map)
+      end
+      for _, one in ipairs(held) do
+        assert_counts(one.keys, one.snapshot)
+        one.snapshot:release()
+      end
     end))
 
     it("has the same content while billions of snapshots pass #long", seeded.run(function(random)

@@ -82,8 +82,9 @@ void kvmap_snapshot_seek(const struct kvmap_snapshot *snapshot, struct bytes key
 bool kvmap_next(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *value);
 /* Moves the cursor back, and returns the entry that it has passed. Returns false at the beginning. */
 bool kvmap_previous(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *value);
-/* Passes the rest of the cursor's leaf unless the range ends in it. Returns the number of passed entries. */
-uint64_t kvmap_skip_leaf(struct kvmap_cursor *cursor, struct key_range range);
+/* Moves the cursor to the end of the range in logarithmic time, and returns the number of passed entries. Does nothing
+ * if the range ends in the cursor's leaf, because kvmap_next is then cheaper. */
+uint64_t kvmap_skip(struct kvmap_cursor *cursor, struct key_range range);
 /* These two functions move the cursor behind all keys of a range, whose `end` must not be empty. */
 void kvmap_seek_end(const struct kvmap *map, struct key_range range, struct kvmap_cursor *cursor);
 void kvmap_snapshot_seek_end(const struct kvmap_snapshot *snapshot, struct key_range range,

@@ -6,7 +6,10 @@
  *
  * Searches. Entries are spread over the heap, so reading an entry costs a cache miss. Therefore, a node stores a head
  * for each of its keys: the four bytes after the prefix that all its keys share. A search compares heads, and usually
- * reads only one entry. */
+ * reads only one entry, in the leaf. In inner nodes it assumes that its key has the shared prefix. If the leaf does not
+ * confirm this, it searches again, and checks each prefix.
+ *
+ * Counts. An inner node stores the number of entries below it, so counting a range does not visit its leaves. */
 #ifndef KV_KVSM_KVMAP_TREE_H
 #define KV_KVSM_KVMAP_TREE_H
 
@@ -32,6 +35,7 @@ struct kvmap_node {
 struct kvmap_inner {
   struct kvmap_node node;
   struct kvmap_node *child[NODE_SLOTS];
+  uint64_t total; /* the number of entries in all leaves below this node */
 };
 
 struct kvmap_snapshot {
@@ -70,6 +74,17 @@ static inline struct kvmap_node **node_children(struct kvmap_node *node) {
 
 static inline struct kvmap_node *node_child(const struct kvmap_node *node, uint32_t slot) {
   return ((const struct kvmap_inner *)node)->child[slot];
+}
+
+/* Returns the number of entries in the first `slots` slots of a node, including all leaves below them. */
+static inline uint64_t node_entries_before(const struct kvmap_node *node, uint32_t slots) {
+  if (node->level == 0) return slots;
+  uint64_t sum = 0;
+  for (uint32_t slot = 0; slot < slots; slot++) {
+    const struct kvmap_node *child = node_child(node, slot);
+    sum += node->level == 1 ? child->count : ((const struct kvmap_inner *)child)->total;
+  }
+  return sum;
 }
 
 static inline const uint8_t *length_read(const uint8_t *at, size_t *out) {

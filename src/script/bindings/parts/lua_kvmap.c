@@ -229,6 +229,20 @@ static int snapshot_entries(lua_State *L) {
   return push_entries(L, &cursor, limit);
 }
 
+static int snapshot_count_range(lua_State *L) {
+  struct snapshot_handle *handle = check_snapshot(L);
+  struct key_range range = {.first = opt_from(L)};
+  range.end.data = (const uint8_t *)luaL_checklstring(L, 3, &range.end.len);
+  struct kvmap_cursor cursor;
+  struct bytes key, value;
+  uint64_t count = 0;
+  kvmap_snapshot_seek(handle->snapshot, range.first, &cursor);
+  while (kvmap_next(&cursor, &key, &value) && !key_range_ends_before(range, key))
+    count += 1 + kvmap_skip(&cursor, range);
+  lua_pushinteger(L, (lua_Integer)count);
+  return 1;
+}
+
 static int snapshot_release(lua_State *L) {
   struct snapshot_handle *handle = luaL_checkudata(L, 1, SNAPSHOT_TYPE);
   if (handle->snapshot == NULL) return 0;
@@ -259,9 +273,13 @@ static const luaL_Reg map_methods[] = {{"put", map_put},
                                        {"__close", map_close},
                                        {NULL, NULL}};
 
-static const luaL_Reg snapshot_methods[] = {{"count", snapshot_count},     {"entries", snapshot_entries},
-                                            {"release", snapshot_release}, {"__gc", snapshot_release},
-                                            {"__close", snapshot_release}, {NULL, NULL}};
+static const luaL_Reg snapshot_methods[] = {{"count", snapshot_count},
+                                            {"count_range", snapshot_count_range},
+                                            {"entries", snapshot_entries},
+                                            {"release", snapshot_release},
+                                            {"__gc", snapshot_release},
+                                            {"__close", snapshot_release},
+                                            {NULL, NULL}};
 
 void lua_kvmap_register(lua_State *L) {
   lua_register_type(L, MAP_TYPE, map_methods);

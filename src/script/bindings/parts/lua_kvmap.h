@@ -16,7 +16,8 @@
  *   map:dismantle(steps) -> more   frees the whole map in small steps; after the first call, only dismantle and
  *                                  close are allowed
  *   map:close()  map:snapshot() -> snapshot
- *   snapshot:count()  snapshot:entries([from [, limit]]) -> keys, values  snapshot:release() */
+ *   snapshot:count()  snapshot:entries([from [, limit]]) -> keys, values  snapshot:release()
+ *   snapshot:count_range(first, end) -> the number of keys in a struct key_range */
 int lua_kvmap_new(lua_State *L);
 
 /* Registers the metatables. Call it once per VM, before lua_kvmap_new. */
