@@ -90,15 +90,19 @@ void memory_unmap(void *pages, size_t bytes) {
   last_kept = pages;
 }
 
-void memory_populate(void *pages, size_t bytes) {
-  (void)madvise(pages, bytes, MADV_POPULATE_WRITE);
+static void advise_whole_pages(void *range, size_t bytes, int advice) {
+  size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
+  size_t skipped = (page_bytes - (uintptr_t)range % page_bytes) % page_bytes;
+  if (bytes < skipped + page_bytes) return;
+  (void)madvise((uint8_t *)range + skipped, (bytes - skipped) / page_bytes * page_bytes, advice);
+}
+
+void memory_populate(void *range, size_t bytes) {
+  advise_whole_pages(range, bytes, MADV_POPULATE_WRITE);
 }
 
 void memory_discard(void *range, size_t bytes) {
-  size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
-  size_t skipped = (page_bytes - (uintptr_t)range % page_bytes) % page_bytes;
-  if (bytes < skipped + page_bytes || keeps_pages()) return;
-  (void)madvise((uint8_t *)range + skipped, (bytes - skipped) / page_bytes * page_bytes, MADV_DONTNEED);
+  if (!keeps_pages()) advise_whole_pages(range, bytes, MADV_DONTNEED);
 }
 
 /* Maps the pages of a large block, and frees the block. malloc then takes the next small blocks from this memory. */
@@ -106,10 +110,7 @@ void memory_warm(void) {
   if (keeps_pages()) return;
   uint8_t *block = malloc(MEMORY_WARM_BYTES);
   if (block == NULL) return;
-  size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
-  size_t skipped = (page_bytes - (uintptr_t)block % page_bytes) % page_bytes;
-  size_t whole_pages = (MEMORY_WARM_BYTES - skipped) / page_bytes;
-  memory_populate(block + skipped, whole_pages * page_bytes);
+  memory_populate(block, MEMORY_WARM_BYTES);
   free(block);
 }
 

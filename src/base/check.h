@@ -44,8 +44,8 @@ void memory_save_addresses(void);
  * process if memory runs out. memory_unmap frees it. */
 void *memory_map(size_t bytes);
 void memory_unmap(void *pages, size_t bytes);
-/* Makes the kernel map whole pages in one step, which is faster than one page fault for every 4 KiB. */
-void memory_populate(void *pages, size_t bytes);
+/* Makes the kernel map the whole pages within a range at once, which is faster than a page fault for every 4 KiB. */
+void memory_populate(void *range, size_t bytes);
 /* Gives the whole pages within a range back to the kernel. The range stays usable, but its content is lost. */
 void memory_discard(void *range, size_t bytes);
 /* Populates the next MEMORY_WARM_BYTES of the heap. Call this before many small allocations, and again after every
