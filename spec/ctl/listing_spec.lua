@@ -111,6 +111,14 @@ describe("kvctl ls --folders", function()
     assert.equal("", w:output("ls", "b", "--folders"))
   end)
 
+  it("skips the rest of a folder in a listing with pages", function()
+    local entries <const> = { ["0/\u{10ffff}z"] = "", ["00"] = "", ["1/"] = "", ["1."] = "" }
+    for i = 1, 20100 do entries[("%d/%d"):format(i % 2, i)] = "" end
+    local w <close> = world(entries)
+    assert.equal("0/\n00\n1.\n1/\n", w:output("ls", "--folders", "--before", "2"))
+    assert.equal("1/\n1.\n00\n0/\n", w:output("ls", "--folders", "--reverse"))
+  end)
+
   it("does not download the keys below the folders", function()
     local entries <const> = {}
     for i = 1, 5000 do entries[("%d/%d"):format(i % 2, i)] = "" end

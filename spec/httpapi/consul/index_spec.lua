@@ -20,6 +20,18 @@ local function indices(c, targets, options)
 end
 
 describe("X-Consul-Index", function()
+  it("is the applied index with X-Skip-Index, but only for a list of names that does not block", function()
+    local c <close>, skipping <const> = consul.cluster(), { headers = { ["X-Skip-Index"] = "true" } }
+    c:ask "PUT /v1/kv/app/a/1"
+    c:ask "PUT /v1/kv/other"
+    local plain <const> = c:ask "GET /v1/kv/app/?keys&separator=/"
+    local skipped <const> = c:ask("GET /v1/kv/app/?keys&separator=/", nil, skipping)
+    assert.same({ plain.body, plain.index + 1 }, { skipped.body, skipped.index })
+    for _, query in ipairs { "recurse", "keys&wait=1s&index=" .. plain.index } do
+      assert.equal(plain.index, c:ask("GET /v1/kv/app/?" .. query, nil, skipping).index)
+    end
+  end)
+
   it("stays through writes and deletions elsewhere, at all nodes, and after a restart from a snapshot", function()
     local c <close> = consul.cluster { nodes = 3, options = { watch_history_bytes = 262144 } }
     for _, key in ipairs { "app/config/a/1", "app/config/a/2", "app/config/b/1", "app/config/c/1" } do

@@ -12,7 +12,10 @@
  * history of the state machine has a change, or is too short to rule one out.
  *
  * Below CHANGE_INDEX_LEVEL, deletions are not recorded. Then only an existing key has such an index. All other reads
- * get the applied index, and the history alone ends their wait. */
+ * get the applied index, and the history alone ends their wait.
+ *
+ * A measurement visits every key of a prefix, even if the response lists only a few folders. kvctl needs no index, so
+ * it sends SKIP_INDEX_HEADER, and gets the applied index too. */
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
@@ -22,6 +25,8 @@
 #include "types/json.h"
 
 #include <stdlib.h>
+
+#define SKIP_INDEX_HEADER "X-Skip-Index"
 
 enum { ITEM_WORK_BYTES = 128 }; /* the cost of finding the next item, as a number of bytes written */
 
@@ -34,6 +39,7 @@ struct read_params {
   size_t key_bytes; /* the text of a read is its key, prefix or node, followed by the separator */
   struct session_id id;
   bool has_empty_segment;
+  bool skips_index;
 };
 
 struct reader {
@@ -317,7 +323,9 @@ static void begin_measuring(struct reader *reader, struct gate_state *state) {
   reader->age = consul_age(api, reader->need);
   held_view_keep(api, &reader->shown, gate_take_view(state));
   bool has_indices = kvsm_view_has_change_indices(reader->shown.view);
-  if (reads_sessions(subject)) {
+  if (reader->params.skips_index) {
+    reader->index = kvsm_view_index(reader->shown.view);
+  } else if (reads_sessions(subject)) {
     bool exists = has_indices && subject == READ_SESSION && find_session(reader, &session);
     reader->index = exists ? session.created : kvsm_view_sessions_index(reader->shown.view);
     if (reader->index < kvsm_view_changes_since(reader->shown.view))
@@ -487,12 +495,16 @@ void consul_call_read(struct call *call, const struct consul_query *query) {
 static void start_read(const struct request *request, const struct consul_query *query, enum subject subject,
                        struct session_id id) {
   struct call *call = call_begin_read(request, finish_read);
+  struct bytes ignored;
+  const bool skips_index =
+      subject == READ_NAMES && query->index == 0 && http_header_find(request->http, SKIP_INDEX_HEADER, &ignored);
   *CALL_DATA(call, struct read_params) = (struct read_params){subject,
                                                               query->index,
                                                               query->wait_ms,
                                                               request->params.key.len,
                                                               id,
-                                                              !reads_sessions(subject) && has_empty_segment(request)};
+                                                              !reads_sessions(subject) && has_empty_segment(request),
+                                                              skips_index};
   buffer_append_bytes(&call->kept, request->params.key);
   buffer_append_bytes(&call->kept, query->text);
   consul_call_read(call, query);

@@ -146,13 +146,14 @@ end
 -- @param node the connection of a console
 -- @tparam string path the path and the query
 -- @param file a file or a stream of kvserver.admin.transfer.spool
+-- @tparam[opt] table headers
 -- @treturn table the response; the file has its body only if the status is 200
-function M.download(node, path, file)
+function M.download(node, path, file, headers)
   local self <close> = M.open(node, file)
   local _ <close> = not file.is_terminal and progress.follow(function()
     return ("downloaded %.1f MB"):format(self.bytes / 1e6)
   end)
-  local response <const> = self:send("GET", path)
+  local response <const> = self:send("GET", path, { headers = headers })
   if web_page.problem(response) then error(M.failure(response)) end
   return response
 end
