@@ -46,6 +46,17 @@ describe("a range", function()
   end)
   after_each(function() c:__close() end)
 
+  it("of one key has the same response as with a limit, which takes the general path", function()
+    c:call("kv/put", { key = "leased", value = "v", lease = c:call("lease/grant", { TTL = 60 }).ID })
+    c:put("empty", "")
+    c:put("large", ("v"):rep(70000))
+    for _, key in ipairs { "kb", "é", "leased", "empty", "large", "missing" } do
+      local general <const>, of_general <const> = c:call("kv/range", { key = key, limit = 1 })
+      local short <const>, of_short <const> = c:call("kv/range", { key = key })
+      assert.same({ general, of_general.headers["x-raft-index"] }, { short, of_short.headers["x-raft-index"] })
+    end
+  end)
+
   it("counts the whole interval, whatever its limit and filters", function()
     for _, case in ipairs {
       { { limit = 2 }, "ka=2 kb=3", true }, { { limit = 3 }, "ka=2 kb=3 kc=1" }, { { count_only = true }, "" },
