@@ -44,14 +44,14 @@ local function recovery(b)
   local got <const> = b:rounds {
     { "redis_few", needs = { "redis-server" }, run = restarts(b, few, peers.redis) },
     { "few", per_build = true, run = restarts(b, few, node) },
-    { "many", per_build = true, detail = true, run = restarts(b, many, node) },
-    { "redis", needs = { "redis-server" }, detail = true, run = restarts(b, many, peers.redis) },
+    { "many", per_build = true, run = restarts(b, many, node) },
+    { "redis", needs = { "redis-server" }, run = restarts(b, many, peers.redis) },
   }
   local figure <const> = "restart after kill -9, %s keys of 16 + 100 bytes"
   local large <const> = figure:format(results.number(many))
   b:row { figure:format(results.number(few)), "s", got.few.seconds, "Redis", got.redis_few.seconds,
     group = "Failover" }
-  b:row { large, "s", got.many.seconds, "Redis", got.redis.seconds, at_most = 1, detail = true }
+  b:row { large, "s", got.many.seconds, "Redis", got.redis.seconds, at_most = 1, group = "Failover" }
   b:row { large, "s", got.many.seconds, "a tenth of the keys", got.few.seconds, at_most = 11, detail = true }
   local own <const>, redis <const> = b.is_summary and got.few or got.many, b.is_summary and got.redis_few or got.redis
   local peak <const> = ("peak memory with %s keys, "):format(results.number(b.is_summary and few or many))
