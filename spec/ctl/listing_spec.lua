@@ -3,6 +3,7 @@ local client = require "kvserver.client"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
+local listing = require "kvserver.admin.commands.listing"
 local terminal = require "spec.support.terminal"
 
 local World = {}
@@ -111,7 +112,28 @@ describe("kvctl ls --folders", function()
     assert.equal("", w:output("ls", "b", "--folders"))
   end)
 
-  it("skips the rest of a folder in a listing with pages", function()
+  it("reads only one page of each folder in a listing with pages", function()
+    local entries <const> = { ["0/\u{10ffff}z"] = "", ["00"] = "", ["1/"] = "", ["1."] = "" }
+    for i = 1, 40 do entries[("%d/%d"):format(i % 2, i)] = "" end
+    local w <close> = world(entries)
+    -- Lists the folders with one key per page. Returns the output and the number of pages.
+    local function list(options)
+      local output, pages = "", 0
+      local function scan(_, request)
+        request.limit, pages = 1, pages + 1
+        return w.client:scan(request)
+      end
+      listing.ls({
+        node = { http = function() return { scan = scan } end },
+        write = function(_, text) output = output .. text end,
+      }, { given = { folders = true }, options = options })
+      return { output, pages }
+    end
+    assert.same({ "0/\n00\n1.\n1/\n", 6 }, list { before = "2" })
+    assert.same({ "1/\n1.\n00\n0/\n", 5 }, list { reverse = true })
+  end)
+
+  it("skips the rest of a folder in a listing with pages #long", function()
     local entries <const> = { ["0/\u{10ffff}z"] = "", ["00"] = "", ["1/"] = "", ["1."] = "" }
     for i = 1, 20100 do entries[("%d/%d"):format(i % 2, i)] = "" end
     local w <close> = world(entries)
@@ -126,6 +148,7 @@ describe("kvctl ls --folders", function()
     local proxy <close> = kvctl.proxy(w.node.server:port())
     assert.equal("0/\n1/\n", kvctl.run({ endpoints = proxy.address }, "ls", "--folders").stdout)
     assert.is_true(proxy.response_bytes < 5000)
+    assert.matches("\r\nX-Skip-Index: true\r\n", table.concat(proxy.requests), 1, true)
   end)
 
   it("escapes names on a terminal", function()

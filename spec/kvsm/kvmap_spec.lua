@@ -371,6 +371,16 @@ describe("kvmap", function()
       assert_equals_model({}, map)
     end))
 
+    it("counts its keys while deletions balance and merge inner nodes", function()
+      local map <close>, count <const> = kvsm.map(), 2 * 64 * 64 + 64 -- two full inner nodes, and a third one
+      for _, key in ipairs(numbered(count)) do map:put(key, "") end
+      for remaining = count - 64, 0, -64 do
+        map:delete_prefix("k", 64)
+        local snapshot <close> = map:snapshot()
+        assert.equal(remaining, snapshot:count_range("", "\0"))
+      end
+    end)
+
     -- The keys of a node share a long prefix, which the search skips. The probes differ from the keys inside it.
     it("finds and counts keys in a deep tree with long common prefixes", seeded.run(function(random)
       local map <close>, model <const>, held <const> = kvsm.map(), {}, {}

@@ -1,5 +1,6 @@
 local effort = require "spec.support.effort"
 local kvsm = require "native.kvsm"
+local kvsm_queries = require "native.kvsm_queries"
 local members = require "native.members"
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
@@ -310,6 +311,25 @@ describe("kvsm", function()
         assert.same(replayed(result, "same"), apply(command))
         apply_whole(command)
       end
+    end)
+
+    it("take fewer parts in the replay after a start, and are never half visible", function()
+      -- Applies a batch at index 1, and returns the number of parts of its execution.
+      local function count_parts(items, replayed_index)
+        local sm <close>, command <const> = machine(), { op = "mput", entries = {} }
+        for i = 1, items do command.entries[i] = { key = ("k%05d"):format(i), value = "" } end
+        kvsm_queries.expect_replay(sm, replayed_index)
+        local parts = 1
+        while not sm:apply_part(1, command) do
+          assert.is_nil(sm:get "k00001")
+          parts = parts + 1
+        end
+        assert.equal(items, sm:stats().keys)
+        return parts - items // 512 -- the other parts validate the items
+      end
+      assert.equal(2, count_parts(1025, 0))
+      assert.equal(1, count_parts(1025, 1))
+      assert.equal(11, count_parts(10241, 1)) -- too large for one part
     end)
 
     it("are discarded when a restore replaces the state before they are complete", function()

@@ -8,9 +8,13 @@
  *   probe.status_names() -> {name, ...} in the order of enum status
  *   probe.cgroup_limit(list, mount) -> the result of memory_limit_of_cgroups; -1: none
  *   probe.exhaust(name)                 asks this allocator for more memory than any machine has
+ *   probe.discard(first, end) -> "x00x" calls memory_discard for a range within four pages, in units of pages;
+ *                                       the result has "0" for each page that was cleared
  *   probe.check(condition)              calls CHECK */
 #include <lauxlib.h>
 #include <lua.h>
+#include <string.h>
+#include <unistd.h>
 
 #include "base/bytes.h"
 #include "base/check.h"
@@ -146,6 +150,21 @@ static int exhaust(lua_State *L) {
   return 1;
 }
 
+static int discard(lua_State *L) {
+  const size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
+  const size_t first = (size_t)(luaL_checknumber(L, 1) * (double)page_bytes);
+  const size_t end = (size_t)(luaL_checknumber(L, 2) * (double)page_bytes);
+  char marks[4];
+  char *pages = memory_map(sizeof marks * page_bytes);
+  memset(pages, 'x', sizeof marks * page_bytes);
+  memory_discard(pages + first, end - first);
+  for (size_t i = 0; i < sizeof marks; i++)
+    marks[i] = pages[i * page_bytes] == 0 ? '0' : 'x';
+  memory_unmap(pages, sizeof marks * page_bytes);
+  lua_pushlstring(L, marks, sizeof marks);
+  return 1;
+}
+
 static int check(lua_State *L) {
   CHECK(lua_toboolean(L, 1));
   return 0;
@@ -153,9 +172,8 @@ static int check(lua_State *L) {
 
 int luaopen_native_base(lua_State *L) {
   static const luaL_Reg functions[] = {
-      {"buffer", buffer_new}, {"error_text", error_text}, {"status_names", status_names},
-      {"check", check},       {"exhaust", exhaust},       {"cgroup_limit", cgroup_limit},
-      {NULL, NULL},
+      {"buffer", buffer_new}, {"error_text", error_text},     {"status_names", status_names}, {"check", check},
+      {"exhaust", exhaust},   {"cgroup_limit", cgroup_limit}, {"discard", discard},           {NULL, NULL},
   };
   lua_register_type(L, buffer_type, buffer_methods);
   luaL_newlib(L, functions);

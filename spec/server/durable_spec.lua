@@ -4,6 +4,7 @@ local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local disk = require "native.disk"
 local http = require "spec.support.http"
+local kvsm_queries = require "native.kvsm_queries"
 local own_address = require "spec.support.own_address"
 local process = require "kvserver.process"
 local surroundings = require "spec.support.surroundings"
@@ -33,6 +34,18 @@ local function block_log(dir)
 end
 
 describe("a node with a data directory", function()
+  it("treats only the entries that were in its log at the start as a replay", function()
+    local _ <close> = virtual_time.start()
+    local dir <close> = directory.new()
+    local last_index = 0
+    for _ = 1, 2 do
+      local node <close> = node_on(dir)
+      assert.equal(200, node:ask("PUT /kv/a?raw", "1").status)
+      assert.equal(last_index, kvsm_queries.replayed_index(node.server))
+      last_index = node.server:status().last_index
+    end
+  end)
+
   it("has all acknowledged writes after a crash, and accepts new writes", function()
     local dir <close> = directory.new()
     local digest

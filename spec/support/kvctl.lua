@@ -36,10 +36,10 @@ end
 --- Starts a TCP proxy for a node on 127.0.0.1.
 -- @tparam integer port the port of the node
 -- @tparam[opt] string lost the proxy closes the connection instead of passing the first response that has this text
--- @return a `<close>` value with the fields `address`, `response_bytes` and `has_lost`
+-- @return a `<close>` value with the fields `address`, `requests` (a list of chunks), `response_bytes` and `has_lost`
 function M.proxy(port, lost)
   local listener <const> = uv.new_tcp()
-  local handles <const>, self <const> = { listener }, { response_bytes = 0, has_lost = false }
+  local handles <const>, self <const> = { listener }, { requests = {}, response_bytes = 0, has_lost = false }
   local function close(list)
     for _, handle in ipairs(list) do
       if not handle:is_closing() then handle:close() end
@@ -53,6 +53,7 @@ function M.proxy(port, lost)
     far:connect("127.0.0.1", port, function(why)
       if why then return close { near, far } end
       near:read_start(function(_, bytes)
+        self.requests[#self.requests + 1] = bytes
         if bytes then far:write(bytes) else close { near, far } end
       end)
       far:read_start(function(_, bytes)
