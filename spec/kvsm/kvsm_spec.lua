@@ -332,6 +332,21 @@ describe("kvsm", function()
       assert.equal(11, count_parts(10241, 1)) -- too large for one part
     end)
 
+    it("keep their small parts in a replay while they can copy many bytes", function()
+      local sm <close>, index = machine(), 0
+      kvsm_queries.expect_replay(sm, 100)
+      local function count_parts(prefix, items, value)
+        local command <const>, parts = { op = "mput", entries = {} }, 1
+        for i = 1, items do command.entries[i] = { key = prefix .. i, value = value } end
+        index = index + 1
+        while not sm:apply_part(index, command) do parts = parts + 1 end
+        return parts - items // 512
+      end
+      assert.equal(2, count_parts("k", 1025, ("v"):rep(8200))) -- the new values are large
+      assert.equal(2, count_parts("k", 1025, "")) -- the old ones are
+      assert.equal(1, count_parts("k", 1025, ""))
+    end)
+
     it("are discarded when a restore replaces the state before they are complete", function()
       local sm <close>, apply = machine()
       local other <close>, apply_other = machine()
