@@ -329,7 +329,7 @@ describe("kvsm", function()
       end
       assert.equal(2, count_parts(1025, 0))
       assert.equal(1, count_parts(1025, 1))
-      assert.equal(11, count_parts(10241, 1)) -- too large for one part
+      assert.equal(9, count_parts(8193, 1)) -- too large for one part
     end)
 
     it("keep their small parts in a replay while they can copy many bytes", function()
@@ -342,7 +342,7 @@ describe("kvsm", function()
         while not sm:apply_part(index, command) do parts = parts + 1 end
         return parts - items // 512
       end
-      assert.equal(2, count_parts("k", 1025, ("v"):rep(8200))) -- the new values are large
+      assert.equal(2, count_parts("k", 1025, ("v"):rep(2100))) -- the new values are large
       assert.equal(2, count_parts("k", 1025, "")) -- the old ones are
       assert.equal(1, count_parts("k", 1025, ""))
     end)
