@@ -8,8 +8,11 @@
  * A reply has the `sent_us` of its request, and the reply to a piece of a snapshot also its offset. A transport that
  * does not carry these fields must remember them.
  *
- * A node can be reachable at several addresses. So when the transport delivers a RAFT_IDENTITY, `entries` holds the
- * HOST:PORT to which the matching request was sent. If `entries` is empty, the node uses the address in the message. */
+ * Three types of messages have a payload, which is passed beside struct raft_message:
+ * - RAFT_APPEND: the log entries, encoded as in raft/storage/storage.h.
+ * - RAFT_INSTALL: a piece of 1 to RAFT_PIECE_BYTES_MAX bytes (types/limits.h). The last piece can be empty.
+ * - An incoming RAFT_IDENTITY: the HOST:PORT to which the request was sent, if the transport knows it. A node can be
+ *   reachable at several addresses, so the address in the message can differ. */
 #ifndef KV_RAFT_BASE_TRANSPORT_H
 #define KV_RAFT_BASE_TRANSPORT_H
 
@@ -19,12 +22,9 @@
 
 struct raft_transport;
 struct raft_transport_ops {
-  /* Sends a request to the node at the address `to`. Never blocks. Borrows all arguments. The
-   * content of `entries` depends on the message type:
-   * - RAFT_APPEND: the log entries, encoded as in raft/storage/storage.h.
-   * - RAFT_INSTALL: a piece of 1 to RAFT_PIECE_BYTES_MAX bytes (types/limits.h). The last piece can be empty. */
+  /* Sends a request to the node at the address `to`. Never blocks. Borrows all arguments. */
   void (*send)(struct raft_transport *transport, const struct node_address *to, const struct raft_message *message,
-               struct bytes entries);
+               struct bytes payload);
   /* Replies to the request that came with `token`. Each token gets one reply. If `message` is NULL, the reply is empty.
    * `to` is the address of the receiver; NULL: unknown. */
   void (*reply)(struct raft_transport *transport, const struct node_address *to, void *token,

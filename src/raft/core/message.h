@@ -24,8 +24,8 @@ enum raft_message_type {
   RAFT_READ_REPLY,
   RAFT_INSTALL, /* a piece of a snapshot (thesis 5); its bytes are sent with the message */
   RAFT_INSTALL_REPLY,
-  RAFT_HELLO,   /* asks for the member number at an address; the node handles it, not the core */
-  RAFT_IDENTITY /* the reply to RAFT_HELLO, and to requests that discovery_accepts refuses */
+  RAFT_HELLO,   /* the requests of raft/members/discovery_message.h; the node handles them, not the core */
+  RAFT_IDENTITY /* their replies */
 };
 
 /* The two reports on health are no part of Raft, and its safety does not depend on them. They travel with AppendEntries
@@ -114,8 +114,8 @@ struct raft_read_reply {
   uint64_t index;
 };
 
-/* Describes the sender of a RAFT_HELLO or a RAFT_IDENTITY. With these messages, nodes learn each other's member
- * numbers. raft/members/copy_check.h describes those with a hidden start. */
+/* The wire form of a RAFT_HELLO or a RAFT_IDENTITY. The node works with struct discovery_message instead, and
+ * raft/members/discovery_message.c converts between the two. */
 struct raft_identity {
   struct node_address at;
   struct program program;
@@ -126,12 +126,10 @@ struct raft_identity {
 struct raft_message {
   enum raft_message_type type;
   uint64_t from;
-  uint64_t to;      /* member number of the receiver; a RAFT_HELLO has one only for raft/members/rivals.h */
-  uint64_t cluster; /* the cluster that the sender belongs to or is founding; 0: none */
-  uint64_t start;   /* number of the sender's current start (types/members.h) */
-  /* The term of the sender. In a pre-vote: the term of the election. In a claim (raft/members/rivals.h): 0, unless the
-   * sender is a leader with a majority. */
-  uint64_t term;
+  uint64_t to;         /* member number of the receiver; a RAFT_HELLO can have RAFT_NONE */
+  uint64_t cluster;    /* the cluster that the sender belongs to or is founding; 0: none */
+  uint64_t start;      /* number of the sender's current start (types/members.h) */
+  uint64_t term;       /* the term of the sender; in a pre-vote, the term of the election */
   uint64_t after_sync; /* outgoing: number of the sync that must complete before the message is sent; 0: none */
   uint64_t sent_us;    /* a heartbeat and its reply: see raft/health/round_trips.h; 0: none. It is not on the wire */
   union {

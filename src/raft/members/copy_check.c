@@ -5,7 +5,7 @@
 enum { ROUNDS_PER_GAP = 3 }; /* a member reports a finding only in a later round, so even a short wait needs several */
 
 /* Returns the sender of the message if it is another member of this node's cluster; otherwise NULL. */
-static const struct member *other_member(const struct raft_context *context, const struct raft_message *message) {
+static const struct member *other_member(const struct raft_context *context, const struct discovery_message *message) {
   if (!context->core.members.is_founded || message->from == context->options.number) return NULL;
   return members_find_number(&context->members, message->from);
 }
@@ -27,34 +27,16 @@ void copy_check_init(struct copy_check *check, struct discovery *discovery) {
 /* ---- messages ---- */
 
 static void send_look_up(const struct copy_check *check, const struct node_address *at, uint64_t to,
-                         uint64_t hidden_start) {
-  const struct raft_context *context = check->context;
-  struct raft_message hello = discovery_hello(context, to);
-  if (check->is_pending) hello.term = 0;
-  hello.start = hidden_start;
-  context->transport->ops->send(context->transport, at, &hello, bytes_make(NULL, 0));
+                         uint64_t checked_start) {
+  struct discovery_message look_up = discovery_message_make(check->context, DISCOVERY_LOOK_UP, to);
+  look_up.checked_start = checked_start;
+  look_up.is_from_pending_node = check->is_pending;
+  discovery_message_send(check->context, at, &look_up);
 }
 
-static bool is_question(const struct raft_message *hello) {
-  return hello->as.identity.outdated_start == hello->start;
-}
-
-static bool is_from_pending_node(const struct raft_message *request) {
-  return request->type == RAFT_HELLO && start_is_hidden(request->start) && request->term == 0;
-}
-
-/* Returns the hidden start on whose behalf the request was sent. */
-static uint64_t asking_start(const struct raft_message *reply) {
-  return reply->as.identity.outdated_start;
-}
-
-static bool says_wait(const struct raft_message *reply) {
-  return start_is_hidden(reply->start) && reply->term != 0;
-}
-
-/* Returns whether a reply to a look-up comes from another process than the one that has asked. */
-static bool is_finding(const struct raft_message *reply) {
-  return !start_is_hidden(reply->start) && start_hide(reply->start) != asking_start(reply);
+/* Returns whether a look-up has found a process other than the one that is being checked. */
+static bool shows_other_process(const struct discovery_message *reply) {
+  return reply->kind == DISCOVERY_FINDING && start_hide(reply->start) != reply->checked_start;
 }
 
 /* ---- helping other members ---- */
@@ -66,12 +48,12 @@ static const struct copy_finding *finding_for(const struct copy_check *check, ui
   return NULL;
 }
 
-static void store_finding(struct copy_check *check, const struct raft_message *reply) {
+static void store_finding(struct copy_check *check, const struct discovery_message *reply) {
   const struct member *member = other_member(check->context, reply);
-  const uint64_t hidden_start = asking_start(reply);
-  if (member == NULL || !is_finding(reply) || finding_for(check, member->number, hidden_start) != NULL) return;
+  if (member == NULL || !shows_other_process(reply)) return;
+  if (finding_for(check, member->number, reply->checked_start) != NULL) return;
   if (start_is_older(reply->start, member->start)) return; /* an older copy is no original */
-  check->findings[check->next_finding] = (struct copy_finding){member->number, hidden_start, reply->start};
+  check->findings[check->next_finding] = (struct copy_finding){member->number, reply->checked_start, reply->start};
   check->next_finding = (uint8_t)((check->next_finding + 1) % MEMBERS_MAX);
 }
 
@@ -85,27 +67,32 @@ static bool should_wait(const struct copy_check *check, const struct member *mem
          node_address_equal(&at, raft_context_address(context, member));
 }
 
-/* Replies to a question or a look-up. */
-static void answer(const struct copy_check *check, const struct raft_message *hello, void *token) {
+/* Passes on a finding if this node has one. Otherwise sends a look-up, whose result serves a later question. */
+static void answer_question(const struct copy_check *check, const struct discovery_message *question, void *token) {
   const struct raft_context *context = check->context;
-  const struct member *member = other_member(context, hello);
-  struct raft_message reply = discovery_hello(context, hello->from);
-  reply.type = RAFT_IDENTITY;
-  reply.as.identity.outdated_start = hello->start;
-  if (is_question(hello)) {
-    const struct copy_finding *finding = finding_for(check, hello->from, hello->start);
-    reply.start = start_hide(context->options.start);
-    reply.as.identity.removed_index = discovery_removed_index(context, hello->from);
-    if (member == NULL || !should_wait(check, member, hello->as.identity.at)) reply.term = 0;
-    if (member != NULL && finding != NULL) {
-      reply.from = member->number;
-      reply.start = finding->original_start;
-      reply.as.identity.at = *raft_context_address(context, member);
-    } else if (member != NULL) {
-      send_look_up(check, raft_context_address(context, member), RAFT_NONE, hello->start);
-    }
+  const struct member *member = other_member(context, question);
+  const struct copy_finding *finding = finding_for(check, question->from, question->checked_start);
+  struct discovery_message reply = discovery_message_make(context, DISCOVERY_RECEIPT, question->from);
+  reply.start = start_hide(reply.start);
+  reply.checked_start = question->checked_start;
+  reply.removed_index = discovery_removed_index(context, question->from);
+  reply.says_wait = member != NULL && should_wait(check, member, question->at);
+  if (member != NULL && finding != NULL) {
+    reply.kind = DISCOVERY_FINDING;
+    reply.is_passed_on = true;
+    reply.from = member->number;
+    reply.start = finding->original_start;
+    reply.at = *raft_context_address(context, member);
+  } else if (member != NULL) {
+    send_look_up(check, raft_context_address(context, member), RAFT_NONE, question->checked_start);
   }
-  if (token != NULL) context->transport->ops->reply(context->transport, &hello->as.identity.at, token, &reply);
+  discovery_message_reply(context, &question->at, token, &reply);
+}
+
+static void answer_look_up(const struct raft_context *context, const struct discovery_message *look_up, void *token) {
+  struct discovery_message reply = discovery_message_make(context, DISCOVERY_FINDING, look_up->from);
+  reply.checked_start = look_up->checked_start;
+  discovery_message_reply(context, &look_up->at, token, &reply);
 }
 
 /* ---- the check of this node ---- */
@@ -121,7 +108,7 @@ static void refuse_copy(struct raft_context *context, const struct node_address 
                       context->options.self.id, address);
 }
 
-static void wait_for_leader(struct copy_check *check, const struct raft_message *receipt) {
+static void wait_for_leader(struct copy_check *check, const struct discovery_message *receipt) {
   const struct raft_context *context = check->context;
   check->waited_ms = 0;
   /* The leader may first have to give up a connection to the previous machine. */
@@ -131,68 +118,78 @@ static void wait_for_leader(struct copy_check *check, const struct raft_message 
   const struct seen_node own = discovery_self(check->discovery);
   node_address_format(&own.at, address);
   check->warning_ms = UINT64_MAX;
-  LOG_WARN("raft", "address_unreachable", LOG_STR("address", address), LOG_STR("leader", receipt->as.identity.at.id),
+  LOG_WARN("raft", "address_unreachable", LOG_STR("address", address), LOG_STR("leader", receipt->at.id),
            LOG_STR("effect", "this node waits until a member reaches it at this address; check DNS and the firewall, "
                              "or stop the node if this machine is a copy"));
 }
 
 /* Handles a reply to a question or a look-up of this start. */
-static void take_reply(struct copy_check *check, const struct raft_message *reply, struct bytes address) {
+static void take_reply(struct copy_check *check, const struct discovery_message *reply) {
   struct raft_context *context = check->context;
-  struct node_address at = reply->as.identity.at;
   const bool is_own = reply->from == context->options.number;
-  if (address.len > 0 && !node_address_parse(address, &at)) return;
-  if (is_own && is_finding(reply)) {
+  if (is_own && shows_other_process(reply)) {
     /* Once the members have accepted this start, they stop the original. Only one of the two may stop. */
     if (!check->is_pending && context->members.count > 1) return;
-    at = reply->as.identity.at;
+    struct node_address at = reply->at;
     discovery_replace_wildcard(check->discovery, &at);
     refuse_copy(context, &at);
   } else if (check->is_pending) {
     /* If a node with a new address finds itself at the listed one, it may be a clone that resolves the name wrongly. */
     const bool is_doubtful = is_own && check->has_moved && !raft_can_commit_alone(&context->core);
-    const bool is_at_listed = is_own || node_address_equal(&at, &raft_context_self(context)->at);
+    const bool is_at_listed = is_own || node_address_equal(&reply->asked_at, &raft_context_self(context)->at);
     if (is_at_listed && !is_doubtful) check->address_is_free = true;
-    if (reply->as.identity.removed_index > context->core.members.index) check->expects_member = false;
-    if (says_wait(reply) && !check->was_reached) wait_for_leader(check, reply);
+    if (reply->removed_index > context->core.members.index) check->expects_member = false;
+    if (reply->says_wait && !check->was_reached) wait_for_leader(check, reply);
   }
 }
 
-/* Returns whether a request shows that the members find this process at the address of its member. A node that has
- * moved also gets requests because it is in --peers, which proves nothing. */
-static bool is_reached(const struct copy_check *check, const struct raft_message *request) {
-  if (!check->has_moved || request->to == check->context->options.number) return true;
-  return request->start == start_hide(check->context->options.start);
+/* Returns whether a request for the directory `to` shows that the members find this process at the address of its
+ * member. A node that has moved also gets requests because it is in --peers, which proves nothing. */
+static bool is_addressed(const struct copy_check *check, uint64_t to) {
+  return !check->has_moved || to == check->context->options.number;
 }
 
-bool copy_check_receive(struct copy_check *check, const struct raft_message *message, struct bytes address,
-                        void *token) {
+/* The check goes on for a few rounds, because another member may still be connected to an original. */
+static void note_reached(struct copy_check *check, bool is_by_pending_node) {
+  if (!is_by_pending_node) check->was_reached = true; /* two copies can reach each other */
+  check->expects_member = false;
+  check->address_is_free = true;
+}
+
+bool copy_check_accepts(struct copy_check *check, const struct raft_message *message, void *token) {
+  if (!check->is_pending) return true;
+  if (message->from != check->context->options.number) {
+    check->has_heard = true;
+    if (!raft_is_reply(message) && is_addressed(check, message->to)) note_reached(check, false);
+  }
+  raft_context_reply(check->context, token, NULL);
+  return false;
+}
+
+bool copy_check_receive(struct copy_check *check, const struct discovery_message *message, void *token) {
   const struct raft_context *context = check->context;
   const bool is_own = message->from == context->options.number;
+  const bool is_request = !discovery_message_is_reply(message);
+  const bool serves_own_check = message->checked_start == start_hide(context->options.start);
   if (check->is_pending && !is_own) {
     check->has_heard = true;
-    if (!raft_is_reply(message) && is_reached(check, message)) {
-      /* The check goes on for a few rounds, because another member may still be connected to an original. */
-      if (!is_from_pending_node(message)) check->was_reached = true; /* two copies can reach each other */
-      check->expects_member = false;
-      check->address_is_free = true;
-    }
+    if (is_request && (is_addressed(check, message->to) || serves_own_check))
+      note_reached(check, message->is_from_pending_node);
   }
-  if (message->type == RAFT_HELLO && start_is_hidden(message->start)) {
-    answer(check, message, token);
-    return false;
+  if (message->checked_start == 0) {
+    /* A copy of an older version looks for its original with an ordinary hello. */
+    if (!check->is_pending || (is_request && is_own)) return true;
+    if (is_request) discovery_note_sender(check->discovery, message); /* it may have moved, too */
+    raft_context_reply(context, token, NULL);
+  } else if (message->kind == DISCOVERY_QUESTION) {
+    answer_question(check, message, token);
+  } else if (is_request) {
+    answer_look_up(context, message, token);
+  } else if (serves_own_check) {
+    take_reply(check, message);
+  } else {
+    store_finding(check, message);
   }
-  if (message->type == RAFT_IDENTITY && start_is_hidden(asking_start(message))) {
-    if (asking_start(message) == start_hide(context->options.start))
-      take_reply(check, message, address);
-    else
-      store_finding(check, message);
-    return false;
-  }
-  /* A copy of an older version looks for its original with an ordinary RAFT_HELLO. */
-  if (!check->is_pending || (message->type == RAFT_HELLO && is_own)) return true;
-  if (message->type == RAFT_HELLO) discovery_note_sender(check->discovery, message); /* it may have moved, too */
-  raft_context_reply(context, token, NULL);
   return false;
 }
 
@@ -227,9 +224,8 @@ void copy_check_run(struct copy_check *check) {
   const uint64_t hidden_start = start_hide(context->options.start);
   send_look_up(check, &raft_context_self(context)->at, context->options.number, hidden_start);
   if (context->members.count == 1) return;
-  struct raft_message question = discovery_hello(context, RAFT_NONE);
-  question.term = 0;
-  question.start = hidden_start;
-  question.as.identity.outdated_start = hidden_start;
+  struct discovery_message question = discovery_message_make(context, DISCOVERY_QUESTION, RAFT_NONE);
+  question.checked_start = hidden_start;
+  question.is_from_pending_node = true;
   discovery_send_to_all(check->discovery, &question);
 }

@@ -12,19 +12,7 @@
  * - Otherwise, it continues after a timeout. Only the time in which it hears other nodes counts, because its network
  *   may not be up yet. The timeout does not run while a leader tries the node's address in vain.
  *
- * The messages contain a hidden start (types/members.h). Members of every version take it for an older copy: they store
- * nothing, and repeat it as `outdated_start`. So a reply shows to which start it belongs, however late it arrives.
- *
- * Older versions must be able to decode the messages, so these have no fields of their own:
- *
- *   message   type           start                  outdated_start   purpose
- *   question  RAFT_HELLO     hidden                 the same         asks a member to send a look-up
- *   look-up   RAFT_HELLO     that of the question   0                asks who is at the listed address
- *   finding   RAFT_IDENTITY  that of the original   as requested     the reply to a look-up; members pass it on
- *   receipt   RAFT_IDENTITY  hidden                 as requested     the reply to a question without a finding
- *
- * As in a claim (rivals.h), the term serves as a flag. It is 0 in the requests of a node whose own check is pending,
- * and in a receipt, unless a leader tells the node to wait. */
+ * The check uses questions, look-ups, findings and receipts (discovery_message.h). */
 #ifndef KV_RAFT_MEMBERS_COPY_CHECK_H
 #define KV_RAFT_MEMBERS_COPY_CHECK_H
 
@@ -59,10 +47,10 @@ struct copy_check {
 
 /* Decides whether the node must look for an original. Call this before the first turn, and if the port changes. */
 void copy_check_init(struct copy_check *check, struct discovery *discovery);
-/* Looks at each incoming message. `address` is the `entries` of a RAFT_IDENTITY (raft/base/transport.h). Returns false
- * if the node must not handle the message; a request has then got its reply. */
-bool copy_check_receive(struct copy_check *check, const struct raft_message *message, struct bytes address,
-                        void *token);
+/* These functions look at each incoming Raft message and discovery message. They return false if the node must not
+ * handle the message any further; a request has then got its reply. */
+bool copy_check_accepts(struct copy_check *check, const struct raft_message *message, void *token);
+bool copy_check_receive(struct copy_check *check, const struct discovery_message *message, void *token);
 /* Reports that the connection to the node's listed address has failed. */
 void copy_check_link_down(struct copy_check *check);
 void copy_check_run(struct copy_check *check);

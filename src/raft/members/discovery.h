@@ -1,18 +1,19 @@
 /* Learns from other nodes which member is at which address. A member is a data directory with a number
- * (types/members.h). Nodes report their directories in RAFT_HELLO and RAFT_IDENTITY. A RAFT_IDENTITY is also the reply
- * to a request that is addressed to a different directory. This module handles these cases, and leaves the others to
- * the leader (changes.h):
+ * (types/members.h). Nodes report their directories in a hello, and in its reply, an identity (discovery_message.h). An
+ * identity is also the reply to a request that is addressed to a different directory. This module handles these cases,
+ * and leaves the others to the leader (changes.h):
  *
- * - FOUNDING. A node whose log belongs to no cluster sends RAFT_HELLO to the other nodes in --peers. When it knows the
+ * - FOUNDING. A node whose log belongs to no cluster sends hellos to the other nodes in --peers. When it knows the
  *   directories of all these nodes, and none of the directories belongs to a cluster, the core can elect the first
  *   leader (raft/core/election.c).
  * - AN OLDER COPY of a directory is detected if the configuration contains a later start of this directory, or if the
- *   copy lacks entries that the node has acknowledged. A RAFT_HELLO or a RAFT_IDENTITY informs the node
- *   that uses the copy, and that node stops. */
+ *   copy lacks entries that the node has acknowledged. A hello or an identity informs the node that uses the copy, and
+ *   that node stops. */
 #ifndef KV_RAFT_MEMBERS_DISCOVERY_H
 #define KV_RAFT_MEMBERS_DISCOVERY_H
 
 #include "raft/members/configuration.h"
+#include "raft/members/discovery_message.h"
 
 enum { DISCOVERY_GAP_MS_MAX = 300 };
 
@@ -32,7 +33,7 @@ struct discovery {
   struct seen_node seen[2 * MEMBERS_MAX]; /* the founders and members that have sent a message */
   uint32_t seen_count;
   uint64_t founders_hash; /* hash of the ids of the founders; 0: this node founds no cluster */
-  uint64_t hello_ms;      /* when to send the next RAFT_HELLO */
+  uint64_t hello_ms;      /* when to send the next hello */
   /* The time from which the node trusts its data directory (is_trusted); 0: unknown. */
   uint64_t trusted_ms;
   /* The highest commit index that this node has received from a leader. Leaders send only to members. So if this node's
@@ -61,32 +62,30 @@ static inline bool discovery_may_found(const struct discovery *discovery) {
 /* Makes the node wait for a cluster until it stops, like a node with --join. */
 void discovery_forbid_founding(struct discovery *discovery);
 
-/* Returns the time between two RAFT_HELLOs to a node. It is well below the time for which a new node listens. */
+/* Returns the time between two hellos to a node. It is well below the time for which a new node listens. */
 static inline uint32_t discovery_gap_ms(const struct raft_context *context) {
   uint32_t gap_ms = context->options.election_min_ms / 2;
   return gap_ms < DISCOVERY_GAP_MS_MAX ? gap_ms : DISCOVERY_GAP_MS_MAX;
 }
-/* Returns a RAFT_HELLO of this node. `to` is the directory that the sender expects; RAFT_NONE: any directory. */
-struct raft_message discovery_hello(const struct raft_context *context, uint64_t to);
-/* Sends a RAFT_HELLO, to learn the member number at `to`. `outdated_start` is that of struct raft_identity. */
+/* Sends a hello, to learn the member number at `to`. `outdated_start` is that of struct discovery_message. */
 void discovery_say_hello(const struct raft_context *context, const struct node_address *to, uint64_t outdated_start);
 /* Returns the commit index if the committed configuration does not contain the directory `number`; otherwise 0. */
 uint64_t discovery_removed_index(const struct raft_context *context, uint64_t number);
-/* Sends `hello` to all other nodes that this node knows. */
-void discovery_send_to_all(const struct discovery *discovery, const struct raft_message *hello);
+/* Sends `request` to all other nodes that this node knows. */
+void discovery_send_to_all(const struct discovery *discovery, const struct discovery_message *request);
 /* Stops this node, because the members have seen a later state of its directory. */
 void discovery_refuse_older_copy(struct raft_context *context);
-/* Returns whether this node can handle the message. Returns false in these cases:
+/* Returns whether this node can handle a Raft message. Returns false in these cases:
  * - The message is addressed to a different directory.
  * - The message comes from an older copy of a member's directory.
  * - The message is a RAFT_READ from a removed member.
  * If it returns false for a request, this function sends the reply. */
 bool discovery_accepts(struct discovery *discovery, const struct raft_message *message, void *token);
-/* Stores the address and the start in a RAFT_HELLO or a RAFT_IDENTITY, unless an older copy has sent it. */
-void discovery_note_sender(struct discovery *discovery, const struct raft_message *message);
-/* Handles a RAFT_HELLO or a RAFT_IDENTITY. */
-void discovery_meet(struct discovery *discovery, const struct raft_message *message, void *token);
-void discovery_run(struct discovery *discovery); /* sends each RAFT_HELLO that is due */
+/* Stores the address and the start in the message, unless an older copy has sent it. */
+void discovery_note_sender(struct discovery *discovery, const struct discovery_message *message);
+/* Handles a hello, a claim or an identity. A request gets its reply. */
+void discovery_meet(struct discovery *discovery, const struct discovery_message *message, void *token);
+void discovery_run(struct discovery *discovery); /* sends each hello that is due */
 uint64_t discovery_deadline_ms(const struct discovery *discovery);
 
 #endif

@@ -16,7 +16,7 @@ struct empty_voters {
   bool is_reported;
 };
 
-/* Call this after discovery has handled a RAFT_IDENTITY. */
+/* Call this after discovery has handled an identity. */
 void empty_voters_review(struct empty_voters *empty, struct discovery *discovery);
 /* Returns the diagnosis, with the same code, if empty voters are the cause of `unready`; otherwise `unready`. */
 const struct raft_unready *empty_voters_explain(const struct empty_voters *empty, const struct raft_context *context,

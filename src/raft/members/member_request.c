@@ -104,7 +104,7 @@ static bool check_seq(struct member_request *request) {
 
 /* ---- asking other nodes ---- */
 
-/* Returns whether the node at the requested address has replied. Until that node replies, sends RAFT_HELLO to the
+/* Returns whether the node at the requested address has replied. Until that node replies, sends a hello to the
  * address repeatedly, because messages can be lost. */
 static bool has_found_node(struct member_request *request) {
   const struct raft_context *context = request->context;
@@ -115,11 +115,10 @@ static bool has_found_node(struct member_request *request) {
   return false;
 }
 
-void member_request_meet(struct member_request *request, const struct raft_message *identity, struct bytes address) {
+void member_request_meet(struct member_request *request, const struct discovery_message *identity) {
   const struct raft_context *context = request->context;
-  struct node_address at = identity->as.identity.at;
+  const struct node_address at = identity->asked_at;
   if (list_empty(&request->waits) || request->hello_ms == 0 || request->found.number != 0) return;
-  if (address.len > 0 && !node_address_parse(address, &at)) return;
   if (strcmp(at.id, request->change.at.id) != 0 || !node_address_equal(&at, &request->change.at)) return;
   if (request->change.kind == MEMBER_UPDATE) {
     const struct member *member = members_find(&context->members, at.id);
@@ -133,14 +132,14 @@ void member_request_meet(struct member_request *request, const struct raft_messa
            "keep its directory for --restore, and start it with an empty data directory");
     return;
   }
-  if (identity->as.identity.program.level < context->level) {
+  if (identity->program.level < context->level) {
     refuse(request, ERR_UNSUPPORTED,
            "the node at this address runs an old version, which does not understand all commands of the cluster; "
            "install the version that the members run");
     return;
   }
   request->found = (struct member){.at = at, .number = identity->from, .start = identity->start};
-  request->found.program = identity->as.identity.program;
+  request->found.program = identity->program;
   request->found.role = request->change.role == MEMBER_READER ? MEMBER_READER : MEMBER_LEARNER;
 }
 

@@ -3,9 +3,9 @@
  *
  *   ADD     The leader asks the node at the new address for its member number, and adds this directory as a learner or
  *           a reader.
- *   UPDATE  The leader stores a new address or role. The member's directory must reply at the new address first. A
- *   reader
- *           is promoted to learner first, then to voter. For a voter that becomes a reader, the rules of REMOVE apply.
+ *   UPDATE  The leader stores a new address or role. The member's directory must reply at the new address first.
+ *           A reader is promoted to learner first, then to voter. For a voter that becomes a reader, the rules of
+ *           REMOVE apply.
  *   REMOVE  Before the leader removes a voter, it waits for replies from a majority of the remaining voters. Without
  *           that majority, the cluster could not commit anything after the change. A leader does not remove itself: it
  *           transfers its leadership, and the client retries the request at the new leader.
@@ -30,7 +30,7 @@ struct member_request {
   struct member_change change; /* the requested change; its client_id is not valid, so use `client` instead */
   struct client_request client;
   struct member found;  /* what the node at the new address has reported about itself; number 0: no reply yet */
-  uint64_t hello_ms;    /* when to send the next RAFT_HELLO to the new address; 0: none was sent yet */
+  uint64_t hello_ms;    /* when to send the next hello to the new address; 0: none was sent yet */
   bool has_transferred; /* LEAD: the transfer has begun */
   uint64_t round;       /* a read round that began after the request arrived; 0: none yet */
   uint64_t deadline_ms; /* time at which the request fails if other nodes have not replied */
@@ -42,10 +42,8 @@ void member_request_deinit(struct member_request *request);
 /* Implements consensus_ops.change_members. */
 enum status member_request_begin(struct member_request *request, const struct member_change *change,
                                  struct raft_wait *wait, struct apply_result *refused);
-/* Handles a RAFT_IDENTITY, the message in which a node reports its member number. Ignores the message unless the
- * current request is waiting for it. `address` is the HOST:PORT that the transport passes in `entries`
- * (raft/base/transport.h). */
-void member_request_meet(struct member_request *request, const struct raft_message *identity, struct bytes address);
+/* Handles the identity of a node (discovery_message.h), if the current request is waiting for it. */
+void member_request_meet(struct member_request *request, const struct discovery_message *identity);
 void member_request_run(struct member_request *request);
 uint64_t member_request_deadline_ms(const struct member_request *request);
 

@@ -30,27 +30,25 @@ void rivals_init(struct rivals *rivals, struct discovery *discovery, const struc
 
 /* ---- another cluster ---- */
 
-/* Sends a claim if `identity` shows that a node of another cluster, or of none, has a member's id and address. */
-static void claim(struct rivals *rivals, const struct raft_message *identity, struct bytes address) {
+/* Sends a claim if `reply` shows that a node of another cluster, or of none, has a member's id and address. */
+static void send_claim(struct rivals *rivals, const struct discovery_message *reply) {
   const struct raft_context *context = rivals->context;
-  struct node_address at = identity->as.identity.at;
-  const struct member *member = members_find(&context->members, at.id);
-  if (raft_context_self(context) == NULL || context->is_removed || identity->cluster == context->members.cluster)
-    return;
-  if (member == NULL || member->number == identity->from || member == raft_context_self(context)) return;
-  if (address.len > 0 && !node_address_parse(address, &at)) return;
+  const struct member *member = members_find(&context->members, reply->at.id);
+  if (raft_context_self(context) == NULL || context->is_removed || reply->cluster == context->members.cluster) return;
+  if (member == NULL || member->number == reply->from || member == raft_context_self(context)) return;
   uint64_t *next_ms = &rivals->claim_ms[member - context->members.list];
-  if (!node_address_equal(&at, raft_context_address(context, member)) || context->now_ms < *next_ms) return;
-  *next_ms = context->now_ms + discovery_gap_ms(context); /* the reply to a claim is an identity, too */
-  struct raft_message hello = discovery_hello(context, member->number);
-  if (!raft_leads(&context->core) || !raft_has_contact(&context->core)) hello.term = 0;
-  if (!copy_check_has_passed(rivals->copy_check)) hello.start = start_hide(hello.start);
-  context->transport->ops->send(context->transport, &at, &hello, bytes_make(NULL, 0));
+  if (!node_address_equal(&reply->asked_at, raft_context_address(context, member))) return;
+  if (context->now_ms < *next_ms) return;
+  *next_ms = context->now_ms + discovery_gap_ms(context); /* the reply to a claim would cause the next one */
+  struct discovery_message claim = discovery_message_make(context, DISCOVERY_CLAIM, member->number);
+  claim.is_from_leader = raft_leads(&context->core) && raft_has_contact(&context->core);
+  if (!copy_check_has_passed(rivals->copy_check)) claim.checked_start = start_hide(claim.start);
+  discovery_message_send(context, &reply->asked_at, &claim);
 }
 
 /* Returns when a follower asks who is at the address of its silent leader; UINT64_MAX: never. The election timeout can
  * come too late for a wiped leader that listens, and a reader has none. */
-static uint64_t leader_probe_ms(const struct rivals *rivals) {
+static uint64_t ask_for_leader_ms(const struct rivals *rivals) {
   const struct raft_context *context = rivals->context;
   const struct raft *core = &context->core;
   if (core->role != RAFT_FOLLOWER || members_find_number(&context->members, core->leader) == NULL) return UINT64_MAX;
@@ -58,33 +56,31 @@ static uint64_t leader_probe_ms(const struct rivals *rivals) {
   return silent_ms > rivals->ask_ms ? silent_ms : rivals->ask_ms;
 }
 
-static bool is_claim(const struct raft_context *context, const struct raft_message *message) {
-  bool is_for_other_directory = message->to != RAFT_NONE && message->to != context->options.number;
+static bool is_claim_of_rival(const struct raft_context *context, const struct discovery_message *message) {
   bool is_own_cluster = context->core.members.is_founded && message->cluster == context->members.cluster;
-  return message->type == RAFT_HELLO && is_for_other_directory && message->to != message->from &&
-         message->cluster != 0 && !is_own_cluster;
+  return message->kind == DISCOVERY_CLAIM && message->to != context->options.number && !is_own_cluster;
 }
 
 /* Stops the node. If it is alone, the next start counts as the first one, so that the node listens before it serves. */
-static void give_way(struct raft_context *context, const struct raft_message *message, const char *relation,
-                     const char *otherwise) {
+static void stop_for_rival(struct raft_context *context, const struct discovery_message *message, const char *relation,
+                           const char *otherwise) {
   char address[ADDRESS_CHARS_MAX];
-  node_address_format(&message->as.identity.at, address);
+  node_address_format(&message->at, address);
   context->is_outdated = is_alone(context);
   raft_context_refuse(context,
                       "this node has a cluster of its own (%016" PRIx64 "), but %s at %.100s belongs to the cluster "
                       "%016" PRIx64 " %s; keep this directory, which --restore can read, because its writes may be "
                       "unique; to be a member of that cluster, start this node with an empty directory and "
                       "--join %s; to keep this cluster, %s",
-                      context->members.cluster, message->as.identity.at.id, address, message->cluster, relation,
-                      address, otherwise);
+                      context->members.cluster, message->at.id, address, message->cluster, relation, address,
+                      otherwise);
 }
 
 /* Warns once when members of a replaced cluster return, and once more when they have elected a leader. */
-static void log_claim(struct rivals *rivals, const struct raft_message *message) {
-  const struct node_address *at = &message->as.identity.at;
-  const bool is_from_leader = message->term != 0;
-  if (message->cluster == (is_from_leader ? rivals->serving_cluster : rivals->dead_cluster)) return;
+static void log_claim(struct rivals *rivals, const struct discovery_message *message) {
+  const struct node_address *at = &message->at;
+  const bool is_from_leader = message->is_from_leader;
+  if (message->cluster == (is_from_leader ? rivals->serving_cluster : rivals->claiming_cluster)) return;
   if (is_from_leader) rivals->serving_cluster = message->cluster;
   LOG_WARN("raft", "other_cluster", LOG_STR("node", at->id), LOG_STR("host", at->host), LOG_U64("port", at->port),
            LOG_STR("effect", is_from_leader ? "that cluster accepts writes that this one never gets; stop one of them"
@@ -93,31 +89,31 @@ static void log_claim(struct rivals *rivals, const struct raft_message *message)
 
 /* Handles a claim. The claim of a member without a working leader can come from the rest of a dead cluster. Such a
  * claim must not stop the cluster that has replaced the dead one: a restored node, or several new founders. */
-static void heed_claim(struct rivals *rivals, const struct raft_message *message) {
+static void heed_claim(struct rivals *rivals, const struct discovery_message *message) {
   struct raft_context *context = rivals->context;
-  bool is_from_leader = message->term != 0, is_only_founder = context->options.founders_count == 1;
+  bool is_from_leader = message->is_from_leader, is_only_founder = context->options.founders_count == 1;
   if (context->core.members.is_founded) {
     bool stops = is_alone(context) ? is_from_leader || !is_restored(context) : is_from_leader && is_only_founder;
     if (stops)
-      give_way(context, message, "which lists the id and the address of this node",
-               "remove this node from that cluster, or stop that cluster");
+      stop_for_rival(context, message, "which lists the id and the address of this node",
+                     "remove this node from that cluster, or stop that cluster");
     else
       log_claim(rivals, message);
-    rivals->dead_cluster = message->cluster;
+    rivals->claiming_cluster = message->cluster;
   } else if (discovery_may_found(rivals->discovery) && (is_only_founder || is_from_leader)) {
-    if (discovery_is_founder(rivals->discovery, message->as.identity.at.id)) return; /* it prevents a founding */
-    LOG_INFO("raft", "cluster_found", LOG_STR("by", message->as.identity.at.id),
+    if (discovery_is_founder(rivals->discovery, message->at.id)) return; /* it prevents a founding */
+    LOG_INFO("raft", "cluster_found", LOG_STR("by", message->at.id),
              LOG_STR("effect", "a cluster lists this node, so the node founds none, and waits for the data"));
     discovery_forbid_founding(rivals->discovery);
     rivals->listen_until_ms = 0;
   }
 }
 
-static void give_way_to_peer(struct rivals *rivals) {
-  if (rivals->foreign.cluster != 0 && rivals->foreign.cluster != rivals->dead_cluster)
-    give_way(rivals->context, &rivals->foreign, "and is in --peers",
-             "start this node without --peers, and the others with empty directories and --join; "
-             "one node must keep its cluster");
+static void stop_for_foreign_peer(struct rivals *rivals) {
+  if (rivals->foreign.cluster != 0 && rivals->foreign.cluster != rivals->claiming_cluster)
+    stop_for_rival(rivals->context, &rivals->foreign, "and is in --peers",
+                   "start this node without --peers, and the others with empty directories and --join; "
+                   "one node must keep its cluster");
 }
 
 /* Handles the reply of a node in --peers that belongs to another cluster, while this node is alone. This happens if a
@@ -126,52 +122,58 @@ static void give_way_to_peer(struct rivals *rivals) {
  *
  * The rest of the cluster that a restore has replaced is no reason to stop. It reveals itself by a claim, which comes
  * after its reply. The previous version sends no claims, so its replies prove nothing. */
-static void meet_foreign_peer(struct rivals *rivals, const struct raft_message *identity) {
+static void meet_foreign_peer(struct rivals *rivals, const struct discovery_message *identity) {
   struct raft_context *context = rivals->context;
   uint64_t timeout_ms = context->options.election_max_ms;
-  if (identity->cluster == rivals->dead_cluster) return;
-  if (is_restored(context) && identity->as.identity.program.level < CLAIMS_LEVEL) return;
-  const struct raft_message *last = &rivals->foreign;
-  if (last->cluster == 0 || last->cluster == rivals->dead_cluster || context->now_ms - rivals->foreign_ms > timeout_ms)
+  if (identity->cluster == rivals->claiming_cluster) return;
+  if (is_restored(context) && identity->program.level < CLAIMS_LEVEL) return;
+  const struct discovery_message *last = &rivals->foreign;
+  if (last->cluster == 0 || last->cluster == rivals->claiming_cluster ||
+      context->now_ms - rivals->foreign_ms > timeout_ms)
     rivals->foreign_since_ms = context->now_ms;
   else if (identity->from != last->from || identity->start != last->start)
     return; /* a node that is refused at each start never serves, however often it is restarted */
   rivals->foreign_ms = context->now_ms;
   rivals->foreign = *identity;
   if (is_restored(context) && context->now_ms - rivals->foreign_since_ms >= FOREIGN_TIMEOUTS * timeout_ms)
-    give_way_to_peer(rivals);
+    stop_for_foreign_peer(rivals);
 }
 
 /* ---- events ---- */
 
-bool rivals_receive(struct rivals *rivals, const struct raft_message *message, struct bytes address) {
+void rivals_receive(struct rivals *rivals, const struct discovery_message *message) {
   struct raft_context *context = rivals->context;
-  if (message->type == RAFT_IDENTITY) {
-    claim(rivals, message, address);
+  if (discovery_message_is_reply(message)) {
+    send_claim(rivals, message);
     bool is_foreign = message->cluster != 0 && message->cluster != context->members.cluster;
-    if (is_alone(context) && is_foreign && discovery_is_founder(rivals->discovery, message->as.identity.at.id))
+    if (is_alone(context) && is_foreign && discovery_is_founder(rivals->discovery, message->at.id))
       meet_foreign_peer(rivals, message);
-  } else if (is_claim(context, message)) {
+  } else if (is_claim_of_rival(context, message)) {
     heed_claim(rivals, message);
-  } else if (rivals->listen_until_ms != 0 && message->cluster != 0 && !context->core.members.is_founded) {
-    uint64_t until_ms = context->now_ms + context->options.listen_ms;
-    rivals->listen_until_ms = until_ms < rivals->listen_limit_ms ? until_ms : rivals->listen_limit_ms;
+  } else {
+    rivals_note_traffic(rivals, message->cluster);
   }
-  return !context->failed;
+}
+
+void rivals_note_traffic(struct rivals *rivals, uint64_t cluster) {
+  const struct raft_context *context = rivals->context;
+  if (rivals->listen_until_ms == 0 || cluster == 0 || context->core.members.is_founded) return;
+  uint64_t until_ms = context->now_ms + context->options.listen_ms;
+  rivals->listen_until_ms = until_ms < rivals->listen_limit_ms ? until_ms : rivals->listen_limit_ms;
 }
 
 void rivals_run(struct rivals *rivals) {
   const struct raft_context *context = rivals->context;
   if (rivals->listen_until_ms != 0 && context->now_ms >= rivals->listen_until_ms) {
     rivals->listen_until_ms = 0;
-    give_way_to_peer(rivals);
+    stop_for_foreign_peer(rivals);
   }
-  if (context->now_ms < leader_probe_ms(rivals) || context->failed) return;
+  if (context->now_ms < ask_for_leader_ms(rivals) || context->failed) return;
   rivals->ask_ms = context->now_ms + discovery_gap_ms(context);
   const struct member *leader = members_find_number(&context->members, context->core.leader);
   discovery_say_hello(context, raft_context_address(context, leader), 0);
 }
 
 uint64_t rivals_deadline_ms(const struct rivals *rivals) {
-  return rivals->listen_until_ms != 0 ? rivals->listen_until_ms : leader_probe_ms(rivals);
+  return rivals->listen_until_ms != 0 ? rivals->listen_until_ms : ask_for_leader_ms(rivals);
 }

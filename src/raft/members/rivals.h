@@ -3,9 +3,9 @@
  *
  * A node's rival is a cluster that lists the id and the address of the node with another directory. If the node led a
  * cluster of its own, clients would reach two stores. So each member that finds a different directory at a listed
- * address sends a CLAIM there: a RAFT_HELLO that is addressed to the listed directory. A node that would lead alone
- * listens for claims first. After a claim, a new node founds no cluster, and waits until the leader replaces the listed
- * directory. A node that already has a cluster of its own stops. */
+ * address sends a claim there (discovery_message.h). A node that would lead alone listens for claims first. After a
+ * claim, a new node founds no cluster, and waits until the leader replaces the listed directory. A node that already
+ * has a cluster of its own stops. */
 #ifndef KV_RAFT_MEMBERS_RIVALS_H
 #define KV_RAFT_MEMBERS_RIVALS_H
 
@@ -22,16 +22,18 @@ struct rivals {
   /* The first and the last time of a run of replies in which one start of a peer has named another cluster. */
   uint64_t foreign_since_ms;
   uint64_t foreign_ms;
-  struct raft_message foreign; /* the last of these replies */
-  uint64_t dead_cluster;       /* the last cluster whose claim was no reason to stop */
-  uint64_t serving_cluster;    /* the last such cluster whose claim came from a leader */
+  struct discovery_message foreign; /* the last of these replies */
+  uint64_t claiming_cluster;        /* the cluster that has sent the last claim since this node's own was founded */
+  uint64_t serving_cluster;         /* the last cluster whose leader's claim has only caused a warning */
 };
 
 /* Decides whether the node listens for claims. Call this before the first turn, and again if the port changes. */
 void rivals_init(struct rivals *rivals, struct discovery *discovery, const struct copy_check *copy_check);
-/* Looks at each incoming message. `address` is the `entries` of a RAFT_IDENTITY (raft/base/transport.h). Returns false
- * if the node must not handle the message. */
-bool rivals_receive(struct rivals *rivals, const struct raft_message *message, struct bytes address);
+/* Handles each discovery message, before the other modules do. This can stop the node (raft_context_refuse). */
+void rivals_receive(struct rivals *rivals, const struct discovery_message *message);
+/* Notes a message from a node of `cluster`, which may be 0. A new node then listens longer, because that cluster may
+ * be about to add it. */
+void rivals_note_traffic(struct rivals *rivals, uint64_t cluster);
 void rivals_run(struct rivals *rivals);
 uint64_t rivals_deadline_ms(const struct rivals *rivals);
 

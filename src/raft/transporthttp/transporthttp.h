@@ -48,7 +48,7 @@ struct transporthttp_options {
 struct transporthttp_events {
   void *context;
   /* Called for each incoming message. For a request, the node must reply with `token`. For a reply, `token` is NULL. */
-  void (*receive)(void *context, const struct raft_message *message, struct bytes entries, void *token,
+  void (*receive)(void *context, const struct raft_message *message, struct bytes payload, void *token,
                   uint64_t now_ms);
   /* Called when the requests on a lane fail, so they may have been lost. `peer` is the peer's member number. */
   void (*peer_down)(void *context, uint64_t peer, enum raft_lane lane, uint64_t now_ms);
