@@ -1,4 +1,4 @@
--- Tests the power cut of src/io/power with shell commands. `sync FILE` calls fsync, and `sync -d FILE` fdatasync.
+-- Tests the power cut of src/process/power with shell commands. `sync FILE` calls fsync, and `sync -d FILE` fdatasync.
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local processes = require "kvserver.world.processes"

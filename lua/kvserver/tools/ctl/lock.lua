@@ -16,7 +16,8 @@
 --                                                   --kill-after,      a twentieth
 --                                                   at most TTL / 3    of the TTL
 --
--- A second process sends these signals (src/io/supervisor.h), so they also come if this process is killed or stopped.
+-- A second process sends these signals (src/process/supervisor.h), so they also come if this process is killed or
+-- stopped.
 --
 -- This process forwards the signals that it receives to the command. If this process has received a signal, or if a
 -- signal has killed the command, the descendants are terminated in the same way when the command has ended. Then the

@@ -33,7 +33,7 @@ local function set_variable(name, value)
 end
 
 -- Runs the command for a change, and waits for its end. The change is never part of the command line.
--- The supervisor (src/io/supervisor.h) ends the command if this process is killed.
+-- The supervisor (src/process/supervisor.h) ends the command if this process is killed.
 local function run_for(change, command)
   local input <close> = spool.open()
   input:write(change.value or "")

@@ -1,5 +1,5 @@
 --- The disks of the world "external". With the field `power_cuts` of a description, each start of a node gets a watch
--- of its syncs (src/io/power/power.h), which can delay them, and can take what was not synced.
+-- of its syncs (src/process/power/power.h), which can delay them, and can take what was not synced.
 --
 --     local socket = disks:open("n1", true) -- for kvserver.world.processes
 --     disks:cut_power("n1", function() processes:destroy() end)

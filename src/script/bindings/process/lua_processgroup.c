@@ -1,4 +1,4 @@
-/* kvserver.processgroup: a child process that ends together with its parent (io/processgroup.h).
+/* kvserver.processgroup: a child process that ends together with its parent (process/processgroup.h).
  *
  *   start({path, argument...}, {fd...}) -> pid   returns nil and a message on failure
  *   reap(pid) -> "exit code 1" | "signal 9"      returns nothing if the child still runs
@@ -7,7 +7,7 @@
 #include <lauxlib.h>
 #include <limits.h>
 
-#include "io/processgroup.h"
+#include "process/processgroup.h"
 #include "script/bindings/bindings.h"
 
 enum { ARGUMENTS_MAX = 8 };

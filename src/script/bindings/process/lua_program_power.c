@@ -1,4 +1,4 @@
-/* The functions of kvserver.program that cut the power of another program (io/power/power.h).
+/* The functions of kvserver.program that cut the power of another program (process/power/power.h).
  *
  *   can_watch_syncs()              -> true; or false and the reason
  *   watch_syncs(folder)            -> a handle, and the descriptor for `report_syncs`; or nil and a message. The handle
@@ -6,7 +6,7 @@
  *                                  restore() returns the changes, each with `kind`, `path`, `before` and `after`
  *   report_syncs(fd)               reports the syncs of this process and its later children. Returns true; or nil and a
  *                                  message */
-#include "io/power/power.h"
+#include "process/power/power.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/process/lua_program.h"
 

@@ -1,11 +1,11 @@
 /* The functions of kvserver.program that run and find other processes.
  *
  *   supervise({name, argument...}, term_at_ms, grace_ms, kill_at_ms [, input_fd])
- *                                  runs a command under a supervisor (io/supervisor.h). Returns a handle; or nil and a
- *                                  message. The handle has the methods set_limits(term_at_ms, grace_ms, kill_at_ms),
- *                                  signal(number), descriptor(), state() and close(spares_descendants)
+ *                                  runs a command under a supervisor (process/supervisor.h). Returns a handle; or nil
+ *                                  and a message. The handle has the methods set_limits(term_at_ms, grace_ms,
+ *                                  kill_at_ms), signal(number), descriptor(), state() and close(spares_descendants)
  *   descendants(pid)               -> the pids of the descendants of a process, parents first */
-#include "io/supervisor.h"
+#include "process/supervisor.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/process/lua_program.h"
 

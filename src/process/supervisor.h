@@ -10,8 +10,8 @@
  * session of its own, so that signals to this group do not reach it. Descendants are found in /proc. Without /proc,
  * only the command gets signals. Times are milliseconds of CLOCK_MONOTONIC. Only the loop thread may call these
  * functions. */
-#ifndef KV_IO_SUPERVISOR_H
-#define KV_IO_SUPERVISOR_H
+#ifndef KV_PROCESS_SUPERVISOR_H
+#define KV_PROCESS_SUPERVISOR_H
 
 #include "base/status.h"
 

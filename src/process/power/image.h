@@ -8,8 +8,8 @@
  * An image knows a file by its inode, and keeps it open, so that no other file gets this number. If anything fails, the
  * image has lost track: it frees its copies, and changes nothing any more. It never follows a symbolic link or enters a
  * mount point, and never writes to a file that also has a name outside the folder. One thread at a time may use it. */
-#ifndef KV_IO_POWER_IMAGE_H
-#define KV_IO_POWER_IMAGE_H
+#ifndef KV_PROCESS_POWER_IMAGE_H
+#define KV_PROCESS_POWER_IMAGE_H
 
 #include "base/status.h"
 

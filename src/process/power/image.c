@@ -1,4 +1,4 @@
-#include "io/power/image.h"
+#include "process/power/image.h"
 
 #include "base/check.h"
 #include "base/time_units.h"

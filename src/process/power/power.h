@@ -1,19 +1,19 @@
 /* Cuts the power of any program, without root.
  *
  * A seccomp filter stops each sync of the program, and reports it to a thread of this process. The thread delays the
- * sync if the disk is slow, copies what the sync makes durable (io/power/image.h), and lets the program continue. After
- * the program has been killed, its folder gets the content of the copy.
+ * sync if the disk is slow, copies what the sync makes durable (process/power/image.h), and lets the program continue.
+ * After the program has been killed, its folder gets the content of the copy.
  *
  *     this process:  power_open ... power_stop, kill the program, power_restore, power_close
  *     its child:     power_report, start the program
  *
  * This needs Linux 5.19 and /proc. The program cannot use io_uring, Linux AIO and openat2, which could sync unseen, and
  * gains no rights from setuid files. Only the loop thread may call these functions. */
-#ifndef KV_IO_POWER_POWER_H
-#define KV_IO_POWER_POWER_H
+#ifndef KV_PROCESS_POWER_POWER_H
+#define KV_PROCESS_POWER_POWER_H
 
 #include "base/status.h"
-#include "io/power/image.h"
+#include "process/power/image.h"
 
 #include <stdint.h>
 

@@ -1,4 +1,4 @@
-#include "io/processgroup.h"
+#include "process/processgroup.h"
 
 #include "base/check.h"
 

@@ -3,10 +3,10 @@
  * The child leads a session and a process group of its own. It has the read end of a pipe, the LIFELINE, and only the
  * parent has the write end. When the parent closes the lifeline or dies, the kernel kills the child's process group.
  *
- * A node cannot use libuv or io/supervisor.h for this, because both call fork. That copies the page tables of the node,
- * and so blocks the loop for longer the more data the node has. Only the loop thread may call these functions. */
-#ifndef KV_IO_PROCESSGROUP_H
-#define KV_IO_PROCESSGROUP_H
+ * A node cannot use libuv or process/supervisor.h for this, because both call fork. That copies the page tables of the
+ * node, and so blocks the loop for longer the more data the node has. Only the loop thread may call these functions. */
+#ifndef KV_PROCESS_PROCESSGROUP_H
+#define KV_PROCESS_PROCESSGROUP_H
 
 #include "base/status.h"
 

@@ -1,4 +1,4 @@
-#include "io/supervisor.h"
+#include "process/supervisor.h"
 
 #include "base/check.h"
 

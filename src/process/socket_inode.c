@@ -1,4 +1,4 @@
-#include "io/socket_inode.h"
+#include "process/socket_inode.h"
 
 #include <linux/inet_diag.h>
 #include <linux/netlink.h>
@@ -33,7 +33,7 @@ static uint64_t find(int diag, const struct sockaddr_in *local, const struct soc
   return reply.body.idiag_inode;
 }
 
-bool io_peer_inode(int fd, uint64_t *inode) {
+bool socket_peer_inode(int fd, uint64_t *inode) {
   struct sockaddr_in own = {0}, peer = {0};
   socklen_t own_size = sizeof own, peer_size = sizeof peer;
   if (getsockname(fd, (struct sockaddr *)&own, &own_size) != 0 || own.sin_family != AF_INET) return false;

@@ -1,4 +1,4 @@
-#include "io/power/power.h"
+#include "process/power/power.h"
 
 #include "base/check.h"
 #include "base/list.h"
