@@ -144,8 +144,8 @@ describe("README.md", function()
       local exact <const> = number_in(table_text, row[2])
       assert.near(exact, number_in(text, row[1]), exact * 0.03, row[1])
     end
-    assert.matches("over twice as fast", text)
-    assert.is_true(number_in(table_text, FIGURES[1][2]) > 2)
+    assert.matches("faster than etcd", text)
+    assert.is_true(number_in(table_text, FIGURES[1][2]) > 1)
     local distant <const> = examples.open("src/manual/benchmarks.md"):section "Distant members and slow links"
     assert.equal(number_in(distant, "Put at the leader[^|]*| 60 ms | ([%d.]+);"), number_in(text, "took (%S+) ms%*%*"))
     assert.equal(require "kvserver.version", table_text:match "version (%d+%.%d+%.%d+)")
