@@ -1,4 +1,5 @@
--- Checks the form of all documents: their links and tables, the contents page of the manual, and the map of spec/.
+-- Checks the form of all documents: their links and tables, the contents page of the manual, the map of spec/, and the
+-- index of scenarios/.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local files = require "kvserver.base.files"
@@ -73,6 +74,18 @@ describe("spec/README.md", function()
     end
     assert.is_true(existing.manual)
     assert.same(existing, named)
+  end)
+end)
+
+describe("scenarios/README.md", function()
+  it("links to each file and folder of scenarios/, and only to those that exist", function()
+    local linked <const>, existing <const> = {}, {}
+    for name in examples.open("scenarios/README.md").text:gmatch "%]%(([^/)]+)/?%)" do linked[name] = true end
+    for _, name in ipairs(files.names "scenarios") do
+      if name ~= "README.md" and not name:find "^%." then existing[name] = true end
+    end
+    assert.is_true(existing["failover.lua"] and existing.milestones)
+    assert.same(existing, linked)
   end)
 end)
 
