@@ -16,6 +16,7 @@ local DEPLOYING <const> = examples.open "src/manual/deploying.md"
 local RECOVERY <const> = examples.open "src/manual/recovery.md"
 local BACKUPS <const> = examples.open "src/manual/backups.md"
 local PAST <const> = examples.open "src/manual/past.md"
+local OLDER_RELEASES <const> = examples.open "src/manual/reference/older-releases.md"
 
 local SAVED_LOG <const> = "/var/backups/kvserver-log"
 local CHECK <const> = "systemctl start kvserver-follow-check"
@@ -189,7 +190,7 @@ describe("a deployment on separate machines", function()
         :format(site:ip(host)))
     end
     run(2, "systemctl restart kvserver")
-    follow(DEPLOYING, "Go back from join to peers")
+    follow(OLDER_RELEASES, "Go back from join to peers")
     assert_cluster { 1, 2, 4 }
 
     download "KVSERVER_SPEC_PACKAGE"
