@@ -85,7 +85,7 @@ struct intake_view {
 struct intake_view intake_view(const struct intake *intake);
 bool intake_has_failed(const struct intake *intake);
 uint64_t intake_clock_us(const struct intake *intake); /* reads the clock of `now_ms` anew; 0 if there is none */
-/* Returns whether the followers hear this leader, but cannot connect to it (raft/health/probes.h). */
+/* Returns whether the followers hear this leader, but cannot connect to it (raft/health/leader_pings.h). */
 bool intake_is_unreachable(const struct intake *intake);
 uint64_t intake_bytes_after(const struct intake *intake, uint64_t index); /* the size of the entries after `index` */
 /* Returns the size of the entries that are not both committed and durable, with `overhead_bytes` for each. */

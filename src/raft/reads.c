@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "raft/health/probes.h"
+#include "raft/health/leader_pings.h"
 
 /* A follower's request for a read index, while it waits on the leader. */
 struct remote_read {
@@ -151,7 +151,7 @@ void reads_receive_request(struct reads *reads, const struct raft_message *messa
   reads->remote_count++;
   list_push_back(&reads->remote_unsent, &read->link);
   bool leads = !context->failed && raft_leads(&context->core);
-  if (!leads || read->id == PROBE_ID || reads->remote_count > NODE_REMOTE_READS_MAX) {
+  if (!leads || read->id == PING_ID || reads->remote_count > NODE_REMOTE_READS_MAX) {
     reply_remote(reads, read, false);
     return;
   }

@@ -17,7 +17,7 @@
 struct server {
   struct io_loop *loop;
   struct config config;
-  struct server_probe *probe; /* NULL: a real node */
+  struct server_harness *harness; /* NULL: a real node */
   struct server_sizes sizes;
   struct budget budget;
   struct kvsm *sm;

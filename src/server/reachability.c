@@ -268,7 +268,7 @@ static void review_succession(struct reachability *reachability, const struct vo
       leader->heard_ms > leader->failing_ms + valid_ms ? leader->heard_ms - valid_ms : leader->failing_ms;
   const uint64_t reached = passed_since(reachability, leader, since_ms) | raft_own_bit(core);
   const bool could_replace =
-      could_lead && leader->failures >= FAILURES_MAX && !is_paused(leader) && raft_can_decide(core, reached);
+      could_lead && leader->failures >= FAILURES_MAX && !is_paused(leader) && raft_is_quorum(core, reached);
   raft_node_set_reachability(reachability->node, is_closed, could_replace, until_ms);
   if (!could_lead || leader->failures < FAILURES_MAX - 1 || is_paused(leader)) return;
   for (uint8_t i = 0; i < core->members.count; i++) {

@@ -1,5 +1,5 @@
 /* Finds the voters that accept no new connections, because their certificate has expired or a firewall is in the way.
- * Their open connections keep working, so neither heartbeats nor probes (raft/health/probes.h) show the fault.
+ * Their open connections keep working, so neither heartbeats nor pings (raft/health/leader_pings.h) show the fault.
  *
  * From time to time, the leader adds a report to a heartbeat, and the follower adds its own to the reply. A report can
  * say that the sender's certificate has expired, or invite a check: the receiver then opens a TCP connection to the

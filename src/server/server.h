@@ -15,16 +15,16 @@
 #include "io/loop.h"
 #include "metrics/histogram.h"
 #include "raft/storage/storage.h"
-#include "server/probe.h"
+#include "server/harness.h"
 #include "types/config.h"
 
 struct server;
 
 enum { SERVER_GRACE_MS = 1500 /* the usual time limit for server_stop */ };
 
-/* Creates a server. Reads and writes no files. Copies `config`. Keeps `probe`, which is NULL outside of the simulator.
+/* Creates a server. Reads and writes no files. Copies `config`. Keeps `harness`, which is NULL outside the simulator.
  * Returns owned. */
-struct server *server_create(struct io_loop *loop, const struct config *config, struct server_probe *probe);
+struct server *server_create(struct io_loop *loop, const struct config *config, struct server_harness *harness);
 
 /* Opens the data directory: recovers the log and loads the newest snapshot, which can take a long time. Returns at once
  * if the node has no data directory. The errors are those of storage_open (server/storage.h). When this function has

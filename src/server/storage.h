@@ -9,14 +9,14 @@
 #include "raft/storage/storage.h"
 #include "raft/storage/wal.h"
 #include "server/datadir.h"
-#include "server/probe.h"
+#include "server/harness.h"
 #include "types/config.h"
 
 struct storage;
 
-/* Creates the storage of a node, in memory if config->data is "". Keeps `config` and `probe` (NULL: none).
+/* Creates the storage of a node, in memory if config->data is "". Keeps `config` and `harness` (NULL: none).
  * Returns owned. */
-struct storage *storage_create(const struct config *config, uint64_t cache_bytes_max, struct server_probe *probe);
+struct storage *storage_create(const struct config *config, uint64_t cache_bytes_max, struct server_harness *harness);
 
 /* Opens the data directory, recovers the log, and loads the newest snapshot into `sm`, which must be empty. Blocks, and
  * can run on any thread. No other thread may use `storage` or `sm` during the call. When it has returned, call

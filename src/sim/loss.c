@@ -10,7 +10,7 @@ static bool is_lost(const struct sim_world *world, uint64_t disk) {
 
 static bool is_voter_leaving(const struct sim_world *world) {
   for (uint8_t i = 0; i < world->config.nodes_count; i++)
-    if (world->nodes[i].up && raft_node_takes_vote(world->nodes[i].raft)) return true;
+    if (world->nodes[i].up && raft_node_is_removing_voter(world->nodes[i].raft)) return true;
   return false;
 }
 

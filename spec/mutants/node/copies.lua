@@ -22,9 +22,9 @@ return {
     name = "clone-of-previous-start", seen = "this project",
     bug = "a late reply to the previous start makes a restarted node take itself for a copy",
     spec = COPIES, expect = { "ignores late replies to the questions of its previous start" },
-    edits = { { CHECK, "if (asking_start(message) == start_hide(context->options.start))",
-      "if (is_own && message->start != context->options.start) refuse_copy(check->context, &context->options.self);\n"
-        .. "if (asking_start(message) == start_hide(context->options.start))" } },
+    edits = { { CHECK, "} else if (serves_own_check) {",
+      "} else if (is_own && message->start != context->options.start) {\n"
+        .. "refuse_copy(check->context, &context->options.self);\n} else if (serves_own_check) {" } },
   },
   {
     name = "clone-keeps-address", seen = "this project",

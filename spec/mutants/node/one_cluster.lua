@@ -41,7 +41,7 @@ return {
     name = "lone-node-ignores-peers", seen = "this project",
     bug = "nodes that were restored one by one serve as separate clusters, although --peers names them all",
     spec = SPEC, expect = { "stops before it serves if one of them belongs to another cluster" },
-    edits = { { RIVALS, "    rivals->listen_until_ms = 0;\n    give_way_to_peer(rivals);",
+    edits = { { RIVALS, "    rivals->listen_until_ms = 0;\n    stop_for_foreign_peer(rivals);",
       "    rivals->listen_until_ms = 0;" } },
   },
   {
@@ -54,7 +54,7 @@ return {
     name = "dead-cluster-stops-restored", seen = "this project",
     bug = "one node of a cluster without a quorum stops the restored node that replaces this cluster",
     spec = SPEC, expect = { "keeps serving after a restore if an old node" },
-    edits = { { RIVALS, "    rivals->dead_cluster = message->cluster;\n", "" } },
+    edits = { { RIVALS, "    rivals->claiming_cluster = message->cluster;\n", "" } },
   },
   {
     name = "copy-displaces-original", seen = "this project",

@@ -9,11 +9,11 @@ describe("an idle cluster", function()
       local n <close> = nodes.new(count)
       n:elect(1)
       n:run(1000)
-      local messages, probes, heard_ms, gap_ms = 0, 0, {}, 0
+      local messages, pings, heard_ms, gap_ms = 0, 0, {}, 0
       for follower = 2, count do heard_ms[follower] = n.clock[1] end
       local function observe(message)
         messages = messages + 1
-        if message.type == "read" then probes = probes + 1 end
+        if message.type == "read" then pings = pings + 1 end
         if message.type == "append" then heard_ms[message.to] = n.clock[1] end
       end
       for ms = 1, SPAN_MS do
@@ -26,7 +26,7 @@ describe("an idle cluster", function()
         for follower = 2, count do gap_ms = math.max(gap_ms, n.clock[1] - heard_ms[follower]) end
         if is_due then n:settle(observe) end
       end
-      assert.is_true(probes >= 7 * (count - 1), probes .. " probes")
+      assert.is_true(pings >= 7 * (count - 1), pings .. " pings")
       assert.is_true(messages <= 2 * (count - 1) * SPAN_MS / HEARTBEAT_MS, messages .. " messages")
       assert.is_true(gap_ms <= 1.1 * HEARTBEAT_MS, gap_ms .. " ms between heartbeats")
     end)

@@ -76,7 +76,7 @@ void raft_campaign(struct raft *raft, struct raft_output *out, bool transfer) {
   raft->votes = raft_own_bit(raft);
   out->leader_changed = true;
   raft_reset_election_timer(raft);
-  if (raft_can_decide(raft, raft->votes)) {
+  if (raft_is_quorum(raft, raft->votes)) {
     raft_become_leader(raft, out);
     return;
   }
@@ -94,7 +94,7 @@ void raft_election_timeout(struct raft *raft, struct raft_output *out) {
   raft->role = RAFT_PRE_CANDIDATE;
   raft->leader = RAFT_NONE;
   raft->votes = raft_own_bit(raft);
-  if (raft_can_decide(raft, raft->votes)) {
+  if (raft_is_quorum(raft, raft->votes)) {
     raft_campaign(raft, out, false);
     return;
   }
@@ -117,7 +117,7 @@ void raft_handle_vote_reply(struct raft *raft, const struct raft_message *messag
   resume_candidacy(raft, reply);
   if (raft->role != asking || reply->vote_term != asked_term || !reply->granted || position < 0) return;
   raft->votes |= UINT64_C(1) << position;
-  if (!raft_can_decide(raft, raft->votes)) return;
+  if (!raft_is_quorum(raft, raft->votes)) return;
   if (reply->pre) {
     raft_campaign(raft, out, false);
   } else {
@@ -170,5 +170,5 @@ void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message,
   struct raft_message *reply = vote_reply(raft, message, out);
   bool could_win =
       message->term > raft->hard_state.term && !raft_leader_is_alive(raft) && log_is_acceptable(raft, message);
-  reply->as.vote_reply.granted = could_win && !raft->is_storing_vote && raft_give_way(raft, message, out);
+  reply->as.vote_reply.granted = could_win && !raft->is_storing_vote && raft_yield_to_candidate(raft, message, out);
 }

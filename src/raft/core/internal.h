@@ -110,14 +110,14 @@ void raft_peer_caught_up(struct raft *raft, uint64_t peer);
 /* Notes what the reply to an AppendEntries says about its sender. */
 void raft_note_health(struct raft *raft, struct raft_peer *peer, const struct raft_message *message);
 void raft_give_up_leadership(struct raft *raft, struct raft_output *out);
-void raft_note_loss(struct raft *raft, uint8_t position, enum raft_lane lane);
-void raft_forget_losses(struct raft_peer *peer);
+void raft_note_failed_lane(struct raft *raft, uint8_t position, enum raft_lane lane);
+void raft_forget_failed_lanes(struct raft_peer *peer);
 /* Lets the others elect a leader if this one cannot deliver its entries. Returns whether it has stepped down. */
-bool raft_make_way(struct raft *raft, struct raft_output *out);
+bool raft_step_down_if_stuck(struct raft *raft, struct raft_output *out);
 /* Moves an election timer that was just reset. */
 void raft_adjust_election_timer(struct raft *raft);
 void raft_peer_gone(struct raft *raft, uint64_t peer);
 void raft_plan_next_attempt(struct raft *raft);
-bool raft_give_way(struct raft *raft, const struct raft_message *message, struct raft_output *out);
+bool raft_yield_to_candidate(struct raft *raft, const struct raft_message *message, struct raft_output *out);
 
 #endif

@@ -21,14 +21,14 @@ bool raft_has_contact(const struct raft *raft) {
   uint64_t members = raft_own_bit(raft);
   for (uint8_t i = 0; i < raft->members.count; i++)
     if (raft_is_in_contact(raft, i)) members |= raft_bit(i);
-  return raft_can_decide(raft, members);
+  return raft_is_quorum(raft, members);
 }
 
 bool raft_has_lost_entries(const struct raft *raft) {
   uint64_t members = 0;
   for (uint8_t i = 0; i < raft->members.count; i++)
     if (raft->peers[i].is_ahead) members |= raft_bit(i);
-  return members != 0 && raft_leads(raft) && raft_can_decide(raft, members);
+  return members != 0 && raft_leads(raft) && raft_is_quorum(raft, members);
 }
 
 static uint64_t match_index_of(const struct raft_peer *peer) {
@@ -137,7 +137,7 @@ void raft_try_commit(struct raft *raft, struct raft_output *out) {
 void raft_read(struct raft *raft, struct raft_output *out) {
   if (!raft_leads(raft) || raft->commit_index < raft->term_first_index) return;
   raft->round++;
-  if (raft_can_decide(raft, raft_own_bit(raft))) raft->confirmed_round = raft->round;
+  if (raft_is_quorum(raft, raft_own_bit(raft))) raft->confirmed_round = raft->round;
   out->accepted = true;
   out->read_round = raft->round;
   out->read_index = raft->commit_index;
@@ -153,7 +153,7 @@ void raft_peer_read(struct raft *raft, uint64_t peer, uint64_t term, struct raft
   int position = raft_position_of(&raft->members, peer);
   bool knows_commits = raft_leads(raft) && raft->commit_index >= raft->term_first_index;
   if (!knows_commits || position < 0 || term != raft->hard_state.term) return;
-  if (!raft_can_decide(raft, raft_own_bit(raft) | raft_bit((uint8_t)position))) return;
+  if (!raft_is_quorum(raft, raft_own_bit(raft) | raft_bit((uint8_t)position))) return;
   out->read_index = raft->commit_index;
   out->accepted = true;
 }
@@ -174,7 +174,7 @@ static void subtract_own_pause(struct raft *raft) {
 /* Returns whether the other members are unable to elect a leader without this node's vote. While a cluster is being
  * founded, only a fixed leader is irreplaceable. */
 static bool is_irreplaceable(const struct raft *raft) {
-  return raft->config.has_fixed_leader || (raft_leads(raft) && !raft_can_decide(raft, ~raft_own_bit(raft)));
+  return raft->config.has_fixed_leader || (raft_leads(raft) && !raft_is_quorum(raft, ~raft_own_bit(raft)));
 }
 
 /* A leader that was reverted with its memory must end its term, or it would give two entries the same index and term. */
@@ -200,7 +200,7 @@ void raft_leader_timeout(struct raft *raft, struct raft_output *out) {
     raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
     return;
   }
-  if (!is_irreplaceable(raft) && raft_make_way(raft, out)) return;
+  if (!is_irreplaceable(raft) && raft_step_down_if_stuck(raft, out)) return;
   raft->heartbeat_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;
   for (uint8_t i = 0; i < raft->members.count; i++)
     raft->peers[i].heartbeat_due = true;

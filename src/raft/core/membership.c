@@ -175,7 +175,7 @@ void raft_complete_founding(struct raft *raft, struct raft_output *out) {
   uint64_t holders = 0;
   for (uint8_t i = 0; i < raft->members.count; i++)
     if ((raft_is_self(raft, i) ? raft->durable_index : raft->peers[i].match_index) > 0) holders |= raft_bit(i);
-  if (raft->last_index == 1 && raft_can_decide(raft, holders)) raft_append_own(raft, RAFT_APPEND_NOOP, 1, out);
+  if (raft->last_index == 1 && raft_is_quorum(raft, holders)) raft_append_own(raft, RAFT_APPEND_NOOP, 1, out);
 }
 
 /* Learners and readers can start elections, too, because the voters may be unable to elect a leader among themselves.
@@ -189,7 +189,7 @@ bool raft_may_campaign(const struct raft *raft) {
 }
 
 bool raft_can_commit_alone(const struct raft *raft) {
-  return raft_can_decide(raft, raft_own_bit(raft)) || can_take_back_growth(raft);
+  return raft_is_quorum(raft, raft_own_bit(raft)) || can_take_back_growth(raft);
 }
 
 bool raft_is_fixed_leader(const struct raft *raft) {

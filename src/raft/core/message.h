@@ -39,7 +39,7 @@ struct raft_leader_report {
 struct raft_follower_report {
   bool disk_full;        /* the sender's disk has no space for entries */
   bool is_unfit;         /* the sender could not serve clients as the leader (raft/health/fitness.h) */
-  bool misses_leader;    /* the sender's last request to the leader has got no reply (raft/health/probes.h) */
+  bool misses_leader;    /* the sender's last request to the leader has got no reply (raft/health/leader_pings.h) */
   bool could_replace;    /* the sender has long failed to connect to the leader, but reaches a majority without it */
   uint64_t digest_index; /* the newest index with a digest (raft/health/digests.h); 0: none */
   uint64_t digest;       /* digest of the sender's state after this index */

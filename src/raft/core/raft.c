@@ -16,7 +16,7 @@ uint64_t raft_own_bit(const struct raft *raft) {
   return position < 0 ? 0 : UINT64_C(1) << position;
 }
 
-bool raft_can_decide(const struct raft *raft, uint64_t members) {
+bool raft_is_quorum(const struct raft *raft, uint64_t members) {
   uint32_t voters = 0, count = 0;
   for (uint8_t i = 0; i < raft->members.count; i++) {
     if (raft->members.list[i].role != MEMBER_VOTER) continue;

@@ -37,7 +37,7 @@ struct raft_peer raft_new_peer(const struct raft *raft) {
 void raft_peer_down(struct raft *raft, uint64_t peer, enum raft_lane lane) {
   int position = raft_position_of(&raft->members, peer);
   if (raft->role != RAFT_LEADER || position < 0) return;
-  raft_note_loss(raft, (uint8_t)position, lane);
+  raft_note_failed_lane(raft, (uint8_t)position, lane);
   struct raft_peer *down = &raft->peers[position];
   /* On a congested link, a heartbeat can time out while the other connections still deliver their data. The
    * next heartbeat also repeats a lost probe. */
@@ -203,7 +203,7 @@ uint64_t raft_flush_deadline_ms(const struct raft *raft) {
  * overload. */
 static void advance(const struct raft *raft, struct raft_peer *peer, uint64_t match_index, uint64_t received_index) {
   uint64_t received = raft_max(match_index, received_index);
-  if (received > peer->received_index) raft_forget_losses(peer);
+  if (received > peer->received_index) raft_forget_failed_lanes(peer);
   if (received > peer->received_index)
     peer->window = (uint32_t)raft_min((uint64_t)2 * peer->window, raft->config.inflight_max);
   if (match_index > peer->match_index) peer->match_round = raft->round;
@@ -303,7 +303,7 @@ void raft_handle_install_reply(struct raft *raft, const struct raft_message *mes
   struct raft_peer *peer = &raft->peers[position];
   const struct raft_install_reply *reply = &message->as.install_reply;
   peer->contact_ms = raft->now_ms;
-  raft_forget_losses(peer);
+  raft_forget_failed_lanes(peer);
   if (!reply->done || reply->index > raft->commit_index || reply->index <= peer->match_index) return;
   if (peer->start != message->start) restarted(raft, peer, message->start);
   advance(raft, peer, reply->index, reply->index);

@@ -1,7 +1,7 @@
 /* Replaces a leader sooner than an election timeout would, or although its heartbeats arrive.
  *
  * A leader transfers its leadership (thesis 3.10) on request, or if another voter would serve clients better. One
- * reason is that the followers cannot connect to it, although its own connections work (raft/health/probes.h).
+ * reason is that the followers cannot connect to it, although its own connections work (raft/health/leader_pings.h).
  *
  * A link can pass heartbeats and lose all entries, for example with a wrong MTU. Such a peer is starved. If the other
  * peers are too few to commit, the leader steps down, because its heartbeats would prevent an election for ever.
@@ -24,16 +24,16 @@ bool raft_is_reached(const struct raft *raft) {
   uint64_t members = raft_own_bit(raft);
   for (uint8_t i = 0; i < raft->members.count; i++)
     if (raft_is_in_contact(raft, i) && !raft->peers[i].misses_leader) members |= raft_bit(i);
-  return raft_can_decide(raft, members);
+  return raft_is_quorum(raft, members);
 }
 
 /* No successor could connect to this node, so the others must be a majority without it. Until the first commit of a
- * term, the replies to probes wait behind those to reads, and so their absence means nothing. */
+ * term, the replies to pings wait behind those to reads, and so their absence means nothing. */
 static void review_reachability(struct raft *raft) {
   uint64_t members = 0;
   for (uint8_t i = 0; i < raft->members.count; i++)
     if (raft_is_in_contact(raft, i) && raft->peers[i].could_replace) members |= raft_bit(i);
-  if (!raft_can_decide(raft, members) || raft->commit_index < raft->term_first_index || raft->config.has_fixed_leader)
+  if (!raft_is_quorum(raft, members) || raft->commit_index < raft->term_first_index || raft->config.has_fixed_leader)
     raft->unreachable_ms = 0;
   else if (raft->unreachable_ms == 0)
     raft->unreachable_ms = raft->now_ms;
@@ -55,7 +55,7 @@ static uint64_t peers_with_space(const struct raft *raft) {
 
 bool raft_has_space(const struct raft *raft) {
   return !raft->disk_full &&
-         (raft_can_decide(raft, peers_with_space(raft) | raft_own_bit(raft)) || !raft_has_contact(raft));
+         (raft_is_quorum(raft, peers_with_space(raft) | raft_own_bit(raft)) || !raft_has_contact(raft));
 }
 
 /* ---- transfers ---- */
@@ -146,7 +146,7 @@ void raft_handle_timeout_now(struct raft *raft, const struct raft_message *messa
 
 bool raft_leaves_full_disk(const struct raft *raft) {
   return raft_leads(raft) && raft->disk_full && !raft->config.has_fixed_leader &&
-         raft_can_decide(raft, peers_with_space(raft));
+         raft_is_quorum(raft, peers_with_space(raft));
 }
 
 static enum raft_loss why_give_up(const struct raft *raft) {
@@ -167,24 +167,24 @@ void raft_give_up_leadership(struct raft *raft, struct raft_output *out) {
   uint64_t successor = raft_successor(raft, 0);
   if (successor == RAFT_NONE) return;
   enum rank rank = rank_of(&raft->peers[raft_position_of(&raft->members, successor)]);
-  bool helps = has_bad_disk ? raft_can_decide(raft, peers_with_space(raft)) : rank == RANK_SERVES;
+  bool helps = has_bad_disk ? raft_is_quorum(raft, peers_with_space(raft)) : rank == RANK_SERVES;
   if (raft_is_voter(raft) ? helps : rank != RANK_FULL) raft_transfer(raft, successor, why_give_up(raft), out);
 }
 
 /* ---- starved peers ---- */
 
-void raft_forget_losses(struct raft_peer *peer) {
+void raft_forget_failed_lanes(struct raft_peer *peer) {
   peer->lost_ms = 0;
   peer->is_starved = false;
 }
 
 /* Decides after a failed connection whether the peer is starved. Time alone is no evidence: a large entry can take long
  * on a slow link. A slow disk can cause timeouts, but then the replies to heartbeats show that the entries arrive. */
-void raft_note_loss(struct raft *raft, uint8_t position, enum raft_lane lane) {
+void raft_note_failed_lane(struct raft *raft, uint8_t position, enum raft_lane lane) {
   struct raft_peer *peer = &raft->peers[position];
   bool lacks_entries = peer->received_index < raft->last_index && !peer->disk_full;
   if (!lacks_entries || !raft_is_in_contact(raft, position))
-    raft_forget_losses(peer);
+    raft_forget_failed_lanes(peer);
   else if (lane == RAFT_LANE_CONTROL)
     return;
   else if (peer->lost_ms == 0)
@@ -198,7 +198,7 @@ static bool is_stuck(const struct raft *raft) {
   uint64_t supplied = raft_own_bit(raft);
   for (uint8_t i = 0; i < raft->members.count; i++)
     if (raft_is_in_contact(raft, i) && !raft->peers[i].is_starved) supplied |= raft_bit(i);
-  return !raft_can_decide(raft, supplied) && raft_has_contact(raft);
+  return !raft_is_quorum(raft, supplied) && raft_has_contact(raft);
 }
 
 /* Returns whether one of the peers in contact could be elected. A starved peer does not get this node's vote. */
@@ -208,7 +208,7 @@ static bool sees_successor(const struct raft *raft) {
     if (!raft_is_in_contact(raft, i) || raft->members.list[i].role != MEMBER_VOTER) continue;
     votes |= raft_bit(i) | (raft->peers[i].is_starved ? 0 : raft_own_bit(raft));
   }
-  return raft_can_decide(raft, votes);
+  return raft_is_quorum(raft, votes);
 }
 
 static void keep_quiet_if_due(struct raft *raft) {
@@ -217,7 +217,7 @@ static void keep_quiet_if_due(struct raft *raft) {
     raft->quiet_until_ms = raft->now_ms + raft_timeouts_ms(raft, QUIET_TIMEOUTS);
 }
 
-bool raft_make_way(struct raft *raft, struct raft_output *out) {
+bool raft_step_down_if_stuck(struct raft *raft, struct raft_output *out) {
   if (!is_stuck(raft)) return false;
   raft->was_stuck = true;
   if (sees_successor(raft)) {
@@ -239,8 +239,7 @@ void raft_adjust_election_timer(struct raft *raft) {
   /* A leader that could not deliver its entries has the longest log, so it would win any election that it starts. */
   if (raft->was_stuck) raft->election_deadline_ms += raft_timeouts_ms(raft, MAKE_WAY_TIMEOUTS);
   /* If no other node can lead, the election begins at once. */
-  if (raft_is_fixed_leader(raft) || raft_can_decide(raft, raft_own_bit(raft)))
-    raft->election_deadline_ms = raft->now_ms;
+  if (raft_is_fixed_leader(raft) || raft_is_quorum(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
 }
 
 /* The first turn is left to the leader, which connects again at once if it is alive. It cannot do so while this node's
@@ -252,7 +251,7 @@ void raft_peer_gone(struct raft *raft, uint64_t peer) {
   }
   int leader = raft_position_of(&raft->members, peer), self = raft_position_of(&raft->members, raft->config.self);
   if (raft->role != RAFT_FOLLOWER || peer != raft->leader || leader < 0 || raft->leader_is_gone) return;
-  if (raft->config.has_fixed_leader || !raft_can_decide(raft, ~(UINT64_C(1) << leader))) return;
+  if (raft->config.has_fixed_leader || !raft_is_quorum(raft, ~(UINT64_C(1) << leader))) return;
   raft->leader_is_gone = true;
   if (raft_is_learner_or_reader(raft) || raft->is_unfit || raft->disk_full || raft->was_stuck) return;
   uint64_t turn = 1;
@@ -273,7 +272,7 @@ void raft_plan_next_attempt(struct raft *raft) {
 
 /* Decides between this node and another one that could win an early election. Turns alone do not keep them apart if the
  * network or the disks are slow. Returns whether the other node may get the pre-vote. */
-bool raft_give_way(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
+bool raft_yield_to_candidate(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_vote *vote = &message->as.vote;
   if (raft->now_ms < raft->favorite_until_ms && message->from != raft->favorite) return false;
   if (raft->early_attempts == 0) return true;

@@ -8,7 +8,7 @@
 
 enum {
   SILENT_LEADER_TIMEOUTS = 2, /* a silent leader counts as lost, even at a node that starts no election */
-  PROBE_AFTER_TIMEOUTS = 2,   /* a follower without reads tries its connection to the leader */
+  PING_AFTER_TIMEOUTS = 2,    /* a follower without reads tries its connection to the leader */
   LEADER_LAG_TIMEOUTS = 2,    /* a new leader that is still applying is unfit; followers report their lag before */
   NODE_REPLY_TIMEOUTS = 2,    /* a node stops waiting for another one to say who it is */
   FOREIGN_TIMEOUTS = 3,       /* a restored node stops tolerating another cluster in --peers */

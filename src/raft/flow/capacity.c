@@ -79,7 +79,7 @@ static uint64_t majority_bytes(const struct capacity *capacity) {
     uint64_t holders = 0;
     for (uint8_t j = 0; j < core->members.count; j++)
       holders |= (uint64_t)(bytes[j] >= bytes[i]) << j;
-    if (bytes[i] > most && raft_can_decide(core, holders)) most = bytes[i];
+    if (bytes[i] > most && raft_is_quorum(core, holders)) most = bytes[i];
   }
   return most;
 }

@@ -40,7 +40,7 @@ void freshness_receive_reply(struct freshness *freshness, const struct raft_mess
   if (position < 0 || core->members.list[position].role != MEMBER_VOTER) return;
   if (freshness->repliers == 0) freshness->replied_ms = context->now_ms;
   freshness->repliers |= UINT64_C(1) << position;
-  if (!raft_can_decide(core, freshness->repliers | raft_own_bit(core))) return;
+  if (!raft_is_quorum(core, freshness->repliers | raft_own_bit(core))) return;
   if (freshness->applied_term != core->hard_state.term)
     freshness->heard_ms = freshness->replied_ms; /* the term has just begun, so these replies are new */
   else
@@ -97,7 +97,7 @@ static void update_age(struct freshness *freshness) {
   const struct raft_context *context = freshness->context;
   const struct raft *core = &context->core;
   if (!raft_leads(core)) freshness->repliers = 0;
-  if (raft_leads(core) && raft_can_decide(core, raft_own_bit(core))) freshness->heard_ms = context->now_ms;
+  if (raft_leads(core) && raft_is_quorum(core, raft_own_bit(core))) freshness->heard_ms = context->now_ms;
   if (context->last_applied < freshness->goal_index) return;
   freshness->current_ms = freshness->goal_ms;
   if (freshness->applied_term != core->hard_state.term && !has_applied_this_term(context)) return;

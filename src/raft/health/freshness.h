@@ -38,7 +38,7 @@ struct freshness {
   uint64_t repliers;     /* leader: a bit for each position in members.list that has replied since `replied_ms` */
   uint64_t replied_ms;
 
-  /* From the requests of a follower for a read index, including its probes. One request at a time is timed. */
+  /* From the requests of a follower for a read index, including its pings. One request at a time is timed. */
   uint64_t read_index; /* the highest one in a reply */
   uint64_t timed_id;
   uint64_t timed_until_ms; /* an election timeout after the request; 0: it has got its reply */

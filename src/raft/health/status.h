@@ -12,14 +12,14 @@
 #include "raft/flow/capacity.h"
 #include "raft/flow/pending_work.h"
 #include "raft/health/freshness.h"
-#include "raft/health/probes.h"
+#include "raft/health/leader_pings.h"
 #include "raft/health/stalls.h"
 
 struct readiness {
   const struct capacity *capacity;
   const struct freshness *freshness;
   const struct pending_work *pending;
-  const struct probes *probes;
+  const struct leader_pings *pings;
   bool caught_up;
   bool is_blocked;  /* the leader cannot complete writes, as far as this node knows */
   bool is_crowded;  /* as in the leader's last message */

@@ -100,7 +100,7 @@ static void answer_look_up(const struct raft_context *context, const struct disc
 static void refuse_copy(struct raft_context *context, const struct node_address *original) {
   char address[ADDRESS_CHARS_MAX];
   node_address_format(original, address);
-  context->is_outdated = true;
+  context->must_reset_starts = true;
   raft_context_refuse(context,
                       "the data directory is a copy, and the node %s runs with the original at %s; to add a member, "
                       "start a node with another id, an empty directory and --join; to get a separate cluster with "

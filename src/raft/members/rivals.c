@@ -66,7 +66,7 @@ static void stop_for_rival(struct raft_context *context, const struct discovery_
                            const char *otherwise) {
   char address[ADDRESS_CHARS_MAX];
   node_address_format(&message->at, address);
-  context->is_outdated = is_alone(context);
+  context->must_reset_starts = is_alone(context);
   raft_context_refuse(context,
                       "this node has a cluster of its own (%016" PRIx64 "), but %s at %.100s belongs to the cluster "
                       "%016" PRIx64 " %s; keep this directory, which --restore can read, because its writes may be "

@@ -1,4 +1,4 @@
---- Keeps the position of each hook for changes, so that the hook misses no change and gets none twice.
+--- Keeps the position of each hook for changes, so that a restarted hook continues from there.
 --
 --     local kept <const> = positions.new(positions.file(fd))
 --     kept:look(node:status(), first_status) -- in the node, regularly
