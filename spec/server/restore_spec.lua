@@ -310,6 +310,19 @@ describe("a restore from the data directory of a node", function()
     assert.same({ "first", "lost1", "lost2", "new1", "new2" }, found)
   end)
 
+  it("advises a copy without LOG_END if the end of the log is lost, and a snapshot if the whole log is", function()
+    local dir <close> = directory.new()
+    local old <const>, new <const> = dir.path .. "/old", dir.path .. "/new"
+    do
+      local node <close> = node_on(old)
+      for i = 1, 3 do node:put("k" .. i, ("1"):rep(3000)) end
+    end
+    assert(os.remove(dir.path .. "/" .. dir:last_segment "old/"))
+    assert.matches("or restore a copy of the directory without LOG_END,", select(3, restore(old, new)))
+    for _, name in ipairs(dir:names "old/wal") do assert(os.remove(old .. "/wal/" .. name)) end
+    assert.matches("or restore a snapshot from snap/,", select(3, restore(old, new)))
+  end)
+
   it("is refused if the log or the snapshot is damaged, or if there is no data", function()
     local dir <close> = directory.new()
     do
