@@ -283,6 +283,18 @@ describe("a proposal", function()
     assert.same({ "timeout", "overloaded" }, { (n[1]:outcome(waits[32])), (n[1]:outcome(waits[33])) })
   end)
 
+  it("is still accepted if it is small, when larger writes have used up the memory for writes", function()
+    n:__close()
+    n = nodes.new(1, { writer_bytes_max = 100000 })
+    n:elect(1)
+    local large <const> = put("k", ("v"):rep(9900))
+    for _ = 1, 10 do assert(n[1]:propose(large)) end
+    assert.same({ nil, "overloaded" }, { n[1]:propose(large) })
+    local wait <const> = assert(n[1]:propose(put("small", ("v"):rep(1500))))
+    n:settle()
+    assert.equal("ok", (n[1]:outcome(wait)))
+  end)
+
   it("is refused by the old leader during and after a leadership transfer", function()
     assert.is_true(n[1]:transfer(2))
     assert.is_nil(n[1]:propose(put("k", "v")))
