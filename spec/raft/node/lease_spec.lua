@@ -122,6 +122,19 @@ describe("a lease", function()
     assert_between(0, 2000, time_to_end(n, 1, "k"))
   end)
 
+  it("loses at most an election timeout and 150 ms of its TTL while a fixed leader has no majority", function()
+    local n <close> = nodes.new(3, { fixed_leader = 1 })
+    n:run(1000)
+    local lease <const> = write(n, 1, put("k", 300 + 150 + 3 * STEP_MS))
+    n.down[2], n.down[3] = true, true
+    n:run(2000)
+    n.down[2], n.down[3] = nil, nil
+    n:heartbeat(1)
+    local wait <const> = assert(n[1]:propose { op = "renew", lease = lease })
+    n:wait(function() return n[1]:outcome(wait) end)
+    assert.equal("v", (n[1]:get "k"))
+  end)
+
   it("loses at most 150 ms of its TTL during a pause of the leader", function()
     local n <close> = nodes.new(1)
     n:elect(1)
@@ -197,6 +210,22 @@ describe("a lease", function()
     n:run(450)
     n:run(14 * STEP_MS) -- there is one commit in each step
     assert.equal(0, n[1]:status().leases)
+  end)
+
+  it("shares a commit with its neighbours if a lease ends in every millisecond", function()
+    local n <close> = nodes.new(1)
+    n:elect(1)
+    local command <const> = grants("k", 60)
+    for i, entry in ipairs(command.entries) do entry.ttl_ms = 600 + i end
+    write(n, 1, command)
+    n:run(550)
+    local last <const> = n[1]:status().last_index
+    for _ = 1, 64 do
+      n:advance(1, 1)
+      n:settle()
+    end
+    assert.equal(0, n[1]:status().leases)
+    assert_between(19, 21, n[1]:status().last_index - last) -- one entry in 3 ms
   end)
 
   it("ends before later writes get as many new leases", function()
