@@ -48,6 +48,14 @@ describe("with a fixed leader", function()
     assert.same({ 1, 2 }, c:log(2))
   end)
 
+  it("a restarted leader does not wait for an election timeout", function()
+    c:elect(1)
+    c:crash(1)
+    c:restart(1)
+    c:timeout(1, 0)
+    assert.equal("leader", c:state(1).role)
+  end)
+
   it("the cluster has no leader after the fixed leader has lost its disk", function()
     c = cluster.new { fixed_leader = 1, founders = { 1, 2, 3 } }
     c:elect(1)
