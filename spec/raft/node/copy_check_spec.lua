@@ -283,6 +283,22 @@ describe("a restarted member that is no copy", function()
     assert.is_true(net:run(3000, function() return has_revealed_start end))
   end)
 
+  it("does not wait for a former leader", function()
+    local net <close> = machines.new()
+    net.drops = function(_, to, message) return to == net[3] and not message.token end
+    net:boot(net[3])
+    net:run(500)
+    assert.is_true(net[1].node:transfer(2))
+    assert.is_true(net:run(100, function() return net[1].node:status().role ~= "leader" end))
+    net:stop(net[2])
+    local has_revealed_start
+    net.delays = function(_, to, message)
+      if to == net[1] and message.start >> 32 > 0 then has_revealed_start = true end
+      return 0
+    end
+    assert.is_true(net:run(1300, function() return has_revealed_start end)) -- the check takes two timeouts of 600 ms
+  end)
+
   it("leads if it is the only voter, and its reader is down", function()
     local net <close> = machines.new { size = 2 }
     net[1].node:change("update", 2, "reader")
