@@ -69,10 +69,14 @@ describe("the lease of a worker", function()
     { "connect", "31s", is_blind = true }, { "client", "31s", is_blind = true }, { "txn", "10s", is_blind = true },
     { "connect", "30s" }, { "client", "30s" }, { "put", "60s" }, { "connect", "60s", kind = "kill" },
     { "connect", "3s", lasts = "2s", is_blind = true }, { "connect", "60s", lasts = "60s" },
-    { "connect", "20s", time = "5s", is_blind = true }, { "connect", "4s", lasts = "2s", long_pauses = true },
+    { "connect", "20s", time = "5s", is_blind = true },
+    -- A long pause can last almost 30 s, although none in this run does.
+    { "connect", "29s", lasts = "2s", long_pauses = true },
+    { "connect", "30s", lasts = "2s", long_pauses = true, is_blind = true },
   } do
     local how <const>, ttl <const>, kind <const> = row[1], row[2], row.kind or "pause"
-    local title <const> = ("from %s for %s, with a %s of %s,"):format(how, ttl, kind, row.lasts or "the default length")
+    local length <const> = (row.lasts or "the default length") .. (row.long_pauses and " and long pauses" or "")
+    local title <const> = ("from %s for %s, with a %s of %s,"):format(how, ttl, kind, length)
     it(title .. (row.is_blind and " is a blind spot" or " is no blind spot"), function()
       local text <const> = under_nemesis({ kinds = { kind }, lasts = row.lasts, long_pauses = row.long_pauses },
         function(c)
