@@ -119,14 +119,14 @@ static bool has_writes_ahead(const struct write_admission *admission) {
   return node.last_applied < admission->queue->last_write_index && node.last_applied < node.last_index;
 }
 
-/* Returns whether the store refuses a command that would enter the queue next. Sets `awaits_results` if that is
- * open. */
-static enum status check_growth(struct write_admission *admission, struct bytes command) {
+/* Judges whether the store has room for a command that would enter the queue next, and updates `awaits_results`. */
+static struct write_verdict check_growth(struct write_admission *admission, struct bytes command) {
   const struct writes_ahead ahead = {has_writes_ahead(admission), admission->queue->entries.len};
-  enum status status = room_admit(admission->room, command, ahead);
-  admission->awaits_results =
-      status == STATUS_OVERLOADED || (status != STATUS_OK && forgetting_makes_room(admission->forgetting, command));
-  return admission->awaits_results ? STATUS_OK : status;
+  struct write_verdict verdict = room_judge(admission->room, command, ahead);
+  if (verdict.action == WRITE_REFUSE && forgetting_makes_room(admission->forgetting, command))
+    verdict = (struct write_verdict){.action = WRITE_WAIT};
+  admission->awaits_results = verdict.action == WRITE_WAIT;
+  return verdict;
 }
 
 /* ---- refusing held writes ---- */
@@ -184,26 +184,29 @@ static void hold(struct write_admission *admission, struct bytes command, struct
   find_bottleneck(admission);
 }
 
-enum status write_admission_propose(struct write_admission *admission, struct bytes command, struct raft_wait *wait) {
-  CHECK(command.len > 0 && command.len <= UINT32_MAX);
+/* Applies the rules in admission.h, in their order. */
+static struct write_verdict judge_new_write(struct write_admission *admission, struct bytes command,
+                                            const struct raft_wait *wait, bool changes_tokens) {
   enum status status = intake_admit(admission->intake);
   if (status == STATUS_OK && command.len > COMMAND_BYTES_MAX) status = STATUS_TOO_LARGE;
   if (status == STATUS_OK) status = check_level(admission, command);
   if (status == STATUS_OK && !has_space(admission, command)) status = STATUS_OVERLOADED;
-  bool changes_tokens = command_is_tokens(command), is_held = false;
-  if (status == STATUS_OK && !changes_tokens) {
-    is_held = must_hold(admission, command, wait);
-    if (!is_held) status = check_growth(admission, command);
-    if (admission->awaits_results) is_held = true;
+  if (status != STATUS_OK) return (struct write_verdict){WRITE_REFUSE, status};
+  if (changes_tokens) return (struct write_verdict){.action = WRITE_ADMIT};
+  if (must_hold(admission, command, wait)) return (struct write_verdict){.action = WRITE_WAIT};
+  return check_growth(admission, command);
+}
+
+enum status write_admission_propose(struct write_admission *admission, struct bytes command, struct raft_wait *wait) {
+  CHECK(command.len > 0 && command.len <= UINT32_MAX);
+  const bool changes_tokens = command_is_tokens(command);
+  const struct write_verdict verdict = judge_new_write(admission, command, wait, changes_tokens);
+  if (verdict.action == WRITE_REFUSE) {
+    writer_count_refused(admission->metrics, verdict.refusal, 1);
+    return verdict.refusal;
   }
-  if (status != STATUS_OK) {
-    writer_count_refused(admission->metrics, status, 1);
-    return status;
-  }
-  /* A change of the tokens is never held, so that an admin can stop a client that overloads the cluster. No write of a
-   * revoked secret may follow it in the log. */
-  if (changes_tokens) refuse_revoked(admission, command);
-  if (is_held)
+  if (changes_tokens) refuse_revoked(admission, command); /* no write of a revoked secret may follow in the log */
+  if (verdict.action == WRITE_WAIT)
     hold(admission, command, wait);
   else
     write_queue_add(admission->queue, command, wait);
@@ -242,7 +245,7 @@ bool write_admission_can_release(const struct write_admission *admission) {
 void write_admission_release(struct write_admission *admission) {
   if (admission->held.count == 0) return;
   find_bottleneck(admission);
-  enum status status = intake_admit(admission->intake);
+  const enum status status = intake_admit(admission->intake); /* its limit on waiting writes is only for new ones */
   if (status != STATUS_OK && status != STATUS_OVERLOADED) refuse_held(admission, status);
   const uint64_t slice_end_us = intake_clock_us(admission->intake) + RELEASE_SLICE_US;
   for (bool is_first = true; write_admission_can_release(admission); is_first = false) {
@@ -254,10 +257,11 @@ void write_admission_release(struct write_admission *admission) {
     const struct held_write *first = next_held(admission);
     struct raft_wait *wait = first->wait;
     struct bytes command = bytes_make(first->command, first->command_bytes);
-    status = is_too_late(admission, first) ? STATUS_OVERLOADED : check_growth(admission, command);
-    if (status == STATUS_OK && admission->awaits_results) return;
-    if (status != STATUS_OK) {
-      end_held(admission, wait, status);
+    const struct write_verdict too_late = {WRITE_REFUSE, STATUS_OVERLOADED};
+    const struct write_verdict verdict = is_too_late(admission, first) ? too_late : check_growth(admission, command);
+    if (verdict.action == WRITE_WAIT) return;
+    if (verdict.action == WRITE_REFUSE) {
+      end_held(admission, wait, verdict.refusal);
       continue;
     }
     list_remove(&wait->link);

@@ -1,14 +1,21 @@
-/* Decides whether a write of a client enters the queue (writer/queue.h) now, later or never. Only the loop thread calls
- * these functions.
+/* Decides whether a write of a client enters the queue (writer/queue.h) now, waits in front of it as a HELD write, or
+ * is refused. Only the loop thread calls these functions. The first rule that applies to a new write decides:
+ *   1. REFUSE with the status of intake_admit if this node accepts no writes, for example because it does not lead.
+ *   2. REFUSE with STATUS_TOO_LARGE if the command fits into no message between members.
+ *   3. REFUSE with STATUS_UNSUPPORTED if the cluster's level is too low for the command (STATUS_NO_LEADER while a new
+ *      leader does not know the level), or with STATUS_OVERLOADED if it could overtake a write held at a lower level.
+ *   4. REFUSE with STATUS_OVERLOADED if the unfinished writes would take too much memory.
+ *   5. ADMIT a change of the tokens, so that an admin can stop a client that overloads the cluster.
+ *   6. WAIT if the write is large, and the links to a majority have a backlog (raft/flow/links.h).
+ *   7. WAIT behind other held writes. If the links are the bottleneck, small writes of other origins pass them.
+ *   8. WAIT if the log has too much unapplied work, so that a client with many costly commands delays the write of
+ *      another client by about one of them. Cheap writes, such as renewals, have a higher limit.
+ *   9. Follow writer/room.h, but WAIT instead of a refusal if old client records will make room (writer/forgetting.h).
  *
- * While the log has too much work that is not applied yet, writes are held back in front of the queue, and enter it
- * in a fair order. So a client that sends many costly commands delays the write of another client by about one of
- * them. A write that is still held back at its deadline ends with STATUS_OVERLOADED. Writes are also held back if
- * only the results of earlier writes can show whether the store has room for them (writer/room.h).
- *
- * Large writes are also held back while the links to a majority have a backlog (raft/flow/links.h). Small writes of
- * other origins pass them. The large ones leave in the order of their arrival, as they would in the log, so a very
- * large one does not wait for ever. Under overload, the oldest ones end with STATUS_OVERLOADED. */
+ * When the work and the links allow it, held writes leave in a fair order (writer/held_writes.h), and rule 9 judges
+ * each of them. On slow links, large ones leave in the order of their arrival, so a very large one does not starve.
+ * A held write is also refused if this node stops accepting writes (rule 1), and with STATUS_OVERLOADED at its
+ * deadline, if the links cannot deliver it in time, or if its token loses a secret. */
 #ifndef KV_WRITER_ADMISSION_H
 #define KV_WRITER_ADMISSION_H
 
@@ -31,7 +38,7 @@ struct write_admission {
   struct list holding, refused;
   enum status refusal;       /* the status for `refused`: the newest reason to refuse held writes */
   bool links_are_bottleneck; /* the links, and not the pending work, were the last reason to hold writes back */
-  bool awaits_results;       /* the held writes wait until all earlier writes are applied */
+  bool awaits_results;       /* the last verdict of rule 9 was WAIT; held writes stay until it can change */
 };
 
 void write_admission_init(struct write_admission *admission);  /* the pointers must be set, and all other fields zero */
