@@ -8,14 +8,13 @@ enum {
   WRITE_QUEUE_BYTES_MAX = 67108864,      /* maximum size of the queued commands; a single command can be larger */
   WRITER_BYTES_MAX = 2 * BODY_BYTES_CAP, /* maximum size of the held writes and the unfinished entries */
   RELEASE_SLICE_US = 2000,               /* time limit per turn for releasing held writes */
-  /* A write with at most SMALL_WORK may raise the pending work to SMALL_FACTOR times the limit, unless other writes
-   * are held. So such writes are replicated while a large command is applied, and a renewal keeps its lease. A write
-   * with a lease is not small while leases are overdue, because the entries before it would end these leases. */
-  SMALL_WORK = 4,
-  SMALL_FACTOR = 8,
-  /* Held writes do not take the space of a small command, so that they cannot lock out other clients. Nor do large
-   * writes when memory is short: small ones have this much more. */
-  SMALL_MARGIN_BYTES = 4 << 20,
+  /* A cheap write has at most CHEAP_WORK. It may raise the pending work to CHEAP_FACTOR times the limit, unless other
+   * writes are held. So it is replicated while a large command is applied, and a renewal keeps its lease. A write
+   * with a lease is not cheap while leases are overdue, because the entries before it would end these leases. */
+  CHEAP_WORK = 4,
+  CHEAP_FACTOR = 8,
+  /* Small writes (LINK_SMALL_WRITE_BYTES) may exceed `bytes_max` by this much, so large ones cannot lock them out. */
+  SMALL_WRITE_RESERVE_BYTES = 4 << 20,
   /* Thousands of writes can arrive at once, so estimating a held write must cost little. Its work is counted only up to
    * this fraction of the limit. It is estimated again when it enters the queue. */
   ROUGH_DIVISOR = 16
@@ -49,7 +48,8 @@ uint64_t write_admission_longest_wait_ms(const struct write_admission *admission
 /* ---- reasons to refuse a new write ---- */
 
 /* Returns true if another command can be queued. The queue has a limit, and so has the sum of the held writes and the
- * unfinished entries. While that sum is small, a command of any size fits. */
+ * unfinished entries. While that sum is low, a command of any size fits. For a small command, the held writes do not
+ * count, so that they cannot lock out other clients. */
 static bool has_space(const struct write_admission *admission, struct bytes command) {
   size_t queued = admission->queue->entries.len;
   if (queued > 0 && queued + command.len > WRITE_QUEUE_BYTES_MAX) return false;
@@ -57,12 +57,13 @@ static bool has_space(const struct write_admission *admission, struct bytes comm
   const uint64_t bytes = write_queue_unfinished_bytes(admission->queue) + (is_small ? 0 : admission->held.bytes);
   if (bytes + command.len > WRITER_BYTES_MAX) return false;
   return bytes <= admission->bytes_max / 4 ||
-         bytes + command.len <= admission->bytes_max + (is_small ? SMALL_MARGIN_BYTES : 0);
+         bytes + command.len <= admission->bytes_max + (is_small ? SMALL_WRITE_RESERVE_BYTES : 0);
 }
 
-/* Returns whether a write is held that has arrived below this level. Its encoding can rely on that: an interval that
- * ends at 0xff has all keys only as long as no binary key exists. So no command of this level may overtake it. */
-static bool holds_write_below(const struct write_admission *admission, uint64_t level) {
+/* Returns whether a write is still held that arrived before the cluster reached this level. No command of this level
+ * may overtake it, because its encoding can rely on the older level. For example, before binary keys exist, a deletion
+ * without an end is encoded with the end 0xff. It would miss a binary key whose put had overtaken it. */
+static bool has_held_write_from_before(const struct write_admission *admission, uint64_t level) {
   const struct held_write *oldest = oldest_held(admission);
   return oldest != NULL && oldest->level < level;
 }
@@ -73,7 +74,7 @@ static enum status check_level(const struct write_admission *admission, struct b
   const struct intake_view node = intake_view(admission->intake);
   struct kvsm_stats stats;
   uint64_t level = command_level(command);
-  if (level <= node.level) return holds_write_below(admission, level) ? STATUS_OVERLOADED : STATUS_OK;
+  if (level <= node.level) return has_held_write_from_before(admission, level) ? STATUS_OVERLOADED : STATUS_OK;
   kvsm_stats(admission->sm, &stats); /* this node may have applied an OP_LEVEL of an earlier leader */
   if (level <= stats.level) return STATUS_OK;
   return node.last_applied + 1 < node.term_first_index ? STATUS_NO_LEADER : STATUS_UNSUPPORTED;
@@ -107,9 +108,9 @@ static bool must_hold(const struct write_admission *admission, struct bytes comm
     if (!may_pass || held_writes_has_origin(&admission->held, wait)) return true;
   }
   if (takes_work(admission, PENDING_WORK_MAX)) return false;
-  bool is_small = write_queue_work_of(admission->queue, command, SMALL_WORK + 1) <= SMALL_WORK &&
+  bool is_cheap = write_queue_work_of(admission->queue, command, CHEAP_WORK + 1) <= CHEAP_WORK &&
                   (command_leases_max(command) == 0 || !lease_clock_has_overdue(admission->lease_clock, 0));
-  return !is_small || !takes_work(admission, SMALL_FACTOR * PENDING_WORK_MAX);
+  return !is_cheap || !takes_work(admission, CHEAP_FACTOR * PENDING_WORK_MAX);
 }
 
 static bool has_writes_ahead(const struct write_admission *admission) {

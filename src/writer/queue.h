@@ -4,8 +4,8 @@
  * While the previous batch is being synced, the disks of all members are busy, and more messages would only cost
  * processor time. So the queue gathers the writes of further turns (group commit), but only for a moment.
  *
- * If the disk has no space for a command, the command stays in the queue, where it can still be refused. A write
- * that ends while it is in the queue never enters the log, unless it was cancelled. */
+ * If the disk has no space for a command, the command stays in the queue. If a queued write is refused, or reaches its
+ * deadline, its command never enters the log. If its caller cancels it, the command may still enter the log. */
 #ifndef KV_WRITER_QUEUE_H
 #define KV_WRITER_QUEUE_H
 
@@ -37,7 +37,7 @@ void write_queue_init(struct write_queue *queue, struct intake *intake, struct k
 void write_queue_deinit(struct write_queue *queue); /* end all writes first */
 /* Keeps `wait`, which must be in no list, and copies `command`. */
 void write_queue_add(struct write_queue *queue, struct bytes command, struct raft_wait *wait);
-/* Notes that a queued write ends. The next append leaves out all commands for which no write waits. */
+/* Notes that a queued write has reached its deadline. The next append drops all commands for which no write waits. */
 void write_queue_note_ended(struct write_queue *queue);
 /* Returns until when the queued writes should wait for further ones; UINT64_MAX if none should. */
 uint64_t write_queue_gather_until_ms(const struct write_queue *queue);
