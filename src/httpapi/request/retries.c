@@ -64,7 +64,7 @@ void api_set_leader(struct httpapi *api, uint64_t leader) {
  * overwrite nothing. */
 static struct unsettled *unsettled_of(struct retries *retries, const struct http_exchange *exchange) {
   const struct route *route = api_route_of(retries->api, exchange);
-  if (route == NULL || !route_writes(route) || route->is_repeatable || route->is_local) return NULL;
+  if (route == NULL || !route_writes(route) || route->is_renewal || route->is_local) return NULL;
   return http_exchange_is_ordered(exchange) ? &retries->unsettled[route->dialect->hides_leader] : NULL;
 }
 

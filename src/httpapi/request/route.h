@@ -143,7 +143,7 @@ struct route {
   const char *sends;
   /* The body decides whether a request writes. So a follower decodes it before it forwards the request. */
   bool may_only_read;
-  bool is_repeatable;  /* the write does no harm if it is applied twice, so a follower can send it again */
+  bool is_renewal;     /* renews a lease or a session: it is urgent, overwrites nothing, and can be applied twice */
   bool is_local;       /* the response waits for events, or is a backup; so even a follower that is behind makes it */
   bool is_for_joining; /* with ACCESS_TOKEN: a node that is not a member yet can use its certificate instead */
   enum http_input input;
