@@ -9,14 +9,14 @@ return {
     scenario = { file = "scenarios/power_cut_all.lua", world = "sim" },
     expect = { "not linearizable" },
     edits = { { RETRY,
-      [[if class == "unknown" and rules.effect ~= "read" then doubt, doubted_ms = attempt, doubted_ms or sent_ms end]],
-      [[doubt, doubted_ms = class == "unknown" and rules.effect ~= "read" and attempt or nil, sent_ms]] } },
+      [[if class == "unknown" and rules.effect ~= "read" then state.doubt = attempt end]],
+      [[state.doubt = class == "unknown" and rules.effect ~= "read" and attempt or nil state.doubted_ms = nil]] } },
   },
   {
     name = "retry-repeats-single-write", seen = "this project",
     bug = "a client sends a write without a client_id again after a timeout",
     spec = "spec/lua_client/client_spec.lua",
     expect = { "retries a request at the next node if the first attempt had no effect, or if a retry is safe" },
-    edits = { { RETRY, [[ or doubt and rules.effect == "single"]], "" } },
+    edits = { { RETRY, [[if state.doubt and rules.effect == "single" then return "give_up" end]], "" } },
   },
 }
