@@ -166,7 +166,6 @@ export class Client {
       token: () => text("token", this.token ?? "").trim(),
       timeout: seconds("timeout", timeout, 0.001),
       retryFor: seconds("retryFor", retryFor, 0),
-      servesKv: false,
     });
   }
 
@@ -1085,6 +1084,8 @@ class Queue {
 
 /** Sends requests, and retries them on other nodes. */
 class Transport {
+  reportsUntrusted = true; // certificates that cannot be verified end a call before its deadline
+  cancelsAfterError = true; // later writes cancel a write that has thrown, and not only an aborted one
   cluster = ""; // the id of the first cluster that answered; versions and leases are valid only there
   /**
    * Client ids with their last sequence numbers; each serves one call at a time.
@@ -1100,8 +1101,7 @@ class Transport {
   /**
    * @param {string[]} endpoints
    * @param {{ca?: Buffer, cert?: Buffer, key?: Buffer}} tls
-   * @param {{token: () => string | undefined, timeout: number, retryFor: number, servesKv: boolean}} settings
-   *   As in 0.9.0, kv() retries untrusted nodes, and cancels no write after an error
+   * @param {{token: () => string | undefined, timeout: number, retryFor: number}} settings
    */
   constructor(endpoints, tls, settings) {
     this.nodes = endpoints.map(endpoint => {
@@ -1179,7 +1179,7 @@ class Transport {
       if (result.ok) this.abandoned.delete(id); // a higher seq cancels the earlier writes of the same id
       return result;
     } catch (error) {
-      if (!this.settings.servesKv) abandon();
+      if (this.cancelsAfterError) abandon();
       throw error;
     } finally {
       call.signal?.removeEventListener("abort", abandon);
@@ -1277,7 +1277,7 @@ class Transport {
 
       const problem = attempt.describe(onBehalfOf);
       hasResponse ||= attempt.status !== 0;
-      if (attempt.isUntrusted && !this.settings.servesKv) untrusted.set(node, problem);
+      if (attempt.isUntrusted && this.reportsUntrusted) untrusted.set(node, problem);
       // Attempts can repeat an address before the probes have ended.
       const hasTriedAll = untried.length === 0 &&
         this.nodes.every(each => attempts >= (2 * each.addresses.length - 1) * this.nodes.length);
@@ -1408,8 +1408,10 @@ class Transport {
 // ---- kv() ----
 
 const moduleTransport = new Transport(defaultEndpoints(), readTlsFiles({}), {
-  token: () => env.KVSERVER_TOKEN, timeout: 7, retryFor: 240, servesKv: true,
+  token: () => env.KVSERVER_TOKEN, timeout: 7, retryFor: 240,
 });
+moduleTransport.reportsUntrusted = false; // both as in version 0.9.0
+moduleTransport.cancelsAfterError = false;
 
 /**
  * Like Client.request, with the settings of the environment. Later writes cancel only an aborted write. One that has

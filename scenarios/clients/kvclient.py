@@ -136,7 +136,7 @@ class Client:
                              "ca=False to turn TLS off")
         self._settings = _Settings(_parse_endpoints(endpoints), _setting(ca, "CA"), _setting(cert, "CLIENT_CERT"),
                                    _setting(key, "CLIENT_KEY"))
-        self._transport = _Transport(self._settings, serves_kv=False)
+        self._transport = _Transport(self._settings)
         self._timeout = _seconds("timeout", timeout, 0.001)
         self._retry_for = _seconds("retry_for", retry_for, 0)
         self.token = _setting(token, "TOKEN")
@@ -926,9 +926,11 @@ def _pipeline(connection: http.client.HTTPConnection,
 class _Transport:
     """Sends requests, and retries them on other nodes. It has no mutex, because a fork could leave one locked."""
 
-    def __init__(self, settings: _Settings, serves_kv: bool) -> None:
+    reports_untrusted = True  # certificates that cannot be verified end a call before its deadline
+    uncancelled_errors: tuple[type[Error], ...] = ()  # later writes do not cancel a write that has raised these
+
+    def __init__(self, settings: _Settings) -> None:
         self._settings = settings
-        self._serves_kv = serves_kv  # as in 0.9.0, kv() retries untrusted nodes, and cancels no write after an Error
         self._failed_at: dict[str, float] = {}  # by node; calls prefer the node whose last failure is the oldest
         self._addresses: dict[str, _Addresses] = {}  # by node
         self._abandoned: set[_WriteId] = set()  # the writes that have ended, but may still be in transit
@@ -968,8 +970,10 @@ class _Transport:
         previous = (session.id, session.abandoned_seq)  # a higher seq of the same id cancels this one
         try:
             result = self._result(request, self._retry(session, request))
-        except BaseException as error:
-            if request.open_attempts and not (self._serves_kv and isinstance(error, Error)):
+        except self.uncancelled_errors:
+            raise
+        except BaseException:
+            if request.open_attempts:
                 session.abandoned_seq = session.seq
                 self._abandoned.add((session.id, session.seq))
                 self._abandoned.discard(previous)
@@ -1078,7 +1082,7 @@ class _Transport:
 
             problem = response.describe(on_behalf_of or request)
             has_response = has_response or response.status != 0
-            if response.is_untrusted and not self._serves_kv:
+            if response.is_untrusted and self.reports_untrusted:
                 untrusted[node] = problem
             rounds = max((len(each.found) for each in self._addresses.copy().values()), default=1)
             has_tried_all = not untried and attempt >= rounds * len(self._settings.NODES)
@@ -1204,7 +1208,9 @@ def connect(node: str, timeout: float) -> http.client.HTTPConnection:
 
 _module_settings = _Settings.__new__(_Settings)
 _module_settings.__dict__ = globals()  # a program can assign to the variables above at any time
-_module_transport = _Transport(_module_settings, serves_kv=True)
+_module_transport = _Transport(_module_settings)
+_module_transport.reports_untrusted = False  # both as in version 0.9.0
+_module_transport.uncancelled_errors = (Error,)
 
 
 def kv(method: str, path: str, body: Any = None, headers: Optional[Mapping[str, Any]] = None, *,
