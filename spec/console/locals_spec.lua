@@ -1,7 +1,7 @@
 -- Tests that the console keeps local variables, or says that it has not.
 local child = require "spec.support.child"
 local console = require "spec.support.console"
-local locals = require "kvserver.base.locals"
+local locals = require "kvserver.base.inspect_code.locals"
 local statement = require "kvserver.base.statement"
 
 describe("a local variable of a statement", function()

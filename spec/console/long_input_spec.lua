@@ -2,7 +2,7 @@
 -- and the child process is killed.
 local child = require "spec.support.child"
 local statement = require "kvserver.base.statement"
-local tokens = require "kvserver.base.tokens"
+local tokens = require "kvserver.base.inspect_code.tokens"
 
 local MILLION <const> = 1000000
 

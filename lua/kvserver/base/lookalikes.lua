@@ -2,7 +2,7 @@
 -- dashes with such characters, so a user who pastes a command cannot see what is wrong with it.
 --
 --     lookalikes.hint "\u{2013}id"   --> " (this has a typographic dash, U+2013; type - or -- instead)"
-local tokens = require "kvserver.base.tokens"
+local tokens = require "kvserver.base.inspect_code.tokens"
 
 local M = {}
 

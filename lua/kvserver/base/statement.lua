@@ -4,7 +4,7 @@
 --     statement.run(statement.compile("1 + 1", "=console", 1, _G))      --> { n = 1, 2 }
 local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
-local tokens = require "kvserver.base.tokens"
+local tokens = require "kvserver.base.inspect_code.tokens"
 local types = require "kvserver.types"
 
 local M = {}
@@ -120,7 +120,7 @@ end
 -- @tparam string name the chunk name for error messages, as in load
 -- @tparam integer line the number of the first line of the code
 -- @tparam table environment
--- @param[opt] kept the local variables that statements share (kvserver.base.locals)
+-- @param[opt] kept the local variables that statements share (kvserver.base.inspect_code.locals)
 -- @treturn ?function a function that runs the code and returns the results; or nil and an error message
 function M.compile(code, name, line, environment, kept)
   local function load_chunk(text)
@@ -164,7 +164,7 @@ local function traceback()
   for _, frame in ipairs { "%[C%]: in [^\n]*", "[^\n]*lua/kvserver/[^\n]*", "%(%.%.%.tail calls%.%.%.%)" } do
     text = text:gsub("\n\t" .. frame, "")
   end
-  text = text:gsub("in function <[^\n]*:1>$", "in main chunk") -- kvserver.base.locals puts a statement into a function
+  text = text:gsub("in function <[^\n]*:1>$", "in main chunk") -- inspect_code/locals.lua wraps each statement
   local _, lines <const> = text:gsub("\n", "")
   return lines > 2 and text:sub(2) or nil
 end

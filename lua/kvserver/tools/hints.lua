@@ -5,7 +5,7 @@
 -- An unknown field must stay nil, so the objects cannot notice a wrong name themselves. Lua's error names only the
 -- field. The source of the failed line and the variables of its function tell whose field it is. If that may be a table
 -- of the user, there is no hint.
-local expressions = require "kvserver.tools.hints.expressions"
+local expressions = require "kvserver.base.inspect_code.expressions"
 local guesses = require "kvserver.tools.hints.guesses"
 local mistake = require "kvserver.base.mistake"
 local statement = require "kvserver.base.statement"

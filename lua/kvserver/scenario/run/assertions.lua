@@ -1,7 +1,7 @@
 --- Notices when a scenario reaches an assertion or a check.
 --
 --     local _ <close> = assertions.on_next(function() print "an assertion" end)
-local functions = require "kvserver.scenario.inspect_code.functions"
+local functions = require "kvserver.base.inspect_code.functions"
 local luassert = require "luassert"
 local mistake = require "kvserver.base.mistake"
 local namespaces = require "luassert.namespaces"

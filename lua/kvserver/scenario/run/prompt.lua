@@ -4,7 +4,7 @@
 --   step(n)     runs n events (default: 1) and prints them
 --   trace(n)    prints the last n events (default: 20)
 --   quit        ends the prompt and the scenario, as Ctrl-D does
-local locals = require "kvserver.base.locals"
+local locals = require "kvserver.base.inspect_code.locals"
 local mistake = require "kvserver.base.mistake"
 local script_file = require "kvserver.base.script_file"
 local statement = require "kvserver.base.statement"

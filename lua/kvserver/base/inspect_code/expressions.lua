@@ -5,7 +5,7 @@
 -- An owner is the prefix of the verbs of an object, such as "n:" or "c.kv." (see `owners` in kvserver.base.signature).
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
-local source = require "kvserver.scenario.inspect_code.source"
+local source = require "kvserver.base.inspect_code.source"
 
 local M = {}
 

@@ -2,7 +2,7 @@
 -- that `if` tests a value. Where the code is not available or ambiguous, the answers raise no doubt.
 --
 --     source.is_tested(mistake.trace(), "put")   --> true during `if client:put("k", "v") then`
-local lua_tokens = require "kvserver.base.tokens"
+local lua_tokens = require "kvserver.base.inspect_code.tokens"
 local script_file = require "kvserver.base.script_file"
 local uv = require "luv"
 

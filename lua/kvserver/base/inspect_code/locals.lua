@@ -8,7 +8,7 @@
 -- A statement gets an ending that creates a closure for each of its variables. Later statements share the upvalues of
 -- these closures, so a variable stays the same one for the functions that use it. The tokens only propose names;
 -- Lua's compiler decides about each of them.
-local tokens = require "kvserver.base.tokens"
+local tokens = require "kvserver.base.inspect_code.tokens"
 local values = require "kvserver.base.values"
 
 local M = {}
