@@ -1,6 +1,6 @@
--- Checks that spec/SPECIFICATION.md and src/README.md mention only files, options and names that exist. The tables of
--- spec/SPECIFICATION.md list the parts of the original specification, and where the code implements them. Each name in
--- a row must occur in the files of that row.
+-- Checks that spec/SPECIFICATION.md and the architecture pages mention only files, options and names that exist. The
+-- tables of spec/SPECIFICATION.md list the parts of the original specification, and where the code implements them.
+-- Each name in a row must occur in the files of that row.
 
 local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
@@ -119,7 +119,9 @@ describe("the table that maps the specification to the code", function()
   end)
 end)
 
-describe("src/README.md", function()
+describe("the architecture", function()
+  local PAGES <const> = { "src/README.md", "src/httpapi/README.md", "src/kvsm/README.md", "src/raft/README.md",
+    "src/sim/README.md", "src/writer/README.md", "lua/kvserver/README.md" }
   local sources
 
   -- Checks the names in a paragraph or a table row, and returns those that do not exist. A name in a table row must
@@ -152,17 +154,20 @@ describe("src/README.md", function()
     sources = list:read "a"
   end)
 
-  it("names only files and functions that exist", function()
-    local count = 0
-    for block in directory.read_file("src/README.md"):gsub("\n%f[|%-%d]", "\n\n"):gmatch "(.-)\n\n+" do
-      assert.equal("", missing_in(block), block)
-      count = count + 1
-    end
-    assert.is_true(count > 80)
-  end)
+  for _, page in ipairs(PAGES) do
+    it("names only files and functions that exist in " .. page, function()
+      local count = 0
+      for block in (directory.read_file(page) .. "\n"):gsub("\n%f[|%-%d]", "\n\n"):gmatch "(.-)\n\n+" do
+        assert.equal("", missing_in(block), block)
+        count = count + 1
+      end
+      assert.is_true(count > 5)
+    end)
+  end
 
-  it("names each folder of the sources in its map: as a row, or in the row of the nearest folder above", function()
-    local map <const> = directory.read_file("src/README.md"):match "\n## The map\n(.-)\n## "
+  it("names each folder of the sources in its maps: as a row, or in the row of the nearest folder above", function()
+    local map = ""
+    for _, page in ipairs(PAGES) do map = map .. (directory.read_file(page):match "\n## The map\n(.-)\n## " or "") end
     local folders, named, existing = {}, {}, {}
     for folder, content in map:gmatch "\n| `([^`]+/)` |([^\n]*)" do
       folders[folder] = true
