@@ -45,7 +45,8 @@ struct raft_writer_ops {
   bool (*applied)(struct raft_writer *writer, const struct command *command, enum replay replay);
   void (*observe)(struct raft_writer *writer); /* follows all commands of the turn; a failed node leaves it out */
 
-  /* Returns when the writer needs the next turn; 0: at once; UINT64_MAX: never. Its timers count only `with_timers`. */
+  /* Returns when the writer needs the next turn; 0: at once; UINT64_MAX: never.
+   * Without `with_timers`, it ignores its timers. */
   uint64_t (*deadline_ms)(const struct raft_writer *writer, bool with_timers);
   struct raft_writer_report (*report)(const struct raft_writer *writer);
 };

@@ -248,7 +248,7 @@ static uint64_t agreed_at_most(const struct raft *raft, const struct raft_peer *
 
 static void handle_refusal(struct raft *raft, struct raft_peer *peer, const struct raft_append_reply *reply) {
   bool late = reply->round < peer->probe_round || reply->prev_index <= peer->match_index;
-  /* A peer that has lost acknowledged entries also refuses in a new round, which cannot be mistaken for a late one. */
+  /* Is this refusal late, or has the peer lost acknowledged entries? If it has, it will also refuse in a new round. */
   if (late && reply->round == raft->round && peer->match_round == raft->round) raft->round++;
   if (late || reply->prev_index > raft->last_index || peer->state == RAFT_PEER_SNAPSHOT) return;
   /* The peer lacks an entry that it had received. So it has restarted, and has lost the entries that were not

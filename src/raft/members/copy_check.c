@@ -2,7 +2,9 @@
 
 #include "base/log.h"
 
-enum { ROUNDS_PER_GAP = 3 }; /* a member reports a finding only in a later round, so even a short wait needs several */
+/* Rounds of questions per discovery_gap_ms. A member returns its finding only when it is asked again, so even a short
+ * timeout must span several rounds. */
+enum { ROUNDS_PER_GAP = 3 };
 
 /* Returns the sender of the message if it is another member of this node's cluster; otherwise NULL. */
 static const struct member *other_member(const struct raft_context *context, const struct discovery_message *message) {

@@ -1,4 +1,4 @@
---- Keeps the position of each hook for changes, so that a restarted hook continues from there.
+--- Records how far each change hook has got in the log, so that a restarted hook continues from there.
 --
 --     local kept <const> = positions.new(positions.file(fd))
 --     kept:look(node:status(), first_status) -- in the node, regularly
@@ -8,8 +8,9 @@
 -- The positions are in a file in memory. The node holds it open, so it outlives each process of the hooks, however that
 -- process ends. The file consists of records of four integers:
 --
---   the first   the node's start index, whether it is known, the index for new hooks, whether hooks have been claimed
---   the second  the last index of the node's log at its start
+--   the first   the index after which hooks get changes, 1 once it is known, the index after which newly added hooks
+--               begin, 1 once the current process of the hooks has called `claim`
+--   the second  the last index of the node's log when the node started
 --   the others  the id of a hook (0: the record is free), and its position: the hook has got all changes up to the
 --               index `after`, and `count` changes of the entry after it
 --
@@ -26,7 +27,7 @@ local LOG_END <const>, FIRST_POSITION <const> = RECORD_INTEGERS, 2 * RECORD_INTE
 local FNV_BASIS <const>, FNV_PRIME <const> = 0xcbf29ce484222325, 0x100000001b3
 local WAIT_MS <const> = 2000 -- the position of a hook whose keys do not change advances at this interval
 local START_POLL_MS <const> = 20
-local GAP_WAIT <const> = "200ms" -- a gap without changes for a hook delays it by this time
+local GAP_WAIT <const> = "200ms" -- how long fill_gap waits for the next missed change from the other members
 local PAUSE_MS <const> = 200 -- after a request has failed
 
 local Positions, Position = {}, {}

@@ -209,8 +209,8 @@ function Disks:losses()
   return sentences[1] and "the power cuts have taken what was not synced:\n  " .. shorten(sentences, LISTED_MAX, "\n  ")
 end
 
---- Adds to the last output of a node that has ended, or has not started, how the watching can have caused that. Only
--- this output shows an interrupted sync, because the signal comes before the watch sees the call.
+--- Appends a note on the side effects of the sync watch to the output of a node that has exited or failed to start.
+-- Also looks for an interrupted sync in the output: if a signal interrupts a sync, the watch never sees that call.
 -- @tparam string id
 -- @tparam string output
 -- @treturn string
