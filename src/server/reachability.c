@@ -41,7 +41,7 @@ struct voter {
   uint64_t reports;          /* how many have arrived */
   bool is_suspected;         /* there was a sign of trouble since the last report */
   uint64_t trusted_until;    /* such signs are ignored until `reports` has this value */
-  struct check first;        /* outlasts its interval, because a slow link or a name with dead addresses needs longer */
+  struct check first;        /* the first attempt; it stays open, because a slow link or a dead address can delay it */
   struct check retry;        /* begins anew in each further interval, because TCP repeats a SYN ever more rarely */
   bool awaits_connection;    /* the last check has not succeeded */
   uint64_t checked_ms;       /* when the last check began */

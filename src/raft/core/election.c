@@ -35,7 +35,8 @@ void raft_vote_stored(struct raft *raft) {
  * candidate that cannot win would keep other nodes from starting elections. */
 void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t term, uint64_t leader) {
   if (raft->role == RAFT_LEADER || leader != RAFT_NONE) raft_reset_election_timer(raft);
-  if (raft->early_attempts > 0) raft_reset_election_timer(raft); /* they would disturb the election that has begun */
+  /* Cancels this node's early pre-votes (succession.c), which would disturb the election that has begun. */
+  if (raft->early_attempts > 0) raft_reset_election_timer(raft);
   if (term > raft->hard_state.term) {
     raft_set_hard_state(raft, out, term, RAFT_NONE);
     raft->verified_index = raft->commit_index;

@@ -68,7 +68,7 @@ end
 -- @tparam table first_status its result when the node had just started
 function Positions:look(status, first_status)
   if self.has_start or status.last_applied < status.kept_index then return end
-  -- A snapshot can replace the whole log. If it ends later in the same term, it contains all entries of this log.
+  -- A snapshot can replace the log. It covers the log of the node's start if it ends in the same term, and no earlier.
   local is_in_snapshot <const> = status.snapshot_term == first_status.last_term
     and status.snapshot_index >= first_status.last_index
   set(self, START, is_in_snapshot and first_status.last_index or status.kept_index)

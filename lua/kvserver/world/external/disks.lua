@@ -78,7 +78,7 @@ function Disks:note_ready(id)
   disk.watch:write_back()
 end
 
---- Asks a new node whether it is ready, until it is. A scenario need not wait for that.
+--- Polls a new node in the background until it is ready, so that note_ready runs even if the scenario never asks.
 -- @tparam string id
 function Disks:await_ready(id)
   local world <const>, disk <const> = self.world, self.by_id[id]
