@@ -27,9 +27,9 @@ struct raft_writer;
 struct raft_writer_ops {
   /* Implements consensus_ops.propose. */
   enum status (*propose)(struct raft_writer *writer, struct bytes command, struct raft_wait *wait);
-  /* Announces that the node ends a write without an index, and unlinks it. If the write `is_late`, its command
-   * never enters the log. Otherwise it is cancelled, and a queued command stays. Returns the status for a late write.
-   * A cancelled change of the members is announced, too, although the writer has never had it. */
+  /* Called before the node unlinks and ends a write that has no index. If it `is_late`, its command never enters the
+   * log, and the result is its status. Otherwise it was cancelled, and a queued command stays in the queue.
+   * The node also calls this for a cancelled change of the members, which the writer has never seen. */
   enum status (*withdraw)(struct raft_writer *writer, struct raft_wait *wait, bool is_late);
   /* If a command of a client is a retry, sets *out to the stored result for that client, and returns true. Changes of
    * the members need this, because they do not pass through `propose`. */
@@ -85,7 +85,7 @@ struct intake_view {
 };
 struct intake_view intake_view(const struct intake *intake);
 bool intake_has_failed(const struct intake *intake);
-uint64_t intake_clock_us(const struct intake *intake); /* reads the clock of `now_ms` anew; 0 if there is none */
+uint64_t intake_clock_us(const struct intake *intake); /* the current time, not that of the turn; 0: no clock */
 /* Returns whether the followers hear this leader, but cannot connect to it (raft/health/leader_pings.h). */
 bool intake_is_unreachable(const struct intake *intake);
 uint64_t intake_bytes_after(const struct intake *intake, uint64_t index); /* the size of the entries after `index` */
@@ -115,7 +115,7 @@ struct intake_batch {
   struct bytes entries; /* begins with `count` encoded log entries, whose terms are ignored; borrowed */
   uint32_t count;
   uint64_t work;        /* what the batch adds to the pending work; 0: a later batch reports it */
-  uint64_t large_bytes; /* the same for the large writes on the links */
+  uint64_t large_bytes; /* what it adds to the bytes of large writes (raft/flow/links.h); 0: as for `work` */
 };
 /* Appends commands of clients, and sets *first_index. The errors are STATUS_NOT_LEADER and STATUS_NO_LEADER. */
 enum status intake_append_batch(struct intake *intake, struct intake_batch batch, uint64_t *first_index);

@@ -218,7 +218,8 @@ enum status write_admission_propose(struct write_admission *admission, struct by
 
 /* ---- releasing held writes ---- */
 
-/* Returns the held write whose turn it is. Both orders keep the order of the writes of each origin. */
+/* Returns the held write to release next: the first in the fair order, or the oldest if that first one is large and the
+ * links are the bottleneck. Either way, the writes of each origin stay in order. */
 static const struct held_write *next_held(const struct write_admission *admission) {
   const struct held_write *fairest = held_writes_first(&admission->held);
   if (!admission->links_are_bottleneck || fairest->command_bytes <= LINK_SMALL_WRITE_BYTES) return fairest;
@@ -246,7 +247,7 @@ bool write_admission_can_release(const struct write_admission *admission) {
 void write_admission_release(struct write_admission *admission) {
   if (admission->held.count == 0) return;
   find_bottleneck(admission);
-  const enum status status = intake_admit(admission->intake); /* its limit on waiting writes is only for new ones */
+  const enum status status = intake_admit(admission->intake); /* STATUS_OVERLOADED applies only to new writes */
   if (status != STATUS_OK && status != STATUS_OVERLOADED) refuse_held(admission, status);
   const uint64_t slice_end_us = intake_clock_us(admission->intake) + RELEASE_SLICE_US;
   for (bool is_first = true; write_admission_can_release(admission); is_first = false) {

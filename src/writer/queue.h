@@ -50,7 +50,7 @@ void write_queue_refuse(struct write_queue *queue, enum status status);
 uint64_t write_queue_unfinished_bytes(const struct write_queue *queue);
 /* Returns the work of the queue, and of the entries that are not applied. */
 uint64_t write_queue_work_ahead(const struct write_queue *queue);
-/* Estimates the work of a command behind the queue. If it reaches `counted_max`, the estimate is PENDING_WORK_MAX. */
+/* Estimates the work of a command if it were queued now. Stops at `counted_max`, and then returns PENDING_WORK_MAX. */
 uint64_t write_queue_work_of(const struct write_queue *queue, struct bytes command, uint64_t counted_max);
 
 #endif

@@ -5,8 +5,8 @@
  *
  * A link can pass heartbeats and lose all entries, for example with a wrong MTU. Such a peer is starved. If the other
  * peers are too few to commit, the leader steps down, because its heartbeats would prevent an election for ever.
- * But if a successor needs voters that may be dead, the leader only keeps quiet from time to time: after another
- * election, it could not commit the first entry of its term, and so could not even serve reads.
+ * If no peer can win with the voters in contact, the leader stays, and only pauses its messages at times to allow an
+ * election. If it stepped down and won again, it could not commit an entry of its new term, or even serve reads.
  *
  * If the leader's process has ended, the election begins early. The voters take turns, in the order of the
  * configuration, so that they do not split the votes. Followers that still hear the leader refuse, so a mistaken
@@ -27,8 +27,8 @@ bool raft_is_reached(const struct raft *raft) {
   return raft_is_quorum(raft, members);
 }
 
-/* No successor could connect to this node, so the others must be a majority without it. Until the first commit of a
- * term, the replies to pings wait behind those to reads, and so their absence means nothing. */
+/* Notes since when a majority could replace this leader. The leader does not count, because a successor could not
+ * connect to it either. Before the first commit of a term, pings wait behind reads, so missing replies mean nothing. */
 static void review_reachability(struct raft *raft) {
   uint64_t members = 0;
   for (uint8_t i = 0; i < raft->members.count; i++)
@@ -242,8 +242,8 @@ void raft_adjust_election_timer(struct raft *raft) {
   if (raft_is_fixed_leader(raft) || raft_is_quorum(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
 }
 
-/* The first turn is left to the leader, which connects again at once if it is alive. It cannot do so while this node's
- * own address refuses connections, for example because a proxy in front of all members restarts. */
+/* Schedules an early election if `peer` is the leader. Even the first voter waits one turn, so that a live leader can
+ * reconnect. If `peer` is this node, cancels that election: a proxy in front of all members may be restarting. */
 void raft_peer_gone(struct raft *raft, uint64_t peer) {
   if (peer == raft->config.self && raft->leader_is_gone) {
     raft->leader_is_gone = false;

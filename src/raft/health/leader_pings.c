@@ -1,8 +1,8 @@
 #include "raft/health/leader_pings.h"
 
 enum {
-  PINGS_TOLERATED = 3, /* one in each election timeout */
-  LEASE_PING_MS = 200, /* while leases exist, further pings make the leader notice a fault before they end */
+  PINGS_TOLERATED = 3, /* unanswered regular pings; a follower sends one per election timeout */
+  LEASE_PING_MS = 200, /* interval of extra pings while leases exist, to reveal a fault before the leases expire */
   SLACK_DIVISOR = 10   /* a heartbeat is late by at most this fraction of its interval */
 };
 

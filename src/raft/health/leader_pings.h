@@ -21,13 +21,13 @@ struct leader_pings {
   const struct raft_context *context;
   struct freshness *freshness;
   uint64_t leader;     /* the last known leader */
-  uint64_t due_ms;     /* when to send the next ping that counts */
-  uint64_t count;      /* the number of such pings since the last reply of `leader` */
+  uint64_t due_ms;     /* when to send the next regular ping; the extra ones for leases are not counted */
+  uint64_t count;      /* the number of regular pings since the last reply of `leader` */
   uint64_t traffic_ms; /* when a ping was last sent to the leader, or a reply came */
   uint64_t missed_ms;  /* when the oldest ping without a reply is overdue; 0: there is none */
   uint64_t repliers;   /* a bit for each position in members.list that has replied since the last ping */
   bool reaches_others; /* a majority of the voters had replied to the ping before */
-  uint64_t owed_ms;    /* leader: its heartbeats may still be late by this time in all, to make up for pings */
+  uint64_t owed_ms;    /* leader: the total delay still to add to heartbeats, to offset the traffic of pings */
 
   uint64_t offer_term, offer_until_ms; /* see leader_pings_offer_replacement */
 };

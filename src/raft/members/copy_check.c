@@ -59,9 +59,9 @@ static void store_finding(struct copy_check *check, const struct discovery_messa
   check->next_finding = (uint8_t)((check->next_finding + 1) % MEMBERS_MAX);
 }
 
-/* Returns whether this node leads, and already sends to the address in the question. A member that does not get these
- * messages is of no use to the cluster, so it loses nothing by waiting. A copy would lock out an original that is only
- * down for a moment. */
+/* Returns whether this node leads, and already sends to the address in the question. The asking node must then wait for
+ * these messages. A real member loses nothing, because it is of no use without them. But a copy that did not wait would
+ * lock out an original that is only down for a moment. */
 static bool should_wait(const struct copy_check *check, const struct member *member, struct node_address at) {
   const struct raft_context *context = check->context;
   discovery_replace_wildcard(check->discovery, &at);

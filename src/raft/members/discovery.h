@@ -47,8 +47,8 @@ void discovery_init(struct discovery *discovery, struct configuration *configura
 /* Returns what the node `id` has reported, borrowed; NULL: nothing. */
 struct seen_node *discovery_find(struct discovery *discovery, const char *id);
 struct seen_node discovery_self(const struct discovery *discovery);
-/* A node that listens on all interfaces may not know its own host. It keeps the host in the configuration, unless it is
- * the only member. */
+/* A node that listens on all interfaces may report a wildcard host, such as 0.0.0.0. Replaces such a host in *at with
+ * the one that the configuration lists for this id, unless the cluster has only one member. */
 void discovery_replace_wildcard(const struct discovery *discovery, struct node_address *at);
 /* Returns true if the members have changed since the last call. In that case, updates context->members, and sets *out
  * to the configuration for the core. Until the log belongs to a cluster, the members are the founders. */

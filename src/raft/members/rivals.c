@@ -46,8 +46,8 @@ static void send_claim(struct rivals *rivals, const struct discovery_message *re
   discovery_message_send(context, &reply->asked_at, &claim);
 }
 
-/* Returns when a follower asks who is at the address of its silent leader; UINT64_MAX: never. The election timeout can
- * come too late for a wiped leader that listens, and a reader has none. */
+/* Returns when a follower sends a hello to its silent leader; UINT64_MAX: never. A wiped leader must get a claim while
+ * it still listens for one. The hellos after an election timeout can be too late, and a reader has no such timeout. */
 static uint64_t ask_for_leader_ms(const struct rivals *rivals) {
   const struct raft_context *context = rivals->context;
   const struct raft *core = &context->core;
@@ -101,7 +101,8 @@ static void heed_claim(struct rivals *rivals, const struct discovery_message *me
       log_claim(rivals, message);
     rivals->claiming_cluster = message->cluster;
   } else if (discovery_may_found(rivals->discovery) && (is_only_founder || is_from_leader)) {
-    if (discovery_is_founder(rivals->discovery, message->at.id)) return; /* it prevents a founding */
+    /* A node in --peers that belongs to a cluster already prevents the founding (discovery.h). */
+    if (discovery_is_founder(rivals->discovery, message->at.id)) return;
     LOG_INFO("raft", "cluster_found", LOG_STR("by", message->at.id),
              LOG_STR("effect", "a cluster lists this node, so the node founds none, and waits for the data"));
     discovery_forbid_founding(rivals->discovery);
@@ -132,7 +133,7 @@ static void meet_foreign_peer(struct rivals *rivals, const struct discovery_mess
       context->now_ms - rivals->foreign_ms > timeout_ms)
     rivals->foreign_since_ms = context->now_ms;
   else if (identity->from != last->from || identity->start != last->start)
-    return; /* a node that is refused at each start never serves, however often it is restarted */
+    return; /* count only one start of one peer: a peer that stops after each restart never serves clients */
   rivals->foreign_ms = context->now_ms;
   rivals->foreign = *identity;
   if (is_restored(context) && context->now_ms - rivals->foreign_since_ms >= FOREIGN_TIMEOUTS * timeout_ms)
