@@ -8,11 +8,13 @@ local M = {}
 
 -- ---- modules ----
 
---- The modules that the manual, a scenario or a script of a release names: former name -> current name.
+--- Modules that programs for an earlier release may require: former name -> current name.
 M.modules = {
   ["kvserver.admin"] = "kvserver.admin.socket",
   ["kvserver.admin_commands"] = "kvserver.admin.commands",
   ["kvserver.arguments"] = "kvserver.base.arguments",
+  ["kvserver.base.locals"] = "kvserver.base.inspect_code.locals",
+  ["kvserver.base.tokens"] = "kvserver.base.inspect_code.tokens",
   ["kvserver.client_signatures"] = "kvserver.client.signatures",
   ["kvserver.console.backslash"] = "kvserver.tools.console.backslash",
   ["kvserver.console.options"] = "kvserver.tools.console.options",
@@ -23,12 +25,15 @@ M.modules = {
   ["kvserver.options"] = "kvserver.node.options",
   ["kvserver.power_cut"] = "kvserver.world.power_cut",
   ["kvserver.scenario.execution"] = "kvserver.scenario.run.execution",
+  ["kvserver.scenario.inspect_code.functions"] = "kvserver.base.inspect_code.functions",
+  ["kvserver.scenario.inspect_code.source"] = "kvserver.base.inspect_code.source",
   ["kvserver.scenario.nemesis"] = "kvserver.scenario.verbs.nemesis",
   ["kvserver.scenario.plan"] = "kvserver.scenario.verbs.plan",
   ["kvserver.scenario.runner"] = "kvserver.scenario.run.runner",
   ["kvserver.signature"] = "kvserver.base.signature",
   ["kvserver.sim.campaign"] = "kvserver.scenario.former_campaign",
   ["kvserver.texts"] = "kvserver.base.texts",
+  ["kvserver.tools.hints.expressions"] = "kvserver.base.inspect_code.expressions",
 }
 
 --- Makes `require` find the modules under their former names, too.
