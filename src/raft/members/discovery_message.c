@@ -68,6 +68,7 @@ static struct raft_message encode(const struct raft_context *context, const stru
   const bool is_reply = discovery_message_is_reply(message);
   struct raft_message wire = raft_context_message(context, is_reply ? RAFT_IDENTITY : RAFT_HELLO, message->to);
   wire.from = message->from;
+  wire.cluster = message->cluster;
   wire.start = message->start;
   wire.as.identity =
       (struct raft_identity){message->at, message->program, message->outdated_start, message->removed_index};
