@@ -61,7 +61,7 @@ struct reachability {
   const struct tls *tls;
   struct io_timer *rapid_timer;     /* owned */
   struct voter voters[MEMBERS_MAX]; /* by position in the list of members */
-  bool has_room;                    /* for the checks of all members, without displacing a client */
+  bool has_room;                    /* enough connections are free for a check from each member */
   uint64_t arrivals, arrivals_ms;   /* the server's count of new connections at this time */
   uint64_t flooded_until_ms;
   uint64_t suspected_until_ms; /* a follower cannot connect to this leader, so the others should check it, too */
@@ -185,7 +185,7 @@ bool reachability_is_closed(struct reachability *reachability, uint64_t number) 
 
 /* ---- this node ---- */
 
-/* The first certificate to expire can be that of a CA for clients, which the members do not need. */
+/* tls_expires_at also covers the CA for clients, which members do not use. So check the node's certificate, too. */
 static bool has_expired(const struct tls *tls) {
   struct error err;
   return tls != NULL && tls_expires_at(tls) <= time(NULL) && tls_check_own(tls, &err) != STATUS_OK;

@@ -92,7 +92,7 @@ enum body_form {
   FORM_JSON,
   FORM_JSON_OR_EMPTY,
   FORM_JSON_OR_RAW, /* a raw body is the field `value` */
-  FORM_DELETION,    /* like FORM_JSON_OR_EMPTY, but a raw body is refused */
+  FORM_DELETION,    /* JSON or empty; a body that is declared raw is refused, instead of being parsed as JSON */
   FORM_OWN          /* the route's function reads the body */
 };
 

@@ -272,8 +272,8 @@ static void miss_path(struct power *power, const struct seccomp_notif *call, con
     miss_call(power, call, path);
 }
 
-/* The kernel would not tell which file it has created, so this function creates it for the caller, if both have the
- * same user and root. Returns whether it has answered the call. */
+/* Creates the file on behalf of the caller, because a file that the kernel creates for it could not be identified. The
+ * caller must have the same user and root directory as this process. Returns whether the system call was answered. */
 static bool create_synced(struct power *power, const struct seccomp_notif *call, const struct opening *opening) {
   char status[STATUS_BYTES], root[PATH_MAX];
   struct stat theirs, ours;

@@ -1,11 +1,11 @@
-/* Replaces a leader sooner than an election timeout would, or although its heartbeats arrive.
+/* Replaces a leader in the cases where the election timeout is too slow, or never expires because heartbeats arrive.
  *
  * A leader transfers its leadership (thesis 3.10) on request, or if another voter would serve clients better. One
  * reason is that the followers cannot connect to it, although its own connections work (raft/health/leader_pings.h).
  *
  * A link can pass heartbeats and lose all entries, for example with a wrong MTU. Such a peer is starved. If the other
  * peers are too few to commit, the leader steps down, because its heartbeats would prevent an election for ever.
- * If no peer can win with the voters in contact, the leader stays, and only pauses its messages at times to allow an
+ * But if the voters in contact could elect no other leader, it stays, and pauses its messages at times to allow an
  * election. If it stepped down and won again, it could not commit an entry of its new term, or even serve reads.
  *
  * If the leader's process has ended, the election begins early. The voters take turns, in the order of the

@@ -20,7 +20,7 @@ enum {
   LINK_TIMEOUTS = 5,          /* a message to another member fails, and its connection is closed */
   STALL_TIMEOUTS = 5,         /* a disk or a commit without any progress counts as stalled */
   MAKE_WAY_TIMEOUTS = 5,      /* a leader that has made way starts elections again; the others had several attempts */
-  UNREACHED_TIMEOUTS = 8,     /* leases age again at an unreachable leader, which has handed over by then if it can */
+  UNREACHED_TIMEOUTS = 8,     /* an unreachable leader that still gets writes stops pausing its leases */
   CROWDED_TIMEOUTS = 10,      /* a leader with a crowded disk tries again to hand over, which holds up writes */
   SILENT_RECEIVER_TIMEOUTS = 20, /* a snapshot transfer to a silent member ends, although no connection has failed */
   BETWEEN_QUIET_TIMEOUTS = 36,   /* a stuck leader keeps quiet again */
