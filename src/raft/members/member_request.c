@@ -302,7 +302,7 @@ static bool make_change(struct member_request *request, struct members *next) {
 
 static void give_up(struct member_request *request) {
   const struct raft_context *context = request->context;
-  /* While the leader transfers its leadership for this request, the request does not wait for an earlier change. */
+  /* changes_is_settled is false during a transfer. If this request has caused it, do not blame an earlier change. */
   bool hands_over =
       context->core.transfer_to != RAFT_NONE && strcmp(request->change.at.id, context->options.self.id) == 0;
   bool is_settled =
