@@ -60,7 +60,8 @@ describe("the discovery messages", function()
     local lines <const> = boot_copy(net)
     net.drops = function(from, to, message) return from == net[1] and to == net[3] and message.type == "hello" end
     net:run(500)
-    assert_sent(lines, { "follower > copy: identity, from 3, to 3, start original, outdated_start hidden copy, term 0" })
+    assert_sent(lines,
+      { "follower > copy: identity, from 3, to 3, start original, outdated_start hidden copy, term 0" })
   end)
 
   it("keep their released form when members claim the address of a wiped node", function()
