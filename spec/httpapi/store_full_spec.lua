@@ -4,6 +4,7 @@ local sim_worlds = require "spec.support.sim_worlds"
 
 local QUOTA <const> = 100000
 local VALUE <const> = ("x"):rep(1000)
+local MOVE <const> = '{"then":[{"delete":"junk/000"},{"put":"to","value":"' .. VALUE .. '"}]}'
 local NO_SPACE <const> = "8 etcdserver: mvcc: database space exceeded"
 
 -- Writes new keys until one is refused. Returns their number, and the refusal.
@@ -31,6 +32,19 @@ end
 
 local function with_quota(nodes, tokens)
   return etcd.cluster { nodes = nodes, options = { max_data_bytes = QUOTA, tokens = tokens } }
+end
+
+-- Sends two requests, so that the second one arrives before the first one can commit. Returns their statuses.
+local function overlap(c, first, second)
+  for node = 1, 3 do
+    if node ~= c.leader then c.world:pause(node) end
+  end
+  local ahead <const> = c:send(table.unpack(first))
+  c:run(20)
+  local behind <const> = c:send(table.unpack(second))
+  c:run(20)
+  c.world:resume(c.follower)
+  return { c:await(ahead).status, c:await(behind).status }
 end
 
 describe("a store with a quota", function()
@@ -77,6 +91,12 @@ describe("a store with a quota", function()
       counts[status] = counts[status] + 1
     end
     assert.same({ [200] = 11, [507] = 29 }, counts)
+  end)
+
+  it("accepts a write that fits only after a deletion in flight", function()
+    local c <close> = with_quota(3)
+    accepts(c, "PUT /kv/old?raw", VALUE:rep(60))
+    assert.same({ 200, 200 }, overlap(c, { "DELETE /kv/old" }, { "PUT /kv/new?raw", VALUE:rep(60) }))
   end)
 
   it("opens and serves data that is above the quota", function()
@@ -152,16 +172,14 @@ describe("a full store", function()
   it("does not let an overwrite bring back a key that a write in flight moves", function()
     local c <close> = with_quota(3)
     fill(c)
-    for node = 1, 3 do
-      if node ~= c.leader then c.world:pause(node) end
-    end
-    local move <const> = c:send("POST /txn", '{"then":[{"delete":"junk/000"},{"put":"to","value":"' .. VALUE .. '"}]}')
-    c:run(20)
-    local overwrite <const> = c:send("PUT /kv/junk/000?raw", VALUE)
-    c:run(20)
-    c.world:resume(c.follower)
-    assert.same({ 200, 507 }, { c:await(move).status, c:await(overwrite).status })
+    assert.same({ 200, 507 }, overlap(c, { "POST /txn", MOVE }, { "PUT /kv/junk/000?raw", VALUE }))
     accepts(c, "PUT /kv/junk/001?raw", VALUE)
+  end)
+
+  it("accepts an overwrite while a write in flight moves another key", function()
+    local c <close> = with_quota(3)
+    fill(c)
+    assert.same({ 200, 200 }, overlap(c, { "POST /txn", MOVE }, { "PUT /kv/junk/001?raw", VALUE }))
   end)
 
   it("does not let a value grow into the space of a lock or lease that its key keeps", function()
