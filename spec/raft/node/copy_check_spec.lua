@@ -223,6 +223,29 @@ describe("a restarted member that is no copy", function()
     assert.equal(3, net:leader().id)
   end)
 
+  it("follows a leader that reaches it, although none of its own requests arrives", function()
+    local net <close> = machines.new()
+    net:run(1000) -- until then, the members send hellos anyway
+    net.drops = function(from, _, message) return from == net[3] and not message.token end
+    net:boot(net[3])
+    net:write "later"
+    assert.is_true(net:run(500, function() return net[3].node:get "k" == "later" end))
+  end)
+
+  it("continues before an election timeout if it has moved, and a follower finds it at the listed address", function()
+    local net <close> = machines.new()
+    net:stop(net[1])
+    net[3].address = 9
+    for id = 2, 3 do net[id].hosts = { [3] = net[3] } end
+    net:boot(net[3])
+    local has_revealed_start
+    net.delays = function(from, _, message)
+      if from == net[3] and message.type == "hello" and message.start >> 32 > 0 then has_revealed_start = true end
+      return 0
+    end
+    assert.is_true(net:run(225, function() return has_revealed_start end))
+  end)
+
   it("is not stopped by an older copy at its previous address", function()
     local net <close> = machines.new()
     local old <const> = net:image(net[3])

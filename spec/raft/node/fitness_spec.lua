@@ -134,10 +134,11 @@ describe("an unfit member", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     n:run(500)
+    local term <const> = n[1]:status().term
     n[2]:leave()
     assert(n[1]:transfer(2))
     n:run(100)
-    assert.equal(1, n:leader())
+    assert.same({ 1, term }, { n:leader(), n[1]:status().term }) -- a later term: n2 has led, and handed back
     assert.is_truthy(n[1]:propose(PUT))
   end)
 end)

@@ -134,6 +134,21 @@ describe("a node that would found a cluster alone", function()
     assert.matches("has a cluster of its own", n[1]:refused())
   end)
 
+  it("no longer introduces itself in its reply to the claim that stops it", function()
+    local n <close> = grown(1)
+    n[1]:receive(claim(5), 7)
+    assert.matches("has a cluster of its own", n[1]:refused())
+    assert.same({ { type = "nothing", token = 7 } }, n[1]:sent())
+  end)
+
+  it("keeps serving if a node without a cluster expects another directory at its address", function()
+    local n <close> = grown(1)
+    local hello <const> = claim(0)
+    hello.cluster = 0
+    n[1]:receive(hello)
+    assert.is_nil(n[1]:refused())
+  end)
+
   it("records its start even if its count of starts was reset", function()
     local n <close> = nodes.new(1, {}, { { start = 9 } })
     n:run(100)
@@ -258,6 +273,17 @@ describe("a member at another address than the listed one", function()
   it("is refused as a copy if it advertises the address of the original", function()
     start_beside_original { advertised = true }
     assert.matches("is a copy", n[3]:refused())
+  end)
+
+  it("does not stop a cluster of one node that has taken over the old address", function()
+    local other <close> = nodes.new(1, { new_cluster = 77, address = 3, disk = 101 })
+    other:wait(function() return other:leader() end)
+    n.own[3] = { address = 9 }
+    n:restart(3)
+    local look_up <const> = n:turn(3)[1]
+    assert.equal(3, look_up.node)
+    other[1]:receive(look_up)
+    assert.is_nil(other[1]:refused())
   end)
 
   it("goes on soon if it answers at its advertised address itself", function()
