@@ -183,6 +183,14 @@ describe("a scenario", function()
     end
   end)
 
+  it("skips its last steps if it destroys its cluster", function()
+    local result <const> = run(function(c)
+      c:at_end(function() error "a last step has run" end)
+      c:destroy()
+    end)
+    assert.equal("pass", result.verdict, result.why)
+  end)
+
   it("cannot run inside another scenario", function()
     run(function()
       assert.error_matches(function() run(function() end) end, "a scenario cannot run inside another scenario")
