@@ -1362,6 +1362,17 @@ return {
     same([(await put()).ok, await ask("count_requests") - before], [true, 1]);
   ]=] },
 
+  { "keeps retrying a call of kv() while the certificate cannot be verified", tls = true, python = [=[
+    connect, nodes = kvclient.connect, [resolve(NODE, name="other")] * 5
+    kvclient.connect = lambda node, timeout: connect(nodes.pop() if nodes else node, timeout)
+    assert kv("PUT", "/kv/a", {"value": "1"})["ok"] and not nodes
+  ]=], javascript = [=[
+    process.env.KVSERVER_ENDPOINTS = resolve([NODE], "other");
+    const misnamed = await import("./kvclient.mjs?misnamed"), stop = new AbortController();
+    console.warn = warning => stop.abort(new Error(warning));
+    await assert.rejects(misnamed.kv("GET", "/kv/a", null, { signal: stop.signal }), /still retrying.*certificate/);
+  ]=] },
+
   { "sends the user and the password of an endpoint with kv()", tls = false, javascript = [=[
     const server = (await import("node:http")).createServer((request, response) => {
       response.writeHead(200, { "Content-Type": "application/json" }).end(JSON.stringify(request.headers));

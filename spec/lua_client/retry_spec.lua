@@ -58,6 +58,12 @@ describe("the retry loop", function()
     assert.is_true(last_attempt_ms("read", "timeout") > window_ms)
   end)
 
+  it("sends a repeatable write for all of retry_ms, even if it may have been applied", function()
+    local retry_ms <const> = retry.DOUBT_MS_MAX + 1000
+    local _, times <const> = run({ "timeout", "connect" }, { effect = "repeatable", retry_ms = retry_ms })
+    assert.is_true(times[#times] + ATTEMPT_MS >= retry_ms)
+  end)
+
   it("keeps the last attempt that may have applied a write", function()
     local result <const> = run({ "timeout", "closed", "connect" }, { effect = "numbered" })
     assert.same({ "closed", "connect" }, { result.doubt.kind, result.kind })
