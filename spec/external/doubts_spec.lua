@@ -209,7 +209,7 @@ describe("nodes that talk past their relays", function()
     end)
   end)
 
-  it("are seen if they connect late in a cut", function()
+  it("are seen if they connect late in a cut #long", function()
     local list <const>, has_looked = socket_owners.list, false
     finally(function() socket_owners.list = list end)
     function socket_owners.list(on_socket, on_end)
@@ -226,7 +226,7 @@ describe("nodes that talk past their relays", function()
     end)
   end)
 
-  it("are seen if they close each connection at once", function()
+  it("are seen if they close each connection at once #long", function()
     expect_with("undecided", "past the relays", "/knock", "n2", function() error "an assertion" end)
   end)
 
@@ -250,14 +250,14 @@ describe("nodes that talk past their relays", function()
     expect_with("fail", "not linearizable", "/open", "n2", read_stale)
   end)
 
-  it("do not include a node that connects to itself", function()
+  it("do not include a node that connects to itself #long", function()
     expect_with("fail", "an assertion", "/knock", "n1", function(c)
       post(c:node(1), "/open", c.world.nodes.n1.port)
       error "an assertion"
     end)
   end)
 
-  it("are looked for with requests whose errors are not shown", function()
+  it("are looked for with requests whose errors are not shown #long", function()
     local function put(http, op) return op.key == "a" and http("GET", "/first") and "unknown" or error "too late" end
     local function status(http) return http("GET", "/status").json end
     local server <const> = mock.describe({ status = { role = "leader" } },
@@ -323,7 +323,7 @@ describe("a message whose sender has closed its socket", function()
       forget_during(function(c) c.net:isolate(c:node(1)) end), { nodes = 3, at_once = true })
   end)
 
-  it("can come from a node that was restarted", function()
+  it("can come from a node that was restarted #long", function()
     expect("undecided", "whose links may have been healthy (1)", mock.describe {}, forget_during(function(c)
       c:node(3):restart()
       c.net:isolate(c:node(1))

@@ -73,7 +73,7 @@ describe("make deps", function()
     assert.not_matches("install", dir:read "apt")
   end)
 
-  it("prints a command without root, which leaves the choice to apt if it has no package lists yet", function()
+  it("prints a command without root, which leaves the choice to apt if it has no package lists yet #long", function()
     local dir <close> = project()
     imitate_apt(dir, 1000, "node-llhttp")
     local result <const> = make_without_llhttp(dir)
@@ -116,7 +116,7 @@ describe("on a system that cannot build the program, make", function()
     assert.equal(0, make(dir, "help").code)
   end)
 
-  it("installs nothing on Ubuntu 22.04, whose libuv is too old, even if only the update shows this", function()
+  it("installs nothing on Ubuntu 22.04, whose libuv is too old, even if only the update shows this #long", function()
     local dir <close> = project()
     hide(dir, "*uv*")
     for _, case in ipairs { { 1000, "update", "requirements" }, { 1000, "update", "run" }, { 0, "", "deps" } } do
@@ -128,7 +128,7 @@ describe("on a system that cannot build the program, make", function()
     end
   end)
 
-  it("does not suggest a package that apt lacks, or that is installed for another version of Lua", function()
+  it("does not suggest a package that apt lacks, or that is installed for another version of Lua #long", function()
     local dir <close> = project()
     hide(dir, "*luv*")
     imitate_apt(dir, 1000, "")

@@ -69,7 +69,7 @@ describe("clients that do not read", function()
     { "a value of Consul's API", http.request "GET /v1/kv/large" },
     { "a range of etcd's API", http.request("POST /v3/kv/range", '{"key":"bGFyZ2U="}') },
     { "a stream of HTTP/2", frames.HELLO .. frames.head(1, "GET /kv/large", { ":authority", "localhost" })
-      .. frames.window(0, MIB) .. frames.window(1, MIB), is_quick = true },
+      .. frames.window(0, MIB) .. frames.window(1, MIB) },
   } do
     local tag <const> = effort.long_if(not case.is_quick)
     it(case[1] .. " keep little in their sockets, and delay no request from their address" .. tag, function()

@@ -101,7 +101,7 @@ describe("--follow", function()
   end)
 
   -- Both histories have the same terms, and end with the same write.
-  for name, extra in pairs { ["fewer entries"] = -1, ["as many entries"] = 0, ["more entries"] = 1 } do
+  for name, extra in pairs { ["fewer entries #long"] = -1, ["as many entries"] = 0, ["more entries #long"] = 1 } do
     it("begins a new folder if a cluster that was rolled back has " .. name, function()
       local w <close> = saved_log.world()
       w:stop_node()
@@ -131,7 +131,7 @@ describe("--follow", function()
 
   -- The last writes of both histories are equal, and too large for the fingerprints to reach the different one.
   for name, finish in pairs {
-    ["has restarted again since"] = function(w)
+    ["has restarted again since #long"] = function(w)
       w:stop_node()
       w:start_node()
     end,
@@ -166,7 +166,7 @@ describe("--follow", function()
       if after and not limit and reply.fingerprints ~= "" then reply.fingerprints = reply.fingerprints:reverse() end
       return reply
     end,
-    ["has other entries in the middle of a poll"] = function(reply, _, limit)
+    ["has other entries in the middle of a poll #long"] = function(reply, _, limit)
       if limit then reply.fingerprints = reply.fingerprints:reverse() end
       return reply
     end,
@@ -174,7 +174,7 @@ describe("--follow", function()
       if reply.state.index == after then reply.state.digest = reply.state.digest:reverse() end
       return reply
     end,
-    ["is behind after a gap"] = function(reply, after, limit)
+    ["is behind after a gap #long"] = function(reply, after, limit)
       if not after then reply.state.index = 1 end
       return (limit or not after) and reply or nil
     end,
