@@ -18,3 +18,16 @@ if package.searchpath("spec.support.examples", package.path) then
     return page
   end
 end
+
+-- The recovery spec of c98920ce starts a node right after a kill, while the killed one can still hold the port. Later
+-- releases wait for its end, so this adds the same wait.
+local process <const> = require "kvserver.process"
+local run <const> = process.run
+function process.run(options)
+  for i, argument in ipairs(options.args) do
+    if tostring(argument):find "kill %-9 %$%(cat kvdata" then
+      options.args[i] = argument:gsub("kill %-9 (%$%(cat kvdata%S+%));", "%0 wait %1 || true;")
+    end
+  end
+  return run(options)
+end
