@@ -349,7 +349,7 @@ static void mark_named(struct image *image, bool is_named) {
     if (file == NULL) continue;
     file->is_named = is_named;
     file->had_link = true;
-    if (file->was_synced) image->state.has_synced_inside = true; /* it may have been synced under another name */
+    if (file->was_synced) image->state.has_synced_inside = true; /* even if synced before it entered the folder */
   }
 }
 

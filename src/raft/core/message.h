@@ -44,7 +44,7 @@ struct raft_follower_report {
   uint64_t digest_index; /* the newest index with a digest (raft/health/digests.h); 0: none */
   uint64_t digest;       /* digest of the sender's state after this index */
 
-  struct store_limits limits; /* success: how much data the sender can hold (raft/flow/capacity.h) */
+  struct store_limits limits; /* how much data the sender can hold (raft/flow/capacity.h); only in successful replies */
 };
 
 /* AppendEntries. Its term and leaderId are `term` and `from` of struct raft_message, as for all messages. */

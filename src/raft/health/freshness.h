@@ -27,8 +27,8 @@ struct freshness {
   uint64_t fence_index;    /* the last log index before the fence */
   uint64_t fence_term;     /* the term in which fence_index was set */
 
-  /* For the age of the state. A busy node always lags a little, so it notes what was committed when, and takes this
-   * time as `current_ms` when it has applied that far. */
+  /* These fields measure the age of the state. A busy node always lags a little, so it records a commit index and its
+   * time (`goal_index`, `goal_ms`). Once it has applied that index, it sets `current_ms` to `goal_ms`. */
   uint64_t heard_ms;   /* when this node last learned the commit index from a leader, or led a majority that replied */
   uint64_t resumed_ms; /* when messages arrived again after a silence, if they do not count yet; 0: no silence */
   uint64_t goal_index; /* the commit index at `goal_ms` */

@@ -1,10 +1,11 @@
-/* On the wire, the kinds differ in these fields. A dash means that the field has its usual meaning.
+/* On the wire, the kinds differ in these fields. A dash means that the field has its usual meaning. "Checked" means
+ * that it carries checked_start, "hidden" that it carries the sender's hidden start, and "none" is RAFT_NONE.
  *
  *   kind      type           to            start           outdated_start   term is 0
  *   hello     RAFT_HELLO     none          -               -                -
- *   claim     RAFT_HELLO     not `from`    -, or checked   -                unless is_from_leader
+ *   claim     RAFT_HELLO     another node  -, or checked   -                unless is_from_leader
  *   question  RAFT_HELLO     none          checked         checked          always
- *   look-up   RAFT_HELLO     none, `from`  checked         0                if is_from_pending_node
+ *   look-up   RAFT_HELLO     none or own   checked         0                if is_from_pending_node
  *   identity  RAFT_IDENTITY  -             -               -                -
  *   finding   RAFT_IDENTITY  -             -               checked          as in a receipt, if it is passed on
  *   receipt   RAFT_IDENTITY  -             hidden          checked          unless says_wait */

@@ -12,7 +12,8 @@ M.NESTING = {
   [")"] = -1, ["]"] = -1, ["}"] = -1, ["end"] = -1, ["until"] = -1,
 }
 
--- Returns the token at a position (nil for a comment), its last position, and the beginning of an unfinished long one.
+-- Returns the token at a position (nil for a comment), and its last position. If a long string or a long comment is not
+-- closed, the third result is its opening text, such as "--[[".
 local function scan(text, at)
   local opener <const>, level <const> = text:match("^(%[(=*)%[)", text:match("^%-%-()", at) or at)
   local is_comment <const>, quote <const> = text:find("^%-%-", at), text:match("^[\"']", at)
