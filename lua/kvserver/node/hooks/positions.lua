@@ -5,6 +5,9 @@
 --     local position <const> = kept:claim({ "config/" })[1] -- in the process of the hooks
 --     position:follow(c, c, { changed = print, missed = print, failed = print })
 --
+-- A position advances before the hook is called. So a change that crashes the process is not delivered again, and
+-- cannot cause a crash loop.
+--
 -- The positions are in a file in memory. The node holds it open, so it outlives each process of the hooks, however that
 -- process ends. The file consists of records of four integers:
 --
