@@ -54,7 +54,7 @@ describe("a cut between the nodes of another server", function()
     end)
   end)
 
-  it("can have one direction #long", function()
+  it("can have one direction", function()
     expect("pass", nil, function(c, n1, n2)
       c.net:oneway(n2, n1)
       local unanswered <const> = await_stop(c, send, n1, n2, "arrives")

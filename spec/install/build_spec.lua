@@ -73,7 +73,7 @@ describe("make deps", function()
     assert.not_matches("install", dir:read "apt")
   end)
 
-  it("prints a command without root, which leaves the choice to apt if it has no package lists yet #long", function()
+  it("prints a command without root, which leaves the choice to apt if it has no package lists yet", function()
     local dir <close> = project()
     imitate_apt(dir, 1000, "node-llhttp")
     local result <const> = make_without_llhttp(dir)

@@ -178,7 +178,7 @@ end)
 describe("--follow", function()
   for title, damage in pairs {
     ["the last file was cut"] = function(w, name) w.dir:write(name, w.dir:read(name):sub(1, -2)) end,
-    ["the last file was lost #long"] = function(w, name) files.remove_tree(w.dir.path .. "/" .. name) end,
+    ["the last file was lost"] = function(w, name) files.remove_tree(w.dir.path .. "/" .. name) end,
     ["the record of the end was lost"] = function(w) files.remove_tree(w:folder() .. "/" .. format.END_NAME) end,
   } do
     it("warns and fetches the entries again if " .. title, function()

@@ -166,7 +166,7 @@ describe("--follow", function()
       if after and not limit and reply.fingerprints ~= "" then reply.fingerprints = reply.fingerprints:reverse() end
       return reply
     end,
-    ["has other entries in the middle of a poll #long"] = function(reply, _, limit)
+    ["has other entries in the middle of a poll"] = function(reply, _, limit)
       if limit then reply.fingerprints = reply.fingerprints:reverse() end
       return reply
     end,
@@ -174,7 +174,7 @@ describe("--follow", function()
       if reply.state.index == after then reply.state.digest = reply.state.digest:reverse() end
       return reply
     end,
-    ["is behind after a gap #long"] = function(reply, after, limit)
+    ["is behind after a gap"] = function(reply, after, limit)
       if not after then reply.state.index = 1 end
       return (limit or not after) and reply or nil
     end,
