@@ -408,8 +408,8 @@ static void note_work(struct power *power, uint64_t began_ms) {
   if (power->excess_ms > power->excess_ms_max) power->excess_ms_max = power->excess_ms;
 }
 
-/* The thread's loop. It receives the program's new system calls before it finishes waiting syncs, because any signal
- * can interrupt a call that this thread has not received yet. */
+/* The thread's loop. It receives the program's new system calls before it completes the syncs that are waiting,
+ * because any signal can interrupt a call that this thread has not received yet. */
 static void *serve(void *argument) {
   struct power *power = argument;
   struct pollfd inputs[] = {{.fd = power->socket, .events = POLLIN}, {.fd = power->wakeup, .events = POLLIN}};

@@ -125,7 +125,7 @@ static void wait_for_leader(struct copy_check *check, const struct discovery_mes
                              "or stop the node if this machine is a copy"));
 }
 
-/* Handles a reply that belongs to this process's own check. It answers either a question or a look-up. */
+/* Handles a reply to a question or a look-up of this process's own check. */
 static void take_reply(struct copy_check *check, const struct discovery_message *reply) {
   struct raft_context *context = check->context;
   const bool is_own = reply->from == context->options.number;

@@ -1,5 +1,6 @@
 /* On the wire, the kinds differ in these fields. A dash means that the field has its usual meaning. "Checked" means
- * that it carries checked_start, "hidden" that it carries the sender's hidden start, and "none" is RAFT_NONE.
+ * that it carries checked_start, "hidden" that it carries the sender's hidden start, and "none" is RAFT_NONE. "Own" is
+ * the sender's number, and "another node" is any other number.
  *
  *   kind      type           to            start           outdated_start   term is 0
  *   hello     RAFT_HELLO     none          -               -                -
