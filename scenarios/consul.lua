@@ -98,6 +98,7 @@ function Client:send(key, method, path, body, timeout_ms, token)
   op.outcome = outcome_of(response, why)
   if response then
     op.status, op.body, op.index = response.status, response.body, math.tointeger(response.headers["x-consul-index"])
+    op.applied = math.tointeger(response.headers["x-raft-index"])
     op.response = ("%d %s"):format(op.status, op.index and "index " .. op.index or rules.shorten(op.body))
     self.judge:require(op.status ~= 400, "answers", { op }, "%s gets %s", op.request, op.response)
     self.judge:require(token or not op.body:find "^Permission denied", "rights", { op }, "%s gets %s", op.request,
@@ -242,11 +243,17 @@ function Client:read(subject, query, timeout_ms)
   return op
 end
 
--- Returns whether the node has forgotten changes after an index, or cannot tell.
-function Client:lacks_history(index)
+-- Returns the status of the client's node, or nil if the node does not send it.
+function Client:status()
   local response <const> = self.node:http("GET", "/status",
     { headers = { ["X-Token"] = self.c.admin_token }, timeout_ms = REQUEST_MS })
-  return not response or response.status ~= 200 or json.decode(response.body).watch_first_index > index + 1
+  if response and response.status == 200 then return json.decode(response.body) end
+end
+
+-- Returns whether the node has forgotten changes after an index, or cannot tell.
+function Client:lacks_history(index)
+  local status <const> = self:status()
+  return not status or status.watch_first_index > index + 1
 end
 
 -- Follows a subject as Consul's clients do: each read has the index of the previous response.
@@ -288,6 +295,9 @@ function Client:audit(watcher, subject)
       self.node = self.c:node(waiting.node)
       local op <const> = self:read(subject, "")
       if op.outcome ~= "ok" or op.body == known.body or waiting.returned then break end
+      -- A node that is behind passes reads to the leader, so the response may show a change that the node lacks.
+      local status <const> = self:status()
+      if not status or status.last_applied < op.applied or waiting.returned then break end
       proofs[#proofs + 1] = op
       self.judge:still_waits(waiting, proofs)
       self:sleep(AUDIT_AGAIN_MS)

@@ -1,6 +1,6 @@
 --- Judges the responses that the clients of scenarios/consul.lua get. An `op` is an operation of the history, with the
--- additional fields `status`, `body` and `index` (X-Consul-Index). A request takes effect at some moment between
--- op.called and op.returned. If its outcome is unknown, it can also take effect later.
+-- additional fields `status`, `body`, `index` (X-Consul-Index) and `applied` (X-Raft-Index). A request takes effect at
+-- some moment between op.called and op.returned. If its outcome is unknown, it can also take effect later.
 --
 --     local judge <const> = rules.new(c)
 --     local session <const> = judge:created(op, { id = id, ttl_ms = 10000, delay_ms = 1000 })

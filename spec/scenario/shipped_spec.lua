@@ -35,6 +35,17 @@ describe("the shipped scenarios", function()
     end
   end)
 
+  -- With these seeds, a node that is behind has a blocking read, and passes later reads to the leader.
+  it("do not blame a blocking read of Consul for a change that its node has not applied #long", function()
+    for _, seed in ipairs { "132119", "132285" } do
+      local done <const> = process.run {
+        args = { process.self(), "--script", "scenarios/consul.lua", "--world", "sim", "--seed", seed },
+        timeout_ms = TIMEOUT_MS,
+      }
+      assert.equal(0, done.code, done.stdout .. done.stderr)
+    end
+  end)
+
   it("pass in the simulator #long", function()
     local done <const> = process.run {
       args = { process.self(), "--script", "scenarios/all.lua", "--world", "sim", "--seeds", SEEDS, "--only", "" },
