@@ -35,15 +35,14 @@ describe("the shipped scenarios", function()
     end
   end)
 
-  -- With these seeds, a node that is behind has a blocking read, and passes later reads to the leader.
+  -- In about one of 150 seeds, a node that is behind has a blocking read, and keeps passing later reads to the leader.
+  -- The range is wide, so that it still contains such a seed after a change of the simulated schedules.
   it("do not blame a blocking read of Consul for a change that its node has not applied #long", function()
-    for _, seed in ipairs { "132119", "132285" } do
-      local done <const> = process.run {
-        args = { process.self(), "--script", "scenarios/consul.lua", "--world", "sim", "--seed", seed },
-        timeout_ms = TIMEOUT_MS,
-      }
-      assert.equal(0, done.code, done.stdout .. done.stderr)
-    end
+    local done <const> = process.run {
+      args = { process.self(), "--script", "scenarios/consul.lua", "--world", "sim", "--seeds", "132101..132600" },
+      timeout_ms = TIMEOUT_MS,
+    }
+    assert.equal(0, done.code, done.stdout .. done.stderr)
   end)
 
   it("pass in the simulator #long", function()
