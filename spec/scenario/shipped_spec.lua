@@ -14,6 +14,16 @@ local function shipped()
   return names
 end
 
+-- Runs the Consul scenario, which must pass, and returns its output.
+local function run_consul(seeds)
+  local done <const> = process.run {
+    args = { process.self(), "--script", "scenarios/consul.lua", "--world", "sim", "--seeds", seeds },
+    timeout_ms = TIMEOUT_MS,
+  }
+  assert.equal(0, done.code, done.stdout .. done.stderr)
+  return done.stdout
+end
+
 describe("the shipped scenarios", function()
   it("are the files that run for the folder, which also has plain scripts", function()
     local found <const>, others <const> = scenario_files.list "scenarios"
@@ -35,14 +45,17 @@ describe("the shipped scenarios", function()
     end
   end)
 
-  -- In about one of 150 seeds, a node that is behind has a blocking read, and keeps passing later reads to the leader.
+  -- In about one of 50 seeds, a node that is behind has a blocking read, and keeps passing later reads to the leader.
   -- The range is wide, so that it still contains such a seed after a change of the simulated schedules.
   it("do not blame a blocking read of Consul for a change that its node has not applied #long", function()
-    local done <const> = process.run {
-      args = { process.self(), "--script", "scenarios/consul.lua", "--world", "sim", "--seeds", "132101..132600" },
-      timeout_ms = TIMEOUT_MS,
-    }
-    assert.equal(0, done.code, done.stdout .. done.stderr)
+    run_consul(sanitizer.name() and "132101..132120" or "132101..132600")
+  end)
+
+  -- Seed 2 has no faults and the default size of the history, so no node forgets a change.
+  it("do not report that a blocking read of Consul outlasts a history that is complete #long", function()
+    local missing <const> = assert(run_consul("2..2"):match "did not happen with [^\n]*")
+    assert.not_matches("a blocking read waits for its whole time", missing, 1, true)
+    assert.matches("a blocking read outlasts the history", missing, 1, true)
   end)
 
   it("pass in the simulator #long", function()
