@@ -10,11 +10,13 @@ local TIMEOUT_MS <const> = 60000
 
 --- Runs kvserver with these arguments and waits until it exits. Removes the warnings about slow turns, slow writes and
 -- few descriptors from stderr, because they depend on the load and the limits of the machine.
--- @treturn table the result, with the fields `code`, `signal`, `stdout` and `stderr`
+-- @treturn table the result, with the fields `code`, `signal`, `stdout` and `stderr`. After a signal, `code` is 128 plus
+--   its number, as in a shell, so that a crash cannot pass for a success
 function M.run(arguments, stdin, env)
   local result <const> = process.run {
     args = { process.self(), table.unpack(arguments) }, stdin = stdin, env = env, timeout_ms = TIMEOUT_MS,
   }
+  if result.signal ~= 0 then result.code = 128 + result.signal end
   result.stderr = result.stderr:gsub("ts=%S+ level=warn module=%a+ event=slow_%a+ ms=[^\n]*\n", "")
     :gsub("ts=%S+ level=warn module=http event=few_descriptors [^\n]*\n", "")
   return result
