@@ -13,9 +13,9 @@ local wait_until = require "spec.support.wait_until"
 local PATIENCE_MS <const> = 60000
 
 -- The newest release without GET /backup/log.
-local OLD <const> = require("luv").cwd() .. "/build/releases/70da479a/build/kvserver"
+local OLD <const> = require("luv").cwd() .. "/build/releases/a7da2170/build/kvserver"
 
-describe("--follow in a cluster with members of 70da479a", function()
+describe("--follow in a cluster with members of a7da2170", function()
   it("saves each state while they fail and are upgraded, and its backups open with their version", function()
     local dir <close> = directory.new()
     local programs <const>, path <const> = { n1 = OLD, n2 = OLD }, dir.path .. "/saved"
