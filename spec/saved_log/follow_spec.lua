@@ -174,6 +174,10 @@ describe("--follow", function()
       if reply.state.index == after then reply.state.digest = reply.state.digest:reverse() end
       return reply
     end,
+    ["has fewer entries"] = function(reply, after)
+      if after then reply.state.index, reply.fingerprints, reply.entries = after - 1, "", "" end
+      return reply
+    end,
     ["is behind after a gap"] = function(reply, after, limit)
       if not after then reply.state.index = 1 end
       return (limit or not after) and reply or nil
