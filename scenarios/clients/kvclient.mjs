@@ -882,7 +882,7 @@ class Route {
   start = now();
   address = ""; // of the connection, or the one that is being dialed
   detour = ""; // the address that leads around a failed one; without one, Node.js dials the name in its own way
-  hasMetStranger = false; // the detour has led to a server outside the client's cluster
+  hasMetStranger = false; // the detour has led to a server of another cluster, or one that does not serve the name
 
   /**
    * @param {Endpoint} node
@@ -905,10 +905,15 @@ class Route {
     return address === this.failedAddress ? Infinity : this.node.failures.get(address) ?? 0;
   }
 
+  /** Returns whether the connection leads to the address of the detour. */
+  isOnDetour() {
+    return this.detour !== "" && this.address === this.detour;
+  }
+
   /** Sets `hasMetStranger`. @param {string} found the cluster of a response @param {string} known that of the client */
   noteCluster(found, known) {
-    const { node, address, detour } = this, expected = known || node.cluster;
-    if (detour === "" || address !== detour) node.cluster = /^0*$/.test(found) ? "" : found;
+    const { node } = this, expected = known || node.cluster;
+    if (!this.isOnDetour()) node.cluster = /^0*$/.test(found) ? "" : found;
     else this.hasMetStranger = found === "" || (expected !== "" && found !== expected);
   }
 
@@ -969,7 +974,7 @@ class Endpoint {
   /** @param {Route} route @param {boolean} hasResponse */
   noteFailure({ address, start, hasMetStranger }, hasResponse) {
     this.failedAt = now();
-    if (hasMetStranger) this.failures.clear(); // Node.js dials the name in its own way again
+    if (hasMetStranger) this.reachable.delete(address); // until the next search
     if (!address || hasMetStranger) return;
     this.failures.set(address, now());
     if (hasResponse) this.silent.delete(address);
@@ -1122,7 +1127,7 @@ class Transport {
     if (isWanted?.() === false) return null;
     const call = this.encode(method, path, body, options);
     // A long poll would keep its slot while it waits, perhaps for a write that is queued behind it.
-    if (path === "/watch" || options.wait != null) return this.run(call);
+    if (path === "/watch" || options.wait != null || options.index != null) return this.run(call);
     const queue = path.startsWith("/leases/") && path.endsWith("/renew") ? this.renewals : this.calls;
     if (!queue.tryEnter()) await queue.wait(call.signal);
     try {
@@ -1349,7 +1354,14 @@ class Transport {
             return;
           }
           response.setEncoding("utf8").on("data", chunk => attempt.text += chunk).on("error", reject);
+          const { socket } = response;
           response.on("end", () => {
+            if (route.isOnDetour() && response.statusCode === 403 && attempt.text.includes('"foreign_site"')) {
+              route.hasMetStranger = true; // this member does not accept the name
+              socket.destroy();
+              reject(new Error(attempt.text));
+              return;
+            }
             resolve(Object.assign(attempt, { status: response.statusCode, headers: response.headers }));
           });
         });
@@ -1378,9 +1390,11 @@ class Transport {
         return this.send(Object.assign(route, { address: "" }), call);
       }
       const socket = /** @type {import("node:tls").TLSSocket | null} */ (request.socket);
-      const isUntrusted = Boolean(socket?.authorizationError) || String(error).includes("wrong version number");
+      let isUntrusted = Boolean(socket?.authorizationError) || String(error).includes("wrong version number");
       const isRefused = isUntrusted || ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"].includes(Object(error).code);
       const isStale = request.reusedSocket && ["ECONNRESET", "EPIPE"].includes(Object(error).code);
+      // The certificate at the end of a detour says nothing about the usual address of the name.
+      if (isUntrusted && route.isOnDetour()) [route.hasMetStranger, isUntrusted] = [true, false];
       return Object.assign(new Attempt(node.url), { text: String(error), isUntrusted, isRefused, isStale });
     } finally {
       clearTimeout(dialTimer);

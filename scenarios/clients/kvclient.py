@@ -55,7 +55,7 @@ _POLL_WAIT = 2  # long polls are short, because a node that waits cannot be dist
 _POLL_TIMEOUT = 3
 _SUSPECT_AFTER = 0.05  # an interrupted call leaves its node if the response was this late
 _DETOUR_TIMEOUT = 0.5  # the longest wait for a connection to another address of a name
-_RECHECK_AFTER = 10  # how long an address that has not accepted a connection is skipped
+_RECHECK_AFTER = 10  # how long an address is skipped after a detour to it was useless
 _PIPELINE_MAX = 64  # a node handles this many requests of a connection at once
 _SAFE_BODY_BYTES = 1500000  # by default, even a node with little memory accepts a body of this size
 _UPLOAD_STEP_BYTES = 65536
@@ -780,7 +780,7 @@ class _Addresses:
         self.cluster = ""  # of the last response without a detour, even if it was an error
         self.latest = ""  # the address of the newest connection
         self.failed_at: dict[str, float] = {}  # by address, until its next success
-        self.skipped_until: dict[str, float] = {}  # for the addresses that have not accepted a connection
+        self.skipped_until: dict[str, float] = {}  # for the addresses that cannot serve as a detour
 
     def detours(self, target: tuple[str, int], avoided: str) -> list[tuple[str, int]]:
         """Looks up the name, and returns the addresses that lead around a failed one, ordered by their last failure."""
@@ -834,6 +834,11 @@ class _Dialer:
         self.avoided = avoided
         self.address = ""
         self.is_detour = False
+
+    def reject_detour(self) -> None:
+        """Skips the address of this detour for a while, because its server cannot serve the client."""
+        self.addresses.skipped_until[self.address] = time.monotonic() + _RECHECK_AFTER
+        self.address = ""
 
     def _dial_detour(self, target: tuple[str, int], avoided: str, timeout: float,
                      *arguments: Any) -> Optional[socket.socket]:
@@ -1129,12 +1134,13 @@ class _Transport:
             return request
         return replace(request, headers={**request.headers, "X-Cluster": dialer.addresses.cluster})
 
-    def _is_stranger(self, dialer: _Dialer, cluster: Optional[str]) -> bool:
+    def _is_stranger(self, dialer: _Dialer, request: _Request, cluster: Optional[str]) -> bool:
         """Returns whether a detour has led to a server outside the cluster. Otherwise notes the cluster of the name."""
         if not dialer.is_detour:
             dialer.addresses.cluster = cluster if cluster and cluster.strip("0") else ""
             return False
-        expected = self._settings.cluster or dialer.addresses.cluster
+        # Another thread may have found another cluster since the request was sent.
+        expected = request.headers.get("X-Cluster") or self._settings.cluster or dialer.addresses.cluster
         return not cluster or bool(expected) and cluster != expected
 
     def _send(self, session: _Session, node: str, request: _Request) -> _Response:
@@ -1166,14 +1172,19 @@ class _Transport:
             is_untrusted = getattr(error, "reason", "") in ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER")
             is_refused = is_untrusted or isinstance(error, (ConnectionRefusedError, socket.gaierror))
             is_stale = is_reused and isinstance(error, (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError))
+            if is_untrusted and session.dialer.is_detour:  # this says nothing about the usual address of the name
+                session.dialer.reject_detour()
+                is_untrusted = False
             return _Response(0, repr(error), is_untrusted=is_untrusted, is_refused=is_refused, is_stale=is_stale)
         if process != _process():  # a fork copies waiting greenlets, and the response may be meant for the parent
             return _Response(0, "the process has forked during the request")
-        if self._is_stranger(session.dialer, response.headers["X-Cluster"]):
+        if self._is_stranger(session.dialer, request, response.headers["X-Cluster"]):
             problem = f"the server at {session.dialer.address} does not belong to the cluster"
-            session.dialer.addresses.failed_at.clear()  # the next attempt dials the name in the usual way
-            session.dialer.address = ""
+            session.dialer.reject_detour()
             return _Response(0, problem)
+        if session.dialer.is_detour and response.status == 403 and '"foreign_site"' in text:
+            session.dialer.reject_detour()  # this member does not accept the name
+            return _Response(0, text, is_refused=True)
         session.node, session.used_at = node, time.monotonic()
         is_json = text and response.headers["Content-Type"] == "application/json"
         body = json.loads(text) if is_json else {}

@@ -877,7 +877,9 @@ return {
     const other = new Client(), stop = new AbortController(), { signal } = stop;
     const { lease } = await client.request("POST", "/leases", { ttl: "1h" });
     const endless = (path, options) => fails("AbortError", () => client.request("GET", path, null, options));
-    const polls = together(128, () => endless("/watch", { key: "quiet", wait: 600, signal }));
+    const polls = together(128, () => endless("/watch", { key: "never", wait: 600, signal }));
+    const { raft_index: index } = await client.request("PUT", "/kv/quiet", { value: "1" });
+    const consulPolls = together(128, () => endless("/v1/kv/quiet", { index, timeout: 3600, signal }));
     await client.put("a", "1");
     const reads = together(128, () => endless("/kv/a", { read: "stale", min_index: 1e6, timeout: 3600, signal }));
     const queued = fails("AbortError", () => client.put("a", "queued", { signal }));
@@ -895,7 +897,7 @@ return {
       await until(() => !lock.isHeld());
     }));
     stop.abort();
-    await Promise.all([polls, reads, queued]);
+    await Promise.all([polls, consulPolls, reads, queued]);
     same(await value("a"), "2");
   ]=] },
 
@@ -1143,6 +1145,76 @@ return {
     for (let i = 0; i < 3; i++) same((await named.get("a")).value, "1");
     same(requests, 1);
     server.close();
+  ]=] },
+
+  { "returns from the address of a member that does not accept the name", tls = false, python = [=[
+    import http.server
+    host, port = ask("closed_address").split(":")
+    class Member(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            head = f"HTTP/1.0 403 \r\nContent-Type: application/json\r\nX-Cluster: {kvclient.cluster}\r\n\r\n"
+            requests.append(self.path), self.wfile.write(head.encode() + b'{"ok":false,"err_code":"foreign_site"}')
+    requests, server = [], http.server.ThreadingHTTPServer((host, int(port)), Member)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    kv("PUT", "/kv/a", {"value": "1"})
+    named = Client(resolve(NODE, f"{host}:{port}"))
+    fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.2, retry_for=0)
+    assert [named.get("a").value for _ in range(3)] == ["1"] * 3 and len(requests) == 1
+  ]=], javascript = [=[
+    const { default: http } = await import("node:http"), other = await ask("closed_address");
+    const [status] = await once(http.get(`http://${NODE}/status`, { agent: false }), "response");
+    const headers = { "Content-Type": "application/json", "X-Cluster": status.resume().headers["x-cluster"] };
+    let requests = 0;
+    const server = http.createServer((_, response) => {
+      requests++;
+      response.writeHead(403, headers).end('{"ok":false,"err_code":"foreign_site"}');
+    });
+    await once(server.listen(...other.split(":").reverse()), "listening");
+    const named = new Client(resolve([NODE, other]));
+    await named.put("a", "1");
+    const never = { read: "stale", min_index: 1e6, timeout: 2, retryFor: 0 };
+    await fails("timeout", () => named.request("GET", "/kv/a", null, never));
+    for (let i = 0; i < 3; i++) same((await named.get("a")).value, "1");
+    same(requests, 1);
+    server.close();
+  ]=] },
+
+  { "passes another server on its way from a hung address to a good one", tls = false, python = [=[
+    ask("hang")
+    assert Client(resolve(RELAY, ask("server_without_tls"), NODE), timeout=1, retry_for=10).put("a", "1")
+  ]=], javascript = [=[
+    await ask("hang");
+    const name = resolve([RELAY, await ask("server_without_tls"), NODE]);
+    assert(await new Client(name, { timeout: 1, retryFor: 10 }).put("a", "1"));
+  ]=] },
+
+  { "keeps waiting for a hung address if the other one has no valid certificate", tls = true, python = [=[
+    ask("hang")
+    fails("timeout", Client(resolve(RELAY, ask("server_without_tls")), timeout=0.5, retry_for=3).get, "a")
+  ]=], javascript = [=[
+    await ask("hang");
+    const name = resolve([RELAY, await ask("server_without_tls")]);
+    await fails("timeout", () => new Client(name, { timeout: 0.5, retryFor: 3 }).get("a"));
+  ]=] },
+
+  { "follows its name to a new cluster that another thread has reached first", tls = false, python = [=[
+    import http.server
+    host, port = ask("closed_address").split(":")
+    class Leaderless(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.wfile.write(b"HTTP/1.0 503 \r\nX-Cluster: 0123456789abcdef\r\n\r\n")
+    threading.Thread(target=http.server.HTTPServer((host, int(port)), Leaderless).serve_forever, daemon=True).start()
+    named = Client(resolve(f"{host}:{port}", RELAY), timeout=3600)
+    ask("hang")
+    def write(thread):
+        if thread == 0: return named.put("a", "1")  # its detour names the old cluster
+        until(lambda: ask("count_held") != "0")
+        resolve(NODE)
+        result = named.put("b", "1")
+        ask("resume"), ask("deliver")
+        return result
+    assert together(2, write) == [True, True]
   ]=] },
 
   { "does not move to another cluster behind its name while its own has given only errors", tls = false, python = [=[
