@@ -135,7 +135,7 @@ end
 -- How strongly a text suggests that it is base64, in ascending order.
 local NOT_BASE64 <const> = 0
 local EMPTY <const> = 1
-local WORD <const> = 2 -- valid base64, but more likely a number or a word
+local WORD <const> = 2 -- valid base64, but more likely a number, a word or a path
 local ENCODED_BYTES <const> = 3
 local ENCODED_TEXT <const> = 4
 
@@ -146,7 +146,8 @@ local function rank_of(text)
   if not bytes then return NOT_BASE64 end
   if bytes == "" then return EMPTY end
   if types.utf8_valid(bytes) and not bytes:find "[\0-\8\14-\31]" then return ENCODED_TEXT end
-  if text:find "^%d+$" or text:find "^%a%l+$" then return WORD end
+  -- Encoded bytes nearly always mix upper and lower case.
+  if text:find "^%u?[%l%d/]+$" or text:find "^[%u%d]+$" then return WORD end
   return ENCODED_BYTES
 end
 
