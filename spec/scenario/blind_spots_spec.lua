@@ -216,6 +216,19 @@ describe("a refused conditional write", function()
     end)
   end
 
+  it("is still reported after its task has ended, and does not keep that task in memory", function()
+    local threads <const> = setmetatable({}, { __mode = "k" })
+    assert.matches("nobody has read", after_put(function(client)
+      kv.spawn(function()
+        threads[coroutine.running()] = true
+        WRITES.cas(client)
+      end):join()
+      kv.spawn(function() client:get "k" end):join()
+      collectgarbage()
+      assert.is_nil(next(threads))
+    end))
+  end)
+
   it("keeps all fields of its result after `ok` is read", function()
     after_put(function(client)
       local result <const> = WRITES.cas(client)
