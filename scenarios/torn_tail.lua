@@ -42,6 +42,7 @@ kv.scenario("a node removes an incomplete write at its next start", {
     tries = tries + 1
   end
   assert.equal(3, torn, "too few power cuts interrupted a write")
+  kv.sleep "1s" -- the power cuts can end so early that the load has done too little for the checks
   load:stop()
 
   check.linearizable(load.history)
