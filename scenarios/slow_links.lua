@@ -15,7 +15,10 @@ local TIME_RATIO_MAX <const> = 1.25 -- of the time to catch up to the time that 
 local BUSY_RATIO_MIN <const> = 0.8  -- of the acknowledged bytes to the capacity of the link
 local MISSING_SECONDS <const> = 12  -- the time that the link needs for what the follower lacks
 local WRITERS <const>, OVERLOAD_SECONDS <const> = 32, 20
-local LEASE_MS <const>, SMALL_WRITE_MS <const> = 10000, 2500
+local LEASE_MS <const> = 10000
+-- The leader admits a large write while the backlog takes at most 2.5 s. That write adds up to 0.5 s, and the rest is
+-- for the round trip and the syncs.
+local SMALL_WRITE_MS <const> = 3200
 
 local function expect(holds, rule, text, ...)
   if not holds then error({ failed = ("%s: %s"):format(rule, text:format(...)) }, 0) end
