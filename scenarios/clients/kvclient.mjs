@@ -924,7 +924,8 @@ class Route {
     // The address has left the name, unless new connections still lead there.
     if (!node.addresses.includes(address)) return address !== node.redialed;
     if (detour === "" || detour === address) return false;
-    // While all addresses respond with errors, the fault is that of the cluster, and new connections would not help.
+    // While all addresses respond with errors, new connections would not help, so calls stay at the usual address.
+    if (detour === node.usual) return true;
     return node.silent.has(address) || this.rank(detour) === 0 || now() - this.rank(detour) > RECHECK_AFTER;
   }
 
@@ -958,6 +959,7 @@ class Endpoint {
   /** @type {Set<string>} the addresses that have accepted their last probe */
   reachable = new Set();
   cluster = ""; // of the last response without a detour, even if it was an error
+  usual = ""; // the address of the newest connection without a detour
   redialed = ""; // the last failed address to which a new connection has led
   isSearching = false;
   searchedAt = -Infinity;
@@ -974,7 +976,7 @@ class Endpoint {
   /** @param {Route} route @param {boolean} hasResponse */
   noteFailure({ address, start, hasMetStranger }, hasResponse) {
     this.failedAt = now();
-    if (hasMetStranger) this.reachable.delete(address); // until the next search
+    if (hasMetStranger) this.failures.clear(); // Node.js dials the name in its own way again
     if (!address || hasMetStranger) return;
     this.failures.set(address, now());
     if (hasResponse) this.silent.delete(address);
@@ -988,7 +990,10 @@ class Endpoint {
 
   /** Notes where a new connection has led. @param {Route} route */
   noteConnection({ address, detour }) {
-    if (address !== detour) this.reachable.delete(detour);
+    if (address !== detour) {
+      this.usual = address;
+      this.reachable.delete(detour);
+    }
     if (this.failures.has(address)) this.redialed = address;
   }
 

@@ -55,7 +55,7 @@ _POLL_WAIT = 2  # long polls are short, because a node that waits cannot be dist
 _POLL_TIMEOUT = 3
 _SUSPECT_AFTER = 0.05  # an interrupted call leaves its node if the response was this late
 _DETOUR_TIMEOUT = 0.5  # the longest wait for a connection to another address of a name
-_RECHECK_AFTER = 10  # how long an address is skipped after a detour to it was useless
+_RECHECK_AFTER = 10  # how long an address that has not accepted a connection is skipped
 _PIPELINE_MAX = 64  # a node handles this many requests of a connection at once
 _SAFE_BODY_BYTES = 1500000  # by default, even a node with little memory accepts a body of this size
 _UPLOAD_STEP_BYTES = 65536
@@ -780,7 +780,7 @@ class _Addresses:
         self.cluster = ""  # of the last response without a detour, even if it was an error
         self.latest = ""  # the address of the newest connection
         self.failed_at: dict[str, float] = {}  # by address, until its next success
-        self.skipped_until: dict[str, float] = {}  # for the addresses that cannot serve as a detour
+        self.skipped_until: dict[str, float] = {}  # for the addresses that have not accepted a connection
 
     def detours(self, target: tuple[str, int], avoided: str) -> list[tuple[str, int]]:
         """Looks up the name, and returns the addresses that lead around a failed one, ordered by their last failure."""
@@ -836,8 +836,8 @@ class _Dialer:
         self.is_detour = False
 
     def reject_detour(self) -> None:
-        """Skips the address of this detour for a while, because its server cannot serve the client."""
-        self.addresses.skipped_until[self.address] = time.monotonic() + _RECHECK_AFTER
+        """Makes the next attempt dial the name in the usual way, because this server cannot serve the client."""
+        self.addresses.failed_at.clear()
         self.address = ""
 
     def _dial_detour(self, target: tuple[str, int], avoided: str, timeout: float,

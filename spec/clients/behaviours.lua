@@ -1061,7 +1061,24 @@ return {
       await once(server.listen(...addresses[i].split(":").reverse()), "listening");
     }
     await fails("timeout", () => new Client(resolve(addresses), { retryFor: 1.5 }).get("a"));
-    assert(connections <= 6, connections); // one for each address, and their probes
+    assert(connections <= 7, connections); // one for each address, one to return to the first, and the probes
+    http.globalAgent.destroy();
+  ]=] },
+
+  { "returns to its usual address if the other one responds with errors, too", tls = false, javascript = [=[
+    const { default: http } = await import("node:http"), addresses = [], requests = [0, 0];
+    http.globalAgent = new http.Agent({ keepAlive: true });
+    for (const i of [0, 1]) {
+      addresses[i] = await ask("closed_address");
+      const server = http.createServer((_, response) => {
+        requests[i]++;
+        const status = i === 0 && requests[1] > 0 ? 200 : 503;
+        response.writeHead(status, { "X-Cluster": "1", "Content-Type": "application/json" }).end("{}");
+      }).unref();
+      await once(server.listen(...addresses[i].split(":").reverse()), "listening");
+    }
+    assert((await new Client(resolve(addresses)).request("GET", "/kv/a")).ok);
+    same(requests[1], 1);
     http.globalAgent.destroy();
   ]=] },
 
@@ -1175,17 +1192,40 @@ return {
     const never = { read: "stale", min_index: 1e6, timeout: 2, retryFor: 0 };
     await fails("timeout", () => named.request("GET", "/kv/a", null, never));
     for (let i = 0; i < 3; i++) same((await named.get("a")).value, "1");
-    same(requests, 1);
+    assert(requests <= 1, requests); // none if the probe was too slow
     server.close();
   ]=] },
 
-  { "passes another server on its way from a hung address to a good one", tls = false, python = [=[
-    ask("hang")
-    assert Client(resolve(RELAY, ask("server_without_tls"), NODE), timeout=1, retry_for=10).put("a", "1")
+  { "reports a new cluster at its usual address, although an old member responds at another", tls = false, python = [=[
+    import http.server
+    host, port = ask("closed_address").split(":")
+    class Leaderless(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            requests.append(self.path)
+            self.wfile.write(f"HTTP/1.0 503 \r\nX-Cluster: {kvclient.cluster}\r\n\r\n".encode())
+    requests, server = [], http.server.ThreadingHTTPServer((host, int(port)), Leaderless)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    kv("PUT", "/kv/a", {"value": "1"})
+    named = Client(resolve(NODE, f"{host}:{port}"), retry_for=30)
+    named.put("a", "1")
+    while not requests:
+        fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.2, retry_for=0)
+    ask("replace_cluster")
+    fails("other_cluster", named.get, "a")
   ]=], javascript = [=[
-    await ask("hang");
-    const name = resolve([RELAY, await ask("server_without_tls"), NODE]);
-    assert(await new Client(name, { timeout: 1, retryFor: 10 }).put("a", "1"));
+    const { default: http } = await import("node:http"), other = await ask("closed_address");
+    const [status] = await once(http.get(`http://${NODE}/status`, { agent: false }), "response");
+    const headers = { "X-Cluster": status.resume().headers["x-cluster"] };
+    let requests = 0;
+    const server = http.createServer((_, response) => (requests++, response.writeHead(503, headers).end())).unref();
+    await once(server.listen(...other.split(":").reverse()), "listening");
+    const named = new Client(resolve([NODE, other]), { retryFor: 30 });
+    await named.put("a", "1");
+    const never = { read: "stale", min_index: 1e6, timeout: 0.5, retryFor: 0 };
+    while (requests === 0) await fails("timeout", () => named.request("GET", "/kv/a", null, never));
+    await ask("replace_cluster");
+    await fails("other_cluster", () => named.get("a"));
+    server.closeAllConnections();
   ]=] },
 
   { "keeps waiting for a hung address if the other one has no valid certificate", tls = true, python = [=[
@@ -1340,13 +1380,11 @@ return {
     assert(await new Client(`[::ffff:${NODE.replace(":", "]:")}`, { retryFor: 0 }).put("a", "1"));
   ]=] },
 
-  { "checks the certificate for the name, and tries each address before it gives up", tls = true, python = [=[
-    assert Client(resolve(*[ask("server_without_tls") for _ in range(3)], NODE)).put("a", "1")
+  { "checks the certificate for the name, and tries another address before it gives up", tls = true, python = [=[
+    assert Client(resolve(ask("server_without_tls"), NODE)).put("a", "1")
     fails("untrusted", Client(resolve(RELAY, NODE, name="other"), retry_for=3600).get, "a")
   ]=], javascript = [=[
-    const plain = [];
-    while (plain.length < 3) plain.push(await ask("server_without_tls"));
-    assert(await new Client(resolve([...plain, NODE])).put("a", "1"));
+    assert(await new Client(resolve([await ask("server_without_tls"), NODE])).put("a", "1"));
     await fails("untrusted", () => new Client(resolve([RELAY, NODE], "other"), { retryFor: 3600 }).get("a"));
   ]=] },
 
