@@ -209,6 +209,7 @@ describe("an import of a part of an export", function()
       ['{"Key":"a","Value":"5432","ModifyIndex":5}'] = { a = "5432" },
       ['{"Key":"a","Value":"db01","ModifyIndex":5}'] = { a = "db01" },
       ['{"Key":"a","Value":"/var/log","ModifyIndex":5}'] = { a = "/var/log" },
+      ['{"Key":"a","Value":"Prod","ModifyIndex":5}'] = { a = "Prod" },
       ['{"key":"a","value":"INFO","mod_revision":5}'] = { a = "INFO" },
       ['{"key":"YQ==","mod_revision":2,"value":"a b"}'] = { ["YQ=="] = "a b" },
       ['{"key":"a","value":"1"}\n{"Key":"b","Value":"MQ==","ModifyIndex":5}'] = { a = "1", b = "MQ==" },
