@@ -45,7 +45,6 @@ const POLL_TIMEOUT = 3;
 const SUSPECT_AFTER = 0.05; // an aborted call leaves its node if the response was this late
 const EXTRA_CANCELLERS_MAX = 32; // connections that cancel abandoned writes, in addition to one for each waiting write
 const IDLE_MAX = 60; // a node closes a connection that has been idle for this long
-const RECHECK_AFTER = 10; // how long an error from another address of a name is a reason to stay
 const PROBE_TIME = 1; // the connect timeout for the other addresses of a name, and the pause between their probes
 const CALLS_MAX = 128; // in flight; each needs a connection, and thousands of TLS handshakes at once would time out
 const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory accepts a body of this size
@@ -923,10 +922,7 @@ class Route {
     if (this.rank(address) === 0 || node.addresses.length === 0) return false;
     // The address has left the name, unless new connections still lead there.
     if (!node.addresses.includes(address)) return address !== node.redialed;
-    if (detour === "" || detour === address) return false;
-    // While all addresses respond with errors, new connections would not help, so calls stay at the usual address.
-    if (detour === node.usual) return true;
-    return node.silent.has(address) || this.rank(detour) === 0 || now() - this.rank(detour) > RECHECK_AFTER;
+    return detour !== "" && detour !== address;
   }
 
   /**
@@ -947,19 +943,21 @@ class Route {
  *
  * The other addresses are looked up only after a failure, and used only after they have accepted a probe. An address
  * that drops packets therefore costs an attempt only a part of its timeout. An aborted call is no such failure.
+ *
+ * An error response causes no detour. It often means that the leader hangs, and the next address may be the leader's.
  */
 class Endpoint {
+  /** @type {Map<string, string>} by host, where the last dial without a detour has led; clients share one pool */
+  static usualAddresses = new Map();
+
   failedAt = 0;
   /** @type {Map<string, number>} the time of the last failure, by address, until its next success */
   failures = new Map();
-  /** @type {Set<string>} the addresses whose last failure had no response */
-  silent = new Set();
   /** @type {string[]} the result of the last search */
   addresses = [];
   /** @type {Set<string>} the addresses that have accepted their last probe */
   reachable = new Set();
   cluster = ""; // of the last response without a detour, even if it was an error
-  usual = ""; // the address of the newest connection without a detour
   redialed = ""; // the last failed address to which a new connection has led
   isSearching = false;
   searchedAt = -Infinity;
@@ -978,9 +976,12 @@ class Endpoint {
     this.failedAt = now();
     if (hasMetStranger) this.failures.clear(); // Node.js dials the name in its own way again
     if (!address || hasMetStranger) return;
+    if (hasResponse) { // calls return to the usual address
+      const usual = Endpoint.usualAddresses.get(this.url.host) ?? address;
+      this.failures.delete(usual);
+      if (address === usual) return;
+    }
     this.failures.set(address, now());
-    if (hasResponse) this.silent.delete(address);
-    else this.silent.add(address);
     if (this.isSearching || now() < this.searchedAt + PROBE_TIME) return;
     // Waiting for the search costs less than another attempt at the failed address.
     this.waitUntil = now() + Math.min(Math.max((now() - start) / 4, SUSPECT_AFTER), PROBE_TIME);
@@ -991,7 +992,7 @@ class Endpoint {
   /** Notes where a new connection has led. @param {Route} route */
   noteConnection({ address, detour }) {
     if (address !== detour) {
-      this.usual = address;
+      Endpoint.usualAddresses.set(this.url.host, address);
       this.reachable.delete(detour);
     }
     if (this.failures.has(address)) this.redialed = address;
@@ -1009,7 +1010,6 @@ class Endpoint {
       // An address that has left the name can still have idle connections.
       if (!addresses.includes(address) && now() - time > IDLE_MAX) this.failures.delete(address);
     }
-    for (const address of this.silent) if (!this.failures.has(address)) this.silent.delete(address);
     if (addresses.length < 2 || !addresses.some(address => this.failures.has(address))) return;
     const options = { port: this.port, timeout: milliseconds(PROBE_TIME) };
     await Promise.all(addresses.map(async host => {
@@ -1281,7 +1281,7 @@ class Transport {
       call.signal?.throwIfAborted();
       if (!attempt.isStale || attempts > 1) { // other calls can refill the pool, so a node is excused only once
         node.noteFailure(route, attempt.status !== 0);
-        failedAddresses.set(node, route.hasMetStranger ? "" : route.address);
+        failedAddresses.set(node, route.hasMetStranger || attempt.status !== 0 ? "" : route.address);
         untried = untried.filter(other => other !== node);
       }
 

@@ -825,8 +825,10 @@ class _Dialer:
     """Calls socket.create_connection for one connection, and notes the address that it has reached.
 
     Given a name, that function takes the first address that accepts connections, which a hung node does, too. After a
-    failure, the other addresses therefore come first. Their timeout is short, because they may drop packets. The
-    connection keeps its host name, so the Host header and the check of the certificate do not change.
+    failure without a response, the other addresses therefore come first. Their timeout is short, because they may drop
+    packets. The connection keeps its host name, so the Host header and the check of the certificate do not change.
+
+    An error response causes no detour. It often means that the leader hangs, and the next address may be the leader's.
     """
 
     def __init__(self, addresses: _Addresses, avoided: str = "") -> None:
@@ -835,8 +837,8 @@ class _Dialer:
         self.address = ""
         self.is_detour = False
 
-    def reject_detour(self) -> None:
-        """Makes the next attempt dial the name in the usual way, because this server cannot serve the client."""
+    def end_detours(self) -> None:
+        """Makes the next attempt dial the name in the usual way."""
         self.addresses.failed_at.clear()
         self.address = ""
 
@@ -1080,6 +1082,8 @@ class _Transport:
                 session.dialer.addresses.failed_at.pop(session.dialer.address, None)
                 return response
             session.disconnect()
+            if response.status != 0:
+                session.dialer.end_detours()
             if response.is_stale and time.monotonic() < request.deadline:  # without a retry, the node may be down
                 untried.insert(0, node)
             else:
@@ -1173,17 +1177,17 @@ class _Transport:
             is_refused = is_untrusted or isinstance(error, (ConnectionRefusedError, socket.gaierror))
             is_stale = is_reused and isinstance(error, (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError))
             if is_untrusted and session.dialer.is_detour:  # this says nothing about the usual address of the name
-                session.dialer.reject_detour()
+                session.dialer.end_detours()
                 is_untrusted = False
             return _Response(0, repr(error), is_untrusted=is_untrusted, is_refused=is_refused, is_stale=is_stale)
         if process != _process():  # a fork copies waiting greenlets, and the response may be meant for the parent
             return _Response(0, "the process has forked during the request")
         if self._is_stranger(session.dialer, request, response.headers["X-Cluster"]):
             problem = f"the server at {session.dialer.address} does not belong to the cluster"
-            session.dialer.reject_detour()
+            session.dialer.end_detours()
             return _Response(0, problem)
         if session.dialer.is_detour and response.status == 403 and '"foreign_site"' in text:
-            session.dialer.reject_detour()  # this member does not accept the name
+            session.dialer.end_detours()  # this member does not accept the name
             return _Response(0, text, is_refused=True)
         session.node, session.used_at = node, time.monotonic()
         is_json = text and response.headers["Content-Type"] == "application/json"

@@ -966,20 +966,12 @@ return {
     assert(await ask("count_held") > 0);
   ]=] },
 
-  { "leaves an address that responds with 503, in whichever order the name lists it", python = [=[
+  { "stays at its usual address after a 503, because the next one may be that of a hung leader", python = [=[
     ask("refuse_with_503")
-    named = Client(resolve(RELAY, NODE), retry_for=0)
-    fails("no_leader", named.add, "n")
-    resolve(ask("closed_address"), RELAY, NODE)
-    assert [named.add("n"), named.add("n"), ask("count_held")] == [1, 2, "1"]
+    fails("no_leader", Client(resolve(RELAY, NODE), retry_for=1).add, "n")
   ]=], javascript = [=[
     await ask("refuse_with_503");
-    const named = new Client(resolve([RELAY, NODE]), { retryFor: 0 });
-    await fails("no_leader", () => named.add("n"));
-    resolve([await ask("closed_address"), RELAY, NODE]);
-    assert((await named.request("PUT", "/kv/n", { value: "1" }, { retryFor: 10 })).ok);
-    resolve([RELAY, NODE]);
-    same([await named.add("n"), await ask("count_held")], [2, "1"]);
+    await fails("no_leader", () => new Client(resolve([RELAY, NODE]), { retryFor: 1 }).add("n"));
   ]=] },
 
   { "reaches the one good address of a name with IPv4 and IPv6", python = [=[
@@ -1061,19 +1053,19 @@ return {
       await once(server.listen(...addresses[i].split(":").reverse()), "listening");
     }
     await fails("timeout", () => new Client(resolve(addresses), { retryFor: 1.5 }).get("a"));
-    assert(connections <= 7, connections); // one for each address, one to return to the first, and the probes
+    same(connections, 1);
     http.globalAgent.destroy();
   ]=] },
 
-  { "returns to its usual address if the other one responds with errors, too", tls = false, javascript = [=[
+  { "returns to its usual address if the other one responds with an error", tls = false, javascript = [=[
     const { default: http } = await import("node:http"), addresses = [], requests = [0, 0];
     http.globalAgent = new http.Agent({ keepAlive: true });
     for (const i of [0, 1]) {
       addresses[i] = await ask("closed_address");
       const server = http.createServer((_, response) => {
         requests[i]++;
-        const status = i === 0 && requests[1] > 0 ? 200 : 503;
-        response.writeHead(status, { "X-Cluster": "1", "Content-Type": "application/json" }).end("{}");
+        if (requests[1] === 0) return response.destroy();
+        response.writeHead([200, 503][i], { "X-Cluster": "1", "Content-Type": "application/json" }).end("{}");
       }).unref();
       await once(server.listen(...addresses[i].split(":").reverse()), "listening");
     }
@@ -1190,9 +1182,11 @@ return {
     const named = new Client(resolve([NODE, other]));
     await named.put("a", "1");
     const never = { read: "stale", min_index: 1e6, timeout: 2, retryFor: 0 };
-    await fails("timeout", () => named.request("GET", "/kv/a", null, never));
-    for (let i = 0; i < 3; i++) same((await named.get("a")).value, "1");
-    assert(requests <= 1, requests); // none if the probe was too slow
+    while (requests === 0) {
+      await fails("timeout", () => named.request("GET", "/kv/a", null, never));
+      for (let i = 0; i < 3; i++) same((await named.get("a")).value, "1");
+    }
+    same(requests, 1);
     server.close();
   ]=] },
 
@@ -1232,6 +1226,7 @@ return {
     ask("hang")
     fails("timeout", Client(resolve(RELAY, ask("server_without_tls")), timeout=0.5, retry_for=3).get, "a")
   ]=], javascript = [=[
+    (await import("node:net")).setDefaultAutoSelectFamilyAttemptTimeout?.(60000); // or a stall skips the first address
     await ask("hang");
     const name = resolve([RELAY, await ask("server_without_tls")]);
     await fails("timeout", () => new Client(name, { timeout: 0.5, retryFor: 3 }).get("a"));
@@ -1243,7 +1238,8 @@ return {
     class Leaderless(http.server.BaseHTTPRequestHandler):
         def do_POST(self):
             self.rfile.read(int(self.headers["Content-Length"]))
-            self.wfile.write(b"HTTP/1.0 503 \r\nX-Cluster: 0123456789abcdef\r\n\r\n")
+            self.wfile.write(next(responses, b""))
+    responses = iter([b"HTTP/1.0 503 \r\nX-Cluster: 0123456789abcdef\r\n\r\n"])
     threading.Thread(target=http.server.HTTPServer((host, int(port)), Leaderless).serve_forever, daemon=True).start()
     named = Client(resolve(f"{host}:{port}", RELAY), timeout=3600)
     ask("hang")
@@ -1263,13 +1259,18 @@ return {
     class Leaderless(http.server.BaseHTTPRequestHandler):
         def do_POST(self):
             self.rfile.read(int(self.headers["Content-Length"]))
-            self.wfile.write(b"HTTP/1.0 503 \r\nX-Cluster: 1\r\n\r\n")
+            self.wfile.write(next(responses, b""))  # only a failure without a response causes a detour
+    responses = iter([b"HTTP/1.0 503 \r\nX-Cluster: 1\r\n\r\n"])
     threading.Thread(target=http.server.HTTPServer((host, int(port)), Leaderless).serve_forever, daemon=True).start()
     fails("timeout", Client(resolve(f"{host}:{port}", NODE), retry_for=1).put, "a", "1")
     assert not client.get("a")
   ]=], javascript = [=[
     const { default: http } = await import("node:http"), own = await ask("closed_address");
-    const server = http.createServer((_, response) => response.writeHead(503, { "X-Cluster": "1" }).end()).unref();
+    let requests = 0;
+    const server = http.createServer((_, response) => {
+      if (requests++ > 0) response.destroy();
+      else response.writeHead(503, { "X-Cluster": "1" }).end();
+    }).unref();
     await once(server.listen(...own.split(":").reverse()), "listening");
     await fails("timeout", () => new Client(resolve([own, NODE]), { retryFor: 1 }).put("a", "1"));
     same(await value("a"), null);
