@@ -970,6 +970,7 @@ return {
     ask("refuse_with_503")
     fails("no_leader", Client(resolve(RELAY, NODE), retry_for=1).add, "n")
   ]=], javascript = [=[
+    waitForFirstAddress();
     await ask("refuse_with_503");
     await fails("no_leader", () => new Client(resolve([RELAY, NODE]), { retryFor: 1 }).add("n"));
   ]=] },
@@ -1043,6 +1044,7 @@ return {
   ]=] },
 
   { "keeps reusing connections while all addresses of a name respond with errors", tls = false, javascript = [=[
+    waitForFirstAddress();
     const { default: http } = await import("node:http"), addresses = [];
     let connections = 0;
     http.globalAgent = new http.Agent({ keepAlive: true });
@@ -1057,7 +1059,20 @@ return {
     http.globalAgent.destroy();
   ]=] },
 
-  { "returns to its usual address if the other one responds with an error", tls = false, javascript = [=[
+  { "returns to its usual address if the other one responds with an error", tls = false, python = [=[
+    import http.server
+    addresses, requests = [ask("closed_address"), ask("closed_address")], [0, 0]
+    class Member(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            i = addresses.index("%s:%d" % self.server.server_address)
+            requests[i] += 1
+            head = f"HTTP/1.0 {[200, 503][i]} \r\nX-Cluster: 1\r\nContent-Type: application/json\r\n\r\n"
+            if requests[1]: self.wfile.write(head.encode() + b'{"ok":true}')
+    for host, port in (address.split(":") for address in addresses):
+        threading.Thread(target=http.server.HTTPServer((host, int(port)), Member).serve_forever, daemon=True).start()
+    assert Client(resolve(*addresses)).request("GET", "/kv/a")["ok"] and requests == [2, 1]
+  ]=], javascript = [=[
+    waitForFirstAddress();
     const { default: http } = await import("node:http"), addresses = [], requests = [0, 0];
     http.globalAgent = new http.Agent({ keepAlive: true });
     for (const i of [0, 1]) {
@@ -1170,6 +1185,7 @@ return {
     fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.2, retry_for=0)
     assert [named.get("a").value for _ in range(3)] == ["1"] * 3 and len(requests) == 1
   ]=], javascript = [=[
+    waitForFirstAddress();
     const { default: http } = await import("node:http"), other = await ask("closed_address");
     const [status] = await once(http.get(`http://${NODE}/status`, { agent: false }), "response");
     const headers = { "Content-Type": "application/json", "X-Cluster": status.resume().headers["x-cluster"] };
@@ -1226,7 +1242,7 @@ return {
     ask("hang")
     fails("timeout", Client(resolve(RELAY, ask("server_without_tls")), timeout=0.5, retry_for=3).get, "a")
   ]=], javascript = [=[
-    (await import("node:net")).setDefaultAutoSelectFamilyAttemptTimeout?.(60000); // or a stall skips the first address
+    waitForFirstAddress();
     await ask("hang");
     const name = resolve([RELAY, await ask("server_without_tls")]);
     await fails("timeout", () => new Client(name, { timeout: 0.5, retryFor: 3 }).get("a"));
@@ -1265,6 +1281,7 @@ return {
     fails("timeout", Client(resolve(f"{host}:{port}", NODE), retry_for=1).put, "a", "1")
     assert not client.get("a")
   ]=], javascript = [=[
+    waitForFirstAddress();
     const { default: http } = await import("node:http"), own = await ask("closed_address");
     let requests = 0;
     const server = http.createServer((_, response) => {

@@ -52,6 +52,7 @@ def resolve(*addresses, name="nodes", look_up=socket.getaddrinfo):
 import assert, { deepEqual as same } from "node:assert/strict";
 import dns from "node:dns";
 import { once } from "node:events";
+import net from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Error as ClientError, kv } from "./kvclient.mjs";
 const client = new Client(), { KVSERVER_ENDPOINTS: NODE, RELAY } = process.env;
@@ -66,6 +67,8 @@ const together = (length, f) => Promise.all(Array.from({ length }, (_, i) => f(i
 async function until(condition) { while (!await condition()) await sleep(10); }
 async function list(entries, all = []) { for await (const entry of entries) all.push(entry); return all; }
 const value = async key => (await client.get(key)).value;
+// After a stall of the machine, Node.js 20 would go on to the next address by itself.
+const waitForFirstAddress = () => net.setDefaultAutoSelectFamilyAttemptTimeout?.(60000);
 function resolve(addresses, name = "nodes") {
   const found = addresses.map(each => ({ address: each.replace(/:\d+$/, ""), family: each.startsWith(":") ? 6 : 4 }));
   dns.lookup = (host, { all }, done) => {
