@@ -3,7 +3,8 @@
  *
  *   - As a list of trusted CAs. The list that --pki writes from it has the same certificates. A byte order mark, CRLF
  *     and indentation make no difference.
- *   - As the certificate and the key of the CA of --pki. If the CA signs, a node can load the new certificate.
+ *   - As the certificate and the key of the CA of --pki. If the CA signs, a node can load the new certificate, unless
+ *     an intermediate CA is too weak. That limit is a setting of the node's OpenSSL, which --pki cannot know.
  *   - As --tls-cert, --tls-key and --tls-ca of a node. A node that has loaded the file can load it again.
  *
  * Each refusal has a message. Random text is never a certificate, so the mutator adds valid blocks to an input, and
@@ -57,7 +58,7 @@ static bool read_as_list(struct bytes text) {
   return is_valid;
 }
 
-/* Returns whether the node n1 starts with this text in all three files. */
+/* Returns whether the node n1 starts with this text in all three files, or refuses only the strength of a CA. */
 static bool read_as_node(struct bytes text) {
   char path[PATH_CHARS];
   int fd = memfd_create("pem", 0);
@@ -66,7 +67,9 @@ static bool read_as_node(struct bytes text) {
   struct tls *tls = NULL;
   struct error err = {0};
   struct tls_files files = {.cert = path, .key = path, .ca = path, .id = "n1"};
-  bool starts = is_accepted(tls_create(&files, &tls, &err), &err);
+  enum status status = tls_create(&files, &tls, &err);
+  bool is_weak = strstr(err.text, "ca md too weak") != NULL || strstr(err.text, "ca key too small") != NULL;
+  bool starts = is_accepted(status, &err);
   if (starts) {
     CHECK(tls_expires_at(tls) > 0);
     is_accepted(tls_check_own(tls, &err), &err);
@@ -74,7 +77,7 @@ static bool read_as_node(struct bytes text) {
   }
   tls_destroy(tls);
   CHECK(close(fd) == 0);
-  return starts;
+  return starts || is_weak;
 }
 
 static void read_as_authority(struct bytes text) {
