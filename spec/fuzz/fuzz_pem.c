@@ -58,8 +58,8 @@ static bool read_as_list(struct bytes text) {
   return is_valid;
 }
 
-/* Returns whether the node n1 starts with this text in all three files, or refuses only the strength of a CA. */
-static bool read_as_node(struct bytes text) {
+/* Returns whether the node n1 starts with this text in all three files. With `may_be_weak`, it may refuse a weak CA. */
+static bool read_as_node(struct bytes text, bool may_be_weak) {
   char path[PATH_CHARS];
   int fd = memfd_create("pem", 0);
   CHECK(fd >= 0 && write(fd, text.data, text.len) == (ssize_t)text.len);
@@ -77,7 +77,7 @@ static bool read_as_node(struct bytes text) {
   }
   tls_destroy(tls);
   CHECK(close(fd) == 0);
-  return starts || is_weak;
+  return starts || (may_be_weak && is_weak);
 }
 
 static void read_as_authority(struct bytes text) {
@@ -89,8 +89,9 @@ static void read_as_authority(struct bytes text) {
   int64_t expires_at;
   if (is_accepted(certificate_inspect_authority(&authority, &own, &expires_at, &err), &err) &&
       is_accepted(certificate_create(&authority, "n1", "127.0.0.1", &member, &err), &err)) {
+    bool has_intermediate = memmem(member.cert.data + 1, member.cert.len - 1, "-----BEGIN ", strlen("-----BEGIN "));
     buffer_append_bytes(&member.cert, buffer_view(&member.key));
-    CHECK(read_as_node(buffer_view(&member.cert)));
+    CHECK(read_as_node(buffer_view(&member.cert), has_intermediate));
   }
   certificate_deinit(&member);
   buffer_deinit(&own);
@@ -100,7 +101,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
   struct bytes text = bytes_make(data, size);
   if (!read_as_list(text)) return 0; /* the other two ways begin with the same step */
   read_as_authority(text);
-  read_as_node(text);
+  read_as_node(text, false);
   return 0;
 }
 
