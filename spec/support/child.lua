@@ -10,8 +10,8 @@ local TIMEOUT_MS <const> = 60000
 
 --- Runs kvserver with these arguments and waits until it exits. Removes the warnings about slow turns, slow writes and
 -- few descriptors from stderr, because they depend on the load and the limits of the machine.
--- @treturn table the result, with the fields `code`, `signal`, `stdout` and `stderr`. After a signal, `code` is 128 plus
---   its number, as in a shell, so that a crash cannot pass for a success
+-- @treturn table the result, with the fields `code`, `signal`, `stdout` and `stderr`. After a signal, `code` is 128
+--   plus its number, as in a shell, so that a crash cannot pass for a success
 function M.run(arguments, stdin, env)
   local result <const> = process.run {
     args = { process.self(), table.unpack(arguments) }, stdin = stdin, env = env, timeout_ms = TIMEOUT_MS,
