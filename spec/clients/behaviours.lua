@@ -1073,19 +1073,20 @@ return {
     assert Client(resolve(*addresses)).request("GET", "/kv/a")["ok"] and requests == [2, 1]
   ]=], javascript = [=[
     waitForFirstAddress();
-    const { default: http } = await import("node:http"), addresses = [], requests = [0, 0];
+    const { default: http } = await import("node:http"), addresses = [], requests = [0, 0, 0], usual = [503, 200];
     http.globalAgent = new http.Agent({ keepAlive: true });
-    for (const i of [0, 1]) {
+    for (const i of [0, 1, 2]) {
       addresses[i] = await ask("closed_address");
       const server = http.createServer((_, response) => {
         requests[i]++;
-        if (requests[1] === 0) return response.destroy();
-        response.writeHead([200, 503][i], { "X-Cluster": "1", "Content-Type": "application/json" }).end("{}");
+        if (requests[1] + requests[2] === 0) return response.destroy();
+        const status = i === 0 ? usual.shift() : 503;
+        response.writeHead(status, { "X-Cluster": "1", "Content-Type": "application/json" }).end("{}");
       }).unref();
       await once(server.listen(...addresses[i].split(":").reverse()), "listening");
     }
     assert((await new Client(resolve(addresses)).request("GET", "/kv/a")).ok);
-    same(requests[1], 1);
+    same(requests[1] + requests[2], 1);
     http.globalAgent.destroy();
   ]=] },
 
