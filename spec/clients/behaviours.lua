@@ -1061,16 +1061,16 @@ return {
 
   { "returns to its usual address if the other one responds with an error", tls = false, python = [=[
     import http.server
-    addresses, requests = [ask("closed_address"), ask("closed_address")], [0, 0]
+    addresses, requests = [ask("closed_address") for _ in range(3)], [0, 0, 0]
     class Member(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             i = addresses.index("%s:%d" % self.server.server_address)
             requests[i] += 1
-            head = f"HTTP/1.0 {[200, 503][i]} \r\nX-Cluster: 1\r\nContent-Type: application/json\r\n\r\n"
+            head = f"HTTP/1.0 {[200, 503, 503][i]} \r\nX-Cluster: 1\r\nContent-Type: application/json\r\n\r\n"
             if requests[1]: self.wfile.write(head.encode() + b'{"ok":true}')
     for host, port in (address.split(":") for address in addresses):
         threading.Thread(target=http.server.HTTPServer((host, int(port)), Member).serve_forever, daemon=True).start()
-    assert Client(resolve(*addresses)).request("GET", "/kv/a")["ok"] and requests == [2, 1]
+    assert Client(resolve(*addresses)).request("GET", "/kv/a")["ok"] and requests == [2, 1, 0], requests
   ]=], javascript = [=[
     waitForFirstAddress();
     const { default: http } = await import("node:http"), addresses = [], requests = [0, 0, 0], usual = [503, 200];
