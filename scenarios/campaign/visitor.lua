@@ -59,7 +59,7 @@ local VISITS <const> = {
     { 200, "GET /healthz" }, { 200, "GET /livez" }, { 200, "GET /readyz" }, { 200, "GET /status", has = "peers" },
     { 200, "GET /metrics", has = "kvserver_raft_role" }, { 200, "GET /cluster", has = '"voter"' },
     { 200, "GET /openapi.json", has = "/kv/{key}" }, { 404, "GET /ops/n9-0000000000000000-1" },
-    { 200, "GET /session" }, { 200, "DELETE /session" },
+    { 200, "GET /session" },
     { 200, "GET /ui/", headers = { ["Accept-Encoding"] = "gzip" } },
     { 404, "GET /ui/missing" }, { 410, "GET /watch?key=k&after=999999999" },
   },
@@ -129,7 +129,7 @@ function M.tasks.use_a_limited_token(run, witness)
     { 403, "GET /kv?prefix=" }, { 403, "POST /kv/mget", { keys = { "a", "c" } } }, { 403, "GET /watch?prefix=c" },
     { 403, "POST /kv/mput", { entries = { { key = "a", value = "" }, { key = "b", value = "" } } } },
     { 403, "POST /txn", '{"if":[{"key":"b","exists":false}],"then":[{"get":"c"}]}' }, { 403, "DELETE /kv?prefix=b" },
-    { 403, "GET /backup" }, { 200, "GET /status" }, { 200, "POST /session" }, { 200, "GET /session" },
+    { 403, "GET /backup" }, { 200, "GET /status" }, { 200, "GET /session" },
     { 200, "POST /leases", { ttl_ms = 500 } }, { 403, "DELETE /leases/" .. other_lease },
   } do
     local options <const> = { body = request[3], token = false, headers = { Authorization = "Bearer " .. secret } }

@@ -47,7 +47,7 @@ describe("a node whose state may be old", function()
       end
     end
     for _, route in ipairs(routes.list(node.server, "native")) do
-      if not open[route:match "/(%a+)"] and route ~= "DELETE /session" and route ~= "GET /" then
+      if not open[route:match "/(%a+)"] and route ~= "GET /" then
         local line <const> = route:gsub("{.-}", "1") .. "?read=stale" .. (route:find " /kv$" and "&prefix=a" or "")
         for _, headers in ipairs { token, { UNKNOWN } } do
           assert.same(OLD, outcome(node:ask(line, bodies[route], headers)), route)

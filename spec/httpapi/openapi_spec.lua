@@ -116,7 +116,6 @@ describe("GET /openapi.json", function()
     for _, file in ipairs { "", "api.js" } do
       ask(200, "GET /ui/{file}", "/ui/" .. file, nil, "Accept-Encoding: gzip")
     end
-    ask(200, "POST /session")
     api:check(api.operations["GET /kv"], node:ask "GET /kv")
 
     local stream <close> = node:connect()

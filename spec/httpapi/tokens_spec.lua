@@ -107,8 +107,6 @@ local REQUESTS <const> = {
   ["GET /v1/catalog/datacenters"] = { { "nothing", "GET /v1/catalog/datacenters" } },
   ["GET /v1/kv"] = { { "admin", "GET /v1/kv?keys" } }, -- no other token below may read all keys
   ["GET /session"] = { { "token", "GET /session" } },
-  ["POST /session"] = { { "token", "POST /session" } },
-  ["DELETE /session"] = { { "nothing", "DELETE /session" } },
   ["GET /"] = { { "nothing", "GET /" } },
   ["GET /ui"] = { { "nothing", "GET /ui" } },
   ["GET /openapi.json"] = { { "nothing", "GET /openapi.json" } },
@@ -313,7 +311,7 @@ describe("an access token", function()
 
   it("is not hidden by the credentials of a proxy", function()
     local secret <const> = console:create_token({ id = "a", grants = { [""] = "r" } }).secret
-    local tokens <const> = { "X-Token: ", "Cookie: a=1; kvserver=", "Authorization: Bearer  " }
+    local tokens <const> = { "X-Token: ", "Authorization: Bearer  " }
     for _, proxy in ipairs { "Authorization: Basic dTpw", "Authorization: Bearer eyJ.of.proxy" } do
       for _, token in ipairs(tokens) do
         assert.equal(404, node:ask("GET /kv/a", nil, { proxy, token .. secret }).status, token)
@@ -324,26 +322,19 @@ describe("an access token", function()
     assert.equal(401, node:ask("GET /kv/a", nil, { unknown, "X-Token: " .. secret }).status)
   end)
 
-  it("is accepted in a cookie, which POST /session sets and DELETE /session deletes", function()
+  it("is shown by GET /session", function()
     local secret <const> = console:create_token({ id = "a", grants = { k = "rw" } }).secret
-    local wrong <const> = ("x"):rep(#secret)
-    assert.equal(401, node:ask("POST /session", "", { "X-Token: " .. wrong }).status)
-    local set <const> = node:ask("POST /session", "", { "X-Token: " .. secret }).headers["set-cookie"]
-    assert.equal("kvserver=" .. secret .. "; Path=/; HttpOnly; SameSite=Strict", set)
-    assert.matches("^kvserver=; Max%-Age=0; Path=/;", node:ask("DELETE /session").headers["set-cookie"])
-
-    local cookie <const> = "Cookie: other=1; kvserver=" .. secret .. "; kvserver2=2"
     assert.equal('{"ok":true,"token":{"id":"a","grants":{"k":"rw"},"admin":false}}',
-      node:ask("GET /session", nil, { cookie }).body)
-    assert.equal(404, node:ask("GET /kv/k", nil, { cookie }).status)
-    assert.equal(401, node:ask("GET /kv/k", nil, { "Cookie: kvserver=" .. wrong }).status)
-    assert.equal(401, node:ask("GET /kv/k", nil, { "Cookie: kvserver=" }).status)
+      node:ask("GET /session", nil, { "X-Token: " .. secret }).body)
   end)
 
-  it("is accepted in a cookie for a write only together with a header that other sites cannot send", function()
-    local cookie <const> = "Cookie: kvserver=" .. console:create_token({ id = "a", admin = true }).secret
-    assert.equal(401, node:ask("PUT /kv/k", '{"value":"1"}', { cookie }).status)
-    assert.equal(200, node:ask("PUT /kv/k", '{"value":"1"}', { cookie, "X-Requested-With: page" }).status)
+  it("is neither stored nor accepted in a cookie, which browsers send to all ports of a host", function()
+    local secret <const> = console:create_token({ id = "a", admin = true }).secret
+    for _, method in ipairs { "POST", "DELETE" } do
+      local response <const> = node:ask(method .. " /session", "", { "X-Token: " .. secret })
+      assert.same({ 405 }, { response.status, response.headers["set-cookie"] })
+    end
+    assert.equal(401, node:ask("GET /kv/k", nil, { "Cookie: kvserver=" .. secret }).status)
   end)
 
   it("is refused if any one character of the secret is wrong", function()

@@ -137,7 +137,6 @@ describe("a follower that forwards writes to a leader with --tokens", function()
     for _, headers in ipairs {
       { RAW, "Connection: X-Token", "X-Token: " .. secret },
       { RAW, "Connection: Authorization", "Authorization: Bearer " .. secret, "X-Token: other" },
-      { RAW, "Connection: Cookie, X-Requested-With", "Cookie: kvserver=" .. secret, "X-Requested-With: page" },
     } do
       assert.equal(200, c:ask("n2", "PUT /kv/k", "1", headers).status, headers[2])
     end

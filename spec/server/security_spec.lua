@@ -54,7 +54,7 @@ for node in 1 2 3; do
     ask $secret /kv/app/greeting -X PUT -d '{"value":"hello"}'
     ask $secret /kv/other -X PUT -d '{"value":"1"}'
     ask $secret /kv/app/greeting -X PUT -d '{'
-    ask $secret /session -X POST
+    ask $secret /session
   done
   for path in /status /metrics /cluster /tokens /session /backup; do ask $ADMIN $path; done
   ask $ADMIN /snapshot -X POST

@@ -1,8 +1,7 @@
 /* Checks what a client may do (--tokens). The user documentation of tokens is in src/manual/security.md.
  *
  * The identity of a request is a struct token:
- *   - the token whose secret is in the header Authorization, in a place that a dialect names (request/dialect.h), or in
- *     the cookie of the web page;
+ *   - the token whose secret is in the header Authorization, or in a place that a dialect names (request/dialect.h);
  *   - if the request has no secret, the token that the client's certificate names (--tls-client-ca). A member that
  *     forwards the request passes on this name;
  *   - if the request has no secret, a cluster member that proves its id with a certificate. A member has all rights,
@@ -32,8 +31,7 @@ void access_destroy(struct access_list *list);
 uint64_t access_refresh(struct httpapi *api);
 const char *access_console_secret(const struct httpapi *api); /* see httpapi_console_secret */
 
-#define SESSION_COOKIE "kvserver"
-/* Returns whether access_identify reads the header with this name. `dialects` ends with NULL. */
+/* Returns whether the header with this name can carry a secret. `dialects` ends with NULL. */
 bool access_reads_header(const struct dialect *const *dialects, struct bytes name);
 
 /* Sets `has_secret`, `secret`, `named_token` and `token` of a request. The token is valid until the next call of this

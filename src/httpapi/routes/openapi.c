@@ -220,7 +220,6 @@ static const struct {
     {"Accept-Encoding", "", "The encodings that a body may have"},
     {"Content-Disposition", "", "The name for the file"},
     {"Content-Encoding", "", "The compression of the body"},
-    {"Set-Cookie", "", "The cookie with the token"},
     {"X-Accel-Buffering", "", "Tells nginx to pass each event on at once"},
     {"X-Content-Type-Options", "", "The browser must not guess the media type"},
     {"Referrer-Policy", "", "The browser must not tell other sites the address of the page"},
