@@ -29,14 +29,25 @@ local function in_page(script, ...)
   return b:run(("return (async () => { %s })()"):format(script), ...)
 end
 
--- Opens an EventSource in the page, and waits for its first event. The page records all events but `progress`.
-local function open_stream(query)
+-- Runs the JavaScript example of the manual that contains `part`, and returns when the node has accepted its stream.
+-- The page records the values of the changes that the example logs, and the word no_leader for each outage.
+local function run_example(part, secret)
+  local example
+  for code in directory.read_file("src/manual/proxies.md"):gmatch "```js\n(.-)```" do
+    if code:find(part, 1, true) then example = code end
+  end
   in_page([[
+    const secret = arguments[0];
     window.seen = [];
-    window.source = new EventSource("/watch?" + arguments[0]);
-    source.addEventListener("change", event => seen.push(JSON.parse(event.data).changes[0].value));
-    source.addEventListener("no_leader", () => seen.push("no_leader"));
-    await new Promise(resolve => source.addEventListener("progress", resolve));]], query)
+    let onprogress;
+    const console = { log(first, second) {
+      if (first === "progress") onprogress();
+      else if (first === "no_leader" || first === "the cluster is unavailable") seen.push("no_leader");
+      else seen.push((second?.changes ?? first)[0].value);
+    } };
+    const progress = new Promise(resolve => onprogress = resolve);]] .. example .. [[
+    if (typeof source === "object") source.addEventListener("progress", onprogress);
+    await progress;]], secret or "")
 end
 
 local function await_events(pattern)
@@ -115,33 +126,47 @@ for _, name in ipairs { "nginx", "varnish", "no proxy" } do
         b:wait "n1 leads"
       end)
       lazy_teardown(function()
-        b:devtools("Network.clearBrowserCookies", {})
+        b:click "Sign out"
+        b:wait "Secret of the token"
         b:go "about:blank"
       end)
 
       it("reads both forms of a key, and writes it conditionally", function()
         put("page", "1")
-        assert.same({ "1", "1", "1", 200, 412, "2" }, in_page [[
-          const value = async () => (await (await fetch("/kv/page")).json()).value;
+        assert.same({ "1", "1", "1", 200, 412, "2" }, in_page([[
+          const token = { "X-Token": arguments[0] };
+          const value = async () => (await (await fetch("/kv/page", { headers: token })).json()).value;
           const before = await value();
-          const raw = await fetch("/kv/page", { headers: { Accept: "application/octet-stream" } });
-          const headers = { "If-Match": raw.headers.get("ETag"), "X-Requested-With": "spec" };
+          const raw = await fetch("/kv/page", { headers: { ...token, Accept: "application/octet-stream" } });
+          const headers = { ...token, "If-Match": raw.headers.get("ETag") };
           const write = async body => (await fetch("/kv/page?raw", { method: "PUT", headers, body })).status;
-          return [before, await raw.text(), await value(), await write("2"), await write("3"), await value()];]])
+          return [before, await raw.text(), await value(), await write("2"), await write("3"), await value()];]],
+          secret))
       end)
 
-      it("fetches a backup", function()
+      it("downloads a backup", function()
         put("page", "for the backup")
-        local backup <const> = in_page 'return (await fetch("/backup")).text();'
+        b:click "Cluster"
+        b:click "Download a backup"
+        local backup <const> = b:download "Download"
         assert_is_backup(backup)
         assert.matches("for the backup", backup)
       end)
 
-      it("watches a key", function()
-        open_stream "key=watched"
-        put("watched", "1")
-        put("watched", "2")
-        await_events "^1 2$"
+      it("shows a new key in the list", function()
+        b:click "Data"
+        b:wait "Keys ● Live"
+        put("arrival", "1")
+        b:wait "arrival"
+      end)
+
+      it("watches keys with the manual's example for fetch, also if an event has several chunks", function()
+        run_example("fetch(", secret)
+        put("config/a", "1")
+        put("config/a", ("\u{20ac}"):rep(300000))
+        put("config/a", "2")
+        await_events " 2$"
+        assert.is_true(b:run 'return seen.join() === `1,${"€".repeat(300000)},2`')
       end)
     end)
   end)
@@ -177,19 +202,21 @@ describe("the Python program of the manual", function()
   end)
 end)
 
-describe("an EventSource in Chromium", function()
-  it("misses no change across a time without a leader", function()
-    local c <close> = nodes.cluster { real_time = true, enable_faults = true, fixed_leader = "n1" }
-    c:wait_leader()
-    local writer <const> = c:client("n1", { retry_ms = TIMEOUT_MS })
-    b:go(("http://%s/ui/"):format(c.peers.n2))
-    open_stream "key=k"
-    assert.is_true(writer:put("k", "1", { client_id = "c" }).ok)
-    await_events "1"
-    set_links(c, { cut = true })
-    await_events "1 no_leader no_leader" -- the second event is the response to a new connection
-    assert.is_true(writer:put("k", "2", { client_id = "c" }).ok)
-    set_links(c)
-    await_events "^[ no_leader]*1[ no_leader]+2"
-  end)
+describe("the manual's example in Chromium", function()
+  for name, part in pairs { EventSource = "new EventSource", fetch = "fetch(" } do
+    it(("with %s gets each change once across a time without a leader"):format(name), function()
+      local c <close> = nodes.cluster { real_time = true, enable_faults = true, fixed_leader = "n1" }
+      c:wait_leader()
+      local writer <const> = c:client("n1", { retry_ms = TIMEOUT_MS })
+      b:go(("http://%s/ui/"):format(c.peers.n2))
+      run_example(part)
+      assert.is_true(writer:put("config/a", "1", { client_id = "c" }).ok)
+      await_events "1"
+      set_links(c, { cut = true })
+      await_events "1 no_leader no_leader" -- the second event is the response to a new connection
+      assert.is_true(writer:put("config/a", "2", { client_id = "c" }).ok)
+      set_links(c)
+      await_events "^[ no_leader]*1[ no_leader]+2"
+    end)
+  end
 end)

@@ -136,6 +136,18 @@ function Browser:go(url)
   call(self, "POST", "/url", { url = url })
 end
 
+--- Opens a URL in a new tab, and controls this tab.
+-- @return a `<close>` value, which closes the tab and returns to the previous one
+function Browser:new_tab(url)
+  local previous <const> = call(self, "GET", "/window")
+  call(self, "POST", "/window", { handle = call(self, "POST", "/window/new", { type = "tab" }).handle })
+  self:go(url)
+  return setmetatable({}, { __close = function()
+    call(self, "DELETE", "/window")
+    call(self, "POST", "/window", { handle = previous })
+  end })
+end
+
 --- Runs the body of a JavaScript function, and returns its result. If the result is a promise, awaits the promise.
 function Browser:run(script, ...)
   return call(self, "POST", "/execute/sync", { script = script, args = json.array { ... } })

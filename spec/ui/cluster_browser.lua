@@ -404,7 +404,6 @@ describe("the page of a cluster", function()
     for _, hidden in ipairs { "other", "Edit", "Delete", "New key" } do
       assert.is_nil(b:text():find(hidden, 1, true), hidden)
     end
-    assert.equal("", b:run "return document.cookie")
 
     b:click "Sign out"
     b:fill("Secret of the token", ops)

@@ -281,7 +281,7 @@ describe("the data view", function()
     edit "my work"
     b:click "New key"
     b:fill("Value", "more work")
-    b:devtools("Network.clearBrowserCookies", {})
+    b:run 'new BroadcastChannel("kvserver-secret").postMessage({ kind: "forget" })' -- a sign-out in another tab
     sign_in()
     b:find "dialog[open]"
     assert.equal("more work", draft())

@@ -1,5 +1,5 @@
-// Requests to the node that this page came from. If the cluster uses access tokens, the browser adds a cookie that
-// scripts cannot read.
+// Requests to the node that this page came from. After a sign-in, each request has the secret of the access token.
+import { forgetSecretEverywhere, getSecret, setSecret } from "./secret.js";
 
 const TIMEOUT_MS = 6000;
 const RETRY_MS = 10000;
@@ -18,13 +18,19 @@ function throwNoResponse() {
   throw new ApiError(0, { err_code: "no_response", err_msg: "The node does not answer." });
 }
 
-async function send(method, path, { headers = {}, body, timeout = TIMEOUT_MS } = {}) {
+async function send(method, path, options = {}) {
+  const { body, timeout = TIMEOUT_MS, signal = AbortSignal.timeout(timeout), secret = getSecret() } = options;
+  // A client certificate alone allows no writes, and Authorization stays free for the password of a proxy.
+  const headers = { "X-Requested-With": "kvserver", ...options.headers };
+  if (secret !== "") headers["X-Token"] = secret;
   const response = await fetch(path, {
-    method, body: body === undefined ? undefined : JSON.stringify(body), signal: AbortSignal.timeout(timeout),
+    method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body),
     cache: "no-store", redirect: "error",
-    headers: { "X-Requested-With": "kvserver", ...headers }, // the cookie alone allows no writes
   }).catch(throwNoResponse);
-  if (response.status === 401) dispatchEvent(new Event("signed-out"));
+  if (response.status === 401 && secret === getSecret()) {
+    setSecret("");
+    dispatchEvent(new Event("signed-out"));
+  }
   return response;
 }
 
@@ -44,6 +50,19 @@ export async function getText(path) {
   const response = await send("GET", path);
   if (!response.ok) throw new ApiError(response.status, {});
   return response.text();
+}
+
+/**
+ * Starts a request without a timeout, and returns the response when its head has arrived.
+ * @param {string} path
+ * @param {AbortSignal} signal
+ * @param {Record<string, string>} [headers]
+ * @returns {Promise<Response>}
+ */
+export async function getStream(path, signal, headers) {
+  const response = await send("GET", path, { signal, headers });
+  if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => ({})));
+  return response;
 }
 
 /**
@@ -161,14 +180,18 @@ export async function readSession() {
   Object.assign(session, (await get("/session")).token);
 }
 
+/**
+ * Keeps a secret for further requests. Throws an ApiError with the status 401 if no token has it.
+ * @param {string} secret
+ */
 export async function signIn(secret) {
-  // The header Authorization stays free for the password of a proxy.
-  await decode(await send("POST", "/session", { headers: { "X-Token": secret } }));
-  await readSession();
+  if (!/^[!-~]+$/.test(secret)) throw new ApiError(401, {}); // fetch rejects some other characters in a header
+  await decode(await send("GET", "/session", { secret }));
+  setSecret(secret);
 }
 
-export async function signOut() {
-  await send("DELETE", "/session");
+export function signOut() {
+  forgetSecretEverywhere();
   location.reload();
 }
 

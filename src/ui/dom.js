@@ -38,6 +38,17 @@ export function bytesText(bytes) {
   return `${bytes < 10 ? Number(bytes.toFixed(1)) : Math.round(bytes).toLocaleString("en")} ${units[unit]}`;
 }
 
+/**
+ * Lets the browser save data as a file. A plain link to the node would not send the access token.
+ * @param {string} name
+ * @param {Blob | Uint8Array} data
+ */
+export function saveFile(name, data) {
+  const href = URL.createObjectURL(new Blob([data], { type: "application/octet-stream" }));
+  h("a", { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000); // no event says when the browser has opened the URL
+}
+
 // Opens a dialog that explains an action before it happens.
 //   title               a string
 //   explanation         strings or elements

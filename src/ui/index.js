@@ -5,6 +5,7 @@ import { h, setText } from "./dom.js";
 import { sessionsCount, showCharts, takeSample } from "./charts.js";
 import { openKeys, closeKeys } from "./keys.js";
 import { showMembers } from "./members.js";
+import { requestSecret } from "./secret.js";
 import { showSessions } from "./sessions.js";
 import { confirmDiscard, editedKey } from "./value.js";
 
@@ -136,4 +137,5 @@ find("sign-in").addEventListener("submit", async event => {
 addEventListener("signed-out", showSignIn);
 addEventListener("hashchange", showPlace);
 document.addEventListener("visibilitychange", poll);
+requestSecret(start);
 start();

@@ -2,6 +2,7 @@
 // GET /watch.
 import { get, may, put, session } from "./api.js";
 import { ask, field, h, setText } from "./dom.js";
+import { readEvents } from "./events.js";
 import { closeValue, focusValue, keyLabel, pauseValue, showValue } from "./value.js";
 
 const PAGE_ITEMS = 100;
@@ -23,7 +24,7 @@ const place = document.getElementById("data");
 const scans = "/kv?keys_only=true&limit=";
 
 let top = null; // the Folder with the keys that begin with the text in `search`
-let stream = null;
+let stream = null; // the AbortController that closes the stream of changes
 let index = 0; // the list has all changes up to this log index
 let cluster = null; // the id of the cluster that the list was read from
 let attempt = 0; // grows with each `disconnect`, so that late responses are ignored
@@ -233,13 +234,13 @@ function showStatus(status) {
  * @returns {number} the number of the next attempt
  */
 function disconnect(status) {
-  stream?.close();
+  stream?.abort();
   clearTimeout(timer);
   showStatus(status);
   return ++attempt;
 }
 
-/** Replaces a failed stream. The browser's own reconnection would not notice a replaced cluster. */
+/** Replaces a failed stream after a pause. */
 function reconnect() {
   disconnect("Connecting again");
   timer = setTimeout(follow, RETRY_MS);
@@ -265,23 +266,22 @@ async function follow() {
   if (latest.error) return latest.error.status === 403 ? showProblem(latest.error) : reconnect();
   if (latest.cluster !== cluster) return open();
 
-  const advance = event => {
-    index = Number(event.lastEventId);
-    if (index >= latest.index) showStatus(LIVE);
-    expectEvent();
-  };
-  stream = new EventSource(`/watch?prefix=${prefix}&after=${index}&wait=${PROGRESS_MS}ms`);
+  stream = new AbortController();
   expectEvent();
-  stream.onerror = () => {
-    if (stream.readyState === EventSource.CLOSED) top = null; // refused, for example because of a gap in the history
-    reconnect();
-  };
-  stream.addEventListener("progress", advance);
-  stream.addEventListener("change", event => {
-    advance(event);
-    for (const change of JSON.parse(event.data).changes) top.apply(change.op, change.key);
-  });
-  stream.addEventListener("compacted", open); // some changes are missing, so the list is read again
+  try {
+    const path = `/watch?prefix=${prefix}&after=${index}&wait=${PROGRESS_MS}ms`;
+    for await (const { id, event, data } of readEvents(path, stream.signal)) {
+      if (event === "compacted") return open(); // some changes are missing, so the list is read again
+      if (event !== "change" && event !== "progress") break;
+      index = Number(id);
+      if (index >= latest.index) showStatus(LIVE);
+      expectEvent();
+      for (const change of JSON.parse(data).changes ?? []) top.apply(change.op, change.key);
+    }
+  } catch (error) {
+    if (number === attempt && error.code === "compacted") top = null;
+  }
+  if (number === attempt) reconnect();
 }
 
 // Loads the list, and then follows the changes, starting from the log index at which the list was read.

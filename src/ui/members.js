@@ -1,6 +1,6 @@
 // The members of the cluster, a summary of its health, and the actions of an administrator.
-import { change, get, session } from "./api.js";
-import { ask, copyable, field, h, plural, setText } from "./dom.js";
+import { change, get, getStream, session } from "./api.js";
+import { ask, copyable, field, h, plural, saveFile, setText } from "./dom.js";
 
 const SILENT_MS = 1000; // shorter times since the last contact are normal
 const BEHIND_ENTRIES = 1000; // under load, fewer missing entries are normal
@@ -202,8 +202,13 @@ function askBackup() {
       + "Requests continue meanwhile.",
     h("p", {}, "To make a new cluster from it: ", h("code", {}, "kvserver --restore FILE --data NEW --id n1"))],
     button: "Download",
-    async run() {
-      h("a", { href: "/backup", download: "" }).click();
+    async run(values, report, signal) {
+      report("Downloading. Keep this dialog open.");
+      const response = await getStream("/backup", signal);
+      const backup = await response.blob().catch(() => {
+        throw new Error("The download was interrupted, or the browser has no room for it. Try again, or use kvctl.");
+      });
+      saveFile(response.headers.get("Content-Disposition").match(/filename="(.*)"/)[1], backup);
     },
   });
 }

@@ -1,7 +1,7 @@
 // Shows and edits the value of one key. A change is saved only if nobody else has changed the key since it was read.
-import { getEntry, isConflict, may, pathOf, put, remove } from "./api.js";
+import { getEntry, isConflict, may, put, remove } from "./api.js";
 import { createChanges } from "./changes.js";
-import { ask, bytesText, h, setText } from "./dom.js";
+import { ask, bytesText, h, saveFile, setText } from "./dom.js";
 import { followEntry, isSameVersion } from "./entry.js";
 import { describeMarks, readMarks } from "./sessions.js";
 
@@ -127,7 +127,7 @@ function createControls() {
       h("fieldset", { className: "segments" }, h("legend", { className: "only-read-aloud" }, "Format"),
         Object.entries(choices).map(([name, input]) => h("label", {}, input, name))),
       h("div", { className: "row" }, controls.edit,
-        h("a", { className: "button", href: `${pathOf(key)}?raw`, download: key.split("/").pop() }, "Download"),
+        h("button", { onclick: () => saveFile(key.split("/").pop(), bytesOf(entry)) }, "Download"),
         canWrite && h("button", { className: "danger", onclick: askDelete }, "Delete"))),
     controls.text);
 }
