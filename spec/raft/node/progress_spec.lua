@@ -64,6 +64,81 @@ describe("a member at a new address", function()
   end)
 end)
 
+describe("a member that has moved twice", function()
+  local n
+
+  before_each(function()
+    n = nodes.new(3)
+    n:elect(1)
+  end)
+  after_each(function() n:__close() end)
+
+  -- Restarts the third node at an address, and returns its hello to the leader. The leader gets none of its hellos.
+  local function move(address)
+    n.own[3] = { address = address }
+    n:restart(3)
+    local hello
+    n:wait(function() return hello end, function(message)
+      if message.from ~= 3 or message.node ~= 1 then return false end
+      if message.type == "hello" and message.outdated_start ~= 0 then return false end -- it looks for an original
+      hello = message.type == "hello" and message or hello
+      return true
+    end)
+    return hello
+  end
+
+  local function listed()
+    local member <const> = n[1]:members().n3
+    return { member.start, member.address }
+  end
+
+  it("keeps its last address if the hello of its earlier start arrives later", function()
+    local earlier <const>, later <const> = move(8), move(9)
+    n:deliver { later, earlier }
+    n:turn(1)
+    assert.same({ n.starts, 9 }, listed())
+  end)
+
+  it("does not get the address of that hello because a reply of its last start follows", function()
+    local earlier <const> = move(8)
+    move(3)
+    local reply
+    n:wait(function() return reply end, function(message)
+      if message.from == 3 and message.type == "append_reply" then reply = message end
+      return message.from == 3
+    end)
+    n.down[2] = true -- without a majority, no leader could correct the address
+    n:deliver { earlier, reply }
+    n:wait(function() return writes(n) end)
+    assert.same({ n.starts, 3 }, listed())
+  end)
+
+  it("is found at the address of its earlier start if only that start keeps reporting", function()
+    local earlier <const>, later <const> = move(8), move(9)
+    n.down[3] = true
+    n[2]:receive(later)
+    n:run(1000)
+    n[2]:receive(earlier)
+    n.down[1] = true
+    local asked
+    n:wait(function() return asked end, function(message)
+      if message.type == "vote" and message.to == 3 then asked = message.node end
+    end)
+    assert.equal(8, asked)
+  end)
+end)
+
+describe("a member that has restarted", function()
+  it("gets its start into the configuration even if only its replies reach the leader", function()
+    local n <close> = nodes.new(3)
+    n:elect(1)
+    n:run(1000)
+    n:restart(3)
+    n:run(500, function(message) return message.from == 3 and message.type == "hello" end)
+    assert.equal(n.starts, n[1]:members().n3.start)
+  end)
+end)
+
 describe("a leader whose disk hangs", function()
   local n
 

@@ -25,6 +25,7 @@ struct seen_node {
   uint64_t start;
   struct program program; /* the version that the node runs; level 0: not reported since this start */
   uint64_t replied_ms;    /* time of the last reply from this directory; 0: it has never replied */
+  uint64_t reported_ms;   /* time of the last report from this start */
 };
 
 struct discovery {
