@@ -245,9 +245,10 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
     }
     if (receiver->restore != NULL) receiver->drop_first = true;
     receiver->mark = (struct snapshot_mark){install->index, install->term};
-    receiver->term = message->term;
     receiver->processed_bytes = 0;
   }
+  receiver->term = message->term;
+  receiver->piece_ms = context->now_ms;
   /* The reply to the original follows. A refusal of the copy would make a slow disk look like a loss. */
   if (install->offset >= receiver->processed_bytes && install->offset < accepted_bytes(receiver)) {
     raft_context_reply(context, token, NULL);
@@ -268,12 +269,21 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
   if (!receiver->busy) submit_queue(receiver);
 }
 
+/* Returns true if the transfer was abandoned, and its file may hold the space that the log lacks. The leader can have
+ * turned to entries instead, which this node could then never store. Within a term, a pause may only be a slow link. */
+static bool blocks_log(const struct snapshot_receiver *receiver) {
+  const struct raft_context *context = receiver->context;
+  const bool is_silent =
+      context->now_ms - receiver->piece_ms >= raft_timeouts_ms(&context->core, SILENT_RECEIVER_TIMEOUTS);
+  return (is_silent || receiver->term < context->core.hard_state.term) && context->storage->ops->full(context->storage);
+}
+
 void snapshot_receiver_run(struct snapshot_receiver *receiver) {
   const struct raft_context *context = receiver->context;
   snapshot_loader_run(&receiver->loader);
   if (receiver->busy || atomic_load(&context->stopping)) return;
   bool holds = receiver->restore != NULL || receiver->writer != NULL;
-  if (!holds || receiver->mark.index > context->core.commit_index) return;
+  if (!holds || (receiver->mark.index > context->core.commit_index && !blocks_log(receiver))) return;
   receiver->mark = (struct snapshot_mark){0};
   receiver->processed_bytes = 0;
   receiver->drop_first = true;

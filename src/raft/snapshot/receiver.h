@@ -13,6 +13,7 @@
  *   should continue.
  * - A partly received snapshot is dropped when a newer snapshot arrives, or a snapshot from a different leader. The
  *   exception is a snapshot with the same index and term: its bytes are identical, so the transfer continues.
+ * - A partly received snapshot is also dropped if its transfer was abandoned, and the log has no space.
  * - A damaged snapshot is dropped, and so is one that does not fit on the disk. A retry follows after a delay. */
 #ifndef KV_RAFT_SNAPSHOT_RECEIVER_H
 #define KV_RAFT_SNAPSHOT_RECEIVER_H
@@ -56,7 +57,8 @@ struct snapshot_receiver {
   enum status status;
   struct error err;
 
-  uint64_t term; /* term of the leader that began the transfer */
+  uint64_t term;     /* term of the leader that has sent the last piece */
+  uint64_t piece_ms; /* when that piece arrived */
   uint64_t processed_bytes;
   struct buffer queue;                          /* received bytes that follow `processing`; empty unless `busy` */
   bool queue_last;                              /* `queue` contains the end of the snapshot */
@@ -78,8 +80,8 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
                             void *token);
 /* Replaces the node's state. Call this after the core has returned RAFT_INSTALL_KEEP or RAFT_INSTALL_RESET. */
 void snapshot_receiver_install(struct snapshot_receiver *receiver, enum raft_install_action action);
-/* Drops a partly received snapshot if this node has meanwhile committed the entries that the snapshot covers. Also runs
- * the loader. Call this once per turn. */
+/* Drops a partly received snapshot if this node has meanwhile committed the entries that the snapshot covers, or if
+ * the transfer was abandoned and the log has no space. Also runs the loader. Call this once per turn. */
 void snapshot_receiver_run(struct snapshot_receiver *receiver);
 
 #endif
