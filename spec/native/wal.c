@@ -254,6 +254,13 @@ static int reserve(lua_State *L) {
   return 0;
 }
 
+/* plan_space(total_bytes, free_bytes, snapshot_bytes) -> the limit for snapshots */
+static int plan_space(lua_State *L) {
+  const struct disk_usage usage = {(uint64_t)luaL_checkinteger(L, 2), (uint64_t)luaL_checkinteger(L, 3), false};
+  lua_pushinteger(L, (lua_Integer)wal_plan_space(check_handle(L)->wal, usage, (uint64_t)luaL_checkinteger(L, 4)));
+  return 1;
+}
+
 static int is_short(lua_State *L) {
   struct raft_storage *base = wal_base(check_handle(L)->wal);
   lua_pushboolean(L, base->ops->is_short(base, (uint64_t)luaL_checkinteger(L, 2)));
@@ -282,6 +289,7 @@ static const luaL_Reg methods[] = {{"step", step},
                                    {"space", space},
                                    {"want_space", want_space},
                                    {"reserve", reserve},
+                                   {"plan_space", plan_space},
                                    {"is_short", is_short},
                                    {"failure", failure},
                                    {"seal", seal_wal},

@@ -46,6 +46,17 @@ describe("a node whose disk is too small for the whole log", function()
     write(world, 1, 300, 1000, 10)
   end)
 
+  for nodes, name in pairs { [1] = "alone", [3] = "as a member of a cluster #long" } do
+    it("keeps overwriting a value that fits into its log only once, " .. name, function()
+      local world <close> = world_of(nodes, 1, 400000)
+      world:run(2500) -- the nodes measure their disks
+      write(world, 1, 10, 100000, 1)
+      local last_index <const> = world:status(world:leader()).last_index
+      world:run(2500)
+      for node = 1, nodes do assert.is_true(world:status(node).last_index >= last_index) end
+    end)
+  end
+
   it("estimates its next snapshot correctly after it has installed one and loaded the keys #long", function()
     local world <close> = sim.world { nodes = 3, seed = 1, snapshot_threshold = 40, snapshot_tail = 0,
       segment_bytes = 65536, catch_up_bytes = 0, install_window = 2048 }

@@ -2,7 +2,6 @@
 
 #include "raft/storage/snapshot_files.h"
 #include "raft/storage/wal_scan.h"
-#include "types/store_limits.h"
 
 enum {
   SEGMENT_SHARE = 32,   /* a segment takes at most this share of the disk */

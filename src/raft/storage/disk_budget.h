@@ -8,6 +8,7 @@
 #define KV_RAFT_STORAGE_DISK_BUDGET_H
 
 #include "raft/storage/disk.h"
+#include "types/store_limits.h"
 
 struct snapshot_files;
 
@@ -31,6 +32,11 @@ struct disk_budget {
   bool lacked_space;       /* at the last update */
   uint64_t snapshot_index; /* at the last update */
 };
+
+/* Returns true if there is a budget, and the disk has space for the next snapshot of the data. */
+static inline bool disk_budget_holds_data(const struct disk_budget *budget) {
+  return budget->snapshot_bytes_max > STORE_DISK_EXHAUSTED;
+}
 
 /* Measures the disk, and blocks meanwhile. Keeps the sizes in *usage if the disk gives no reliable answer now. */
 void disk_usage_measure(struct disk *disk, struct snapshot_files *files, struct disk_usage *usage);

@@ -90,6 +90,20 @@ struct buffer *wal_records(struct wal *wal) {
   return &newest->bytes;
 }
 
+/* Gives an idle log a batch that changes nothing, because only a batch starts a new segment, and writes LOG_END. */
+static void repeat_hard_state(struct wal *wal) {
+  wal_put_hard_state(wal_records(wal), &wal->now.hard_state);
+  close_batch(wal, wal_entries_oldest(&wal->entries));
+}
+
+/* Ends the current segment early, if it must make room (wal_segments.h). Waits until the log is idle, because other
+ * batches were accepted for the space in this segment. */
+static void leave_segment_if_due(struct wal *wal) {
+  if (!wal->segments.must_leave || wal_entries_oldest(&wal->entries) != NULL) return;
+  wal->bytes = wal->offset;
+  repeat_hard_state(wal);
+}
+
 static struct wal_head next_head(struct wal *wal) {
   uint64_t sequence = wal->sequence + 1;
   struct wal_head head = {.segment_id = wal_segment_id(prng_next(&wal->prng), sequence, wal->check),
@@ -253,6 +267,7 @@ static void finish_job(struct wal *wal) {
 void wal_job_done(struct wal *wal, struct wal_job *job) {
   CHECK(job == &wal->job);
   finish_job(wal);
+  leave_segment_if_due(wal);
   wal_submit_oldest_batch(wal);
   wal_keep_spares(wal, false);
 }
@@ -276,6 +291,7 @@ void wal_spare_job_done(struct wal *wal, struct wal_spare_job *job) {
   bool no_space = status == STATUS_DISK_FULL && wal_disk_full(wal);
   if (no_space && !was_full) LOG_WARN("wal", "disk_full", LOG_STR("why", job->err.text));
   if (!no_space && status != STATUS_OK) fail(wal, &job->err);
+  leave_segment_if_due(wal);
   wal_submit_oldest_batch(wal);
   wal_keep_spares(wal, false);
 }
@@ -309,12 +325,10 @@ void wal_check_done(struct wal *wal) {
     LOG_WARN("wal", "end_lost", LOG_STR("file", WAL_END_NAME), LOG_STR("effect", "this node writes the file again"));
     wal->end_is_lost = true;
   }
-  /* Only a batch starts a new segment, and writes LOG_END. So an idle log repeats its hard state. */
   bool end_is_due = wal->options.records_end && (wal->end_is_lost || wal->recorded_end.sequence == 0);
   bool needs_batch = end_is_due || wal->sequence <= wal->segments.damaged_sequence;
   if (needs_batch && !wal_disk_full(wal) && wal_entries_oldest(&wal->entries) == NULL) {
-    wal_put_hard_state(wal_records(wal), &wal->now.hard_state);
-    close_batch(wal, wal_entries_oldest(&wal->entries));
+    repeat_hard_state(wal);
     wal_submit_oldest_batch(wal);
   }
 }

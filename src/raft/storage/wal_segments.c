@@ -38,6 +38,7 @@ struct wal_segment *wal_segments_add(struct wal_segments *segments, const struct
   segments->list = xrealloc(segments->list, (segments->count + 1) * sizeof segments->list[0]);
   segments->list[segments->count] =
       (struct wal_segment){head->sequence, bytes, head->start.last_index, .newest = landmark, .checked = landmark};
+  segments->must_leave = false;
   return &segments->list[segments->count++];
 }
 
@@ -214,31 +215,47 @@ static uint64_t starved_size(uint64_t need) {
   return need + WAL_SEGMENT_BYTES_MIN;
 }
 
-/* Chooses the size of a new spare. A job is retried while the disk is full, so it checks the free space first. */
+static uint64_t size_beside_reserve(const struct wal_spare_job *job, uint64_t free_bytes) {
+  return spare_size(job->usual_bytes, job->least_bytes, without_reserve(job, free_bytes));
+}
+
+/* Returns what the log must give up before the new spare fits. It gives up nothing in vain, because its files may be
+ * the only space for votes and deletions. */
+static enum wal_obstacle find_obstacle(const struct wal_spare_job *job, uint64_t free_bytes) {
+  if (size_beside_reserve(job, free_bytes) > 0) return WAL_OBSTACLE_NONE;
+  const uint64_t regained = free_bytes + job->spares_bytes + job->excess_bytes;
+  const bool frees_batch = job->waiting_bytes > free_bytes && job->waiting_bytes <= regained;
+  if (!frees_batch && size_beside_reserve(job, regained) == 0) return WAL_OBSTACLE_NONE;
+  return job->spares_bytes > 0 ? WAL_OBSTACLE_SPARES : WAL_OBSTACLE_SEGMENT;
+}
+
+/* Chooses the size of a new spare; 0 if other spares must go first. A job is retried while the disk is full, so it
+ * checks the free space first. */
 static enum status plan_spare(struct wal_spare_job *job, uint64_t *free_bytes) {
-  struct disk *disk = job->disk;
-  uint64_t usable = *free_bytes + job->replaced.bytes;
-  uint64_t bytes = spare_size(job->usual_bytes, job->least_bytes, without_reserve(job, usable));
-  if (bytes == 0 && job->waiting_bytes <= usable) bytes = job->waiting_bytes;
+  if (job->replaced.bytes > 0) {
+    enum status status = remove_if_there(job->disk, wal_name_of(WAL_FILE_SPARE, job->replaced.number), &job->err);
+    if (status != STATUS_OK) return status;
+    *free_bytes += job->replaced.bytes;
+    job->replaced.bytes = 0;
+  }
+  job->obstacle = find_obstacle(job, *free_bytes);
+  if (job->obstacle == WAL_OBSTACLE_SPARES) return STATUS_OK;
+  uint64_t bytes = size_beside_reserve(job, *free_bytes);
+  if (job->obstacle == WAL_OBSTACLE_SEGMENT) bytes = WAL_SEGMENT_BYTES_MIN;
+  if (bytes == 0 && job->waiting_bytes <= *free_bytes) bytes = job->waiting_bytes;
   if (job->starved) bytes = starved_size(job->waiting_bytes);
   if (bytes == 0)
     return error_set(&job->err, STATUS_DISK_FULL,
                      "no space for a segment of %" PRIu64 " bytes: %" PRIu64 " are free, but %" PRIu64
                      " must stay free for a snapshot",
-                     job->least_bytes, usable, job->reserve_bytes);
-  if (job->replaced.bytes > 0) {
-    enum status status = remove_if_there(disk, wal_name_of(WAL_FILE_SPARE, job->replaced.number), &job->err);
-    if (status != STATUS_OK) return status;
-    *free_bytes = usable;
-    job->replaced.bytes = 0;
-  }
+                     job->least_bytes, *free_bytes, job->reserve_bytes);
   job->spare.bytes = job->unfilled_bytes = bytes;
   return STATUS_OK;
 }
 
 static enum status run_make(struct wal_spare_job *job, uint32_t pieces, uint64_t *free_bytes) {
   enum status status = job->unfilled_bytes == 0 ? plan_spare(job, free_bytes) : STATUS_OK;
-  if (status != STATUS_OK) return status;
+  if (status != STATUS_OK || job->unfilled_bytes == 0) return status;
   uint64_t before = job->unfilled_bytes;
   status = make_spare(job, pieces);
   uint64_t bytes = before - job->unfilled_bytes;
@@ -252,7 +269,7 @@ static enum status run_make(struct wal_spare_job *job, uint32_t pieces, uint64_t
 static enum status run_retire(struct wal_spare_job *job, uint64_t *free_bytes) {
   struct disk *disk = job->disk;
   uint64_t bytes = job->retired.bytes;
-  uint64_t usual = spare_size(job->usual_bytes, job->least_bytes, without_reserve(job, *free_bytes + bytes));
+  uint64_t usual = size_beside_reserve(job, *free_bytes + bytes);
   bool keep = job->reuse && usual > 0 && bytes >= usual && bytes / 2 <= usual;
   struct wal_name from = wal_name_of(WAL_FILE_SEGMENT, job->retired.sequence);
   struct wal_name to = wal_name_of(WAL_FILE_SPARE, job->spare.number);
@@ -376,6 +393,18 @@ static bool spare_comes_first(const struct wal_segments *segments, uint64_t need
   return (oldest->found || (need > 0 && oldest->bytes < segments->usual_bytes)) && has_much_space(segments);
 }
 
+/* Tells a job that makes a spare which files the log could give up. At this point, all spares are too small. */
+static void offer_files(struct wal_segments *segments, struct wal_spare_job *job) {
+  const bool is_list_full = segments->spares_count > WAL_SPARES_MAX + (job->waiting_bytes > 0);
+  if (is_list_full || segments->must_replace) (void)wal_segments_take(segments, 0, &job->replaced);
+  for (size_t i = 0; i < segments->spares_count; i++)
+    job->spares_bytes += segments->spares[i].bytes;
+  /* Older segments go first. A segment is freed by a snapshot, which must fit, and whose record must not wait. */
+  if (segments->count > 1 || job->waiting_bytes > 0 || !disk_budget_holds_data(&segments->budget)) return;
+  if (segments->list[0].bytes > WAL_SEGMENT_BYTES_MIN)
+    job->excess_bytes = segments->list[0].bytes - WAL_SEGMENT_BYTES_MIN;
+}
+
 struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint64_t covered, uint64_t waiting_bytes,
                                             bool retry) {
   if (segments->job_busy) return NULL;
@@ -413,11 +442,10 @@ struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint6
     retire_oldest(segments, job);
   } else if (segments->ballast != WAL_BALLAST_WHOLE && may_fill) {
     job->task = WAL_FILL_BALLAST;
-  } else if (enough || must_wait) {
+  } else if (enough || must_wait || (segments->must_leave && waiting_bytes == 0)) {
     return NULL;
-  } else if (segments->spares_count > WAL_SPARES_MAX + (waiting_bytes > 0)) {
-    /* All spares are too small, and the list is full, so the new spare replaces the smallest one. */
-    CHECK(wal_segments_take(segments, 0, &job->replaced));
+  } else {
+    offer_files(segments, job);
   }
   segments->next_number++;
   segments->job_busy = true;
@@ -449,7 +477,11 @@ enum status wal_segments_job_done(struct wal_segments *segments) {
   segments->left_bytes = job->left_bytes;
   if (job->found_missing && job->status == STATUS_OK) LOG_WARN("wal", "file_missing", LOG_STR("why", job->err.text));
   segments->stride = job->stride;
-  if (makes) segments->announced_bytes = 0;
+  const enum wal_obstacle obstacle = job->status == STATUS_OK ? job->obstacle : WAL_OBSTACLE_NONE;
+  if (makes && obstacle == WAL_OBSTACLE_NONE) segments->announced_bytes = 0;
+  segments->must_replace = obstacle == WAL_OBSTACLE_SPARES;
+  segments->must_leave =
+      obstacle == WAL_OBSTACLE_SEGMENT && job->spare.bytes > 0 && segments->count == 1 && segments->announced_bytes > 0;
   segments->disk_full = makes && job->status == STATUS_DISK_FULL;
   switch (job->task) {
   case WAL_MAKE_SPARE:
@@ -478,7 +510,7 @@ enum status wal_segments_job_done(struct wal_segments *segments) {
     break;
   }
   if (segments->disk_full && job->waiting_bytes > 0) segments->blocks_batch = true;
-  add_spare(segments, job->replaced); /* the old spare still exists if there was no space for a larger one */
+  add_spare(segments, job->replaced); /* the old spare still exists if its removal has failed */
   if (job->status == STATUS_OK) add_spare(segments, job->spare);
   return job->status;
 }

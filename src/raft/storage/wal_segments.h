@@ -12,6 +12,13 @@
  * removed only after a new snapshot, which needs space on the same disk. So the log leaves `reserve_bytes` free for
  * that snapshot. When the disk is almost full, new segments are smaller, so that they can be removed sooner.
  *
+ * On a small disk, the log's own files can hold the space for a spare that entries need. No snapshot would free these
+ * files, so the log gives them up, but only if the spare then fits:
+ *   1. Jobs remove the spares that are too small, one each.
+ *   2. If the only segment is in the way, too, a job makes a spare of WAL_SEGMENT_BYTES_MIN, even from the reserve. The
+ *      log continues there as soon as it is idle and entries are announced. The old segment is then removed like any
+ *      other, once a snapshot covers it.
+ *
  * A disk can still refuse a batch for lack of space, above all a copy-on-write disk. Then the log is starved:
  *   1. A job frees a part of the ballast (ballast.h), if there is one.
  *   2. The batch is written again, to a new segment. The file that refused it is never written again, because its
@@ -53,6 +60,9 @@ struct wal_spare {
 
 enum wal_spare_task { WAL_MAKE_SPARE, WAL_RETIRE_SEGMENT, WAL_RELEASE_BALLAST, WAL_FILL_BALLAST };
 
+/* The files of the log that hold the space for a new spare. */
+enum wal_obstacle { WAL_OBSTACLE_NONE, WAL_OBSTACLE_SPARES, WAL_OBSTACLE_SEGMENT };
+
 struct wal_spare_job {
   enum wal_spare_task task;
   struct disk *disk;
@@ -69,7 +79,10 @@ struct wal_spare_job {
   bool is_partial;            /* the job has filled only a part of the ballast */
   struct wal_segment retired; /* an old segment to remove or reuse */
   bool reuse;                 /* the old segment can become a spare */
-  struct wal_spare replaced;  /* a spare that is too small, and is replaced by the new one */
+  struct wal_spare replaced;  /* a spare that is too small, and is removed first */
+  uint64_t spares_bytes;      /* total size of the other spares, which are too small as well */
+  uint64_t excess_bytes;      /* what the log would gain by leaving its only segment; 0: it cannot */
+  enum wal_obstacle obstacle; /* why the job has not made the requested spare */
   struct wal_spare spare;     /* the resulting spare */
   uint64_t unfilled_bytes;    /* the part of `spare` that the next run of this job must fill */
   struct stride stride;       /* the size of the pieces in which the spare is filled */
@@ -114,6 +127,8 @@ struct wal_segments {
   uint64_t reserve_bytes;
   uint64_t left_bytes; /* disk space for more spares after the last job */
   bool disk_full;      /* the last job found no disk space, so the next attempt waits for a retry */
+  bool must_replace;   /* the last job has found spares in the way, so the next one removes the smallest */
+  bool must_leave;     /* the only segment is in the way of announced entries, and its successor is ready */
 
   bool blocks_batch;  /* a job for the oldest batch has found no space, and this batch is still not durable */
   bool batch_refused; /* the disk has refused the oldest batch, which is still not durable */

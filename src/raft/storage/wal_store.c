@@ -269,7 +269,7 @@ uint64_t wal_plan_space(struct wal *wal, struct disk_usage usage, uint64_t snaps
 /* Returns true if the log has no space although the data is within its limit. Then any snapshot that frees a segment is
  * worth its cost. */
 static bool is_blocked(const struct wal_segments *segments) {
-  return segments->disk_full && segments->budget.snapshot_bytes_max > STORE_DISK_EXHAUSTED;
+  return segments->disk_full && disk_budget_holds_data(&segments->budget);
 }
 
 /* Returns the space for more spares, less what the next snapshot can grow until the log looks at the disk again. */
