@@ -12,6 +12,7 @@ local kv = require "kvserver.scenario"
 local sim = require "kvserver.sim"
 
 local REPAIR_MS <const> = 10000
+local JOIN_RETRY_MS <const> = 500
 
 -- The election timeouts are short, so that there are many elections. Some messages are so slow that several
 -- elections happen while such a message is in flight.
@@ -35,6 +36,15 @@ local function start(world, node)
   if world:state(node) ~= "down" then return end
   if world:status(node).on_copy and not world:wipe(node) then return end
   world:restart(node)
+end
+
+-- A node with --join knows no member until it has the first entries. If it moves before that, only its requests to be
+-- added can tell its new address. The simulator does not run --join, so this function sends such a request.
+local function ask_to_join(world, node)
+  local leader <const>, status <const> = world:leader(), world:status(node)
+  if not (leader and world:membership(node) and status.joins and status.last_index == 0) then return end
+  local body <const> = json.encode { id = "n" .. node, address = world:address(node) }
+  world:send({ method = "POST", target = "/cluster/members", body = body, timeout_ms = JOIN_RETRY_MS }, leader)
 end
 
 -- Each function causes a fault or sends a request. If a fault does not end by itself, the function returns a second
@@ -164,14 +174,19 @@ kv.scenario("a cluster survives membership changes and the loss of disks",
     end
 
     -- Ends all faults. Returns whether the cluster works again.
-    local function repair()
+    local function repair(phase)
       local problem
+      local join_ms = world:now()
       world:net {}
       c.net:heal()
       for node = 1, nodes do start(world, node) end
       local works <const> = c.world:wait_until(function()
         for node = 1, nodes do
           if world:state(node) == "failed" then start(world, node) end
+        end
+        if phase == MOVES and world:now() >= join_ms then
+          join_ms = world:now() + JOIN_RETRY_MS
+          ask_to_join(world, 1)
         end
         problem = find_problem(world, nodes)
         return not problem
@@ -182,7 +197,7 @@ kv.scenario("a cluster survives membership changes and the loss of disks",
 
     local function run_and_repair(phase)
       run_faults(phase)
-      return repair()
+      return repair(phase)
     end
 
     for node = 1, nodes do

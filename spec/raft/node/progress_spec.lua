@@ -47,6 +47,23 @@ describe("a member at a new address", function()
     assert.equal(3, n:leader())
   end)
 
+  it("is found through its request to join, if it has moved before it got any entry", function()
+    local n <close> = nodes.new(4, { nodes = 3 }, { [4] = { joins = true, nodes = 0 } })
+    n:elect(1)
+    n[1]:change("add", 4, "voter")
+    n:wait(function() return n[1]:members().n4 end, function(message)
+      return message.type == "append" and message.to == 4
+    end)
+    n.own[4].address = 9
+    n:restart(4)
+    n:run(2000)
+    assert.equal(4, n[1]:members().n4.address)
+    local change <const> = n[1]:change("add", 4, "voter", 9)
+    n:wait(function() return n[1]:members().n4.role == "voter" end)
+    local _, _, result <const> = n[1]:outcome(change)
+    assert.same({ true, 9 }, { result.ok, n[1]:members().n4.address })
+  end)
+
   it("gets the reads and the clients of a follower that has not stored the address", function()
     local n <close> = nodes.new(3)
     n:elect(1)
