@@ -133,15 +133,15 @@ describe("a simulated node", function()
     local world <close>, leader = make_world { byte_ns = 1000 }
     sim_worlds.ask(world, leader, { op = "put", key = "large", value = ("x"):rep(10000) })
     world:run(100)
-    local function time_of_a_read(reads_before)
-      for _ = 1, reads_before do sim_worlds.send(world, leader, { op = "get", key = "large" }) end
-      local began <const> = world:now()
-      world:run(1) -- lets these reads arrive first
-      sim_worlds.ask(world, leader, { op = "get", key = "none" })
+    -- Returns the time until the last response. The order of the responses depends on the seed.
+    local function time_of_reads(count)
+      local began <const>, outcomes <const> = world:now(), {}
+      for i = 1, count do outcomes[i] = sim_worlds.send(world, leader, { op = "get", key = "large" }) end
+      for _, outcome in ipairs(outcomes) do assert.is_true(sim_worlds.await(world, outcome).ok) end
       return world:now() - began
     end
-    assert.is_true(time_of_a_read(0) < 10)
-    assert.is_true(time_of_a_read(20) >= 200) -- the earlier reads take 10 ms each
+    assert.is_true(time_of_reads(1) < 20)
+    assert.is_true(time_of_reads(20) >= 200) -- each read takes 10 ms
   end)
 
   it("handles all waiting messages in one turn after a pause", function()

@@ -287,9 +287,9 @@ static void end_write(struct sim_client *client, const struct http_message *resp
   uint64_t index = header_number(response, "X-Raft-Index");
   uint32_t key = operation->keys[0];
   sim_check_acked(&world->check, client->node, index, client->request);
-  if (bytes_equal(replay, bytes_of("older"))) {
+  if (sim_http_field_is(response, "err_code", "seq_used")) {
     sim_check_fail(&world->check, SIM_RULE_EXACTLY_ONCE, client->node,
-                   "the newest request of client c%u, seq %llu, gets the result of an older request", client->number,
+                   "the newest request of client c%u, seq %llu, counts as a used seq", client->number,
                    (unsigned long long)operation->seq);
   }
   if (operation->lease_op == OP_LEASE) client->lease = sim_http_number(sim_http_field(response, "lease"));
@@ -380,7 +380,8 @@ static bool is_one_of(struct bytes code, const char *const *codes) {
 }
 
 static void take_response(struct sim_client *client, const struct http_message *response) {
-  static const char *const results[] = {"", "not_found", "cas_failed", "condition_failed", "lease_not_found", NULL};
+  static const char *const results[] = {"",         "not_found", "cas_failed", "condition_failed", "lease_not_found",
+                                        "seq_used", NULL};
   static const char *const refusals[] = {"not_leader",      "no_leader", "no_quorum",  "removed",
                                          "overloaded",      "disk_full", "store_full", "too_many_requests",
                                          "request_timeout", NULL};
@@ -498,7 +499,8 @@ static struct sim_request make_write(struct sim_client *client) {
   static const char *const queries[] = {"mode=sync", "mode=async", "mode=sync&forward=true", "mode=async&forward=true"};
   struct sim_load *load = client->world->load;
   const struct sim_operation *operation = &client->operation;
-  struct name client_id = name_of('c', client->number), leased = expiring_name(load, 'l', client->number);
+  /* The clients of a scenario have the ids c1, c2, and so on, and can write at the same time. */
+  struct name client_id = name_of('l', client->number), leased = expiring_name(load, 'l', client->number);
   struct name key = key_name(client->world, operation->keys[0]);
   enum op_type op = operation->kind == LINEAR_PUT ? OP_PUT : operation->kind == LINEAR_CAS ? OP_CAS : OP_DELETE;
   struct command command = {.op = operation->by_prefix ? OP_DELETE_PREFIX : op,
