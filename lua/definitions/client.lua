@@ -105,7 +105,8 @@ function Client:operation(op_id, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Reads a key. The response has `value`, `created` and `modified`. The last two are the log indices at which the key
---- was created and last written. If the key expires, the response also has `lease` and `expires_in_ms`.
+--- was created and last written. If the key expires, the response also has `lease` and `expires_in_ms`. For a missing
+--- key, `err_code` is "not_found", and `modified` is 0.
 ---@param key string|number
 ---@param options? kvserver.Client.get.options
 ---@return kvserver.Reply?, string?, string?
@@ -253,6 +254,7 @@ function Client:mget(keys, options) end
 function Client:mput(entries, options) end
 
 ---@class kvserver.Client.delete_prefix.options
+---@field all? boolean
 ---@field client_id? string
 ---@field headers? table
 ---@field limit? string|number
@@ -265,7 +267,8 @@ function Client:mput(entries, options) end
 
 --- Deletes the first `limit` keys that have a prefix. `deleted` is the number of deleted keys. If `more` is true, call
 --- this function again.
---- * `options`: limit (default and maximum: 10000), and the options of every write
+--- * `options`: limit (default and maximum: 10000), all (true allows the empty prefix, which deletes all keys), and the
+--- options of every write
 ---@param prefix string|number
 ---@param options? kvserver.Client.delete_prefix.options
 ---@return kvserver.Reply?, string?, string?

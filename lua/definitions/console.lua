@@ -176,9 +176,10 @@ function kv.get(key, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Sets a key. ttl (such as '10s'), ttl_ms or lease: the key expires. if_match: the command fails unless the key has
---- this version (`modified` in kv.scan), or with '*' unless it exists. if_none_match='*': the command fails if the key
---- exists. nil means no condition; kv.get returns no version, so change a value with kv.update. When the command
---- returns, the write is on disk at a majority. After a timeout or a closed connection, the outcome is unknown.
+--- this version (`modified` in kv.scan), or with '*' unless it exists. A missing key has the version 0.
+--- if_none_match='*': the command fails if the key exists. nil means no condition; kv.get returns no version, so change
+--- a value with kv.update. When the command returns, the write is on disk at a majority. After a timeout or a closed
+--- connection, the outcome is unknown.
 --- * returns a record: index is the position in the log; lease is set only if the key expires
 --- * `kv.put('greeting', 'hello')`
 ---@param key string
@@ -188,8 +189,9 @@ function kv.get(key, options) end
 function kv.put(key, value, options) end
 
 ---@class kvserver.kv.delete.key
+---@field all? boolean
 ---@field dry_run? boolean
----@field prefix string
+---@field prefix? string
 ---@field [string] kvserver.unknown_option
 
 ---@class kvserver.kv.delete.options
@@ -198,8 +200,9 @@ function kv.put(key, value, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Deletes a key, or all keys with a prefix. Deleting a missing key is not an error. With a prefix, the command deletes
---- 10000 keys at a time. With dry_run beside the prefix, it deletes nothing, and needs no --rw. if_match: the command
---- fails unless the key has this version (`modified` in kv.scan), or with '*' unless it exists. if_none_match='*': the
+--- 10000 keys at a time. To delete all keys, pass {all = true}; an empty prefix alone is an error. With dry_run beside
+--- the prefix, it deletes nothing, and needs no --rw. if_match: the command fails unless the key has this version
+--- (`modified` in kv.scan), or with '*' unless it exists. A missing key has the version 0. if_none_match='*': the
 --- command fails if the key exists. nil means no condition; kv.get returns no version, so change a value with
 --- kv.update.
 --- * returns a record: deleted is the number of deleted keys; index is the position in the log. With dry_run, the list

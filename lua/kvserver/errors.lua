@@ -27,8 +27,8 @@ M.CODES = {
 
   bad_request = "refused", forbidden = "refused", foreign = "refused", foreign_site = "refused", id_used = "refused",
   idempotency_key_reused = "refused", lease_not_found = "refused", method_not_allowed = "refused",
-  not_owner = "refused", other_cluster = "refused", too_large = "refused", unauthorized = "refused",
-  unsupported = "refused",
+  not_owner = "refused", other_cluster = "refused", seq_used = "refused", too_large = "refused",
+  unauthorized = "refused", unsupported = "refused",
 
   internal = "unknown", timeout = "unknown",
 }

@@ -30,7 +30,7 @@ import http from "node:http";
 import https from "node:https";
 import net from "node:net";
 import { hostname } from "node:os";
-import { emitWarning, env } from "node:process";
+import { env } from "node:process";
 import { setTimeout as delay } from "node:timers/promises";
 import { urlToHttpOptions } from "node:url";
 import { types } from "node:util";
@@ -726,9 +726,6 @@ function isRaw(headers, parameters) {
   return /^application\/octet-stream/i.test(String(headers["Content-Type"]));
 }
 
-/** @type {Set<string | undefined>} the places in the program that have had the warning about If-Match */
-const warned = new Set();
-
 /**
  * Reports the mistakes in a user's request that would go unnoticed at the node.
  * @param {string} method @param {string} path @param {unknown} body @param {RequestOptions} options
@@ -741,6 +738,10 @@ function checkRequest(method, path, body, options, extra) {
   }
   const { headers: given, timeout, retryFor, signal, ...others } = options;
   const headers = normalizeHeaders(given), checked = { ...others, headers, timeout, retryFor, signal };
+  if ("If-Match" in headers && !headers["If-Match"] && !headers["If-None-Match"]) {
+    throw new TypeError(`If-Match: expected the etag of a response, got ${JSON.stringify(headers["If-Match"])}; ` +
+      "a missing key has the ETag '\"0\"'");
+  }
   if (/^(GET|HEAD)$/i.test(method)) return checked;
 
   const fields = isRaw(headers, others) ? {} : body ?? {};
@@ -753,18 +754,6 @@ function checkRequest(method, path, body, options, extra) {
     if (/^ifUnchanged$/i.test(name) || hasCondition(value)) {
       throw new TypeError(`${method} ${path}: a condition would be ignored; pass { headers } as the fourth argument`);
     }
-  }
-  const version = "If-Match" in headers ? headers["If-Match"] : "*";
-  if (!version && !headers["If-None-Match"]) {
-    if (typeof version === "number") {
-      throw new TypeError(`If-Match: expected an ETag, got ${version}; for a missing key, send If-None-Match: *`);
-    }
-    const caller = new Error().stack?.split("\n")[3];
-    if (!warned.has(caller)) {
-      emitWarning("If-Match has no value, so this write is unconditional. A missing key has no ETag: use " +
-        "Client.update, or send If-None-Match: *", { code: "KVSERVER_IF_MATCH", detail: caller });
-    }
-    warned.add(caller);
   }
   return checked;
 }

@@ -31,7 +31,6 @@ import ssl
 import threading
 import time
 import uuid
-import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Optional, TypeVar, Union
@@ -627,21 +626,17 @@ def _check_request(method: str, path: str, body: Any, headers: Mapping[str, Any]
     """Reports the mistakes in a user's request that would go unnoticed at the node."""
     if re.search(r"\?(raw$|raw&|(ttl|ttl_ms|lease|at|read|mode|forward|min_index)=)", path):
         raise ValueError(f"{path}: the parameters would become part of the key; pass them as keywords")
+    headers = _normalize_headers(headers)
+    if not headers.get("If-Match", "*") and not headers.get("If-None-Match"):
+        raise ValueError(f"If-Match: expected the \"etag\" of a response, got {headers['If-Match']!r}; a missing key "
+                         "has the ETag '\"0\"'")
     if method in ("GET", "HEAD"):
         return
-    headers = _normalize_headers(headers)
     fields = body if isinstance(body, dict) and not _is_raw(headers, query) else {}
     for name, value in (*query.items(), *fields.items()):
         inner_names = {str(inner).title() for inner in value} if isinstance(value, dict) else ()
         if name == "if_unchanged" or "If-Match" in inner_names or "If-None-Match" in inner_names:
             raise ValueError(f"{name}: this condition would be ignored; pass it in the argument `headers`")
-    version = headers.get("If-Match", "*")
-    if version or headers.get("If-None-Match"):
-        return
-    if type(version) is int:
-        raise ValueError('If-Match: expected an ETag, got 0; for a missing key, send {"If-None-Match": "*"}')
-    warnings.warn("If-Match has no value, so this write is unconditional. A missing key has no ETag: use "
-                  "Client.update, or send If-None-Match: *", stacklevel=3)
 
 
 def _written_key(method: str, path: str, body: Any, query: _Json) -> Optional[str]:

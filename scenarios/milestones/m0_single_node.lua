@@ -62,7 +62,8 @@ kv.scenario("milestone 0: a repeated request changes nothing", options { "dedupl
   rule(c, "a request whose seq is lower than the last one of its client is not applied either", function()
     acknowledged(client:put("once", "fourth"), "a write")
     acknowledged(client:put("once", "fifth"), "a write")
-    acknowledged(client:again(2), "the repeated write")
+    local again = client:again(2) -- gets the stored reply of the later write, or 409 seq_used
+    if again.replay ~= "older" then acknowledged(again, "the repeated write") end
     test:expect { once = "fifth" }
   end)
 end)

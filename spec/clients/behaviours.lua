@@ -1409,30 +1409,37 @@ return {
 
   -- ---- kv() ----
 
-  { "drops no condition of kv() silently", python = [=[
-    with warnings.catch_warnings(record=True) as seen:
-        assert kv("PUT", "/kv/a", {"value": "1"}, {"If-Match": None, "If-None-Match": "*"})["ok"] and not seen
-        assert kv("PUT", "/kv/a", {"value": "2"}, {"if-match": None})["ok"]
-    assert "Client.update" in str(seen[0].message) and seen[0].filename == __file__
-    fails("If-Match", kv, "DELETE", "/kv/a", None, {"If-Match": 0})
+  { "drops no condition of a request silently", python = [=[
+    missing = {"If-Match": kv("GET", "/kv/a")["etag"]}
+    assert [kv("PUT", "/kv/a", {"value": value}, missing)["ok"] for value in "23"] == [True, False]
+    assert not kv("PUT", "/kv/a", {"value": "3"}, {"If-Match": None, "If-None-Match": "*"})["ok"]
+    for empty in None, "", 0:
+        fails("If-Match", kv, "DELETE", "/kv/a", None, {"if-match": empty})
+        fails("If-Match", client.request, "DELETE", "/kv/a", None, {"If-Match": empty})
     fails("would be ignored", kv, "DELETE", "/kv/a", {"headers": {"If-Match": '"1"'}})
     fails("would be ignored", client.request, "DELETE", "/kv/a", if_unchanged=client.get("b"))
     assert client.get("a").value == "2"
   ]=], javascript = [=[
-    const seen = [], headers = { "If-Match": '"1"' };
-    process.on("warning", warning => seen.push(warning.message));
-    assert((await kv("PUT", "/kv/a", { value: "1" }, { headers: { "If-Match": null, "If-None-Match": "*" } })).ok);
-    for (const value of "32") assert((await kv("PUT", "/kv/a", { value }, { headers: { "if-match": undefined } })).ok);
-    same(seen.map(text => text.includes("Client.update")), [true]);
+    const headers = { "If-Match": '"1"' }, missing = { headers: { "If-Match": (await kv("GET", "/kv/a")).etag } };
+    for (const value of "23") same((await kv("PUT", "/kv/a", { value }, missing)).ok, value === "2");
+    assert(!(await kv("PUT", "/kv/a", { value: "3" }, { headers: { "If-Match": null, "If-None-Match": "*" } })).ok);
+    for (const empty of [undefined, null, "", 0]) {
+      await fails("If-Match", () => kv("DELETE", "/kv/a", null, { headers: { "if-match": empty } }));
+      await fails("If-Match", () => client.request("DELETE", "/kv/a", null, { headers: { "If-Match": empty } }));
+    }
     for (const form of [new Headers(headers), new Map(Object.entries(headers)), Object.entries(headers)]) {
       same((await kv("DELETE", "/kv/a", null, { headers: form })).err_code, "condition_failed");
       await fails("would be ignored", () => kv("DELETE", "/kv/a", { headers: form }));
       await fails("would be ignored", () => kv("DELETE", "/kv/a", form));
       await fails("would be ignored", () => client.request("DELETE", "/kv/a", null, form));
     }
-    await fails("If-Match", () => kv("DELETE", "/kv/a", null, { headers: { "If-Match": 0 } }));
     await fails("max", () => kv("POST", "/kv/add", { key: "a", max: NaN }));
     same((await kv("POST", "/kv/add", { key: "a", min: -Infinity, max: Infinity, ttl: null })).value, "3");
+  ]=], lua = [=[
+    local missing = { if_match = client:get("a").modified }
+    assert(client:put("a", "1", missing).ok and client:put("a", "2", missing).err_code == "condition_failed")
+    fails("if_match", client.delete, client, "a", { if_match = "" })
+    assert(client:delete("a", { headers = { ["If-Match"] = "" } }).status == 400 and client:get("a").value == "1")
   ]=] },
 
   { "stores a raw text or bytes unchanged with kv(), and an object as JSON", python = [=[

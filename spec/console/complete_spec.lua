@@ -66,7 +66,7 @@ describe("completion", function()
 
   it("shows the arguments of a command as a hint", function()
     for text, expected in pairs {
-      ["kv.delete"] = "(key | {dry_run=, prefix=} [, {if_match=, if_none_match=}])",
+      ["kv.delete"] = "(key | {all=, dry_run=, prefix=} [, {if_match=, if_none_match=}])",
       ["x = kv.cas("] = "key, expected, value)", ["\\w"] = " COLUMNS", ["config"] = "()",
     } do
       assert.equal(expected, complete.hint(c.node.commands, text))

@@ -53,7 +53,7 @@ describe("a command of kvctl, etcdctl or redis-cli", function()
     { "mdel x y", 'kv.mdelete({ "x", "y" })' },
     { "decr n", 'kv.add("n", -1)' }, { "setex t 10 v", 'kv.put("t", "v", { ttl = "10s" })' },
     { "setnx new v", 'kv.put("new", "v", { if_none_match = "*" })' }, { "del a", 'kv.delete("a")' },
-    { "del a/ --prefix", 'kv.delete({ prefix = "a/" })' }, { "flushall", 'kv.delete({ prefix = "" })' },
+    { "del a/ --prefix", 'kv.delete({ prefix = "a/" })' }, { "flushall", 'kv.delete({ all = true })' },
     { "dbsize", "kv.count()" }, { "info", "status()" }, { "status all", 'status("all")' },
     { "member list", "cluster()" }, { "endpoint health", "health()" }, { "lease grant 60", 'lease.grant("60s")' },
     { "status.role", "status().role" },

@@ -41,7 +41,7 @@ describe("an export with keys of any bytes", function()
       local text <const>, at <const> = w:export { format = format }, w:last_index()
       assert.same({ keys = #keys, format = format, added = {}, changed = {}, removed = {} },
         w:import(text, { dry_run = true }))
-      assert.equal(#keys, w.node:http():delete_prefix("").deleted)
+      assert.equal(#keys, w.node:http():delete_prefix("", { all = true }).deleted)
       assert.equal(text, w:export { format = format, at = at })
       w:import(text)
       assert.same({ keys, keys }, { stored(w.node:http()) })

@@ -96,7 +96,7 @@ describe("kvctl get --prefix", function()
     assert(w.client:put("last", "v").ok)
     local listed <const> = json.decode(w:output("get", "--prefix", "", "-o", "json"))
     assert.same({ 10001, "last" }, { #listed, listed[10001].key })
-    assert.equal(w:output "ls", w:output("del", "--prefix", "", "--dry-run"))
+    assert.equal(w:output "ls", w:output("del", "--all", "--dry-run"))
   end)
 end)
 

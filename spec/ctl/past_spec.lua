@@ -35,7 +35,7 @@ describe("kvctl", function()
       "ls p/ --folders", "export p/", "export none/" } do
       printed[line] = output(line)
     end
-    assert(c:delete_prefix("").ok and c:put("p/new", "1").ok)
+    assert(c:delete_prefix("", { all = true }).ok and c:put("p/new", "1").ok)
     assert.same({ q = "2" }, c:mget({ "q", "p/new" }, { at = index }).values)
     for line, text in pairs(printed) do
       assert.equal(text, output(line .. " --at " .. index), line)

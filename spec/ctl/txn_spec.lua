@@ -42,11 +42,22 @@ describe("kvctl txn", function()
     assert.matches('"value": ?"1"', result.stdout)
   end)
 
-  it("warns if a replayed response has no results", function()
+  it("fails if another transaction has used its seq", function()
     local node <close> = http.node()
+    txn(node:url(), '{"client_id":"c","seq":2,"then":[{"add":"n"}]}')
+    for seq = 1, 2 do
+      local result <const> = txn(node:url(), ('{"client_id":"c","seq":%d,"then":[{"add":"m"}]}'):format(seq))
+      assert.equal(1, result.code)
+      assert.matches("seq_used", result.stderr)
+    end
+  end)
+
+  it("warns if a replayed response has no results", function()
+    local node <close> = http.node { watch_history_bytes = 4096 }
     txn(node:url(), '{"client_id":"c","seq":1,"then":[{"add":"n"}]}')
+    for _ = 1, 9 do node:put("n", ("1"):rep(2000)) end -- the history drops the transaction
     assert.matches("results are not available",
-      txn(node:url(), '{"client_id":"c","seq":1,"then":[{"add":"m"}]}').stderr)
+      txn(node:url(), '{"client_id":"c","seq":1,"then":[{"add":"n"}]}').stderr)
   end)
 
   it("reads again if the response to a transaction without writes is lost", function()

@@ -46,19 +46,20 @@ describe("the HTTP API", function()
     assert.is_nil(node:ask("PUT /kv/a", '{}').headers["x-raft-index"])
   end)
 
-  it("answers a repeated or older seq with the client's last response, marked with X-Replay", function()
+  it("answers a retry with the stored response, and another write with a used seq with an error", function()
     local node <close> = http.node()
     local failed = '{"client_id":"c","seq":%d,"key":"a","expected":"x","value":"y"}'
     local first = node:ask("POST /kv/cas", failed:format(2))
     assert.equal(409, first.status)
     assert.is_nil(first.headers["x-replay"])
-    local same = node:ask("PUT /kv/a", '{"client_id":"c","seq":2,"value":"other"}')
+    local same = node:ask("POST /kv/cas", failed:format(2))
     assert.equal(409, same.status)
     assert.equal(first.body, same.body)
     assert.equal("same", same.headers["x-replay"])
     local older = node:ask("DELETE /kv/a", '{"client_id":"c","seq":1}')
     assert.equal(409, older.status)
     assert.equal("older", older.headers["x-replay"])
+    assert.matches('"err_code":"seq_used"', older.body)
     assert.equal(404, node:ask("GET /kv/a").status)
     local holds = '{"client_id":"c","seq":3,"key":"a","expected":"","value":"y"}'
     assert.equal(200, node:ask("POST /kv/cas", holds).status)
@@ -363,10 +364,11 @@ end)
 describe("a large body", function()
   local STEP_BYTES <const> = 65536
 
-  -- Returns a JSON object that begins with `start` and continues with an unknown field of many tokens. Parsing it takes
+  -- Returns a JSON object that begins with `start` and continues with an ignored field of many tokens. Parsing it takes
   -- about `steps` steps.
   local function tokens(steps, start)
-    return ('{%s,"unknown":[%s[]]}'):format(start, ("[],"):rep(steps * STEP_BYTES // 3))
+    return ('{%s,"%s":[%s[]]}'):format(start, start:find "keys" and "mode" or "read",
+      ("[],"):rep(steps * STEP_BYTES // 3))
   end
 
   it("is parsed in steps, and other connections are answered in between", function()
@@ -403,8 +405,7 @@ describe("a large body", function()
       (node:ask("GET /kv?prefix=k&limit=10000").body:gsub(',"created":4,"modified":4', "")))
     assert.equal(http.error_body("bad_request", "entries[5000]: expected an object, got a number"),
       node:ask("POST /kv/mput", ('{"entries":[%s,7]}'):format(list)).body)
-    assert.equal(http.error_body("bad_request", "value: missing, expected a string (or value_base64)"),
-      node:ask("PUT /kv/a", tokens(2, '"seq":1')).body)
+    assert.equal(node:ask("PUT /kv/a", '{"seq":1}').body, node:ask("PUT /kv/a", tokens(2, '"seq":1')).body)
   end)
 
   it("leaves the node healthy if the client disconnects before the response", function()

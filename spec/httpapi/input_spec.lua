@@ -3,6 +3,7 @@ local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
 local openapi = require "spec.support.openapi"
+local seeded = require "spec.support.seeded"
 
 local function message_of(response) return (json.decode(response.body) or {}).err_msg or "" end
 
@@ -31,7 +32,7 @@ describe("every name of the API, in every place of every route,", function()
     for _, old in ipairs(json.decode(ask("GET /leases").body).leases) do
       if old.lease ~= other_lease then ask("DELETE /leases/" .. old.lease) end
     end
-    first_index = ask("DELETE /kv?prefix=").headers["x-raft-index"]
+    first_index = ask("DELETE /kv?all=true").headers["x-raft-index"]
     lease = json.decode(ask("POST /leases?ttl=1h").body).lease
     ask("POST /kv/mput", json.encode { entries = {
       { key = "a", value = "1" }, { key = "a/1", value = "2", lease = lease },
@@ -86,7 +87,7 @@ describe("every name of the API, in every place of every route,", function()
       ["if"] = { { key = "a", exists = false } }, ["then"] = { { delete = "b" } }, ["else"] = { { delete = "b" } },
       modified = 1, created = 1, grants = { b = "w" }, role = "reader", address = address,
       raw = true, keys_only = true, forward = true, admin = true, remove_others = true, dry_run = true,
-      before = "a/2", reverse = true,
+      before = "a/2", reverse = true, all = true,
     })[name] or "v" .. clients
   end
 
@@ -119,6 +120,7 @@ describe("every name of the API, in every place of every route,", function()
     if place.schema.properties[PARTNERS[name]] then
       place.of(request)[PARTNERS[name]] = value_of(PARTNERS[name])
     end
+    if name == "all" and place.name == "query" then request.query.prefix = nil end
     if name == "else" and request.body["if"] then request.body["if"][1].exists = false end
     return request
   end
@@ -188,6 +190,63 @@ describe("every name of the API, in every place of every route,", function()
     end
     assert.equal("", table.concat(lost, "\n"))
     assert(counts.effect > 100 and counts.refused > 1000 and counts.listed > 100, json.encode(counts))
+  end)
+
+  local LENIENT <const> = { ["/healthz"] = true, ["/livez"] = true, ["/readyz"] = true, ["/metrics"] = true,
+    ["/"] = true, ["/ui"] = true, ["/ui/{file}"] = true }
+  local ALWAYS_ACCEPTED <const> = { mode = true, read = true, forward = true, client_id = true, seq = true, _ = true }
+  local GUESSES <const> = { "version", "revision", "overwrite", "previous", "at", "to", "since", "timeout", "pretty",
+    "before", "reverse", "all", "redirected", "checks", "valid_for", "If-None-Match" }
+
+  -- Returns a guess, a misspelling of a name of the place, or random letters.
+  local function unknown_name(random, place)
+    local known <const> = { "x" }
+    for name in pairs(place.schema.properties) do known[#known + 1] = name end
+    table.sort(known)
+    local letters <const> = random.bytes(random.int(1, 8), { "a", "e", "k", "t", "X", "1", "_", "-" })
+    if place.name == "header" then return "If-" .. letters end
+    local name <const> = random.pick { random.pick(GUESSES), random.pick(known) .. letters:sub(1, 1), letters }
+    local is_known <const> = place.schema.properties[name] or ALWAYS_ACCEPTED[name] or name == "redirected"
+    return is_known and unknown_name(random, place) or name
+  end
+
+  -- Returns all that a request could change, without the times.
+  local function state()
+    local status <const> = node.server:status()
+    local text <const> = ask("GET /kv").body .. ask("GET /leases").body .. ask("GET /tokens").body
+    return ("%s %d %d"):format(text:gsub('_in_ms":%d+', ""), status.term, status.snapshot_index)
+  end
+
+  for title, rounds in pairs { [""] = 3, [" #long"] = 100 } do
+    it("gets 400 if the route does not know it, and nothing changes" .. title, seeded.run(function(random)
+      reset()
+      local refused = 0
+      for _, operation in ipairs(api.operations) do
+        local before <const> = state()
+        for _, place in ipairs(LENIENT[operation.path] and {} or places_of(operation)) do
+          local is_checked <const> = place.name ~= "header" or operation.responses["501"] -- only writes have 501
+          for _ = 1, is_checked and rounds or 0 do
+            local name <const> = unknown_name(random, place)
+            local value <const> = random.pick(place.name == "header" and { "*" } or { 1, "a", "", true, { 1 }, {} })
+            local request <const> = usual(operation)
+            place.of(request)[name] = value
+            local response <const> = send(request)
+            assert(is_refused(response, name), ("%s with %s: %s"):format(operation.name, name, response.body))
+            refused = refused + 1
+          end
+        end
+        assert.equal(before, state(), operation.name)
+      end
+      assert.is_true(refused > 80 * rounds)
+    end))
+  end
+
+  it("is accepted by the probes, the metrics and the page", function()
+    for path in pairs(LENIENT) do
+      local line <const> = "GET " .. path:gsub("{file}", "")
+      local response <const> = ask(line .. "?utm_source=a&ttl=5&limit=x")
+      assert.same({ ask(line).status, "utm_source, ttl, limit" }, { response.status, response.headers["x-ignored"] })
+    end
   end)
 end)
 
@@ -306,29 +365,42 @@ describe("the input of a request", function()
     end
   end)
 
-  it("is listed in X-Ignored if it is unknown: each name once, as plain text, in a line of limited length", function()
-    local function ignored(line, body)
-      local response <const> = node:ask(line, body)
+  it("is refused if a ? or & in a key is not escaped, or if a name is unknown", function()
+    refuses {
+      { "DELETE /kv?prefix=k&D/", false, "D%2F: unknown parameter; in a key or prefix, write ? as %3F and & as %26" },
+      { "PUT /kv/k?not", VALUE, "write ? as %3F" }, { "PUT /kv/k?_=1", VALUE, "_: unknown parameter" },
+      { "GET /kv?prefx=a", false, "prefx: unknown parameter (did you mean prefix?)" },
+      { "PUT /kv/k", '{"valeu":"a"}', "valeu: unknown field (did you mean value?)" },
+      { "PUT /kv/k", put_with '"a\\r\\nb":1', "a%0D%0Ab: unknown field" },
+      { "POST /kv/mput", '{"entries":[{"key":"k","value":"","read":true}]}', "entries[0].read: " },
+      { "PUT /kv/k", VALUE, "if-Mtch: unknown condition", 'if-Mtch: "1"' },
+      { "GET /kv", "prefix=a", "body: this request takes none" },
+    }
+  end)
+
+  it("is listed in X-Ignored if it is harmless: each name once, as plain text, in a line of limited length", function()
+    local function ignored(line, body, header)
+      local response <const> = node:ask(line, body, { header })
       assert.equal(200, response.status, response.body)
       return response.headers["x-ignored"]
     end
-    assert.equal("_, pretty, note, tag", ignored("POST /kv/mput?_=1&&pretty&_=2",
-      '{"note":{"ttl":1},"entries":[{"key":"a","value":"","tag":1},{"key":"b","value":"","tag":[]}]}'))
-    assert.equal('a%0D%0Ab%3A%2C, ""', ignored("PUT /kv/k", put_with '"a\\r\\nb:,":1,"":1'))
-    assert.equal("prefx, forward, body", ignored("GET /kv?prefx=a&forward=true", "no JSON"))
-    assert.equal("x", ignored "GET /backup?x")
-    local fields <const> = {}
-    for i = 1, 5000 do fields[i] = ('"field%d":1'):format(i) end
-    local line <const> = ignored("PUT /kv/k", put_with(table.concat(fields, ",")))
-    assert.matches("^field1, field2, .*%d, %.%.%.$", line)
+    assert.equal("X-Seq, _, mode, forward", ignored("GET /kv?_=1&&mode&_=2&forward=true", nil, "X-Seq: 1"))
+    assert.equal("client_id, seq", ignored("POST /kv/mget", '{"keys":["a"],"client_id":"c","seq":1}'))
+    assert.equal("If-None-Match", ignored("GET /kv", nil, 'If-None-Match: "1"'))
+    assert.equal('a%0D%0Ab%3A%2C, "", body', ignored("GET /livez?a%0D%0Ab:,&=1", "no JSON"))
+    local names <const> = {}
+    for i = 1, 1000 do names[i] = "name" .. i end
+    local line <const> = ignored("GET /livez?" .. table.concat(names, "&"))
+    assert.matches("^name1, name2, .*%d, %.%.%.$", line)
     assert(#line < 1500)
   end)
 
   it("has the same fate if a follower forwards the request", function()
     local c <close> = nodes.cluster()
     local _, followers = c:wait_leader()
-    assert.equal("x, y", c:ask(followers[1], "PUT /kv/k?forward=true&x", put_with '"y":1').headers["x-ignored"])
-    assert.equal("x", c:ask(followers[1], "GET /cluster?x").headers["x-ignored"])
+    assert.equal("read", c:ask(followers[1], "PUT /kv/k?forward=true&read=stale", VALUE).headers["x-ignored"])
+    assert.equal("_", c:ask(followers[1], "GET /cluster?_").headers["x-ignored"])
+    assert.equal(400, c:ask(followers[1], "GET /cluster?x").status)
     assert.equal(400, c:ask(followers[1], "PUT /kv/k?forward=true&tll=1s", VALUE).status)
     assert.equal(415, c:ask(followers[1], "PUT /kv/k?forward=true", VALUE, { "Content-Encoding: br" }).status)
     assert.matches("/kv/k%?tll=1s$", c:ask(followers[1], "PUT /kv/k?tll=1s", VALUE).headers.location)

@@ -173,7 +173,7 @@ describe("a write that follows the removal of its token in the log", function()
     fake:hold_reads(true)
     fake:set_freshness("ok", true, 8)
     local connection <close> = http.connect_from("127.0.0.1", node.server:port())
-    connection:send(http.request("PUT /kv/a", ('{"value":"1","x":[%s0]}'):format(("0,"):rep(3000000)), token))
+    connection:send(http.request("PUT /kv/a", ('{"value":"1","read":[%s0]}'):format(("0,"):rep(3000000)), token))
     wait_until(function() return #fake:held_reads() == 1 end) -- the whole body has arrived
     fake:set_freshness("ok", true)
     fake:complete_read(1, "ok", 8)

@@ -68,7 +68,7 @@ describe("GET /openapi.json", function()
       return json.decode(response.body) or response
     end
     local put <const>, get = "PUT /kv/{key}", "GET /kv/{key}"
-    local lease <const> = ask(200, put, "/kv/a?note=1", '{"value":"1","ttl_ms":60000}').lease
+    local lease <const> = ask(200, put, "/kv/a?read=stale", '{"value":"1","ttl_ms":60000}').lease
     ask(200, put, "/kv/b?raw", "\255")
     ask(200, get, "/kv/a")
     ask(200, get, "/kv/b")

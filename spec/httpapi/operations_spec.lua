@@ -76,7 +76,7 @@ for row, sample in operations.each() do
         end
         local first <const> = send()
         assert.same({ first, "same" }, { send() })
-        if row.has_key then assert.equal(node:ask("GET /kv/k").headers.etag, first.etag) end
+        if row.has_key then assert.equal(node:ask("GET /kv/k").headers.etag, first.etag or '"0"') end
       end)
     end
   end)

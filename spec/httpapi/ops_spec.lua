@@ -93,10 +93,9 @@ describe("an asynchronous write", function()
   end)
 
   it("reports a replay in X-Replay, as a synchronous write does", function()
-    for replay, name in ipairs { "same", "older" } do
+    for replay, expected in ipairs { { "same" }, { "same", "seq_used" }, { "older", "seq_used" } } do -- enum replay
       local result, headers = ended(DEDUPED, "ok", { index = 9, ok = true, replay = replay })
-      assert.equal('{"ok":true}', result)
-      assert.equal(name, headers["x-replay"])
+      assert.same(expected, { headers["x-replay"], result:match '"err_code":"(.-)"' })
     end
   end)
 

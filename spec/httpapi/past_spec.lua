@@ -46,7 +46,7 @@ describe("a read with `at`", function()
       { "GET /kv/a", nil, { "If-Match: " .. etag } }, { "POST /kv/mget", '{"keys":["new","long","a","a"]}' },
     })
     check()
-    write(node, "DELETE /kv?prefix=")
+    write(node, "DELETE /kv?all=true")
     put(node, "new", "1")
     local newer <const> = put(node, "a", "newer")
     check()
@@ -84,7 +84,7 @@ describe("a read with `at`", function()
     put(node, "0", "") -- the first step ends here, before it has seen the small values
     local check_large <const> = put_all(("x"):rep(900000))
     check_small()
-    write(node, "DELETE /kv?prefix=")
+    write(node, "DELETE /kv?all=true")
     check_large()
   end)
 
@@ -133,7 +133,7 @@ describe("a read with `at`", function()
   it("gets 503 while clients that do not read hold the memory, and succeeds when they have left", function()
     local node <close> = http.node { watch_history_bytes = 5 << 20 }
     for i = 1, 4 do node:ask("PUT /kv/" .. i .. "?raw", ("\1"):rep(1000000)) end
-    local at <const>, slow <const> = write(node, "DELETE /kv?prefix=") - 1, {}
+    local at <const>, slow <const> = write(node, "DELETE /kv?all=true") - 1, {}
     local head
     repeat
       slow[#slow + 1] = node:connect()
@@ -146,13 +146,12 @@ describe("a read with `at`", function()
     wait_until(function() return node:ask("GET /kv?keys_only=true&at=" .. at).status == 200 end)
   end)
 
-  it("is refused where it would have no effect, but a write can have its own field of this name", function()
+  it("is refused where it would have no effect", function()
     local node <close> = http.node()
     assert.equal(400, node:ask("GET /kv/a?at=yesterday").status)
     assert.equal(400, node:ask("PUT /kv/a?at=1", '{"value":"1"}').status)
     assert.equal(400, node:ask("POST /kv/mget", '{"keys":["a"],"at":1}').status)
-    local response <const> = node:ask("PUT /kv/a", '{"value":"1","at":"noon","previous":"0"}')
-    assert.same({ 200, "at, previous" }, { response.status, response.headers["x-ignored"] })
+    assert.equal(400, node:ask("PUT /kv/a", '{"value":"1","at":"noon"}').status)
   end)
 end)
 

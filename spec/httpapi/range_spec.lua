@@ -79,7 +79,7 @@ describe("a listing", function()
     local c <close>, at = client.connect(node:url(), { timeout_ms = 60000 }), nil
     for i = 1, 6 do at = c:put(i, ("v"):rep(1000000)).index end
     assert.equal("3", c:scan({ reverse = true }).next)
-    c:delete_prefix ""
+    c:delete_prefix("", { all = true })
     assert.equal("3", c:scan({ reverse = true, at = at }).next)
     assert.equal("", c:scan({ reverse = true, at = at, keys_only = true }).next)
   end)
@@ -88,7 +88,7 @@ describe("a listing", function()
     local node <close> = http.node { watch_history_bytes = 48 << 20 }
     local c <close>, slow <const>, at = client.connect(node:url(), { timeout_ms = 60000 }), {}, nil
     for i = 10, 49 do at = node:ask("PUT /kv/" .. i .. "?raw", ("\1"):rep(1000000)).headers["x-raft-index"] end
-    c:delete_prefix ""
+    c:delete_prefix("", { all = true })
     for i = 1, 8 do
       slow[i] = node:connect()
       slow[i]:send(http.request("GET /kv?reverse&limit=3&at=" .. at))
@@ -115,33 +115,17 @@ describe("a filter or a preview", function()
     for name in NAMES:gmatch "%S+" do
       local response <const> = node:ask("DELETE /kv?prefix=k&" .. name .. "=*.tmp")
       assert.equal(400, response.status, name)
-      assert.matches(": not supported here; to .* GET /kv", response.body)
+      assert.matches("; to delete only some keys .* GET /kv", response.body)
     end
     assert.matches('"endsWith: ', node:ask("DELETE /kv?prefix=k&endsWith=a").body)
     for query in ("preview preview=true preview=1 preview=yes match=false match=&match=a"):gmatch "%S+" do
       assert.equal(400, node:ask("DELETE /kv?prefix=k&" .. query).status, query)
     end
     for body in ([[{"match":"a"} {"olderThan":5} {"exclude":["k"]} {"filter":{"a":1}} {"filter":[{}]}
-      {"preview":true}]]):gmatch "%S+" do
+      {"preview":true} {"end":["a","b"]} {"exclude":[]}]]):gmatch "%S+" do
       assert.equal(400, node:ask("DELETE /kv?prefix=k", body).status, body)
     end
     assert.equal(200, node:ask("GET /kv/k").status)
-  end)
-
-  it("is ignored if it restricts nothing, and on other routes", function()
-    local node <close> = http.node()
-    for name in NAMES:gmatch "%S+" do
-      for _, request in ipairs { "DELETE /kv?prefix=k&%s=", "DELETE /kv?prefix=k&%s=%%2A", "GET /kv?%s=a" } do
-        assert.equal(200, node:ask(request:format(name)).status, request:format(name))
-      end
-    end
-    for query in ("match preview=false preview=0 preview=no matches=a colour=red Before=a"):gmatch "%S+" do
-      assert.equal(200, node:ask("DELETE /kv?prefix=k&" .. query).status, query)
-    end
-    assert.equal(200, node:ask("DELETE /kv?prefix=k", '{"match":"","glob":"*","regex":null,"preview":false}').status)
-    assert.equal(200, node:ask("DELETE /kv?prefix=k", '{"exclude":[],"filter":{},"other":[[1]]}').status)
-    assert.equal(200, node:ask("PUT /kv/k?match=a&preview", '{"value":"v","filter":["a"]}').status)
-    assert.equal(200, node:ask("DELETE /kv/k?match=a&preview").status)
   end)
 end)
 
@@ -157,18 +141,10 @@ describe("a range outside of a listing", function()
     assert.equal(200, c:ask("GET /kv/k").status)
   end)
 
-  it("is ignored everywhere else", function()
+  it("is ignored by Consul's API", function()
     local c <close> = etcd.cluster {}
-    local NAMES <const> = "before=%zz&before=b&reverse=maybe&reverse&start=a&end=b&range_end=c"
-    for _, request in ipairs {
-      { "PUT /kv/k?" .. NAMES, '{"value":"v","before":1,"reverse":[],"end":"a"}' }, { "GET /kv/k?" .. NAMES },
-      { "GET /v1/kv/k?" .. NAMES }, { "GET /leases?" .. NAMES }, { "DELETE /kv/k?" .. NAMES },
-      { "GET /kv?Before=a&REVERSE&start=a&end=b" }, { "DELETE /kv?prefix=k&before=&end&reverse=true" },
-      { "DELETE /kv?prefix=k&limit=1&reverse=false&reverse=maybe", '{"before":null,"end":""}' },
-    } do
-      local response <const> = c:ask(request[1], request[2])
-      assert.equal(200, response.status, request[1])
-      assert.matches("reverse", response.headers["x-ignored"]:lower())
-    end
+    c:put "k"
+    local response <const> = c:ask "GET /v1/kv/k?before=%zz&reverse=maybe&start=a&all"
+    assert.same({ 200, "before, reverse, start, all" }, { response.status, response.headers["x-ignored"] })
   end)
 end)

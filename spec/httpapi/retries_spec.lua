@@ -12,26 +12,65 @@ local function outcome(response)
   return json.decode(response.body).err_code or response.headers["x-replay"] or "applied"
 end
 
-describe("an Idempotency-Key", function()
-  -- Each request differs from all others. A row has the request line, the body and a header.
-  local REQUESTS <const> = {
-    { "PUT /kv/a", '{"value":"1"}' }, { "PUT /kv/b", '{"value":"1"}' }, { "PUT /kv/a", '{"value":"2"}' },
-    { "PUT /kv/a1", '{"value":""}' }, { "PUT /kv/a", '{"value":"1"}', "If-Match: *" },
-    { "PUT /kv/a", '{"value":"1"}', 'If-Match: "1"' }, { "PUT /kv/a", '{"value":"1"}', "If-None-Match: *" },
-    { "PUT /kv/a?ttl=9m", '{"value":"1"}' }, { "PUT /kv/a", '{"value":"1","lease":LEASE}' },
-    { "DELETE /kv/a" }, { "DELETE /kv?prefix=a" }, { "DELETE /kv?prefix=a&limit=1" },
-    { "POST /kv/cas", '{"key":"a","value":"1","expected":""}' },
-    { "POST /kv/cas", '{"key":"a","value":"1","expected":"1"}' },
-    { "POST /kv/add", '{"key":"a"}' }, { "POST /kv/add", '{"key":"a","by":2}' },
-    { "POST /kv/add", '{"key":"a","max":9}' }, { "POST /kv/add?ttl=9m", '{"key":"a"}' },
-    { "POST /kv/mput", '{"entries":[{"key":"a","value":"1"}]}' },
-    { "POST /kv/mput", '{"entries":[{"key":"a","value":"2"}]}' }, { "POST /kv/mdelete", '{"keys":["a"]}' },
-    { "POST /txn", '{"then":[{"get":"a"}]}' }, { "POST /txn", '{"then":[{"get":"a"}],"else":[]}' },
-    { "POST /leases", '{"ttl_ms":600000}' }, { "POST /leases/LEASE/renew" }, { "DELETE /leases/LEASE" },
-    { "POST /tokens", '{"id":"t","admin":true}' }, { "POST /tokens", '{"id":"u","admin":true}' },
-    { "POST /tokens/t/rotate" }, { "DELETE /tokens/t" },
-  }
+-- Each request differs from all others. A row has the request line, the body and a header.
+local REQUESTS <const> = {
+  { "PUT /kv/a", '{"value":"1"}' }, { "PUT /kv/b", '{"value":"1"}' }, { "PUT /kv/a", '{"value":"2"}' },
+  { "PUT /kv/a1", '{"value":""}' }, { "PUT /kv/a", '{"value":"1"}', "If-Match: *" },
+  { "PUT /kv/a", '{"value":"1"}', 'If-Match: "1"' }, { "PUT /kv/a", '{"value":"1"}', "If-None-Match: *" },
+  { "PUT /kv/a?ttl=9m", '{"value":"1"}' }, { "PUT /kv/a", '{"value":"1","lease":LEASE}' },
+  { "DELETE /kv/a" }, { "DELETE /kv?prefix=a" }, { "DELETE /kv?prefix=a&limit=1" },
+  { "POST /kv/cas", '{"key":"a","value":"1","expected":""}' },
+  { "POST /kv/cas", '{"key":"a","value":"1","expected":"1"}' },
+  { "POST /kv/add", '{"key":"a"}' }, { "POST /kv/add", '{"key":"a","by":2}' },
+  { "POST /kv/add", '{"key":"a","max":9}' }, { "POST /kv/add?ttl=9m", '{"key":"a"}' },
+  { "POST /kv/mput", '{"entries":[{"key":"a","value":"1"}]}' },
+  { "POST /kv/mput", '{"entries":[{"key":"a","value":"2"}]}' }, { "POST /kv/mdelete", '{"keys":["a"]}' },
+  { "POST /txn", '{"then":[{"get":"a"}]}' }, { "POST /txn", '{"then":[{"get":"a"}],"else":[]}' },
+  { "POST /leases", '{"ttl_ms":600000}' }, { "POST /leases/LEASE/renew" }, { "DELETE /leases/LEASE" },
+  { "POST /tokens", '{"id":"t","admin":true}' }, { "POST /tokens", '{"id":"u","admin":true}' },
+  { "POST /tokens/t/rotate" }, { "DELETE /tokens/t" },
+}
 
+describe("a used seq", function()
+  it("gives a retry its response, and any other write the error seq_used", function()
+    local node <close> = http.node()
+    local lease <const> = json.decode(node:ask("POST /leases", '{"ttl_ms":600000}').body).lease
+    for i, first in ipairs(REQUESTS) do
+      local function send(request, seq)
+        local line <const>, body <const> = request[1]:gsub("LEASE", lease), request[2]
+        return node:ask(line, body and (body:gsub("LEASE", lease)),
+          { "X-Client-Id: c" .. i, "X-Seq: " .. seq, request[3] })
+      end
+      local status <const> = send(first, 2).status
+      local digest <const> = node.server:stats().keys_digest
+      for _, second in ipairs(REQUESTS) do
+        local response <const> = send(second, 2)
+        assert.equal("same", response.headers["x-replay"], second[1])
+        if second == first then
+          assert.equal(status, response.status, first[1])
+          assert.not_equal("seq_used", outcome(response), first[1])
+        else
+          assert.same({ 409, "seq_used" }, { response.status, outcome(response), response.headers.etag }, second[1])
+        end
+      end
+      local older <const> = send(first, 1)
+      assert.same({ 409, "seq_used", "older" }, { older.status, outcome(older), older.headers["x-replay"] })
+      assert.equal(assert(digest), node.server:stats().keys_digest)
+    end
+  end)
+
+  it("is a retry with the grants of a token in another order", function()
+    local node <close> = http.node()
+    local function create(grants)
+      return outcome(node:ask("POST /tokens", ('{"id":"t","grants":{%s},"client_id":"c","seq":1}'):format(grants)))
+    end
+    assert.equal("applied", create '"b":"r","a":"rw"')
+    assert.equal("same", create '"a":"rw","b":"r"')
+    assert.equal("seq_used", create '"a":"r","b":"rw"')
+  end)
+end)
+
+describe("an Idempotency-Key", function()
   it("is refused with a different request", function()
     local node <close> = http.node()
     local lease <const> = json.decode(node:ask("POST /leases", '{"ttl_ms":600000}').body).lease
@@ -106,7 +145,7 @@ describe("while --tokens is introduced,", function()
       end
       run(false)
       assert.same({ "applied", "applied" }, run(first_has_tokens, 1, 2))
-      assert.same({ "older", "same", "applied" }, run(not first_has_tokens, 1, 2, 3))
+      assert.same({ "seq_used", "same", "applied" }, run(not first_has_tokens, 1, 2, 3))
     end
   end)
 end)

@@ -412,7 +412,7 @@ describe("an access token", function()
     local a <close> = connect(console:create_token({ id = "a", admin = true }).secret)
     local b <close> = connect(console:create_token({ id = "b", admin = true }).secret)
     assert.is_true(a:put("k", "1", { client_id = "c", seq = 1 }).ok)
-    assert.equal(200, change(a)) -- the node returns the stored reply of the put
+    assert.equal(409, change(a)) -- the put has used this seq
     assert.equal(404, change(b))
   end)
 
@@ -562,7 +562,7 @@ describe("an access token", function()
 
   it("that is removed while a large body is decoded cannot change the members", function()
     local header <const> = { "X-Token: " .. console:create_token({ id = "a", admin = true }).secret }
-    local request <const> = http.request("DELETE /cluster/members/n9", ('{"x":[%s0]}'):format(("0,"):rep(3000000)),
+    local request <const> = http.request("DELETE /cluster/members/n9", ('{"read":[%s0]}'):format(("0,"):rep(3000000)),
       header)
     local connection <close> = node:connect()
     connection:send(request:sub(1, -2))

@@ -75,8 +75,11 @@ describe("the Lua client", function()
     local node <close> = start()
     local c <close> = connect(node)
     c:mput { ["a/1"] = "1", ["a/2"] = "2", b = "3" }
-    assert.same({ 1, true }, { c:delete_prefix("a/", { limit = 1 }).deleted, c:delete_prefix("", { limit = 1 }).more })
-    assert.same({ 1, false }, { c:delete_prefix("").deleted, c:delete_prefix("").more })
+    assert.equal(1, c:delete_prefix("a/", { limit = 1 }).deleted)
+    assert.equal("bad_request", c:delete_prefix("").err_code)
+    assert.is_true(c:delete_prefix("", { limit = 1, all = true }).more)
+    local last <const> = c:delete_prefix("", { all = true })
+    assert.same({ 1, false }, { last.deleted, last.more })
   end)
 
   it("writes keys that expire, and renews and releases leases", function()

@@ -87,7 +87,7 @@ describe("an asynchronous write in a simulated world", function()
     local world <close>, leader = make_world()
     outcome(world, leader, take(world, leader, put("1", 1)))
     local status = outcome(world, leader, take(world, leader, put("2", 1)))
-    assert.same({ true, "same" }, { status.result.ok, status.replay })
+    assert.same({ "seq_used", "same" }, { status.result.err_code, status.replay })
     assert.equal("1", submit(world, leader, { op = "get", key = "k" }).value)
   end)
 

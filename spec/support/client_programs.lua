@@ -27,7 +27,7 @@ local BACKLOG <const> = 512
 
 local LANGUAGES <const> = {
   python = { file = "program.py", run = "/usr/bin/python3", prelude = [[
-import os, signal, socket, sys, threading, time, warnings
+import os, signal, socket, sys, threading, time
 import kvclient
 from kvclient import Client, Error, kv
 client, NODE, RELAY = Client(), os.getenv("KVSERVER_ENDPOINTS"), os.getenv("RELAY")

@@ -15,7 +15,7 @@ describe("native.types", function()
       "lease_not_found", "method_not_allowed", "not_leader", "not_owner", "no_leader", "not_ready", "request_timeout",
       "too_large", "too_many_requests", "overloaded", "timeout", "disk_full", "store_full", "change_in_progress",
       "unreachable",
-      "id_used", "idempotency_key_reused", "foreign", "other_cluster",
+      "id_used", "idempotency_key_reused", "seq_used", "foreign", "other_cluster",
       "would_lose_quorum", "no_quorum", "removed", "unsupported", "compacted", "out_of_range", "not_a_number",
       "internal",
     }, names(types.err_codes))

@@ -113,8 +113,8 @@ bool gate_replay(struct distributedkv *dkv, const struct command *command, struc
   return kvsm_replay(dkv->state.sm, command, out);
 }
 
-void gate_count_replay(struct distributedkv *dkv, const struct command *command, enum replay kind) {
-  kvsm_count_replay(dkv->state.sm, command, kind);
+void gate_count_replay(struct distributedkv *dkv, enum replay kind) {
+  kvsm_count_replay(dkv->state.sm, kind);
 }
 
 struct kvsm_replays gate_replays(struct distributedkv *dkv) {

@@ -69,7 +69,7 @@ const struct history *gate_history(struct distributedkv *dkv);
 uint64_t gate_tokens(struct distributedkv *dkv, uint64_t known, struct buffer *out);
 uint64_t gate_token_for_retries(struct distributedkv *dkv, const uint8_t hash[SECRET_HASH_BYTES]);
 bool gate_replay(struct distributedkv *dkv, const struct command *command, struct apply_result *out);
-void gate_count_replay(struct distributedkv *dkv, const struct command *command, enum replay kind);
+void gate_count_replay(struct distributedkv *dkv, enum replay kind);
 struct kvsm_replays gate_replays(struct distributedkv *dkv);
 bool gate_lease(struct distributedkv *dkv, uint64_t lease, struct kvsm_lease *out);
 bool gate_allows_lease(struct distributedkv *dkv, uint64_t token, uint64_t lease, uint64_t owner, enum kvsm_use use);

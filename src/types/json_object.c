@@ -140,16 +140,9 @@ static const char *report_unknown(struct json_object *object, struct bytes text)
                          text);
 }
 
-/* An unknown array or object is reported at its first item, or else at its end, so that an empty one can be told. */
-static const char *report_nested(struct json_object *object, bool is_empty) {
-  if (!object->has_unreported) return NULL;
-  object->has_unreported = false;
-  return report_unknown(object, is_empty ? bytes_of("") : bytes_make(NULL, 0));
-}
-
 static const char *on_scalar(void *context, enum json_kind kind, struct bytes text) {
   struct json_object *object = context;
-  if (object->skipping > 0) return report_nested(object, false);
+  if (object->skipping > 0) return NULL;
   if (object->depth == 0) return refuse_kind(object, NULL, json_kind_name(JSON_OBJECT), kind);
   if (innermost(object)->shape == NULL) return take_item(object, kind, text);
   if (kind == JSON_NULL && object->skips_null) return NULL;
@@ -177,11 +170,8 @@ static const char *on_begin(void *context, enum json_kind kind) {
     return NULL;
   }
   const struct json_level *level = innermost(object);
-  if (object->skipping > 0 || (level->shape != NULL && field == NULL)) {
-    const char *message = report_nested(object, false);
-    object->has_unreported = object->skipping++ == 0;
-    return message;
-  }
+  if (object->skipping > 0 || (level->shape != NULL && field == NULL))
+    return object->skipping++ == 0 ? report_unknown(object, bytes_make(NULL, 0)) : NULL;
   if (level->shape == NULL) {
     const struct json_shape *items = level->field->inside;
     if (items == NULL || kind != JSON_OBJECT)
@@ -228,7 +218,7 @@ static const char *on_end(void *context) {
   struct json_object *object = context;
   if (object->skipping > 0) {
     object->skipping--;
-    return report_nested(object, true);
+    return NULL;
   }
   struct json_level *level = innermost(object);
   const struct json_shape *shape = level->shape;
@@ -252,7 +242,6 @@ void json_object_init(struct json_object *object, const struct json_shape *shape
   object->target = target;
   object->skips_null = false;
   object->unknown = NULL;
-  object->has_unreported = false;
   object->present = 0;
   object->message[0] = '\0';
   object->depth = 0;

@@ -59,8 +59,7 @@ struct json_object {
   void *target;
   bool skips_null; /* every field whose value is null counts as absent */
   /* Called at the value of a field that `shape` does not have. `name` is cut to NAME_BYTES_MAX; `text` is the text of a
-   * scalar, empty for an empty array or object, and NULL for other ones. Returns NULL to skip the field, or an error
-   * message. */
+   * scalar, and empty for an array or an object. Returns NULL to skip the field, or an error message. */
   const char *(*unknown)(struct json_object *object, const struct json_shape *shape, struct bytes name,
                          struct bytes text);
   uint64_t present;                     /* JSON_BIT of each field that the outermost object had */
@@ -75,7 +74,6 @@ struct json_object {
   } levels[JSON_LEVELS_MAX];
   struct buffer *text;            /* buffer for the decoded strings; a string is kept until its object ends */
   unsigned skipping;              /* number of open objects and arrays inside an ignored value */
-  bool has_unreported;            /* `unknown` has not been called for this ignored value yet */
   const struct json_field *field; /* the field whose value comes next; NULL: the value is ignored */
   const char *name;               /* the name of that field in the JSON text */
   const struct json_shape *shape;

@@ -31,6 +31,7 @@ static const char *const names[] = {
     [ERR_UNREACHABLE] = "unreachable",
     [ERR_ID_USED] = "id_used",
     [ERR_IDEMPOTENCY_KEY_REUSED] = "idempotency_key_reused",
+    [ERR_SEQ_USED] = "seq_used",
     [ERR_FOREIGN] = "foreign",
     [ERR_OTHER_CLUSTER] = "other_cluster",
     [ERR_WOULD_LOSE_QUORUM] = "would_lose_quorum",

@@ -32,6 +32,7 @@ enum err_code {
   ERR_UNREACHABLE,
   ERR_ID_USED,
   ERR_IDEMPOTENCY_KEY_REUSED,
+  ERR_SEQ_USED,
   ERR_FOREIGN,
   ERR_OTHER_CLUSTER,
   ERR_WOULD_LOSE_QUORUM,
@@ -58,6 +59,7 @@ static inline bool err_code_is_of_add(enum err_code code) {
 enum replay {
   REPLAY_NONE = 0, /* the command was applied */
   REPLAY_SAME,     /* the client has retried with its last seq; this is the stored result */
+  REPLAY_OTHER,    /* the seq is the client's last one, but this is the result of a different request */
   REPLAY_OLDER     /* the seq is below the client's last seq; this is the result of a later request */
 };
 

@@ -79,7 +79,7 @@ M.methods = {
   mget = { KEYS, request(M.READ, M.AT) },
   mput = { required("entries", { any_of = { M.ENTRIES, { values = "string" } } }), write() },
   mdelete = { KEYS, write() },
-  delete_prefix = { required("prefix", "word"), write { limit = "word" } },
+  delete_prefix = { required("prefix", "word"), write { limit = "word", all = "boolean" } },
   txn = { required("txn", M.TXN), write() },
   scan = { request(M.READ, M.AT, M.RANGE, { limit = "word", keys_only = "any" }) },
   changes = { required("options", options(watches.FIELDS, {

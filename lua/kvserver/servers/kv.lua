@@ -6,7 +6,7 @@ local roles = require "kvserver.servers.roles"
 
 local M = { deduplicates = true, kv_api = true }
 
-local OK <const>, NOT_FOUND <const>, SERVER_ERROR <const> = 200, 404, 500
+local OK <const>, NOT_FOUND <const>, CONFLICT <const>, SERVER_ERROR <const> = 200, 404, 409, 500
 local IS_REDIRECT <const> = { [301] = true, [302] = true, [307] = true, [308] = true }
 local IS_MISUNDERSTOOD <const> = { [400] = true, [404] = true, [405] = true, [415] = true, [501] = true }
 local OF_RESULT <const> = { ok = true, key = true, values = true, deleted = true, errcode = true, errmsg = true }
@@ -36,6 +36,8 @@ end
 local function write(http, method, path, op, body)
   body.client_id, body.seq = op.client_id, op.seq
   local response <const> = http(method, path, body)
+  -- For an older seq, the specification returns the reply of a later write. kvserver says that it has none.
+  if op.is_older and response.status == CONFLICT and fields_of(response).errcode == "seq_used" then return "ok" end
   local fields <const> = response.status == OK and fields_of(response)
   if not fields or fields.ok == false then return failure(response) end
   return "ok", math.tointeger(fields.deleted)

@@ -90,6 +90,7 @@ const char *api_replay_header(enum replay replay) {
   case REPLAY_NONE:
     return "";
   case REPLAY_SAME:
+  case REPLAY_OTHER:
     return "X-Replay: same\r\n";
   case REPLAY_OLDER:
     return "X-Replay: older\r\n";
@@ -144,7 +145,26 @@ static void append_txn(const struct apply_result *result, struct buffer *out) {
   buffer_append_byte(out, ']');
 }
 
+#define USE_NEW_CLIENT_ID "give each writer a new random client_id at each start, and send one write at a time"
+
+/* The state machine returns the stored result for each used seq. If that result belongs to another request, this
+ * function returns an error in its place, because the client would take the result for its own. */
+static const struct apply_result *own_result(const struct apply_result *result) {
+  static const struct apply_result other = {
+      .err_code = ERR_SEQ_USED,
+      .replay = REPLAY_OTHER,
+      .err_msg = "seq: this client_id has used it for a different write; nothing was done; " USE_NEW_CLIENT_ID};
+  static const struct apply_result older = {
+      .err_code = ERR_SEQ_USED,
+      .replay = REPLAY_OLDER,
+      .err_msg = "seq: this client_id has used a higher one; this attempt was not applied, but an earlier one may have "
+                 "been; " USE_NEW_CLIENT_ID};
+  if (result->replay == REPLAY_OTHER) return &other;
+  return result->replay == REPLAY_OLDER ? &older : result;
+}
+
 void api_append_result(struct httpapi *api, const struct apply_result *result, struct buffer *out) {
+  result = own_result(result);
   if (!result->ok) {
     json_write_error(out, err_code_name(result->err_code), result->err_msg);
     if (result->err_code == ERR_CONDITION_FAILED) {
@@ -176,6 +196,7 @@ void api_append_result(struct httpapi *api, const struct apply_result *result, s
 
 void api_write_result(struct call *call, const struct apply_result *result) {
   struct httpapi *api = call->api;
+  result = own_result(result);
   buffer_clear(&api->reply);
   api_append_result(api, result, &api->reply);
   struct bytes headers = api_headers(api, call->request.index, api_replay_header(result->replay));

@@ -1,10 +1,12 @@
 /* Decides what happens with input that a route does not take, so that no part of a request is lost without a word.
  *
- * The row of a route declares its parameters and fields. Any other name has one of two fates:
- *   - The request is refused if the client probably relies on the name. This is so for a name of this API in any
- *     spelling, and for a near miss of a name that guards or limits a write. It is also so for a range, a filter or a
- *     preview in DELETE /kv.
- *   - Otherwise the request proceeds, and the header X-Ignored of the response lists the name.
+ * The row of a route declares its parameters and fields. A native route refuses any other name, because the client may
+ * rely on it, or may have forgotten to escape a "&" or a "?" in a key. The only exceptions are the few names that a
+ * client can send with all of its requests; the header X-Ignored of the response lists those.
+ *
+ * Consul and etcd ignore unknown names, and their clients depend on this. So their routes refuse only a name of the
+ * native API, or a near miss of a name that guards or limits a write.
+ *
  * Headers that would change the meaning of the body are refused here, too. */
 #include "httpapi/input/input.h"
 #include "base/words.h"
@@ -164,8 +166,8 @@ static bool is_near(const struct route *route, const struct guard *guard, const 
          (guard->reach > GUARD_OWN || takes(route, &own));
 }
 
-/* The parameters that are never refused for their place or their spelling. */
-#define IGNORED_ELSEWHERE (PARAM(REDIRECTED) | PARAM(BEFORE) | PARAM(REVERSE))
+/* These names mean nothing outside of their own routes. */
+#define LOCAL_PARAMS (PARAM(REDIRECTED) | PARAM(BEFORE) | PARAM(REVERSE) | PARAM(ALL))
 
 /* Returns the name of this API that the client probably means; NULL if there is none. */
 static const char *find_meant(const struct request *request, const struct stem *stem) {
@@ -176,7 +178,7 @@ static const char *find_meant(const struct request *request, const struct stem *
   if (of_dialect != NULL) return of_dialect->name;
   const struct guard *guard = find_guard(stem);
   const char *name = guard != NULL ? guard->name : find_field(&body_all_fields, true, stem);
-  if (name == NULL) name = find_param(~IGNORED_ELSEWHERE, stem);
+  if (name == NULL) name = find_param(~LOCAL_PARAMS | route->params, stem);
   if (name != NULL || !route_writes(route)) return name;
   for (size_t i = 0; i < COUNT(branches) && (route->optional & BODY_BIT(BODY_THEN)) != 0; i++)
     if (has_stem(branches[i][0], stem)) return branches[i][1];
@@ -188,19 +190,22 @@ static const char *find_meant(const struct request *request, const struct stem *
 
 /* Returns whether a route that does not take a name gives the client what it asks for, or more. For example, a read is
  * safe to retry, and is never redirected. So a client can send such a name with all of its requests. */
-static bool is_harmless(const struct route *route, const struct stem *stem) {
-  uint64_t params = PARAMS_CLIENT | PARAM(MODE) | PARAM(READ) | PARAM(FORWARD);
-  if (route->method == HTTP_METHOD_GET) params |= PARAM(IF_NONE_MATCH);
-  if (route->body == FORM_DELETION) params |= PARAM(RAW);
-  return find_param(params, stem) != NULL && !takes(route, stem);
-}
-
-/* Programs use these common words for their own fields. Such a field is no mistake unless the route takes the name. */
-static bool is_own_field(const struct route *route, const struct stem *stem) {
-  return find_param((PARAM(AT) | PARAM(PREVIOUS)) & ~route->params, stem) != NULL;
+static bool is_harmless(const struct route *route, struct bytes name) {
+  static const char *const names[] = {"mode", "read",        "forward", "client_id",
+                                      "seq",  "X-Client-Id", "X-Seq",   "Idempotency-Key"};
+  if (bytes_equal(name, bytes_of("_"))) return route->method == HTTP_METHOD_GET; /* jQuery's cache buster */
+  for (size_t i = 0; i < COUNT(names); i++) {
+    if (!http_text_equal(name, names[i])) continue;
+    struct stem stem;
+    set_stem(&stem, name);
+    return !takes(route, &stem);
+  }
+  return false;
 }
 
 /* ---- the fate of a name ---- */
+
+#define SEE_OPENAPI "GET /openapi.json lists what each request takes"
 
 /* Returns what a client can do instead of sending a name that the route does not take; NULL: there is no advice. */
 static const char *advice_for(const struct request *request, const struct stem *meant) {
@@ -211,7 +216,8 @@ static const char *advice_for(const struct request *request, const struct stem *
   if ((is_expiry || has_stem("lease", meant)) && route->instead_of_ttl != NULL) return route->instead_of_ttl;
   if (is_expiry && (route->optional & BODY_BIT(BODY_TTL_MS)) != 0) return "use ttl_ms";
   if (!route_writes(route)) return NULL;
-  return guard != NULL ? guard->advice : of_dialect != NULL ? of_dialect->advice : NULL;
+  if (guard != NULL && guard->advice != NULL) return guard->advice;
+  return of_dialect != NULL ? of_dialect->advice : route->instead_of_unknown;
 }
 
 /* Explains why a name is refused, and how the route takes what the client means. `shape` is as in input_judge. */
@@ -234,20 +240,47 @@ static void explain(const struct request *request, const struct json_shape *shap
               param, is_header(param) ? "" : "= in the URL");
   else
     error_set(why, STATUS_INVALID, "%s%s%snot supported here; %s", is_exact ? "" : "unknown (did you mean ",
-              is_exact ? "" : meant, is_exact ? "" : "?), and ",
-              advice != NULL ? advice : "GET /openapi.json lists what each request takes");
+              is_exact ? "" : meant, is_exact ? "" : "?), and ", advice != NULL ? advice : SEE_OPENAPI);
+}
+
+/* Explains the refusal of a name that the API does not have. `shape` is as in input_judge. */
+static void explain_unknown(const struct route *route, const struct json_shape *shape, struct bytes name,
+                            struct error *why) {
+  const char *known[(size_t)PARAMS + BODY_FIELDS] = {NULL};
+  for (size_t i = 0; shape != NULL && i < shape->fields_count; i++)
+    if ((shape->ignored & JSON_BIT(i)) == 0) known[i] = shape->fields[i].name;
+  for (size_t i = 0; shape == NULL && i < PARAMS; i++)
+    if ((route->params & ~PARAMS_HEADERS & PARAM_BIT(i)) != 0) known[i] = param_rows[i].name;
+  const char *near = name_nearest(name, known, COUNT(known));
+  const char *advice = route->instead_of_unknown != NULL ? route->instead_of_unknown : SEE_OPENAPI;
+  if (near != NULL)
+    error_set(why, STATUS_INVALID, "unknown %s (did you mean %s?)", shape != NULL ? "field" : "parameter", near);
+  else if (shape != NULL)
+    error_set(why, STATUS_INVALID, "unknown field; %s", advice);
+  else
+    error_set(why, STATUS_INVALID, "unknown parameter; in a key or prefix, write ? as %%3F and & as %%26; %s", advice);
 }
 
 bool input_judge(const struct request *request, const struct json_shape *shape, struct bytes name, struct error *why) {
-  struct stem stem;
-  set_stem(&stem, name);
-  const char *meant = find_meant(request, &stem);
-  if (meant == NULL || is_harmless(request->route, &stem) || (shape != NULL && is_own_field(request->route, &stem))) {
+  const struct route *route = request->route;
+  const bool is_in_item = shape != NULL && shape->fields != body_all_fields.fields;
+  if (route->takes_any_input || (!is_in_item && is_harmless(route, name))) {
     input_ignore(request, name);
     return true;
   }
-  explain(request, shape, name, meant, why);
-  return false;
+  struct stem stem;
+  set_stem(&stem, name);
+  const char *meant = find_meant(request, &stem);
+  if (meant != NULL) {
+    explain(request, shape, name, meant, why);
+    return false;
+  }
+  if (route->dialect->refuses_unknown_names) {
+    explain_unknown(route, shape, name, why);
+    return false;
+  }
+  input_ignore(request, name);
+  return true;
 }
 
 static bool refuse_name(const struct request *request, struct bytes name, const char *why) {
@@ -261,105 +294,23 @@ static bool check_name(const struct request *request, struct bytes name) {
   return input_judge(request, NULL, name, &why) || refuse_name(request, name, why.text);
 }
 
-/* ---- names that restrict the deletion of a prefix ---- */
-
-enum restriction_kind {
-  RESTRICTION_BOUND,  /* counts only in this spelling */
-  RESTRICTION_ORDER,  /* counts only in this spelling, and together with a limit */
-  RESTRICTION_FILTER, /* counts in any spelling */
-  RESTRICTION_PREVIEW /* counts in any spelling */
-};
-
-/* A client that sends one of these names expects some keys of the prefix to remain. */
-static const struct restriction {
-  const char *name;
-  enum restriction_kind kind;
-} restrictions[] = {
-    {"before", RESTRICTION_BOUND},    {"end", RESTRICTION_BOUND},         {"range_end", RESTRICTION_BOUND},
-    {"start", RESTRICTION_BOUND},     {"reverse", RESTRICTION_ORDER},     {"match", RESTRICTION_FILTER},
-    {"pattern", RESTRICTION_FILTER},  {"glob", RESTRICTION_FILTER},       {"regex", RESTRICTION_FILTER},
-    {"filter", RESTRICTION_FILTER},   {"suffix", RESTRICTION_FILTER},     {"ends_with", RESTRICTION_FILTER},
-    {"contains", RESTRICTION_FILTER}, {"include", RESTRICTION_FILTER},    {"exclude", RESTRICTION_FILTER},
-    {"except", RESTRICTION_FILTER},   {"older_than", RESTRICTION_FILTER}, {"newer_than", RESTRICTION_FILTER},
-    {"preview", RESTRICTION_PREVIEW},
-};
-
-enum value_form {
-  VALUE_TEXT,
-  VALUE_ABSENT, /* a query parameter without "=", which turns a switch on */
-  VALUE_NESTED  /* a JSON array or object, whose content is skipped */
-};
-
-/* A subscript does not count, because libraries send lists and objects as match[]=a, match[0]=a or filter[name]=a. */
-static const struct restriction *find_restriction(struct bytes name) {
-  struct bytes rest = name;
-  struct stem stem;
-  set_stem(&stem, take_until(&rest, '['));
-  for (size_t i = 0; i < COUNT(restrictions); i++) {
-    const struct restriction *row = &restrictions[i];
-    bool is_exact = row->kind == RESTRICTION_BOUND || row->kind == RESTRICTION_ORDER;
-    if (is_exact ? bytes_equal(name, bytes_of(row->name)) : has_stem(row->name, &stem)) return row;
-  }
-  return NULL;
-}
-
-/* Like input_judge_range, for a value in any form. */
-static bool judge_restriction(const struct request *request, struct bytes name, struct bytes value,
-                              enum value_form form, struct error *why) {
-  if ((request->route->params & PARAM(DELETED_PREFIX)) == 0) return true;
-  const struct restriction *restriction = find_restriction(name);
-  if (restriction == NULL) return true;
-  const char *advice = "to delete a range, list its keys with GET /kv, and send them to POST /kv/mdelete";
-  const bool is_set = form == VALUE_NESTED || (value.len > 0 && !bytes_equal(value, bytes_of("*")));
-  bool keeps_keys = false;
-  struct bytes limit;
-  switch (restriction->kind) {
-  case RESTRICTION_BOUND:
-    keeps_keys = value.len > 0;
-    break;
-  case RESTRICTION_ORDER:
-    if (http_query_find(request->http->query, "limit", &limit)) boolean_parse(value, &keeps_keys);
-    break;
-  case RESTRICTION_FILTER:
-    keeps_keys = is_set;
-    advice = "to delete only some keys of the prefix, list them with GET /kv, and send them to POST /kv/mdelete";
-    break;
-  case RESTRICTION_PREVIEW:
-    keeps_keys = form == VALUE_ABSENT || (is_set && !http_text_equal(value, "no") && !http_text_equal(value, "off"));
-    if (value.len > 0) boolean_parse(value, &keeps_keys);
-    advice = "to see which keys would be deleted, send GET /kv with the same prefix";
-    break;
-  }
-  if (keeps_keys) error_set(why, STATUS_INVALID, "not supported here; %s", advice);
-  return !keeps_keys;
-}
-
-/* The JSON reader passes NULL as the text of an array or an object that is not empty. */
-bool input_judge_range(const struct request *request, struct bytes name, struct bytes value, struct error *why) {
-  return judge_restriction(request, name, value, value.data == NULL ? VALUE_NESTED : VALUE_TEXT, why);
-}
-
 /* ---- the query ---- */
 
 /* Returns the query parameter of the route that has exactly this name; PARAMS if there is none. */
 static int find_taken(const struct route *route, struct bytes name) {
-  for (uint64_t rest = (route->params | route->unlisted) & ~PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
+  uint64_t params = route->params | route->unlisted;
+  if (route->body == FORM_DELETION) params |= PARAM(RAW); /* body_decode reads it */
+  for (uint64_t rest = params & ~PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
     const char *own = param_rows[__builtin_ctzll(rest)].name;
     if (own != NULL && bytes_equal(name, bytes_of(own))) return __builtin_ctzll(rest);
   }
   return PARAMS;
 }
 
-static bool check_unknown_param(const struct request *request, struct bytes name, struct bytes value) {
-  struct buffer *decoded_name = &request->api->value, decoded_value = {0};
-  const enum value_form form = value.data == NULL ? VALUE_ABSENT : VALUE_TEXT;
-  struct error why;
-  buffer_clear(decoded_name);
-  if (http_query_decode(name, decoded_name)) name = buffer_view(decoded_name);
-  if (http_query_decode(value, &decoded_value)) value = buffer_view(&decoded_value);
-  const bool is_safe = judge_restriction(request, name, value, form, &why);
-  buffer_deinit(&decoded_value);
-  return is_safe ? check_name(request, name) : refuse_name(request, name, why.text);
+static bool check_unknown_param(const struct request *request, struct bytes name) {
+  struct buffer *decoded = &request->api->value;
+  buffer_clear(decoded);
+  return check_name(request, http_query_decode(name, decoded) ? buffer_view(decoded) : name);
 }
 
 bool input_check_query(const struct request *request) {
@@ -371,7 +322,7 @@ bool input_check_query(const struct request *request) {
     struct bytes name = take_until(&value, '=');
     int param = find_taken(request->route, name);
     if (param == PARAMS) {
-      if (!check_unknown_param(request, name, value)) return false;
+      if (!check_unknown_param(request, name)) return false;
     } else if ((seen & PARAM_BIT(param)) != 0 && !bytes_equal(value, values[param])) {
       return refuse_name(request, name, "was sent twice with different values, expected once");
     } else {
@@ -452,8 +403,11 @@ static bool check_header(const struct request *request, const struct http_header
   if (begins_with(name, "Content-")) return route->body == FORM_NONE || check_content(request, header);
   for (uint64_t rest = PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
     int param = __builtin_ctzll(rest);
-    if (http_text_equal(name, param_rows[param].name))
-      return ((route->params | route->unlisted) & PARAM_BIT(param)) != 0 || check_name(request, name);
+    if (!http_text_equal(name, param_rows[param].name)) continue;
+    if (((route->params | route->unlisted) & PARAM_BIT(param)) != 0) return true;
+    if (param != PARAM_IF_NONE_MATCH || route->method != HTTP_METHOD_GET) return check_name(request, name);
+    input_ignore(request, name); /* the whole response is always a valid answer to a cache */
+    return true;
   }
   if (!route_writes(route)) return true;
   set_stem(&stem, name);
@@ -461,6 +415,8 @@ static bool check_header(const struct request *request, const struct http_header
     return refuse_name(request, name, "a key has no date; use If-Match with its ETag");
   for (size_t i = 0; i < COUNT(guards); i++)
     if (guards[i].reach == GUARD_HEADER && has_stem(guards[i].name, &stem)) return check_name(request, name);
+  if (route->dialect->refuses_unknown_names && begins_with(name, "If-"))
+    return refuse_name(request, name, "unknown condition; a write takes only If-Match or If-None-Match");
   return true;
 }
 

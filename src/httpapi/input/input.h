@@ -31,9 +31,6 @@ bool input_check_charset(const struct request *request);
 /* Decides on a name that the route does not take in this place. `shape` is the object that has the field; NULL: the
  * name is outside of the body. Either lists the name as ignored, or returns false and says in *why what is wrong. */
 bool input_judge(const struct request *request, const struct json_shape *shape, struct bytes name, struct error *why);
-/* Returns false, and says why, if a name that the route does not take is meant to exclude keys from the deletion of a
- * prefix, as a range, a filter or a preview does. Ignoring it would delete these keys. */
-bool input_judge_range(const struct request *request, struct bytes name, struct bytes value, struct error *why);
 
 /* ---- params.c ---- */
 
@@ -59,6 +56,7 @@ bool params_body_is_raw(struct request *request, bool *raw);
 /* Converts the spelling in `text` to its key (types/key.h), and makes *key a view of it. Returns false if it has
  * refused the request; `name` is for this message. */
 bool params_unspell_key(const struct request *request, const char *name, struct buffer *text, struct bytes *key);
+#define MISSING_KEY_ETAG "\"0\""
 /* Appends the lists of ETags in all headers with this name. */
 void params_etags(const struct http_message *request, const char *name, struct buffer *out);
 /* Returns whether a list of ETags contains the ETag of this version, or is "*". `accepts_weak` selects the weak

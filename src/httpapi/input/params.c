@@ -8,6 +8,7 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 /* ---- types ---- */
 
@@ -109,10 +110,14 @@ static bool read_prefix(struct request *request) {
   return read_key(request, PARAM_PREFIX, &request->api->key, &request->params.key);
 }
 
+/* An empty prefix is usually a variable that was not set, so deleting all keys needs a word that says so. */
 static bool read_deleted_prefix(struct request *request) {
-  if (!read_prefix(request)) return false;
-  return (request->params.present & PARAM(PREFIX)) != 0 ||
-         request_refuse(request, ERR_BAD_REQUEST, "prefix: missing; an empty prefix (?prefix=) deletes all keys");
+  bool all = false;
+  if (!read_prefix(request) || !read_bool(request, PARAM_ALL, &all)) return false;
+  return request->params.key.len > 0 || all ||
+         request_refuse(request, ERR_BAD_REQUEST,
+                        "prefix: %s, so nothing was deleted; to delete all keys, add all=true",
+                        (request->params.present & PARAM(PREFIX)) != 0 ? "empty" : "missing");
 }
 
 /* ---- reads and watches ---- */
@@ -284,11 +289,35 @@ static struct bytes text_field(const struct body *body, enum body_field field, s
   return (body->present & BODY_BIT(field)) != 0 ? text : bytes_make(NULL, 0);
 }
 
+struct grant {
+  uint8_t rights;
+  struct bytes prefix;
+};
+
+static int compare_grants(const void *left, const void *right) {
+  const struct grant *a = left, *b = right;
+  const int order = bytes_compare(a->prefix, b->prefix);
+  return order != 0 ? order : a->rights - b->rights;
+}
+
+/* The grants are the fields of a JSON object, so a retry can send them in another order. */
+static void append_sorted_grants(struct bytes encoded, struct buffer *out) {
+  struct grant grants[TOKEN_GRANTS_MAX];
+  size_t count = 0;
+  while (count < TOKEN_GRANTS_MAX && token_next_grant(&encoded, &grants[count].rights, &grants[count].prefix))
+    count++;
+  qsort(grants, count, sizeof *grants, compare_grants);
+  for (size_t i = 0; i < count; i++)
+    token_append_grant(out, grants[i].rights, grants[i].prefix);
+}
+
 struct fingerprint params_admin_fingerprint(const struct request *request) {
   const struct body *body = request->body;
+  struct buffer grants = {0};
+  append_sorted_grants(buffer_view(&body->grants), &grants);
   const struct bytes texts[] = {request->http->path, text_field(body, BODY_ID, body->id),
                                 text_field(body, BODY_ADDRESS, body->address), text_field(body, BODY_ROLE, body->role),
-                                buffer_view(&body->grants)};
+                                buffer_view(&grants)};
   struct buffer encoded = {0};
   buffer_append_byte(&encoded, request->http->method == HTTP_METHOD_DELETE);
   buffer_append_byte(&encoded, body->admin);
@@ -300,6 +329,7 @@ struct fingerprint params_admin_fingerprint(const struct request *request) {
   }
   struct fingerprint fingerprint = params_fingerprint(request, &(struct command){.value = buffer_view(&encoded)});
   buffer_deinit(&encoded);
+  buffer_deinit(&grants);
   return fingerprint;
 }
 
@@ -315,7 +345,8 @@ void params_etags(const struct http_message *request, const char *name, struct b
   }
 }
 
-/* Reads one ETag. If no version of a key can have this ETag (such as "x" or W/"17"), the condition is never true. */
+/* Reads one ETag. "0" is the version of a missing key. If no version of a key can have this ETag (such as "x" or
+ * W/"17"), the condition is never true. */
 static bool read_etag(struct bytes text, struct condition *out) {
   bool is_weak = text.len > 2 && memcmp(text.data, "W/", 2) == 0;
   if (is_weak) text = bytes_make(text.data + 2, text.len - 2);
@@ -323,7 +354,7 @@ static bool read_etag(struct bytes text, struct condition *out) {
     return false;
   struct bytes version = bytes_make(text.data + 1, text.len - 2);
   *out = (struct condition){CONDITION_MODIFIED, 0};
-  if (is_weak || !json_number_u64(version, INT64_MAX, &out->index) || out->index == 0) out->index = INT64_MAX;
+  if (is_weak || !json_number_u64(version, INT64_MAX, &out->index)) out->index = INT64_MAX;
   return true;
 }
 
@@ -353,7 +384,7 @@ static bool read_condition(struct request *request) {
   if (!find_single(request, "If-Match", &match, &has_match) ||
       !find_single(request, "If-None-Match", &none_match, &has_none_match))
     return false;
-  if (has_match && has_none_match)
+  if (has_match && has_none_match && !bytes_equal(match, bytes_of(MISSING_KEY_ETAG))) /* "0" agrees with * */
     return request_refuse(request, ERR_BAD_REQUEST, "If-None-Match: If-Match and If-None-Match are mutually exclusive");
   if (has_none_match) {
     condition->type = CONDITION_MODIFIED; /* with `index` 0, this requires that the key does not exist */
@@ -377,8 +408,8 @@ const struct param_row param_rows[PARAMS] = {
     [PARAM_PATH_KEY] = {NULL, "", read_path_key, .help = "The key", .is_required = true},
     [PARAM_WATCHED_KEY] = {"key", "", read_watched, .help = "Watches only this key"},
     [PARAM_WATCHED_PREFIX] = {"prefix", "", NULL, .help = "Selects the keys that begin with this text"},
-    [PARAM_DELETED_PREFIX] = {"prefix", "", read_deleted_prefix, .help = "Selects the keys that begin with this text",
-                              .is_required = true},
+    [PARAM_DELETED_PREFIX] = {"prefix", "", read_deleted_prefix, .help = "Selects the keys that begin with this text"},
+    [PARAM_ALL] = {"all", "?", NULL, .help = "Allows an empty or missing prefix, which deletes all keys"},
     [PARAM_PREFIX] = {"prefix", "", read_prefix, .help = "Selects the keys that begin with this text"},
     [PARAM_AFTER] = {"after", "", read_after, .help = "Continues after this key"},
     [PARAM_BEFORE] = {"before", "", read_before, .help = "Lists only keys below this key; empty means no bound"},
@@ -398,8 +429,9 @@ const struct param_row param_rows[PARAMS] = {
     [PARAM_SEQ] = {"X-Seq", "#", NULL, .help = "The sequence number (seq) of a write, if the body has none"},
     [PARAM_IDEMPOTENCY_KEY] = {"Idempotency-Key", "", NULL,
                                .help = "A random string that identifies a write; send the same string with each retry"},
-    [PARAM_IF_MATCH] = {"If-Match", "", read_condition,
-                        .help = "The request fails if the key has a different version; see ETag"},
+    [PARAM_IF_MATCH] =
+        {"If-Match", "", read_condition,
+         .help = "The request fails if the key has a different version; see ETag. A missing key has the version 0"},
     [PARAM_IF_NONE_MATCH] = {"If-None-Match", "", NULL,
                              .help = "A read gets 304 if the key still has this version. A write accepts only *, and "
                                      "then fails if the key exists"},

@@ -32,6 +32,7 @@ int api_http_status(enum err_code code) {
   case ERR_UNREACHABLE:
   case ERR_ID_USED:
   case ERR_IDEMPOTENCY_KEY_REUSED:
+  case ERR_SEQ_USED:
   case ERR_FOREIGN:
   case ERR_OTHER_CLUSTER:
   case ERR_WOULD_LOSE_QUORUM:

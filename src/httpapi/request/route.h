@@ -56,6 +56,7 @@ enum param {
   PARAM_WATCHED_KEY,
   PARAM_WATCHED_PREFIX,
   PARAM_DELETED_PREFIX,
+  PARAM_ALL,
   PARAM_PREFIX,
   PARAM_AFTER,
   PARAM_BEFORE,
@@ -138,6 +139,8 @@ struct route {
   uint64_t required; /* BODY_BIT of the fields that a JSON body must contain */
   uint64_t optional;
   const char *instead_of_ttl; /* the advice for a client that sends a TTL or a lease, which the route does not take */
+  const char *instead_of_unknown; /* the advice for any other name that the route does not take; NULL: the usual one */
+  bool takes_any_input;           /* probes and links often carry parameters for other programs */
   const char *answer; /* the media type of the response, or the fields of its JSON object (see routes/openapi.c) */
   /* Further statuses, response headers and media types, separated by spaces. openapi.c derives the usual ones. */
   const char *sends;

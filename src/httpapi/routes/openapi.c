@@ -210,10 +210,12 @@ static const struct {
     {"Vary", "", "The headers of the request that select the form of the response"},
     {"X-Raft-Index", "#", "The log index of the write, or the index up to which the read has seen all writes"},
     {"X-Replay", "=same,older",
-     "The response is the stored one of an earlier request of this client. A transaction has its original "
-     "results if the node's history can supply them, otherwise null"},
+     "This client has used the seq (same) or a higher one (older). A retry gets the stored response, and any other "
+     "write "
+     "the error seq_used. A transaction has its original results if the node's history can supply them, otherwise "
+     "null"},
     {"X-Stale", "?", "The state may lack writes that other members have"},
-    {"ETag", "", "The version of the key, for If-Match and If-None-Match"},
+    {"ETag", "", "The version of the key, for If-Match and If-None-Match; 0 if the key does not exist"},
     {"Location", "", "Where to continue"},
     {"Retry-After", "#", "The seconds to wait before a retry"},
     {"WWW-Authenticate", "", "How to send a token"},
@@ -253,7 +255,7 @@ static const struct {
     {"400", ANY, ":Error", "X-Raft-Index", "The request is invalid"},
     {"401", HAS_TOKEN, ":Error", "WWW-Authenticate", "The request needs a valid token"},
     {"403", ANY, ":Error", "X-Raft-Index", "The request is not allowed, or the node was removed"},
-    {"404", HAS_PATH | WRITES, ":Error", "X-Raft-Index", "The key, lease, member, token or result does not exist"},
+    {"404", HAS_PATH | WRITES, ":Error", "X-Raft-Index ETag", "The key, lease, member, token or result does not exist"},
     {"408", ANY, ":Error", "", "The request did not arrive in time"},
     {"409", ANY, ":Error", "X-Raft-Index X-Replay", "The request conflicts with the state, or names another cluster"},
     {"410", 0, ":Error", "X-Accel-Buffering", "The index is outside of the history of the node"},

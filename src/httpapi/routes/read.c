@@ -288,6 +288,8 @@ static void read_keys(struct call *call, const struct request *request) {
 /* ---- GET /kv/{key} ---- */
 
 #define KEY_HEADERS "Vary: Accept\r\n"
+/* A missing key has a version, too, so that a condition made from any response stays a condition. */
+#define MISSING_KEY_HEADERS KEY_HEADERS "ETag: " MISSING_KEY_ETAG "\r\n"
 
 static enum http_next next_of_one(struct pieces *pieces, struct buffer *out) {
   struct entry entry;
@@ -326,7 +328,7 @@ static enum http_next begin_past_get(struct pieces *pieces, struct buffer *out) 
   struct entry entry;
   bool exists = find_entry(pieces, pieces->read.range.first, &entry);
   int status = judge_get(api, &pieces->read, exists ? &entry.versions : NULL, out);
-  struct bytes headers = api_headers(api, 0, KEY_HEADERS);
+  struct bytes headers = api_headers(api, 0, exists ? KEY_HEADERS : MISSING_KEY_HEADERS);
   http_exchange_add_headers(pieces->exchange, status < 400 ? api_add_etag(api, entry.versions.modified) : headers);
   const char *type = status == 200 && pieces->read.is_raw ? API_RAW : API_JSON;
   http_exchange_change_head(pieces->exchange, status, status == 304 ? NULL : type);
@@ -352,7 +354,8 @@ static void finish_get(struct call *call, struct gate_state *state) {
   bool exists = gate_get(state, get->range.first, API_STEP_BYTES, &api->value, &versions);
   int status = judge_get(api, get, exists ? &versions : NULL, &api->reply);
   if (status >= 400) {
-    api_write_json(api, call->exchange, status, call->request.index, KEY_HEADERS, buffer_view(&api->reply));
+    api_write_json(api, call->exchange, status, call->request.index, exists ? KEY_HEADERS : MISSING_KEY_HEADERS,
+                   buffer_view(&api->reply));
     return;
   }
   api_headers(api, call->request.index, KEY_HEADERS);

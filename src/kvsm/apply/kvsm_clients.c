@@ -1,7 +1,6 @@
 /* The table of clients: stores the last request of each client with its reply (kvsm/replies.h), and recognizes its
  * retries. kvsm/kvsm.h has the rules. */
 #include "base/check.h"
-#include "base/log.h"
 #include "base/mutex.h"
 #include "kvsm/apply/apply.h"
 
@@ -88,6 +87,8 @@ static struct apply_result replay(const struct kvsm_state *state, const struct c
   struct apply_result result = client_record_result(record);
   result.replay = command->seq == record->last_seq ? REPLAY_SAME : REPLAY_OLDER;
   if (result.replay == REPLAY_OLDER) return result;
+  const bool are_comparable = record->fingerprint != 0 && command->fingerprint.hash != 0;
+  if (are_comparable && record->fingerprint != command->fingerprint.hash) result.replay = REPLAY_OTHER;
   bool has_written = record->reply == CLIENT_REPLY_OK || record->reply == CLIENT_REPLY_LEASED_PUT;
   if (has_written && op_has_flag(command->op, OP_REPORTS_VERSION)) result.modified = record->last_index;
   /* Level 2 did not store the lease in a client record, and such records remain after an upgrade. */
@@ -155,17 +156,14 @@ bool kvsm_is_proven_retry(const struct kvsm_state *state, const struct client_re
   return record.fingerprint != 0 && is_same_request(&record, command);
 }
 
-void kvsm_count_replay(struct kvsm *sm, const struct command *command, enum replay kind) {
+void kvsm_count_replay(struct kvsm *sm, enum replay kind) {
   if (kind == REPLAY_NONE) return;
   mutex_lock(&sm->mutex);
-  if (kind == REPLAY_SAME)
-    sm->replays.same++;
-  else
-    sm->replays.older++;
-  mutex_unlock(&sm->mutex);
   if (kind == REPLAY_OLDER)
-    LOG_WARN("http", "older_seq", log_field_of_bytes("client_id", command->client_id), LOG_U64("seq", command->seq),
-             LOG_STR("effect", "the write was ignored; it is a harmless delayed copy, or the client_id is reused"));
+    sm->replays.older++;
+  else
+    sm->replays.same++;
+  mutex_unlock(&sm->mutex);
 }
 
 /* ---- lookups ---- */

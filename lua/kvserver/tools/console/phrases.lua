@@ -74,7 +74,7 @@ local ROWS <const> = {
   { "kv.put", "setnx", if_missing },
   { "kv.put", "expire", unknown },
   { "kv.delete", "remove, unlink" },
-  { "kv.delete", "flushall, flushdb", always { prefix = "" } },
+  { "kv.delete", "flushall, flushdb", always { all = true } },
   { "kv.mget", "mget", as_list },
   { "kv.mput", "mput, mset", as_pairs },
   { "kv.mdelete", "mdelete, mdel", as_list },

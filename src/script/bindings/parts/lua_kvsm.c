@@ -103,7 +103,8 @@ static int machine_close(lua_State *L) {
 
 /* ---- apply ---- */
 
-static const char *const replay_names[] = {[REPLAY_NONE] = NULL, [REPLAY_SAME] = "same", [REPLAY_OLDER] = "older"};
+static const char *const replay_names[] = {
+    [REPLAY_NONE] = NULL, [REPLAY_SAME] = "same", [REPLAY_OTHER] = "same", [REPLAY_OLDER] = "older"};
 
 /* Sets the fields `succeeded`, `last_change` and `deletions` from the result of an OP_ETCD_TXN (types/etcd.h). */
 static void set_etcd_results(lua_State *L, const struct apply_result *result) {
