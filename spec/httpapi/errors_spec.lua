@@ -53,7 +53,8 @@ describe("a write at a node that is not the leader", function()
       local response = node:ask(write[1] .. "?read=%2F&mode=sync", write[2])
       assert.equal(307, response.status)
       assert.equal(NOT_LEADER, response.body)
-      assert.equal("http://127.0.0.1:7002" .. write[1]:match(" (.*)") .. "?read=%2F&mode=sync", response.headers.location)
+      assert.equal("http://127.0.0.1:7002" .. write[1]:match(" (.*)") .. "?read=%2F&mode=sync",
+        response.headers.location)
       assert.is_nil(response.headers["retry-after"])
     end
   end)

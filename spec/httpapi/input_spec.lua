@@ -194,7 +194,8 @@ describe("every name of the API, in every place of every route,", function()
 
   local LENIENT <const> = { ["/healthz"] = true, ["/livez"] = true, ["/readyz"] = true, ["/metrics"] = true,
     ["/"] = true, ["/ui"] = true, ["/ui/{file}"] = true }
-  local ALWAYS_ACCEPTED <const> = { mode = true, read = true, forward = true, client_id = true, seq = true, _ = true }
+  local ALWAYS_ACCEPTED <const> = { mode = true, read = true, forward = true, client_id = true, seq = true, _ = true,
+    raw = true }
   local GUESSES <const> = { "version", "revision", "overwrite", "previous", "at", "to", "since", "timeout", "pretty",
     "before", "reverse", "all", "redirected", "checks", "valid_for", "If-None-Match" }
 

@@ -194,6 +194,7 @@ static bool is_harmless(const struct route *route, struct bytes name) {
   static const char *const names[] = {"mode", "read",        "forward", "client_id",
                                       "seq",  "X-Client-Id", "X-Seq",   "Idempotency-Key"};
   if (bytes_equal(name, bytes_of("_"))) return route->method == HTTP_METHOD_GET; /* jQuery's cache buster */
+  if (bytes_equal(name, bytes_of("raw"))) return route->body == FORM_DELETION;   /* one URL for GET, PUT and DELETE */
   for (size_t i = 0; i < COUNT(names); i++) {
     if (!http_text_equal(name, names[i])) continue;
     struct stem stem;
@@ -298,9 +299,7 @@ static bool check_name(const struct request *request, struct bytes name) {
 
 /* Returns the query parameter of the route that has exactly this name; PARAMS if there is none. */
 static int find_taken(const struct route *route, struct bytes name) {
-  uint64_t params = route->params | route->unlisted;
-  if (route->body == FORM_DELETION) params |= PARAM(RAW); /* body_decode reads it */
-  for (uint64_t rest = params & ~PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
+  for (uint64_t rest = (route->params | route->unlisted) & ~PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
     const char *own = param_rows[__builtin_ctzll(rest)].name;
     if (own != NULL && bytes_equal(name, bytes_of(own))) return __builtin_ctzll(rest);
   }
