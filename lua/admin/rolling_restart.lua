@@ -7,10 +7,15 @@
 -- restart, the script waits until the node is ready and has caught up. The leader is restarted last, and transfers its
 -- leadership before it stops. The script stops at the first problem.
 --
+-- Before the first restart, the script checks that the options of each member on this machine name another member. A
+-- member without such an option would not start again.
+--
 -- During the restarts, a client keeps writing to a key of its own, and deletes this key at the end. The script reports
 -- the longest time without an acknowledged write, and how many writes failed.
+local addresses = require "kvserver.node.addresses"
 local client = require "kvserver.client"
 local mistake = require "kvserver.base.mistake"
+local options = require "kvserver.node.options"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -74,13 +79,19 @@ local function members_of(commands)
   return list, table.concat(names, ",")
 end
 
--- Returns the admin sockets of all members, which must run on this machine. Recognizes the cluster by its list of
--- members with their addresses, because a different cluster may use the same ids.
-local function find_all(members, cluster)
-  local found, targets, missing = {}, {}, {}
+-- Returns a table id -> admin socket, for the members on this machine. Recognizes the cluster by its list of members
+-- with their addresses, because a different cluster may use the same ids.
+local function find_sockets(peers)
+  local found <const> = {}
   for _, node in ipairs(nodes()) do
-    if node.peers == cluster then found[node.id] = node.path end
+    if node.peers == peers then found[node.id] = node.path end
   end
+  return found
+end
+
+-- Returns the admin sockets of all members, which must run on this machine.
+local function all_sockets(members, found)
+  local targets, missing = {}, {}
   for _, member in ipairs(members) do
     targets[#targets + 1] = found[member.id]
     if not found[member.id] then missing[#missing + 1] = member.id end
@@ -93,17 +104,45 @@ local function find_all(members, cluster)
 end
 
 -- Connects to all targets. Returns a table id -> {id =, path =, commands =}.
-local function attach_all(targets, cluster)
+local function attach_all(targets, peers)
   local attached <const> = {}
   for _, target in ipairs(targets) do
     local there <const> = connect(target)
-    if select(2, members_of(there)) ~= cluster then
+    if select(2, members_of(there)) ~= peers then
       fail("%s: this is a node of another cluster; expected a node of the cluster that the console is attached to",
         target)
     end
     attached[there.about.id] = { id = there.about.id, path = target, commands = there }
   end
   return attached
+end
+
+-- ---- the options of the nodes ----
+
+-- Returns the options with which a node runs, in the form of kvserver.node.config.
+local function options_of(id, commands)
+  local running <const> = {}
+  for _, row in ipairs(ask("cannot read the options of " .. id, commands.config)) do running[row.name] = row.value end
+  running.peers = running.peers and options.by_key.peers.parse(running.peers)
+  return running
+end
+
+-- Fails if a member would refuse to start with its options. Only the admin socket shows the options of a node.
+local function check_options(members, attached, found)
+  local problems <const> = {}
+  for _, member in ipairs(members) do
+    local id <const> = member.id
+    local commands <const> = attached[id] and attached[id].commands or found[id] and connect(found[id])
+    if commands then
+      problems[#problems + 1] = addresses.check_others(members, options_of(id, commands))
+      if not attached[id] then commands.close() end
+    else
+      say("cannot check that %s has --join or --peers, because its admin socket is not on this machine", id)
+    end
+  end
+  if not problems[1] then return end
+  fail("no node was restarted. First correct the options of each of these members, and restart it by hand, one at a "
+    .. "time:\n%s", table.concat(problems, "\n"))
 end
 
 -- ---- the state of the nodes ----
@@ -184,12 +223,12 @@ local function keep_writing(probe)
 end
 
 local function start_probe(members)
-  local name <const>, addresses = ("rolling_restart/%d-%d"):format(uv.os_getpid(), uv.hrtime()), {}
-  for i, member in ipairs(members) do addresses[i] = member.address end
-  local options <const> = { client_id = name, timeout_ms = ATTEMPT_MS, retry_ms = WRITE_MS }
-  for option, value in pairs(access) do options[option] = value end
+  local name <const>, endpoints = ("rolling_restart/%d-%d"):format(uv.os_getpid(), uv.hrtime()), {}
+  for i, member in ipairs(members) do endpoints[i] = member.address end
+  local how <const> = { client_id = name, timeout_ms = ATTEMPT_MS, retry_ms = WRITE_MS }
+  for option, value in pairs(access) do how[option] = value end
   local probe <const> = {
-    key = name, writes = 0, failed = 0, longest_ms = 0, client = client.connect(table.concat(addresses, ","), options),
+    key = name, writes = 0, failed = 0, longest_ms = 0, client = client.connect(table.concat(endpoints, ","), how),
   }
   probe.task = task.spawn(keep_writing, probe)
   return setmetatable(probe, { __close = function()
@@ -205,9 +244,11 @@ end
 if not about then
   mistake.raise "rolling_restart.lua needs a console: kvserver --console TARGET -f rolling_restart.lua"
 end
-local members <const>, cluster <const> = members_of { raft = raft }
-local attached <const> = attach_all(#arg > 0 and arg or find_all(members, cluster), cluster)
+local members <const>, peers <const> = members_of { raft = raft }
+local sockets <const> = find_sockets(peers)
+local attached <const> = attach_all(#arg > 0 and arg or all_sockets(members, sockets), peers)
 local first_leader <const> = wait_healthy(attached, { status = status })
+check_options(members, attached, sockets)
 local followers, order = {}, {}
 for id in pairs(attached) do
   if id ~= first_leader then followers[#followers + 1] = id end

@@ -10,6 +10,9 @@
 ---@field advertise? string|number
 --- Time for which the node keeps the result of an asynchronous write
 ---@field async_result_ttl? string|number
+--- Create a cluster despite --join, if the node has no data. Tests give this option to their first node at its first
+--- start. It requires --enable-faults, because at a later start it could create a second cluster
+---@field bootstrap? boolean
 --- Behave like an older version, which only understands commands up to this level. Use this option only to test
 --- upgrades, and only with --enable-faults
 ---@field command_level? string|number
@@ -49,7 +52,8 @@
 ---@field insecure? boolean
 --- Join a running cluster through the members at these addresses. Has no effect if the node already belongs to a
 --- cluster with other members. A node that is alone in its cluster stops if these members belong to another cluster.
---- Cannot be used together with --peers
+--- Each member of a larger cluster, including the first, needs --join or --peers with another member. Cannot be used
+--- together with other nodes in --peers
 ---@field join? string|table
 --- Address on which the node accepts clients and other members. With port 0, the system chooses a free port. With
 --- --peers, the default is the address of this node in --peers. Required with --join, unless the cluster is on this
@@ -138,6 +142,9 @@
 ---@field advertise? string|number
 --- Time for which the node keeps the result of an asynchronous write
 ---@field async_result_ttl? string|number
+--- Create a cluster despite --join, if the node has no data. Tests give this option to their first node at its first
+--- start. It requires --enable-faults, because at a later start it could create a second cluster
+---@field bootstrap? boolean
 --- Behave like an older version, which only understands commands up to this level. Use this option only to test
 --- upgrades, and only with --enable-faults
 ---@field command_level? string|number
@@ -177,7 +184,8 @@
 ---@field insecure? boolean
 --- Join a running cluster through the members at these addresses. Has no effect if the node already belongs to a
 --- cluster with other members. A node that is alone in its cluster stops if these members belong to another cluster.
---- Cannot be used together with --peers
+--- Each member of a larger cluster, including the first, needs --join or --peers with another member. Cannot be used
+--- together with other nodes in --peers
 ---@field join? string|table
 --- Address on which the node accepts clients and other members. With port 0, the system chooses a free port. With
 --- --peers, the default is the address of this node in --peers. Required with --join, unless the cluster is on this

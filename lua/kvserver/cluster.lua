@@ -48,16 +48,32 @@ local function process_of(self, id)
   return self.processes[id] or address_of(self, id) and mistake.raise(id .. " is not running")
 end
 
+-- A program of an earlier release grows a cluster without --bootstrap, and does not know this option.
+local function knows_bootstrap(program)
+  return program == process.self() or process.run({ args = { program, "--help" } }).stdout:find "%-%-bootstrap" ~= nil
+end
+
+-- Returns the options that tell a node about the other nodes.
+local function cluster_options(self, id, program)
+  local listen <const>, peers, others = address_of(self, id), {}, {}
+  if not self.founders[id] then return { "--listen", listen, "--join", self.founders[self.ids[1]] } end
+  for _, other in ipairs(self.ids) do
+    if self.founders[other] then table.insert(peers, other .. "=" .. self.founders[other]) end
+    if other ~= id then table.insert(others, self.addresses[other]) end
+  end
+  table.sort(peers)
+  if #peers == 1 and others[1] then -- the only founder needs --join, or it would add no member
+    local join <const> = table.concat(others, ",")
+    if self.started[id] and self.has_grown then return { "--listen", listen, "--join", join } end
+    if knows_bootstrap(program) then return { "--listen", listen, "--join", join, "--bootstrap", "--enable-faults" } end
+  end
+  return { "--peers", table.concat(peers, ",") }
+end
+
 local function arguments(self, id)
   local list = { self.program and self.program(id) or process.self(), "--id", id }
-  if self.founders[id] then
-    local peers = {}
-    for member, address in pairs(self.founders) do peers[#peers + 1] = member .. "=" .. address end
-    table.sort(peers)
-    table.move({ "--peers", table.concat(peers, ",") }, 1, 2, #list + 1, list)
-  else
-    table.move({ "--listen", address_of(self, id), "--join", self.founders[self.ids[1]] }, 1, 4, #list + 1, list)
-  end
+  local of_cluster <const> = cluster_options(self, id, list[1])
+  table.move(of_cluster, 1, #of_cluster, #list + 1, list)
   if self.data then table.move({ "--data", self.data .. "/" .. id }, 1, 2, #list + 1, list) end
   local options <const> = type(self.options) == "function" and self.options(id) or self.options
   return table.move(options, 1, #options, #list + 1, list)
@@ -105,7 +121,7 @@ function M.start(spec)
   local self = setmetatable({
     ids = {}, addresses = {}, founders = {}, processes = {}, clients = {}, data = spec.data, env = spec.env,
     options = spec.options or { not spec.data and "--memory" or nil }, stderr = spec.show_log and "inherit" or nil,
-    logs = spec.logs, program = spec.program, access = spec.access or {},
+    logs = spec.logs, program = spec.program, access = spec.access or {}, started = {}, has_grown = false,
   }, Cluster)
   name_members(self, spec)
   if self.data then make_directory(self.data) end
@@ -142,6 +158,7 @@ function Cluster:spawn(id)
     args = arguments(self, id), env = self.env and self.env(id), detached = true,
     stderr = self.logs and { path = self:log_path(id) } or self.stderr,
   }
+  self.started[id], self.has_grown = true, self.has_grown or not self.founders[id]
 end
 
 --- Waits until a member is ready to accept requests. Call `spawn` first.

@@ -82,9 +82,12 @@ digest of the keys N
 
 Start the node:
   kvserver --id x1 --listen 127.0.0.1:7009 --data %s
+If other nodes must join, start it with this command instead, and fill in the addresses:
+  kvserver --id x1 --listen 127.0.0.1:7009 --data %s --join HOST:PORT
 Then start the others, each with an empty data directory (keep the old ones):
   kvserver --id ID --listen HOST:PORT --data DIR --join 127.0.0.1:7009
-]]):format(dir.path, new, new), (result.stdout:gsub("keys %x+\n", "keys N\n"):gsub("at index %d+", "at index N")))
+]]):format(dir.path, new, new, new),
+      (result.stdout:gsub("keys %x+\n", "keys N\n"):gsub("at index %d+", "at index N")))
   end)
 
   it("repeats the options for security in the commands to run next", function()
@@ -113,11 +116,12 @@ Then start the others, each with an empty data directory (keep the old ones):
     assert.matches("kvctl member add n1 127.0.0.1:7001; kvctl member add n3 127.0.0.1:7003\n", result.stderr, 1, true)
     assert.equal([[
 Start the node:
-  kvserver --id n2 --listen 0.0.0.0:7002 --advertise 127.0.0.1:7002 --max-key-bytes 99 --data D/new
+  kvserver --id n2 --listen 0.0.0.0:7002 --advertise 127.0.0.1:7002 --max-key-bytes 99 --data D/new JOIN
 Then start the others, each with an empty data directory (keep the old ones):
   kvserver --id n1 --listen 127.0.0.1:7001 --max-key-bytes 99 --data D/new-n1 --join 127.0.0.1:7002
   kvserver --id n3 --listen 127.0.0.1:7003 --max-key-bytes 99 --data D/new-n3 --join 127.0.0.1:7002
-]], (result.stdout:match("Start the node.*"):gsub(dir.path:gsub("%p", "%%%0"), "D")))
+]], (result.stdout:match("Start the node.*"):gsub(dir.path:gsub("%p", "%%%0"), "D")
+      :gsub("%-%-join 127.0.0.1:7001,127.0.0.1:7003", "JOIN")))
     result = child.run { "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/b", "--join", "127.0.0.1:7002" }
     assert.equal(0, result.code)
     assert.matches("the other nodes in --join (127.0.0.1:7002) are not members", result.stderr, 1, true)
@@ -135,7 +139,7 @@ Then start the others, each with an empty data directory (keep the old ones):
       local new <const> = dir.path .. "/new" .. i
       local result <const> = child.run { "--restore", dir.path .. "/kv.backup", "--data", new, "--insecure", "--listen",
         host .. ":7009" }
-      assert.matches("add %-%-advertise HOST:7009.* %-%-join HOST:7009\n$", result.stdout)
+      assert.matches("%-%-advertise THIS_HOST:7009 .*%-%-join HOST:PORT\n.* %-%-join THIS_HOST:7009\n$", result.stdout)
       assert.equal(host:find "^%[" and "[::1]:7009" or "127.0.0.1:7009", inspect.look(new).members[1].address)
     end
   end)

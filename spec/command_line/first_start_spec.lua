@@ -236,6 +236,10 @@ describe("a node with --join and without --listen #long", function()
     return net:spawn(host, { args = { process.self(), "--insecure", "--id", id, "--data", data, ... } })
   end
 
+  local function start_first(...)
+    return start(1, "n1", "--listen", address(1), "--join", address(3), "--bootstrap", "--enable-faults", ...)
+  end
+
   local function ctl(host, ...)
     return net:run(host, { args = { kvctl.PATH, "--timeout", "1m", ... }, timeout_ms = 2 * TIMEOUT_MS })
   end
@@ -263,7 +267,7 @@ describe("a node with --join and without --listen #long", function()
     if not net then return pending(lack) end
     local early <const> = start(2, "n2", "--join", address(1))
     assert(task.wait_until(function() return early.stderr:find "also needs %-%-listen" end, TIMEOUT_MS), early.stderr)
-    start(1, "n1", "--listen", address(1))
+    start_first()
     assert_refused(early)
     assert_refused(start(2, "wrong", "--join", address(1)))
     assert.is_nil(uv.fs_lstat(dir.path .. "/wrong"))
@@ -283,7 +287,7 @@ describe("a node with --join and without --listen #long", function()
 
   it("joins a cluster on its own machine, whatever its addresses are", function()
     if not net then return pending(lack) end
-    start(1, "n1", "--listen", address(1))
+    start_first()
     local node <const> = start(1, "n2", "--join", address(1))
     wait_ready(1, "127.0.0.1:7000")
     node:kill "sigterm"
@@ -318,7 +322,7 @@ describe("a node with --join and without --listen #long", function()
 
   it("joins a node on its own machine that advertises another address", function()
     if not net then return pending(lack) end
-    start(1, "n1", "--listen", address(1), "--advertise", address(2))
+    start_first("--advertise", address(2))
     local node <const> = start(1, "n2", "--join", address(1))
     assert(task.wait_until(function() return node.stderr:find "event=added" end, TIMEOUT_MS), node.stderr)
   end)

@@ -82,6 +82,35 @@ describe("a rolling restart", function()
     assert.equal(leader, (c:wait_leader()))
   end)
 
+  it("stops no node if the options of a member name no other member #long", function()
+    local home <close> = directory.new()
+    local c <close> = steady_cluster { size = 3, data = home.path }
+    -- Only an earlier version runs as such a member, so the script gets the options that this version would report.
+    home:write("script.lua", [[
+      local connect_console = connect
+      function connect(target)
+        local there <const> = connect_console(target)
+        if there.about.id ~= "n1" then return there end
+        return setmetatable({ config = function()
+          local rows <const> = there.config()
+          for _, row in ipairs(rows) do
+            if row.name == "join" then row.value = nil end
+          end
+          return rows
+        end }, { __index = there })
+      end
+    ]] .. directory.read_file(patient_script(home)))
+    local start_ms <const> = task.now_ms()
+    for _, targets in ipairs { {}, { "--", home.path .. "/n2" } } do
+      local result <const> = console(home.path .. "/n2", "--rw", "-f", home.path .. "/script.lua",
+        table.unpack(targets))
+      assert.equal(1, result.code)
+      local message <const> = json.decode(result.stderr).message
+      assert.equal(c.addresses.n2 .. "," .. c.addresses.n3, message:match "\nn1 is a member .* add %-%-join (.*)")
+    end
+    for _, id in ipairs(c.ids) do assert.is_true(task.now_ms() - start_ms < uptime_ms(c, id), id) end
+  end)
+
   it("restarts a given node, and refuses a node of another cluster #long", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { size = 1, data = home.path .. "/a" }

@@ -27,7 +27,9 @@ local function world()
   local pki <const> = certificates.new({ "n1", "n2", "n3" }, "kv.site.test")
   local both <const> = first .. " " .. second
   return setmetatable({
-    assert(server.start(pki:options("n1", { listen = second .. ":7001" }))),
+    assert(server.start(pki:options("n1", {
+      listen = second .. ":7001", join = second .. ":7002", bootstrap = true, enable_faults = true,
+    }))),
     first = first, second = second, pki = pki,
     around = surroundings.new { names = { ["kv.site.test"] = both, other = both } },
   }, World)

@@ -2,6 +2,7 @@
 local backup = require "kvserver.node.backup"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local inspect = require "kvserver.tools.inspect"
@@ -143,7 +144,7 @@ end
 
 local function restore_cluster(source)
   assert.equal(0, restore(source, "n1", "new").code)
-  spawn("n1", "new")
+  spawn("n1", "new", "--join", c.addresses.n2)
   wait_ready "n1"
   for _, id in ipairs(MOST) do spawn(id, "new-" .. id, "--join", c.addresses.n1) end
 end
@@ -207,7 +208,7 @@ end
 local function restore_first_node()
   kill_running()
   restore_in_place "n1"
-  spawn("n1", "n1")
+  spawn("n1", "n1", "--join", closed_port.ADDRESS)
   wait_ready "n1"
 end
 
@@ -336,7 +337,8 @@ describe("the advice #long", function()
     c.addresses.copy = cluster.own_host() .. ":7001"
     for _, id in ipairs(ALL) do
       local copy <close> = process.spawn {
-        args = { process.self(), "--id", id, "--listen", c.addresses.copy, "--data", path_of(id .. ".copy") },
+        args = { process.self(), "--id", id, "--listen", c.addresses.copy, "--data", path_of(id .. ".copy"), "--join",
+          c.addresses[id] },
       }
       assert.matches("is a copy, .*%-%-restore", refusal_of(copy))
       assert.equal(0, restore(id .. ".copy", "copy", id .. ".new").code)

@@ -64,7 +64,8 @@ describe("a node with --join", function()
     assert.equal("founding", http:readyz().reason)
     assert.matches("kvctl member add", http:readyz().err_msg)
     assert(task.wait_until(function() return node.stderr:find("event=not_added", 1, true) end, TIMEOUT_MS))
-    local first <close> = process.spawn { args = { process.self(), "--memory", "--listen", host .. ":7001" } }
+    local first <close> = process.spawn { args = { process.self(), "--memory", "--listen", host .. ":7001", "--join",
+      host .. ":7002", "--bootstrap", "--enable-faults" } }
     first:wait_line("ready on", TIMEOUT_MS)
     assert(task.wait_until(function() return http:readyz().ok end, TIMEOUT_MS))
   end)
@@ -103,29 +104,5 @@ describe("a member whose --peers differs from the members of its cluster", funct
     local line <const> = start("--peers", ("n1=%s:7001,n2=%s:7002"):format(host, host)):match "event=peers_differ[^\n]*"
     assert.matches("peers=n1,n2", line, 1, true)
     assert.matches("members=n1", line, 1, true)
-  end)
-end)
-
-describe("a member without --peers and --join", function()
-  it("logs a warning if its cluster has other members #long", function()
-    local dir <close> = directory.new()
-    local c <close> = cluster.start { size = 2, founders = 1, data = dir.path }
-    local function log_of_start(...)
-      local node <close> = process.spawn {
-        args = { process.self(), "--listen", c.addresses.n1, "--data", dir.path .. "/n1", ... },
-      }
-      node:wait_line("ready on", TIMEOUT_MS)
-      node:kill "sigterm"
-      return assert(node:wait(TIMEOUT_MS)).stderr
-    end
-    c:stop "n1"
-    assert.not_matches("no_peers", log_of_start())
-    c:restart "n1"
-    c:restart "n2"
-    wait_ready(c, "n2")
-    c:stop("n1", "n2")
-    assert.matches("level=warn module=server event=no_peers", log_of_start())
-    assert.not_matches("no_peers", log_of_start("--join", c.addresses.n2))
-    assert.not_matches("no_peers", log_of_start("--peers", ("n1=%s,n2=%s"):format(c.addresses.n1, c.addresses.n2)))
   end)
 end)

@@ -38,6 +38,11 @@ describe("a node", function()
     assert(node:wait(TIMEOUT_MS))
   end
 
+  local function start_first()
+    stop(start("n1", 1, "n1"))
+    return start("n1", 1, "n1", "--join", at(2))
+  end
+
   -- Waits until a node exits because it refuses its directory. Returns the message.
   local function refusal(node)
     local result <const> = assert(node:wait(TIMEOUT_MS))
@@ -66,25 +71,24 @@ describe("a node", function()
   end)
 
   it("that is alone stays if --join names its own future members", function()
-    stop(start("n1", 1, "n1"))
-    start("n1", 1, "n1", "--join", at(2))
+    start_first()
     start("n2", 2, "n2", "--join", at(1))
     local http <close> = client.connect(at(1), { retry_ms = TIMEOUT_MS })
     assert.equal(2, #http:cluster().members)
   end)
 
   it("that has lost its directory stops when the members that list it are back #long", function()
-    local first <const> = start("n1", 1, "n1")
+    local first <const> = start_first()
     stop(start("n2", 2, "n2", "--join", at(1)))
     stop(first)
     local wiped <const> = start("n1", 1, "empty")
-    spawn("n2", 2, "n2")
+    spawn("n2", 2, "n2", "--join", at(1))
     assert.matches("which lists the id and the address of this node", refusal(wiped))
     assert.matches('"starts":0', dir:read "empty/FORMAT", 1, true) -- so it listens before it serves again
   end)
 
   it("waits for the data if it has lost its directory, and a member lists it", function()
-    local first <const> = start("n1", 1, "n1")
+    local first <const> = start_first()
     start("n2", 2, "n2", "--join", at(1))
     first:kill "sigkill"
     assert(first:wait(TIMEOUT_MS))

@@ -73,7 +73,7 @@ describe("a node with few descriptors", function()
 
   it("takes descriptors from its clients when the cluster grows #long", function()
     local host <const> = own_host()
-    local node <close> = child.node(OPTIONS, { prefix = "ulimit -n 256; exec", host = host })
+    local node <close> = child.node(OPTIONS, { prefix = "ulimit -n 256; exec", host = host, grows = true })
     local _ <close> = watch(node, 140)
     local others <close> = setmetatable({}, { __close = function(list)
       for _, other in ipairs(list) do other:__close() end

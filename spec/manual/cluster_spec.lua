@@ -11,4 +11,10 @@ describe("src/manual/cluster.md", function()
     assert.not_matches(" n2 ", table.remove(outputs)) -- the members after the removal
     assert.same({ "", "hello", "", "hello again" }, outputs)
   end)
+
+  it("grows a single node, which keeps its keys #long", function()
+    local outputs <const>, started <const> = examples.open("src/manual/cluster.md"):run_cluster "Growing a single node"
+    assert.equal(4, started)
+    assert.same({ "", "hello" }, outputs)
+  end)
 end)

@@ -45,7 +45,7 @@ describe("a configuration file", function()
       data = "d", memory = true, segment_bytes = 4096, snapshot_threshold = 0, read_policy = "stale",
       write_mode = "sync", max_body_bytes = 1, max_key_bytes = 2, max_value_bytes = 3, max_connections = 4,
       request_timeout_ms = 5, idle_timeout_ms = 6, connections_bytes = 1048576, seed = 6, log_level = "warn",
-      log_format = "json", admin_socket = "s", enable_faults = true, command_level = 1,
+      log_format = "json", admin_socket = "s", enable_faults = true, command_level = 1, bootstrap = true,
       tls_cert = "c", tls_key = "k", tls_ca = "a", tls_required = true, insecure = true, forward_writes = true,
     }
     for _, row in ipairs(options.rows) do

@@ -33,13 +33,19 @@ describe("config.complete", function()
     assert.are.equal("127.0.0.1:7009", config.complete({ peers = { n1 = "127.0.0.1:7009" } }).listen)
   end)
 
+  it("takes the node's address from a --peers with only this node, also beside --join", function()
+    local given <const> = config.merge({ peers = { n1 = "a:1" } }, { listen = "0.0.0.0:1", join = "b:2" })
+    local complete <const> = assert(config.complete(given))
+    assert.same({ "a:1", "b:2" }, { complete.advertise, complete.join, complete.peers })
+  end)
+
   it("accepts --join with an address that other nodes can connect to", function()
     assert.equal("0.0.0.0:1", config.complete({ join = "a:1", listen = "0.0.0.0:1", advertise = "b:2" }).listen)
     assert.equal("a:1,b:2", config.complete({ join = "a:1,b:2" }).join)
   end)
 
   local problems = {
-    { { join = "a:1", peers = { n1 = "a:1" } },
+    { { join = "a:1", peers = { n1 = "a:1", n2 = "a:2" } },
       "--join: cannot be used with --peers, which is only for a new cluster" },
     { { join = "a:1", fixed_leader = "n1" },
       "--join: cannot be used with --fixed-leader, because the members of such a cluster cannot change" },

@@ -16,7 +16,7 @@ local VALUES <const> = {
   fixed_leader = "n1", data = "other", tls_cert = "b", tls_key = "b", tls_ca = "b", tls_client_ca = "b", seed = 2,
   max_data_bytes = 1 << 30, max_memory_bytes = 1 << 30, command_level = 1,
 }
-local NEEDS <const> = { tls_client_ca = "tokens", command_level = "enable_faults" }
+local NEEDS <const> = { tls_client_ca = "tokens", command_level = "enable_faults", bootstrap = "enable_faults" }
 
 local function other_value(key, row)
   if VALUES[key] then return VALUES[key] end
@@ -32,6 +32,7 @@ describe("an option of a node", function()
       local given <const> = {}
       for name, value in pairs(BASE) do given[name] = value end
       if NEEDS[key] then given[NEEDS[key]] = true end
+      if key == "bootstrap" then given.join = VALUES.join end
       local before <const> = native.read(given)
       assert.is_true(before == native.read(given))
       given[key] = other_value(key, options.of_node[key])

@@ -21,12 +21,21 @@ end
 
 -- The recovery spec of c98920ce starts a node right after a kill, while the killed one can still hold the port. Later
 -- releases wait for its end, so this adds the same wait.
+--
+-- The recovery specs start a restored node without --join, and then add members. This adds the option, as the upgrade
+-- requires.
 local process <const> = require "kvserver.process"
 local run <const> = process.run
 function process.run(options)
   for i, argument in ipairs(options.args) do
     if tostring(argument):find "kill %-9 %$%(cat kvdata" then
       options.args[i] = argument:gsub("kill %-9 (%$%(cat kvdata%S+%));", "%0 wait %1 || true;")
+    end
+    local host <const> = tostring(argument):match "kvserver %-%-restore [^\n]*%-%-listen ([%d.]+):7001"
+    if host then
+      local join <const> = (" --join %s:7002"):format(host)
+      options.args[i] = options.args[i]:gsub("(:7001 %-%-data kvdata[%w-]*%-new)( &)", "%1" .. join .. "%2")
+        :gsub("node 1 kvdata%-new", "%0" .. join)
     end
   end
   return run(options)

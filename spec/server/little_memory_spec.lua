@@ -63,7 +63,8 @@ if not sanitizer.name() then -- a sanitizer maps more memory than any limit allo
       local root <close> = directory.new()
       local around <close> = surroundings.new {}
       local options <const> = { "--election-ms", "20000-40000", "--request-timeout-ms", "600000" }
-      local leader <close> = child.node({ "--memory", table.unpack(options) }, { prefix = "ulimit -d 131072; exec" })
+      local leader <close> = child.node({ "--memory", table.unpack(options) },
+        { prefix = "ulimit -d 131072; exec", grows = true })
       local _ <close> = child.node({ "--id", "n2", "--data", root.path .. "/n2", "--join", leader.address,
         "--segment-bytes", "1MiB", table.unpack(options) }, { env = around.env })
       local client <close> = http.connect(leader.port)

@@ -43,7 +43,10 @@ node() {
   build/kvserver --id n$1 --listen 127.0.0.1:700$1 --data "${@:2}" &
   until build/kvctl health --node 127.0.0.1:700$1; do sleep 1; done
 }
-restore() { build/kvserver --restore $1 --data kvdata-new --id n1 --listen 127.0.0.1:7001; node 1 kvdata-new; }
+restore() {
+  build/kvserver --restore $1 --data kvdata-new --id n1 --listen 127.0.0.1:7001
+  node 1 kvdata-new "${@:2}"
+}
 ]]
 
 -- Starts a cluster, and runs the commands `loss` and `repair`. Checks that the recovered cluster has all data, and that
@@ -88,7 +91,7 @@ describe("a cluster", function()
     recover("crash kvdata-n[23]/LOCK; rm -r kvdata-n[23]", [[
       kill %1; wait %1
       build/kvserver --inspect kvdata-n1 | grep 'last term'
-      restore kvdata-n1
+      restore kvdata-n1 --join 127.0.0.1:7002,127.0.0.1:7003
       for i in 2 3; do node $i kvdata-n$i --join 127.0.0.1:7001; done]], { "n1", "n2", "n3" })
   end)
 

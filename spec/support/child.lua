@@ -42,12 +42,17 @@ end
 -- @tparam[opt] table settings a table with these fields:
 --   - `host`: the IPv4 address of the node; default: 127.0.0.1
 --   - `prefix`: shell code before the command, such as "ulimit -n 64; exec"
+--   - `grows`: true if other nodes will join this node
 --   - `cwd` and `env`: as in kvserver.process
 -- @treturn table a handle of kvserver.process, with the additional fields `host`, `port` and `address` (HOST:PORT)
 function M.node(arguments, settings)
   settings = settings or {}
   local host <const> = settings.host or "127.0.0.1"
   local args = { process.self(), "--listen", host .. ":0", table.unpack(arguments) }
+  if settings.grows then
+    local nobody <const> = require("spec.support.closed_port").ADDRESS
+    table.move({ "--join", nobody, "--bootstrap", "--enable-faults" }, 1, 4, #args + 1, args)
+  end
   if settings.prefix then args = { "/bin/sh", "-c", settings.prefix .. ' "$0" "$@"', table.unpack(args) } end
   local node <const> = process.spawn { args = args, cwd = settings.cwd, env = settings.env }
   local port <const> = node:wait_line("ready on http://" .. host:gsub("%.", "%%.") .. ":(%d+)\n", TIMEOUT_MS)

@@ -15,6 +15,7 @@ M.WAITING = {
   "scenario/idle", "testing_programs/clock", "integration/join", "world/disk", "command_line/serve", "world/faults",
   "tls/credentials", "io/names", "ctl/health", "lua_vm/clean_up", "world/network", "integration/cluster_processes",
   "world/messages", "integration/advice", "saved_log/follow", "saved_log/days", "saved_log/faults",
+  "integration/first_node",
 }
 
 --- Files that need the most processor time, slowest first.

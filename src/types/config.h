@@ -27,6 +27,7 @@ struct config {
   uint8_t peers_count;
   struct node_address self;                  /* the id of this node, and the address at which others reach it */
   bool joins;                                /* --join: this node joins a cluster instead of founding one */
+  bool must_stay_alone;                      /* the options name no other member, so the node adds none */
   char host_names[HOST_NAMES_BYTES_MAX + 1]; /* --host-names: separated by commas; "": none */
   char datacenter[NODE_ID_BYTES_MAX + 1];    /* --datacenter; "": the default */
   char fixed_leader[NODE_ID_BYTES_MAX + 1];  /* --fixed-leader; "": the members elect a leader */

@@ -1,5 +1,8 @@
---- Keeps a node with --join from giving its default address, which is a loopback address, to a cluster on other
--- machines. The other members could not reach it there, and the cluster would lose a member without any error.
+--- Checks that the addresses in the options of a node suit its cluster:
+--
+--   * A node with --join must not give its default address, which is a loopback address, to a cluster on other
+--     machines. The other members could not reach it there, and the cluster would lose a member without any error.
+--   * A member of a larger cluster must be told about another member (`must_stay_alone` in kvserver.node.config).
 --
 --     local why <const> = addresses.check_default(config, { "10.0.0.1:7000" }, nil, addresses.is_local)
 local configuration = require "kvserver.node.config"
@@ -104,6 +107,37 @@ function M.check_member(node, config)
   if not own or options.is_loopback(own) then return nil end
   if not others[1] then others = join_list(config) end -- a restored node; --join names its future members
   return M.check_default(config, others, own, function(address) return resolves_to_own(address, look_up_blocking) end)
+end
+
+--- Checks that the options of a member name another member, if its cluster has any.
+-- @tparam {table,...} members the `id` and the `address` of each member
+-- @tparam table config the options `id`, `listen`, `advertise`, `peers`, `join` and `fixed_leader`
+-- @treturn ?string the error message, which ends with the options to add
+function M.check_others(members, config)
+  if not configuration.must_stay_alone(config) then return nil end
+  local others, peers, own = {}, {}, nil
+  for i, member in ipairs(members) do
+    peers[i] = member.id .. "=" .. member.address
+    if member.id == config.id then own = member.address else table.insert(others, member.address) end
+  end
+  if not own or not others[1] then return nil end
+  local problem <const> = ("%s is a member of a larger cluster, but its options name no other member, so after the "
+    .. "loss of its data it might create a second cluster"):format(config.id)
+  if config.fixed_leader then return ("%s; start it with --peers %s"):format(problem, table.concat(peers, ",")) end
+  local advertise = ""
+  if options.is_wildcard(config.advertise or config.peers and config.peers[config.id] or config.listen) then
+    advertise = ("--advertise %s "):format(options.is_wildcard(own) and "HOST:" .. own:match "%d+$" or own)
+  end
+  return ("%s; keep its options, and add %s--join %s"):format(problem, advertise, table.concat(others, ","))
+end
+
+--- Does the same for a node in this process. kvserver.server calls this function before the node's first turn.
+-- @param node see kvserver.server
+-- @tparam table given the argument of kvserver.server.start
+-- @treturn ?string the error message
+function M.check_start(node, given)
+  local known <const> = node:members()
+  return known and M.check_others(known.members, configuration.node(given))
 end
 
 return M

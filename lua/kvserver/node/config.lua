@@ -37,6 +37,22 @@ local function convert_urls(config)
   return not problem or nil, problem
 end
 
+local function lists_only(peers, id)
+  return peers ~= nil and peers[id] ~= nil and next(peers, (next(peers))) == nil
+end
+
+-- Beside --join, a --peers with only this node just gives the node's address. So --join can be added to the options of
+-- any first node.
+local function take_own_peer(config)
+  if not config.join or not lists_only(config.peers, config.id) then return true end
+  local address <const> = config.peers[config.id]
+  if port_of(address) ~= "0" and not options.is_wildcard(address) then
+    config.advertise = config.advertise or address
+  end
+  config.peers = nil
+  return true
+end
+
 -- Checks that --join is consistent with the other options. A joining node sends its address to the cluster, so other
 -- nodes must be able to connect to this address.
 local function check_join(config)
@@ -108,9 +124,10 @@ local function check_tls(config)
   return true
 end
 
-local function check_command_level(config)
-  if config.enable_faults or not config.command_level then return true end
-  return nil, "--command-level: requires --enable-faults, because it is only for tests"
+local function check_test_options(config)
+  local flag <const> = config.command_level and "--command-level" or config.bootstrap and "--bootstrap"
+  if config.enable_faults or not flag then return true end
+  return nil, flag .. ": requires --enable-faults, because it is only for tests"
 end
 
 local function check_data(config, given)
@@ -131,16 +148,18 @@ end
 --- Merges the options from the file with the flags. A flag overrides the same option in the file. If two options are
 -- mutually exclusive, a flag for one of them also removes the file's value for the other. There are two such pairs:
 --   - `data` and `memory`
---   - `join` and `peers`
+--   - `join` and `peers`, unless `peers` lists only this node
 -- @tparam table file key -> checked value
 -- @tparam table flags key -> checked value
+-- @tparam[opt] string id the id of this node, if neither table has it
 -- @treturn table key -> checked value
-function M.merge(file, flags)
+function M.merge(file, flags, id)
+  id = id or flags.id or file.id or options.by_key.id.default
   local merged = {}
   for key, value in pairs(file) do merged[key] = value end
   if flags.data then merged.memory = nil end
   if flags.memory then merged.data = nil end
-  if flags.join then merged.peers = nil end
+  if flags.join and not lists_only(file.peers, id) then merged.peers = nil end
   if flags.peers then merged.join = nil end
   for key, value in pairs(flags) do merged[key] = value end
   return merged
@@ -164,7 +183,7 @@ function M.complete(given)
   -- The default of --listen is the node's own address in --peers.
   if given.listen == nil and config.peers and config.peers[config.id] then config.listen = config.peers[config.id] end
   for _, check in ipairs {
-    check_join, check_peers, check_timing, check_fixed_leader, check_tls, check_command_level, check_data,
+    take_own_peer, check_join, check_peers, check_timing, check_fixed_leader, check_tls, check_test_options, check_data,
     choose_admin_socket,
   } do
     local ok, problem = check(config, given)
@@ -214,6 +233,18 @@ function M.check_memory(config, system_bytes, least_bytes)
     (bytes * 10 >> 20) / 10, is_given and "--max-memory-bytes" or "the limit of the container, the cgroup or ulimit")
 end
 
+--- Returns whether the options name no other member. Such a node must not be part of a larger cluster: after the loss
+-- of its data, it could not find that cluster, and without --join it would bootstrap a second one.
+-- @tparam table config the options `id`, `listen`, `advertise`, `peers` and `join`
+-- @treturn boolean
+function M.must_stay_alone(config)
+  if config.peers and not lists_only(config.peers, config.id) then return false end
+  for address in (config.join or ""):gmatch "[^,]+" do
+    if address ~= config.listen and address ~= config.advertise then return false end
+  end
+  return true
+end
+
 --- Returns whether the user has given an option.
 -- @tparam table config the result of M.complete
 -- @tparam string key
@@ -258,11 +289,12 @@ function M.node(given)
     if config[key] == nil then config[key] = row.default end
   end
   for _, check in ipairs {
-    convert_urls, check_join, check_timing, check_fixed_leader, check_tls, check_command_level,
+    convert_urls, take_own_peer, check_join, check_timing, check_fixed_leader, check_tls, check_test_options,
   } do
     local ok, why = check(config)
     if not ok then mistake.raise(why) end
   end
+  config.must_stay_alone = M.must_stay_alone(config)
   config.peers = config.peers or { [config.id] = config.advertise or config.listen }
   config.advertise = config.advertise or config.peers[config.id] or config.listen
   return config

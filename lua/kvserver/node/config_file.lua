@@ -332,7 +332,7 @@ local function choose_node(common, nodes, flags)
   if not known[id] and not flags.join then
     return problem_at("nodes", "expected this node (%s) among the nodes: %s", id, list(known))
   end
-  local merged <const> = config.merge(common, nodes[id] or {})
+  local merged <const> = config.merge(common, nodes[id] or {}, id)
   if next(known, next(known)) and not (merged.peers or flags.peers or merged.join or flags.join) then
     return problem_at("nodes", "also requires `peers`, with the addresses of these nodes: %s", list(known))
   end

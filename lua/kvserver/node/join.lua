@@ -3,7 +3,7 @@
 -- leader can fail before the entry that adds the node is committed.
 --
 -- A node that is alone in a cluster of its own asks, too. If the listed members belong to another cluster, they refuse
--- it, and it stops. If it was restored from a backup, they are its future members.
+-- it, and it stops. Otherwise they are its future members, and it serves while it waits for them.
 local addresses = require "kvserver.node.addresses"
 local endpoint = require "kvserver.base.endpoint"
 local errors = require "kvserver.errors"
@@ -19,8 +19,9 @@ local RETRY_MS <const> = 500
 local FIRST_CHECK_MS <const> = 500
 
 local REFUSED <const> = "--join: %s refuses this node: %s"
-local NO_CLUSTER <const> = "that node does not belong to a cluster yet; the first nodes of a cluster start without "
-  .. "--join, but if that node had data before, check that its disk is mounted"
+local NO_CLUSTER <const> = "that node does not belong to a cluster yet"
+local HOW_TO_BOOTSTRAP <const> = "; the first nodes of a cluster start without --join, and list each other in --peers, "
+  .. "but if that node had data before, check that its disk is mounted"
 -- These errors show that the members belong to another cluster than the node's data directory.
 local OTHER_CLUSTER <const> = { foreign = true, id_used = true }
 -- Advice that is appended to the error message, by error code.
@@ -154,6 +155,8 @@ local function ask_in_turn(members, node, config)
         log.write("info", "join", "added", { by = target.address })
         return true
       end
+      -- A node that has a cluster waits for its future members, which must not bootstrap another one.
+      if why == NO_CLUSTER and not node:members() then why = why .. HOW_TO_BOOTSTRAP end
       if cause == "unknown_name" then rejections[target.address] = why end
       if not cause then may_serve[target.address] = true end
       if target.ip then why = ("at %s: %s"):format(target.ip, why) end

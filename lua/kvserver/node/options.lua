@@ -225,7 +225,8 @@ M.rows = {
   { name = "join", argument = "HOST:PORT,...", parse = join, is_list = true,
     help = "Join a running cluster through the members at these addresses. Has no effect if the node already belongs "
       .. "to a cluster with other members. A node that is alone in its cluster stops if these members belong to "
-      .. "another cluster. Cannot be used together with --peers" },
+      .. "another cluster. Each member of a larger cluster, including the first, needs --join or --peers with "
+      .. "another member. Cannot be used together with other nodes in --peers" },
   { name = "host-names", argument = "NAME,...", parse = host_names, is_list = true,
     help = "Additional host names of this node. The node refuses a request if the name in the Host header contains a "
       .. "dot and is unknown" },
@@ -345,6 +346,9 @@ M.rows = {
   { name = "command-level", argument = "N", parse = values.integer(1, types.command_level),
     help = "Behave like an older version, which only understands commands up to this level. Use this option only to "
       .. "test upgrades, and only with --enable-faults" },
+  { name = "bootstrap", parse = flag,
+    help = "Create a cluster despite --join, if the node has no data. Tests give this option to their first node at "
+      .. "its first start. It requires --enable-faults, because at a later start it could create a second cluster" },
   { name = "script-memory-bytes", of_process = true, argument = "SIZE", parse = script_memory,
     default = 0, help = "Memory limit for Lua. A script that needs more fails with an error. 0: no limit, except "
       .. "256 MiB for --hooks" },
@@ -410,7 +414,7 @@ M.groups = {
   { title = "Logging, administration and hooks",
     names = "log-level log-format slow-request-ms admin-socket hooks script-memory-bytes" },
   { title = "Tools", names = "print-config inspect json records restore at revisions pki" },
-  { title = "Testing", names = "lab seed enable-faults command-level" },
+  { title = "Testing", names = "lab seed enable-faults command-level bootstrap" },
 }
 for _, group in ipairs(M.groups) do
   group.rows = {}

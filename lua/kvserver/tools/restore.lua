@@ -24,7 +24,9 @@ end
 -- ---- command lines for the user ----
 
 -- Options that a printed command line sets itself, or must not have.
-local NOT_REPEATED <const> = { id = true, listen = true, advertise = true, peers = true, join = true, data = true }
+local NOT_REPEATED <const> = {
+  id = true, listen = true, advertise = true, peers = true, join = true, bootstrap = true, data = true,
+}
 -- Options whose values make sense for only one node. The command lines of the other nodes omit them.
 local OF_ONE_NODE <const> = { admin_socket = true, seed = true }
 local SECURITY <const> = { "tokens", "insecure", "tls_required", "tls_cert", "tls_key", "tls_ca", "tls_client_ca" }
@@ -92,18 +94,38 @@ local function join_commands(complete, address)
   return ("  kvserver --id ID --listen HOST:PORT%s --data DIR --join %s\n"):format(flags, address)
 end
 
+-- Returns the addresses of the other nodes, as the value of --join; nil if the options name no other node.
+local function other_addresses(complete)
+  if config.must_stay_alone(complete) then return nil end
+  if complete.join then return complete.join end
+  local list <const> = {}
+  for i, id in ipairs(other_peers(complete)) do list[i] = complete.peers[id] end
+  return table.concat(list, ",")
+end
+
+-- Returns the command that starts the restored node. Without `join`, the node adds no members.
+local function start_command(complete, address, join)
+  return ("  kvserver %s%s --data %s%s\n"):format(node_flags(complete.id, complete.listen, address),
+    repeated_flags(complete), shell_word(complete.data), join and " --join " .. shell_word(join) or "")
+end
+
 local function next_steps(complete)
-  local address <const> = address_of(complete)
+  local address, others <const> = address_of(complete), other_addresses(complete)
   local is_reachable <const> = not options.is_wildcard(address)
-  local start <const> = ("Start the node:\n  kvserver %s%s --data %s\n"):format(
-    node_flags(complete.id, complete.listen, is_reachable and address or complete.listen), repeated_flags(complete),
-    shell_word(complete.data))
-  if complete.fixed_leader then return start end
-  local remote <const> = is_reachable and shell_word(address) or "HOST:" .. address:match "%d+$"
-  return start
-    .. (is_reachable and "" or ("If other nodes must join, add --advertise %s; HOST is this machine.\n"):format(remote))
-    .. "Then start the others, each with an empty data directory (keep the old ones):\n"
-    .. join_commands(complete, remote)
+  local text = "Start the node:\n"
+  if is_reachable and others then
+    text = text .. start_command(complete, address, others)
+  else
+    text = text .. start_command(complete, is_reachable and address or complete.listen)
+    if complete.fixed_leader then return text end
+    if not is_reachable then address = "THIS_HOST:" .. address:match "%d+$" end
+    text = text .. "If other nodes must join, start it with this command instead, and fill in the addresses:\n"
+      .. start_command(complete, address, others or "HOST:PORT")
+  end
+  text = text .. "Then start the others, each with an empty data directory (keep the old ones):\n"
+    .. join_commands(complete, shell_word(address))
+  if not complete.tokens or complete.tls_cert then return text end
+  return text .. "The others need the secret of an admin token in the environment variable KVSERVER_TOKEN.\n"
 end
 
 local function check_restore_options(complete)
@@ -135,8 +157,8 @@ local function warn_about_owner(data)
 end
 
 local function warn_about_others(complete)
+  if config.must_stay_alone(complete) then return end
   local others <const> = complete.join or table.concat(other_peers(complete), ", ")
-  if others == "" then return end
   warn("the other nodes in %s (%s) are not members of the new cluster. Do not restore them, because each restore "
     .. "makes a separate cluster. Without services, start all nodes with the printed commands",
     complete.join and "--join" or "--peers", others)

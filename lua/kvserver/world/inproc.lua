@@ -41,12 +41,30 @@ function M.open(spec)
   return self
 end
 
+-- Sets the options that tell a node about the other nodes, as kvserver.cluster does.
+local function add_cluster_options(self, id, given)
+  local first <const>, second <const> = self.ids[1], self.ids[2]
+  if not self.founders[id] then
+    given.join = self.founders[first]
+  elseif not second or self.founders[second] then
+    given.peers = self.founders
+  else -- the only founder needs `join`, or it would add no member
+    local has_grown = false
+    given.join = {}
+    for i = 2, #self.ids do
+      table.insert(given.join, self.addresses[self.ids[i]])
+      has_grown = has_grown or self.starts[self.ids[i]] > 0
+    end
+    given.bootstrap = self.starts[id] == 1 or not has_grown
+  end
+end
+
 local function options_of(self, id)
   local given = {
     id = id, listen = self.addresses[id], enable_faults = true, failover = "timeout",
     data = not self.config.memory and self:data_of(id) or nil,
   }
-  if self.founders[id] then given.peers = self.founders else given.join = self.founders[self.ids[1]] end
+  add_cluster_options(self, id, given)
   for key, value in pairs(self.config) do
     if options.of_node[key] then given[key] = value end
   end

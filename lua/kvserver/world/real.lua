@@ -34,7 +34,7 @@ local RESEND_MS <const>, UNKNOWN_PEER <const> = 50, "expected another member of 
 local READYZ_TIMEOUT_MS <const> = 1000
 local FLIP_SEED_OFFSET <const> = 11 -- gives `flip` its own sequence of random numbers
 local GIVEN_BY_WORLD <const> = {
-  id = true, listen = true, peers = true, data = true, enable_faults = true, admin_socket = true,
+  id = true, listen = true, peers = true, data = true, enable_faults = true, admin_socket = true, bootstrap = true,
 }
 
 local World = setmetatable({}, { __index = worlds.World })

@@ -1,5 +1,7 @@
 #include "raft/members/member_request.h"
 
+#include <stdio.h>
+
 #include "raft/intake.h"
 
 static struct apply_result refusal(enum err_code code, const char *why) {
@@ -170,6 +172,30 @@ static bool has_wildcard(const struct members *members) {
   return false;
 }
 
+static bool must_refuse_growth(const struct member_request *request) {
+  const struct raft_context *context = request->context;
+  return context->options.must_stay_alone && request->change.kind == MEMBER_ADD &&
+         members_find(&context->members, request->change.at.id) == NULL;
+}
+
+/* The message ends with the options to add. A node with --join founds no cluster, so it needs its data to restart. */
+static void refuse_growth(struct member_request *request) {
+  const struct raft_node_options *options = &request->context->options;
+  char address[ADDRESS_CHARS_MAX], advertise[sizeof "--advertise HOST:65535 "] = "";
+  node_address_format(&request->change.at, address);
+  if (node_address_is_wildcard(&options->self))
+    snprintf(advertise, sizeof advertise, "--advertise HOST:%u ", (unsigned)options->self.port);
+  snprintf(request->advice, sizeof request->advice,
+           "the options of %s name no other member, so after the loss of its data it might create a second cluster; "
+           "before you add a member, %s %s--join %s",
+           options->self.id,
+           options->is_in_memory ? "start all nodes anew with --peers, which loses the keys in its memory; or save "
+                                   "them with kvctl backup, use --restore, and start it with that directory and"
+                                 : "restart it: keep its options, and add",
+           advertise, address);
+  refuse(request, ERR_BAD_REQUEST, request->advice);
+}
+
 /* Adds the node to `next` after the node has reported its member number. If a member with the same id has lost its
  * directory, the request waits until the leader has replaced the old directory in the configuration (changes.c). */
 static bool add(struct member_request *request, struct members *next) {
@@ -177,6 +203,11 @@ static bool add(struct member_request *request, struct members *next) {
   const struct member *member = members_find(next, change->at.id);
   if (member == NULL && next->count == MEMBERS_MAX) {
     refuse(request, ERR_TOO_LARGE, "the cluster has 16 members, which is the limit; remove a member first");
+    return false;
+  }
+  if (must_refuse_growth(request)) {
+    /* Ask the node first. If it belongs to another cluster, the advice to join it would be wrong. */
+    if (has_found_node(request)) refuse_growth(request);
     return false;
   }
   if (member == NULL && has_wildcard(next)) {
@@ -321,6 +352,8 @@ static void give_up(struct member_request *request) {
   else if (is_moving(request) && request->found.number == 0)
     refuse(request, ERR_UNREACHABLE,
            "address: this member does not reply at this address; start it there with its data directory first");
+  else if (must_refuse_growth(request))
+    refuse_growth(request);
   else if (request->change.kind == MEMBER_ADD)
     refuse(request, ERR_UNREACHABLE, "address: no node with this id replies at this address; start the node first");
   else

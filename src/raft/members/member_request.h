@@ -2,7 +2,7 @@
  * request at a time.
  *
  *   ADD     The leader asks the node at the new address for its member number, and adds this directory as a learner or
- *           a reader.
+ *           a reader. A leader whose options name no other member refuses.
  *   UPDATE  The leader stores a new address or role. The member's directory must reply at the new address first.
  *           A reader is promoted to learner first, then to voter. For a voter that becomes a reader, the rules of
  *           REMOVE apply.
@@ -22,6 +22,8 @@
 #include "raft/handover.h"
 #include "raft/members/changes.h"
 
+enum { MEMBER_ADVICE_BYTES = 512 + 2 * ADDRESS_CHARS_MAX };
+
 struct member_request {
   struct raft_context *context;
   struct proposals *proposals;
@@ -34,6 +36,7 @@ struct member_request {
   bool has_transferred; /* LEAD: the transfer has begun */
   uint64_t round;       /* a read round that began after the request arrived; 0: none yet */
   uint64_t deadline_ms; /* time at which the request fails if other nodes have not replied */
+  char advice[MEMBER_ADVICE_BYTES]; /* the last refusal that names an address; valid until the next one */
 };
 
 void member_request_init(struct member_request *request, struct raft_context *context, struct proposals *proposals,

@@ -62,7 +62,8 @@ static void read_cluster(lua_State *L, struct config *config) {
   snprintf(config->self.id, sizeof config->self.id, "%s", config->id);
   split_address(text, config->self.host, &config->self.port);
   read_text(L, "join", text, sizeof text);
-  config->joins = text[0] != '\0';
+  config->joins = text[0] != '\0' && !flag_field(L, "bootstrap");
+  config->must_stay_alone = flag_field(L, "must_stay_alone");
   read_text(L, "host_names", config->host_names, sizeof config->host_names);
   read_text(L, "datacenter", config->datacenter, sizeof config->datacenter);
   read_text(L, "fixed_leader", config->fixed_leader, sizeof config->fixed_leader);

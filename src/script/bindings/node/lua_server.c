@@ -54,8 +54,33 @@ static int push_failure(lua_State *L, const char *why) {
   return 3;
 }
 
+/* Checks the options at index 1 against the members of the server at the top of the stack. Returns 1 if they fit.
+ * Otherwise closes the server, and pushes nil, a message and "usage". */
+static int check_members(lua_State *L, struct lua_server *self) {
+  if (!server_config(self->server)->must_stay_alone || raft_node_members(server_raft(self->server))->count < 2)
+    return 1;
+  const int server = lua_gettop(L);
+  luaL_pushfail(L);
+  lua_getglobal(L, "require");
+  lua_pushliteral(L, "kvserver.node.addresses");
+  lua_call(L, 1, 1);
+  lua_getfield(L, -1, "check_start");
+  lua_remove(L, -2);
+  lua_pushvalue(L, server);
+  lua_pushvalue(L, 1);
+  lua_call(L, 2, 1);
+  if (lua_isnil(L, -1)) {
+    lua_settop(L, server);
+    return 1;
+  }
+  server_destroy(self->server);
+  self->server = NULL;
+  lua_pushliteral(L, "usage");
+  return 3;
+}
+
 /* Takes ownership of the open server in *server, starts it and pushes it. If it cannot be started, pushes nil, a
- * message and "failed". */
+ * message and the kind of the failure. */
 static int push_serving(lua_State *L, struct server **server) {
   struct lua_server *self = lua_newuserdatauv(L, sizeof *self, 0);
   *self = (struct lua_server){.server = NULL};
@@ -64,7 +89,7 @@ static int push_serving(lua_State *L, struct server **server) {
   *server = NULL;
   struct error err;
   enum status status = server_serve(self->server, &err);
-  if (status == STATUS_OK) return 1;
+  if (status == STATUS_OK) return check_members(L, self);
   server_destroy(self->server);
   self->server = NULL;
   return push_failure(L, err.text);
@@ -237,8 +262,9 @@ static int open_and_wait(lua_State *L, const struct config *config, bool is_firs
   return script_await(L, pending);
 }
 
-/* start(config) -> server; or nil, a message, and "refused" (the data directory cannot be used) or "failed" (any other
- * reason). Blocks the calling task while the data directory is read or the host name is looked up. */
+/* start(config) -> server; or nil, a message, and "refused" (the data directory cannot be used), "usage" (the options
+ * name none of the other members) or "failed" (any other reason). Blocks the calling task while the data directory is
+ * read or the host name is looked up. */
 static int start(lua_State *L) { /* the upvalues are the version of the program, and true for start_first */
   lua_settop(L, 1);
   lua_check_signature(L, 1, "server.start");
