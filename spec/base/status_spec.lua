@@ -5,7 +5,8 @@ describe("status_name", function()
   it("returns the name of every status", function()
     assert.same({
       "ok", "invalid", "too_large", "not_found", "not_leader", "no_leader", "no_quorum", "removed", "overloaded",
-      "too_many", "timeout", "disk_full", "store_full", "corrupt", "unsupported", "io", "closed",
+      "too_many", "timeout", "disk_full", "store_full", "foreign_guest", "attached_guest", "corrupt", "unsupported",
+      "io", "closed",
     }, probe.status_names())
   end)
 end)

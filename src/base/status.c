@@ -19,6 +19,8 @@ const char *status_name(enum status status) {
       [STATUS_TIMEOUT] = "timeout",
       [STATUS_DISK_FULL] = "disk_full",
       [STATUS_STORE_FULL] = "store_full",
+      [STATUS_FOREIGN_GUEST] = "foreign_guest",
+      [STATUS_ATTACHED_GUEST] = "attached_guest",
       [STATUS_CORRUPT] = "corrupt",
       [STATUS_UNSUPPORTED] = "unsupported",
       [STATUS_IO] = "io",

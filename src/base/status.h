@@ -11,13 +11,15 @@ enum status {
   STATUS_NOT_FOUND, /* there is no such key, file or operation */
   STATUS_NOT_LEADER,
   STATUS_NO_LEADER,
-  STATUS_NO_QUORUM,  /* the leader cannot reach enough members */
-  STATUS_REMOVED,    /* this node is not a member of the cluster any more */
-  STATUS_OVERLOADED, /* a queue is full; nothing was done */
-  STATUS_TOO_MANY,   /* one client has used up its share of a queue; nothing was done */
-  STATUS_TIMEOUT,    /* the deadline passed; for a write the outcome is unknown */
-  STATUS_DISK_FULL,  /* the disk has no space; for a client's write, nothing was done */
-  STATUS_STORE_FULL, /* the data would exceed the quota or the memory; nothing was done */
+  STATUS_NO_QUORUM,      /* the leader cannot reach enough members */
+  STATUS_REMOVED,        /* this node is not a member of the cluster any more */
+  STATUS_OVERLOADED,     /* a queue is full; nothing was done */
+  STATUS_TOO_MANY,       /* one client has used up its share of a queue; nothing was done */
+  STATUS_TIMEOUT,        /* the deadline passed; for a write the outcome is unknown */
+  STATUS_DISK_FULL,      /* the disk has no space; for a client's write, nothing was done */
+  STATUS_STORE_FULL,     /* the data would exceed the quota or the memory; nothing was done */
+  STATUS_FOREIGN_GUEST,  /* a deletion would end a lease with a key that the token may not write; nothing was done */
+  STATUS_ATTACHED_GUEST, /* a transaction would end a lease to which it attaches a key; nothing was done */
   STATUS_CORRUPT,
   STATUS_UNSUPPORTED, /* the data needs a newer version of the program */
   STATUS_IO,          /* an error of the operating system */

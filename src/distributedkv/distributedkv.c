@@ -52,6 +52,16 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
   case STATUS_STORE_FULL:
     return failure(ERR_STORE_FULL, "the data would exceed --max-data-bytes or the memory of a voter; nothing was done, "
                                    "free some room (see kvctl du) or raise the limit");
+  case STATUS_FOREIGN_GUEST: /* names no key, because the token may lack the right to read it */
+    return failure(ERR_FORBIDDEN,
+                   "token: deleting a key that was written with a TTL ends its lease, which has keys that this token "
+                   "may not write; nothing was done, write the key without a TTL first, or use a token that may write "
+                   "all keys of the lease");
+  case STATUS_ATTACHED_GUEST:
+    return failure(ERR_BAD_REQUEST,
+                   "lease: ends when this transaction deletes the key that was written with its TTL, so the attached "
+                   "key would be deleted, too; nothing was done, delete the old key first, and then put a new key "
+                   "with the lease");
   case STATUS_UNSUPPORTED:
     return failure(ERR_UNSUPPORTED,
                    "some members do not understand this command yet; nothing was done, upgrade them and try again");

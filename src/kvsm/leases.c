@@ -186,6 +186,21 @@ static bool marks_guest(struct bytes value) {
   return value.len > ID_BYTES;
 }
 
+uint64_t leases_find_key(const struct leases *leases, struct bytes key, bool *is_guest) {
+  struct bytes lease;
+  const bool has_lease = kvmap_get(leases->maps[LEASES_OF_KEYS], key, &lease);
+  *is_guest = has_lease && marks_guest(lease);
+  return has_lease ? le_load(lease.data, 8) : 0;
+}
+
+bool leases_next_leased_key(struct kvmap_cursor *cursor, struct bytes *key, uint64_t *id, bool *is_guest) {
+  struct bytes lease;
+  if (!kvmap_next(cursor, key, &lease)) return false;
+  *id = le_load(lease.data, 8);
+  *is_guest = marks_guest(lease);
+  return true;
+}
+
 struct hash128 leases_key_hash(uint64_t id, struct bytes key, bool is_guest, struct buffer *scratch) {
   buffer_clear(scratch);
   buffer_append_bytes(scratch, key);

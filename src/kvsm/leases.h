@@ -11,7 +11,8 @@
  * If the key is only written without its lease, the guests must not be lost. So a lease with guests continues as an
  * ordinary lease, in which the mark of a guest has no effect. A lease without other keys ends.
  *
- * A lease can belong to an access token. kvsm/rights.h says which tokens may use it.
+ * A lease can belong to an access token. kvsm/rights.h says which tokens may use it. The leader refuses commands that
+ * would delete a guest by mistake or without the right to do so (kvsm/guests.h).
  *
  * The digest is the sum modulo 2^128 of XXH3-128 over
  *   each lease             u64 lease, big endian; its record     seed: 5 << 32 | 8
@@ -78,6 +79,10 @@ bool leases_next_due(const struct leases *leases, struct kvmap_cursor *cursor, u
 
 /* Returns the lease of a key; 0: none. */
 uint64_t leases_of_key(const struct leases *leases, struct bytes key);
+/* Like leases_of_key, and sets *is_guest. */
+uint64_t leases_find_key(const struct leases *leases, struct bytes key, bool *is_guest);
+/* Returns the key at a cursor on LEASES_OF_KEYS with its lease, and moves to the next one. Returns false at the end. */
+bool leases_next_leased_key(struct kvmap_cursor *cursor, struct bytes *key, uint64_t *id, bool *is_guest);
 /* Attaches a key to an existing lease. The key must not have a lease yet. */
 void leases_attach(struct leases *leases, uint64_t id, struct bytes key, bool is_guest);
 /* Finds a lease that must end because the current command has left it only guests, or no keys. Returns false if there

@@ -96,6 +96,15 @@ bool rights_allow_session(const struct kvsm_state *state, uint64_t token, const 
   return allow(state, token, &(struct holding){state->sessions.maps[SESSIONS_KEYS], id, session->owner}, use);
 }
 
+bool rights_write_lease(const struct kvsm_state *state, uint64_t token, uint64_t lease) {
+  uint8_t id[INDEX_KEY_BYTES];
+  struct bytes key;
+  const struct holding holding = {.map = state->leases.maps[LEASES_KEYS], .id = kvsm_index_key(lease, id)};
+  if (token == 0 || !find_key(&holding, holding.id, &key)) return true;
+  const struct token *found = find_token(state, token);
+  return found != NULL && writes_all_keys(found, &holding, key);
+}
+
 /* ---- for the HTTP API (kvsm.h) ---- */
 
 bool kvsm_allows_lease(struct kvsm *sm, uint64_t token, uint64_t lease, uint64_t owner, enum kvsm_use use) {

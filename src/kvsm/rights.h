@@ -20,5 +20,7 @@ bool rights_allow_lease(const struct kvsm_state *state, uint64_t token, uint64_t
                         enum kvsm_use use);
 bool rights_allow_session(const struct kvsm_state *state, uint64_t token, const struct session *session,
                           enum kvsm_use use);
+/* Returns whether a token may write all keys of a lease, at any command level and whoever owns the lease. */
+bool rights_write_lease(const struct kvsm_state *state, uint64_t token, uint64_t lease);
 
 #endif

@@ -120,12 +120,33 @@ static bool has_writes_ahead(const struct write_admission *admission) {
   return node.last_applied < admission->queue->last_write_index && node.last_applied < node.last_index;
 }
 
-/* Judges whether the store has room for a command that would enter the queue next, and updates `awaits_results`. */
+static struct write_verdict check_guests(const struct write_admission *admission, struct bytes command) {
+  static const struct write_verdict verdicts[] = {[LOSS_NONE] = {.action = WRITE_ADMIT},
+                                                  [LOSS_UNDECIDED] = {.action = WRITE_WAIT},
+                                                  [LOSS_FOREIGN] = {WRITE_REFUSE, STATUS_FOREIGN_GUEST},
+                                                  [LOSS_ATTACHED] = {WRITE_REFUSE, STATUS_ATTACHED_GUEST}};
+  if (!guests_can_be_lost(command)) return verdicts[LOSS_NONE];
+  const struct intake_view node = intake_view(admission->intake);
+  const bool knows_writes = node.last_applied >= node.term_first_index;
+  const struct guest_outlook outlook = {.has_writes_ahead = has_writes_ahead(admission),
+                                        .attachments = knows_writes ? &admission->queue->attachments : NULL,
+                                        .last_applied_write = write_queue_last_applied_write(admission->queue),
+                                        .time_ms = lease_clock_latest_time_ms(admission->lease_clock)};
+  return verdicts[kvsm_guest_loss(admission->sm, command, &outlook)];
+}
+
 static struct write_verdict check_growth(struct write_admission *admission, struct bytes command) {
   const struct writes_ahead ahead = {has_writes_ahead(admission), admission->queue->entries.len};
   struct write_verdict verdict = room_judge(admission->room, command, ahead);
   if (verdict.action == WRITE_REFUSE && forgetting_makes_room(admission->forgetting, command))
     verdict = (struct write_verdict){.action = WRITE_WAIT};
+  return verdict;
+}
+
+/* Judges a command that would enter the queue next by its effect on the state, and updates `awaits_results`. */
+static struct write_verdict check_effect(struct write_admission *admission, struct bytes command) {
+  struct write_verdict verdict = check_guests(admission, command);
+  if (verdict.action == WRITE_ADMIT) verdict = check_growth(admission, command);
   admission->awaits_results = verdict.action == WRITE_WAIT;
   return verdict;
 }
@@ -195,7 +216,7 @@ static struct write_verdict judge_new_write(struct write_admission *admission, s
   if (status != STATUS_OK) return (struct write_verdict){WRITE_REFUSE, status};
   if (changes_tokens) return (struct write_verdict){.action = WRITE_ADMIT};
   if (must_hold(admission, command, wait)) return (struct write_verdict){.action = WRITE_WAIT};
-  return check_growth(admission, command);
+  return check_effect(admission, command);
 }
 
 enum status write_admission_propose(struct write_admission *admission, struct bytes command, struct raft_wait *wait) {
@@ -260,7 +281,7 @@ void write_admission_release(struct write_admission *admission) {
     struct raft_wait *wait = first->wait;
     struct bytes command = bytes_make(first->command, first->command_bytes);
     const struct write_verdict too_late = {WRITE_REFUSE, STATUS_OVERLOADED};
-    const struct write_verdict verdict = is_too_late(admission, first) ? too_late : check_growth(admission, command);
+    const struct write_verdict verdict = is_too_late(admission, first) ? too_late : check_effect(admission, command);
     if (verdict.action == WRITE_WAIT) return;
     if (verdict.action == WRITE_REFUSE) {
       end_held(admission, wait, verdict.refusal);

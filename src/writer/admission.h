@@ -10,10 +10,11 @@
  *   7. WAIT behind other held writes. If the links are the bottleneck, small writes of other origins pass them.
  *   8. WAIT if the log has too much unapplied work, so that a client with many costly commands delays the write of
  *      another client by about one of them. Cheap writes, such as renewals, have a higher limit.
- *   9. Follow writer/room.h, but WAIT instead of a refusal if old client records will make room (writer/forgetting.h).
+ *   9. REFUSE if the write would lose a guest (kvsm/guests.h). WAIT if that depends on the unapplied writes.
+ *  10. Follow writer/room.h, but WAIT instead of a refusal if old client records will make room (writer/forgetting.h).
  *
- * When the work and the links allow it, held writes leave in a fair order (writer/held_writes.h), and rule 9 judges
- * each of them. On slow links, large ones leave in the order of their arrival, so a very large one does not starve.
+ * When the work and the links allow it, held writes leave in a fair order (writer/held_writes.h), and rules 9 and 10
+ * judge them. On slow links, large ones leave in the order of their arrival, so a very large one does not starve.
  * A held write is also refused if this node stops accepting writes (rule 1), and with STATUS_OVERLOADED at its
  * deadline, if the links cannot deliver it in time, or if its token loses a secret. */
 #ifndef KV_WRITER_ADMISSION_H
@@ -38,7 +39,7 @@ struct write_admission {
   struct list holding, refused;
   enum status refusal;       /* the status for `refused`: the newest reason to refuse held writes */
   bool links_are_bottleneck; /* the links, and not the pending work, were the last reason to hold writes back */
-  bool awaits_results;       /* the last verdict of rule 9 was WAIT; held writes stay until it can change */
+  bool awaits_results;       /* the last verdict of rule 9 or 10 was WAIT; held writes stay until it can change */
 };
 
 void write_admission_init(struct write_admission *admission);  /* the pointers must be set, and all other fields zero */

@@ -34,6 +34,20 @@ uint64_t write_queue_work_ahead(const struct write_queue *queue) {
   return pending_work_sum(queue->intake->pending) + queue->work;
 }
 
+/* Each batch gives a lower bound, because at most all unapplied entries up to its end are writes. The leader's own
+ * entries lie between the batches, so the bound of the last batch alone would be too low. */
+uint64_t write_queue_last_applied_write(const struct write_queue *queue) {
+  const uint64_t applied = intake_view(queue->intake).last_applied;
+  uint64_t best = 0;
+  for (uint64_t age = 1; age <= RECENT_BATCHES && age <= queue->batches; age++) {
+    const struct batch_end *end = &queue->batch_ends[(queue->batches - age) % RECENT_BATCHES];
+    const uint64_t unapplied = end->index > applied ? end->index - applied : 0;
+    if (end->number > unapplied + best) best = end->number - unapplied;
+    if (unapplied == 0) break;
+  }
+  return best;
+}
+
 uint64_t write_queue_work_of(const struct write_queue *queue, struct bytes command, uint64_t counted_max) {
   uint64_t work = kvsm_command_work(queue->sm, command, write_queue_work_ahead(queue), counted_max);
   return work < counted_max ? work : PENDING_WORK_MAX;
@@ -48,11 +62,11 @@ void write_queue_add(struct write_queue *queue, struct bytes command, struct raf
   queue->leases_max += command_leases_max(command);
   queue->work += write_queue_work_of(queue, command, PENDING_WORK_MAX);
   wait->queue_number = queue->first_number + queue->count++;
+  kvsm_note_attachments(queue->sm, command, wait->queue_number + 1, &queue->attachments);
   list_push_back(&queue->waits, &wait->link);
 }
 
 static void drop_first(struct write_queue *queue, uint32_t count, size_t bytes) {
-  queue->first_number += count;
   queue->count -= count;
   buffer_consume(&queue->entries, bytes);
   if (queue->count > 0) return;
@@ -143,7 +157,9 @@ static enum status append_first(struct write_queue *queue, uint32_t count, size_
     intake_place_write(queue->intake, wait, first + position);
   }
   drop_first(queue, count, bytes);
+  queue->first_number += count;
   queue->last_write_index = first + count - 1;
+  queue->batch_ends[queue->batches++ % RECENT_BATCHES] = (struct batch_end){first + count - 1, queue->first_number};
   queue->last_write_ms = intake_view(queue->intake).now_ms;
   return STATUS_OK;
 }

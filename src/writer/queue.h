@@ -9,8 +9,11 @@
 #ifndef KV_WRITER_QUEUE_H
 #define KV_WRITER_QUEUE_H
 
+#include "kvsm/guests.h"
 #include "writer/lease_clock.h"
 #include "writer/metrics.h"
+
+enum { RECENT_BATCHES = 64 };
 
 struct write_queue {
   struct intake *intake;
@@ -21,7 +24,7 @@ struct write_queue {
   struct list waits;     /* struct raft_wait: the queued writes, except cancelled ones; sorted by queue_number */
   struct buffer entries; /* the queued commands, including cancelled ones, encoded as log entries */
   uint32_t count;        /* of these commands */
-  uint64_t first_number; /* queue_number of the first command */
+  uint64_t first_number; /* queue_number of the first command: the number of commands that were appended so far */
   bool has_ended;        /* `entries` contains the command of a write that has ended */
   uint64_t leases_max;   /* sum of command_leases_max for the commands since the queue was last empty */
   uint64_t work;         /* the same for kvsm_command_work */
@@ -29,6 +32,12 @@ struct write_queue {
 
   uint64_t last_write_index; /* the last entry that was appended from the queue */
   uint64_t last_write_ms;    /* when it was appended */
+
+  struct attachments attachments; /* of all writes so far; the number of a write is its queue_number plus 1 */
+  struct batch_end {
+    uint64_t index, number; /* of the last write of a batch */
+  } batch_ends[RECENT_BATCHES];
+  uint64_t batches; /* the number of appended batches; the next one replaces the oldest of `batch_ends` */
 };
 
 /* Keeps all pointers. */
@@ -50,6 +59,9 @@ void write_queue_refuse(struct write_queue *queue, enum status status);
 uint64_t write_queue_unfinished_bytes(const struct write_queue *queue);
 /* Returns the work of the queue, and of the entries that are not applied. */
 uint64_t write_queue_work_ahead(const struct write_queue *queue);
+/* Returns a number up to which the writes in `attachments` are applied or lost. The node must have applied the entries
+ * of earlier terms. */
+uint64_t write_queue_last_applied_write(const struct write_queue *queue);
 /* Estimates the work of a command if it were queued now. Stops at `counted_max`, and then returns PENDING_WORK_MAX. */
 uint64_t write_queue_work_of(const struct write_queue *queue, struct bytes command, uint64_t counted_max);
 
