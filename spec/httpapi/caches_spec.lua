@@ -21,6 +21,20 @@ end
 
 virtual_time.use()
 
+describe("a raw value", function()
+  it("tells browsers not to guess its type, whether it is small, large or old", function()
+    local node <close> = http.node()
+    local index <const> = node:put("a", "<script>")
+    node:put("large", ("<script>"):rep(100000))
+    for _, target in ipairs {
+      "/kv/a?raw", "/kv/large?raw", "/kv/a?raw&at=" .. index, "/v1/kv/a?raw", "/backup/log?after=0",
+    } do
+      local response <const> = node:ask("GET " .. target)
+      assert.same({ 200, "nosniff" }, { response.status, response.headers["x-content-type-options"] }, target)
+    end
+  end)
+end)
+
 describe("Date and Cache-Control: no-store", function()
   it("are in the responses of every route, with and without a token", function()
     local node <close> = http.node { tokens = true }

@@ -198,8 +198,7 @@ static void add_headers(const struct reader *reader) {
                             reader->index > 0 ? reader->index : 1); /* with index 0, the next read would not block */
   buffer_append_text(lines, "\r\n");
   consul_append_age(reader->age, lines);
-  /* A browser must not run a value as a page of this node. */
-  if (reader->params.subject == READ_RAW) buffer_append_text(lines, "X-Content-Type-Options: nosniff\r\n");
+  if (reader->params.subject == READ_RAW) buffer_append_text(lines, API_NOSNIFF);
   http_exchange_add_headers(reader->exchange, buffer_view(lines));
 }
 

@@ -10,6 +10,8 @@
 #define API_LOADING "the node is loading a snapshot; nothing was done, try again or use another node"
 #define API_JSON    "application/json"
 #define API_RAW     "application/octet-stream"
+/* The header of a response with raw values. A browser must not run a value as a page or script of this node. */
+#define API_NOSNIFF "X-Content-Type-Options: nosniff\r\n"
 
 #define API_NO_TOKEN      "token: missing; send the header `Authorization: Bearer SECRET` or `X-Token: SECRET`"
 #define API_UNKNOWN_TOKEN "token: unknown or expired; check the secret, or ask an admin for a new one"

@@ -111,7 +111,8 @@ static void finish_log(struct call *call, struct gate_state *state) {
   if (after < last && dkv_read_applied(api->dkv, span, append_entry, &body) != STATUS_OK)
     api_write_error(api, call->exchange, ERR_COMPACTED, "after: this node no longer has the next entry");
   else
-    http_exchange_reply(call->exchange, 200, API_RAW, api_headers(api, stats.last_applied, ""), buffer_view(&body));
+    http_exchange_reply(call->exchange, 200, API_RAW, api_headers(api, stats.last_applied, API_NOSNIFF),
+                        buffer_view(&body));
   buffer_deinit(&body);
 }
 

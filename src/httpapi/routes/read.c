@@ -328,7 +328,8 @@ static enum http_next begin_past_get(struct pieces *pieces, struct buffer *out) 
   struct entry entry;
   bool exists = find_entry(pieces, pieces->read.range.first, &entry);
   int status = judge_get(api, &pieces->read, exists ? &entry.versions : NULL, out);
-  struct bytes headers = api_headers(api, 0, exists ? KEY_HEADERS : MISSING_KEY_HEADERS);
+  const char *of_value = pieces->read.is_raw ? KEY_HEADERS API_NOSNIFF : KEY_HEADERS;
+  struct bytes headers = api_headers(api, 0, exists ? of_value : MISSING_KEY_HEADERS);
   http_exchange_add_headers(pieces->exchange, status < 400 ? api_add_etag(api, entry.versions.modified) : headers);
   const char *type = status == 200 && pieces->read.is_raw ? API_RAW : API_JSON;
   http_exchange_change_head(pieces->exchange, status, status == 304 ? NULL : type);
@@ -358,7 +359,7 @@ static void finish_get(struct call *call, struct gate_state *state) {
                    buffer_view(&api->reply));
     return;
   }
-  api_headers(api, call->request.index, KEY_HEADERS);
+  api_headers(api, call->request.index, get->is_raw ? KEY_HEADERS API_NOSNIFF : KEY_HEADERS);
   struct bytes headers = api_add_etag(api, versions.modified);
   struct bytes value = buffer_view(&api->value);
   if (status == 304) {
