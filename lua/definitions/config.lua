@@ -105,7 +105,7 @@
 ---@field seed? string|number
 --- Size of one segment of the write-ahead log
 ---@field segment_bytes? string|number
---- Log a request that takes this long as slow_request, with its key and its client; 0: never
+--- Log a request that takes this long as slow_request, with its route and its client; 0: never
 ---@field slow_request_ms? string|number
 --- Take a snapshot after this many new log entries, or after 64 MiB of new entries. The node postpones the snapshot
 --- while the new entries are smaller in total than the last snapshot. 0: take no snapshots
@@ -239,7 +239,7 @@
 ---@field seed? string|number
 --- Size of one segment of the write-ahead log
 ---@field segment_bytes? string|number
---- Log a request that takes this long as slow_request, with its key and its client; 0: never
+--- Log a request that takes this long as slow_request, with its route and its client; 0: never
 ---@field slow_request_ms? string|number
 --- Take a snapshot after this many new log entries, or after 64 MiB of new entries. The node postpones the snapshot
 --- while the new entries are smaller in total than the last snapshot. 0: take no snapshots

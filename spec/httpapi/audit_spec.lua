@@ -91,6 +91,23 @@ describe("the audit log", function()
     assert.same({ 1, "admin", "/tokens", "127.0.0.1" }, { #lines, lines[1].event, lines[1].route, lines[1].address })
   end)
 
+  it("abbreviates a long key or session in the path of a request without a valid token", function()
+    assert.same({
+      line_of("unauthorized", "GET /kv/session/*", 401),
+      line_of("unauthorized", "GET /kv/0123*", 401),
+    }, audit_of [[
+      local node <close> = start {}
+      node:ask("GET /kv/session/0123456789abcdef", nil, { "X-Token: wrong" })
+      node:ask("GET /kv/0123456789abcdef0", nil, { "X-Token: wrong" })
+    ]])
+    local lines <const> = audit_of [[
+      local node <close> = start {}
+      node:ask("GET /v1/kv/session/0123456789abcdef")
+      node:ask("PUT /v1/session/renew/01234567-89ab-cdef-0123-456789abcdef")
+    ]]
+    assert.same({ "/v1/kv/session/*", "/v1/session/renew/*" }, { lines[1].route, lines[2].route })
+  end)
+
   it("has a line for each refused request, with the key that the token may not access", function()
     assert.same({
       line_of("forbidden", "PUT /kv/b", 403, { token = "a", key = "b" }),

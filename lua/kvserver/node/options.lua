@@ -306,7 +306,7 @@ M.rows = {
     help = "Timeout for receiving a request, and separately for responding to it. A large body gets more time as "
       .. "long as it arrives at 16 kB/s or faster" },
   { name = "slow-request-ms", argument = "MS", parse = time(1, 0, 3600000), default = 100,
-    help = "Log a request that takes this long as slow_request, with its key and its client; 0: never" },
+    help = "Log a request that takes this long as slow_request, with its route and its client; 0: never" },
   { name = "idle-timeout-ms", argument = "MS", parse = time(1, 1, 3600000), default = 60000,
     help = "Close a connection after this time without a request, or if the client does not read a response in this "
       .. "time" },

@@ -98,6 +98,21 @@ void audit_set_token_options(struct http_exchange *exchange, bool admin, bool re
   if (record != NULL) record->options = names[admin][remove_others];
 }
 
+/* Appends the path of a request. A long key or session in it can be a secret, so it is abbreviated, unless the request
+ * was refused for a key. */
+static void append_path(const struct record *record, struct buffer *out) {
+  static const char *const routes[] = {"/kv/", "/v1/kv/", "/v1/session/"};
+  const char *path = record->path;
+  for (size_t i = 0; i < sizeof routes / sizeof *routes && record->key_bytes == 0; i++) {
+    const size_t len = strlen(routes[i]);
+    if (strncmp(path, routes[i], len) != 0 || strlen(path + len) <= LOGGED_KEY_BYTES_MAX) continue;
+    buffer_append_text(out, routes[i]);
+    trace_abbreviate_key(bytes_of(path + len), out);
+    return;
+  }
+  buffer_append_text(out, path);
+}
+
 /* Writes a line to the audit log if the request is an administrative action or was refused. */
 static void end_record(const void *note, int status) {
   const struct record *record = (const void *)((const struct trace *)note)->audit;
@@ -109,9 +124,11 @@ static void end_record(const void *note, int status) {
   char peer[HTTP_ADDRESS_CHARS];
   http_address_format(bytes_make(record->peer, record->peer_bytes), peer);
   bool is_forwarded = record->forwarded_for[0] != '\0';
+  struct buffer path = {0};
+  append_path(record, &path);
   struct log_field fields[FIELDS_MAX] = {
       LOG_STR("token", record->token), LOG_STR("address", is_forwarded ? record->forwarded_for : peer),
-      LOG_STR("method", record->method), LOG_STR("route", record->path), LOG_U64("status", status)};
+      LOG_STR("method", record->method), log_field_of_bytes("route", buffer_view(&path)), LOG_U64("status", status)};
   size_t count = 5;
   struct buffer scratch = {0};
   struct bytes key = key_spell(bytes_make(record->key, record->key_bytes), &scratch);
@@ -127,6 +144,7 @@ static void end_record(const void *note, int status) {
   else
     log_audit(LOG_AUDIT_ACT, "admin", fields, count);
   buffer_deinit(&scratch);
+  buffer_deinit(&path);
 }
 
 void audit_refusal(struct http_exchange *exchange, int status) {
