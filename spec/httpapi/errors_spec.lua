@@ -108,7 +108,8 @@ describe("a write that the Raft node refuses", function()
     { "disk_full", 507,
       http.error_body("disk_full", "the disks are full; nothing was done, reads still work") },
     { "too_large", 413,
-      http.error_body("too_large", "the command is too large for the log; nothing was done, send smaller requests") },
+      http.error_body("too_large", "the command is too large for the log, or its ranges have too many keys with "
+        .. "leases; nothing was done, send smaller requests") },
     { "io", 500, http.error_body("internal", "io") },
   }
   for _, row in ipairs(rows) do

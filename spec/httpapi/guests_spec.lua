@@ -187,6 +187,23 @@ describe("ending a lease through its key", function()
     assert.equal("secret/b t/0 t/a", keys(c))
   end)
 
+  it("is refused if the check would keep the leader from its other work for too long #long", function()
+    local c <close> = start()
+    local entries <const>, lease <const> = {}, math.tointeger(c:ask("POST /leases?ttl=1h").json.lease)
+    host(c, "t/a", "secret/b")
+    for i = 1, 8200 do entries[i] = { key = "t/many/" .. i, value = "1", lease = lease } end
+    assert.equal(200, status_of(c, native("POST /kv/mput", { entries = entries })))
+    local function deletions(count)
+      local ops <const> = {}
+      for i = 1, count do ops[i] = { Verb = "delete-tree", Key = "t/many/" } end
+      return consul_txn(table.unpack(ops))
+    end
+    local refused <const> = c:await(deletions(128)(c, c.app))
+    assert.same({ 413, 200 }, { refused.status, c:ask("GET /kv/t/many/1").status })
+    assert.matches("too many keys with leases", refused.body)
+    assert.same({ 200, "secret/b t/a" }, { status_of(c, deletions(127), c.app), keys(c) })
+  end)
+
   it("gets its stored response if it is a retry, and can use a refused seq again", function()
     local c <close> = start()
     local function delete(seq)
@@ -237,6 +254,14 @@ describe("a write that leaves the lease alive", function()
       assert.equal(row[1], status_of(c, row[2], row[3] or c.app), i)
     end
     assert.equal("secret/b t/a", keys(c))
+  end)
+
+  it("is judged by the branch that it takes while an unrelated session is about to expire", function()
+    local c <close> = start()
+    host(c, "t/a", "secret/b")
+    c:session('{"TTL":"10s"}', c.app)
+    c:run(19900) -- a session expires after twice its TTL
+    assert.equal(409, status_of(c, txn { ["if"] = { { key = "t/a", exists = false } }, ["then"] = { DELETE } }, c.app))
   end)
 
   it("is not held back by the uncommitted writes of other leases", function()

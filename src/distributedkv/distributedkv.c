@@ -40,7 +40,8 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
   case STATUS_INVALID:
     return failure(ERR_BAD_REQUEST, "the command is not valid");
   case STATUS_TOO_LARGE:
-    return failure(ERR_TOO_LARGE, "the command is too large for the log; nothing was done, send smaller requests");
+    return failure(ERR_TOO_LARGE, "the command is too large for the log, or its ranges have too many keys with "
+                                  "leases; nothing was done, send smaller requests");
   case STATUS_OVERLOADED:
     return failure(ERR_OVERLOADED, "the queue of requests is full; nothing was done, try again");
   case STATUS_TOO_MANY:

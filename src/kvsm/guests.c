@@ -6,7 +6,9 @@
 #include "types/etcd.h"
 
 enum {
-  /* With writes ahead, a command looks at the leased keys of this many parts in its ranges. Then it waits. */
+  /* The loop thread serves nothing else during a prediction, so it visits at most this many keys of ranges. */
+  SCANNED_KEYS_MAX = 1 << 20,
+  /* With writes ahead, it visits only the keys of this many parts. Then the command waits. */
   SCANNED_PARTS_MAX = 8,
   FORKS_MAX = 3 /* with more open conditions on one path, the branches of a command are not told apart */
 };
@@ -94,15 +96,22 @@ struct trial {
   struct attaching attaching;
   /* false: the operations of all branches count, so none of them saves a lease. */
   bool follows_path;
-  uint32_t choices; /* bit n says whether the open condition n on the path is false */
-  uint32_t forks;   /* the open conditions on the path so far */
-  uint64_t scanned_keys;
+  uint32_t choices;      /* bit n says whether the open condition n on the path is false */
+  uint32_t forks;        /* the open conditions on the path so far */
+  uint64_t scanned_keys; /* by this pass and the earlier ones */
   bool is_undecided;
   struct kvmap *fates; /* maps a lease to its struct fate; NULL: empty */
 };
 
 static bool is_ahead(const struct trial *trial, uint64_t number) {
   return trial->outlook->has_writes_ahead && number > trial->outlook->last_applied_write;
+}
+
+/* Counts a visited key of a range. Returns false if the pass must give up. */
+static bool count_scanned(struct trial *trial) {
+  const uint64_t max = trial->outlook->has_writes_ahead ? (uint64_t)SCANNED_PARTS_MAX * PART_ITEMS : SCANNED_KEYS_MAX;
+  trial->is_undecided |= ++trial->scanned_keys > max;
+  return !trial->is_undecided;
 }
 
 static struct bytes fate_key(const uint64_t *lease) {
@@ -162,11 +171,9 @@ static void delete_range(struct trial *trial, struct key_range range) {
   }
   note_deletion(trial, trial->outlook->attachments->handover);
   kvmap_seek(trial->state->leases.maps[LEASES_OF_KEYS], range.first, &cursor);
-  while (!trial->is_undecided && leases_next_leased_key(&cursor, &key, &id, &is_guest)) {
-    if (key_range_ends_before(range, key)) break;
+  while (leases_next_leased_key(&cursor, &key, &id, &is_guest)) {
+    if (key_range_ends_before(range, key) || !count_scanned(trial)) break;
     if (!is_guest) delete_own_key(trial, id);
-    if (++trial->scanned_keys > (uint64_t)SCANNED_PARTS_MAX * PART_ITEMS)
-      trial->is_undecided |= trial->outlook->has_writes_ahead;
   }
 }
 
@@ -190,15 +197,16 @@ static void put_key(struct trial *trial, struct bytes key, uint64_t lease) {
 
 enum answer { ANSWER_TRUE, ANSWER_OPEN, ANSWER_FALSE }; /* several conditions together have the greatest answer */
 
-/* The end of a session changes the keys that it holds, and so it can end their leases, too. */
+/* The end of a session changes the keys that it holds. So it can end their leases, too, which deletes guests. */
 static bool may_expire(const struct trial *trial, struct bytes key) {
   const struct kvsm_state *state = trial->state;
   struct session_timer timer;
   struct lease lease;
-  const bool has_lease = leases_find(&state->leases, leases_of_key(&state->leases, key), &lease);
-  if (has_lease && lease.deadline_ms < trial->outlook->time_ms) return true;
+  bool is_guest;
+  const uint64_t id = leases_find_key(&state->leases, key, &is_guest);
+  if (leases_find(&state->leases, id, &lease) && lease.deadline_ms < trial->outlook->time_ms) return true;
   if (!sessions_first_timer(&state->sessions, &timer) || timer.deadline_ms >= trial->outlook->time_ms) return false;
-  return has_lease || session_id_is_set(sessions_marks(&state->sessions, key).holder);
+  return is_guest || session_id_is_set(sessions_marks(&state->sessions, key).holder);
 }
 
 /* Reads a key for a condition. Returns false if the key can change before the command is applied. */
@@ -244,7 +252,7 @@ static void try_delete_prefix(struct trial *trial, struct bytes prefix, uint64_t
     struct kvmap_cursor cursor;
     struct bytes key, stored;
     kvmap_seek(trial->state->entries, prefix, &cursor);
-    while (limit > 0 && kvsm_next_with_prefix(&cursor, prefix, no_bytes, &key, &stored))
+    while (limit > 0 && kvsm_next_with_prefix(&cursor, prefix, no_bytes, &key, &stored) && count_scanned(trial))
       limit -= !may_expire(trial, key);
     if (limit == 0 && kvsm_next_with_prefix(&cursor, prefix, no_bytes, &key, &stored)) range.end = key;
   }
@@ -393,10 +401,11 @@ static enum guest_loss predict(const struct kvsm_state *state, const struct comm
 
   start.follows_path = true;
   for (uint32_t forks = 0; start.choices < 1U << forks; start.choices++) {
+    start.scanned_keys = trial.scanned_keys;
     trial = start;
     const enum guest_loss loss = run_trial(&trial, command);
+    if (loss == LOSS_UNDECIDED || trial.forks > FORKS_MAX) return worst;
     if (loss != LOSS_NONE) return loss;
-    if (trial.forks > FORKS_MAX) return worst;
     if (trial.forks > forks) forks = trial.forks;
   }
   return LOSS_NONE;
@@ -420,5 +429,6 @@ enum guest_loss kvsm_guest_loss(struct kvsm *sm, struct bytes encoded, const str
   if (loss == LOSS_NONE) return loss;
   if (outlook->has_writes_ahead) return LOSS_UNDECIDED; /* one of them may be the first attempt of this command */
   const bool has_client = command.client_id.len > 0 && command.seq > 0;
-  return has_client && kvsm_replay(sm, &command, &(struct apply_result){0}) ? LOSS_NONE : loss;
+  if (has_client && kvsm_replay(sm, &command, &(struct apply_result){0})) return LOSS_NONE;
+  return loss == LOSS_UNDECIDED ? LOSS_TOO_COSTLY : loss;
 }

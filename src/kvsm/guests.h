@@ -38,9 +38,10 @@ struct guest_outlook {
 
 enum guest_loss {
   LOSS_NONE,
-  LOSS_UNDECIDED, /* the answer depends on the writes ahead */
-  LOSS_FOREIGN,   /* the token may not write one of the guests */
-  LOSS_ATTACHED   /* the command attaches a key, and then ends its lease */
+  LOSS_UNDECIDED,  /* the answer depends on the writes ahead */
+  LOSS_TOO_COSTLY, /* the ranges of the command have too many keys with leases for a prediction */
+  LOSS_FOREIGN,    /* the token may not write one of the guests */
+  LOSS_ATTACHED    /* the command attaches a key, and then ends its lease */
 };
 
 /* Returns false if a command loses no guest in any state. Takes constant time. */

@@ -123,6 +123,7 @@ static bool has_writes_ahead(const struct write_admission *admission) {
 static struct write_verdict check_guests(const struct write_admission *admission, struct bytes command) {
   static const struct write_verdict verdicts[] = {[LOSS_NONE] = {.action = WRITE_ADMIT},
                                                   [LOSS_UNDECIDED] = {.action = WRITE_WAIT},
+                                                  [LOSS_TOO_COSTLY] = {WRITE_REFUSE, STATUS_TOO_LARGE},
                                                   [LOSS_FOREIGN] = {WRITE_REFUSE, STATUS_FOREIGN_GUEST},
                                                   [LOSS_ATTACHED] = {WRITE_REFUSE, STATUS_ATTACHED_GUEST}};
   if (!guests_can_be_lost(command)) return verdicts[LOSS_NONE];

@@ -10,7 +10,7 @@
  *   7. WAIT behind other held writes. If the links are the bottleneck, small writes of other origins pass them.
  *   8. WAIT if the log has too much unapplied work, so that a client with many costly commands delays the write of
  *      another client by about one of them. Cheap writes, such as renewals, have a higher limit.
- *   9. REFUSE if the write would lose a guest (kvsm/guests.h). WAIT if that depends on the unapplied writes.
+ *   9. REFUSE if the write may lose a guest (kvsm/guests.h). WAIT if that depends on the unapplied writes.
  *  10. Follow writer/room.h, but WAIT instead of a refusal if old client records will make room (writer/forgetting.h).
  *
  * When the work and the links allow it, held writes leave in a fair order (writer/held_writes.h), and rules 9 and 10
