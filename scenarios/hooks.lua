@@ -2,17 +2,19 @@
 -- restart and catch up with snapshots, and the processes of the hooks end at any moment (only in sim).
 --
 -- A simulated node starts no processes. So this scenario stands in for the supervisor, and runs the real positions
--- (kvserver.node.hooks.positions) in tasks. Each key is written once, so the keys at the end list all changes.
+-- and feeds (kvserver.node.hooks) in tasks. Each key is written once, so the keys at the end list all changes.
 --
 -- The scenario would fail if:
 --
---   * a hook missed a change that its node did not have at its start, and was not told so
---   * a hook got a change twice, out of order, or although its node had it at its start
+--   * a hook missed a change since it was added, and was not told so
+--   * a hook got a change out of order, from before it was added, or again although its call had returned
+--   * a hook was called more than three times for one change
 --   * a watch missed a change, or got a change twice
 --   * a watch gave up its position although a member still had the next changes
 --
 --     kvserver --script scenarios/hooks.lua --seeds 1..100
 local kv = require "kvserver.scenario"
+local feed = require "kvserver.node.hooks.feed"
 local json = require "kvserver.json"
 local positions = require "kvserver.node.hooks.positions"
 local sim = require "kvserver.sim"
@@ -20,7 +22,7 @@ local sim = require "kvserver.sim"
 local ROUNDS <const> = 5 -- each has one fault
 local TICK_MS <const> = 50
 local CATCH_UP_MS <const> = 20000 -- after the last write, this is enough for the slowest hook
-local PREFIXES <const> = { "a/", "a/", "" } -- the hooks of each node
+local HOOKS <const> = { { prefix = "a/", code = "1" }, { prefix = "a/", code = "2" }, { prefix = "", code = "" } }
 
 local function draw_config(seed)
   local random <const> = sim.prng(seed)
@@ -47,13 +49,19 @@ local function new_file()
     read = function(offset, bytes) return content:sub(offset + 1, offset + bytes) end,
     write = function(offset, text)
       content = (content .. ("\0"):rep(offset - #content)):sub(1, offset) .. text .. content:sub(offset + #text + 1)
+      return true
+    end,
+    finish = function(bytes)
+      content = (content .. ("\0"):rep(bytes - #content)):sub(1, bytes)
+      return true
     end,
   }
 end
 
--- A reader is a hook during one life of its node, or a watch. Its fields are: name, prefix, got (the changes), excused
--- (ranges of indices that it was told to have missed), after (it must get no change up to this index), stored (the keys
--- in its node's log at the start -> their index), is_cut_short.
+-- A reader is a hook during one series of starts of its node, or a watch. Its fields are: name, prefix, got (the
+-- changes whose call has returned), calls (key -> their number), called_index (of the last call), excused (ranges of
+-- indices that it was told to have missed), after (it must get no change up to this index), optional (it need not get
+-- the changes up to this index), stored (the keys in its node's log at the start -> their index), is_cut_short.
 --
 -- The fields of a run: c (the cluster), readers, lives (node -> its hooks), written (the number of keys), events,
 -- is_over.
@@ -65,32 +73,69 @@ function Run:sleep(ms)
 end
 
 function Run:add_reader(name, prefix, after, stored)
-  local reader <const> = { name = name, prefix = prefix, got = {}, excused = {}, after = after, stored = stored or {} }
+  local reader <const> = {
+    name = name, prefix = prefix, got = {}, calls = {}, called_index = 0, excused = {}, after = after, optional = 0,
+    stored = stored or {},
+  }
   table.insert(self.readers, reader)
   return reader
 end
 
 -- ---- hooks ----
 
+function Run:follow(node, position, reader)
+  local world <const>, others <const> = self.c.world, {}
+  for i, other in ipairs(self.c:others(node)) do
+    others[i] = function() return world:connect(world.addresses[other.id]) end
+  end
+  feed.follow(position, {
+    own = world:connect(world.addresses[node.id]), others = function() return others end, change_bytes_max = math.huge,
+  }, {
+    changed = function(change)
+      reader.calls[change.key], reader.called_index = (reader.calls[change.key] or 0) + 1, change.index
+      self:sleep(math.random(10) == 1 and math.random(150) or 1)
+      table.insert(reader.got, change)
+    end,
+    missed = function(first, last)
+      table.insert(reader.excused, { first, last })
+      self.events["a hook is told that it has missed changes"] = true
+    end,
+    failed = function(why) check(false, "missed change", "%s cannot watch: %s", reader.name, why) end,
+    repeating = function() self.events["an interrupted call is repeated"] = true end,
+  })
+end
+
+-- If a node has lost entries that it had applied, its hooks get them again.
+local function forget_after(reader, index)
+  while reader.got[1] and reader.got[#reader.got].index > index do table.remove(reader.got) end
+  if reader.called_index > index then reader.calls = {} end
+end
+
 -- Does what a process of the hooks does. One in four fails before it has loaded its file.
-function Run:run_process(life)
+function Run:run_process(node, life)
   self:sleep(math.random(400))
   if math.random(4) == 1 and not self.is_over then return end
-  for i, position in ipairs(positions.new(life.file):claim(PREFIXES)) do
-    local reader <const> = life.readers[i]
-    table.insert(life.tasks, kv.spawn(position.follow, position, self.c.world:connect(life.address), self.c:client(), {
-      changed = function(change)
-        table.insert(reader.got, change)
-        self:sleep(math.random(10) == 1 and math.random(150) or 1)
-      end,
-      missed = function(first, last)
-        table.insert(reader.excused, { first, last })
-        self.events["a hook is told that it has missed changes"] = true
-      end,
-      failed = function(why) check(false, "missed change", "%s cannot watch: %s", reader.name, why) end,
-    }))
-  end
   life.is_loaded = true
+  local kept <const> = positions.new(life.file, life.series.file, error)
+  while not kept:is_ready() do self:sleep(TICK_MS) end
+  life.series.readers = life.series.readers or self:add_hooks(node, life)
+  for i, position in ipairs(kept:claim(HOOKS)) do
+    local reader <const> = life.series.readers[i]
+    if not life.has_claimed then forget_after(reader, life.first_status.last_index) end
+    table.insert(life.tasks, kv.spawn(self.follow, self, node, position, reader))
+  end
+  life.has_claimed = true
+end
+
+-- Returns the readers of hooks that have no stored position.
+function Run:add_hooks(node, life)
+  local readers <const> = {}
+  for i, hook in ipairs(HOOKS) do
+    local name <const> = ("hook %d of %s since %.0f ms"):format(i, node.id, kv.now())
+    readers[i] = self:add_reader(name, hook.prefix, life.first_status.snapshot_index, life.stored)
+    readers[i].optional = node:status().first_leader_commit
+  end
+  return readers
 end
 
 local function end_process(life)
@@ -102,10 +147,10 @@ end
 function Run:supervise(node, life)
   local kept <const> = positions.new(life.file)
   while true do
-    life.tasks = { kv.spawn(self.run_process, self, life) }
+    life.tasks = { kv.spawn(self.run_process, self, node, life) }
     local end_ms <const> = kv.now() + math.random(3000)
     repeat
-      kept:look(node:status(), life.first_status)
+      kept:look(node:status(), life.first_status, life.series.number)
       self:sleep(TICK_MS)
     until kv.now() >= end_ms and not (self.is_over and life.is_loaded)
     end_process(life)
@@ -113,19 +158,18 @@ function Run:supervise(node, life)
   end
 end
 
--- Starts the hooks of a node that has just started.
+-- Starts the hooks of a node that has just started. Sometimes it has run without hooks since its previous life.
 function Run:start_hooks(node)
   local stored <const>, status <const> = {}, node:status()
   for _, entry in ipairs(node:raft_log(status.first_index)) do
     for _, item in ipairs(entry.entries or {}) do stored[item.key] = entry.index end
   end
-  local life <const> = {
-    file = new_file(), first_status = status, readers = {}, tasks = {}, address = self.c.world.addresses[node.id],
-  }
-  for i, prefix in ipairs(PREFIXES) do
-    local name <const> = ("hook %d of %s since %.0f ms"):format(i, node.id, kv.now())
-    life.readers[i] = self:add_reader(name, prefix, status.snapshot_index, stored)
+  local series = self.lives[node] and self.lives[node].series or { number = 1, file = new_file() }
+  if math.random(3) == 1 then
+    for _, reader in ipairs(series.readers or {}) do reader.is_cut_short = true end
+    series = { number = series.number + 1, file = series.file }
   end
+  local life <const> = { file = new_file(), first_status = status, stored = stored, series = series, tasks = {} }
   life.supervisor, self.lives[node] = kv.spawn(self.supervise, self, node, life), life
 end
 
@@ -139,7 +183,6 @@ function Run:finish(node)
   local life <const> = self.lives[node]
   life.supervisor:cancel()
   end_process(life)
-  for _, reader in ipairs(life.readers) do reader.is_cut_short = true end
   if math.random(3) == 1 then return node:stop() end
   node:kill { lose_unsynced = math.random(2) == 1 }
 end
@@ -262,10 +305,12 @@ local function check_reader(reader, all)
     if not got and reader.is_cut_short then return end
     local is_due <const> = change.key:sub(1, #reader.prefix) == reader.prefix and change.modified > reader.after
       and reader.stored[change.key] ~= change.modified
+    local calls <const> = reader.calls[change.key] or 0
+    check(calls <= feed.ATTEMPTS_MAX, "repeated change", "%s has %d calls for %s", reader.name, calls, change.key)
     if got and got.key == change.key then
       check(is_due, "repeated change", "%s got %s of index %d, which is older", reader.name, got.key, got.modified)
       next_got = next_got + 1
-    elseif is_due and not is_excused(reader, change.modified) then
+    elseif is_due and change.modified > reader.optional and not is_excused(reader, change.modified) then
       if got and is_before(got, change) then break end
       check(false, "missed change", "%s did not get %s of index %d", reader.name, change.key, change.modified)
     end
@@ -276,7 +321,7 @@ end
 
 local OPTIONS <const> = { worlds = { "sim" }, sim = draw_config, timeout = "5m" }
 
-kv.scenario("hooks and watches miss no change, and get none twice", OPTIONS, function(c)
+kv.scenario("hooks and watches miss no change, and repeat only interrupted calls", OPTIONS, function(c)
   local run <const> = setmetatable({ c = c, readers = {}, lives = {}, written = 0, events = {} }, Run)
   local addresses <const> = {}
   for i, node in ipairs(c:nodes()) do
@@ -295,7 +340,8 @@ kv.scenario("hooks and watches miss no change, and get none twice", OPTIONS, fun
   table.sort(page.entries, is_before)
   for _, reader in ipairs(run.readers) do check_reader(reader, page.entries) end
   for _, event in ipairs {
-    "a hook is told that it has missed changes", "a watch continues although a node lacks its changes",
+    "a hook is told that it has missed changes", "an interrupted call is repeated",
+    "a watch continues although a node lacks its changes",
   } do
     kv.sometimes(event, function() return run.events[event] end)
   end

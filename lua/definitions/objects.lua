@@ -215,7 +215,7 @@ my = {}
 ---@param hook fun(event: kvserver.Event): ...
 function on(event, hook) end
 
----Adds a hook that runs once for each change of a key with the prefix, in the order of the log.
+---Adds a hook that runs at least once for each change of a key with the prefix, in the order of the log.
 ---@param event "change"
 ---@param prefix string
 ---@param hook fun(change: kvserver.Change): ...

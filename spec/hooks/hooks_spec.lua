@@ -171,10 +171,11 @@ describe("--hooks", function()
     wait_log(node, "line=leads", 2)
   end)
 
-  -- A file whose hook prints each value, and never returns from the value "stuck".
+  -- A file whose hook prints each value. It returns from the value "stuck" only if the file `go` existed before.
   local PRINTER <const> = [[on("change", "k", function(change)
+    local may_return <close> = io.open "go"
     print("got " .. change.value)
-    if change.value == "stuck" then require("kvserver.task").sleep(1e9) end
+    if change.value == "stuck" and not may_return then require("kvserver.task").sleep(1e9) end
   end)]]
 
   local function values_printed()
@@ -192,15 +193,16 @@ describe("--hooks", function()
       reload(PRINTER)
     end,
   } do
-    it("continues with the first change that a hook has not got, after " .. how, function()
+    it("repeats the interrupted call, and continues with the later changes, after " .. how, function()
       start(PRINTER)
       c:mput { k1 = "first", k2 = "stuck", k3 = "second" }
       c:put("k", "third")
       wait_log(node, "got stuck")
+      dir:write("go", "")
       restart()
       c:put("k", "last")
       wait_log(node, "got last")
-      assert.equal("first stuck second third last", values_printed())
+      assert.equal("first stuck stuck second third last", values_printed())
     end)
   end
 
@@ -219,63 +221,134 @@ describe("--hooks", function()
     assert.equal("first last", values_printed())
   end)
 
-  it("reports and skips a change that does not fit into the memory", function()
-    start(PRINTER, { "--memory", "--script-memory-bytes", "8000000", "--max-value-bytes", "7000000" })
-    assert(c:put("k", ("v"):rep(7000000)).ok)
-    wait_log(node, "event=failed [^\n]*were missed[^\n]*not enough memory")
-    c:put("k", "small")
-    wait_log(node, "got small")
-  end)
+  local ON_DISK <const> = { "--data", "d" }
 
-  it("passes on the changes before and after one that does not fit into the memory #long", function()
-    start('while not kv.get "go" do require("kvserver.task").sleep(10) end every("10ms", function() end) ' .. PRINTER,
-      { "--memory", "--script-memory-bytes", "8000000", "--max-value-bytes", "7000000" })
-    local huge <const> = {}
-    for _, value in ipairs { "first", "second", "third" } do
-      c:put("k", value)
-      huge[#huge + 1] = value ~= "third" and assert(c:put("k", ("v"):rep(7000000)).index) or nil
-    end
-    c:put("go", "")
+  local function stop(signal)
+    c:close()
+    node:kill(signal)
+    assert(node:wait(TIMEOUT_MS))
+    node:destroy()
+  end
+
+  -- Leaves a data directory whose hook has got "first", was interrupted at "stuck", and lacks "second".
+  local function leave_backlog(signal)
+    start(PRINTER, ON_DISK)
+    c:mput { k1 = "first", k2 = "stuck", k3 = "second" }
+    wait_log(node, "got stuck")
+    stop(signal)
+    dir:write("go", "")
+  end
+
+  local function values_after_start(options)
+    start(PRINTER, options or ON_DISK)
     c:put("k", "last")
     wait_log(node, "got last")
-    assert.equal("first second third last", values_printed())
-    wait_log(node, "event=loaded", 2)
-    c:put("k", "later")
-    wait_log(node, "got later")
-    assert.equal(2, select(2, node.stderr:gsub("event=loaded", "")))
-    for _, index in ipairs(huge) do
-      assert.matches(("after index %d were missed, up to index %d: not enough"):format(index - 1, index), node.stderr)
-    end
+    return values_printed()
+  end
+
+  for signal, tag in pairs { sigterm = "", sigkill = " #long" } do
+    it(("continues with the interrupted call after the node has got %s%s"):format(signal, tag), function()
+      leave_backlog(signal)
+      assert.equal("stuck second last", values_after_start())
+      assert.equal(0, metric(c, "errors"))
+    end)
+  end
+
+  it("keeps the positions through a start that fails, and a run whose file fails to load #long", function()
+    leave_backlog "sigterm"
+    local taken <close> = assert(server.start { listen = "127.0.0.1:0" })
+    assert.equal(1, child.run {
+      "--listen", "127.0.0.1:" .. taken:port(), "--data", dir.path .. "/d", "--hooks", dir.path .. "/hooks.lua",
+    }.code)
+    start('error "broken"', ON_DISK)
+    wait_log(node, "event=failed [^\n]*broken")
+    stop "sigterm"
+    assert.equal("stuck second last", values_after_start())
   end)
 
-  it("restarts once for changes that do not fit into the memory, with many others between them #long", function()
-    start('while not kv.get "go" do require("kvserver.task").sleep(10) end '
-      .. 'on("change", "k", function(change) print("got " .. #change.value) end)',
-      { "--memory", "--script-memory-bytes", "12000000", "--max-value-bytes", "7000000" })
-    for _ = 1, 2 do
-      assert(c:put("k", ("v"):rep(7000000)).ok)
-      for _ = 1, 6 do assert(c:put("k", ("v"):rep(900000)).ok) end
-    end
-    c:put("k", "last")
-    c:put("go", "")
-    wait_log(node, "got 4%f[%D]")
-    assert.equal(12, select(2, node.stderr:gsub("got 900000%f[%D]", "")))
-    wait_log(node, "event=loaded", 2)
-    c:put("k", "later")
-    wait_log(node, "got 5%f[%D]")
-    assert.equal(2, select(2, node.stderr:gsub("event=loaded", "")))
+  it("starts at the present after a run without --hooks", function()
+    leave_backlog "sigterm"
+    node = child.node(ON_DISK, { cwd = dir.path })
+    stop "sigterm"
+    assert.equal("last", values_after_start())
+    assert.equal(0, metric(c, "errors"))
   end)
 
-  it("leaves no change from before a lack of memory to the next process #long", function()
-    start('while not kv.get "go" do require("kvserver.task").sleep(10) end '
-      .. 'on("change", "k", function(change) print("got " .. #change.value) end)',
-      { "--memory", "--script-memory-bytes", "6000000", "--max-value-bytes", "7000000" })
-    for _, bytes in ipairs { 7000000, 3200000 } do assert(c:put("k", ("v"):rep(bytes)).ok) end
-    c:put("go", "")
-    wait_log(node, "event=loaded", 2)
-    c:put("k", "last")
-    wait_log(node, "got 4%f[%D]")
-    assert.matches("got 3200000", node.stderr)
+  it("starts at the present in a restored directory, even beside the old positions #long", function()
+    leave_backlog "sigterm"
+    assert(uv.fs_mkdir(dir.path .. "/new", tonumber("700", 8)))
+    dir:write("new/HOOKS", dir:read "d/HOOKS")
+    assert.equal(0, child.run { "--restore", dir.path .. "/d", "--data", dir.path .. "/new" }.code)
+    assert.equal("last", values_after_start { "--data", "new" })
+    assert.equal(0, metric(c, "errors"))
+  end)
+
+  it("reports a file of positions that it cannot use, and runs the hooks #long", function()
+    leave_backlog "sigterm"
+    assert(os.remove(dir.path .. "/d/HOOKS"))
+    assert(uv.fs_mkdir(dir.path .. "/d/HOOKS", tonumber("700", 8)))
+    assert.equal("last", values_after_start())
+    wait_log(node, "level=error [^\n]*d/HOOKS: cannot read all positions [^\n]*missed changes up to index %d")
+    wait_log(node, "level=error [^\n]*d/HOOKS: cannot store the positions")
+  end)
+
+  it("skips a change after three interrupted calls, and reports it", function()
+    start(PRINTER)
+    local index <const> = c:mput { k1 = "stuck", k2 = "last" }.index
+    for times = 1, 3 do
+      wait_log(node, "got stuck", times)
+      node:kill "sighup"
+    end
+    wait_log(node, "got last")
+    wait_log(node, ("level=error [^\n]*after index %d were missed, up to index %d: change 1 [^\n]*interrupted 3 times")
+      :format(index - 1, index))
+    assert.equal("stuck stuck stuck last", values_printed())
+  end)
+
+  it("counts the calls that have ended the node #long", function()
+    local text <const> = [[on("change", "k", function(change)
+      if change.value == "fatal" then os.execute(("kill -KILL %d; sleep 600"):format(require("luv").os_getppid())) end
+      print("got " .. change.value)
+    end)]]
+    start('while not io.open "go" do require("kvserver.task").sleep(10) end ' .. text, ON_DISK)
+    c:mput { k1 = "fatal", k2 = "last" }
+    dir:write("go", "")
+    for _ = 1, 3 do
+      assert(node:wait(TIMEOUT_MS))
+      c:close()
+      node:destroy()
+      start(text, ON_DISK)
+    end
+    wait_log(node, "got last")
+    wait_log(node, "interrupted 3 times")
+  end)
+
+  it("lets a fatal change cost one longer delay, and no change of another hook #long", function()
+    start [[local task = require "kvserver.task"
+      local is_called
+      on("change", "k", function(change)
+        if change.value ~= "fatal" then return print "goes on" end
+        if tonumber(kv.add "first") < 3 then task.wait_until(function() return is_called end, 1e9) end
+        os.exit(1)
+      end)
+      on("change", "k1", function()
+        is_called = tonumber(kv.add "second") < 3
+        task.sleep(is_called and 1e9 or 200)
+        print "has returned"
+      end)]]
+    c:mput { k1 = "fatal", k2 = "harmless" }
+    wait_log(node, "goes on")
+    wait_log(node, "has returned")
+    assert.equal(1, count(node.stderr, "were missed"))
+    assert.equal(3, count(node.stderr, "event=restarting delay_ms=250\n"))
+  end)
+
+  it("reports and skips only a change that does not fit into the memory, without a restart", function()
+    start(PRINTER, { "--memory", "--script-memory-bytes", "8000000", "--max-value-bytes", "7000000" })
+    local index <const> = assert(c:mput { k1 = "first", k2 = ("v"):rep(4100000), k3 = "last" }.index)
+    wait_log(node, ("event=failed [^\n]*missed, up to index %d: change 2 [^\n]*not enough memory"):format(index))
+    wait_log(node, "got last")
+    assert.same({ "first last", 0 }, { values_printed(), metric(c, "restarts") })
   end)
 
   it("passes on a change that takes over a third of the memory #long", function()
@@ -285,14 +358,60 @@ describe("--hooks", function()
     assert.equal("6000000", wait_log(node, "got (%d+)"))
   end)
 
-  it("skips a backlog of small changes that does not fit into the memory at once, and then keeps up #long", function()
-    start('while not kv.get "go" do require("kvserver.task").sleep(10) end ' .. PRINTER,
-      { "--memory", "--script-memory-bytes", "8000000" })
-    for _ = 1, 100 do assert(c:put("k", ("v"):rep(100000)).ok) end
-    local index <const> = c:put("go", "").index
-    assert.equal(tostring(index), wait_log(node, "were missed, up to index (%d+)"))
-    c:put("k", "later")
-    wait_log(node, "got later")
+  it("passes a backlog and an event that are larger than the memory to three hooks #long", function()
+    start([[while not kv.get "go" do require("kvserver.task").sleep(10) end
+      for _ = 1, 3 do
+        local calls = 0
+        on("change", "k", function(change)
+          calls = calls + 1
+          if change.key == "klast" then print("calls " .. calls) end
+        end)
+      end]], { "--memory", "--script-memory-bytes", "8000000" })
+    for batch = 1, 10 do
+      local entries <const> = {}
+      for i = 1, 1000 do entries[("k/%d/%d/"):format(batch, i) .. ("x"):rep(900)] = "" end
+      assert(c:mput(entries).ok)
+    end
+    assert.equal(200, c:http("DELETE", "/v1/kv/k/?recurse").status)
+    c:mput { go = "", klast = "" }
+    wait_log(node, "calls 20001", 3)
+    assert.equal(0, metric(c, "errors"))
+  end)
+
+  it("continues inside an event after the node has disconnected a busy hook #long", function()
+    start([[local calls = 0
+      on("change", "k", function(change)
+        calls = calls + 1
+        if calls == 1 then print "is busy" end
+        while not kv.get "go" do require("kvserver.task").sleep(10) end
+        print("got " .. change.key:sub(2) .. "of" .. calls)
+      end)]], { "--memory", "--idle-timeout-ms", "1000", "--max-body-bytes", "33554432" })
+    local entries <const>, expected <const> = {}, {}
+    for i = 1, 30 do entries[("k%02d"):format(i)], expected[i] = ("v"):rep(900000), ("%02dof%d"):format(i, i) end
+    assert(c:mput(entries).ok)
+    wait_log(node, "is busy")
+    wait_until(function() return c:http("GET", "/metrics").body:find "\nkvserver_watch_watchers 0\n" end)
+    c:put("go", "")
+    wait_log(node, "got 30")
+    assert.same({ table.concat(expected, " "), 0 }, { values_printed(), metric(c, "errors") })
+  end)
+
+  it("fetches from another member what its node's history has lost in a crash #long", function()
+    dir:write("hooks.lua", (PRINTER:gsub('"go"', ("%q"):format(dir.path .. "/go"))))
+    local nodes <close> = cluster.start { data = dir.path .. "/nodes", options = function(id)
+      return id == "n1" and { "--hooks", dir.path .. "/hooks.lua", "--snapshot-threshold", "2" } or {}
+    end }
+    local writer <close> = nodes:client("n2", { client_id = true, timeout_ms = TIMEOUT_MS, retry_ms = TIMEOUT_MS })
+    wait_until(function() return writer:put("k0", "first") and nodes.processes.n1.stderr:find "got first" end)
+    local index <const> = writer:mput { k1 = "stuck", k2 = "second" }.index
+    wait_log(nodes.processes.n1, "got stuck")
+    wait_until(function() return writer:put("other", ("v"):rep(1000)) and nodes:status("n1").snapshot_index > index end)
+    nodes:kill "n1"
+    dir:write("go", "")
+    nodes:restart "n1"
+    wait_log(nodes.processes.n1, "got stuck.*got second")
+    local asker <close> = nodes:client("n1", { timeout_ms = TIMEOUT_MS })
+    assert.equal(410, asker:http("GET", "/watch?prefix=k&wait=0ms&after=" .. index - 1).status)
   end)
 
   it("reports the exit code of a command that fails in the example of its page #long", function()

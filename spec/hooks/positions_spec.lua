@@ -1,99 +1,129 @@
--- Tests, in the simulator, what a hook for changes gets after its node has caught up with a snapshot.
--- scenarios/hooks.lua tests the positions under random faults.
-local kv = require "kvserver.scenario"
+-- Tests which position a hook for changes gets after its file, its node or its disk has changed.
+local directory = require "spec.support.directory"
 local positions = require "kvserver.node.hooks.positions"
 local processgroup = require "kvserver.processgroup"
 local uv = require "luv"
 
-local WRITES <const> = 60
+local PRESENT <const> = 100
 
--- Writes keys while a follower is down, and one more afterwards. Returns the number of gaps that a hook of the
--- restarted follower was told of, and the values that it got. `how` can have `history_bytes` and `has_election`.
-local function catch_up(prefix, how)
-  local c <close> = kv.cluster { sim = {
-    nodes = 3, connections = true, snapshot_threshold = 10, snapshot_tail = 0, catch_up_bytes = 0,
-    options = { watch_history_bytes = how.history_bytes },
-  } }
-  local fd <const>, got <const>, gaps = assert(processgroup.memory_file()), {}, 0
-  finally(function() uv.fs_close(fd) end)
-  local ok <const>, why = c.world:run(function()
-    c:start()
-    local leader <const> = c:wait_leader()
-    local node <const>, other <const> = table.unpack(c:others(leader))
-    local writer <const> = c:client()
-    assert(writer:put("before the restart", "0").ok)
-    c:wait_converged()
-    node:stop()
-    if how.has_election then leader:transfer(other) end
-    for i = 1, WRITES do assert(writer:put(("k"):rep(200), tostring(i)).ok) end
-    c.world:sleep(5000)
-    node:start()
-    local first_status <const>, kept <const> = node:status(), positions.new(positions.file(fd))
-    c:wait_converged()
-    kept:look(node:status(), first_status)
-    local position <const>, own <const> = kept:claim({ prefix })[1], c.world:connect(c.world.addresses[node.id])
-    local hook <const> = c.world:spawn(function()
-      position:follow(own, c:client(), {
-        changed = function(change) got[#got + 1] = tonumber(change.value) end,
-        missed = function() gaps = gaps + 1 end, failed = error,
-      })
+describe("the positions of hooks", function()
+  local dir, fd, disk, in_node, problems
+  before_each(function()
+    dir, problems = directory.new(), {}
+    local file <const> = assert(uv.fs_open(dir.path .. "/HOOKS", "w+", tonumber("600", 8)))
+    disk = positions.file(file)
+    disk.fd = file
+  end)
+  after_each(function()
+    uv.fs_close(fd)
+    uv.fs_close(disk.fd)
+    dir:remove()
+    fd = nil
+  end)
+
+  local function start_node(series, log_end)
+    if fd then uv.fs_close(fd) end
+    fd = assert(processgroup.memory_file())
+    local status <const> = { kept_index = log_end or PRESENT, last_applied = PRESENT, first_leader_commit = 0 }
+    in_node = positions.new(positions.file(fd))
+    in_node:look(status, status, series or 1)
+  end
+
+  -- Starts a process with hooks such as "PREFIX CODE". Returns their positions, and the field `after` of each.
+  local function claim(...)
+    local hooks <const>, afters <const> = {}, {}
+    for i, text in ipairs { ... } do hooks[i] = { prefix = text:match "^%S+", code = text } end
+    local function failed(problem) problems[#problems + 1] = problem end
+    local list <const> = positions.new(positions.file(fd), disk, failed):claim(hooks)
+    for i, position in ipairs(list) do afters[i] = position.after end
+    return list, afters
+  end
+
+  local function afters_of(...) return (select(2, claim(...))) end
+
+  -- Leaves the hooks at the indices 10, 20, ..., and restarts the node.
+  local function leave(...)
+    start_node(1, 2)
+    for i, position in ipairs((claim(...))) do position:move(10 * i, i, 1) end
+    start_node()
+  end
+
+  it("follow the prefix if hooks are moved, edited, added and removed", function()
+    leave("a", "b", "c")
+    local list <const>, afters = claim("new", "c edited", "a")
+    assert.same({ { PRESENT, 30, 10 }, 3, 1 }, { afters, list[2].count, list[2].attempts })
+    start_node()
+    assert.same({ 10, PRESENT }, afters_of("a", "b"))
+    assert.same({}, problems)
+  end)
+
+  it("are forgotten by a file without hooks for changes", function()
+    leave "a"
+    claim()
+    start_node()
+    assert.same({ PRESENT }, afters_of "a")
+  end)
+
+  it("stay apart for unchanged hooks with one prefix", function()
+    leave("a one", "a two")
+    assert.same({ 10, 20 }, afters_of("a one", "a two"))
+  end)
+
+  for name, hooks in pairs {
+    swapped = { "a two", "a one" }, removed = { "a two" }, added = { "a", "a one", "a two" },
+  } do
+    it("give no hook the position of a faster one with the same prefix, if one is " .. name, function()
+      leave("a one", "a two")
+      assert.same({ table.unpack({ 10, 10, 10 }, 1, #hooks) }, afters_of(table.unpack(hooks)))
     end)
-    assert.equal(410, node:http("GET", "/watch?prefix=&wait=0ms&after=" .. WRITES // 2).status)
-    assert(writer:put("new", tostring(WRITES + 1)).ok)
-    c.world:sleep(10000)
-    hook:cancel()
-  end)
-  if not ok then error(type(why) == "table" and why.failed or why, 0) end
-  return gaps, got
-end
+  end
 
-describe("a hook whose node has caught up with a snapshot", function()
-  local all <const> = {}
-  for i = 1, WRITES + 1 do all[i] = i end
-
-  it("gets the changes in between from another member, and then those of its node", function()
-    assert.same({ 0, all }, { catch_up("", {}) })
+  it("are ignored in another series of starts", function()
+    leave "a"
+    start_node(2)
+    assert.same({ { PRESENT }, {} }, { afters_of "a", problems })
   end)
 
-  it("gets no change again after an election, but is told that the end of the old log is in doubt", function()
-    assert.same({ 1, all }, { catch_up("", { has_election = true }) })
+  it("do not lie beyond a log that has become shorter", function()
+    leave("a", "b")
+    start_node(1, 15)
+    local list <const>, afters = claim("a", "b")
+    assert.same({ { 10, 15 }, 0 }, { afters, list[2].count })
   end)
 
-  it("is told of no gap if none of its keys has changed in between", function()
-    assert.same({ 0, { WRITES + 1 } }, { catch_up("new", {}) })
+  it("lose only the record in which a byte is damaged, and report it", function()
+    leave("a", "b")
+    local intact <const> = dir:read "HOOKS"
+    for at = 1, #intact // 2 do
+      assert(disk.write(0, intact:sub(1, at - 1) .. string.char(intact:byte(at) ~ 1 << at % 8) .. intact:sub(at + 1)))
+      start_node()
+      assert.same({ { PRESENT, 20 }, at }, { afters_of("a", "b"), #problems })
+    end
+    assert.matches("damaged.*missed changes up to index 100", problems[1])
   end)
 
-  it("is told of the gap, and continues, if no member has the changes", function()
-    local gaps <const>, got <const> = catch_up("", { history_bytes = 4096 })
-    assert.same({ 1, WRITES + 1 }, { gaps, got[#got] })
+  it("outlive a process while the disk fails, and reach the disk again afterwards", function()
+    leave "a"
+    local position <const>, write <const> = claim("a")[1], disk.write
+    disk.write = function() return nil, "ENOSPC" end
+    position:move(11, 0, 0)
+    position:move(12, 0, 2)
+    assert.equal(1, #problems)
+    assert.matches("cannot store the positions %(ENOSPC%)", problems[1])
+    local again <const> = claim("a")[1]
+    assert.same({ 12, 2 }, { again.after, again.attempts })
+    disk.write = write
+    again:move(13, 0, 0)
+    assert.same({ 13 }, afters_of "a")
+    start_node()
+    assert.same({ 13 }, afters_of "a")
   end)
-end)
 
-describe("a hook that a busy history has overtaken", function()
-  it("gets changes again while the writes go on", function()
-    local c <close> = kv.cluster { sim = { nodes = 3, connections = true, options = { watch_history_bytes = 4096 } } }
-    local fd <const>, changes, gaps = assert(processgroup.memory_file()), 0, 0
-    finally(function() uv.fs_close(fd) end)
-    assert(c.world:run(function()
-      c:start()
-      local node <const>, client <const>, kept <const> = c:wait_leader(), c:client(), positions.new(positions.file(fd))
-      local function write() assert(client:put("k", ("x"):rep(100)).ok) end
-      write()
-      kept:look(node:status(), node:status())
-      for _ = 1, WRITES do write() end
-      local busy <const> = { changes = function(_, request) -- some writes precede each request
-        for _ = 1, 4 do write() end
-        c.world:sleep(100)
-        return client:changes(request)
-      end }
-      local hook <const> = c.world:spawn(function()
-        kept:claim({ "" })[1]:follow(busy, c:client(), {
-          changed = function() changes = changes + 1 end, missed = function() gaps = gaps + 1 end, failed = error,
-        })
-      end)
-      c.world:sleep(2000)
-      hook:cancel()
-    end))
-    assert.is_true(gaps > 0 and changes > 5 * gaps, ("%d gaps, %d changes"):format(gaps, changes))
+  it("let a hook that a reload adds begin where the previous process has ended", function()
+    leave "a"
+    claim "a"
+    in_node:note_end(120)
+    in_node:note_end(130) -- this process has failed to load its file
+    assert.same({ 10, 120 }, afters_of("a", "b"))
   end)
 end)

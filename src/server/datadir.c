@@ -20,6 +20,7 @@
 
 #define FORMAT_NAME      "FORMAT"
 #define FORMAT_TEMPORARY "FORMAT.tmp"
+#define HOOKS_NAME       "HOOKS" /* lua/kvserver/node/hooks/positions.lua */
 
 enum {
   FORMAT_BYTES = DISK_SECTOR_BYTES, /* this version pads FORMAT with spaces to this size */
@@ -40,6 +41,7 @@ struct format {
   uint64_t starts;
   char fixed_leader[NODE_ID_BYTES_MAX + 1]; /* "": elections */
   bool has_log;
+  uint64_t hooks_since;
   char source[SOURCE_BYTES_MAX + 1]; /* of a restore; "": none, or a start has logged it */
   uint64_t source_index;
 };
@@ -62,6 +64,7 @@ static void encode(const struct format *format, struct buffer *out) {
   buffer_append_text(out, ",\"fixed_leader\":");
   json_write_string(out, bytes_of(format->fixed_leader));
   if (format->has_log) buffer_append_text(out, ",\"has_log\":true");
+  if (format->hooks_since != 0) buffer_append_format(out, ",\"hooks_since\":\"%016" PRIx64 "\"", format->hooks_since);
   if (format->source[0] != '\0')
     buffer_append_format(out, ",\"source\":\"%s\",\"source_index\":%" PRIu64, format->source, format->source_index);
   buffer_append_format(out, ",\"check\":\"%016" PRIx64 "\"}", check_of(format));
@@ -130,6 +133,7 @@ struct decoding {
   struct bytes check;
   struct bytes source;
   uint64_t source_index;
+  struct bytes hooks_since;
 };
 
 #define AT(member) .offset = offsetof(struct decoding, member)
@@ -143,6 +147,7 @@ static const struct json_field fields[] = {
     {"check", JSON_STRING, AT(check)},
     {"source", JSON_STRING, AT(source)},
     {"source_index", JSON_NUMBER, AT(source_index), .max = UINT64_MAX},
+    {"hooks_since", JSON_STRING, AT(hooks_since)},
 };
 static const struct json_shape shape = {fields, sizeof fields / sizeof fields[0], .required = JSON_BIT(0)};
 static const struct json_shape version_shape = {fields, 1, .required = JSON_BIT(0)};
@@ -196,6 +201,7 @@ static enum status decode(struct bytes text, struct format *out, struct error *e
                (decoding.fixed_leader.len == 0 || copy_id(out->fixed_leader, decoding.fixed_leader));
   uint64_t check = 0;
   bool matches = decoding.check.len == 0 || (copy_number(&check, decoding.check) && check == check_of(out));
+  if (!copy_number(&out->hooks_since, decoding.hooks_since)) out->hooks_since = 0;
   if (valid) set_source(out, decoding.source, decoding.source_index);
   buffer_deinit(&strings);
   if (status != STATUS_OK) return damaged(why.text, err);
@@ -273,7 +279,8 @@ struct names {
 };
 
 static void on_name(void *context, const char *name) {
-  static const char *const ours[] = {"LOCK", "admin.sock", "lost+found", HISTORY_FILE_NAME, FAULT_DISK_DIRECTORY};
+  static const char *const ours[] = {"LOCK",     "admin.sock",        "lost+found", HISTORY_FILE_NAME,
+                                     HOOKS_NAME, FAULT_DISK_DIRECTORY};
   struct names *names = context;
   for (size_t i = 0; i < sizeof ours / sizeof ours[0]; i++)
     if (strcmp(name, ours[i]) == 0) return;
@@ -389,7 +396,10 @@ enum status datadir_claim(struct disk *disk, const struct config *config, uint64
     LOG_INFO("server", "restored", LOG_STR("source", format.source), LOG_U64("source_index", format.source_index));
   format.source[0] = '\0';
   format.starts++;
-  *out = (struct datadir_identity){format.number, start_make((uint32_t)format.starts, (uint32_t)random)};
+  const uint64_t start = start_make((uint32_t)format.starts, (uint32_t)random);
+  if (format.hooks_since == 0) format.hooks_since = start;
+  if (!config->has_hooks) format.hooks_since = 0;
+  *out = (struct datadir_identity){format.number, start, format.hooks_since};
   return replace_format(disk, &format, err);
 }
 
@@ -419,6 +429,7 @@ enum status datadir_rewrite_format(struct disk *disk, const struct config *confi
   struct format format = new_format(config, identity.number);
   format.starts = identity.start >> 32; /* see start_make */
   format.has_log = true;
+  format.hooks_since = identity.hooks_since;
   return replace_format(disk, &format, err);
 }
 

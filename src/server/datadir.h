@@ -7,6 +7,10 @@
  * `has_log` is added when the first segment of the log is durable. `check` is a checksum of the other values. Older
  * versions ignore both fields, and remove them.
  *
+ * `hooks_since` identifies the first start of an unbroken series of starts with --hooks. The positions of the hooks are
+ * valid only for this series. A start without --hooks removes the field, and so does a version that stores no positions.
+ * The checksum does not cover it.
+ *
  * FORMAT counts the starts, so the node replaces it at each start (write FORMAT.tmp, fdatasync, rename, fsync of the
  * directory). The node then creates FORMAT.tmp again, so that the next start also works while the disk is full. A new
  * directory gets FORMAT before wal/ and snap/. So a directory without FORMAT has no data, and the next start treats it
@@ -27,6 +31,7 @@ enum { DATADIR_FORMAT = 2 };
 struct datadir_identity {
   uint64_t number;
   uint64_t start;
+  uint64_t hooks_since; /* see above; 0: the node has no hooks, or no data directory */
 };
 
 /* The functions below block on disk I/O. They return the errors of the disk, and these two errors, for which `err` says

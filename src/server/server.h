@@ -78,8 +78,9 @@ enum status server_transfer(struct server *server, const char *id);
 /* Returns this node's current membership configuration, borrowed. Its `cluster` field is 0 if the node has no
  * configuration yet. */
 const struct members *server_members(const struct server *server);
-uint64_t server_number(const struct server *server); /* the number of this node's disk */
-bool server_will_lead(const struct server *server);  /* see raft_node_will_lead */
+uint64_t server_number(const struct server *server);      /* the number of this node's disk */
+uint64_t server_hooks_since(const struct server *server); /* see server/datadir.h */
+bool server_will_lead(const struct server *server);       /* see raft_node_will_lead */
 /* Calls `visit` for the entries of the log from `from` to `to`. Stops before the encoded entries exceed bytes_max, but
  * passes at least one entry. `visit` borrows the entries until it returns. Can read from the disk. STATUS_NOT_FOUND:
  * the log has none of these entries. */

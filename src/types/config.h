@@ -39,6 +39,7 @@ struct config {
   bool prefer_http1;                           /* --prefer-http1: a TLS client that offers HTTP/1.1 gets it */
   bool tls_required;                           /* --tls-required: connections without TLS are refused */
   bool tokens;                                 /* --tokens: requests need an access token */
+  bool has_hooks;                              /* --hooks is set */
   uint64_t segment_bytes;                      /* --segment-bytes */
   uint64_t snapshot_threshold; /* --snapshot-threshold, in log entries; 0: snapshots are only taken on request */
   uint32_t heartbeat_ms;       /* --heartbeat-ms */

@@ -270,6 +270,7 @@ function M.of_node(config)
   for key, row in pairs(options.of_node) do
     if not M.may_shrink(config, row) then chosen[key] = config[key] end
   end
+  chosen.has_hooks = config.hooks ~= nil
   return chosen
 end
 

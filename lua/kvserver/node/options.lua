@@ -398,6 +398,7 @@ for _, row in ipairs(M.rows) do
   if not row.flag_only and not row.of_process then M.of_node[row.key] = row end
 end
 M.of_node.async_ops_max = { parse = values.integer(1, 1000000), default = 1000000 } -- an option for specs only
+M.of_node.has_hooks = { parse = flag, default = false } -- whether the process runs hooks for the node
 
 --- The groups of the options, in the order of the help and the manual: `title` and `rows`.
 M.groups = {

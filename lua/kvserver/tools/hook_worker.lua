@@ -1,6 +1,6 @@
 --- The process that runs the file of --hooks. kvserver.node.hooks.supervisor starts it, and describes its descriptors:
 --
---     kvserver --run-hooks FILE LUA_BYTES
+--     kvserver --run-hooks FILE LUA_BYTES [DATA_DIRECTORY]
 --
 -- The file runs like an admin script, with the additional functions `on` and `every`. One task calls the hooks for the
 -- events of the node, in order. Each hook for changes and each timer has a task of its own.
@@ -8,13 +8,14 @@ local client = require "kvserver.client"
 local console_node = require "kvserver.tools.console.node"
 local events = require "kvserver.node.hooks.events"
 local EXIT = require "kvserver.base.exit_codes"
-local hook_reader = require "kvserver.tools.hook_reader"
+local feed = require "kvserver.node.hooks.feed"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
 local mistake = require "kvserver.base.mistake"
 local positions = require "kvserver.node.hooks.positions"
 local processgroup = require "kvserver.processgroup"
 local program = require "kvserver.program"
+local reader = require "kvserver.node.hooks.reader"
 local script_file = require "kvserver.base.script_file"
 local sessions = require "kvserver.tools.console.session"
 local signature = require "kvserver.base.signature"
@@ -32,17 +33,18 @@ local POSITIONS_FD <const>, LIFELINE_FD <const> = 6, 7
 local TIMEOUT_MS <const> = 600000 -- default time limit for one call of a hook
 local ALIVE_MS <const> = 1000 -- time between two signs of life
 local RETRY_MS <const> = 10000 -- a command waits this long for a leader
+local START_POLL_MS <const> = 20
+local HEAD_START_MS <const> = 5000 -- how long the other hooks for changes wait for the last attempt of a call
 local INTERVAL_MS_MIN <const> = 10
 local MESSAGE_BYTES_MAX <const> = 2000
 local NICENESS <const> = 5
 
 local registered <const> = {} -- the name of an event -> its hooks
 local for_changes <const> = {} -- the hooks for changes that the file adds while it is loaded
-local kept <const> = positions.new(positions.file(POSITIONS_FD))
 local running <const> = {} -- a hook that is being called -> the deadline of the call
 local loaded <const> = task.event()
 local silence_ms = 0 -- the longest timeout of all hooks
-local node, session
+local node, session, kept, change_bytes_max
 
 -- ---- reports to the node ----
 
@@ -78,8 +80,9 @@ end
 -- Runs a function of this module. If it fails, for example for lack of memory, hooks would stop silently. So the
 -- process ends.
 local function guard(name, f, ...)
-  local ok <const>, why = pcall(f, ...)
-  if not ok then give_up(name, tostring(why)) end
+  local ok <const>, result = pcall(f, ...)
+  if not ok then give_up(name, tostring(result)) end
+  return result
 end
 
 -- ---- calling hooks ----
@@ -120,62 +123,66 @@ local function follow_events()
   os.exit(EXIT.FAILED) -- the node is gone
 end
 
-local function applied_index()
-  return assert(node:call "status").applied
+-- ---- hooks for changes ----
+
+local function connect_for_changes(id, address)
+  local options <const> = {}
+  for name, value in pairs(node.access) do options[name] = value end
+  options.open, options.members = reader.open, { [address] = id }
+  return client.connect(address, options)
 end
 
--- If one large event has used up the memory, skips only that event and similar ones, and passes on the others. This
--- goes on up to the applied index, because each event that is left to the next process could cost a restart with a
--- longer delay. A backlog of small events is skipped as a whole, or the hook might never catch up.
-local function skip_what_does_not_fit(hook, position, http, changed, why)
-  local applied <const> = applied_index()
-  local function skip(last)
-    local after <const> = position.after
-    position:move(last, 0)
-    send_error(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, last, why), true)
+local function other_members()
+  local list <const> = {}
+  for _, peer in ipairs(assert(node:call "raft.peers")) do
+    local function connect() return connect_for_changes(peer.id, peer.address) end
+    if peer.id ~= node.about.id then list[#list + 1] = connect end
   end
-
-  local news = hook_reader.read_leading(node.about.address, node.access, position)
-  if not news or news.index >= applied or news.last_bytes <= news.leading_bytes then return skip(applied) end
-  local large_bytes <const> = news.last_bytes // 2
-  while position.after < applied do
-    local before <const> = position.after
-    if news and (news.events[1] or news.last_bytes >= large_bytes) then
-      position:deliver(news, changed)
-      if news.index < applied and news.last_bytes >= large_bytes then skip(news.index + 1) end
-    else -- at most one small event is left
-      local rest <const> = http:changes { prefix = position.prefix, after = before, wait_ms = 0 }
-      if rest and rest.ok then position:deliver(rest, changed) end
-    end
-    if position.after == before then return skip(applied) end
-    news = hook_reader.read_leading(node.about.address, node.access, position)
-  end
+  return list
 end
 
 local function follow_changes(hook, position)
-  local http <const> = client.connect(node.about.address, node.access)
-  local function changed(change) call(hook, change) end
-  local _, why <const> = pcall(position.follow, position, http, http, {
-    changed = changed,
-    missed = function(first, last)
-      send_error(hook.name, ("changes after index %d were missed, up to index %d, because they are no longer in the "
-        .. "history of the node (--watch-history-bytes)"):format(first - 1, last))
+  feed.follow(position, {
+    own = connect_for_changes(node.about.id, node.about.address), others = other_members,
+    change_bytes_max = change_bytes_max,
+  }, {
+    changed = function(change) call(hook, change) end,
+    missed = function(first, last, why)
+      send_error(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(first - 1, last, why))
     end,
     failed = function(problem) send_error(hook.name, "cannot watch the keys: " .. problem) end,
+    repeating = function(has_begun) send { repeats = has_begun and 1 or -1 } end,
   })
-  -- The next changes do not fit into the memory. They would end each later process, too, and with it all other hooks.
-  program.set_memory_max(0)
-  skip_what_does_not_fit(hook, position, http, changed, why)
-  os.exit(EXIT.FAILED)
 end
 
-local function start_hooks_for_changes()
-  local prefixes <const> = {}
-  for i, hook in ipairs(for_changes) do prefixes[i] = hook.prefix end
-  for i, position in ipairs(kept:claim(prefixes)) do
-    task.spawn(guard, for_changes[i].name, follow_changes, for_changes[i], position)
-  end
+local function wait_for_positions()
+  while not kept:is_ready() do task.sleep(START_POLL_MS) end
 end
+
+local function follow_changes_from(hook, after)
+  wait_for_positions()
+  follow_changes(hook, kept:temporary(hook.prefix, after))
+end
+
+-- A call that ends the process also interrupts the calls of other hooks. So that these do not lose their changes, the
+-- calls that have one attempt left run first, one at a time.
+local function start_hooks_for_changes(claimed)
+  wait_for_positions()
+  claimed = claimed or kept:claim(for_changes)
+  local last_chance <const>, others <const> = feed.ATTEMPTS_MAX - 1, {}
+  local function start(i) task.spawn(guard, for_changes[i].name, follow_changes, for_changes[i], claimed[i]) end
+  for i, position in ipairs(claimed) do
+    if position.attempts == last_chance then
+      start(i)
+      task.wait_until(function() return position.attempts < last_chance end, HEAD_START_MS)
+    else
+      others[#others + 1] = i
+    end
+  end
+  for _, i in ipairs(others) do start(i) end
+end
+
+-- ---- timers ----
 
 local function wall_ms()
   local seconds <const>, microseconds = uv.gettimeofday()
@@ -226,9 +233,10 @@ local function add_functions(environment)
     end
     local prefix <const>, f <const> = ...
     local hook <const> = new_hook("change " .. prefix, f)
-    hook.prefix = prefix
+    local is_lua <const>, code = pcall(string.dump, f, true)
+    hook.prefix, hook.code = prefix, is_lua and code or ""
     if not loaded:is_set() then return table.insert(for_changes, hook) end
-    task.spawn(guard, hook.name, follow_changes, hook, kept:temporary(prefix, applied_index()))
+    task.spawn(guard, hook.name, follow_changes_from, hook, assert(node:call "status").applied)
   end
 
   function environment.every(interval, ...)
@@ -274,7 +282,8 @@ end
 --- Runs the hooks. Never returns.
 -- @tparam string path the file of the hooks
 -- @tparam string lua_bytes the memory limit for Lua values
-function M.run(path, lua_bytes)
+-- @tparam[opt] string data the absolute path of the node's data directory
+function M.run(path, lua_bytes, data)
   processgroup.follow(LIFELINE_FD)
   program.outlive_terminal(false)
   give_way()
@@ -284,6 +293,11 @@ function M.run(path, lua_bytes)
   node, why = console_node.attach(ADMIN)
   if not node then give_up("process", why) end
   use_retrying_clients()
+  local file <const> = data and data .. "/" .. positions.FILE_NAME
+  kept = positions.new(positions.file(POSITIONS_FD), file and positions.file(file), function(problem)
+    send_error("process", ("%s: %s"):format(file, problem))
+  end)
+  change_bytes_max = math.tointeger(lua_bytes) // 2 -- the text of a change and its value are in memory together
   session = sessions.new(node, { rw = true })
   add_functions(session.environment)
   program.set_memory_max(math.tointeger(lua_bytes))
@@ -292,9 +306,11 @@ function M.run(path, lua_bytes)
   task.spawn(guard, "process", keep_alive)
   guard("load", call, { name = "load", f = chunk, timeout_ms = TIMEOUT_MS, is_load = true })
   if silence_ms == 0 then silence_ms = TIMEOUT_MS end
-  send { silence_ms = silence_ms }
   loaded:set()
-  guard("process", start_hooks_for_changes)
+  -- If possible, the positions are stored before the node logs that the hooks are loaded.
+  local claimed <const> = kept:is_ready() and guard("process", kept.claim, kept, for_changes)
+  send { silence_ms = silence_ms }
+  task.spawn(guard, "process", start_hooks_for_changes, claimed)
   guard("process", follow_events)
 end
 

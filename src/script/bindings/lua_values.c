@@ -123,6 +123,7 @@ void lua_set_raft_status(lua_State *L, const struct raft_status *status) {
   lua_set_integer(L, "snapshot_index", status->snapshot_index);
   lua_set_integer(L, "snapshot_term", status->snapshot_term);
   lua_set_integer(L, "kept_index", status->kept_index);
+  lua_set_integer(L, "first_leader_commit", status->first_leader_commit);
   lua_set_string(L, "not_ready", status->unready != NULL ? status->unready->text : NULL);
 }
 

@@ -36,7 +36,7 @@ void lua_buffer_push_string(lua_State *L, const struct buffer *buffer);
 void lua_push_members(lua_State *L, const struct members *members);
 
 /* Sets the fields role, term, voted_for, commit_index, last_applied, first_index, last_index, last_term,
- * snapshot_index, snapshot_term, kept_index, and not_ready (nil if the node is ready). */
+ * snapshot_index, snapshot_term, kept_index, first_leader_commit, and not_ready (nil if the node is ready). */
 void lua_set_raft_status(lua_State *L, const struct raft_status *status);
 /* Sets peers = {[id] = {match_index =, next_index =, inflight =, last_contact_ms =}, ...}. */
 void lua_set_raft_peers(lua_State *L, const struct raft_status *status);

@@ -1,82 +1,124 @@
---- Records how far each change hook has got in the log, so that a restarted hook continues from there.
+--- Records how far each change hook has got in the log, so that it continues there after a reload or a restart.
 --
---     local kept <const> = positions.new(positions.file(fd))
---     kept:look(node:status(), first_status) -- in the node, regularly
---     local position <const> = kept:claim({ "config/" })[1] -- in the process of the hooks
---     position:follow(c, c, { changed = print, missed = print, failed = print })
+--     local kept <const> = positions.new(positions.file(fd)) -- in the node
+--     kept:look(node:status(), first_status, series)
 --
--- A position advances before the hook is called. So a change that crashes the process is not delivered again, and
--- cannot cause a crash loop.
+--     local kept <const> = positions.new(positions.file(fd), positions.file "data/HOOKS", print) -- in its child
+--     local position <const> = kept:claim({ { prefix = "config/", code = "" } })[1]
 --
--- The positions are in a file in memory. The node holds it open, so it outlives each process of the hooks, however that
--- process ends. The file consists of records of four integers:
+-- There are two files. Each has one record per hook:
 --
---   the first   the index after which hooks get changes, 1 once it is known, the index after which newly added hooks
---               begin, 1 once the current process of the hooks has called `claim`
---   the second  the last index of the node's log when the node started
---   the others  the id of a hook (0: the record is free), and its position: the hook has got all changes up to the
---               index `after`, and `count` changes of the entry after it
+--   * The file HOOKS in the data directory outlives the node. Only the process of the hooks uses it, so a slow disk
+--     cannot block the node. A record is overwritten in place, and is not synced. After a power failure, it can be
+--     older, which only repeats calls.
+--   * A file in memory outlives each process of the hooks. It has the records as they were claimed, and takes the
+--     updates if there is no data directory, or if its disk fails. Its header has what the node tells the process.
 --
--- This module has no clock and no connection of its own, so it also runs in the simulator (scenarios/hooks.lua).
-local errors = require "kvserver.errors"
+-- The id of a record depends on the `series`: the unbroken series of starts with --hooks (src/server/datadir.h). So a
+-- record of another directory or cluster, or from before a run without hooks, matches no hook.
 local uv = require "luv"
 
 local M = {}
 
-local INTEGER_BYTES <const> = 8
-local RECORD_INTEGERS <const> = 4 -- so no record spans two pages, and SIGKILL cannot interrupt the write of a record
-local START <const>, HAS_START <const>, FOR_NEW_HOOKS <const>, WAS_CLAIMED <const> = 0, 1, 2, 3
-local LOG_END <const>, FIRST_POSITION <const> = RECORD_INTEGERS, 2 * RECORD_INTEGERS
-local FNV_BASIS <const>, FNV_PRIME <const> = 0xcbf29ce484222325, 0x100000001b3
-local WAIT_MS <const> = 2000 -- the position of a hook whose keys do not change advances at this interval
-local START_POLL_MS <const> = 20
-local GAP_WAIT <const> = "200ms" -- how long fill_gap waits for the next missed change from the other members
-local PAUSE_MS <const> = 200 -- after a request has failed
+--- The name of the file in the data directory.
+M.FILE_NAME = "HOOKS"
+
+-- The integers of the header:
+local HAS_START <const> = 0 -- 1 once the next three are set
+local PRESENT <const> = 1 -- a hook without a record gets the changes after this index
+local LOG_END <const> = 2 -- the last index of the node's log when the node started
+local SERIES <const> = 3
+local WAS_CLAIMED <const> = 4 -- 1 once the current process of the hooks has claimed its records
+local HAS_RECORDS <const> = 5 -- 1 once any process has done so since the node started
+local INTEGER_BYTES <const>, HEADER_BYTES <const> = 8, 64
+
+-- id, variant, after, count, attempts, checksum. No record spans two sectors, so a crash cannot tear it.
+local RECORD <const>, RECORD_BYTES <const> = "<i8 I4 i8 I4 I4 I4", 32
+local FILE_BYTES_MAX <const> = 1 << 20
+local FNV_BASIS <const>, FNV_PRIME <const>, MIXER <const> = 0xcbf29ce484222325, 0x100000001b3, 0x9e3779b97f4a7c15
+local PRIVATE <const> = tonumber("600", 8)
+
+-- ---- files ----
+
+--- Returns a file as M.new needs it. Its functions return nil and a message if they fail.
+-- @tparam integer|string where a descriptor; or a path, where the first write creates the file
+-- @treturn table the functions `read(offset, bytes)`, `write(offset, text)`, and `finish(bytes)`, which sets the size
+-- and makes the file durable
+function M.file(where)
+  local fd = math.type(where) and where
+  local function open(flags)
+    local why, code
+    fd, why, code = uv.fs_open(where, uv.constants.O_RDWR | flags, PRIVATE)
+    return why, code
+  end
+  local file <const> = {}
+
+  function file.read(offset, bytes)
+    if not fd then
+      local why <const>, code = open(0)
+      if code == "ENOENT" then return "" end
+      if why then return nil, why end
+    end
+    return uv.fs_read(fd, bytes, offset)
+  end
+
+  function file.write(offset, text)
+    local why <const> = not fd and open(uv.constants.O_CREAT)
+    if why then return nil, why end
+    local written <const>, problem = uv.fs_write(fd, text, offset)
+    if written == #text then return true end
+    return nil, problem or "the disk has taken only a part"
+  end
+
+  function file.finish(bytes)
+    local ok, why = uv.fs_ftruncate(fd, bytes)
+    if not ok or fd == where then return ok, why end
+    ok, why = uv.fs_fsync(fd)
+    if not ok then return nil, why end
+    local directory <const>, problem = uv.fs_open(where:match "^(.*)/", "r", 0)
+    if not directory then return nil, problem end
+    ok, why = uv.fs_fsync(directory)
+    uv.fs_close(directory)
+    return ok, why
+  end
+  return file
+end
 
 local Positions, Position = {}, {}
 Positions.__index, Position.__index = Positions, Position
 
---- Returns a file as M.new needs it.
--- @tparam integer fd the descriptor of the file
--- @treturn table the functions `read(offset, bytes)` and `write(offset, text)`
-function M.file(fd)
-  return {
-    read = function(offset, bytes) return assert(uv.fs_read(fd, bytes, offset)) end,
-    write = function(offset, text) assert(uv.fs_write(fd, text, offset)) end,
-  }
-end
-
---- Opens the positions in a file.
--- @tparam table file see M.file; it is empty when the node starts
+--- Opens the positions.
+-- @tparam table memory the file in memory (see M.file); it is empty when the node starts
+-- @tparam[opt] table disk the file in the data directory
+-- @tparam[opt] function failed gets a message if that file fails, or is damaged
 -- @return the positions
-function M.new(file)
-  return setmetatable({ file = file }, Positions)
+function M.new(memory, disk, failed)
+  return setmetatable({ memory = memory, disk = disk, failed = failed }, Positions)
 end
 
--- Returns the integer with this number; nil after the end of the file.
 local function get(self, number)
-  local text <const> = self.file.read(number * INTEGER_BYTES, INTEGER_BYTES)
-  return #text == INTEGER_BYTES and string.unpack("i8", text) or nil
+  local text <const> = assert(self.memory.read(number * INTEGER_BYTES, INTEGER_BYTES))
+  return #text == INTEGER_BYTES and string.unpack("i8", text) or 0
 end
 
 local function set(self, number, ...)
-  self.file.write(number * INTEGER_BYTES, string.pack(("i8"):rep(select("#", ...)), ...))
+  assert(self.memory.write(number * INTEGER_BYTES, string.pack(("i8"):rep(select("#", ...)), ...)))
 end
 
 -- ---- in the node ----
 
---- Stores the start index as soon as it is known. Hooks get the changes after the entries that the node had before its
--- start. But a leader can still replace the last of these entries with new changes, until they are committed.
+--- Stores the index at which hooks without a record begin, as soon as it is known. That is the end of the log with
+-- which the node has started. But a leader can replace the last of these entries with new changes, until they are
+-- committed. And if the log was empty or replaced, it does not show where the cluster was; the first leader does.
 -- @tparam table status the result of node:status()
 -- @tparam table first_status its result when the node had just started
-function Positions:look(status, first_status)
-  if self.has_start or status.last_applied < status.kept_index then return end
-  -- A snapshot can replace the log. It covers the log of the node's start if it ends in the same term, and no earlier.
-  local is_in_snapshot <const> = status.snapshot_term == first_status.last_term
-    and status.snapshot_index >= first_status.last_index
-  set(self, START, is_in_snapshot and first_status.last_index or status.kept_index)
-  set(self, LOG_END, first_status.last_index)
-  set(self, HAS_START, 1) -- a separate write, so that a reader cannot see a part of the index
+-- @tparam integer series
+function Positions:look(status, first_status, series)
+  if self.has_start or status.last_applied < math.max(status.kept_index, 1) then return end
+  local log_end <const>, present = first_status.kept_index, status.kept_index
+  if present < log_end or log_end <= 1 then present = math.max(present, status.first_leader_commit) end
+  set(self, PRESENT, present, log_end, series)
+  set(self, HAS_START, 1) -- a separate write, so that a reader cannot see a part of the others
   self.has_start = true
 end
 
@@ -84,135 +126,156 @@ end
 -- begin here.
 -- @tparam integer applied the last index that the node had applied when it killed the process
 function Positions:note_end(applied)
-  if get(self, WAS_CLAIMED) == 1 then set(self, FOR_NEW_HOOKS, applied, 0) end
+  if get(self, WAS_CLAIMED) == 0 then return end
+  set(self, PRESENT, math.max(applied, get(self, PRESENT)))
+  set(self, WAS_CLAIMED, 0)
+end
+
+-- ---- records ----
+
+local function hash_of(text, seed)
+  local hash = FNV_BASIS ~ seed
+  for i = 1, #text do hash = (hash ~ text:byte(i)) * FNV_PRIME end
+  return hash
+end
+
+local function encode(id, variant, after, count, attempts)
+  local checksum <const> = ((((id + 1) * MIXER + variant) * MIXER + after) * MIXER + count) * MIXER + attempts
+  return string.pack(RECORD, id, variant, after, count, attempts, checksum * MIXER >> 32)
+end
+
+-- Returns the intact records of a text, and whether it has others.
+local function decode(text)
+  local records <const> = {}
+  for at = 1, #text - RECORD_BYTES + 1, RECORD_BYTES do
+    local id <const>, variant, after, count, attempts = string.unpack(RECORD, text, at)
+    if encode(id, variant, after, count, attempts) == text:sub(at, at + RECORD_BYTES - 1) then
+      records[#records + 1] = { id = id, variant = variant, after = after, count = count, attempts = attempts }
+    end
+  end
+  return records, #records * RECORD_BYTES < #text
+end
+
+local function is_before(one, other)
+  if one.after ~= other.after then return one.after < other.after end
+  if one.count ~= other.count then return one.count < other.count end
+  return one.attempts < other.attempts
+end
+
+-- Returns the newest record of each hook of the previous process, and the content of the file on the disk.
+local function load_records(self)
+  local text, why = "", nil
+  if self.disk then text, why = self.disk.read(0, FILE_BYTES_MAX) end
+  local saved <const>, is_damaged = decode(text or "")
+  if get(self, HAS_RECORDS) == 0 then
+    if why or is_damaged then
+      self.failed(("cannot read all positions (%s); a hook without its position starts at the present, and may have "
+        .. "missed changes up to index %d"):format(why or "the file is damaged", get(self, PRESENT)))
+    end
+    local log_end <const> = get(self, LOG_END)
+    for _, record in ipairs(saved) do
+      -- If the log was put back to an older copy, its next indices can get other changes.
+      if record.after >= log_end then record.after, record.count, record.attempts = log_end, 0, 0 end
+    end
+    return saved, text
+  end
+  local records <const> = decode(assert(self.memory.read(HEADER_BYTES, FILE_BYTES_MAX)))
+  for i, record in ipairs(records) do
+    local other <const> = saved[i]
+    local is_same_hook <const> = other and other.id == record.id and other.variant == record.variant
+    if is_same_hook and is_before(record, other) then records[i] = other end
+  end
+  return records, text
+end
+
+-- Returns the record at which a hook continues. Hooks with one prefix can be told apart only while none of them has
+-- changed or moved. Otherwise, all continue at the earliest record, so that none gets the position of a faster one.
+local function find_record(records, id, variant)
+  local earliest
+  for _, record in ipairs(records) do
+    if record.id == id then
+      if record.variant == variant then return record end
+      if not earliest or is_before(record, earliest) then earliest = record end
+    end
+  end
+  return earliest
+end
+
+local function note_write_error(self, why)
+  if self.has_write_error then return end
+  self.has_write_error = true
+  self.failed(("cannot store the positions (%s); after a restart of the node, hooks can repeat calls, and new hooks "
+    .. "can miss changes"):format(why))
 end
 
 -- ---- in the process of the hooks ----
 
--- Returns a hash of a text, which is never 0.
-local function id_of(text)
-  local hash = FNV_BASIS
-  for i = 1, #text do hash = (hash ~ text:byte(i)) * FNV_PRIME end
-  return hash | 1
+--- Returns whether the node has stored where hooks begin. The next two functions need this.
+-- @treturn boolean
+function Positions:is_ready()
+  return get(self, HAS_START) == 1
 end
 
 --- Returns a position that is not stored, for a hook that is added after the file was loaded.
 -- @tparam string prefix
--- @tparam integer after the hook gets the changes after this index
+-- @tparam integer after the hook gets the changes after this index, but none from before the present
 -- @return the position
 function Positions:temporary(prefix, after)
-  return setmetatable({ owner = self, prefix = prefix, after = after, count = 0 }, Position)
+  after = math.max(after, get(self, PRESENT))
+  return setmetatable({ prefix = prefix, after = after, count = 0, attempts = 0 }, Position)
 end
 
---- Returns the positions of the hooks that the file has added, and forgets all others. A hook continues where the hook
--- with the same prefix has stopped in an earlier process. Several hooks with one prefix are matched by their order.
--- @tparam {string,...} prefixes the prefix of each hook
--- @treturn table the position of each hook
-function Positions:claim(prefixes)
-  local list <const>, by_id <const>, uses <const>, free <const> = {}, {}, {}, {}
-  for i, prefix in ipairs(prefixes) do
+--- Returns the positions of the hooks that the file has added, and forgets all others. A position has these fields:
+--
+--   * prefix
+--   * after: the hook has got all changes up to this index
+--   * count: and this number of changes of the next entry
+--   * attempts: this many calls for the following change have begun
+-- @tparam {table,...} hooks the `prefix` of each hook, and its `code`: a text that changes with its function
+-- @treturn {table,...} the position of each hook
+function Positions:claim(hooks)
+  local records <const>, on_disk = load_records(self)
+  local series <const>, codes <const>, uses <const>, list <const>, texts <const> = get(self, SERIES), {}, {}, {}, {}
+  for _, hook in ipairs(hooks) do codes[hook.prefix] = hash_of(hook.code, codes[hook.prefix] or 0) end
+  for i, hook in ipairs(hooks) do
+    local prefix <const> = hook.prefix
     uses[prefix] = (uses[prefix] or 0) + 1
-    list[i] = self:temporary(prefix, get(self, FOR_NEW_HOOKS) or 0)
-    list[i].id = id_of(uses[prefix] .. " " .. prefix)
-    by_id[list[i].id] = list[i]
+    local id <const>, variant <const> = hash_of(prefix, series * MIXER), (codes[prefix] + uses[prefix]) * MIXER >> 32
+    local position <const>, record <const> = self:temporary(prefix, 0), find_record(records, id, variant)
+    if record then position:move(record.after, record.count, record.attempts) end
+    texts[i] = encode(id, variant, position.after, position.count, position.attempts)
+    position.owner, position.id, position.variant = self, id, variant
+    position.offset, position.stored, list[i] = (i - 1) * RECORD_BYTES, texts[i], position
   end
-  local at = FIRST_POSITION
-  while get(self, at) do
-    local known <const> = by_id[get(self, at)]
-    if known then
-      known.at, known.after, known.count = at, get(self, at + 1), get(self, at + 2)
-    else
-      set(self, at, 0)
-      free[#free + 1] = at
-    end
-    at = at + RECORD_INTEGERS
+  local text <const> = table.concat(texts)
+  assert(self.memory.write(HEADER_BYTES, text))
+  assert(self.memory.finish(HEADER_BYTES + #text))
+  set(self, WAS_CLAIMED, 1, 1)
+  if self.disk and text ~= on_disk then
+    local ok, why = self.disk.write(0, text)
+    if ok then ok, why = self.disk.finish(#text) end
+    if not ok then note_write_error(self, why) end
   end
-  for _, position in ipairs(list) do
-    position.at = position.at or table.remove(free)
-    if not position.at then position.at, at = at, at + RECORD_INTEGERS end
-    position:move(position.after, position.count)
-  end
-  set(self, WAS_CLAIMED, 1)
   return list
 end
 
---- Sets and stores the position.
--- @tparam integer after the hook has got all changes up to this index
--- @tparam integer count and this number of changes of the next entry
-function Position:move(after, count)
-  self.after, self.count = after, count
-  if self.at then set(self.owner, self.at, self.id, after, count) end
-end
-
---- Passes on the changes of a response. The position moves before each call, so a change that ends the process is not
--- passed to the next process.
--- @tparam table news a result of the client's `changes`
--- @tparam function changed gets each change
-function Position:deliver(news, changed)
-  for _, event in ipairs(news.events) do
-    for number = event.index == self.after + 1 and self.count + 1 or 1, #event.changes do
-      self:move(event.index - 1, number)
-      event.changes[number].index = event.index
-      changed(event.changes[number])
-    end
+--- Sets and stores the position. See Positions:claim.
+-- @tparam integer after
+-- @tparam integer count
+-- @tparam integer attempts
+function Position:move(after, count, attempts)
+  self.after, self.count, self.attempts = after, count, attempts
+  local owner <const> = self.owner
+  if not owner then return end
+  local text <const> = encode(self.id, self.variant, after, count, attempts)
+  if text == self.stored then return end
+  self.stored = text
+  if owner.disk then
+    local ok <const>, why = owner.disk.write(self.offset, text)
+    if ok then return end
+    note_write_error(owner, why)
   end
-  if news.index > self.after then self:move(news.index, 0) end
-end
-
--- Passes on the changes up to the index `last` from the histories of the other members. Returns false if no member
--- sends them.
-local function fill_gap(self, cluster, last, changed)
-  local changes <close> = cluster:watch { prefix = self.prefix, after = self.after }
-  if not changes then return false end
-  while self.after < last do
-    local event <const>, why = changes:next(GAP_WAIT)
-    if not event and why ~= "timeout" then return false end
-    local index <const> = event and event.index or changes.after
-    self:deliver({ events = { index <= last and event or nil }, index = math.min(index, last) }, changed)
-  end
-  return true
-end
-
---- Passes on each change after the position, in the order of the log. Never returns.
--- @param client a kvserver.client that asks only the node of the hooks, so that a hook can read from this node what it
--- was told
--- @param cluster a client whose `watch` asks all members. It is used for changes that the node has applied, but that
--- its history lacks
--- @tparam table on
--- @tparam function on.changed gets each change
--- @tparam function on.missed gets the first and the last index of changes that no member has sent
--- @tparam function on.failed gets a message if the node refuses the requests; they are repeated
-function Position:follow(client, cluster, on)
-  while get(self.owner, HAS_START) ~= 1 do client.clock:sleep(START_POLL_MS) end
-  local start <const>, log_end <const> = get(self.owner, START), get(self.owner, LOG_END)
-  if start > self.after then self:move(start, 0) end
-  local last_problem, was_overtaken
-  while true do
-    local news <const>, kind, text = client:changes { prefix = self.prefix, after = self.after, wait_ms = WAIT_MS }
-    if news and news.ok then
-      last_problem, was_overtaken = nil, false
-      self:deliver(news, on.changed)
-    elseif news and news.err_code == "compacted" and news.first_index - 1 > self.after then
-      -- Up to log_end, nobody knows which changes the hook has got before the node started. So they are not fetched.
-      local is_doubtful <const> = self.after < log_end
-      local last = math.min(news.first_index - 1, is_doubtful and log_end or math.maxinteger)
-      if is_doubtful or not fill_gap(self, cluster, last, on.changed) then
-        -- The start of a busy history moves on before the next request arrives, so the second attempt begins halfway.
-        local now <const> = was_overtaken and client:changes { prefix = self.prefix, wait_ms = 0 }
-        if now and now.ok then last = (last + now.index) // 2 end
-        was_overtaken = not is_doubtful
-        on.missed(self.after + 1, last)
-        self:move(last, 0)
-      end
-    else
-      local problem <const> = ("%s: %s"):format(news and news.err_code or kind, news and news.err_msg or text)
-      if not errors.can_retry(news, kind) and problem ~= last_problem then
-        on.failed(problem)
-        last_problem = problem
-      end
-      client.clock:sleep(PAUSE_MS)
-    end
-  end
+  assert(owner.memory.write(HEADER_BYTES + self.offset, text))
 end
 
 return M

@@ -10,7 +10,8 @@
 --   1, 2  its output
 --   3     a connection to the admin commands (kvserver.admin.socket)
 --   4     events from the node, as JSON Lines
---   5     reports to the node, as JSON Lines: {hook=, why=, is_fatal=} for an error, {silence_ms=} as a sign of life
+--   5     reports to the node, as JSON Lines: {hook=, why=, is_fatal=} for an error, {silence_ms=} as a sign of life,
+--         {repeats=} with 1 or -1 when the repetition of an interrupted call begins or ends
 --   6     the positions of the hooks for changes (kvserver.node.hooks.positions)
 --   7     the lifeline (kvserver.processgroup)
 local events = require "kvserver.node.hooks.events"
@@ -105,6 +106,8 @@ local function take_report(self, child, line)
   if report.why then
     child.has_explained = report.is_fatal
     report_error(self, tostring(report.hook), tostring(report.why))
+  elseif math.type(report.repeats) then
+    child.repeats = child.repeats + report.repeats
   elseif math.type(report.silence_ms) then
     if not child.is_loaded then log.write("info", "hooks", "loaded", { file = self.config.hooks, pid = child.pid }) end
     child.is_loaded, child.silent_ms, child.silence_ms = true, 0, report.silence_ms
@@ -130,7 +133,8 @@ local function start_child(self)
     or connect("events", true, uv.pipe()) or connect("reports", false, uv.pipe())
     or connect("lifeline", true, uv.pipe()), nil
   if not why then
-    pid, why = processgroup.start({ own_program(), "--run-hooks", self.config.hooks, tostring(self.lua_bytes) }, {
+    local arguments <const> = { own_program(), "--run-hooks", self.config.hooks, tostring(self.lua_bytes), self.data }
+    pid, why = processgroup.start(arguments, {
       null, theirs.output, theirs.output, theirs.admin, theirs.events, theirs.reports, self.positions_fd,
       theirs.lifeline,
     })
@@ -142,7 +146,7 @@ local function start_child(self)
   end
   if not pid then return nil, why end
   local child <const> = {
-    pid = pid, lifeline = ours.lifeline, silent_ms = 0, silence_ms = self.limits.load_ms,
+    pid = pid, lifeline = ours.lifeline, silent_ms = 0, silence_ms = self.limits.load_ms, repeats = 0,
     output = stream_of(ours.output), events = stream_of(ours.events), reports = stream_of(ours.reports),
   }
   self.socket:adopt(stream_of(ours.admin))
@@ -184,7 +188,7 @@ local function attend(self, child)
   local bytes_max <const> = self.lua_bytes + limits.other_bytes
   repeat
     local status <const> = node:status()
-    self.positions:look(status, self.first_status)
+    self.positions:look(status, self.first_status, self.series)
     for _, event in ipairs(seen:look(status, node:raft().peers, task.now_ms())) do
       child.events:write(json.encode(event) .. "\n")
     end
@@ -216,16 +220,23 @@ local function supervise(self)
       release(self, child)
       self.positions:note_end(applied)
     end
+    -- The attempts for one change are limited, so together they count as one failure.
+    local was_repeating <const> = child and child.repeats > 0
     if not self.reload:is_set() then
       if task.now_ms() - start_ms >= limits.steady_ms then delay_ms = limits.delay_min_ms end
       if why or not child.has_explained then
         report_error(self, "process", why or "the process has ended with " .. child.ending)
       end
       self.node:count_hook "restart"
-      log.write("warn", "hooks", "restarting", { delay_ms = delay_ms })
-      self.reload:wait(delay_ms)
+      local wait_ms <const> = was_repeating and limits.delay_min_ms or delay_ms
+      log.write("warn", "hooks", "restarting", { delay_ms = wait_ms })
+      self.reload:wait(wait_ms)
     end
-    delay_ms = self.reload:is_set() and limits.delay_min_ms or math.min(2 * delay_ms, limits.delay_max_ms)
+    if self.reload:is_set() then
+      delay_ms = limits.delay_min_ms
+    elseif not was_repeating then
+      delay_ms = math.min(2 * delay_ms, limits.delay_max_ms)
+    end
   end
 end
 
@@ -265,7 +276,8 @@ function M.start(node, config, socket, first_status, limits)
   local self <const> = setmetatable({
     node = node, config = config, socket = socket, limits = limits, reload = task.event(), signal = uv.new_signal(),
     lua_bytes = config.script_memory_bytes > 0 and config.script_memory_bytes or limits.lua_bytes,
-    first_status = first_status,
+    first_status = first_status, series = node:standing().hooks_since,
+    data = config.data and (uv.fs_realpath(config.data) or config.data), -- a hook can change its working directory
   }, Hooks)
   self.signal:start("sighup", function() task.spawn(self.load_again, self) end)
   self.task = task.spawn(supervise, self)

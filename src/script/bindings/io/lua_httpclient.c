@@ -243,6 +243,12 @@ static int call_wait(lua_State *L) {
   return script_await(L, pending);
 }
 
+/* resume(): continues to read after `on_piece` has returned "pause". */
+static int client_resume(lua_State *L) {
+  http_client_pause(check_client(L), false);
+  return 0;
+}
+
 /* close(): closes the connection. */
 static int client_close(lua_State *L) {
   struct client *client = luaL_checkudata(L, 1, client_type);
@@ -268,7 +274,9 @@ static int call_on_piece(lua_State *L) {
   const struct bytes *piece = lua_touserdata(L, 2);
   lua_rawgeti(L, LUA_REGISTRYINDEX, client->on_piece);
   lua_pushlstring(L, (const char *)piece->data, piece->len);
-  lua_call(L, 1, 0);
+  lua_call(L, 1, 1);
+  if (lua_type(L, -1) == LUA_TSTRING && strcmp(lua_tostring(L, -1), "pause") == 0)
+    http_client_pause(client->http, true);
   return 0;
 }
 
@@ -296,7 +304,7 @@ static const char *pass_piece(void *context, struct bytes piece) {
  * the node id in `member`, or for `host` if `member` is absent. `output` is the descriptor of a file: the bodies of
  * responses with the status 200 are written to it as they arrive, and each piece restarts the timeout. The function
  * `on_piece` can get these pieces instead. It must neither wait nor use the client. If it raises a string, the request
- * fails with this message. With
+ * fails with this message. If it returns "pause", the client stops reading until resume() is called. With
  * `times_silence = true`, all data that flows restarts the timeouts. The address `ip` of `host` is tried first. */
 static int open_client(lua_State *L) {
   lua_check_signature(L, 1, "httpclient.open");
@@ -355,9 +363,13 @@ static int percent_encode(lua_State *L) {
 }
 
 int luaopen_kvserver_httpclient(lua_State *L) {
-  static const luaL_Reg client_methods[] = {{"request", client_request}, {"start", client_start},
-                                            {"close", client_close},     {"__gc", client_close},
-                                            {"__close", client_close},   {NULL, NULL}};
+  static const luaL_Reg client_methods[] = {{"request", client_request},
+                                            {"start", client_start},
+                                            {"resume", client_resume},
+                                            {"close", client_close},
+                                            {"__gc", client_close},
+                                            {"__close", client_close},
+                                            {NULL, NULL}};
   static const luaL_Reg call_methods[] = {{"wait", call_wait}, {NULL, NULL}};
   static const luaL_Reg functions[] = {{"open", httpclient_open}, {NULL, NULL}};
   lua_register_type(L, client_type, client_methods);

@@ -117,6 +117,7 @@ void lua_node_config_read(lua_State *L, int table, struct config *config) {
   config->prefer_http1 = flag_field(L, "prefer_http1");
   config->forward_writes = flag_field(L, "forward_writes");
   config->tokens = flag_field(L, "tokens");
+  config->has_hooks = flag_field(L, "has_hooks");
   config->segment_bytes = number_field(L, "segment_bytes");
   config->snapshot_threshold = number_field(L, "snapshot_threshold");
   config->async_result_ttl_seconds = (uint32_t)number_field(L, "async_result_ttl");

@@ -317,8 +317,9 @@ static int get_stats(lua_State *L) {
 }
 
 /* status() -> {role, term, voted_for, leader_id, commit_index, last_applied, first_index, last_index, last_term,
- * snapshot_index, snapshot_term, kept_index}. `leader_id` is "" if no leader is known. `kept_index` is the last entry
- * that the log had at the start of the node, and still has. While the store is full, `store_full` is "quota",
+ * snapshot_index, snapshot_term, kept_index, first_leader_commit}. `leader_id` is "" if no leader is known.
+ * `kept_index` is the last entry that the log had at the start of the node, and still has. `first_leader_commit` is the
+ * commit index that the first leader has sent since then, or 0. While the store is full, `store_full` is "quota",
  * "memory" or "disk". `sync_p99_ms` is that of GET /status. These fields are set only if the node is not ready:
  *   - not_ready: the reason;
  *   - not_ready_code: the same reason as a word, as in GET /readyz;

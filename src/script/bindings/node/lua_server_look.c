@@ -9,9 +9,9 @@
  *   node:members() -> {cluster =, members = {{id =, address =, role =, number =}, ...}}
  *                                       the configuration in force at this node; nil if the node has no cluster yet.
  *                                       `role` is "voter", "learner" or "reader"; `number` identifies the disk
- *   node:standing() -> {number =, will_lead =}
+ *   node:standing() -> {number =, will_lead =, hooks_since =}
  *                                       `number` identifies this node's disk. `will_lead` is true while the node is
- *                                       about to lead alone
+ *                                       about to lead alone. `hooks_since` is described in server/datadir.h
  *   node:clients([prefix [, limit]]) -> {{client_id =, last_seq =, last_index =, reply =, deleted =}, ...}, more
  *                                       the clients in the deduplication table whose id begins with `prefix`, sorted by
  *                                       id. Returns at most `limit` clients (default and maximum: CLIENTS_MAX). `reply`
@@ -77,8 +77,9 @@ static int look_at_members(lua_State *L) {
 
 static int look_at_standing(lua_State *L) {
   const struct server *server = lua_server_check(L, 1);
-  lua_createtable(L, 0, 2);
+  lua_createtable(L, 0, 3);
   lua_set_hex(L, "number", server_number(server));
+  lua_set_integer(L, "hooks_since", server_hooks_since(server));
   lua_set_boolean(L, "will_lead", server_will_lead(server));
   return 1;
 }

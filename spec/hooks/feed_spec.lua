@@ -1,0 +1,168 @@
+-- Tests, in the simulator, what a hook for changes gets if its node's history lacks changes. scenarios/hooks.lua tests
+-- the same under random faults.
+local feed = require "kvserver.node.hooks.feed"
+local kv = require "kvserver.scenario"
+local positions = require "kvserver.node.hooks.positions"
+local processgroup = require "kvserver.processgroup"
+local uv = require "luv"
+
+local WRITES <const> = 60
+
+local function run(c, f)
+  local ok <const>, why = c.world:run(function()
+    c:start()
+    f()
+  end)
+  if not ok then error(type(why) == "table" and why.failed or why, 0) end
+end
+
+-- Returns the position of a new hook. `first_status` is that of its node's start.
+local function claim(node, first_status, prefix)
+  local fd <const> = assert(processgroup.memory_file())
+  local kept <const> = positions.new(positions.file(fd))
+  kept:look(node:status(), first_status, 1)
+  assert.is_true(kept:is_ready())
+  local position <const> = kept:temporary(prefix, 0)
+  uv.fs_close(fd)
+  return position
+end
+
+-- Starts a hook. Returns its task, the values that it gets, and the ranges of indices that it is told to have missed.
+local function start_hook(c, node, position, own)
+  local world <const>, others <const>, got <const>, gaps <const> = c.world, {}, {}, {}
+  for i, other in ipairs(c:others(node)) do
+    others[i] = function() return world:connect(world.addresses[other.id]) end
+  end
+  return world:spawn(function()
+    feed.follow(position, {
+      own = own or world:connect(world.addresses[node.id]), others = function() return others end,
+      change_bytes_max = math.huge,
+    }, {
+      changed = function(change) got[#got + 1] = tonumber(change.value) or 0 end,
+      missed = function(first, last) gaps[#gaps + 1] = { first, last } end, failed = error,
+    })
+  end), got, gaps
+end
+
+local function numbers(first, last)
+  local list <const> = {}
+  for i = first, last do list[#list + 1] = i end
+  return list
+end
+
+describe("a hook whose node has caught up with a snapshot", function()
+  -- Writes keys while a follower is down, and one more afterwards. Returns the values that a hook of the restarted
+  -- follower has got, its gaps, and the index of each write. `how` can have `history_bytes`, `has_election`, `is_new`
+  -- (the hook has no position), and `silence_ms` (the other members do not respond for this time).
+  local function catch_up(prefix, how)
+    local c <close> = kv.cluster { sim = {
+      nodes = 3, connections = true, snapshot_threshold = 10, snapshot_tail = 0, catch_up_bytes = 0,
+      options = { watch_history_bytes = how.history_bytes },
+    } }
+    local indices <const>, got, gaps = {}, nil, nil
+    run(c, function()
+      local leader <const> = c:wait_leader()
+      local node <const>, other <const> = table.unpack(c:others(leader))
+      local writer <const> = c:client()
+      assert(writer:put("before the restart", "0").ok)
+      c:wait_converged()
+      local position = claim(node, node:status(), prefix)
+      position:move(node:status().last_applied, 0, 0)
+      node:stop()
+      if how.has_election then leader:transfer(other) end
+      for i = 1, WRITES do indices[i] = assert(writer:put(("k"):rep(200), tostring(i)).index) end
+      c.world:sleep(5000)
+      node:start()
+      local first_status <const> = node:status()
+      c:wait_converged()
+      if how.is_new then position = claim(node, first_status, prefix) end
+      assert.equal(410, node:http("GET", "/watch?prefix=&wait=0ms&after=" .. WRITES // 2).status)
+      assert(writer:put("new", tostring(WRITES + 1)).ok)
+      c:wait_converged()
+      local silent <const> = how.silence_ms and { leader, other } or {}
+      for _, member in ipairs(silent) do member:stop() end
+      local hook
+      hook, got, gaps = start_hook(c, node, position)
+      c.world:sleep(how.silence_ms or 0)
+      for _, member in ipairs(silent) do member:start() end
+      c.world:sleep(10000)
+      hook:cancel()
+    end)
+    return got, gaps, indices
+  end
+
+  for name, how in pairs {
+    ["from another member, and then those of its node"] = {},
+    ["after an election"] = { has_election = true },
+    ["from a member that is silent for a few seconds"] = { silence_ms = 5000 },
+  } do
+    it("gets the changes in between " .. name, function()
+      local got <const>, gaps = catch_up("", how)
+      assert.same({ numbers(1, WRITES + 1), {} }, { got, gaps })
+    end)
+  end
+
+  it("does not wait for ever for silent members", function()
+    local got <const>, gaps = catch_up("", { silence_ms = 20000 })
+    assert.same({ 1, WRITES + 1 }, { #gaps, got[#got] })
+  end)
+
+  it("starts at the present if it is new", function()
+    local got <const>, gaps = catch_up("", { is_new = true, has_election = true })
+    assert.same({ { WRITES + 1 }, {} }, { got, gaps })
+  end)
+
+  it("is told of no gap if none of its keys has changed in between", function()
+    local got <const>, gaps = catch_up("new", {})
+    assert.same({ { WRITES + 1 }, {} }, { got, gaps })
+  end)
+
+  it("misses only the changes that no member has, and is told their indices", function()
+    local got <const>, gaps, indices = catch_up("", { history_bytes = 4096 })
+    assert.is_true(#got > 10, "a member has more changes than the node")
+    assert.same({ numbers(got[1], WRITES + 1), { { indices[1], indices[got[1]] - 1 } } }, { got, gaps })
+  end)
+end)
+
+describe("a hook of a node that starts with an empty log", function()
+  it("gets no changes from before that start", function()
+    local c <close> = kv.cluster { sim = { nodes = 3, connections = true } }
+    run(c, function()
+      local writer <const>, node <const> = c:client(), c:others((c:wait_leader()))[1]
+      assert(writer:put("k", "1").ok)
+      node:kill()
+      node:wipe()
+      node:start()
+      local first_status <const> = node:status()
+      assert.is_true(first_status.last_index <= 1)
+      c:wait_converged()
+      local hook <const>, got = start_hook(c, node, claim(node, first_status, ""))
+      assert(writer:put("k", "2").ok)
+      c.world:sleep(1000)
+      hook:cancel()
+      assert.same({ 2 }, got)
+    end)
+  end)
+end)
+
+describe("a hook that a busy history has overtaken", function()
+  it("gets changes again while the writes go on", function()
+    local c <close> = kv.cluster { sim = { nodes = 3, connections = true, options = { watch_history_bytes = 4096 } } }
+    run(c, function()
+      local node <const>, writer <const> = c:wait_leader(), c:client()
+      local function write() assert(writer:put("k", ("x"):rep(100)).ok) end
+      write()
+      local position <const>, own <const> = claim(node, node:status(), ""), c.world:connect(c.world.addresses[node.id])
+      for _ = 1, WRITES do write() end
+      local busy <const> = { clock = own.clock, http = function(_, ...) -- some writes precede each request
+        for _ = 1, 4 do write() end
+        c.world:sleep(100)
+        return own:http(...)
+      end }
+      local hook <const>, got, gaps = start_hook(c, node, position, busy)
+      c.world:sleep(2000)
+      hook:cancel()
+      assert.is_true(#gaps > 0 and #got > 5 * #gaps, ("%d gaps, %d changes"):format(#gaps, #got))
+    end)
+  end)
+end)
