@@ -53,7 +53,8 @@ end
 describe("a hook whose node has caught up with a snapshot", function()
   -- Writes keys while a follower is down, and one more afterwards. Returns the values that a hook of the restarted
   -- follower has got, its gaps, and the index of each write. `how` can have `history_bytes`, `has_election`, `is_new`
-  -- (the hook has no position), and `silence_ms` (the other members do not respond for this time).
+  -- (the hook has no position), `silence_ms` (the other members do not respond for this time), and `is_one_down` (one
+  -- of them never responds).
   local function catch_up(prefix, how)
     local c <close> = kv.cluster { sim = {
       nodes = 3, connections = true, snapshot_threshold = 10, snapshot_tail = 0, catch_up_bytes = 0,
@@ -81,11 +82,12 @@ describe("a hook whose node has caught up with a snapshot", function()
       c:wait_converged()
       local silent <const> = how.silence_ms and { leader, other } or {}
       for _, member in ipairs(silent) do member:stop() end
+      if how.is_one_down then other:stop() end
       local hook
       hook, got, gaps = start_hook(c, node, position)
       c.world:sleep(how.silence_ms or 0)
       for _, member in ipairs(silent) do member:start() end
-      c.world:sleep(10000)
+      c.world:sleep(how.is_one_down and 15000 or 5000)
       hook:cancel()
     end)
     return got, gaps, indices
@@ -94,7 +96,7 @@ describe("a hook whose node has caught up with a snapshot", function()
   for name, how in pairs {
     ["from another member, and then those of its node"] = {},
     ["after an election"] = { has_election = true },
-    ["from a member that is silent for a few seconds"] = { silence_ms = 5000 },
+    ["after its node was cut off for a long time"] = { silence_ms = 20000 },
   } do
     it("gets the changes in between " .. name, function()
       local got <const>, gaps = catch_up("", how)
@@ -102,8 +104,8 @@ describe("a hook whose node has caught up with a snapshot", function()
     end)
   end
 
-  it("does not wait for ever for silent members", function()
-    local got <const>, gaps = catch_up("", { silence_ms = 20000 })
+  it("does not wait for ever for a member that is down", function()
+    local got <const>, gaps = catch_up("", { is_one_down = true, history_bytes = 4096 })
     assert.same({ 1, WRITES + 1 }, { #gaps, got[#got] })
   end)
 

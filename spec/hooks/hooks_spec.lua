@@ -378,6 +378,17 @@ describe("--hooks", function()
     assert.equal(0, metric(c, "errors"))
   end)
 
+  it("runs timers between the blocking calls of a backlog #long", function()
+    start [[local has_begun, has_ticked
+      every("10ms", function() has_ticked = has_begun end)
+      on("change", "k", function(change)
+        has_begun = true
+        if change.key == "k1" then os.execute "sleep 1.1" else print("got " .. tostring(has_ticked)) end
+      end)]]
+    c:mput { k1 = "", k2 = "" }
+    assert.equal("true", wait_log(node, "got (%a+)"))
+  end)
+
   it("continues inside an event after the node has disconnected a busy hook #long", function()
     start([[local calls = 0
       on("change", "k", function(change)

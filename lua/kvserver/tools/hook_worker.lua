@@ -44,6 +44,7 @@ local for_changes <const> = {} -- the hooks for changes that the file adds while
 local running <const> = {} -- a hook that is being called -> the deadline of the call
 local loaded <const> = task.event()
 local silence_ms = 0 -- the longest timeout of all hooks
+local alive_due_ms = math.huge -- when keep_alive should run next
 local node, session, kept, change_bytes_max
 
 -- ---- reports to the node ----
@@ -66,6 +67,7 @@ end
 -- Tells the node that this process is not blocked, and ends the process if a call is overdue.
 local function keep_alive()
   while true do
+    alive_due_ms = task.now_ms() + ALIVE_MS
     task.sleep(ALIVE_MS)
     for hook, deadline_ms in pairs(running) do
       if task.now_ms() > deadline_ms then
@@ -146,7 +148,11 @@ local function follow_changes(hook, position)
     own = connect_for_changes(node.about.id, node.about.address), others = other_members,
     change_bytes_max = change_bytes_max,
   }, {
-    changed = function(change) call(hook, change) end,
+    changed = function(change)
+      -- A backlog of blocking calls must not starve the other hooks, or look to the node like one endless call.
+      if task.now_ms() > alive_due_ms then task.sleep(1) end
+      call(hook, change)
+    end,
     missed = function(first, last, why)
       send_error(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(first - 1, last, why))
     end,

@@ -94,16 +94,15 @@ local function fill_gap(self, gap)
       why = "the history of this node lacks them, and another member refuses to send them: " .. failure.text
     end
   end
+  local present <close> = reader.request(own, { prefix = position.prefix, wait_ms = 0 })
   if has_silent_member then
-    self.patient_until_ms = self.patient_until_ms or own.clock:now() + PATIENCE_MS
+    -- The time counts only while the node has a leader. Otherwise the node itself may be the one that is cut off.
+    if not present or not self.patient_until_ms then self.patient_until_ms = own.clock:now() + PATIENCE_MS end
     if own.clock:now() < self.patient_until_ms then return own.clock:sleep(PAUSE_MS) end
     why = "no member that responds has sent them (--watch-history-bytes)"
   end
-  if self.was_overtaken then
-    -- The start of a busy history moves on before the next request arrives, so the second attempt begins halfway.
-    local now <close> = reader.request(own, { prefix = position.prefix, wait_ms = 0 })
-    if now and now.last then last = (last + now.last) // 2 end
-  end
+  -- The start of a busy history moves on before the next request arrives, so the second attempt begins halfway.
+  if self.was_overtaken and present and present.last then last = (last + present.last) // 2 end
   self.was_overtaken = true
   self.on.missed(position.after + 1, last, why)
   position:move(last, 0, 0)
