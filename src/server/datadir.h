@@ -8,8 +8,8 @@
  * versions ignore both fields, and remove them.
  *
  * `hooks_since` identifies the first start of an unbroken series of starts with --hooks. The positions of the hooks are
- * valid only for this series. A start without --hooks removes the field, and so does a version that stores no positions.
- * The checksum does not cover it.
+ * valid only for this series. A start without --hooks removes the field, and so does a version that stores no
+ * positions. The checksum does not cover it.
  *
  * FORMAT counts the starts, so the node replaces it at each start (write FORMAT.tmp, fdatasync, rename, fsync of the
  * directory). The node then creates FORMAT.tmp again, so that the next start also works while the disk is full. A new
