@@ -22,12 +22,26 @@ local CHANGE <const> = '{"op":"'
 local EVENT_START <const>, BODY_END <const> = '{"index":(%d+),"changes":%[$', '%],"index":(%d+)}$'
 local TAIL_BYTES <const> = 64 -- more than the text between two changes, together with CHANGE
 
+-- Joins texts, and empties their list. This needs twice the size of the result. table.concat needs three times, and
+-- fails at the memory limit without collecting the garbage first.
+local function join(parts)
+  while parts[2] do
+    local count <const> = #parts
+    for i = 1, count, 4 do
+      local text <const> = parts[i] .. (parts[i + 1] or "") .. (parts[i + 2] or "") .. (parts[i + 3] or "")
+      parts[i], parts[i + 1], parts[i + 2], parts[i + 3] = nil, nil, nil, nil
+      parts[i // 4 + 1] = text
+    end
+  end
+  return table.remove(parts)
+end
+
 --- Opens a connection for kvserver.client. A response with the status 200 has only the first part of its `body`. Its
 -- function `more` returns the next part; nil after the last one; or false if the connection has failed.
 -- @tparam table options see kvserver.httpclient.open
 -- @treturn table the methods `request` and `close`
 function M.open(options)
-  local pieces, bytes, outcome, ready = {}, 0, nil, nil
+  local pieces <const>, bytes, outcome, ready = {}, 0, nil, nil
   function options.on_piece(piece)
     pieces[#pieces + 1], bytes = piece, bytes + #piece
     if bytes < PART_BYTES then return nil end
@@ -46,9 +60,8 @@ function M.open(options)
     ready = task.event()
     connection:resume()
     if not outcome and bytes < PART_BYTES then ready:wait() end
-    local part <const> = pieces
-    pieces, bytes = {}, 0
-    if part[1] then return part[2] and table.concat(part) or part[1] end
+    bytes = 0
+    if pieces[1] then return join(pieces) end
     if not outcome[1] then return false end
     return nil
   end
@@ -67,19 +80,6 @@ end
 -- to which the response has had all changes (nil until its end, and if it was cut off).
 local Response = {}
 Response.__index = Response
-
--- Joins texts, and empties their list. This needs twice the size of the result; table.concat needs three times.
-local function join(parts)
-  while parts[2] do
-    local count <const> = #parts
-    for i = 1, count, 4 do
-      local text <const> = parts[i] .. (parts[i + 1] or "") .. (parts[i + 2] or "") .. (parts[i + 3] or "")
-      parts[i], parts[i + 1], parts[i + 2], parts[i + 3] = nil, nil, nil, nil
-      parts[i // 4 + 1] = text
-    end
-  end
-  return table.remove(parts)
-end
 
 -- Passes the next change, or the beginning of the body. Returns its text; false if it is longer than `bytes_max`; nil
 -- if the response was cut off.
