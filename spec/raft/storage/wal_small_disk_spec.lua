@@ -80,6 +80,14 @@ local function with_large_segment(seed)
   return world
 end
 
+-- Unlike `settle`, this function also returns if the jobs never end.
+local function step_rounds(world)
+  for _ = 1, ROUNDS do
+    world:step()
+    world:step_spare()
+  end
+end
+
 local function files(world)
   local names <const> = world.disk:list "wal"
   table.sort(names)
@@ -142,6 +150,34 @@ describe("a write-ahead log on a small disk", function()
     assert.same({ world.number, 1 }, { world.acked, #wal.scan(world.disk).segments })
     world:step()
     assert.equal(2, #wal.scan(world.disk).segments)
+  end)
+
+  it("makes a spare for a batch that outgrows the segment which it is about to leave", function()
+    local world <close> = small_world(1)
+    assert(make_room(world, 30000))
+    assert(write(world, 10000))
+    append(world, 100)
+    append(world, 25000)
+    world.w:want_space(30000)
+    for _ = 1, ROUNDS do world:step_spare() end
+    step_rounds(world)
+    assert.equal(world.number, world.acked)
+  end)
+
+  it("takes the space for a waiting batch from the reserve, because no snapshot can be recorded before it", function()
+    local world <close> = with_large_segment(1)
+    append(world, 30000)
+    step_rounds(world)
+    assert.equal(world.number, world.acked)
+  end)
+
+  it("stays in its only segment while no entries need more space", function()
+    local world <close> = small_world(1)
+    assert(make_room(world, 44000))
+    world.disk:set_capacity(RESERVE_BYTES + LOG_BYTES - 2000)
+    assert(write(world, 10000))
+    assert.equal(1, #wal.scan(world.disk).segments)
+    assert.is_true(world.w:space() >= 30000)
   end)
 
   it("is not full if its only segment has taken all its space", function()
