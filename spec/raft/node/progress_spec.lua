@@ -109,6 +109,22 @@ describe("a member that has moved twice", function()
     return { member.start, member.address }
   end
 
+  -- Returns a Raft reply to the second node from the start that has sent this hello.
+  local function reply_like(hello)
+    return { type = "vote_reply", from = 3, to = 2, term = n[2]:status().term, cluster = hello.cluster,
+      start = hello.start }
+  end
+
+  -- Stops the leader, and returns the address at which the second node then asks the third one for its vote.
+  local function address_for_votes()
+    n.down[1] = true
+    local asked
+    n:wait(function() return asked end, function(message)
+      if message.type == "vote" and message.to == 3 then asked = message.node end
+    end)
+    return asked
+  end
+
   it("keeps its last address if the hello of its earlier start arrives later", function()
     local earlier <const>, later <const> = move(8), move(9)
     n:deliver { later, earlier }
@@ -136,12 +152,34 @@ describe("a member that has moved twice", function()
     n[2]:receive(later)
     n:run(1000)
     n[2]:receive(earlier)
-    n.down[1] = true
-    local asked
-    n:wait(function() return asked end, function(message)
-      if message.type == "vote" and message.to == 3 then asked = message.node end
-    end)
-    assert.equal(8, asked)
+    assert.equal(8, address_for_votes())
+  end)
+
+  it("keeps its last address for as long as its last start replies", function()
+    local earlier <const>, later <const> = move(8), move(9)
+    n.down[3] = true
+    n[2]:receive(later)
+    n:run(1000)
+    n[2]:receive(reply_like(later))
+    n[2]:receive(earlier)
+    assert.equal(9, address_for_votes())
+  end)
+
+  it("is asked for its address only until it has reported it", function()
+    n.down[2] = true -- so it does not hear of the move
+    local hello <const> = move(8)
+    local function hellos_after_reply()
+      n:turn(2)
+      n[2]:receive(reply_like(hello))
+      local count = 0
+      for _, message in ipairs(n:turn(2)) do
+        if message.type == "hello" then count = count + 1 end
+      end
+      return count
+    end
+    assert.equal(1, hellos_after_reply())
+    n[2]:receive(hello)
+    assert.equal(0, hellos_after_reply())
   end)
 end)
 
