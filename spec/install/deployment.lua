@@ -238,6 +238,19 @@ describe("a deployment on separate machines", function()
     assert.equal("app\nops\n", run(WORKSTATION, "kvctl token ls -o csv | sed 1d | cut -d, -f1 | sort"))
   end)
 
+  it("grows from a single node, which first must read its new peers", function()
+    download "KVSERVER_SPEC_PACKAGE"
+    run_block((DEPLOYING:blocks("Bootstrap")[1]:gsub(" n[23]=%S+", "")))
+    follow(DEPLOYING, "Bootstrap", 2, 4)
+    start_load()
+    follow(DEPLOYING, "Add a node", 1, 1)
+    local refused <const> = site:run(WORKSTATION, ". ./cluster.sh\n" .. DEPLOYING:blocks("Add a node")[2])
+    assert.matches("and add --join n4.example.com:7000", refused.stderr, 1, true)
+    run(1, "systemctl restart kvserver")
+    follow(DEPLOYING, "Add a node", 2)
+    assert_cluster { 1, 4 }
+  end)
+
   it("files a failed hook, failed backups and a refused start as errors in the journal", function()
     local function wait_for_error(host, program, text)
       run(host, ("until journalctl -t %s -p err | grep -F '%s'; do sleep 0.2; done"):format(program, text))
