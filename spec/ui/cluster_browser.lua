@@ -39,6 +39,18 @@ describe("the page of a cluster", function()
     b:wait "Its slowest syncs take"
   end)
 
+  it("fits a phone, even with a long id and a long summary", function()
+    local id <const> = "kvserver_production_frankfurt_zone_b_0"
+    local node <close> = http.node { id = id }
+    for _, width in ipairs { 390, 320 } do
+      b:show { width = width }
+      b:go(node:url("/ui/?" .. width))
+      b:wait(id .. " leads in term")
+      b:find "#charts svg"
+      assert.equal(width, b:run "return document.documentElement.scrollWidth")
+    end
+  end)
+
   it("counts the requests of etcd's API in its charts", function()
     local node <close> = http.node()
     b:go(node:url "/ui/")
@@ -74,6 +86,19 @@ describe("the page of a cluster", function()
       c:crash(others[2])
       b:wait "No leader"
       b:wait "check that at least 2 of the 3 voters are running"
+    end)
+
+    it("shows the other members as unknown when its own node has failed", function()
+      local leader <const>, others <const> = c:wait_leader()
+      b:go(("http://%s/ui/"):format(c.peers[others[1]]))
+      b:wait "All members answer."
+      b:run [[window.blamed = new Set();
+        new MutationObserver(() => document.querySelectorAll("#members li:has(.bad)")
+          .forEach(row => blamed.add(row.ariaLabel))).observe(members, { subtree: true, childList: true })]]
+      c:crash(others[1])
+      b:wait(others[1] .. " does not answer")
+      for _, id in ipairs { leader, others[2] } do b:wait(c.peers[id] .. " Voter Unknown") end
+      assert.same({ others[1] }, b:run "return [...blamed]")
     end)
 
     it("makes another member the leader", function()
@@ -186,10 +211,10 @@ describe("the page of a cluster", function()
       b:go(node:url "/ui/#data")
       b:click "app/"
       b:click "b/"
-      b:wait "app/ a b/ c z"
+      b:wait "app/ b/ c a z"
       c:put("app/b/d", "1")
       c:put("m", "1")
-      b:wait "app/ a b/ c d m z"
+      b:wait "app/ b/ c d a m z"
       c:delete "app/a"
       c:delete_prefix "app/b/"
       b:wait_gone "app/"
@@ -227,6 +252,38 @@ describe("the page of a cluster", function()
       assert.is_nil(b:text():find("00201", 1, true))
     end)
 
+    it("folders before keys, even if thousands of keys precede them", function()
+      local entries <const> = { ["m/a"] = "", ["z/a"] = "" }
+      for i = 1, 3000 do entries[("k%04d"):format(i)] = "" end
+      assert(c:mput(entries).ok)
+      b:go(node:url "/ui/#data")
+      b:wait "m/ z/ k0001"
+      assert(c:mput({ ["n/a"] = "", k0000 = "", l = "" }).ok)
+      b:wait "m/ n/ z/ k0000 k0001"
+      b:wait "k0100 Show more"
+      b:click "Show more"
+      b:wait "k0100 k0101"
+    end)
+
+    it("many folders in pages, and the keys behind them", function()
+      local entries <const> = { last = "" }
+      for i = 1, 150 do entries[("f%03d/a"):format(i)] = "" end
+      assert(c:mput(entries).ok)
+      b:go(node:url "/ui/#data")
+      b:wait "f100/ Look for more folders last"
+      b:click "Look for more folders"
+      b:wait "f150/ last"
+    end)
+
+    it("a folder behind more keys than one search reads", function()
+      local entries <const> = { ["z/a"] = "" }
+      for i = 1, 60000 do entries[("k%05d"):format(i)] = "" end
+      assert(c:mput(entries).ok)
+      b:go(node:url "/ui/#data")
+      b:click "Look for more folders"
+      b:wait "z/ k00001"
+    end)
+
     it("a value, which can be edited", function()
       assert(c:put("a", '{"b":[1,12345678901234567890]}').ok)
       b:go(node:url "/ui/#key=a")
@@ -247,8 +304,8 @@ describe("the page of a cluster", function()
       for _, value in ipairs { ("x"):rep(5000), "\xff", HTML } do assert(c:put("a", value).ok) end
       b:go(node:url "/ui/#key=a")
       b:click "Recent changes"
-      b:wait("changed before (not text) after " .. HTML)
-      b:wait("before value 25 after " .. ("x"):rep(200) .. "…")
+      b:wait("changed before ff Whole value after " .. HTML)
+      b:wait("before value 25 Whole value after " .. ("x"):rep(200) .. "…")
       b:wait(("Recent changes Version %d: deleted before %s"):format(c:delete("a").index, HTML))
       assert.equal(20, b:run 'return document.querySelectorAll(".changes li, .changes img").length')
     end)
@@ -424,14 +481,14 @@ describe("the page of a cluster", function()
   it("loads nothing from other hosts, reports no errors, and has no serious accessibility violations", function()
     local node <close> = http.node()
     local c <close> = client.connect(node:url())
-    assert(c:put("a", "1").ok)
+    local index <const> = c:put("a", "1").index
     local axe <const> = browser.axe()
     if not axe then return pending "axe-core is not installed" end
     b:errors()
     for _, width in ipairs { 1280, 390 } do
       for _, dark in ipairs { false, true } do
         b:show { width = width, dark = dark }
-        for _, place in ipairs { "#cluster", "#cluster with a dialog", "#data", "#key=a" } do
+        for _, place in ipairs { "#cluster", "#cluster with a dialog", "#data", "#key=a", "#key=a&at=" .. index } do
           b:go(node:url("/ui/?" .. width .. place:match "%S+"))
           b:wait(place:find "cluster" and "n1 leads" or "a")
           if place:find "dialog" then b:click "Add a member" end

@@ -73,6 +73,73 @@ describe("the page with access tokens", function()
     b:wait "The download was interrupted"
   end)
 
+  it("keeps nothing that a revoked token has read, after a sign-in with a weaker one", function()
+    local weak <const> = c:create_token({ id = "weak", grants = { ["app/"] = "rw" } }).secret
+    assert.equal(200, c:http("PUT", "/v1/session/create", { body = '{"Name":"classified job"}' }).status)
+    open("#cluster", ops)
+    b:wait "classified job"
+    b:click "Data"
+    b:click "vault/"
+    b:click "pin"
+    b:click "Recent changes"
+    b:wait "after classified"
+    b:click "Edit"
+    assert.equal(200, c:http("DELETE", "/tokens/ops").status)
+    sign_in(weak)
+    b:wait "Token weak"
+    local all <const> = b:run [[return [location.href, document.body.textContent,
+      ...[...document.querySelectorAll("input, textarea")].map(field => field.value)].join(" ")]]
+    for _, text in ipairs { "classified", "vault", "Add a member", "Remove" } do assert.not_matches(text, all) end
+    b:click "app/a"
+    b:wait "public"
+  end)
+
+  it("closes the dialogs of a revoked token", function()
+    local weak <const> = c:create_token({ id = "weak", grants = { ["app/"] = "rw" } }).secret
+    open("#key=vault/pin", ops)
+    b:click "Delete"
+    assert.equal(200, c:http("DELETE", "/tokens/ops").status)
+    sign_in(weak)
+    b:wait "Token weak"
+    assert.not_matches("vault", b:run "return document.body.textContent")
+  end)
+
+  it("keeps an edit for another token only if this token may write the key", function()
+    local writer <const> = c:create_token({ id = "writer", grants = { ["app/"] = "rw" } }).secret
+    local reader <const> = c:create_token({ id = "reader", grants = { ["app/"] = "r" } }).secret
+    local function draft() return b:run "return document.querySelector('textarea')?.value ?? 'none'" end
+    open("#key=app/a", ops)
+    b:click "Edit"
+    b:fill("New value", "my work")
+    assert.equal(200, c:http("DELETE", "/tokens/ops").status)
+    b:wait "Your unsaved changes are kept only if the token may read and write their key."
+    sign_in(writer)
+    b:wait "Token writer"
+    assert.equal("my work", draft())
+    assert.equal(200, c:http("DELETE", "/tokens/writer").status)
+    sign_in(reader)
+    b:wait "public"
+    assert.equal("none", draft())
+  end)
+
+  it("tells a token that it may only read", function()
+    open("#key=app/a", c:create_token({ id = "reader", grants = { ["app/"] = "r" } }).secret)
+    b:wait "Token reader (read-only)"
+    b:wait "Your token may read this key, but not change it."
+  end)
+
+  it("neither names nor deletes the keys of a lease that a token may not use", function()
+    local lease <const> = c:put("app/a", "1", { ttl_ms = 3600000 }).lease
+    assert(c:put("vault/pin", "2", { lease = lease }).ok)
+    open("#key=app/a", c:create_token({ id = "app", grants = { ["app/"] = "rw" } }).secret)
+    b:click "Delete"
+    b:wait "Other keys on its lease may be deleted with it. They cannot be listed:"
+    b:click "Delete"
+    b:find "dialog .notice.bad"
+    assert.not_matches("vault", b:text())
+    assert.same({ "1", "2" }, { c:get("app/a").value, c:get("vault/pin").value })
+  end)
+
   it("says that no token has a secret with characters that a header cannot contain", function()
     open("", "пароль€")
     b:wait "No token has this secret"

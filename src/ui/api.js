@@ -14,6 +14,16 @@ export class ApiError extends Error {
   }
 }
 
+/**
+ * Returns why a request has failed, without the node's "nothing was done". These words describe only this request, but
+ * the user would apply them to an earlier write, too.
+ * @param {Error} error
+ * @returns {string}
+ */
+export function reasonOf(error) {
+  return error.message.replace(/; nothing was done.*/, "");
+}
+
 function throwNoResponse() {
   throw new ApiError(0, { err_code: "no_response", err_msg: "The node does not answer." });
 }
@@ -69,7 +79,10 @@ export async function getStream(path, signal, headers) {
  * @typedef {object} Entry The response to GET /kv/{key}.
  * @property {number} modified the version; 0 if the key does not exist
  * @property {string} cluster the id of the cluster that has answered
+ * @property {number} index a recent log index at which the key had this version
  * @property {string} [value]
+ * @property {string} [value_base64] replaces `value` if the bytes are not UTF-8
+ * @property {number} [lease]
  * @property {number} [expires_in_ms]
  */
 
@@ -94,27 +107,52 @@ async function refreshExpiry(key, known) {
 export async function getEntry(key, { known, linearizable }) {
   const headers = known?.modified > 0 ? { "If-None-Match": `"${known.modified}"` } : {};
   const response = await send("GET", pathOf(key) + (linearizable ? "?read=readindex" : ""), { headers });
-  const cluster = response.headers.get("X-Cluster");
+  const cluster = response.headers.get("X-Cluster"), index = Number(response.headers.get("X-Raft-Index"));
   if (response.status === 304) {
     const current = cluster === known.cluster ? await refreshExpiry(key, known) : null;
-    return current ?? getEntry(key, { linearizable });
+    return current ? { ...current, index: Math.max(index, known.index) } : getEntry(key, { linearizable });
   }
   try {
-    return { ...await decode(response), cluster };
+    const entry = await decode(response);
+    return { ...entry, cluster, index: Math.max(index, entry.modified) };
   } catch (error) {
     if (error.code !== "not_found") throw error;
-    return { modified: 0, cluster };
+    return { modified: 0, cluster, index };
   }
 }
 
-// Retries a request as long as `isTemporary` returns true for the error. Gives up after RETRY_MS.
-async function retry(isTemporary, attempt) {
+const UNKNOWN_STATUSES = [0, 500, 502, 504]; // after these, a write may be applied; 502 comes from a proxy
+
+/**
+ * @param {ApiError} error of the last attempt
+ * @returns {ApiError}
+ */
+function unknownOutcome(error) {
+  return new ApiError(error.status, {
+    err_code: "outcome_unknown",
+    err_msg: "The outcome is unknown: the cluster may have applied this change, or may still apply it. It is safe to "
+      + `try again. The last attempt failed: ${reasonOf(error)}`,
+  });
+}
+
+/**
+ * Sends a write, and retries it for up to RETRY_MS. A refusal describes only its own attempt, so once any attempt may
+ * have been applied, the error has the code "outcome_unknown". A conflict is certain, because the cluster would have
+ * replayed the response to an applied attempt instead.
+ * @param {() => Promise<Response>} attempt
+ * @param {number[]} temporary the statuses after which the write is retried
+ * @param {boolean} [mayBeApplied] whether the outcome of an earlier attempt is already unknown
+ */
+async function retry(attempt, temporary, mayBeApplied = false) {
   const deadline = Date.now() + RETRY_MS;
   for (;;) {
     try {
       return await decode(await attempt());
     } catch (error) {
-      if (!isTemporary(error) || Date.now() > deadline) throw error;
+      mayBeApplied ||= UNKNOWN_STATUSES.includes(error.status);
+      if (!temporary.includes(error.status) || Date.now() > deadline) {
+        throw mayBeApplied && !isConflict(error) ? unknownOutcome(error) : error;
+      }
       await new Promise(resume => setTimeout(resume, PAUSE_MS));
     }
   }
@@ -123,8 +161,7 @@ async function retry(isTemporary, attempt) {
 // Sends a request that changes the cluster, for example to add a member. A follower forwards the request to the leader,
 // because a browser does not follow redirects to another node.
 export function change(method, path, body) {
-  const hadNoEffect = error => error.status === 503;
-  return retry(hadNoEffect, () => send(method, `${path}?forward=true`, { body, timeout: 4 * TIMEOUT_MS }));
+  return retry(() => send(method, `${path}?forward=true`, { body, timeout: 4 * TIMEOUT_MS }), [503]);
 }
 
 // ---- writes to keys ----
@@ -135,13 +172,25 @@ const clientId = "page-" + Array.from(crypto.getRandomValues(new Uint8Array(12))
 let seq = 0;
 let last = Promise.resolve();
 
-function write(method, key, { modified, cluster }, body) {
+// The last write, if its outcome is unknown. It keeps its number if the user repeats it with the same `base` object. A
+// key that was read again has another object, so a later write that only looks the same is not answered by a replay.
+let unconfirmed = null;
+
+function write(method, key, base, body) {
+  const { modified, cluster } = base;
   const condition = modified === 0 ? { "If-None-Match": "*" } : { "If-Match": `"${modified}"` };
   if (cluster) condition["X-Cluster"] = cluster;
-  const headers = { ...condition, "X-Client-Id": clientId, "X-Seq": String(++seq) };
-  const isTemporary = error => [0, 503, 504].includes(error.status);
-  const attempt = () => send(method, `${pathOf(key)}?forward=true`, { headers, body });
-  const result = last.then(() => retry(isTemporary, attempt));
+  const result = last.then(async () => {
+    const text = JSON.stringify([method, key, body]);
+    const isRepeated = unconfirmed?.base === base && unconfirmed.text === text;
+    const headers = { ...condition, "X-Client-Id": clientId, "X-Seq": String(isRepeated ? seq : ++seq) };
+    const attempt = () => send(method, `${pathOf(key)}?forward=true`, { headers, body });
+    unconfirmed = null;
+    return retry(attempt, [503, ...UNKNOWN_STATUSES], isRepeated).catch(error => {
+      if (error.code === "outcome_unknown") unconfirmed = { base, text };
+      throw error;
+    });
+  });
   last = result.catch(() => {});
   return result;
 }
@@ -152,7 +201,7 @@ export function pathOf(key) {
 }
 
 // Sets a key if `base` is still its current Entry. Otherwise throws an error for which `isConflict` is true. `body` has
-// the field `value`. If the key has a lease, `body` must also have the field `lease`, or the key would never expire.
+// the value. Without `lease` or a TTL in `body`, the key never expires.
 export function put(key, base, body) {
   return write("PUT", key, base, body);
 }
@@ -177,7 +226,8 @@ export const session = { id: "", admin: true, grants: {} };
 
 // Reads the rights from the node. Throws an ApiError with the status 401 if the page must sign in first.
 export async function readSession() {
-  Object.assign(session, (await get("/session")).token);
+  const { id, admin, grants } = (await get("/session")).token;
+  Object.assign(session, { id, admin, grants });
 }
 
 /**
@@ -199,4 +249,18 @@ export function signOut() {
 export function may(right, prefix) {
   return session.admin
     || Object.entries(session.grants).some(([grant, rights]) => prefix.startsWith(grant) && rights.includes(right));
+}
+
+/**
+ * Returns whether the token may change a key. The page's writes are conditional, so they also need the right to read.
+ * @param {string} key
+ * @returns {boolean}
+ */
+export function mayEdit(key) {
+  return may("r", key) && may("w", key);
+}
+
+/** @returns {boolean} whether the token may write no key at all */
+export function isReadOnly() {
+  return !session.admin && !Object.values(session.grants).some(rights => rights.includes("w"));
 }

@@ -32,6 +32,7 @@ export function plural(count, one, many = one + "s") {
 }
 
 export function bytesText(bytes) {
+  if (bytes === 1) return "1 byte";
   const units = ["bytes", "KiB", "MiB", "GiB", "TiB"];
   let unit = 0;
   for (; bytes >= 1024 && unit < units.length - 1; unit++) bytes /= 1024;
@@ -59,6 +60,10 @@ export function saveFile(name, data) {
 //   run(values, report, signal)
 //                       the action, which returns a promise. If it fails, the dialog shows the message of the error.
 //                       report(text) shows a text while the action runs. `signal` is aborted when the dialog closes.
+/**
+ * @param {{title: string, explanation: string | (string | HTMLElement)[], fields?: HTMLElement[], button: string,
+ *   danger?: boolean, guardsInput?: boolean, run: Function}} options
+ */
 export function ask({ title, explanation, fields = [], button, danger = false, guardsInput = false, run }) {
   const status = h("p", { className: "notice", role: "status", hidden: true });
   const report = (text, kind = "") => {
@@ -112,11 +117,17 @@ export function ask({ title, explanation, fields = [], button, danger = false, g
   addEventListener("beforeunload", event => hasEdit() && event.preventDefault(), whileOpen);
   // The dialog would block the sign-in form, so it waits out of sight.
   addEventListener("signed-out", () => dialog.close(), whileOpen);
+  addEventListener("token-changed", () => guardsInput || close(), whileOpen); // it can show data of the old token
   addEventListener("signed-in", () => dialog.showModal(), whileOpen);
   (form.querySelector("input, textarea") ?? start).focus();
 }
 
 // Returns a labelled field for a dialog. The field is an input, or a textarea if `tag` is "textarea".
+/**
+ * @param {string} label
+ * @param {string} name
+ * @param {Record<string, unknown>} [options] `tag`, and properties of the field
+ */
 export function field(label, name, { tag = "input", ...properties } = {}) {
   const input = h(tag, { name, required: tag === "input", autocomplete: "off", ...properties });
   return h("label", {}, h("span", {}, label), input);

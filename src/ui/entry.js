@@ -2,7 +2,7 @@
 // Keeps the entry of the open key current. It polls with conditional, linearizable reads, because each response then
 // proves that the entry is current, whatever the page has missed before. A second stream of changes would also occupy
 // another of the six connections that all tabs of a browser share.
-import { getEntry } from "./api.js";
+import { getEntry, reasonOf } from "./api.js";
 
 const INTERVAL_MS = 500;
 const LATE_MS = 2000; // a slower response does not prove that the entry is still current
@@ -44,7 +44,7 @@ export async function followEntry(key, signal, { onentry, oncurrent, onproblem }
       if (!linearizable) continue;
       if (Date.now() < deadline) oncurrent();
     } catch (error) {
-      if (!signal.aborted) onproblem(/** @type {Error} */ (error).message);
+      if (!signal.aborted) onproblem(reasonOf(/** @type {Error} */ (error)));
     } finally {
       clearTimeout(late);
     }

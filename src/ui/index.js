@@ -1,8 +1,9 @@
 // The page of a live cluster: signs in, asks the node for its state twice a second, and shows the view that the
-// URL names: #cluster, #data, or #key=KEY.
-import { get, readSession, session, signIn, signOut } from "./api.js";
+// URL names: #cluster, #data, #key=KEY, or #key=KEY&at=INDEX.
+import { get, isReadOnly, may, readSession, session, signIn, signOut } from "./api.js";
 import { h, setText } from "./dom.js";
 import { sessionsCount, showCharts, takeSample } from "./charts.js";
+import { linkTo } from "./formats.js";
 import { openKeys, closeKeys } from "./keys.js";
 import { showMembers } from "./members.js";
 import { requestSecret } from "./secret.js";
@@ -18,6 +19,7 @@ const find = id => document.getElementById(id);
 // The latest responses of the node. `cluster` keeps its value when the leader does not answer.
 const state = { node: null, ready: null, cluster: null, silentSince: 0 };
 let timer;
+let rights = ""; // the token for which the page was filled, as JSON
 
 // A node that cannot check tokens answers /status with 503. /healthz needs no token.
 async function getNode() {
@@ -49,11 +51,13 @@ function showStore({ id, role, store_used_ratio: ratio, store_limited_by: limit 
 async function poll() {
   clearTimeout(timer);
   if (document.hidden) return;
-  const [node, ready, cluster] = await Promise.all([
+  let [node, ready, cluster] = await Promise.all([
     getNode().catch(() => null),
     get("/readyz", TIMEOUT_MS).catch(error => error.body),
     get("/cluster", TIMEOUT_MS).catch(() => null),
   ]);
+  // A missing list of members is the leader's fault only if this node still answers.
+  if (node && !cluster) node = await getNode().catch(() => null);
   if (!find("sign-in").hidden) return;
   state.silentSince = node ? 0 : state.silentSince || Date.now();
   state.node = node ?? state.node;
@@ -74,30 +78,43 @@ async function poll() {
 
 function showPlace() {
   if (find("places").hidden) return; // not signed in
-  let key = new URLSearchParams(location.hash.slice(1)).get("key");
+  const parameters = new URLSearchParams(location.hash.slice(1));
+  let key = parameters.get("key"), at = parameters.get("at");
   const place = key !== null || location.hash === "#data" ? "data" : "cluster";
   // The cluster view only hides the editor, but another place in the data view replaces it.
   if (location.hash === "#data" && find("data").hidden && editedKey() !== undefined) {
     key = editedKey();
-    history.replaceState(null, "", "#key=" + encodeURIComponent(key));
-  } else if (place === "data" && key !== editedKey() && !confirmDiscard()) {
+    history.replaceState(null, "", linkTo(key));
+  } else if (place === "data" && (key !== editedKey() || at !== null) && !confirmDiscard()) {
     key = editedKey();
-    history.pushState(null, "", "#key=" + encodeURIComponent(key));
+    at = null;
+    history.pushState(null, "", linkTo(key));
   }
   for (const id of ["cluster", "data"]) find(id).hidden = id !== place;
   for (const link of find("places").querySelectorAll("a")) {
     if (link.hash === "#" + place) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
   }
-  if (place === "data") openKeys(key);
+  if (place === "data") openKeys(key, at);
   else closeKeys();
 }
 
 function showSignIn() {
   for (const id of ["cluster", "data", "places"]) find(id).hidden = true;
   closeKeys();
+  find("who").replaceChildren();
+  find("sign-in-edit").hidden = editedKey() === undefined;
   find("sign-in").hidden = false;
   find("sign-in").elements.secret.focus();
+}
+
+// Tells all parts of the page if the token has changed, so that they remove what the old token has read.
+function adoptToken() {
+  if (rights === JSON.stringify(session)) return;
+  const key = new URLSearchParams(location.hash.slice(1)).get("key");
+  if (rights !== "" && key !== null && !may("r", key)) history.replaceState(null, "", "#data");
+  rights = JSON.stringify(session);
+  dispatchEvent(new Event("token-changed"));
 }
 
 async function start() {
@@ -109,12 +126,13 @@ async function start() {
     if (error.status !== 401) setTimeout(start, INTERVAL_MS);
     return;
   }
+  adoptToken();
   find("waiting").hidden = true;
   find("sign-in").hidden = true;
   find("places").hidden = false;
   if (session.id !== "") {
     const button = h("button", { className: "plain", onclick: () => confirmDiscard() && signOut() }, "Sign out");
-    find("who").replaceChildren(`Token ${session.id} `, button);
+    find("who").replaceChildren(`Token ${session.id}${isReadOnly() ? " (read-only)" : ""} `, button);
   }
   showPlace();
   dispatchEvent(new Event("signed-in"));

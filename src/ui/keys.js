@@ -1,12 +1,16 @@
 // The list of keys, as a tree: "/" separates the levels. The page loads only the open folders, and follows changes with
 // GET /watch.
-import { get, may, put, session } from "./api.js";
+import { get, isReadOnly, may, put, reasonOf, session } from "./api.js";
 import { ask, field, h, setText } from "./dom.js";
 import { readEvents } from "./events.js";
-import { closeValue, focusValue, keyLabel, pauseValue, showValue } from "./value.js";
+import { keyLabel, linkTo } from "./formats.js";
+import { showPast } from "./past.js";
+import { closeValue, focusValue, pauseValue, showValue } from "./value.js";
 
-const PAGE_ITEMS = 100;
+const PAGE_ITEMS = 100; // of folders, and of keys
 const REQUEST_KEYS = 500;
+const FLAT_REQUEST_KEYS = 5000; // among keys that are in no subfolder, so that little of a response is skipped
+const SEARCH_KEYS = 50000; // one click reads about this many keys at most
 const LAST_BYTES = "\0%FF%FF%FF%FF";
 const LIVE = "● Live";
 const RETRY_MS = 2000;
@@ -29,7 +33,6 @@ let index = 0; // the list has all changes up to this log index
 let cluster = null; // the id of the cluster that the list was read from
 let attempt = 0; // grows with each `disconnect`, so that late responses are ignored
 let timer; // for the next attempt, or for a silent stream
-let shownRights = ""; // the session for which the controls were created, as JSON
 let isOpen = false;
 let openKey = null;
 
@@ -51,6 +54,36 @@ function compare(first, second) {
   return a.length - b.length;
 }
 
+/** The subfolders of a folder, or its keys. The cluster lists both in one order, so each has its own position. */
+class Section {
+  after = ""; // the section has all its items up to this key
+  isComplete = false;
+  list = h("ul");
+
+  /**
+   * @param {string} label of the button that loads more items
+   * @param {(section: Section) => void} onmore
+   */
+  constructor(label, onmore) {
+    this.more = h("button", { className: "plain more", hidden: true, onclick: () => onmore(this) }, label);
+  }
+
+  /**
+   * @param {string} item
+   * @returns {HTMLElement | undefined} the first element whose item comes after `item`
+   */
+  elementAfter(item) {
+    const elements = this.list.children;
+    let low = 0, high = elements.length;
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if (compare(elements[middle].item, item) > 0) high = middle;
+      else low = middle + 1;
+    }
+    return elements[low];
+  }
+}
+
 // A folder: the keys with one prefix. `items` maps each key, and each subfolder's prefix (ending in "/"), to its
 // element.
 class Folder {
@@ -61,11 +94,9 @@ class Folder {
     this.folders = new Map(); // the open ones
     this.checked = new Set(); // folders that may have become empty
     this.deferred = null; // while items are loaded: the changes that have arrived meanwhile
-    this.after = "";
-    this.isComplete = false;
-    this.more = h("button", { className: "plain more", onclick: () => this.loadMore() }, "Show more");
-    this.list = h("ul");
-    this.element = h("div", {}, this.list, this.more);
+    this.sections = ["Look for more folders", "Show more"]
+      .map(label => new Section(label, section => this.loadMore([section])));
+    this.element = h("div", {}, this.sections.flatMap(({ list, more }) => [list, more]));
   }
 
   // Returns the item that contains a key: the key itself, or a folder.
@@ -78,40 +109,59 @@ class Folder {
     return item.length > this.prefix.length && item.endsWith("/");
   }
 
-  /** Extends a visible folder. Changes wait for the response, which may be older and would otherwise undo them. */
-  async loadMore() {
+  /**
+   * @param {string} item
+   * @returns {Section}
+   */
+  sectionOf(item) {
+    return this.sections[this.isFolder(item) ? 0 : 1];
+  }
+
+  /**
+   * Extends a visible folder. Changes wait for the response, which may be older and would otherwise undo them.
+   * @param {Section[]} sections
+   */
+  async loadMore(sections) {
     if (this.deferred) return;
     const deferred = this.deferred = [];
-    await this.load().catch(error => this.fail(error));
+    await this.load(sections, () => this.element.isConnected).catch(error => this.fail(error));
     this.deferred = null;
     for (const { op, key } of deferred) this.apply(op, key);
   }
 
-  // Loads the next items, and returns the first response. Skips the content of folders, so that a folder with a million
-  // keys costs one request.
-  async load() {
-    const goal = this.items.size + PAGE_ITEMS;
-    let first;
-    while (this.items.size < goal && !this.isComplete) {
-      const query = `&prefix=${encodeURIComponent(this.prefix)}&after=${encodeURIComponent(this.after)}`;
-      const page = await get(scans + REQUEST_KEYS + query);
-      const start = this.after;
+  /**
+   * Loads the next items. Skips the content of folders, so that a folder with a million keys costs one request.
+   * @param {Section[]} sections which are at the same position
+   * @param {() => boolean} isWanted false stops the loading
+   * @returns {Promise<{index: number, cluster: string}>} the first response
+   */
+  async load(sections, isWanted) {
+    const room = new Map(sections.map(section => [section, PAGE_ITEMS])); // for the sections that are still filled
+    let { after } = sections[0], limit = REQUEST_KEYS, first;
+    for (let read = 0; room.size > 0 && read < SEARCH_KEYS && isWanted();) {
+      const query = `&prefix=${encodeURIComponent(this.prefix)}&after=${encodeURIComponent(after)}`;
+      const page = await get(scans + limit + query);
+      const start = after;
       first ??= page;
-      this.isComplete = page.next === "";
+      read += page.entries.length;
       for (const { key } of page.entries) {
-        const item = this.itemOf(key);
-        if (!this.items.has(item)) {
-          if (this.items.size === goal) {
-            this.isComplete = false;
-            break;
-          }
+        const item = this.itemOf(key), section = this.sectionOf(item);
+        const isNew = room.has(section) && !this.items.has(item);
+        if (isNew && room.get(section) === 0) {
+          section.after = after;
+          room.delete(section);
+        } else if (isNew) {
+          room.set(section, room.get(section) - 1);
           this.add(item, null);
         }
-        this.after = this.isFolder(item) ? item + LAST_BYTES : key;
+        after = this.isFolder(item) ? item + LAST_BYTES : key;
+        limit = this.isFolder(item) ? REQUEST_KEYS : FLAT_REQUEST_KEYS;
       }
-      if (compare(this.after, start) <= 0) this.after = page.next; // keys in a folder can begin with LAST_BYTES
+      if (compare(after, start) <= 0) after = page.next; // keys in a folder can begin with LAST_BYTES
+      for (const section of room.keys()) Object.assign(section, { after, isComplete: page.next === "" });
+      if (page.next === "") break;
     }
-    this.more.hidden = this.isComplete;
+    for (const section of sections) section.more.hidden = section.isComplete;
     return first;
   }
 
@@ -127,12 +177,12 @@ class Folder {
     const label = keyLabel(item.slice(this.shownFrom) || item);
     const button = this.isFolder(item)
       ? h("button", { className: "item folder", "aria-expanded": "false", onclick: () => this.toggle(item) }, label)
-      : h("a", { className: "item", href: "#key=" + encodeURIComponent(item), onclick: focusIfOpen }, label);
+      : h("a", { className: "item", href: linkTo(item), onclick: focusIfOpen }, label);
     const element = h("li", {}, button);
     if (item === openKey) button.setAttribute("aria-current", "true");
     element.item = item;
     this.items.set(item, element);
-    this.list.insertBefore(element, before);
+    this.sectionOf(item).list.insertBefore(element, before);
     return element;
   }
 
@@ -144,23 +194,11 @@ class Folder {
       const folder = new Folder(item, item.length);
       this.folders.set(item, folder);
       element.append(folder.element);
-      await folder.loadMore();
+      await folder.loadMore(folder.sections);
     } else {
       this.folders.get(item).element.remove();
       this.folders.delete(item);
     }
-  }
-
-  // Returns the first element whose item comes after `item`; undefined if there is none.
-  elementAfter(item) {
-    const elements = this.list.children;
-    let low = 0, high = elements.length;
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (compare(elements[middle].item, item) > 0) high = middle;
-      else low = middle + 1;
-    }
-    return elements[low];
   }
 
   // Updates the list after a key has changed. `op` is "put" or "delete".
@@ -180,9 +218,9 @@ class Folder {
       if (element) this.removeIfEmpty(item);
     } else {
       if (!element) {
-        const next = this.elementAfter(item);
-        if (!next && !this.isComplete) return; // it belongs to a later page
-        element = this.add(item, next ?? null);
+        const section = this.sectionOf(item);
+        if (!section.isComplete && compare(item, section.after) > 0) return; // it belongs to a later page
+        element = this.add(item, section.elementAfter(item) ?? null);
       }
       element.putIndex = index;
       if (folder) folder.apply(op, key);
@@ -214,9 +252,8 @@ function flash(element) {
 function showProblem(error) {
   disconnect("");
   top = null;
-  if (tree.textContent !== error.message) {
-    tree.replaceChildren(h("p", { className: "notice bad", role: "alert" }, error.message));
-  }
+  const text = reasonOf(error);
+  if (tree.textContent !== text) tree.replaceChildren(h("p", { className: "notice bad", role: "alert" }, text));
   if (error.status !== 403) timer = setTimeout(follow, RETRY_MS);
 }
 
@@ -291,7 +328,7 @@ async function open() {
   const number = disconnect("Connecting");
   top = null;
   try {
-    const first = await folder.load();
+    const first = await folder.load(folder.sections, () => number === attempt);
     if (number !== attempt) return;
     top = folder;
     ({ index, cluster } = first);
@@ -320,6 +357,7 @@ function focusList() {
 }
 
 function askNew() {
+  const missing = { modified: 0 };
   ask({
     title: "New key",
     explanation: "If the key exists already, nothing is changed.",
@@ -330,28 +368,27 @@ function askNew() {
     button: "Create",
     guardsInput: true,
     async run({ key, value }) {
-      await put(key, { modified: 0 }, { value }).catch(error => {
+      await put(key, missing, { value }).catch(error => {
         if (error.code !== "condition_failed") throw error;
         throw new Error("This key exists already. Open it in the list to change it.");
       });
-      location.hash = "key=" + encodeURIComponent(key);
+      location.hash = linkTo(key);
     },
   });
 }
 
+// Creates the controls for the rights of the token, and removes what an earlier token has read.
 function create() {
   const readable = Object.keys(session.grants).filter(prefix => session.grants[prefix].includes("r"));
   const choose = prefix => {
     search.value = prefix;
     open();
   };
-  search.addEventListener("input", open);
-  if (!may("r", "")) search.value = readable[0] ?? "";
-  shownRights = JSON.stringify(session);
+  search.value = may("r", "") ? "" : readable[0] ?? "";
+  tree.replaceChildren();
   root.replaceChildren(
     h("div", { className: "row spread" }, h("h2", {}, "Keys"), live,
-      (session.admin || Object.values(session.grants).some(rights => rights.includes("w")))
-        && h("button", { onclick: askNew }, "New key")),
+      !isReadOnly() && h("button", { onclick: askNew }, "New key")),
     h("label", {}, h("span", {}, "Keys that begin with"), search),
     may("r", "") ? "" : h("p", { className: "row" }, "Your token can read keys that begin with",
       readable.map(prefix => h("button", { onclick: () => choose(prefix) }, prefix))),
@@ -359,21 +396,21 @@ function create() {
     tree);
 }
 
-// Shows the list. If `key` is not null, also shows its value.
-export function openKeys(key) {
+// Shows the list. If `key` is not null, also shows its value: the current one, or the one at the log index `at`.
+export function openKeys(key, at) {
   const isLeavingValue = isOpen && openKey !== null && key === null;
   openKey = key;
   place.classList.toggle("has-key", key !== null);
-  if (shownRights !== JSON.stringify(session)) create();
   if (isLeavingValue) focusList();
   if (!isOpen) open();
   isOpen = true;
   for (const link of tree.querySelectorAll("a")) {
-    if (key !== null && link.hash === "#key=" + encodeURIComponent(key)) link.setAttribute("aria-current", "true");
+    if (key !== null && link.hash === linkTo(key)) link.setAttribute("aria-current", "true");
     else link.removeAttribute("aria-current");
   }
-  if (key === null) closeValue();
-  else showValue(key, focusList);
+  if (key !== null && at === null) return showValue(key, focusList);
+  closeValue();
+  if (key !== null) showPast(key, at);
 }
 
 // Stops updating the list and the value, because they are no longer visible.
@@ -384,3 +421,8 @@ export function closeKeys() {
 }
 
 document.addEventListener("visibilitychange", () => isOpen && follow());
+addEventListener("token-changed", create);
+search.addEventListener("input", open);
+document.getElementById("value").addEventListener("keydown", event => {
+  if (event.key === "Escape" && !event.isComposing) focusList();
+});

@@ -17,11 +17,13 @@ const rows = new Map(); // id -> the elements of a member
 
 const secondsText = ms => ms < 120000 ? `${Math.round(ms / 1000)} s` : `${Math.round(ms / 60000)} min`;
 
+// Returns null if the page cannot know.
 function isReachable(member, state) {
   const isSelf = member.id === state.node.id;
-  if (isSelf && state.silentSince > 0) return false;
-  if (!isSelf && member.id === state.leader && !state.isCurrent) return false; // only the leader answers GET /cluster
-  return member.reachable ?? (member.id === state.node.id ? true : null);
+  if (state.silentSince > 0) return isSelf ? false : null;
+  if (state.isCurrent) return member.reachable ?? (isSelf ? true : null);
+  if (isSelf) return true;
+  return member.id === state.leader ? false : null; // only the leader answers GET /cluster
 }
 
 // Only this node's own disk is known. Returns "" unless it is slow.
@@ -36,6 +38,10 @@ function judge(member, state) {
   const { node, ready, cluster } = state;
   const behind = member.match_index === null ? 0 : Math.max(0, cluster.index - member.match_index);
   const reachable = isReachable(member, state);
+  if (state.silentSince > 0) {
+    if (reachable === null) return ["Unknown", "warn", "Its address opens its own page."];
+    return ["Does not answer", "bad", "Check that its process runs, and that this browser can reach it."];
+  }
   if (reachable === null) return ["Unknown", "warn", "Only a leader knows the state of the other members."];
   if (!reachable) {
     const since = member.last_contact_ms > SILENT_MS ? `Silent for ${secondsText(member.last_contact_ms)}. ` : "";
@@ -270,7 +276,7 @@ let current; // the latest state, for actions
 // Shows the state that index.js has collected.
 export function showMembers(state) {
   current = state;
-  state.leader = state.node.leader_hint.leader_id;
+  state.leader = state.silentSince > 0 ? "" : state.node.leader_hint.leader_id;
   const [kind, headline, explanation] = summarize(state);
   if (summary.dataset.text !== headline + explanation) {
     summary.dataset.text = headline + explanation;
@@ -289,3 +295,8 @@ export function showMembers(state) {
   }
   for (const id of rows.keys()) if (!members.some(member => member.id === id)) rows.delete(id);
 }
+
+addEventListener("token-changed", () => {
+  for (const element of [actions, list]) element.replaceChildren();
+  rows.clear();
+});

@@ -64,6 +64,13 @@ export async function showSessions(count) {
   nextRead = Date.now() + READ_MS;
 }
 
+// Each token sees other sessions.
+addEventListener("token-changed", () => {
+  list.replaceChildren();
+  panel.hidden = true;
+  shown = "";
+});
+
 /**
  * Reads the holder and the flags of a key.
  * @param {string} key
