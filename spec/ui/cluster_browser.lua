@@ -51,6 +51,14 @@ describe("the page of a cluster", function()
     end
   end)
 
+  it("says which option a single node needs before it gets a member", function()
+    local node <close> = http.node()
+    b:go(node:url "/ui/")
+    b:click "Add a member"
+    b:fill("Address", "127.0.0.1:7002")
+    b:wait "If n1 runs without --join or --peers, first restart it with --join 127.0.0.1:7002."
+  end)
+
   it("counts the requests of etcd's API in its charts", function()
     local node <close> = http.node()
     b:go(node:url "/ui/")
@@ -99,6 +107,7 @@ describe("the page of a cluster", function()
       b:wait(others[1] .. " does not answer")
       for _, id in ipairs { leader, others[2] } do b:wait(c.peers[id] .. " Voter Unknown") end
       assert.same({ others[1] }, b:run "return [...blamed]")
+      assert.not_matches("The store is", b:text())
     end)
 
     it("makes another member the leader", function()

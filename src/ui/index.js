@@ -67,7 +67,7 @@ async function poll() {
   if (state.node) {
     document.title = `${state.node.id} · kvserver`;
     showMembers(state);
-    showStore(state.node);
+    showStore(node ?? {});
   }
   if (node) await takeSample().catch(() => {});
   showCharts();

@@ -39,7 +39,7 @@ function judge(member, state) {
   const behind = member.match_index === null ? 0 : Math.max(0, cluster.index - member.match_index);
   const reachable = isReachable(member, state);
   if (state.silentSince > 0) {
-    if (reachable === null) return ["Unknown", "warn", "Its address opens its own page."];
+    if (reachable === null) return ["Unknown", "warn", "Click its address to see its state."];
     return ["Does not answer", "bad", "Check that its process runs, and that this browser can reach it."];
   }
   if (reachable === null) return ["Unknown", "warn", "Only a leader knows the state of the other members."];
@@ -136,15 +136,18 @@ function newMember(cluster) {
   const id = field("Id", "id", { value: `n${Math.max(...numbers) + 1}`, pattern: "[A-Za-z0-9._\\-]{1,63}" });
   const address = field("Address", "address", { value: `${host}:${Number(port) + 1}`, placeholder: "HOST:PORT" });
   const command = copyable("");
+  const alone = h("p", { className: "notice warn", hidden: cluster.members.length > 1 });
   const update = () => {
     const [name, at] = [id, address].map(label => label.querySelector("input").value);
     const parts = [`kvserver --id ${name}`, `--listen ${at}`, `--data kvdata-${name}`, `--join ${known.address}`];
     setText(command.firstChild, parts.join(" \\\n  "));
+    setText(alone, `If ${known.id} runs without --join or --peers, first restart it with --join ${at}. `
+      + "Otherwise it refuses the new member.");
   };
   for (const label of [id, address]) label.addEventListener("input", update);
   update();
   const advice = "Start the new node on its machine with this command. Add the options that your other nodes have.";
-  return [id, address, h("p", {}, advice), command];
+  return [id, address, alone, h("p", {}, advice), command];
 }
 
 function askAdd(state) {
