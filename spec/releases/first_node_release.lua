@@ -9,10 +9,10 @@ local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 local own_host = require("kvserver.cluster").own_host
 
-local OLD <const> = uv.cwd() .. "/build/releases/a7da2170/build/kvserver"
+local OLD <const> = uv.cwd() .. "/build/releases/9b8e07f6/build/kvserver"
 local PATIENT <const> = { timeout_ms = 60000, retry_ms = 60000 }
 
-describe("a cluster of a7da2170 that has grown from one node", function()
+describe("a cluster of 9b8e07f6 that has grown from one node", function()
   for _, flag in ipairs { "--listen", "--peers" } do
     it("is upgraded by rolling_restart.lua only with the printed --join, if its first node has " .. flag, function()
       local dir <close> = directory.new()

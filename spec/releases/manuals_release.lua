@@ -63,7 +63,7 @@ local MANUALS <const> = {
   },
 }
 for _, commit in ipairs { "bbd9bfc3", "34f608cb", "068a9846" } do MANUALS[commit] = MANUALS.bf8b7234 end
-for _, commit in ipairs { "70da479a", "a7da2170" } do MANUALS[commit] = MANUALS.d9835891 end
+for _, commit in ipairs { "70da479a", "a7da2170", "9b8e07f6" } do MANUALS[commit] = MANUALS.d9835891 end
 
 -- ---- comparing an output ----
 

@@ -26,6 +26,7 @@ M.list = {
   { commit = "d9835891", format = 2, has_kvctl = true },
   { commit = "70da479a", format = 2, has_kvctl = true },
   { commit = "a7da2170", format = 2, has_kvctl = true },
+  { commit = "9b8e07f6", format = 2, has_kvctl = true },
 }
 for _, release in ipairs(M.list) do
   release.root = ("%s/build/releases/%s"):format(uv.cwd(), release.commit)

@@ -10,7 +10,10 @@ local uv = require "luv"
 local version = require "kvserver.version"
 local wait_until = require "spec.support.wait_until"
 
-local RELEASES <const> = { { commit = "70da479a", version = "0.9.0" }, { commit = "a7da2170", version = "0.10.0" } }
+local RELEASES <const> = {
+  { commit = "70da479a", version = "0.9.0" }, { commit = "a7da2170", version = "0.10.0" },
+  { commit = "9b8e07f6", version = "0.11.0" },
+}
 local NEW <const> = { program = process.self(), version = version }
 local PATIENCE_MS <const> = 60000
 local WRITERS <const> = 6
