@@ -68,7 +68,8 @@ describe("every name of the API, in every place of every route,", function()
   local function send(request)
     local query <const>, headers = {}, {}
     for name, value in pairs(request.query) do
-      query[#query + 1] = name .. "=" .. (type(value) == "table" and "x" or tostring(value))
+      if type(value) == "table" or value == json.null then value = "x" end
+      query[#query + 1] = name .. "=" .. tostring(value)
     end
     for name, value in pairs(request.header) do headers[#headers + 1] = name .. ": " .. tostring(value) end
     local body <const> = next(request.body) and json.encode(request.body)
@@ -196,6 +197,7 @@ describe("every name of the API, in every place of every route,", function()
     ["/"] = true, ["/ui"] = true, ["/ui/{file}"] = true }
   local ALWAYS_ACCEPTED <const> = { mode = true, read = true, forward = true, client_id = true, seq = true, _ = true,
     raw = true }
+  local ANY_VALUES <const> = { 1, "a", "", true, { 1 }, {}, json.null }
   local GUESSES <const> = { "version", "revision", "overwrite", "previous", "at", "to", "since", "timeout", "pretty",
     "before", "reverse", "all", "redirected", "checks", "valid_for", "If-None-Match" }
 
@@ -228,7 +230,7 @@ describe("every name of the API, in every place of every route,", function()
           local is_checked <const> = place.name ~= "header" or operation.responses["501"] -- only writes have 501
           for _ = 1, is_checked and rounds or 0 do
             local name <const> = unknown_name(random, place)
-            local value <const> = random.pick(place.name == "header" and { "*" } or { 1, "a", "", true, { 1 }, {} })
+            local value <const> = place.name == "header" and "*" or random.pick(ANY_VALUES)
             local request <const> = usual(operation)
             place.of(request)[name] = value
             local response <const> = send(request)
@@ -340,7 +342,7 @@ describe("the input of a request", function()
     for i, row in ipairs {
       { '\xef\xbb\xbf{\r\n"value":"%d"\r\n}\r\n' }, { '{"key":"k","value":"%d"}' },
       { '\xef\xbb\xbf{"value":"%d"' .. (" "):rep(100000) .. "}" },
-      { '{"value":"%d","value_base64":null,"ttl_ms":null,"seq":null,"expected":null,"note":null}' },
+      { '{"value":"%d","value_base64":null,"ttl_ms":null,"seq":null,"lease":null}' },
       { '{"value":"%d"}', "Content-Encoding: identity" }, { '{"value":"%d"}', 'Content-Type: a/b; Charset="UTF-8"' },
       { '{"value":"%d"}', "Content-Type: text/plain; charset=ISO-8859-1" },
     } do

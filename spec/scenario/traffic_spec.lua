@@ -535,6 +535,15 @@ describe("a lock with a binary name", function()
   end
 end)
 
+describe("the deletion of all keys", function()
+  it("is recorded like that of a prefix", function()
+    with_program(function(program)
+      local op <const> = program:send("DELETE", "/kv?all=true").operations[1]
+      assert.same({ "delete", "", true, "ok" }, { op.kind, op.key, op.is_prefix, op.outcome })
+    end)
+  end)
+end)
+
 describe("a listing with a range", function()
   -- The query, and the number of keys that the response covers.
   for _, case in ipairs {

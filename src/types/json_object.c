@@ -145,8 +145,8 @@ static const char *on_scalar(void *context, enum json_kind kind, struct bytes te
   if (object->skipping > 0) return NULL;
   if (object->depth == 0) return refuse_kind(object, NULL, json_kind_name(JSON_OBJECT), kind);
   if (innermost(object)->shape == NULL) return take_item(object, kind, text);
-  if (kind == JSON_NULL && object->skips_null) return NULL;
   if (object->field == NULL) return report_unknown(object, text);
+  if (kind == JSON_NULL && object->skips_null) return NULL;
   const char *message = begin_field(object, kind);
   if (message != NULL) return message;
   if (kind == JSON_STRING) return take_string(object, text);

@@ -57,7 +57,7 @@ enum { JSON_LEVELS_MAX = 8, JSON_MESSAGE_BYTES_MAX = 256 };
  * json_object_init, it may set `skips_null` and `unknown`. */
 struct json_object {
   void *target;
-  bool skips_null; /* every field whose value is null counts as absent */
+  bool skips_null; /* a known field whose value is null counts as absent */
   /* Called at the value of a field that `shape` does not have. `name` is cut to NAME_BYTES_MAX; `text` is the text of a
    * scalar, and empty for an array or an object. Returns NULL to skip the field, or an error message. */
   const char *(*unknown)(struct json_object *object, const struct json_shape *shape, struct bytes name,

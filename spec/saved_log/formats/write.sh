@@ -47,7 +47,7 @@ until [ "$(status first_index)" -gt "$(index)" ]; do sleep 0.1; done
 follow
 write put a 2
 save
-write del --prefix ''
+write del --all
 save
 stop
 kvctl history --prefix '' -o json >history

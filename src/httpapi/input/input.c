@@ -4,8 +4,8 @@
  * rely on it, or may have forgotten to escape a "&" or a "?" in a key. The only exceptions are the few names that a
  * client can send with all of its requests; the header X-Ignored of the response lists those.
  *
- * Consul and etcd ignore unknown names, and their clients depend on this. So their routes refuse only a name of the
- * native API, or a near miss of a name that guards or limits a write.
+ * The other dialects imitate servers that ignore unknown names, and clients depend on this. So their routes refuse only
+ * a name of the native API, or a near miss of a name that guards or limits a write.
  *
  * Headers that would change the meaning of the body are refused here, too. */
 #include "httpapi/input/input.h"

@@ -112,8 +112,12 @@ static bool read_prefix(struct request *request) {
 
 /* An empty prefix is usually a variable that was not set, so deleting all keys needs a word that says so. */
 static bool read_deleted_prefix(struct request *request) {
+  struct bytes raw;
   bool all = false;
-  if (!read_prefix(request) || !read_bool(request, PARAM_ALL, &all)) return false;
+  if (!read_prefix(request)) return false;
+  if (find(request, PARAM_ALL, &raw) &&
+      (raw.len == 0 || !boolean_parse(raw, &all))) /* it can be such a variable, too */
+    return expected(request, PARAM_ALL, "true or false");
   return request->params.key.len > 0 || all ||
          request_refuse(request, ERR_BAD_REQUEST,
                         "prefix: %s, so nothing was deleted; to delete all keys, add all=true",
@@ -272,6 +276,8 @@ static bool read_client(struct request *request) {
                           has_key         ? "Idempotency-Key"
                           : has_client_id ? "X-Client-Id"
                                           : "X-Seq");
+  if (has_key && client_id.len == 0)
+    return request_refuse(request, ERR_BAD_REQUEST, "Idempotency-Key: empty, expected a random string");
   body->client_id = client_id;
   if (has_key) body->seq = 1;
   return !has_seq || parse_number(request, PARAM_SEQ, text, 0, INT64_MAX, &body->seq);

@@ -150,7 +150,7 @@ local function delete(request, _, key)
 end
 
 local function delete_prefix(request)
-  return request.query.prefix and action_of { op = "delete_prefix", prefix = request.query.prefix }
+  return action_of { op = "delete_prefix", prefix = request.query.prefix or "" }
 end
 
 local function cas(_, body)
