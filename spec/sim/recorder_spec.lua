@@ -109,7 +109,7 @@ describe("the recording of a simulated world", function()
     for _, op in ipairs(world:history()) do answered = answered + (op.outcome == "ok" and 1 or 0) end
     assert.equal(answered, ended)
     assert.matches("^put %S", entry.text)
-    assert.matches("^c%d$", entry.client)
+    assert.matches("^l%d$", entry.client)
   end)
 
   it("can be read piece by piece, and is the same in each run with the same seed", function()

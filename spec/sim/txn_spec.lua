@@ -52,7 +52,7 @@ local function random_write(client)
       with_lease({ key = key, value = "v" }, lease), { key = "d", value = "v", ttl_ms = random.int(500, 2000) },
       with_lease({ key = "e", value = "v" }, lease),
     } },
-    { op = "delete_prefix", prefix = random.pick { "", "a", "d" }, limit = random.int(3) },
+    { op = "delete_prefix", prefix = random.pick { "", "a", "d" }, all = true, limit = random.int(3) },
     { op = "lease", ttl_ms = random.int(500, 4000) },
     { op = random.pick { "renew", "renew", "release" }, lease = lease or 1 },
   }

@@ -289,7 +289,7 @@ static void end_write(struct sim_client *client, const struct http_message *resp
   sim_check_acked(&world->check, client->node, index, client->request);
   if (sim_http_field_is(response, "err_code", "seq_used")) {
     sim_check_fail(&world->check, SIM_RULE_EXACTLY_ONCE, client->node,
-                   "the newest request of client c%u, seq %llu, counts as a used seq", client->number,
+                   "the newest request of client l%u, seq %llu, counts as a used seq", client->number,
                    (unsigned long long)operation->seq);
   }
   if (operation->lease_op == OP_LEASE) client->lease = sim_http_number(sim_http_field(response, "lease"));

@@ -163,7 +163,7 @@ void sim_record_operation(struct sim_world *world, const struct sim_recorded_ope
   struct buffer *out = begin(world, "operation");
   add_name(out, "operation");
   size_t start = out->len;
-  buffer_append_format(out, "{\"id\":\"load-%llu\",\"client\":\"c%u\",\"key\":", (unsigned long long)op->id,
+  buffer_append_format(out, "{\"id\":\"load-%llu\",\"client\":\"l%u\",\"key\":", (unsigned long long)op->id,
                        op->client);
   json_write_key(out, operation->key);
   if (operation->seq != 0) add_number(out, "seq", operation->seq);
