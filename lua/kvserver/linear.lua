@@ -103,7 +103,7 @@ local function from_world(op)
   local saw = op.saw
   if op.kind == "get" then saw = value(saw) else saw = saw ~= 0 end
   return {
-    kind = op.kind, key = "k" .. op.key, client = "c" .. op.client, value = value(op.value),
+    kind = op.kind, key = "k" .. op.key, client = "l" .. op.client, value = value(op.value),
     expected = value(op.expected), saw = saw, called = op.called, returned = op.returned,
   }
 end
