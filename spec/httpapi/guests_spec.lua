@@ -115,6 +115,25 @@ describe("ending a lease through its key", function()
     end)
   end
 
+  it("is refused behind each kind of uncommitted write that attaches a foreign guest", function()
+    for name, attach in pairs {
+      mput = function(lease)
+        return native("POST /kv/mput", { entries = { { key = "secret/b", value = "1", lease = lease } } })
+      end,
+      txn = function(lease) return txn { ["then"] = { { put = "secret/b", value = "1", lease = lease } } } end,
+      etcd = function(lease) return etcd_call("kv/put", { key = "secret/b", lease = lease }) end,
+    } do
+      local c <close> = start { nodes = 3 }
+      local lease <const> = host(c, "t/a")
+      slow_down(c)
+      local attached <const> = attach(lease)(c)
+      c:run(20)
+      assert.is_nil(attached())
+      assert.same({ 403, 200, "secret/b t/a" },
+        { c:ask("DELETE /kv/t/a", nil, c.app).status, c:await(attached).status, keys(c) }, name)
+    end
+  end)
+
   it("is refused if it is forwarded or asynchronous", function()
     local c <close> = start { nodes = 3 }
     local lease <const> = host(c, "t/a")
@@ -185,6 +204,42 @@ describe("ending a lease through its key", function()
     c:run(1900)
     assert.same({ 403, 403 }, { status_of(c, requests[1], c.app), status_of(c, requests[2], c.app) })
     assert.equal("secret/b t/0 t/a", keys(c))
+  end)
+
+  it("is refused if the expiry of a session could lead to it", function()
+    local c <close> = start()
+    host(c, "t/a", "secret/b")
+    local session <const> = c:session('{"TTL":"10s","Behavior":"delete"}', c.app)
+    assert.equal("200 true", c:said("PUT /v1/kv/t/held?acquire=" .. session, "1", c.app))
+    host(c, "t/held", "t/guest")
+    local function delete_without(key)
+      return status_of(c, txn { ["if"] = { { key = key, exists = false } }, ["then"] = { DELETE } }, c.app)
+    end
+    assert.same({ 409, 409 }, { delete_without "t/held", delete_without "t/guest" })
+    c:run(19900) -- a session expires after twice its TTL
+    assert.same({ 403, 403 }, { delete_without "t/held", delete_without "t/guest" })
+    assert.equal("secret/b t/a t/guest t/held", keys(c))
+  end)
+
+  it("is refused if a Consul check holds only because of an earlier operation", function()
+    local c <close> = start()
+    host(c, "t/a", "secret/b")
+    c:ask("PUT /kv/t/x?raw", "1")
+    local request <const> = consul_txn({ Verb = "delete", Key = "t/x" }, { Verb = "check-not-exists", Key = "t/x" },
+      { Verb = "delete", Key = "t/a" })
+    assert.same({ 403, "secret/b t/a t/x" }, { status_of(c, request, c.app), keys(c) })
+  end)
+
+  it("is refused behind any number of etcd comparisons of ranges", function()
+    local c <close> = start()
+    host(c, "t/a", "secret/b")
+    c:ask("PUT /kv/t/b?raw", "2") -- the comparison is true only for the first key of its range
+    local compare <const> = { { key = "t/a", range_end = "t/c", target = "VALUE", value = "1" } }
+    local message = { compare = compare, failure = { ETCD_DELETE } }
+    for depth = 1, 6 do
+      assert.same({ 403, "secret/b t/a t/b" }, { status_of(c, etcd_call("kv/txn", message), c.app), keys(c) }, depth)
+      message = { compare = compare, failure = { { request_txn = message } } }
+    end
   end)
 
   it("is refused if the check would keep the leader from its other work for too long #long", function()
