@@ -1,4 +1,5 @@
 -- Tests that a node whose options name no other member is never part of a larger cluster, and follows the messages.
+local addresses = require "kvserver.node.addresses"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
@@ -114,6 +115,24 @@ describe("the first node", function()
     assert.matches(", and add --advertise HOST:7001 --join " .. at(2),
       http:add_member({ id = "n2", address = at(2) }).err_msg, 1, true)
     assert.equal(1, #node:members().members)
+  end)
+
+  it("is told to add --advertise at its start if it is a member with a wildcard address", function()
+    local given <const> = { id = "n1", listen = "0.0.0.0:7001" }
+    local function advice(stored)
+      local members <const> = { { id = "n1", address = stored }, { id = "n2", address = "b:7002" } }
+      return addresses.check_others(members, given):match ", and add (.*)"
+    end
+    assert.equal("--advertise a:7001 --join b:7002", advice "a:7001")
+    assert.equal("--advertise HOST:7001 --join b:7002", advice "0.0.0.0:7001")
+  end)
+
+  it("does not take its advertised address in --join for another member", function()
+    local members <const> = { { id = "n1", address = "a:7001" }, { id = "n2", address = "b:7002" } }
+    local given <const> = { id = "n1", listen = "0.0.0.0:7001", advertise = "a:7001", join = "a:7001" }
+    assert.matches("and add %-%-join b:7002$", addresses.check_others(members, given))
+    given.join = "a:7001,b:7002"
+    assert.is_nil(addresses.check_others(members, given))
   end)
 
   it("refuses a reader, a dry run and a node that does not reply, also with port 0", function()
