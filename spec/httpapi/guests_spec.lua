@@ -253,10 +253,10 @@ describe("ending a lease through its key", function()
       for i = 1, count do ops[i] = { Verb = "delete-tree", Key = "t/many/" } end
       return consul_txn(table.unpack(ops))
     end
-    local refused <const> = c:await(deletions(128)(c, c.app))
+    local refused <const> = c:await(deletions(8)(c, c.app))
     assert.same({ 413, 200 }, { refused.status, c:ask("GET /kv/t/many/1").status })
     assert.matches("too many keys with leases", refused.body)
-    assert.same({ 200, "secret/b t/a" }, { status_of(c, deletions(127), c.app), keys(c) })
+    assert.same({ 200, "secret/b t/a" }, { status_of(c, deletions(7), c.app), keys(c) })
   end)
 
   it("gets its stored response if it is a retry, and can use a refused seq again", function()

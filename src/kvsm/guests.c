@@ -6,8 +6,9 @@
 #include "types/etcd.h"
 
 enum {
-  /* The loop thread serves nothing else during a prediction, so it visits at most this many keys of ranges. */
-  SCANNED_KEYS_MAX = 1 << 20,
+  /* The loop thread sends no heartbeats during a prediction, so it visits at most this many keys of ranges. A key takes
+   * 1 to 3 microseconds, and the total must stay below the election timeout. */
+  SCANNED_KEYS_MAX = 1 << 16,
   /* With writes ahead, it visits only the keys of this many parts. Then the command waits. */
   SCANNED_PARTS_MAX = 8,
   FORKS_MAX = 3 /* with more open conditions on one path, the branches of a command are not told apart */
