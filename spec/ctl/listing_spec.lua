@@ -1,4 +1,4 @@
--- Tests the verbs of kvctl that read keys and leases: get, ls, del --dry-run and lease ls.
+-- Tests the verbs of kvctl that read keys and leases: get, ls, del with --dry-run or --prefix, and lease ls.
 local client = require "kvserver.client"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
@@ -180,6 +180,21 @@ describe("kvctl del --dry-run", function()
         w:run("del", table.unpack(case, 2))
       assert.same({ case[1], case[1] }, { dry.code, real.code }, dry.stderr .. real.stderr)
     end
+  end)
+end)
+
+describe("kvctl del --prefix", function()
+  it("says how many keys it has deleted before a request fails #long", function()
+    local entries <const> = {}
+    for i = 1, 10000 do entries["a/" .. i] = "" end
+    local w <close> = world(entries, { tokens = true })
+    local lease <const> = w.client:put("a/z", "", { ttl_ms = 3600000 }).lease
+    assert(w.client:put("foreign", "", { lease = lease }).ok)
+    w:use_token("app", { ["a/"] = "rw" })
+    local first <const>, second <const> = w:run("del", "--prefix", "a/"), w:run("del", "--prefix", "a/")
+    assert.same({ 1, 1 }, { first.code, second.code })
+    assert.matches("deleted 10000 keys, but the request for the next ones failed: forbidden", first.stderr, 1, true)
+    assert.matches("^kvctl: del: forbidden", second.stderr)
   end)
 end)
 
