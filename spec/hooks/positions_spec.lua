@@ -69,8 +69,14 @@ describe("the positions of hooks", function()
     assert.same({ 10, 20 }, afters_of("a one", "a two"))
   end)
 
+  it("stay with their hooks if hooks with one prefix are added in another order", function()
+    leave("a one", "a two")
+    local list <const>, afters = claim("a two", "a one")
+    assert.same({ { 20, 10 }, 2 }, { afters, list[1].count })
+  end)
+
   for name, hooks in pairs {
-    swapped = { "a two", "a one" }, removed = { "a two" }, added = { "a", "a one", "a two" },
+    edited = { "a one", "a 2" }, removed = { "a two" }, added = { "a", "a one", "a two" },
   } do
     it("give no hook the position of a faster one with the same prefix, if one is " .. name, function()
       leave("a one", "a two")

@@ -189,7 +189,7 @@ local function load_records(self)
 end
 
 -- Returns the record at which a hook continues. Hooks with one prefix can be told apart only while none of them has
--- changed or moved. Otherwise, all continue at the earliest record, so that none gets the position of a faster one.
+-- changed. Otherwise, all continue at the earliest record, so that none gets the position of a faster one.
 local function find_record(records, id, variant)
   local earliest
   for _, record in ipairs(records) do
@@ -235,12 +235,15 @@ end
 -- @treturn {table,...} the position of each hook
 function Positions:claim(hooks)
   local records <const>, on_disk = load_records(self)
-  local series <const>, codes <const>, uses <const>, list <const>, texts <const> = get(self, SERIES), {}, {}, {}, {}
-  for _, hook in ipairs(hooks) do codes[hook.prefix] = hash_of(hook.code, codes[hook.prefix] or 0) end
+  local series <const>, sums <const>, uses <const>, list <const>, texts <const> = get(self, SERIES), {}, {}, {}, {}
+  -- A sum does not depend on the order of the hooks, which `pairs` changes in each process.
+  for _, hook in ipairs(hooks) do sums[hook.prefix] = (sums[hook.prefix] or 0) + hash_of(hook.code, 0) end
   for i, hook in ipairs(hooks) do
     local prefix <const> = hook.prefix
-    uses[prefix] = (uses[prefix] or 0) + 1
-    local id <const>, variant <const> = hash_of(prefix, series * MIXER), (codes[prefix] + uses[prefix]) * MIXER >> 32
+    local id <const> = hash_of(prefix, series * MIXER)
+    local kind <const> = hash_of(hook.code, id + sums[prefix])
+    uses[kind] = (uses[kind] or 0) + 1
+    local variant <const> = (kind + uses[kind]) * MIXER >> 32
     local position <const>, record <const> = self:temporary(prefix, 0), find_record(records, id, variant)
     if record then position:move(record.after, record.count, record.attempts) end
     texts[i] = encode(id, variant, position.after, position.count, position.attempts)
