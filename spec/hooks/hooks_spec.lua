@@ -221,6 +221,24 @@ describe("--hooks", function()
     assert.equal("first last", values_printed())
   end)
 
+  it("gives each closure of one function its own position, also in another order", function()
+    local text <const> = [[for _, name in ipairs { %s } do
+      on("change", "k", function(change)
+        while name == "slow" and not io.open "go" do require("kvserver.task").sleep(10) end
+        print(name .. " has " .. change.key)
+      end)
+    end]]
+    start(text:format '"fast", "slow"')
+    c:mput { k1 = "", k2 = "" }
+    wait_log(node, "fast has k2")
+    reload(text:format '"slow", "fast"')
+    wait_log(node, "event=loaded", 2)
+    dir:write("go", "")
+    c:put("k3", "")
+    wait_log(node, "slow has k3")
+    assert.equal(3, count(node.stderr, "slow has"))
+  end)
+
   local ON_DISK <const> = { "--data", "d" }
 
   local function stop(signal)

@@ -133,3 +133,35 @@ describe("the positions of hooks", function()
     assert.same({ 10, 120 }, afters_of("a", "b"))
   end)
 end)
+
+describe("the code of a hook", function()
+  local function closure(own, shared)
+    return function() return own, shared end
+  end
+
+  local function codes_of(...)
+    local hooks <const>, codes <const> = {}, {}
+    for i, f in ipairs { ... } do hooks[i] = { prefix = "a", f = f } end
+    positions.identify(hooks)
+    for i, hook in ipairs(hooks) do codes[i] = hook.code end
+    return codes
+  end
+
+  for name, values in pairs {
+    string = { "one", "two" }, table = { { url = "one" }, { url = "two" } }, ["function"] = { closure, codes_of },
+  } do
+    it("tells two closures apart by a captured " .. name, function()
+      local one <const>, two <const> = table.unpack(codes_of(closure(values[1]), closure(values[2])))
+      assert.not_equal(one, two)
+      assert.same({ two, one }, codes_of(closure(values[2]), closure(values[1])))
+    end)
+  end
+
+  it("does not depend on shared variables, numbers or objects", function()
+    local function codes_at(now)
+      local object <const> = setmetatable({ id = tostring(now) }, { __call = print })
+      return codes_of(closure(now, tostring(now)), closure(object, tostring(now)), print, object)
+    end
+    assert.same(codes_at(1), codes_at(2))
+  end)
+end)

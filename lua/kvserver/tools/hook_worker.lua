@@ -239,8 +239,7 @@ local function add_functions(environment)
     end
     local prefix <const>, f <const> = ...
     local hook <const> = new_hook("change " .. prefix, f)
-    local is_lua <const>, code = pcall(string.dump, f, true)
-    hook.prefix, hook.code = prefix, is_lua and code or ""
+    hook.prefix = prefix
     if not loaded:is_set() then return table.insert(for_changes, hook) end
     task.spawn(guard, hook.name, follow_changes_from, hook, assert(node:call "status").applied)
   end
@@ -312,6 +311,7 @@ function M.run(path, lua_bytes, data)
   task.spawn(guard, "process", keep_alive)
   guard("load", call, { name = "load", f = chunk, timeout_ms = TIMEOUT_MS, is_load = true })
   if silence_ms == 0 then silence_ms = TIMEOUT_MS end
+  guard("process", positions.identify, for_changes)
   loaded:set()
   -- If possible, the positions are stored before the node logs that the hooks are loaded.
   local claimed <const> = kept:is_ready() and guard("process", kept.claim, kept, for_changes)

@@ -210,6 +210,45 @@ end
 
 -- ---- in the process of the hooks ----
 
+-- Returns the code of a function, a string itself, or the strings in a plain table. Other values, such as a time or a
+-- connection, would differ in the next process.
+local function text_of(value)
+  if type(value) == "string" then return value end
+  if type(value) == "function" then return select(2, pcall(string.dump, value, true)) end
+  if type(value) ~= "table" or getmetatable(value) then return "" end
+  local strings <const> = {}
+  for _, item in pairs(value) do
+    if type(item) == "string" then strings[#strings + 1] = item end
+  end
+  table.sort(strings)
+  return table.concat(strings, "\0")
+end
+
+--- Gives each hook the `code` that Positions:claim needs. A loop or a wrapper can add several closures of one function
+-- for one prefix. The upvalues in which they differ count as their code, so that they cannot swap their positions.
+-- @tparam {table,...} hooks the `prefix` and the function `f` of each hook
+function M.identify(hooks)
+  local groups <const> = {}
+  for _, hook in ipairs(hooks) do
+    hook.code = text_of(hook.f)
+    local key <const> = string.pack("ss", hook.prefix, hook.code)
+    groups[key] = groups[key] or {}
+    table.insert(groups[key], hook)
+  end
+  for _, group in pairs(groups) do
+    local f <const> = group[1].f -- can also be a table with __call
+    for number = 1, type(f) == "function" and debug.getinfo(f, "u").nups or 0 do
+      local values <const>, differs = {}, false
+      for i, hook in ipairs(group) do
+        local _, value <const> = debug.getupvalue(hook.f, number)
+        values[i] = value
+        differs = differs or not rawequal(value, values[1])
+      end
+      for i, hook in ipairs(differs and group or {}) do hook.code = hook.code .. "\0" .. text_of(values[i]) end
+    end
+  end
+end
+
 --- Returns whether the node has stored where hooks begin. The next two functions need this.
 -- @treturn boolean
 function Positions:is_ready()
