@@ -301,12 +301,25 @@ describe("--hooks", function()
     assert.equal(0, metric(c, "errors"))
   end)
 
-  it("reports a file of positions that it cannot use, and runs the hooks #long", function()
+  it("runs only the other hooks until it can read the positions, and then misses no change #long", function()
+    leave_backlog "sigterm"
+    local path <const> = dir.path .. "/d/HOOKS"
+    assert(os.rename(path, dir.path .. "/saved"))
+    assert(uv.fs_symlink("HOOKS", path))
+    start(PRINTER .. ' on("leader", function() print "leads" end)', ON_DISK)
+    wait_log(node, "level=error [^\n]*d/HOOKS: cannot read the positions %(ELOOP")
+    wait_log(node, "line=leads")
+    c:put("k", "last")
+    assert(os.rename(dir.path .. "/saved", path))
+    wait_log(node, "got last")
+    assert.same({ "stuck second last", 1 }, { values_printed(), metric(c, "errors") })
+  end)
+
+  it("reports a file of positions that it cannot write, and runs the hooks #long", function()
     leave_backlog "sigterm"
     assert(os.remove(dir.path .. "/d/HOOKS"))
-    assert(uv.fs_mkdir(dir.path .. "/d/HOOKS", tonumber("700", 8)))
+    assert(uv.fs_symlink("missing/HOOKS", dir.path .. "/d/HOOKS"))
     assert.equal("last", values_after_start())
-    wait_log(node, "level=error [^\n]*d/HOOKS: cannot read all positions [^\n]*missed changes up to index %d")
     wait_log(node, "level=error [^\n]*d/HOOKS: cannot store the positions")
   end)
 

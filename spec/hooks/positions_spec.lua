@@ -108,6 +108,16 @@ describe("the positions of hooks", function()
     assert.matches("damaged.*missed changes up to index 100", problems[1])
   end)
 
+  it("are kept if the disk cannot be read, which is reported once", function()
+    leave "a"
+    local read <const> = disk.read
+    disk.read = function() return nil, "EIO" end
+    local kept <const> = positions.new(positions.file(fd), disk, function(text) table.insert(problems, text) end)
+    for _ = 1, 2 do assert.is_nil(kept:claim { { prefix = "a", code = "a" } }) end
+    disk.read = read
+    assert.same({ { 10 }, 1 }, { afters_of "a", #problems })
+  end)
+
   it("outlive a process while the disk fails, and reach the disk again afterwards", function()
     leave "a"
     local position <const>, write <const> = claim("a")[1], disk.write

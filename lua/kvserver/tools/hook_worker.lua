@@ -34,6 +34,7 @@ local TIMEOUT_MS <const> = 600000 -- default time limit for one call of a hook
 local ALIVE_MS <const> = 1000 -- time between two signs of life
 local RETRY_MS <const> = 10000 -- a command waits this long for a leader
 local START_POLL_MS <const> = 20
+local READ_RETRY_MS <const> = 1000 -- after the positions could not be read
 local HEAD_START_MS <const> = 5000 -- how long the other hooks for changes wait for the last attempt of a call
 local INTERVAL_MS_MIN <const> = 10
 local MESSAGE_BYTES_MAX <const> = 2000
@@ -175,6 +176,10 @@ end
 local function start_hooks_for_changes(claimed)
   wait_for_positions()
   claimed = claimed or kept:claim(for_changes)
+  while not claimed do
+    task.sleep(READ_RETRY_MS)
+    claimed = kept:claim(for_changes)
+  end
   local last_chance <const>, others <const> = feed.ATTEMPTS_MAX - 1, {}
   local function start(i) task.spawn(guard, for_changes[i].name, follow_changes, for_changes[i], claimed[i]) end
   for i, position in ipairs(claimed) do

@@ -162,15 +162,23 @@ local function is_before(one, other)
   return one.attempts < other.attempts
 end
 
--- Returns the newest record of each hook of the previous process, and the content of the file on the disk.
+-- Returns the newest record of each hook of the previous process, and the content of the file on the disk. Returns nil
+-- if that file cannot be read.
 local function load_records(self)
   local text, why = "", nil
   if self.disk then text, why = self.disk.read(0, FILE_BYTES_MAX) end
-  local saved <const>, is_damaged = decode(text or "")
+  if not text then
+    if self.has_read_error then return nil end
+    self.has_read_error = true
+    self.failed(("cannot read the positions (%s); the hooks for changes wait until the file is readable. To continue "
+      .. "without it, delete it and send SIGHUP"):format(why))
+    return nil
+  end
+  local saved <const>, is_damaged = decode(text)
   if get(self, HAS_RECORDS) == 0 then
-    if why or is_damaged then
-      self.failed(("cannot read all positions (%s); a hook without its position starts at the present, and may have "
-        .. "missed changes up to index %d"):format(why or "the file is damaged", get(self, PRESENT)))
+    if is_damaged then
+      self.failed(("the file is damaged; a hook without its position starts at the present, and may have missed "
+        .. "changes up to index %d"):format(get(self, PRESENT)))
     end
     local log_end <const> = get(self, LOG_END)
     for _, record in ipairs(saved) do
@@ -271,9 +279,10 @@ end
 --   * count: and this number of changes of the next entry
 --   * attempts: this many calls for the following change have begun
 -- @tparam {table,...} hooks the `prefix` of each hook, and its `code`: a text that changes with its function
--- @treturn {table,...} the position of each hook
+-- @treturn ?{table,...} the position of each hook; nil if the disk cannot be read, in which case nothing has changed
 function Positions:claim(hooks)
   local records <const>, on_disk = load_records(self)
+  if not records then return nil end
   local series <const>, sums <const>, uses <const>, list <const>, texts <const> = get(self, SERIES), {}, {}, {}, {}
   -- A sum does not depend on the order of the hooks, which `pairs` changes in each process.
   for _, hook in ipairs(hooks) do sums[hook.prefix] = (sums[hook.prefix] or 0) + hash_of(hook.code, 0) end
