@@ -177,15 +177,18 @@ local function describe(problem)
   }
 end
 
+local function results_of(ok, ...)
+  if not ok then return nil, (...) end
+  return table.pack(...)
+end
+
 --- Runs a compiled statement.
 -- @tparam function chunk
 -- @param ... the arguments of the chunk
 -- @treturn ?table the values that the chunk returns, packed by table.pack; nil after an error
 -- @treturn ?table after an error: `kind` ("runtime"), `message`, and `traceback` if the error was in a called function
 function M.run(chunk, ...)
-  local results <const> = table.pack(xpcall(chunk, describe, ...))
-  if not results[1] then return nil, results[2] end
-  return table.pack(table.unpack(results, 2, results.n))
+  return results_of(xpcall(chunk, describe, ...))
 end
 
 local function names_of(subject)

@@ -109,7 +109,7 @@ local function call(hook, ...)
   running[hook] = task.now_ms() + hook.timeout_ms
   local _, failure <const> = statement.run(hook.f, ...)
   running[hook] = nil
-  note_cuts(hook)
+  if next(session.cuts) then note_cuts(hook) end
   if not failure then return end
   local why <const> = type(failure) == "table" and failure.message or tostring(failure)
   if hook.is_load or why:find "not enough memory$" then give_up(hook.name, why) end
