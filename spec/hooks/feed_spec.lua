@@ -168,3 +168,79 @@ describe("a hook that a busy history has overtaken", function()
     end)
   end)
 end)
+
+describe("a hook whose requests fail", function()
+  local CHANGE <const> = '{"ok":true,"events":[{"index":8,"changes":[{"op":"delete","key":"k"}]}],"index":8}'
+  local function compacted(first_index)
+    return {
+      status = 410, headers = { ["x-cluster"] = "c1" },
+      body = ('{"ok":false,"err_code":"compacted","first_index":%d}'):format(first_index),
+    }
+  end
+
+  -- Follows the changes after index 7 for a minute of virtual time. `respond` and `respond_other` get the parameter
+  -- `after` and the time, and return the response of the hook's node and of another member. Returns what has happened.
+  local function follow(respond, respond_other)
+    local now_ms, seen = 0, { keys = {}, gaps = {}, problems = {}, stored = {}, clusters = {} }
+    local clock <const> = { now = function() return now_ms end }
+    function clock.sleep(_, ms)
+      now_ms = now_ms + ms
+      if now_ms > 60000 then error("the time is over", 0) end
+    end
+    local function connect(f)
+      local function http(_, _, path, options)
+        clock:sleep(10)
+        if f == respond_other then seen.clusters[(options.headers or {})["X-Cluster"] or "any"] = true end
+        local after <const> = tonumber(path:match "after=(%d+)")
+        if not after then return { status = 200, body = '{"ok":true,"events":[],"index":99}' } end
+        return f(after, now_ms)
+      end
+      return setmetatable({ http = http, clock = clock, close = function() end }, { __close = function() end })
+    end
+    local position <const> = { prefix = "", after = 7, count = 0, attempts = 0 }
+    function position:move(...)
+      self.after, self.count, self.attempts = ...
+      seen.stored = { ... }
+    end
+    assert.has_error(function()
+      feed.follow(position, {
+        own = connect(respond), change_bytes_max = math.huge,
+        others = function() return { function() return connect(respond_other) end } end,
+      }, {
+        changed = function(change) table.insert(seen.keys, change.key) end,
+        missed = function(first, last) table.insert(seen.gaps, { first, last }) end,
+        failed = function(text) table.insert(seen.problems, text) end,
+      })
+    end, "the time is over")
+    return seen
+  end
+
+  it("counts no attempt for a response that is cut off inside a change", function()
+    local seen <const> = follow(function()
+      return { status = 200, body = CHANGE:match '^.*"key"', more = function() return false end }
+    end)
+    assert.same({ { 7, 0, 0 }, {}, {} }, { seen.stored, seen.keys, seen.gaps })
+  end)
+
+  it("reports a refusal of its node once", function()
+    local seen <const> = follow(function()
+      return { status = 403, headers = {}, body = '{"ok":false,"err_code":"forbidden","err_msg":"no"}' }
+    end)
+    assert.same({ "forbidden: no" }, seen.problems)
+  end)
+
+  it("takes changes only from a member of its own cluster", function()
+    assert.same({ c1 = true }, follow(function() return compacted(100) end, function() end).clusters)
+  end)
+
+  it("waits for a silent member again, after it has sent earlier changes", function()
+    local seen <const> = follow(function(after, now_ms)
+      if after == 7 then return compacted(9) end
+      if after == 8 and now_ms > 30000 then return compacted(10) end
+    end, function(after, now_ms)
+      if after == 7 and now_ms > 1000 then return { status = 200, body = CHANGE } end
+      if after == 8 and now_ms > 31000 then return { status = 200, body = (CHANGE:gsub("8", "9")) } end
+    end)
+    assert.same({ { "k", "k" }, {} }, { seen.keys, seen.gaps })
+  end)
+end)

@@ -239,6 +239,16 @@ describe("--hooks", function()
     assert.equal(3, count(node.stderr, "slow has"))
   end)
 
+  it("gives a hook that another hook adds no earlier changes", function()
+    start('on("change", "add", function() ' .. PRINTER .. ' print "is added" end)')
+    c:put("k", "earlier")
+    c:put("add", "")
+    wait_log(node, "is added")
+    c:put("k", "last")
+    wait_log(node, "got last")
+    assert.equal("last", values_printed())
+  end)
+
   local ON_DISK <const> = { "--data", "d" }
 
   local function stop(signal)
@@ -282,6 +292,17 @@ describe("--hooks", function()
     wait_log(node, "event=failed [^\n]*broken")
     stop "sigterm"
     assert.equal("stuck second last", values_after_start())
+  end)
+
+  it("keeps the positions if the node has rewritten FORMAT #long", function()
+    start(PRINTER, ON_DISK)
+    c:put("k", "stuck")
+    wait_log(node, "got stuck")
+    assert(os.remove(dir.path .. "/d/FORMAT"))
+    wait_log(node, "event=format_repaired")
+    stop "sigterm"
+    dir:write("go", "")
+    assert.equal("stuck last", values_after_start())
   end)
 
   it("starts at the present after a run without --hooks", function()
@@ -427,7 +448,9 @@ describe("--hooks", function()
         if calls == 1 then print "is busy" end
         while not kv.get "go" do require("kvserver.task").sleep(10) end
         print("got " .. change.key:sub(2) .. "of" .. calls)
-      end)]], { "--memory", "--idle-timeout-ms", "1000", "--max-body-bytes", "33554432" })
+      end)]], {
+        "--memory", "--idle-timeout-ms", "1000", "--max-body-bytes", "33554432", "--script-memory-bytes", "16000000",
+      })
     local entries <const>, expected <const> = {}, {}
     for i = 1, 30 do entries[("k%02d"):format(i)], expected[i] = ("v"):rep(900000), ("%02dof%d"):format(i, i) end
     assert(c:mput(entries).ok)
