@@ -84,6 +84,18 @@ describe("the positions of hooks", function()
     end)
   end
 
+  it("are that of the slowest for hooks that cannot be told apart", function()
+    leave("a same", "a same", "a other")
+    assert.same({ 10, 10, 30 }, afters_of("a same", "a same", "a other"))
+  end)
+
+  it("keep the highest number of attempts of such hooks, so that a fatal change is skipped", function()
+    start_node()
+    for i, position in ipairs((claim("a", "a", "a"))) do position:move(10, 0, i == 2 and 2 or 0) end
+    start_node()
+    assert.equal(2, claim("a", "a", "a")[1].attempts)
+  end)
+
   it("are ignored in another series of starts", function()
     leave "a"
     start_node(2)

@@ -196,17 +196,27 @@ local function load_records(self)
   return records, text
 end
 
--- Returns the record at which a hook continues. Hooks with one prefix can be told apart only while none of them has
--- changed. Otherwise, all continue at the earliest record, so that none gets the position of a faster one.
-local function find_record(records, id, variant)
+-- Returns the record with the least progress among those that `matches` accepts. At one change, the highest number of
+-- attempts counts, because otherwise a fatal change would be repeated for ever.
+local function find_earliest(records, matches)
   local earliest
   for _, record in ipairs(records) do
-    if record.id == id then
-      if record.variant == variant then return record end
-      if not earliest or is_before(record, earliest) then earliest = record end
+    if matches(record) then
+      earliest = earliest or record
+      local is_level <const> = record.after == earliest.after and record.count == earliest.count
+      if is_level and record.attempts > earliest.attempts then earliest = record end
+      if not is_level and is_before(record, earliest) then earliest = record end
     end
   end
   return earliest
+end
+
+-- Returns the record at which a hook continues. Hooks with one prefix can be told apart only by their code, and only
+-- while none of them has changed. Otherwise, they continue at their earliest record, so that none gets the position of
+-- a faster one.
+local function find_record(records, id, variant)
+  return find_earliest(records, function(record) return record.id == id and record.variant == variant end)
+    or find_earliest(records, function(record) return record.id == id end)
 end
 
 local function note_write_error(self, why)
@@ -233,7 +243,7 @@ local function text_of(value)
 end
 
 --- Gives each hook the `code` that Positions:claim needs. A loop or a wrapper can add several closures of one function
--- for one prefix. The upvalues in which they differ count as their code, so that they cannot swap their positions.
+-- for one prefix. The upvalues in which they differ count as their code, so that each keeps its own position.
 -- @tparam {table,...} hooks the `prefix` and the function `f` of each hook
 function M.identify(hooks)
   local groups <const> = {}
@@ -283,15 +293,13 @@ end
 function Positions:claim(hooks)
   local records <const>, on_disk = load_records(self)
   if not records then return nil end
-  local series <const>, sums <const>, uses <const>, list <const>, texts <const> = get(self, SERIES), {}, {}, {}, {}
+  local series <const>, sums <const>, list <const>, texts <const> = get(self, SERIES), {}, {}, {}
   -- A sum does not depend on the order of the hooks, which `pairs` changes in each process.
   for _, hook in ipairs(hooks) do sums[hook.prefix] = (sums[hook.prefix] or 0) + hash_of(hook.code, 0) end
   for i, hook in ipairs(hooks) do
     local prefix <const> = hook.prefix
     local id <const> = hash_of(prefix, series * MIXER)
-    local kind <const> = hash_of(hook.code, id + sums[prefix])
-    uses[kind] = (uses[kind] or 0) + 1
-    local variant <const> = (kind + uses[kind]) * MIXER >> 32
+    local variant <const> = hash_of(hook.code, id + sums[prefix]) * MIXER >> 32
     local position <const>, record <const> = self:temporary(prefix, 0), find_record(records, id, variant)
     if record then position:move(record.after, record.count, record.attempts) end
     texts[i] = encode(id, variant, position.after, position.count, position.attempts)
