@@ -35,6 +35,7 @@ return {
   ["declared: health"] = "ready,reason,behind,next_action",
   ["declared: import"] = "keys,format,added,changed,removed",
   ["declared: kv.delete"] = "deleted,index",
+  ["declared: kv.history"] = "index,op,key,value,reason,previous,time,not_before,token",
   ["declared: kv.mdelete"] = "deleted,index",
   ["declared: kv.mput"] = "index",
   ["declared: kv.put"] = "index,lease",

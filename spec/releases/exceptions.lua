@@ -12,6 +12,15 @@ local OLD_VERIFIER <const> = {
   error = "this version supports at most level 5",
   reason = "This tool refuses levels above 5, and each backup has the revisions of level 7. It must be upgraded.",
 }
+local UNKNOWN_NAMES <const> = {
+  error = "pretty=1&colour=red",
+  reason = "A native route rejects unknown parameters, instead of listing them in X-Ignored.",
+}
+local COOKIE <const> = { error = "POST /session gets 405", reason = "The session cookie and its routes are gone." }
+local POSITIONS <const> = {
+  error = "kept:look",
+  reason = "It drives an internal module of the hooks, which now stores their positions on disk.",
+}
 
 return {
   ["9aadc17"] = {
@@ -42,26 +51,35 @@ return {
       reason = "import --dry-run lists the changes before its summary, as the manual of e426a17d shows.",
     },
     ["lua/KVCTL.md:196"] = {
-      error = "no node with this id replies at this address",
-      reason = "member add --dry-run fails if no node has the address, as the real command does.",
+      error = "name no other member",
+      reason = "member add --dry-run fails at a single node without --join, as the real command does.",
     },
+    ["src/httpapi/README.md:613"] = UNKNOWN_NAMES,
   },
   e426a17d = {
+    ["src/manual/http-api.md:647"] = UNKNOWN_NAMES,
+    ["scenarios/campaign.lua"] = COOKIE,
+    ["scenarios/hooks.lua"] = POSITIONS,
     ["scenarios/etcd.lua"] = {
       reason = "Single seeds pass. With 50 or more, it demands status 4 from the node at a deadline, a wrong result.",
     },
   },
   ["27483207"] = {
+    ["scenarios/campaign.lua"] = COOKIE,
+    ["scenarios/hooks.lua"] = POSITIONS,
     ["scenarios/store_full.lua"] = {
       reason = "Some seeds demand that the small disk of one voter refuses the writes of all, a wrong result.",
     },
   },
-  bf8b7234 = {},
-  bbd9bfc3 = {},
-  ["34f608cb"] = {},
-  ["068a9846"] = {},
-  d9835891 = {},
-  ["70da479a"] = {},
-  a7da2170 = {},
-  ["9b8e07f6"] = {},
+  bf8b7234 = { ["scenarios/campaign.lua"] = COOKIE, ["scenarios/hooks.lua"] = POSITIONS },
+  bbd9bfc3 = { ["scenarios/hooks.lua"] = POSITIONS },
+  ["34f608cb"] = { ["scenarios/hooks.lua"] = POSITIONS },
+  ["068a9846"] = { ["scenarios/hooks.lua"] = POSITIONS },
+  d9835891 = { ["scenarios/hooks.lua"] = POSITIONS },
+  ["70da479a"] = { ["scenarios/hooks.lua"] = POSITIONS },
+  a7da2170 = {
+    ["scenarios/campaign.lua"] = { error = "seq_used", reason = "It expects the status 200 for an older seq." },
+    ["scenarios/hooks.lua"] = POSITIONS,
+  },
+  ["9b8e07f6"] = { ["scenarios/hooks.lua"] = POSITIONS },
 }
