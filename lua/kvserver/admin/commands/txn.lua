@@ -23,7 +23,7 @@ local function with_any_values(kind, more)
   return { items = { fields = fields } }
 end
 
--- The node checks the values. But it would apply a transaction with an unknown field, and only name it afterwards.
+-- The node checks the values.
 local BRANCH <const> = with_any_values(signatures.THEN, { ttl = "any" })
 local BODY <const> = { fields = {
   ["if"] = with_any_values(signatures.IF), ["then"] = BRANCH, ["else"] = BRANCH, client_id = "string", seq = "number",
