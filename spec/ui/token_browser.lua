@@ -52,6 +52,26 @@ describe("the page with access tokens", function()
     b:wait "Secret of the token"
   end)
 
+  it("signs out of a tab that shows another site at that time, and keeps a later sign-in", function()
+    open("#key=vault/pin", ops)
+    b:wait "classified"
+    b:go "about:blank"
+    do
+      local _ <close> = b:new_tab(node:url "/ui/")
+      sign_in(ops)
+      b:click "Sign out"
+      b:wait "Secret of the token"
+    end
+    b:go(node:url "/ui/#key=vault/pin")
+    b:wait "Secret of the token"
+    assert.not_matches(ops, b:run "return JSON.stringify([sessionStorage, localStorage])", 1, true)
+    sign_in(ops)
+    b:wait "classified"
+    b:go "about:blank"
+    b:go(node:url "/ui/#key=app/a")
+    b:wait "public"
+  end)
+
   it("follows the keys, and downloads a binary value and a backup", function()
     open("#data", ops)
     b:wait "Keys ● Live"

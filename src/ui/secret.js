@@ -4,18 +4,27 @@
 // on, and a link works in a new tab.
 
 const NAME = "kvserver-secret";
+const SIGN_OUT = "kvserver-sign-out"; // the id of the last sign-out; session storage has a copy from the sign-in
 const tabs = new BroadcastChannel(NAME);
 
-/** @returns {?Storage} null if the user's settings forbid it; the secret then lasts until a reload */
-function findStorage() {
+/**
+ * @param {"sessionStorage" | "localStorage"} name
+ * @returns {?Storage} null if the user's settings forbid it; the secret then lasts until a reload
+ */
+function findStorage(name) {
   try {
-    return sessionStorage;
+    return window[name];
   } catch {
     return null;
   }
 }
 
-let secret = findStorage()?.getItem(NAME) ?? "";
+const ownStorage = findStorage("sessionStorage"), sharedStorage = findStorage("localStorage");
+const lastSignOut = () => sharedStorage?.getItem(SIGN_OUT) ?? "";
+
+// A tab misses the message about a sign-out while it shows another site, or while the browser has unloaded it.
+if (ownStorage?.getItem(SIGN_OUT) !== lastSignOut()) ownStorage?.removeItem(NAME);
+let secret = ownStorage?.getItem(NAME) ?? "";
 
 /** @returns {string} "" if the user has not signed in */
 export function getSecret() {
@@ -25,13 +34,15 @@ export function getSecret() {
 /** @param {string} text "" forgets the secret in this tab */
 export function setSecret(text) {
   secret = text;
-  findStorage()?.setItem(NAME, text);
+  ownStorage?.setItem(NAME, text);
+  ownStorage?.setItem(SIGN_OUT, lastSignOut());
 }
 
 /** Forgets the secret in all tabs. */
 export function forgetSecretEverywhere() {
   setSecret("");
   tabs.postMessage({ kind: "forget" });
+  sharedStorage?.setItem(SIGN_OUT, String(Math.random()));
 }
 
 /**
