@@ -96,6 +96,20 @@ describe("the data view", function()
       assert.equal("more", writer:get("k").value)
     end)
 
+    it("says that text which was typed after the save is not saved", function()
+      node:put("k", "old")
+      open "k"
+      edit "mine"
+      b:run 'Object.defineProperty(document, "hidden", { value: true, configurable: true })' -- stops the polling
+      intercept(503)
+      b:click "Save"
+      lose_response()
+      b:fill("New value", "more")
+      b:run 'delete document.hidden; document.dispatchEvent(new Event("visibilitychange"))'
+      b:wait "Your earlier text was saved after all. Your changes since then are not saved."
+      assert.equal("mine", c:get("k").value)
+    end)
+
     it("does not take its own value for a conflict, even before it has read the key again", function()
       node:put("k", "old")
       open "k"

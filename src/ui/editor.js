@@ -86,7 +86,8 @@ export class Editor {
   observe(entry) {
     if (this.#isOwn(entry)) {
       this.#startFrom(entry);
-      this.#say("good", "Your value was saved after all.");
+      if (!this.isChanged) this.#say("good", "Your value was saved after all.");
+      else this.#say("warn", "Your earlier text was saved after all. Your changes since then are not saved.");
     }
     this.#expiry.hidden = !isSameVersion(entry, this.#base);
   }
