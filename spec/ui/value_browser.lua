@@ -84,6 +84,16 @@ describe("the data view", function()
     b:wait "This key does not exist."
   end)
 
+  it("does not take the value that it last showed for the deleted one", function()
+    set_hidden(true)
+    assert(c:put("flag", "second").ok)
+    assert(c:delete("flag").ok)
+    set_hidden(false)
+    b:wait "This key does not exist. Show the value that you last saw. Any later values are in the recent changes."
+    b:click "Recent changes"
+    b:wait "before second"
+  end)
+
   it("catches up after the history was compacted while the tab was hidden", function()
     local small <close> = http.node { watch_history_bytes = 4096 }
     small:put("flag", "first")

@@ -273,7 +273,7 @@ describe("the data view", function()
       open "a/k"
       b:click "Delete"
       b:click "Delete"
-      b:click "Show the deleted value"
+      b:click "Show the value that you last saw"
       b:wait "Earlier value"
       assert.equal(value, b:run "return document.querySelector('pre').textContent")
       assert.equal(value, b:download "Download")

@@ -52,8 +52,10 @@ function showText() {
  */
 function showMissing(last) {
   clearValue();
-  const link = last?.modified > 0 && h("a", { href: linkTo(key, last.index) }, "Show the deleted value");
-  body.append(h("p", { className: "notice" }, "This key does not exist. ", link));
+  // The key can have changed between the last read and its deletion, for example while the tab was hidden.
+  const link = last?.modified > 0 && h("a", { href: linkTo(key, last.index) }, "Show the value that you last saw");
+  body.append(h("p", { className: "notice" }, "This key does not exist. ",
+    link && [link, ". Any later values are in the recent changes."]));
 }
 
 /** Shows the size, the versions and the remaining time of the entry. */
