@@ -261,6 +261,19 @@ describe("the page of a cluster", function()
       assert.is_nil(b:text():find("00201", 1, true))
     end)
 
+    it("the next page, and no empty cluster, after all listed keys were deleted", function()
+      local entries <const> = { last = "" }
+      for i = 1, 100 do entries[("k%03d"):format(i)] = "" end
+      assert(c:mput(entries).ok)
+      b:go(node:url "/ui/#data")
+      b:wait "k100 Show more"
+      assert.equal(200, node:ask("DELETE /kv?prefix=k").status)
+      b:wait_gone "k100"
+      assert.not_matches("no keys", b:text())
+      b:click "Show more"
+      b:wait "last"
+    end)
+
     it("folders before keys, even if thousands of keys precede them", function()
       local entries <const> = { ["m/a"] = "", ["z/a"] = "" }
       for i = 1, 3000 do entries[("k%04d"):format(i)] = "" end
