@@ -110,6 +110,20 @@ describe("the page of a cluster", function()
       assert.not_matches("The store is", b:text())
     end)
 
+    it("saves and deletes a key at a follower", function()
+      local leader <const>, others <const> = c:wait_leader()
+      assert.equal(200, c:ask(leader, "PUT /kv/k?raw", "old").status)
+      b:go(("http://%s/ui/#key=k"):format(c.peers[others[1]]))
+      b:click "Edit"
+      b:fill("New value", "mine")
+      b:click "Save"
+      b:wait "Saved."
+      assert.equal("mine", c:ask(leader, "GET /kv/k?raw").body)
+      b:click "Delete"
+      b:click "Delete"
+      b:wait "This key does not exist."
+    end)
+
     it("makes another member the leader", function()
       local leader <const>, others <const> = c:wait_leader()
       b:go(("http://%s/ui/"):format(c.peers[leader]))
@@ -356,12 +370,12 @@ describe("the page of a cluster", function()
       b:go(node:url "/ui/#key=a")
       b:click "Edit"
       b:fill("New value", "mine")
-      c:put("a", "theirs")
+      c:put("a", HTML)
       b:wait "Somebody else has just changed this key."
       b:click "Save"
       b:wait "Somebody else has changed this key. Your value is not saved."
-      b:wait "theirs"
-      assert.equal("theirs", c:get("a").value)
+      b:wait(HTML)
+      assert.equal(HTML, c:get("a").value)
       b:click "Save my value anyway"
       b:wait "Saved."
       assert.equal("mine", c:get("a").value)

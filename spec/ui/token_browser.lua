@@ -142,6 +142,13 @@ describe("the page with access tokens", function()
     assert.equal("none", draft())
   end)
 
+  it("follows no redirect, which would pass the secret on", function()
+    open("#data", ops)
+    b:wait "Token ops"
+    assert.is_true(b:run 'return fetch("/ui").then(response => response.redirected)')
+    assert.equal("no_response", b:run 'return import("./api.js").then(api => api.getText("/ui")).catch(e => e.code)')
+  end)
+
   it("tells a token that it may only read", function()
     open("#key=app/a", c:create_token({ id = "reader", grants = { ["app/"] = "r" } }).secret)
     b:wait "Token reader (read-only)"

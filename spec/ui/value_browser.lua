@@ -107,6 +107,15 @@ describe("the data view", function()
     for _, text in ipairs { "second", "junk9", "Keys ● Live" } do b:wait(text) end
   end)
 
+  it("applies a change that is larger than one piece of the stream", function()
+    b:run [[window.statuses = new Set();
+      const status = document.querySelector("#keys [role=status]");
+      new MutationObserver(() => statuses.add(status.textContent)).observe(status, { childList: true })]]
+    assert(c:mput({ large1 = ("x"):rep(1000000), large2 = ("x"):rep(1000000), large3 = ("x"):rep(1000000) }).ok)
+    b:wait "large1 large2 large3"
+    assert.is_false(b:run "return statuses.has('Connecting again')")
+  end)
+
   it("says that a value may be outdated while reads fail, and recovers", function()
     b:run "window.working = fetch; fetch = () => Promise.reject(new TypeError())"
     b:wait "This value may be outdated"

@@ -40,14 +40,16 @@ describe("the data view", function()
   describe("after a write without a response", function()
     -- Lets the next write reach the node, and loses its response when the spec calls lose(). The page's next attempt
     -- is its last one, because its clock then jumps. That attempt gets the status `refusal`, or the node's response.
-    local function intercept(refusal)
-      b:run([[const working = fetch, now = Date.now, refusal = arguments[0];
+    -- With `failure`, the first attempt gets this status instead of no response.
+    local function intercept(refusal, failure)
+      b:run([[const working = fetch, now = Date.now, [refusal, failure] = arguments;
         let attempts = 0;
         fetch = async (url, options) => {
           if (options.method === "GET") return working(url, options);
           if (++attempts === 1) {
             await working(url, { ...options, signal: null });
             await new Promise(resume => window.lose = resume);
+            if (failure) return new Response("", { status: failure });
             throw new TypeError();
           }
           fetch = working;
@@ -55,7 +57,7 @@ describe("the data view", function()
           if (!refusal) return working(url, options);
           return new Response('{"err_msg":"it is refused; nothing was done"}', { status: refusal });
         };
-        window.restoreClock = () => Date.now = now]], refusal or 0)
+        window.restoreClock = () => Date.now = now]], refusal or 0, failure or 0)
     end
     local function lose_response(meanwhile)
       wait_until(function() return b:run "return 'lose' in window" end)
@@ -123,6 +125,17 @@ describe("the data view", function()
       b:wait "Saved."
       assert.equal("more", c:get("k").value)
     end)
+
+    for _, status in ipairs { 500, 502, 504 } do
+      it("says that the outcome is unknown after the status " .. status, function()
+        node:put("k", "old")
+        open "k"
+        b:click "Delete"
+        intercept(503, status)
+        b:click "Delete"
+        lose_response()
+      end)
+    end
 
     it("repeats the creation of a key as the same write", function()
       b:go(node:url "/ui/#data")
@@ -254,6 +267,16 @@ describe("the data view", function()
       b:click "Delete"
       b:wait "This key does not exist."
       assert.equal("not_found", c:get("late").err_code)
+    end)
+
+    it("notices a change of the key, and neither deletes it nor reports success", function()
+      node:put("k", "old")
+      open "k"
+      b:click "Delete"
+      node:put("k", "theirs")
+      b:click "Delete"
+      b:wait "Somebody else has just changed this key, so it was not deleted."
+      assert.equal("theirs", c:get("k").value)
     end)
 
     it("names some of many keys, and does not claim that a key owns a shared lease", function()
