@@ -171,7 +171,6 @@ describe("the code of a hook", function()
 
   for name, values in pairs {
     string = { "one", "two" }, table = { { url = "one" }, { url = "two" } }, ["function"] = { closure, codes_of },
-    number = { 8001, 8002 }, boolean = { true, false }, ["table of numbers"] = { { port = 1 }, { port = 2 } },
   } do
     it("tells two closures apart by a captured " .. name, function()
       local one <const>, two <const> = table.unpack(codes_of(closure(values[1]), closure(values[2])))
@@ -180,10 +179,10 @@ describe("the code of a hook", function()
     end)
   end
 
-  it("does not depend on shared variables or objects", function()
+  it("does not depend on shared variables, numbers or objects", function()
     local function codes_at(now)
       local object <const> = setmetatable({ id = tostring(now) }, { __call = print })
-      return codes_of(closure(1, tostring(now)), closure(object, tostring(now)), print, object)
+      return codes_of(closure(now, tostring(now)), closure(object, tostring(now)), print, object)
     end
     assert.same(codes_at(1), codes_at(2))
   end)

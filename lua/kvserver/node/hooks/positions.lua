@@ -228,17 +228,15 @@ end
 
 -- ---- in the process of the hooks ----
 
-local IS_SCALAR <const> = { string = true, number = true, boolean = true }
-
--- Returns the code of a function, the text of a scalar, or the scalars in a plain table. An object, such as a
--- connection, has nothing that stays the same in the next process.
+-- Returns the code of a function, a string itself, or the strings in a plain table. Other values, such as a time or a
+-- connection, would differ in the next process.
 local function text_of(value)
-  if IS_SCALAR[type(value)] then return tostring(value) end
+  if type(value) == "string" then return value end
   if type(value) == "function" then return select(2, pcall(string.dump, value, true)) end
   if type(value) ~= "table" or getmetatable(value) then return "" end
   local strings <const> = {}
   for _, item in pairs(value) do
-    if IS_SCALAR[type(item)] then strings[#strings + 1] = tostring(item) end
+    if type(item) == "string" then strings[#strings + 1] = item end
   end
   table.sort(strings)
   return table.concat(strings, "\0")
