@@ -71,6 +71,11 @@ describe("the Lua client", function()
     assert.equal("1", c:get("k").value)
   end)
 
+  it("sends no deletion of the empty prefix without `all`", function()
+    local c <close> = client.connect(require("spec.support.closed_port").ADDRESS)
+    assert.equal("bad_request", c:delete_prefix("").err_code)
+  end)
+
   it("deletes keys by their prefix", function()
     local node <close> = start()
     local c <close> = connect(node)
