@@ -221,23 +221,50 @@ describe("--hooks", function()
     assert.equal("first last", values_printed())
   end)
 
-  it("gives each closure of one function its own position, also in another order", function()
-    local text <const> = [[for _, name in ipairs { %s } do
+  it("lets closures of one function run side by side, and miss no change if their order changes", function()
+    local text <const> = [[for _, port in ipairs { %s } do
       on("change", "k", function(change)
-        while name == "slow" and not io.open "go" do require("kvserver.task").sleep(10) end
-        print(name .. " has " .. change.key)
+        while port == 1 and not io.open(change.value) do require("kvserver.task").sleep(10) end
+        print(port .. " has " .. change.key)
+        change.key = "overwritten"
       end)
     end]]
-    start(text:format '"fast", "slow"')
-    c:mput { k1 = "", k2 = "" }
-    wait_log(node, "fast has k2")
-    reload(text:format '"slow", "fast"')
+    start(text:format "2, 1")
+    c:mput { k1 = "go", k2 = "go" }
+    wait_log(node, "2 has k2")
+    reload(text:format "1, 2")
     wait_log(node, "event=loaded", 2)
     dir:write("go", "")
-    c:put("k3", "")
-    wait_log(node, "slow has k3")
-    assert.equal(3, count(node.stderr, "slow has"))
+    c:put("k3", "go on")
+    c:put("k4", "go on")
+    wait_log(node, "2 has k4")
+    dir:write("go on", "")
+    wait_log(node, "1 has k4")
+    assert.same({ 4, 4 }, { count(node.stderr, "1 has"), count(node.stderr, "1 has k") })
   end)
+
+  for name, order in pairs {
+    ["one order"] = "1, 2, 3", ["changing orders"] = "n % 3 + 1, (n + 1) % 3 + 1, (n + 2) % 3 + 1",
+  } do
+    it(("skips a change that is fatal for the fastest of closures in %s #long"):format(name), function()
+      start(([[local n = tonumber(kv.add "starts")
+        for _, port in ipairs { %s } do
+          on("change", "k", function(change)
+            if port ~= 2 then require("kvserver.task").sleep(n == 1 and 1e9 or 20) end
+            if port == 2 and change.value == "fatal" then print "is fatal" os.exit(1) end
+            print(port .. " has " .. change.value)
+          end)
+        end]]):format(order))
+      for _, value in ipairs { "first", "second", "fatal", "last" } do c:put("k", value) end
+      for port = 1, 3 do
+        for _, value in ipairs { "first", "second", "last" } do wait_log(node, port .. " has " .. value) end
+      end
+      assert.same({ 3, 1 }, { count(node.stderr, "is fatal"), count(node.stderr, "were missed") })
+      if name == "one order" then
+        assert.same({ 1, 1 }, { count(node.stderr, "1 has fatal"), count(node.stderr, "3 has fatal") })
+      end
+    end)
+  end
 
   it("gives a hook that another hook adds no earlier changes", function()
     start('on("change", "add", function() ' .. PRINTER .. ' print "is added" end)')

@@ -96,6 +96,30 @@ describe("the positions of hooks", function()
     assert.equal(2, claim("a", "a", "a")[1].attempts)
   end)
 
+  local function groups_of(list)
+    local groups <const> = {}
+    for i, position in ipairs(list) do
+      local afters <const> = {}
+      for k, call in ipairs(position.group.interrupted) do afters[k] = call.after end
+      groups[i] = ("hooks %s, interrupted %s"):format(table.concat(position.group, " "), table.concat(afters, " "))
+    end
+    return groups
+  end
+
+  it("name the hooks that cannot be told apart, and their interrupted calls", function()
+    leave("a same", "a other", "a same", "a same", "b same")
+    claim("a same", "a other", "a same", "a same", "b same")[3]:move(30, 0, 0)
+    local same <const> = "hooks 1 3 4, interrupted 10 10"
+    assert.same({ same, "hooks 2, interrupted 20", same, same, "hooks 5, interrupted 50" },
+      groups_of(claim("a same", "a other", "a same", "a same", "b same")))
+  end)
+
+  it("put all hooks with one prefix into one group if one of them is edited", function()
+    leave("a one", "a two")
+    local both <const> = "hooks 1 2, interrupted 10 20"
+    assert.same({ both, both }, groups_of(claim("a one", "a 2")))
+  end)
+
   it("are ignored in another series of starts", function()
     leave "a"
     start_node(2)
@@ -153,37 +177,5 @@ describe("the positions of hooks", function()
     in_node:note_end(120)
     in_node:note_end(130) -- this process has failed to load its file
     assert.same({ 10, 120 }, afters_of("a", "b"))
-  end)
-end)
-
-describe("the code of a hook", function()
-  local function closure(own, shared)
-    return function() return own, shared end
-  end
-
-  local function codes_of(...)
-    local hooks <const>, codes <const> = {}, {}
-    for i, f in ipairs { ... } do hooks[i] = { prefix = "a", f = f } end
-    positions.identify(hooks)
-    for i, hook in ipairs(hooks) do codes[i] = hook.code end
-    return codes
-  end
-
-  for name, values in pairs {
-    string = { "one", "two" }, table = { { url = "one" }, { url = "two" } }, ["function"] = { closure, codes_of },
-  } do
-    it("tells two closures apart by a captured " .. name, function()
-      local one <const>, two <const> = table.unpack(codes_of(closure(values[1]), closure(values[2])))
-      assert.not_equal(one, two)
-      assert.same({ two, one }, codes_of(closure(values[2]), closure(values[1])))
-    end)
-  end
-
-  it("does not depend on shared variables, numbers or objects", function()
-    local function codes_at(now)
-      local object <const> = setmetatable({ id = tostring(now) }, { __call = print })
-      return codes_of(closure(now, tostring(now)), closure(object, tostring(now)), print, object)
-    end
-    assert.same(codes_at(1), codes_at(2))
   end)
 end)

@@ -144,22 +144,50 @@ local function other_members()
   return list
 end
 
-local function follow_changes(hook, position)
-  feed.follow(position, {
-    own = connect_for_changes(node.about.id, node.about.address), others = other_members,
-    change_bytes_max = change_bytes_max,
-  }, {
-    changed = function(change)
-      -- A backlog of blocking calls must not starve the other hooks, or look to the node like one endless call.
-      if task.now_ms() > alive_due_ms then task.sleep(1) end
-      call(hook, change)
-    end,
+local function nodes_for_changes()
+  local own <const> = connect_for_changes(node.about.id, node.about.address)
+  return { own = own, others = other_members, change_bytes_max = change_bytes_max }
+end
+
+local function call_for_change(hook, change)
+  -- A backlog of blocking calls must not starve the other hooks, or look to the node like one endless call.
+  if task.now_ms() > alive_due_ms then task.sleep(1) end
+  call(hook, change)
+end
+
+local function callbacks_for_changes(name, changed)
+  return {
+    changed = changed,
     missed = function(first, last, why)
-      send_error(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(first - 1, last, why))
+      send_error(name, ("changes after index %d were missed, up to index %d: %s"):format(first - 1, last, why))
     end,
-    failed = function(problem) send_error(hook.name, "cannot watch the keys: " .. problem) end,
+    failed = function(problem) send_error(name, "cannot watch the keys: " .. problem) end,
     repeating = function(has_begun) send { repeats = has_begun and 1 or -1 } end,
-  })
+  }
+end
+
+local function follow_changes(hook, position)
+  local function changed(change) call_for_change(hook, change) end
+  feed.follow(position, nodes_for_changes(), callbacks_for_changes(hook.name, changed))
+end
+
+-- Runs a group of hooks that cannot be told apart (see Positions:claim). Any of them may have ended the last process.
+-- So they take turns, with one position, until they have passed the interrupted calls. Otherwise the fatal hook could
+-- run ahead of the slowest again and again, and its attempts would never add up.
+local function follow_changes_of_group(group, claimed, joint)
+  local function changed(change)
+    -- The order alternates, so that the hooks on both sides of a fatal one get the change.
+    local is_reversed <const> = joint.attempts % 2 == 0
+    for turn = 1, #group do
+      local copy <const> = {}
+      for name, value in pairs(change) do copy[name] = value end
+      call_for_change(for_changes[group[is_reversed and #group + 1 - turn or turn]], copy)
+    end
+  end
+  local nodes <const> = nodes_for_changes()
+  feed.repeat_interrupted(joint, nodes, callbacks_for_changes(for_changes[group[1]].name, changed), group.interrupted)
+  nodes.own:close()
+  for _, i in ipairs(group) do task.spawn(guard, for_changes[i].name, follow_changes, for_changes[i], claimed[i]) end
 end
 
 local function wait_for_positions()
@@ -181,16 +209,22 @@ local function start_hooks_for_changes(claimed)
     claimed = kept:claim(for_changes)
   end
   local last_chance <const>, others <const> = feed.ATTEMPTS_MAX - 1, {}
-  local function start(i) task.spawn(guard, for_changes[i].name, follow_changes, for_changes[i], claimed[i]) end
   for i, position in ipairs(claimed) do
-    if position.attempts == last_chance then
-      start(i)
-      task.wait_until(function() return position.attempts < last_chance end, HEAD_START_MS)
-    else
-      others[#others + 1] = i
+    local group <const> = position.group
+    if group[1] == i then
+      local members <const> = {}
+      for k, number in ipairs(group) do members[k] = claimed[number] end
+      local joint <const> = positions.join(members)
+      local function start() task.spawn(guard, for_changes[i].name, follow_changes_of_group, group, claimed, joint) end
+      if joint.attempts == last_chance then
+        start()
+        task.wait_until(function() return joint.attempts < last_chance end, HEAD_START_MS)
+      else
+        others[#others + 1] = start
+      end
     end
   end
-  for _, i in ipairs(others) do start(i) end
+  for _, start in ipairs(others) do start() end
 end
 
 -- ---- timers ----
@@ -244,7 +278,8 @@ local function add_functions(environment)
     end
     local prefix <const>, f <const> = ...
     local hook <const> = new_hook("change " .. prefix, f)
-    hook.prefix = prefix
+    local has_code <const>, code = pcall(string.dump, f, true) -- fails for a function in C, or a callable table
+    hook.prefix, hook.code = prefix, has_code and code or ""
     if not loaded:is_set() then return table.insert(for_changes, hook) end
     task.spawn(guard, hook.name, follow_changes_from, hook, assert(node:call "status").applied)
   end
@@ -316,7 +351,6 @@ function M.run(path, lua_bytes, data)
   task.spawn(guard, "process", keep_alive)
   guard("load", call, { name = "load", f = chunk, timeout_ms = TIMEOUT_MS, is_load = true })
   if silence_ms == 0 then silence_ms = TIMEOUT_MS end
-  guard("process", positions.identify, for_changes)
   loaded:set()
   -- If possible, the positions are stored before the node logs that the hooks are loaded.
   local claimed <const> = kept:is_ready() and guard("process", kept.claim, kept, for_changes)

@@ -22,8 +22,10 @@ local PATIENCE_MS <const> = 10000 -- how long a hook waits for a silent member, 
 -- was cut off before its end.
 local function pass_on(self, response, number)
   local position <const>, on <const>, index <const> = self.position, self.on, response.index
-  local attempts <const> = position.attempts
-  local why
+  local attempts, why = position.attempts, nil
+  for _, call in ipairs(self.interrupted) do
+    if call.after == index - 1 and call.count == number - 1 then attempts = math.max(attempts, call.attempts) end
+  end
   if attempts >= M.ATTEMPTS_MAX then
     response:skip()
     why = ("the call was interrupted %d times"):format(attempts)
@@ -108,6 +110,24 @@ local function fill_gap(self, gap)
   position:move(last, 0, 0)
 end
 
+local function pass_on_up_to(self, last)
+  local nodes <const>, last_problem = self.nodes, nil
+  while self.position.after < last do
+    local _, failure <const> = read_from(self, nodes.own, last, WAIT_MS)
+    if not failure then
+      last_problem, self.was_overtaken = nil, false
+    elseif failure.start then
+      fill_gap(self, failure)
+    else
+      if not failure.is_temporary and failure.text ~= last_problem then
+        self.on.failed(failure.text)
+        last_problem = failure.text
+      end
+      nodes.own.clock:sleep(PAUSE_MS)
+    end
+  end
+end
+
 --- Passes on the changes. Never returns.
 -- @param position
 -- @tparam table nodes
@@ -121,21 +141,18 @@ end
 -- @tparam function on.failed gets a message if the node refuses the requests; they are repeated
 -- @tparam function on.repeating gets true before an interrupted call is repeated, and false afterwards
 function M.follow(position, nodes, on)
-  local self <const>, last_problem = { position = position, nodes = nodes, on = on }, nil
-  while true do
-    local _, failure <const> = read_from(self, nodes.own, math.maxinteger, WAIT_MS)
-    if not failure then
-      last_problem, self.was_overtaken = nil, false
-    elseif failure.start then
-      fill_gap(self, failure)
-    else
-      if not failure.is_temporary and failure.text ~= last_problem then
-        on.failed(failure.text)
-        last_problem = failure.text
-      end
-      nodes.own.clock:sleep(PAUSE_MS)
-    end
-  end
+  pass_on_up_to({ position = position, nodes = nodes, on = on, interrupted = {} }, math.maxinteger)
+end
+
+--- Like M.follow, but returns after the last log entry that has an interrupted call. The earlier attempts count.
+-- @param position
+-- @tparam table nodes
+-- @tparam table on
+-- @tparam {table,...} interrupted the positions at which calls were interrupted
+function M.repeat_interrupted(position, nodes, on, interrupted)
+  local last = 0
+  for _, call in ipairs(interrupted) do last = math.max(last, call.after + 1) end
+  pass_on_up_to({ position = position, nodes = nodes, on = on, interrupted = interrupted }, last)
 end
 
 return M

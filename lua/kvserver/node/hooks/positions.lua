@@ -196,27 +196,36 @@ local function load_records(self)
   return records, text
 end
 
--- Returns the record with the least progress among those that `matches` accepts. At one change, the highest number of
--- attempts counts, because otherwise a fatal change would be repeated for ever.
-local function find_earliest(records, matches)
-  local earliest
+-- Returns the records of which one is that of a hook, and a key that all hooks with these records share. Hooks with one
+-- prefix can be told apart only by their code, and only while none of them has changed. Their order says nothing,
+-- because `pairs` changes it in each process.
+local function find_candidates(records, id, variant)
+  local same_prefix <const>, same_code <const> = {}, {}
   for _, record in ipairs(records) do
-    if matches(record) then
-      earliest = earliest or record
-      local is_level <const> = record.after == earliest.after and record.count == earliest.count
-      if is_level and record.attempts > earliest.attempts then earliest = record end
-      if not is_level and is_before(record, earliest) then earliest = record end
-    end
+    if record.id == id then table.insert(same_prefix, record) end
+    if record.id == id and record.variant == variant then table.insert(same_code, record) end
+  end
+  if same_code[1] then return same_code, string.pack("i8 I4", id, variant) end
+  return same_prefix, id
+end
+
+-- Returns the record with the least progress. At one change, the highest number of attempts counts.
+local function find_earliest(records)
+  local earliest = records[1]
+  for _, record in ipairs(records) do
+    local is_level <const> = record.after == earliest.after and record.count == earliest.count
+    if is_level and record.attempts > earliest.attempts then earliest = record end
+    if not is_level and is_before(record, earliest) then earliest = record end
   end
   return earliest
 end
 
--- Returns the record at which a hook continues. Hooks with one prefix can be told apart only by their code, and only
--- while none of them has changed. Otherwise, they continue at their earliest record, so that none gets the position of
--- a faster one.
-local function find_record(records, id, variant)
-  return find_earliest(records, function(record) return record.id == id and record.variant == variant end)
-    or find_earliest(records, function(record) return record.id == id end)
+local function find_interrupted(records)
+  local list <const> = {}
+  for _, record in ipairs(records) do
+    if record.attempts > 0 then list[#list + 1] = record end
+  end
+  return list
 end
 
 local function note_write_error(self, why)
@@ -227,45 +236,6 @@ local function note_write_error(self, why)
 end
 
 -- ---- in the process of the hooks ----
-
--- Returns the code of a function, a string itself, or the strings in a plain table. Other values, such as a time or a
--- connection, would differ in the next process.
-local function text_of(value)
-  if type(value) == "string" then return value end
-  if type(value) == "function" then return select(2, pcall(string.dump, value, true)) end
-  if type(value) ~= "table" or getmetatable(value) then return "" end
-  local strings <const> = {}
-  for _, item in pairs(value) do
-    if type(item) == "string" then strings[#strings + 1] = item end
-  end
-  table.sort(strings)
-  return table.concat(strings, "\0")
-end
-
---- Gives each hook the `code` that Positions:claim needs. A loop or a wrapper can add several closures of one function
--- for one prefix. The upvalues in which they differ count as their code, so that each keeps its own position.
--- @tparam {table,...} hooks the `prefix` and the function `f` of each hook
-function M.identify(hooks)
-  local groups <const> = {}
-  for _, hook in ipairs(hooks) do
-    hook.code = text_of(hook.f)
-    local key <const> = string.pack("ss", hook.prefix, hook.code)
-    groups[key] = groups[key] or {}
-    table.insert(groups[key], hook)
-  end
-  for _, group in pairs(groups) do
-    local f <const> = group[1].f -- can also be a table with __call
-    for number = 1, type(f) == "function" and debug.getinfo(f, "u").nups or 0 do
-      local values <const>, differs = {}, false
-      for i, hook in ipairs(group) do
-        local _, value <const> = debug.getupvalue(hook.f, number)
-        values[i] = value
-        differs = differs or not rawequal(value, values[1])
-      end
-      for i, hook in ipairs(differs and group or {}) do hook.code = hook.code .. "\0" .. text_of(values[i]) end
-    end
-  end
-end
 
 --- Returns whether the node has stored where hooks begin. The next two functions need this.
 -- @treturn boolean
@@ -288,20 +258,28 @@ end
 --   * after: the hook has got all changes up to this index
 --   * count: and this number of changes of the next entry
 --   * attempts: this many calls for the following change have begun
+--   * group: the numbers of the hooks that cannot be told apart from this one, including its own. They all continue at
+--     the earliest of their records, so that none gets the position of a faster one. `group.interrupted` lists those
+--     records whose call has not returned
 -- @tparam {table,...} hooks the `prefix` of each hook, and its `code`: a text that changes with its function
 -- @treturn ?{table,...} the position of each hook; nil if the disk cannot be read, in which case nothing has changed
 function Positions:claim(hooks)
   local records <const>, on_disk = load_records(self)
   if not records then return nil end
   local series <const>, sums <const>, list <const>, texts <const> = get(self, SERIES), {}, {}, {}
-  -- A sum does not depend on the order of the hooks, which `pairs` changes in each process.
+  local groups <const> = {}
+  -- A sum does not depend on the order of the hooks.
   for _, hook in ipairs(hooks) do sums[hook.prefix] = (sums[hook.prefix] or 0) + hash_of(hook.code, 0) end
   for i, hook in ipairs(hooks) do
     local prefix <const> = hook.prefix
     local id <const> = hash_of(prefix, series * MIXER)
     local variant <const> = hash_of(hook.code, id + sums[prefix]) * MIXER >> 32
-    local position <const>, record <const> = self:temporary(prefix, 0), find_record(records, id, variant)
+    local candidates <const>, key = find_candidates(records, id, variant)
+    local position <const>, record <const> = self:temporary(prefix, 0), find_earliest(candidates)
     if record then position:move(record.after, record.count, record.attempts) end
+    groups[key] = groups[key] or { interrupted = find_interrupted(candidates) }
+    position.group = groups[key]
+    table.insert(position.group, i)
     texts[i] = encode(id, variant, position.after, position.count, position.attempts)
     position.owner, position.id, position.variant = self, id, variant
     position.offset, position.stored, list[i] = (i - 1) * RECORD_BYTES, texts[i], position
@@ -335,6 +313,19 @@ function Position:move(after, count, attempts)
     note_write_error(owner, why)
   end
   assert(owner.memory.write(HEADER_BYTES + self.offset, text))
+end
+
+--- Returns one position for several that are equal. Moving it moves and stores all of them.
+-- @tparam {table,...} list
+-- @return the position
+function M.join(list)
+  local first <const> = list[1]
+  local joint <const> = { prefix = first.prefix, after = first.after, count = first.count, attempts = first.attempts }
+  function joint:move(after, count, attempts)
+    self.after, self.count, self.attempts = after, count, attempts
+    for _, position in ipairs(list) do position:move(after, count, attempts) end
+  end
+  return joint
 end
 
 return M
