@@ -250,12 +250,15 @@ describe("--hooks", function()
       start(([[local n = tonumber(kv.add "starts")
         for _, port in ipairs { %s } do
           on("change", "k", function(change)
+            print(port .. " begins")
             if port ~= 2 then require("kvserver.task").sleep(n == 1 and 1e9 or 20) end
             if port == 2 and change.value == "fatal" then print "is fatal" os.exit(1) end
             print(port .. " has " .. change.value)
           end)
         end]]):format(order))
-      for _, value in ipairs { "first", "second", "fatal", "last" } do c:put("k", value) end
+      c:put("k", "first")
+      wait_log(node, "%d begins", 3)
+      for _, value in ipairs { "second", "fatal", "last" } do c:put("k", value) end
       for port = 1, 3 do
         for _, value in ipairs { "first", "second", "last" } do wait_log(node, port .. " has " .. value) end
       end

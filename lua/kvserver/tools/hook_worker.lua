@@ -176,7 +176,7 @@ end
 -- run ahead of the slowest again and again, and its attempts would never add up.
 local function follow_changes_of_group(group, claimed, joint)
   local function changed(change)
-    -- The order alternates, so that the hooks on both sides of a fatal one get the change.
+    -- The order alternates. So if the file adds its hooks in a fixed order, those after a fatal one get the change.
     local is_reversed <const> = joint.attempts % 2 == 0
     for turn = 1, #group do
       local copy <const> = {}
