@@ -2,7 +2,7 @@
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
-local kvsm = require "kvserver.kvsm"
+local kvsm = require "native.kvsm"
 local nodes = require "spec.support.nodes"
 local types = require "kvserver.types"
 local wait_until = require "spec.support.wait_until"

@@ -47,18 +47,6 @@ describe("the former Lua modules", function()
     assert.matches("2 seeds.*kill: %d.*PASS", result.stdout)
     assert.matches("--trace: has no effect", result.stderr, 1, true)
   end)
-
-  it("are part of the program", function()
-    local result <const> = child.run_script [[
-      package.cpath = ""
-      local sm <close> = require("kvserver.kvsm").new()
-      local types <const> = require "kvserver.types"
-      sm:apply(1, types.decode_command(types.encode_command { op = "put", key = "k", value = "v" }))
-      local parser <const> = require("kvserver.http").parser { kind = "request" }
-      print((sm:get "k"), types.limits.client_id_bytes_max, parser:feed("GET /a HTTP/1.1\r\nHost: h\r\n\r\n")[1].path)
-    ]]
-    assert.same({ "v\t256\t/a\n", "" }, { result.stdout, result.stderr })
-  end)
 end)
 
 describe("the former names in scenarios", function()

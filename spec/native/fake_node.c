@@ -20,6 +20,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "command.h"
 #include "distributedkv/consensus.h"
 #include "distributedkv/internal.h"
 #include "io/loop.h"

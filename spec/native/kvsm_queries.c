@@ -5,10 +5,10 @@
  *   expect_replay(sm, index)
  *   replayed_index(server) -> the index that this node has passed to kvsm_expect_replay */
 #include "binding.h"
+#include "kvsm.h"
 #include "kvsm/kvsm_internal.h"
 #include "kvsm/work.h"
 #include "script/bindings/node/lua_server.h"
-#include "script/bindings/parts/lua_kvsm.h"
 
 int luaopen_native_kvsm_queries(lua_State *L);
 

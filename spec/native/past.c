@@ -13,11 +13,11 @@
  * placed, and before each step. It must not raise an error. */
 #include <lauxlib.h>
 
+#include "kvsm.h"
 #include "kvsm/kvsm_internal.h"
 #include "kvsm/overlay.h"
 #include "kvsm/work.h"
 #include "script/bindings/lua_values.h"
-#include "script/bindings/parts/lua_kvsm.h"
 
 int luaopen_native_past(lua_State *L);
 

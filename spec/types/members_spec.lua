@@ -191,7 +191,7 @@ end)
 
 describe("a command of a newer version", function()
   it("is distinguished from malformed bytes, with a message that names both levels", function()
-    local level <const> = require("kvserver.types").command_level
+    local level <const> = require("native.types").command_level
     assert.equal(("the cluster uses commands of level %d, but this version supports at most level %d; " ..
       "install a newer version"):format(level + 1, level), members.explain(members.level_command(level + 1)))
     assert.equal(("the log has the unknown operation 99, but this version supports at most level %d; " ..

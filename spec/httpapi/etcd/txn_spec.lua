@@ -1,7 +1,7 @@
 -- Tests nested and large transactions, and compares on intervals. spec/clients/etcd/compare.py compares them with etcd.
 local etcd = require "spec.support.etcd"
 local etcd_txn = require "spec.support.etcd_txn"
-local types = require "kvserver.types"
+local types = require "native.types"
 
 local DUPLICATE <const> = "3 etcdserver: duplicate key given in txn request"
 local TOO_MANY <const> = "3 etcdserver: too many operations in txn request"

@@ -1,16 +1,15 @@
-/* Converts commands to Lua tables and back:
+/* Converts commands to Lua tables:
  *
  *   {op = "put", client_id = "c1", seq = 7, key = "k", value = "v"}
- *   {op = "delete", key = "k"}                       without client_id and seq, retries are not detected
- *   {op = "delete", key = "k", fingerprint = 9, is_idempotency_key = true}     these fields are only read from Lua
+ *   {op = "delete", key = "k"}
  *   {op = "delete", key = "k", if_modified = 17}     a put or delete may have this condition, or if_exists = true
  *   {op = "cas", key = "k", expected = "", value = "v"}
- *   {op = "add", key = "k", by = 1, min = 0, max = 9, ttl_ms = 60000}      only the key is required
+ *   {op = "add", key = "k", by = 1, min = 0, max = 9, ttl_ms = 60000}
  *   {op = "mput", entries = {{key = "a", value = "1"}, ...}}
  *   {op = "mdelete", keys = {"a", "b"}}
  *   {op = "delete_prefix", prefix = "fruit/", limit = 10000}
  *   {op = "txn", ["if"] = {{key = "a", modified = 17}, ...},       or exists, created or value instead of modified
- *    ["then"] = {{put = "a", value = "1"}, {delete = "b"}, {get = "c"}}, ["else"] = {...}}    each list is optional
+ *    ["then"] = {{put = "a", value = "1"}, {delete = "b"}, {get = "c"}}, ["else"] = {...}}
  *                                                  an operation can also be {add = "k", by = 1, ...}
  *   {op = "put", key = "k", value = "v", ttl_ms = 60000}           or the number of an existing lease: lease = 17
  *   {op = "mput_leased", entries = {{key = "a", value = "1", ttl_ms = 60000}, ...}}
@@ -23,9 +22,7 @@
  *
  * Any command can name an access token by its number: token = 5. For an admin token, it also has is_admin = true.
  *
- * Strings can contain any bytes. A missing field or a wrong type raises an error that names the field
- * ("entries[2].key: expected a string, got nil"). Most of the content is not checked: see command_validate. All
- * functions run on the loop thread. */
+ * Strings can contain any bytes. All functions run on the loop thread. */
 #ifndef KV_SCRIPT_LUA_COMMAND_H
 #define KV_SCRIPT_LUA_COMMAND_H
 
@@ -34,14 +31,7 @@
 #include "raft/storage/storage.h"
 #include "types/command.h"
 
-/* Encodes the command in the table at `index`. Pushes one value, which owns the encoding. The result and `out` point
- * into the encoding, and are valid while the pushed value is on the stack. */
-struct bytes lua_command_push(lua_State *L, int index, struct command *out);
-
 void lua_command_push_table(lua_State *L, const struct command *command);
-/* Adds the result of a transaction to the table at the top of the stack: either the fields `succeeded` and `results`,
- * or the field `condition`. Does nothing for the results of other commands. */
-void lua_command_set_txn(lua_State *L, const struct apply_result *result);
 /* Pushes a list of the log entries in `encoded` (see raft/storage/storage.h). `index` is the log index of the first
  * entry. Each entry is a table as above, with the additional fields `index` and `term`. Special cases:
  *   - an entry without a command has op = "noop";

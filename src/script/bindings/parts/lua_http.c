@@ -1,5 +1,4 @@
-/* kvserver.http: the HTTP parser, the server side of a connection (lua_http_connection.c), the encoding of messages,
- * and percent-encoding.
+/* kvserver.http: the HTTP parser, the encoding of responses, and percent-decoding.
  *
  *   local http = require "kvserver.http"
  *   local parser = http.parser{kind = "request", max_body = 1024}
@@ -167,14 +166,6 @@ static const luaL_Reg parser_methods[] = {{"feed", feed_parser},
 
 /* ---- coding ---- */
 
-static int percent_encode(lua_State *L) {
-  struct bytes text = lua_check_bytes(L, 1);
-  struct buffer *out = lua_buffer_push(L);
-  http_percent_encode(text, out);
-  lua_buffer_push_string(L, out);
-  return 1;
-}
-
 /* percent_decode(text) -> bytes, or nil and a message */
 static int percent_decode(lua_State *L) {
   struct bytes raw = lua_check_bytes(L, 1);
@@ -186,32 +177,6 @@ static int percent_decode(lua_State *L) {
   luaL_pushfail(L);
   lua_pushliteral(L, "percent_decode: expected two hexadecimal digits after %");
   return 2;
-}
-
-/* query_find(query, name) -> the raw value, or nil */
-static int query_find(lua_State *L) {
-  struct bytes query = lua_check_bytes(L, 1);
-  const char *name = luaL_checkstring(L, 2);
-  struct bytes raw;
-  if (http_query_find(query, name, &raw)) {
-    lua_pushlstring(L, (const char *)raw.data, raw.len);
-  } else {
-    lua_pushnil(L);
-  }
-  return 1;
-}
-
-/* encode_request(method, target, host, extra, body) -> bytes */
-static int encode_request(lua_State *L) {
-  const char *method = luaL_checkstring(L, 1);
-  struct bytes target = lua_check_bytes(L, 2);
-  struct bytes host = lua_check_bytes(L, 3);
-  struct bytes extra = opt_bytes(L, 4);
-  struct bytes body = opt_bytes(L, 5);
-  struct buffer *out = lua_buffer_push(L);
-  http_encode_request(out, method, target, host, extra, body);
-  lua_buffer_push_string(L, out);
-  return 1;
 }
 
 /* encode_response(status, content_type or nil, extra, body, head_only, close) -> bytes */
@@ -235,12 +200,7 @@ static int reason(lua_State *L) {
 }
 
 static const luaL_Reg functions[] = {{"parser", new_parser},
-                                     {"connection", lua_http_connection},
-                                     {"shared", lua_http_shared},
-                                     {"percent_encode", percent_encode},
                                      {"percent_decode", percent_decode},
-                                     {"query_find", query_find},
-                                     {"encode_request", encode_request},
                                      {"encode_response", encode_response},
                                      {"reason", reason},
                                      {NULL, NULL}};

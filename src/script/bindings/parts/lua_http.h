@@ -1,4 +1,4 @@
-/* Declarations that the files of the kvserver.http binding share. */
+/* Converts HTTP messages to Lua tables. */
 #ifndef KV_SCRIPT_LUA_HTTP_H
 #define KV_SCRIPT_LUA_HTTP_H
 
@@ -10,10 +10,5 @@
  * have headers (a list of {name =, value =}), body, keep_alive and http_1_0. May raise an error. Borrows the
  * message. */
 void lua_http_push_message(lua_State *L, const struct http_message *message);
-
-/* connection(options) -> a connection; see lua_http_connection.c. */
-int lua_http_connection(lua_State *L);
-/* shared(memory_bytes_max) -> an object with limits that several connections share. */
-int lua_http_shared(lua_State *L);
 
 #endif

@@ -1,6 +1,6 @@
-/* The part of kvserver.types for commands and their encoding, digests, names and limits.
+/* native.types: kvserver.types, with functions for commands and their encoding, digests, names and limits.
  *
- *   local types = require "kvserver.types"
+ *   local types = require "native.types"
  *   local bytes = types.encode_command{op = "put", client_id = "c1", seq = 1, key = "k", value = "v"}
  *   types.decode_command(bytes).value  --> "v" */
 #include <lauxlib.h>
@@ -8,10 +8,13 @@
 
 #include "base/hash.h"
 #include "base/thresholds.h"
+#include "command.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/parts/lua_command.h"
 #include "types/config.h"
+
+int luaopen_native_types(lua_State *L);
 
 static int fail(lua_State *L, const char *message) {
   luaL_pushfail(L);
@@ -144,7 +147,7 @@ static void set_policies(lua_State *L) {
   lua_setfield(L, -2, "write_modes");
 }
 
-void lua_types_add_commands(lua_State *L) {
+int luaopen_native_types(lua_State *L) {
   static const luaL_Reg functions[] = {{"encode_command", encode_command},
                                        {"decode_command", decode_command},
                                        {"validate_command", validate_command},
@@ -153,8 +156,10 @@ void lua_types_add_commands(lua_State *L) {
                                        {"hash_add", hash_add},
                                        {"hash_sub", hash_sub},
                                        {NULL, NULL}};
+  luaopen_kvserver_types(L);
   luaL_setfuncs(L, functions, 0);
   set_limits(L);
   set_err_codes(L);
   set_policies(L);
+  return 1;
 }

@@ -1,6 +1,6 @@
 /* The ordered map of the state machine as a Lua value, for specs that compare it with a model. */
-#ifndef KV_SCRIPT_LUA_KVMAP_H
-#define KV_SCRIPT_LUA_KVMAP_H
+#ifndef KV_SPEC_KVMAP_H
+#define KV_SPEC_KVMAP_H
 
 #include <lua.h>
 

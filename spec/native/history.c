@@ -1,4 +1,4 @@
-#include "script/bindings/parts/lua_history.h"
+#include "history.h"
 
 #include "script/bindings/lua_values.h"
 

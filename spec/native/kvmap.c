@@ -1,4 +1,4 @@
-#include "script/bindings/parts/lua_kvmap.h"
+#include "kvmap.h"
 
 #include <lauxlib.h>
 #include <stdlib.h>

@@ -1,6 +1,6 @@
-/* kvserver.kvsm: the state machine (kvsm/kvsm.h).
+/* native.kvsm: the state machine (kvsm/kvsm.h).
  *
- *   local kvsm = require "kvserver.kvsm"
+ *   local kvsm = require "native.kvsm"
  *   local sm <close> = kvsm.new()                                   or kvsm.new{clients_max = 3, history_bytes = 4096}
  *   sm:apply(1, {op = "put", key = "k", value = "v"})               -> {ok = true}; also takes an encoded command
  *   sm:apply_noop(2)
@@ -8,12 +8,12 @@
  *   sm:lease(3) -> {ttl_ms =, expires_in_ms =, keys =} | nil
  *   sm:lease_keys(3) -> {key, ...}
  *   sm:leases() -> {time_ms =, leases =, first_deadline_ms =, ended =}
- *   sm:marks("k") -> {flags =, lock_index =, session =}      sm:sessions() -> see lua_consul.h
+ *   sm:marks("k") -> {flags =, lock_index =, session =}      sm:sessions() -> see push_sessions
  *   sm:mget{"k", "x"} -> {k = "v"}      sm:last_seen("c1") -> seq | nil
  *   sm:scan{prefix = "a", after = "ab", before = "ax", reverse = true, limit = 10, bytes_max = n}
  *     -> {{key =, value =, created =, modified =}, ...}, more
  *   sm:stats() -> {last_applied =, keys =, clients =, bytes =, level =, digest =, keys_digest =}
- *   sm:changes(after) -> see lua_history.h
+ *   sm:changes(after) -> see history.h
  *   sm:resize_history(bytes)
  *   sm:members() -> the index of the configuration, and the encoded configuration if there is one
  *   sm:snapshot() -> text       sm:restore(text [, piece_bytes]) -> true | nil, message
@@ -21,24 +21,25 @@
  *   sm:snapshot_bytes_max() -> an upper bound on the size of sm:snapshot()
  *   sm:reclaim(steps) -> more   frees memory in small steps; `more` is true if there is more to do
  *   sm:close()
- *   kvsm.map() -> map           see lua_kvmap.h */
-#include "script/bindings/parts/lua_kvsm.h"
+ *   kvsm.map() -> map           see kvmap.h */
+#include "kvsm.h"
 
 #include <lauxlib.h>
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "command.h"
+#include "history.h"
+#include "kvmap.h"
 #include "kvsm/kvsm.h"
 #include "kvsm/overlay.h"
-#include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
-#include "script/bindings/parts/lua_command.h"
 #include "script/bindings/parts/lua_consul.h"
-#include "script/bindings/parts/lua_history.h"
-#include "script/bindings/parts/lua_kvmap.h"
 
-#define MACHINE_TYPE "kvserver.kvsm"
-#define VIEW_TYPE    "kvserver.kvsm.view"
+int luaopen_native_kvsm(lua_State *L);
+
+#define MACHINE_TYPE "native.kvsm"
+#define VIEW_TYPE    "native.kvsm.view"
 
 /* A reference-counted state machine. Lua can finalize the userdata that use the state machine in any order, so the last
  * one frees it. */
@@ -66,6 +67,108 @@ struct kvsm *lua_kvsm_check(lua_State *L) {
   struct machine_handle *handle = luaL_checkudata(L, 1, MACHINE_TYPE);
   if (handle->shared == NULL) luaL_error(L, "the state machine is closed");
   return handle->shared->sm;
+}
+
+/* ---- transactions and sessions as tables ---- */
+
+static void set_bytes(lua_State *L, const char *field, struct bytes value) {
+  lua_push_bytes(L, value);
+  lua_setfield(L, -2, field);
+}
+
+/* Adds the result of a transaction to the table at the top of the stack: either the fields `succeeded` and `results`,
+ * or the field `condition`. Does nothing for the results of other commands. */
+static void set_txn_result(lua_State *L, const struct apply_result *result) {
+  if (!result->is_txn) return;
+  if (!result->ok) {
+    if (err_code_is_of_add(result->err_code))
+      lua_set_integer(L, "operation", result->operation);
+    else
+      lua_set_integer(L, "condition", result->condition);
+    return;
+  }
+  lua_set_boolean(L, "succeeded", result->succeeded);
+  if (!result->has_results) return;
+  struct bytes rest = result->results;
+  struct txn_result part;
+  lua_newtable(L);
+  for (lua_Integer at = 1; txn_next_result(&rest, &part); at++) {
+    lua_createtable(L, 0, 4);
+    lua_set_integer(L, part.op == TXN_DELETE ? "deleted" : "modified", part.number);
+    if (part.lease != 0) lua_set_integer(L, "lease", part.lease);
+    if (part.expires_in_ms != 0) lua_set_integer(L, "expires_in_ms", part.expires_in_ms);
+    if (part.is_omitted)
+      lua_set_boolean(L, "omitted", true);
+    else if ((part.op == TXN_GET || part.op == TXN_ADD) && part.number > 0)
+      set_bytes(L, "value", part.value);
+    lua_seti(L, -2, at);
+  }
+  lua_setfield(L, -2, "results");
+}
+
+/* Sets `flags` and `lock_index`, and `session` if the key has a holder. */
+static void set_marks(lua_State *L, struct key_marks marks) {
+  lua_set_integer(L, "flags", marks.flags);
+  lua_set_integer(L, "lock_index", marks.lock_index);
+  if (session_id_is_set(marks.holder)) lua_consul_set_session_id(L, marks.holder);
+}
+
+/* Sets `results`: a list of {position =, outcome =, key =, value =, created =, modified =}, with the marks. `position`
+ * counts from 0, and `outcome` is a name such as "ok" or "delayed". */
+static void set_consul_results(lua_State *L, struct bytes results) {
+  static const char *const outcomes[] = {[OUTCOME_OK] = "ok",
+                                         [OUTCOME_NO_KEY] = "no_key",
+                                         [OUTCOME_KEY_EXISTS] = "key_exists",
+                                         [OUTCOME_OTHER_INDEX] = "other_index",
+                                         [OUTCOME_OTHER_HOLDER] = "other_holder",
+                                         [OUTCOME_DELAYED] = "delayed",
+                                         [OUTCOME_MISSING_SESSION] = "missing_session",
+                                         [OUTCOME_MALFORMED_SESSION] = "malformed_session",
+                                         [OUTCOME_NO_SESSION] = "no_session",
+                                         [OUTCOME_FOREIGN_SESSION] = "foreign_session",
+                                         [OUTCOME_TOO_LARGE] = "too_large"};
+  struct consul_result result;
+  lua_newtable(L);
+  for (lua_Integer at = 1; consul_next_result(&results, &result); at++) {
+    lua_createtable(L, 0, 9);
+    lua_set_integer(L, "position", result.position);
+    lua_set_string(L, "outcome", outcomes[result.outcome]);
+    set_bytes(L, "key", result.entry.key);
+    set_bytes(L, "value", result.entry.value);
+    lua_set_integer(L, "created", result.entry.created);
+    lua_set_integer(L, "modified", result.entry.modified);
+    set_marks(L, result.entry.marks);
+    lua_seti(L, -2, at);
+  }
+  lua_setfield(L, -2, "results");
+}
+
+/* Pushes a list of all sessions. Each has the fields of session_create, `created`, `expires_in_ms` and `token`.
+ * The sessions are copied first, because an error in Lua must not leave the view unreleased. */
+static void push_sessions(lua_State *L, struct kvsm *sm) {
+  struct buffer *copies = lua_buffer_push(L), encoded = {0};
+  struct kvsm_view *view = kvsm_view_take(sm);
+  uint64_t time_ms = kvsm_view_time_ms(view);
+  struct session session = {.created = 0};
+  while (session_id_next(&session.id) && kvsm_view_session_from(view, session.id, &session)) {
+    buffer_clear(&encoded);
+    session_encode(&session, &encoded);
+    command_append_item(copies, OP_BATCH_DELETE, buffer_view(&encoded), bytes_make(NULL, 0));
+  }
+  buffer_deinit(&encoded);
+  kvsm_view_release(sm, view);
+  struct bytes rest = buffer_view(copies), record, nothing;
+  lua_newtable(L);
+  for (lua_Integer at = 1; command_next_item(OP_BATCH_DELETE, &rest, &record, &nothing); at++) {
+    CHECK(session_decode(record, &session));
+    lua_createtable(L, 0, 10);
+    lua_consul_set_session(L, &session);
+    lua_set_integer(L, "created", session.created);
+    lua_set_integer(L, "expires_in_ms", session.deadline_ms > time_ms ? session.deadline_ms - time_ms : 0);
+    if (session.owner != 0) lua_set_integer(L, "token", session.owner);
+    lua_seti(L, -2, at);
+  }
+  lua_remove(L, -2);
 }
 
 /* ---- creation ---- */
@@ -132,8 +235,8 @@ static int push_result(lua_State *L, const struct command *command, const struct
     lua_pushinteger(L, (lua_Integer)result->modified);
     lua_setfield(L, -2, "modified");
   }
-  lua_command_set_txn(L, result);
-  if (command->op == OP_CONSUL_TXN) lua_consul_set_results(L, result->results);
+  set_txn_result(L, result);
+  if (command->op == OP_CONSUL_TXN) set_consul_results(L, result->results);
   if (command->op == OP_ETCD_TXN && result->ok) set_etcd_results(L, result);
   if (result->lease > 0) lua_set_integer(L, "lease", result->lease);
   if (result->ttl_ms > 0) lua_set_integer(L, "ttl_ms", result->ttl_ms);
@@ -372,12 +475,12 @@ static int machine_marks(lua_State *L) {
   struct key_marks marks = kvsm_view_marks(view, key);
   kvsm_view_release(sm, view);
   lua_newtable(L);
-  lua_consul_set_marks(L, marks);
+  set_marks(L, marks);
   return 1;
 }
 
 static int machine_sessions(lua_State *L) {
-  lua_consul_push_sessions(L, lua_kvsm_check(L));
+  push_sessions(L, lua_kvsm_check(L));
   return 1;
 }
 
@@ -564,7 +667,7 @@ static const luaL_Reg view_methods[] = {{"index", view_index},  {"write", view_w
 
 static const luaL_Reg functions[] = {{"new", machine_new}, {"map", lua_kvmap_new}, {NULL, NULL}};
 
-int luaopen_kvserver_kvsm(lua_State *L) {
+int luaopen_native_kvsm(lua_State *L) {
   lua_register_type(L, MACHINE_TYPE, machine_methods);
   lua_register_type(L, VIEW_TYPE, view_methods);
   lua_kvmap_register(L);

@@ -1,4 +1,5 @@
-/* The server side of an HTTP connection (http/connection.h). The spec passes the received bytes and the time.
+/* native.http: kvserver.http, with functions that encode requests, and with the server side of an HTTP connection
+ * (http/connection.h). The spec passes the received bytes and the time to a connection.
  *
  *   local connection = http.connection{
  *     handle = function(request, exchange) exchange:reply(200, "text/plain", "", "hello") end,
@@ -39,13 +40,16 @@
 #include <lua.h>
 
 #include "http/connection.h"
+#include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
 #include "script/bindings/parts/lua_http.h"
 #include "types/limits.h"
 
-static const char *const connection_type = "kvserver.http.connection";
-static const char *const exchange_type = "kvserver.http.exchange";
-static const char *const shared_type = "kvserver.http.shared";
+int luaopen_native_http(lua_State *L);
+
+static const char *const connection_type = "native.http.connection";
+static const char *const exchange_type = "native.http.exchange";
+static const char *const shared_type = "native.http.shared";
 
 enum { OPTIONS_SLOT = 1, ERROR_SLOT, SLOTS };                /* indices of a connection's user values */
 enum { REQUEST_TIMEOUT_MS = 5000, IDLE_TIMEOUT_MS = 60000 }; /* default timeouts of a connection */
@@ -606,7 +610,7 @@ static int shared_requests(lua_State *L) {
   return 0;
 }
 
-int lua_http_shared(lua_State *L) {
+static int new_shared(lua_State *L) {
   static const luaL_Reg methods[] = {{"used", shared_used}, {"requests", shared_requests}, {NULL, NULL}};
   lua_Integer bytes_max = luaL_checkinteger(L, 1);
   luaL_argcheck(L, bytes_max > 0, 1, "expected 1 or more");
@@ -618,7 +622,7 @@ int lua_http_shared(lua_State *L) {
   return 1;
 }
 
-int lua_http_connection(lua_State *L) {
+static int new_connection(lua_State *L) {
   luaL_checktype(L, 1, LUA_TTABLE);
   lua_settop(L, 1);
   if (lua_getfield(L, 1, "handle") != LUA_TFUNCTION) return luaL_error(L, "handle: expected a function");
@@ -651,5 +655,54 @@ int lua_http_connection(lua_State *L) {
   lua_getfield(L, 1, "client");
   http_connection_set_client(connection->connection, (struct bytes){0}, (uint32_t)luaL_optinteger(L, -1, 0));
   lua_pop(L, 1);
+  return 1;
+}
+
+/* ---- coding ---- */
+
+static struct bytes opt_bytes(lua_State *L, int index) {
+  return lua_isnoneornil(L, index) ? (struct bytes){0} : lua_check_bytes(L, index);
+}
+
+static int percent_encode(lua_State *L) {
+  struct bytes text = lua_check_bytes(L, 1);
+  struct buffer *out = lua_buffer_push(L);
+  http_percent_encode(text, out);
+  lua_buffer_push_string(L, out);
+  return 1;
+}
+
+/* query_find(query, name) -> the raw value, or nil */
+static int query_find(lua_State *L) {
+  struct bytes query = lua_check_bytes(L, 1);
+  const char *name = luaL_checkstring(L, 2);
+  struct bytes raw;
+  if (http_query_find(query, name, &raw)) {
+    lua_pushlstring(L, (const char *)raw.data, raw.len);
+  } else {
+    lua_pushnil(L);
+  }
+  return 1;
+}
+
+/* encode_request(method, target, host, extra, body) -> bytes */
+static int encode_request(lua_State *L) {
+  const char *method = luaL_checkstring(L, 1);
+  struct bytes target = lua_check_bytes(L, 2);
+  struct bytes host = lua_check_bytes(L, 3);
+  struct bytes extra = opt_bytes(L, 4);
+  struct bytes body = opt_bytes(L, 5);
+  struct buffer *out = lua_buffer_push(L);
+  http_encode_request(out, method, target, host, extra, body);
+  lua_buffer_push_string(L, out);
+  return 1;
+}
+
+int luaopen_native_http(lua_State *L) {
+  static const luaL_Reg functions[] = {{"connection", new_connection},     {"shared", new_shared},
+                                       {"percent_encode", percent_encode}, {"query_find", query_find},
+                                       {"encode_request", encode_request}, {NULL, NULL}};
+  luaopen_kvserver_http(L);
+  luaL_setfuncs(L, functions, 0);
   return 1;
 }

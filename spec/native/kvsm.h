@@ -1,6 +1,6 @@
-/* Gives other Lua modules access to a state machine of kvserver.kvsm (lua_kvsm.c). */
-#ifndef KV_SCRIPT_LUA_KVSM_H
-#define KV_SCRIPT_LUA_KVSM_H
+/* Gives other Lua modules access to a state machine of native.kvsm. */
+#ifndef KV_SPEC_KVSM_H
+#define KV_SPEC_KVSM_H
 
 #include <lua.h>
 

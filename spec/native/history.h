@@ -1,6 +1,6 @@
 /* The history of a state machine (kvsm/history.h) as a Lua value. */
-#ifndef KV_SCRIPT_LUA_HISTORY_H
-#define KV_SCRIPT_LUA_HISTORY_H
+#ifndef KV_SPEC_HISTORY_H
+#define KV_SPEC_HISTORY_H
 
 #include <lua.h>
 
