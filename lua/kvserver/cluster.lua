@@ -48,7 +48,7 @@ local function process_of(self, id)
   return self.processes[id] or address_of(self, id) and mistake.raise(id .. " is not running")
 end
 
--- A program of an earlier release grows a cluster without --bootstrap, and does not know this option.
+-- A test of an upgrade can begin with 0.11.0, which grows a cluster without --bootstrap, and rejects this option.
 local function knows_bootstrap(program)
   return program == process.self() or process.run({ args = { program, "--help" } }).stdout:find "%-%-bootstrap" ~= nil
 end

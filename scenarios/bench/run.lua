@@ -5,12 +5,12 @@ local arguments = require "kvserver.base.arguments"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local mistake = require "kvserver.base.mistake"
-local options = require "kvserver.node.options"
 local peers = require "scenarios.bench.peers"
 local process = require "kvserver.process"
 local results = require "scenarios.bench.results"
 local rounds = require "scenarios.bench.rounds"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 
 -- Each benchmark is a file that returns a list of parts (see rounds.lua).
 local BENCHMARKS <const> = {
@@ -69,8 +69,8 @@ local OPTIONS <const> = {
   { flag = "--before", argument = "PROGRAM", parse = parse_program,
     help = "Another build of kvserver, which takes part in summary, main, sick, followers, search, simulator "
       .. "and network" },
-  { flag = "--rounds", argument = "N", parse = options.integer(1, 100), help = "Number of rounds (default: 5)" },
-  { flag = "--seconds", argument = "N", parse = options.integer(1, 60),
+  { flag = "--rounds", argument = "N", parse = values.integer(1, 100), help = "Number of rounds (default: 5)" },
+  { flag = "--seconds", argument = "N", parse = values.integer(1, 60),
     help = "Duration of a round that measures a rate (default: 2)" },
   { flag = "--scale", argument = "FACTOR", parse = positive_number(100),
     help = "Multiplies the numbers of keys (default: 1)" },
@@ -80,7 +80,7 @@ local OPTIONS <const> = {
     help = "network: the data of a joining member, in MB (default: what TCP carries in about 30 s)" },
   { flag = "--link-loss", argument = "PERCENT", parse = positive_number(10),
     help = "network: the share of the packets that are lost in each direction (default: none)" },
-  { flag = "--link-queue-ms", argument = "N", parse = options.integer(1, 10000),
+  { flag = "--link-queue-ms", argument = "N", parse = values.integer(1, 10000),
     help = "network: the longest wait of a packet for a link with a limited rate (default: 1000 in network_join, "
       .. "60 in network_flood)" },
   { flag = "--link-tls", help = "network: members and clients use TLS" },

@@ -194,11 +194,6 @@ describe("json.encode", function()
 end)
 
 describe("a scenario", function()
-  it("can set the timing of a simulated world with the former fields", function()
-    local c <close> = kv.cluster { nodes = 3, sim = { heartbeat_ms = 10, election_min_ms = 50, election_max_ms = 60 } }
-    assert.truthy(c:wait_leader { within = "290ms" }) -- by default, no election begins so early
-  end)
-
   it("has the assertions of luassert, even if no Lua library is installed", function()
     local result <const> = child.run({ "-", "--seed", "1" }, SCENARIO:format "assert.are.same({ 1 }, { 1 })",
       { LUA_PATH_5_4 = "/nowhere/?.lua", LUA_CPATH_5_4 = "/nowhere/?.so" })

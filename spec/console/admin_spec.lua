@@ -110,18 +110,6 @@ describe("the admin socket", function()
     assert.same({ nil, "expected the id of a voter" }, { w.client:call("raft.transfer", "n2") })
   end)
 
-  it("accepts the old names of renamed commands", function()
-    local dir <close> = directory.new()
-    local w <close> = world { enable_faults = true, data = dir.path }
-    local c <close> = client.connect { port = w.node:port() }
-    c:put("k", "v")
-    assert.equal(1, #w.client:call("raft_log", 1, 1))
-    assert.is_true(w.client:call "snapshot")
-    assert.same({ nil, "this node is already the leader" }, { w.client:call("transfer", "n1") })
-    assert.is_table(w.client:call("faults.disk", { slow_ms = 1 }))
-    assert.equal(1, w.client:call("faults.get").disk.slow_ms)
-  end)
-
   it("answers pipelined requests in order, even if the last line has no line break", function()
     local w <close> = world()
     local lines = {}

@@ -168,12 +168,13 @@ kvserver: kv.foo does not read a key; use kv.get("foo")
     }))
   end)
 
-  it("can be anything in an admin script, which gets one warning for data", function()
+  it("cannot be data in an admin script either", function()
     local w <close> = console.world()
-    local quiet <close> = child.file "kv.cache = {} kv.cache.a = 1 kv.delete = nil print(kv.newer, kv.cache.a)"
-    assert.same({ 0, "nil\t1\nnil\n", "" }, typed(w.path, {}, "-f", quiet.path, "-e", "rawget(kv, 'delete')"))
-    local data <close> = child.file "kv.prefix = 'app/' kv.limit = 2 print(kv.prefix, kv.limit)"
-    assert.same({ 0, "app/\t2\n", 'kvserver: kv.prefix = ... does not store a key; use kv.put("prefix", "app/")\n' },
-      typed(w.path, {}, "-f", data.path))
+    for code, advice in pairs { ["kv.prefix = 'app/'"] = '"prefix", "app/"', ["kv.count = 5"] = '"count", "5"' } do
+      local script <close> = child.file(code)
+      local result <const> = typed(w.path, {}, "-f", script.path)
+      assert.equal(1, result[1])
+      assert.matches("does not store a key; use kv.put(" .. advice .. ")", result[3], 1, true)
+    end
   end)
 end)

@@ -1,6 +1,7 @@
 -- Tests the text of the manual page kvserver(1).
 
 local admin_commands = require "kvserver.admin.commands"
+local arguments = require "kvserver.base.arguments"
 local child = require "spec.support.child"
 local config_file = require "kvserver.node.config_file"
 local manual = require "lua.install.manual"
@@ -24,7 +25,7 @@ describe("the manual", function()
     local text <const> = read(section "OPTIONS" .. "\n")
     for _, row in ipairs(options.rows) do
       local flag <const> = "--" .. row.name .. (row.argument and "  " .. row.argument or "")
-      assert.matches("\n" .. flag .. "\n" .. options.describe(row) .. "\n", text, 1, true)
+      assert.matches("\n" .. flag .. "\n" .. arguments.describe(row) .. "\n", text, 1, true)
     end
   end)
 

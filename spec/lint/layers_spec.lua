@@ -29,11 +29,6 @@ describe("the layers of the Lua modules", function()
     })
   end)
 
-  it("refuse the former name of a module, which would hide its layer", function()
-    assert.same({ "kvserver/base/a.lua:1: kvserver.options: expected its current name kvserver.node.options\n", 1 },
-      check { ["base/a"] = 'require "kvserver.options"' })
-  end)
-
   it("refuse a module that is in no layer", function()
     assert.same({ "kvserver/attic.lua:1: the module is in no layer of spec/lint/layers.lua\n", 1 },
       check { attic = "local M = {}\nreturn M\n" })

@@ -81,3 +81,15 @@ describe("an operation of the user", function()
     end
   end)
 end)
+
+describe("a load", function()
+  it("can have fractions as its frequencies", function()
+    local c <close> = kv.cluster { nodes = 1 }
+    c:wait_leader()
+    local load <const> = c:load { mix = { put = 0.75, get = 0.25 } }
+    kv.sleep "500ms"
+    load:stop()
+    local stats <const> = load:stats()
+    assert.near(0.75, stats.put / (stats.put + stats.get), 0.15)
+  end)
+end)

@@ -9,7 +9,7 @@ local M = {}
 M.WAITING = {
   "external/milestones", "external/milestones_without_status", "external/verdicts", "external/misfits",
   "external/relays", "external/doubts", "external/faults", "external/cli", "external/habits",
-  "scenario/newcomer", "ctl/exit_codes", "console/lock", "world/nodes", "torture/torture",
+  "scenario/newcomer", "ctl/exit_codes", "ctl/lock", "world/nodes", "torture/torture",
   "server/security", "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "world/end",
   "manual/tour", "server/member", "console/restart", "manual/cluster", "hooks/hooks", "scenario/waiting",
   "scenario/idle", "testing_programs/clock", "integration/join", "world/disk", "command_line/serve", "world/faults",

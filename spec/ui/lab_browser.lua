@@ -62,10 +62,9 @@ local function tab_to(text)
   error("Tab does not reach " .. text)
 end
 
--- Returns a recording without the `run` records, which contain the command that replays the run. Also removes
--- the fields from `at_ms` on, which only trace.jsonl has.
+-- Returns a recording without the `run` records, which contain the command that replays the run.
 local function events_of(recording)
-  return (recording:gsub('{"kind":"run"[^\n]*\n', ""):gsub(',"at_ms":[^\n]*', "}"))
+  return (recording:gsub('{"kind":"run"[^\n]*\n', ""))
 end
 
 -- For each lesson: its title, and the steps of a user who follows the instructions on the page.

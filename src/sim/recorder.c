@@ -149,7 +149,6 @@ static void add_attempts(struct buffer *out, const struct sim_attempt *attempts,
     append_ms(out, attempts[i].at_us);
     add_node(out, "node", attempts[i].node);
     add_value(out, "response", bytes_of(attempts[i].response));
-    add_value(out, "answer", bytes_of(attempts[i].response)); /* the former name */
     buffer_append_byte(out, '}');
   }
   buffer_append_byte(out, ']');

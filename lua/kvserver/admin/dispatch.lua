@@ -8,7 +8,6 @@ local commands = require "kvserver.admin.commands"
 local json = require "kvserver.json"
 local log = require "kvserver.log"
 local mistake = require "kvserver.base.mistake"
-local released = require "kvserver.base.released"
 local signature = require "kvserver.base.signature"
 local uv = require "luv"
 local values = require "kvserver.base.values"
@@ -83,9 +82,7 @@ function M.run(context, name, list)
   if list ~= nil and (type(list) ~= "table" or #list == 0 and next(list)) then error("args: expected an array", 0) end
   if name == "attach" then return attach(context, table.unpack(list or {})) end
   if type(name) ~= "string" then error("do: expected the name of a command", 0) end
-  local former <const> = released.admin_commands[name]
-  if former then return former(function(...) return M.run(context, ...) end, list) end
-  local row <const> = commands.by_name[released.command_name(name)]
+  local row <const> = commands.by_name[name]
   if not row then
     error(("do: unknown command %q%s"):format(name, mistake.suggestion(name, values.sorted_keys(commands.by_name))), 0)
   end

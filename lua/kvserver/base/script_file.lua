@@ -2,7 +2,7 @@
 -- console. A byte order mark and the kind of line ends make no difference. If a file is not UTF-8 text, the error says
 -- what the file is. This module also loads the admin scripts that are part of the program (lua/admin).
 --
---     local chunk <const>, why, is_own = script_file.load("lock.lua")
+--     local chunk <const>, why, is_own = script_file.load("rolling_restart.lua")
 local diagnostics = require "kvserver.base.diagnostics"
 local EXIT = require "kvserver.base.exit_codes"
 local lookalikes = require "kvserver.base.lookalikes"

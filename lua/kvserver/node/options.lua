@@ -14,7 +14,6 @@
 --   is_list     true: the value is a list, so a repeated option adds to it
 --   gives_way   true: a node that lacks memory uses less than the default (src/server/budget.h)
 --   of_process  true: the option concerns the process, so kvserver.server does not accept it
-local arguments = require "kvserver.base.arguments"
 local endpoint = require "kvserver.base.endpoint"
 local files = require "kvserver.base.files"
 local types = require "kvserver.types"
@@ -447,9 +446,5 @@ function M.is_used(mode, key)
   end
   return key == mode.key or mode.of_node == true and not M.by_key[key].flag_only
 end
-
--- The scripts of releases find these functions here.
-M.integer, M.duration, M.seconds, M.one_of = values.integer, values.duration, values.seconds, values.one_of
-M.describe = arguments.describe
 
 return M

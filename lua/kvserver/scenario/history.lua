@@ -152,8 +152,7 @@ function M.fields(op)
   for i = 1, #FIELDS do fields[FIELDS[i]] = op[FIELDS[i]] end
   for i, attempt in ipairs(op.attempts or {}) do
     attempts[i] = {
-      node = attempt.node, at = attempt.at, response = attempt.response, answer = attempt.response,
-      number = attempt.number, fault = attempt.fault,
+      node = attempt.node, at = attempt.at, response = attempt.response, number = attempt.number, fault = attempt.fault,
     }
   end
   fields.attempts = json.array(attempts)

@@ -31,20 +31,6 @@ describe(modules_page.PATH, function()
     assert.is_nil(text:match "[%w_/]+%.[ch]%f[^%w_]" or text:match "[%u_]+_MAX" or text:match "struct [%w_]+")
   end)
 
-  it("leaves out names of earlier releases that still work", function()
-    local node <close> = assert(require("kvserver.server").start { listen = "127.0.0.1:0" })
-    local c <close> = require("kvserver.client").connect("127.0.0.1:" .. node:port())
-    local watch <close> = assert(c:watch { prefix = "a", after = 0 })
-    local objects <const> = { server = node, watch = watch }
-    for _, module in ipairs(modules_page.MODULES) do
-      local section <const> = (text .. "\n## "):match("\n## kvserver%." .. module.name .. "\n(.-)\n## ")
-      for _, name in ipairs(module.unlisted or {}) do
-        assert.is_not_nil(require("kvserver." .. module.name)[name] or (objects[module.name] or {})[name], name)
-        assert.not_matches("[.:\n]" .. name .. "[(`]", section)
-      end
-    end
-  end)
-
   it("covers each module that src/manual/scripts.md lists", function()
     local count = 0
     for row in examples.open("src/manual/scripts.md").text:gmatch "\n| (`kvserver[^|]*)" do

@@ -64,7 +64,7 @@ return {
   {
     name = "script-memory-unlimited", seen = "this project",
     bug = "--script-memory-bytes has no effect",
-    spec = "spec/lua_modules/released_spec.lua", expect = { "makes a script fail that needs more memory" },
+    spec = "spec/lua_vm/memory_limit_spec.lua", expect = { "makes a script fail that needs more memory" },
     edits = { { "src/script/bindings/process/lua_program_memory.c", "max.bytes_max = (size_t)bytes_max;",
       "max.bytes_max = 0;" } },
   },

@@ -16,7 +16,6 @@ local files = require "kvserver.base.files"
 local histories = require "kvserver.scenario.history"
 local json = require "kvserver.json"
 local mistake = require "kvserver.base.mistake"
-local released = require "kvserver.base.released"
 local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
 local ui = require "kvserver.ui"
@@ -159,7 +158,7 @@ function M.write(folder, result)
   write_lines(folder.path .. "/verdict.json", { json.encode {
     name = result.name, world = result.world, seed = result.seed, verdict = result.verdict, why = result.why,
     ms = result.ms, operations = result.operations, happened = result.happened, counts = result.counts,
-    gap_ms = result.gap_ms, replay = result.replay, figures = result.counts, caveats = result.caveats,
+    gap_ms = result.gap_ms, replay = result.replay, caveats = result.caveats,
     rule = result.rule, file = result.file, line = result.line, source = result.source, callers = result.callers,
   } })
   local account = {}
@@ -169,7 +168,7 @@ function M.write(folder, result)
   write_lines(folder.path .. "/history.jsonl", history_lines(result.history, world))
   if not world then return end
   local recording <const> = world:recording()
-  write_file(folder.path .. "/trace.jsonl", released.trace(recording))
+  write_file(folder.path .. "/trace.jsonl", recording)
   write_file(folder.path .. "/report.html", page(recording))
   for _, id in ipairs(world:can "log" and world.ids or {}) do
     local path <const> = ("%s/%s.log"):format(folder.path, id)

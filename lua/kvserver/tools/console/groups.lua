@@ -1,8 +1,6 @@
 --- Keeps the groups of commands, such as `kv` and `config`, from being mistaken for the data of the node. A group is an
 -- ordinary table, so `kv.foo = "bar"` would succeed, `kv.foo` would then return "bar", and no key would exist.
---
--- In a statement, such an assignment is an error. Scripts of earlier releases may keep their own values in a group, so
--- they get only a warning. A function can be added or replaced anywhere.
+-- So such an assignment is an error. A function can be added or replaced.
 local mistake = require "kvserver.base.mistake"
 local texts = require "kvserver.base.texts"
 
@@ -41,13 +39,11 @@ local function read_advice(group, name)
 end
 
 local function guard(session, group, commands)
-  local metatable <const>, has_warned = getmetatable(commands), false
+  local metatable <const> = getmetatable(commands)
   function metatable.__newindex(_, name, value)
     if type(value) ~= "function" then
       local is_data <const> = type(value) ~= "table" or group == "kv" and next(value) ~= nil
-      if session.is_statement and is_data then mistake.raise(write_advice(group, name, value)) end
-      if not has_warned and is_data then session:complain { message = write_advice(group, name, value) } end
-      has_warned = has_warned or is_data
+      if is_data then mistake.raise(write_advice(group, name, value)) end
     end
     rawset(commands, name, value)
   end
@@ -57,12 +53,11 @@ local function guard(session, group, commands)
 end
 
 --- Guards the groups among the commands of a node.
--- @tparam table session the session of the console. This module uses `complain`, and these fields:
---   - `is_statement`: true while a statement runs, and not a script
---   - `missed`: gets an advice when a field is read that does not exist
+-- @tparam table session the session of the console. Its field `missed` gets an advice when a field is read that does
+-- not exist
 -- @tparam table functions the result of `of` in kvserver.tools.console.commands
 -- @treturn function to call after each statement or script. Returns a message if an assignment such as `kv.count = 5`,
--- which no metamethod sees, has replaced a command with data. After a statement, it also puts the command back
+-- which no metamethod sees, has replaced a command with data, and puts the command back
 function M.guard(session, functions)
   local originals <const> = {}
   for group, commands in pairs(functions) do
@@ -76,9 +71,12 @@ function M.guard(session, functions)
     for _, original in ipairs(originals) do
       local group <const>, commands, name, command = table.unpack(original)
       local value <const> = rawget(commands, name)
-      local is_data <const> = value ~= command and type(value) ~= "function" and type(value) ~= "table"
-      if is_data and (session.is_statement or value ~= nil) then message = write_advice(group, name, value, true) end
-      if is_data and session.is_statement then rawset(commands, name, command) else original[4] = value end
+      if type(value) == "function" or type(value) == "table" then
+        original[4] = value
+      else
+        message = write_advice(group, name, value, true)
+        rawset(commands, name, command)
+      end
     end
     return message
   end

@@ -29,7 +29,6 @@ M.rows = {
   { flag = "--ca", key = "ca", argument = "FILE", environment = "KVSERVER_CA",
     help = "Trust the certificate authorities in this PEM file, if TARGET is an https URL or HOST:PORT" },
   { flag = "--keep-going", key = "keep_going", help = "Continue after a failed statement; the exit code is still 1" },
-  { flag = "--no-limit", key = "no_limit", help = "Has no effect: statements have no time or memory limits" },
   { flag = "--help", key = "help", help = "Print this text and exit" },
 }
 

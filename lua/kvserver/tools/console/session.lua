@@ -154,7 +154,7 @@ local function perform(self, code, chunk, ...)
   if values then
     if values.n > 0 and values[1] ~= nil then self.environment._ = values[1] end
     show_all(self, values)
-    if self.is_statement then explain_nil(self, code, values) end
+    if code ~= "" then explain_nil(self, code, values) end
   end
   for _, name in ipairs(sorted_keys(self.cuts)) do self:complain { message = self.cuts[name].note } end
   if self.timing then
@@ -166,7 +166,7 @@ end
 -- Runs a chunk until it ends, is cancelled or reaches the timeout. If the chunk fails, prints the error and a hint.
 -- `code` is the statement, from which the hint is derived; "" for a script. Returns the outcome (see `evaluate`).
 local function run(self, code, chunk, ...)
-  self.cancelled, self.waited_ms, self.cuts, self.is_statement, self.missed = false, 0, {}, code ~= "", nil
+  self.cancelled, self.waited_ms, self.cuts, self.missed = false, 0, {}, nil
   local running <const>, timed_out = task.spawn(perform, self, code, chunk, ...), false
   self.running = running
   local timer <const> = self.timeout_s and task.spawn(function()
@@ -179,11 +179,7 @@ local function run(self, code, chunk, ...)
   if timer then timer:cancel() end
   local failure = ok and result or not ok and { message = tostring(result):match "^[^\n]*" }
   local replaced <const> = self.check_groups()
-  if replaced and self.is_statement then
-    failure = failure or { kind = "runtime", message = replaced }
-  elseif replaced then
-    self:complain { message = replaced }
-  end
+  if replaced then failure = failure or { kind = "runtime", message = replaced } end
   if timed_out then
     failure = { kind = "timeout", message = ("timeout: the statement took more than %g s"):format(self.timeout_s) }
   elseif self.cancelled then

@@ -1,4 +1,4 @@
---- Runs a command while holding a lock, for `kvctl lock NAME -- COMMAND` and for lock.lua.
+--- Runs a command while holding a lock, for `kvctl lock NAME -- COMMAND`.
 --
 --     os.exit(lock.run(c, "locks/backup", { "./backup.sh" }, { wait = "0s" }) or 1)
 --
@@ -25,7 +25,6 @@
 local arguments = require "kvserver.base.arguments"
 local errors = require "kvserver.errors"
 local EXIT = require "kvserver.base.exit_codes"
-local options = require "kvserver.node.options"
 local program = require "kvserver.program"
 local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
@@ -44,7 +43,7 @@ local SIGNALS <const> = { "sighup", "sigint", "sigquit", "sigterm", "sigusr1", "
 local SENT_BY_TERMINAL <const> = { sigint = true, sigquit = true }
 
 local function ttl(text)
-  if options.duration(text) and texts.ms(text) >= TTL_MS_MIN then return text end
+  if values.duration(text) and texts.ms(text) >= TTL_MS_MIN then return text end
   return nil, "a duration of at least 500ms, such as 30s or 2m"
 end
 

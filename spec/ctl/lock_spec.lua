@@ -1,10 +1,11 @@
--- Tests lua/admin/lock.lua with real processes.
+-- Tests kvctl lock with real processes.
 local certificates = require "spec.support.certificates"
 local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
+local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
@@ -14,7 +15,7 @@ local wait_until = require "spec.support.wait_until"
 local SOON_MS <const> = 30000
 
 local function arguments(address, ...)
-  return { process.self(), "lock.lua", "--endpoints", address, ... }
+  return { kvctl.PATH, "lock", "--endpoints", address, ... }
 end
 
 local function run(address, ...)
@@ -25,7 +26,7 @@ local function spawn(address, ...)
   return process.spawn { args = arguments(address, ...) }
 end
 
-describe("lock.lua", function()
+describe("kvctl lock", function()
   local nodes <const> = cluster.start { size = 1 }
   local address <const> = nodes.addresses.n1
   local c <const> = client.connect(address)
@@ -54,7 +55,7 @@ describe("lock.lua", function()
     local done <const> = run(address, "a", "--", "sh", "-c", 'echo "$KVSERVER_LOCK_NAME $KVSERVER_LOCK_TOKEN"')
     assert.same({ 0, "" }, { done.code, done.stderr })
     local token <const> = tonumber(done.stdout:match "^a (%d+)\n$")
-    local again <const> = run(address, "a", "printenv", "KVSERVER_LOCK_TOKEN")
+    local again <const> = run(address, "a", "--", "printenv", "KVSERVER_LOCK_TOKEN")
     assert.is_true(token > 0 and tonumber(again.stdout) > token)
     assert.equal("not_found", c:get("a").err_code)
   end)
@@ -72,7 +73,7 @@ describe("lock.lua", function()
     wait_until(function() return c:get("taken").ok end)
     assert.matches(("process %d$"):format(holder.pid), c:get("taken").value)
     local done <const> = run(address, "--wait", "100ms", "taken", "--", "echo", "no")
-    assert.same({ 1, "", "kvserver: taken: another client has this lock\n" }, { done.code, done.stdout, done.stderr })
+    assert.same({ 1, "", "kvctl: taken: another client has this lock\n" }, { done.code, done.stdout, done.stderr })
   end)
 
   it("ends the command of a killed holder, and runs the next command when the lease has ended", function()
@@ -137,7 +138,7 @@ describe("lock.lua", function()
     c:release_lease(c:get("d").lease or 1)
     assert.equal(128 + 15, assert(holder:wait(SOON_MS)).code)
     assert.is_false(is_alive(inner))
-    assert.matches("^kvserver: d: the lock is lost[^\n]*\n$", holder.stderr)
+    assert.matches("^kvctl: d: the lock is lost[^\n]*\n$", holder.stderr)
   end)
 
   it("ends the background processes of a command that is killed, but not of one that exits", function()
@@ -175,7 +176,7 @@ describe("lock.lua", function()
     assert.equal(128 + 15, assert(holder:wait(SOON_MS)).code)
   end)
 
-  it_waits("terminates the command if lock.lua was suspended for longer than the TTL", function()
+  it_waits("terminates the command if kvctl lock was suspended for longer than the TTL", function()
     local holder <const> = spawn(address, "--ttl", TTL, "s", "--", "sh", "-c", "echo begun; exec sleep 60")
     holder:wait_line "begun"
     holder:kill "sigstop"
@@ -201,7 +202,7 @@ describe("lock.lua", function()
   end)
 
   for _, signal in ipairs { "sigkill", "sigstop" } do
-    it_waits(("kills the command before the next holder starts, if lock.lua gets %s"):format(signal:upper()), function()
+    it_waits(("kills the command before the next holder starts, if kvctl gets %s"):format(signal:upper()), function()
       local holder <close> = spawn(address, "--ttl", TTL, "--kill-after", "1h", signal, "--", "sh", "-c", NESTED)
       local inner <const> = holder:wait_line "^(%d+)\n"
       holder:kill(signal)
@@ -235,7 +236,7 @@ describe("lock.lua", function()
       'echo begun; until [ -e "$0" ]; do sleep 0.1; done', home.path .. "/end")
     holder:wait_line "begun"
     three:kill(leader)
-    -- The lock outlives a newer key with the same TTL only if lock.lua renews its lease at the new leader.
+    -- The lock outlives a newer key with the same TTL only if kvctl lock renews its lease at the new leader.
     local reader <close> = three:client(three:wait_leader(), { client_id = true, retry_ms = SOON_MS })
     assert.is_true(reader:put("witness", "", { ttl = TTL }).ok)
     wait_until(function() return reader:get("witness").err_code == "not_found" end, 100)
@@ -248,29 +249,29 @@ describe("lock.lua", function()
 
   it("prints an error if the arguments are wrong, or if the cluster does not respond", function()
     local mistakes <const> = {
-      {}, { "a" }, { "a", "--" }, { "--ttl", "soon", "a", "true" }, { "--tll", "1s", "a", "true" },
-      { "--ttl", "499ms", "a", "true" },
+      {}, { "a" }, { "a", "--" }, { "--ttl", "soon", "a", "--", "true" }, { "--tll", "1s", "a", "--", "true" },
+      { "--ttl", "499ms", "a", "--", "true" },
     }
     for _, words in ipairs(mistakes) do
       local wrong <const> = run(address, table.unpack(words))
       assert.equal(2, wrong.code)
-      assert.matches("Usage: kvserver lock.lua", wrong.stderr, 1, true)
+      assert.matches("kvctl help lock", wrong.stderr, 1, true)
     end
     assert.matches("KVSERVER_LOCK_TOKEN", run(address, "--help").stdout, 1, true)
     assert.matches("If no node responds at the start, give up", (run(address, "--help").stdout:gsub("%s+", " ")))
-    local nobody <const> = run(closed_port.ADDRESS, "a", "true")
+    local nobody <const> = run(closed_port.ADDRESS, "a", "--", "true")
     assert.equal(3, nobody.code)
-    assert.matches("^kvserver: a: connect", nobody.stderr)
+    assert.matches("^kvctl: a: connect", nobody.stderr)
   end)
 end)
 
-describe("lock.lua with a node that requires TLS", function()
+describe("kvctl lock with a node that requires TLS", function()
   it("trusts the certificate authority in the file given with --ca #long", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tls_required = true })))
     local at <const> = "127.0.0.1:" .. node:port()
-    assert.same({ 0, "done\n" }, { run(at, "--ca", pki:path "ca.pem", "a", "echo", "done").code,
-      run(at, "--ca", pki:path "ca.pem", "a", "echo", "done").stdout })
-    assert.equal(3, run(at, "a", "echo", "done").code)
+    assert.same({ 0, "done\n" }, { run(at, "--ca", pki:path "ca.pem", "a", "--", "echo", "done").code,
+      run(at, "--ca", pki:path "ca.pem", "a", "--", "echo", "done").stdout })
+    assert.equal(1, run(at, "a", "--", "echo", "done").code)
   end)
 end)
