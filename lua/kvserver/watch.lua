@@ -77,7 +77,7 @@ function Watch:next_before(deadline_ms)
       end
       self.lacking[node] = true
     elseif not errors.can_retry(news, kind) then
-      give_up(self, self.last_error, self.last_error == "unsupported" and news.err_msg)
+      give_up(self, self.last_error)
     end
   end
   self.at = self.at + 1

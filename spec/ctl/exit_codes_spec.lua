@@ -316,20 +316,6 @@ describe("the dry run of a membership change", function()
       task.sleep(nodes.ELECTION_OVER_MS)
     end
   end)
-
-  it("changes nothing at a leader without dry runs, and warns", function()
-    local c <close> = nodes.cluster()
-    local leader <const>, others <const> = c:wait_leader()
-    local open <const> = client.connect(c.peers[leader])
-    local methods <const> = getmetatable(open)
-    local http <const> = methods.http
-    finally(function() methods.http = http end)
-    function methods.http(self, method, path, ...) return http(self, method, path:gsub("dry%-run", "x"), ...) end
-    local code <const>, output = kvctl(c.peers[leader], "member rm --dry-run " .. others[1])
-    assert.same({ 0, 3 }, { code, #c.servers[leader]:members().members })
-    assert.matches("a version without dry runs", output)
-    assert.equal(1, (kvctl(c.peers[leader], "member rm --dry-run n22")))
-  end)
 end)
 
 describe("the process of kvctl", function()

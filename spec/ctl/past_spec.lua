@@ -1,6 +1,5 @@
 -- Tests `at` and `previous` in kvctl and in the Lua client. spec/manual/transcripts_spec.lua runs the undo recipe.
 local client = require "kvserver.client"
-local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
@@ -71,27 +70,5 @@ describe("kvctl", function()
     local first <const>, second <const> = output(line .. "-o json"):match "^(.-)\n(.*)$"
     assert.same({ json.null, "old" }, { json.decode(first).previous, json.decode(second).previous.value })
     assert.equal("none\nold\n", output(line .. "-- sh -c", 'echo "${KVSERVER_PREVIOUS-none}"'))
-  end)
-end)
-
-describe("the client of an older node", function()
-  local function answered(status, headers, body)
-    local connection <const> = { request = function() return { status = status, headers = headers, body = body } end }
-    return client.connect(closed_port.ADDRESS, { open = function() return connection end })
-  end
-
-  it("does not take the current state for the past", function()
-    for _, headers in ipairs { { ["x-ignored"] = "other, at" }, { ["x-raft-index"] = "9" } } do
-      local c <const>, at <const> = answered(200, headers, '{"ok":true,"value":"now"}'), { at = 5 }
-      local missing <const> = answered(404, headers, '{"ok":false,"err_code":"not_found"}')
-      for _, result in ipairs { c:get("a", at), c:mget({ "a" }, at), c:scan(at), missing:get("a", at) } do
-        assert.same({ false, "unsupported" }, { result.ok, result.err_code, result.value })
-      end
-    end
-  end)
-
-  it("does not take a change without `previous` for a creation", function()
-    local c <const> = answered(200, {}, '{"ok":true,"events":[{"changes":[{"op":"put"}]}]}')
-    assert.equal("unsupported", c:changes({ key = "a", previous = true }).err_code)
   end)
 end)

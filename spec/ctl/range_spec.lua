@@ -1,6 +1,5 @@
 -- Tests `before` and `reverse` in kvctl and in the Lua client.
 local client = require "kvserver.client"
-local closed_port = require "spec.support.closed_port"
 local http = require "spec.support.http"
 local kvctl = require "spec.support.kvctl"
 local listing = require "kvserver.admin.commands.listing"
@@ -52,23 +51,5 @@ describe("kvctl with --before and --reverse", function()
       ["ls --reverse"] = table.concat(keys, "\n") .. "\n",
       ["get --prefix= --reverse --before 30002"] = table.concat(keys, " = v\n", 2) .. " = v\n",
     })
-  end)
-end)
-
-describe("the client of an older node", function()
-  local function error_of(options, headers, entries)
-    local response <const> = { status = 200, headers = headers, body = ('{"ok":true,"entries":[%s]}'):format(entries) }
-    local connection <const> = { request = function() return response end }
-    return client.connect(closed_port.ADDRESS, { open = function() return connection end }):scan(options).err_code
-  end
-
-  it("reports an error instead of a list that ignores the bound or the order", function()
-    local ignoring <const> = { ["x-cluster"] = "1", ["x-ignored"] = "before, reverse" }
-    for _, options in ipairs { { reverse = true }, { before = "b" } } do
-      assert.equal("unsupported", error_of(options, ignoring, '{"key":"a"}'))
-      assert.equal("unsupported", error_of(options, {}, '{"key":"a"}'))
-      assert.equal("unsupported", error_of(options, { ["x-cluster"] = "1" }, '{"key":"a"},{"key":"b"}'))
-    end
-    assert.is_nil(error_of({ before = "", reverse = false }, ignoring, '{"key":"a"}'))
   end)
 end)

@@ -12,7 +12,7 @@ local virtual_time = require "spec.support.virtual_time"
 local SOON <const>, SOON_MS <const> = "20s", 20000
 local EVENT <const> = { ok = true, index = 8, events = { { index = 8, changes = { { op = "delete", key = "k" } } } } }
 
--- Starts a fake node of the cluster `id` (nil: an older version, without X-Cluster). `respond(target)` returns a status
+-- Starts a fake node of the cluster `id` (nil: it sends no X-Cluster). `respond(target)` returns a status
 -- and a body, or nothing to stay silent. GET /cluster lists the addresses in the field `members`.
 local function fake_node(id, respond)
   local handled <const>, node = {}, nil
@@ -191,18 +191,5 @@ describe("after the cluster was replaced,", function()
     local after <close> = assert(reader:watch { key = "k", after = index })
     assert.same({ nil, "other_cluster" }, { before:next(SOON) })
     assert.same({ nil, "other_cluster" }, { after:next(SOON) })
-  end)
-end)
-
-describe("a lock at a node without X-Cluster", function()
-  it("is lost if its version of the key has another value", function()
-    local node <close> = fake_node(nil, function()
-      return 200, { ok = true, lease = 3, created = 3, modified = 3, value = "host 2" }
-    end)
-    local lost <const> = task.event()
-    local _ <close> = assert(client.connect(node.address):lock("l", {
-      value = "host 1", on_lost = function(why) lost:set(why) end,
-    }))
-    assert.same({ true, "other_cluster" }, { lost:wait(SOON_MS) })
   end)
 end)

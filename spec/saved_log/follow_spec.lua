@@ -309,13 +309,6 @@ describe("--follow", function()
     assert.equal("a=1 a=2 a=3", listed(w.path))
   end)
 
-  it("names the cause if all nodes are too old", function()
-    local w <close> = saved_log.world()
-    local old <close> = fake_node(NO_ROUTE)
-    w:follow { endpoints = old.address }
-    assert.matches("too old", tostring(wait_until(function() return w.failure end)))
-  end)
-
   it("ends after an outage that is longer than its timeout #long", function()
     local w <close> = saved_log.world()
     w:follow { retry_ms = 4000 }

@@ -549,15 +549,13 @@ describe("a listing with a range", function()
   for _, case in ipairs {
     { "before=k3", 2 }, { "reverse&limit=2", 2 }, { "reverse=1&before=k5&after=k1", 3 },
     { "reverse=true&before=k4&limit=1", 1 }, { "reverse=false&before=&limit=2", 2 },
-    { "reverse&before=k2&limit=2", 2, older_node_sees = "limit=2" },
   } do
     it("is judged for exactly the keys that it covers: " .. case[1], function()
       with_program(function(program, c)
         for i = 1, 5 do program:send("PUT", "/kv/k" .. i, { value = "v" }) end
         local entry <const> = program:begin("GET", "/kv?prefix=k&" .. case[1])
         local op <const> = c.history[#c.history]
-        local response <const> = program.node:http("GET", "/kv?prefix=k&" .. (case.older_node_sees or case[1]))
-        response.headers["x-ignored"] = case.older_node_sees and "reverse, before"
+        local response <const> = program.node:http("GET", "/kv?prefix=k&" .. case[1])
         entry:finish(response)
         c:client():scan { prefix = "k", before = "k5", reverse = true, limit = 2 }
         assert.equal("get k* before k5 in reverse", histories.what(c.history[#c.history]))

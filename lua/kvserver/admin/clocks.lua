@@ -14,7 +14,7 @@ local DIFFERENCE_MS_MAX <const> = 60 * SECOND_MS
 
 --- Returns what a response shows about the clock of a node.
 -- @tparam string name the name of the node for the message
--- @tparam ?string date the header Date; older nodes send none
+-- @tparam ?string date the header Date
 -- @tparam number sent_ms the monotonic time before the request
 -- @tparam number received_ms the monotonic time after the response
 -- @treturn ?table the reading; nil without a valid date

@@ -80,7 +80,7 @@ local function check_default_address(http, member, config)
     if listed.id ~= config.id then table.insert(others, listed.address) end
     if listed.id == own.id and addresses.is_local(member.address) then alias = listed.address end
   end
-  -- If no other member is known, the one that was asked counts. An older node lists its members only for a token.
+  -- If no other member is known, the one that was asked counts.
   others[1] = others[1] or member.address
   local why <const> = addresses.check_default(config, others, alias, addresses.is_local)
   if why then return nil, why, "usage" end

@@ -28,8 +28,7 @@ local function flags_of(self, id)
     local value = own[row.key]
     if value == nil then value = self.config[row.key] or row.key == "enable_faults" end
     if row.key == "command_level" and self.starts[id] > 1 then value = nil end
-    -- An older program may not know this option.
-    if row.key == "failover" then value = not (self.first_program and self.starts[id] <= 1) and (value or "timeout") end
+    if row.key == "failover" then value = value or "timeout" end
     if value == true then
       list[#list + 1] = "--" .. row.name
     elseif value then
@@ -45,7 +44,6 @@ end
 function M.open(spec)
   local self = real.open(World, spec, { name = "child", poll_ms = POLL_MS })
   self.sockets = files.make_temporary("admin", #self.ids[#self.ids]) -- the directory for the admin sockets
-  self.first_program = spec.first_program
   self.admins = {}    -- id -> kvserver.admin_client
   self.serves = {}    -- id -> true while the node is expected to serve
   self.paused = {}    -- id -> true
@@ -117,11 +115,7 @@ local function ask(self, id, ...)
 end
 
 function World:send_fault(id, what, ...)
-  local ok, why = ask(self, id, "fault." .. what, ...)
-  if not ok and what == "drop_next" and why:find("add: unknown option", 1, true) then -- an older `first_program`
-    local peer <const>, kind <const>, count <const> = ...
-    ok, why = ask(self, id, "fault.drop_next", peer, kind, count)
-  end
+  local ok <const>, why = ask(self, id, "fault." .. what, ...)
   if not ok and self:state(id) == "up" then failure.raise { failed = ("%s: fault.%s: %s"):format(id, what, why) } end
 end
 

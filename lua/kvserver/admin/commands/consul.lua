@@ -33,7 +33,6 @@ local function list(node, target, start, record_of)
   function sink.write(_, piece) input:write(piece) end
   local response <const> = link.download(node, target, sink)
   if response.status == 404 and response.body == "" then return {} end
-  if response.status == 404 then error("this node does not have Consul's API; upgrade it", 0) end
   if response.status ~= 200 then error(errors.failure(link.failure(response).kind, response.body)) end
   local last <const> = input:rest()
   if last == "[]" then return records end

@@ -63,9 +63,6 @@ return {
       local reply <const>, kind, text = node:http():leases {
         after = options and options.after or nil, limit = PAGE_LEASES, read = LINEARIZABLE.read,
       }
-      if reply and reply.err_code == "method_not_allowed" then
-        error("the node is too old to list its leases; upgrade it first", 0)
-      end
       expect(reply, kind, text)
       if reply.next == "" then return reply.leases end
       return reply.leases, tonumber(reply.next)

@@ -3,7 +3,7 @@
 --     local source <close> = feed.open(node)
 --     local reply <const> = source:read(position.index)
 --
--- Any node can answer. So a node that is frozen, too old, or of another cluster only makes the feed use the next one.
+-- Any node can answer. So a node that is frozen or belongs to another cluster only makes the feed use the next one.
 local errors = require "kvserver.errors"
 local format = require "kvserver.admin.saved_log.format"
 local link = require "kvserver.admin.transfer.link"
@@ -16,7 +16,7 @@ local uv = require "luv"
 local M = {}
 
 local BODY_VERSION <const>, STATE <const> = 1, "<i8 I4 I2 c32 i8 i8 B"
-local OK <const>, NOT_FOUND <const>, GONE <const> = 200, 404, 410
+local OK <const>, GONE <const> = 200, 410
 local ATTEMPT_MS <const> = 1000 -- after this silence, the request goes to the next node; then it doubles
 
 local Feed = {}
@@ -43,9 +43,6 @@ local function decode(body)
 end
 
 local function refusal_of(response)
-  if response.status == NOT_FOUND then
-    return errors.failure("unsupported", "the node is too old to send its log; upgrade it first")
-  end
   local failure <const> = link.failure(response)
   if failure.kind ~= "other_cluster" then return failure end
   return errors.failure(failure.kind, "the nodes now belong to another cluster; the next start saves its log in a new "

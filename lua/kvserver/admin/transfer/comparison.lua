@@ -117,9 +117,7 @@ function M.covering_prefixes()
   local prefixes, count, bytes_max = {}, 0, PREFIX_BYTES_MAX -- prefix -> its least length
   local function put(key, bytes_min)
     local bytes <const> = math.max(bytes_max, bytes_min)
-    local prefix = key:sub(1, bytes)
-    -- The prefix of a text stays text, because older nodes take no other.
-    if #key > bytes and types.utf8_valid(key) then prefix = key:sub(1, utf8.offset(key, 0, bytes + 1) - 1) end
+    local prefix <const> = key:sub(1, bytes)
     if not prefixes[prefix] then prefixes[prefix], count = bytes_min, count + 1 end
   end
   local function add(key, bytes_min)

@@ -31,7 +31,7 @@ local M = {}
 
 local TTL_MS_MIN <const>, TTL_MS_MAX <const> = 500, 315360000000 -- as in the HTTP API
 local KEY_BYTES_MAX <const> = 65535 -- no node accepts more
-local NOT_FOUND <const>, TOO_LARGE <const> = 404, 413
+local TOO_LARGE <const> = 413
 local BATCH_ITEMS_MAX <const> = 10000 -- a larger command would delay the writes of other clients
 local TXN_ITEMS_MAX <const> = 64 -- the limit of PUT /v1/txn
 local TXN_TASKS <const> = 16 -- transactions are small, so several must share each write to the disk
@@ -71,7 +71,6 @@ local function collector(plan, input)
       input:fail(line, "forbidden: the token may not write the key %s", spelling.quote(name))
     elseif name ~= key then
       if flags then input:fail(line, "%s: a binary key cannot have flags", spelling.quote(name)) end
-      plan.first_binary = plan.first_binary or plan.count + 1
     end
     local item <const> = item_of(input, line, name, value, flags, ttl_ms)
     plan.items:write(item)
@@ -186,8 +185,7 @@ local function next_batch(next_item, items_max)
   return items[1] and items
 end
 
-local function kind_of(plan, item, position)
-  if position == plan.first_binary then return "first binary" end
+local function kind_of(item)
   return item:find '^{"KV"' and "flagged" or "other"
 end
 
@@ -198,7 +196,7 @@ local function items_of(plan, kind, needed)
   return function()
     for item in next_line do
       position = position + 1
-      if (not needed or needed[position]) and kind_of(plan, item, position) == kind then return item end
+      if (not needed or needed[position]) and kind_of(item) == kind then return item end
     end
   end
 end
@@ -229,8 +227,7 @@ end
 local function send_flagged(to, next_item, on_sent)
   local workers <const>, failure = {}, nil
   local function send(text)
-    local response <const> = to:send("PUT", "/v1/txn", { body = "[" .. text .. "]" })
-    return response.status == NOT_FOUND and error("the node is too old for flags; upgrade it first", 0) or response
+    return to:send("PUT", "/v1/txn", { body = "[" .. text .. "]" })
   end
   local function work()
     while not failure do
@@ -257,10 +254,6 @@ local function write(plan, to, line, needed, result)
     line:show("wrote %d of %d keys", sent, total)
   end
   local ok <const>, why = pcall(function()
-    -- A cluster that is being upgraded refuses binary keys or flags. Then the import must fail before it writes others.
-    if plan.first_binary then
-      send_native(to, "/kv/mput", "entries", items_of(plan, "first binary", needed), on_sent)
-    end
     if plan.has_flags then send_flagged(to, items_of(plan, "flagged", needed), on_sent) end
     send_native(to, "/kv/mput", "entries", items_of(plan, "other", needed), on_sent)
     send_native(to, "/kv/mdelete", "keys", removals_of(result.removed or {}), on_sent)

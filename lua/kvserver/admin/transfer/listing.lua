@@ -27,8 +27,7 @@ local PAGE_KEYS <const> = 10000
 function M.download(node, prefix, file)
   local response <const> = link.download(node, "/v1/kv/" .. httpclient.percent_encode(prefix) .. "?recurse", file)
   local index <const> = math.tointeger(tonumber(response.headers["x-consul-index"]))
-  if response.status == 404 and not index then error("the node is too old to list all keys; upgrade it first", 0) end
-  if response.status == 404 then
+  if response.status == 404 and index then
     file:write "[]"
   elseif response.status ~= 200 then
     error(link.failure(response))

@@ -1,6 +1,5 @@
 --- Describes the requests and responses of the native API (src/manual/http-api.md) for
 -- kvserver.scenario.history.traffic, which also defines the two functions of this module.
-local calls = require "kvserver.client.call"
 local errors = require "kvserver.errors"
 local http = require "kvserver.scenario.history.traffic.http"
 local json = require "kvserver.json"
@@ -101,10 +100,7 @@ local function list(request)
     op = "scan", prefix = request.query.prefix, after = request.query.after, before = request.query.before,
     reverse = http.flag(request, "reverse"),
   }
-  return { ops = ops, see = function(reply)
-    if reply.ignores_range then ops[1].before, ops[1].reverse = nil, nil end -- the node has an older version
-    see(json.restore_bytes(reply))
-  end }
+  return { ops = ops, see = function(reply) see(json.restore_bytes(reply)) end }
 end
 
 local function watch(request)
@@ -259,9 +255,6 @@ end
 local function reply_of(body, response)
   local headers <const> = response.headers or {}
   body.status, body.replay = response.status, headers["x-replay"]
-  if body.entries then
-    body.ignores_range = calls.is_ignored(headers, "before") or calls.is_ignored(headers, "reverse")
-  end
   body.value = bytes_of(body, "value")
   body.modified = body.modified or http.integer((headers.etag or ""):match '^"(%d+)"$')
   body.index = http.integer(headers["x-raft-index"]) or body.index
