@@ -162,10 +162,6 @@ describe("a backup", function()
     end
   end)
 
-  it("of ordinary keys states a level that released tools can verify", function()
-    assert.matches('^{"format":"kvserver%-snapshot","version":2,"last_index":%d+,"level":7,', whole)
-  end)
-
   -- Returns the backup as a newer version could write it, with an unknown line and unknown fields.
   local function newer(field)
     return (whole:gsub('"' .. field .. '":%d+', "%00", 1):gsub("\n", '\n{"novel":1}\n', 1):gsub("}\n", ',"more":1}\n'))

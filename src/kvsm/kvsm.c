@@ -439,7 +439,6 @@ struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm) {
       .members_index = state->members_index,
       .tokens_index = state->tokens_index,
       .level = state->level,
-      .has_binary_keys = state->binary_keys > 0,
       .revisions = state->revisions,
       .index = state->last_applied,
   };

@@ -41,9 +41,8 @@
  * Each state has exactly one encoding, and a restore accepts no other. The last line repeats the last_index of the
  * header, so that a change of any single byte is detected.
  *
- * Released tools make backups of later versions, so a change of this format must follow two rules:
- *   - A backup states the lowest level that its content needs, because a tool verifies only the levels that it knows.
- *     A new line or field needs a new level.
+ * During an upgrade, a tool makes backups of the next version, so a change of this format must follow two rules:
+ *   - A new line or field needs a new level, because a tool verifies only the levels that it knows.
  *   - For other levels and versions, a tool checks only that the backup is complete. So these parts stay: the header up
  *     to "cluster"; one line per key that begins with {"key":; and a last line of less than 4 KiB that begins with
  *     {"keys":N and has "last_index".

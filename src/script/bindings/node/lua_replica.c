@@ -230,7 +230,6 @@ static int replica_hold(lua_State *L) {
   luaL_argcheck(L, replica->view == NULL, 1, "the replica already holds a state");
   replica->view = kvsm_view_take(replica->sm);
   replica->snapshot = kvsm_snapshot_take(replica->sm);
-  kvsm_snapshot_lower_level(replica->snapshot);
   return 0;
 }
 
