@@ -152,7 +152,7 @@ describe("a client certificate", function()
     assert.equal(401, (put(connect(7001, "n9"), "other", claim)))
     assert.equal(401, (put(connect(7003, "n9"), "other")))
     assert.equal(401, (put(connect(7001, "n2"), "other", { ["X-Forwarded-For-Member"] = "n9" })))
-    claim["X-Forwarded-By-Member"] = "n2" -- an older follower passes the client's header on
+    claim["X-Forwarded-By-Member"] = "n2" -- both headers at once
     assert.equal(401, (put(connect(7001, "n2"), "other", claim)))
   end)
 

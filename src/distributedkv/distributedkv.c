@@ -81,9 +81,10 @@ static enum status propose_as_it_is(struct distributedkv *dkv, const struct comm
   return dkv->node->ops->propose(dkv->node, buffer_view(&dkv->encoded), wait);
 }
 
-/* Encodes a command, and proposes it. While some members do not understand fingerprints, the command goes without its
- * fingerprint, so that writes continue during an upgrade. In the same way, a lease gets an ordinary number, and an
- * interval without an end gets one. */
+/* Encodes a command, and proposes it. A cluster with old data runs at its stored command level until all members have
+ * reported a higher one: for a moment after the start, and for as long as one member is missing. So that writes succeed
+ * meanwhile, a command that needs a higher level goes without its fingerprint. In the same way, a lease gets an
+ * ordinary number, and an interval without an end gets one. */
 static enum status propose(struct distributedkv *dkv, const struct command *command, struct raft_wait *wait) {
   enum status status = propose_as_it_is(dkv, command, wait);
   if (status == STATUS_UNSUPPORTED && (command->fingerprint.hash != 0 || command->op == OP_UNIQUE_LEASE)) {

@@ -87,7 +87,7 @@ void history_file_save(struct disk *disk, struct kvsm *sm, struct snapshot_mark 
   struct blocks blocks = {.disk = disk, .deadline_us = machine_clock_us() + SAVE_US_MAX};
   uint64_t free_bytes = 0, needed_bytes = kvsm_data_size(sm).snapshot_bytes;
   enum status status = disk->ops->free_bytes(disk, &free_bytes, &blocks.why);
-  /* An older version would never remove the file. */
+  /* The file is optional, so it leaves room for a snapshot, and for the log. */
   blocks.bytes_max = free_bytes > needed_bytes ? (free_bytes - needed_bytes) / 2 : 0;
   buffer_append_le(&blocks.block, 0, LENGTH_BYTES);
   buffer_append_bytes(&blocks.block, encode_head(sm, snapshot, (uint8_t[HEAD_BYTES]){0}));

@@ -4,7 +4,7 @@
  * From time to time, the leader adds a report to a heartbeat, and the follower adds its own to the reply. A report can
  * say that the sender's certificate has expired, or invite a check: the receiver then opens a TCP connection to the
  * sender, and closes it at once. A busy node invites no check, which could displace a client or fail because of the
- * load. Versions before 0.9.0 send no reports, so they are never found at fault.
+ * load. A member that sends no reports is never found at fault.
  * - If the leader keeps failing, a follower offers to replace it, provided that it can connect to a majority.
  * - If a follower fails, it becomes unfit to lead (raft/health/fitness.h).
  *

@@ -32,8 +32,8 @@ return {
   },
   {
     name = "listening-is-not-extended", seen = "this project",
-    bug = "a wiped first node founds a cluster before a leader of the previous version has replaced its disk",
-    spec = SPEC, expect = { "waits for the leader of a version that sends no claims" },
+    bug = "a wiped first node founds a cluster before a leader whose claims are lost has replaced its disk",
+    spec = SPEC, expect = { "waits for a leader whose claims are lost" },
     edits = { { RIVALS, "until_ms < rivals->listen_limit_ms ? until_ms : rivals->listen_limit_ms",
       "until_ms > 0 ? rivals->listen_until_ms : 0" } },
   },

@@ -79,10 +79,4 @@ return {
     edits = { { NODE .. "health/status.c",
       " || context->now_ms >= freshness_leader_lost_ms(readiness->freshness)", "" } },
   },
-  {
-    name = "blocked-flag-to-old-members", seen = "this project",
-    bug = "a leader sends a flag that members of the previous version cannot decode",
-    spec = SPEC, expect = { "does not tell members whose version could not decode this" },
-    edits = { { NODE .. "health/status.c", "context->level >= BLOCKED_LEVEL", "context->level > 0" } },
-  },
 }

@@ -32,8 +32,6 @@ return {
   by_spec("unfit-leader-stays", "a leader that cannot serve keeps its leadership", FITNESS,
     "wins an election if no other voter can, and then hands over",
     { CORE .. "succession.c", " && !raft->is_unfit)", ")" }),
-  by_spec("unfit-told-to-old-leader", "a member sends a reply that an older leader cannot decode", FITNESS,
-    "tells nothing to a cluster with a member", { NODE .. "health/fitness.c", ">= UNFIT_LEVEL", ">= UNFIT_LEVEL - 1" }),
   by_spec("late-votes-ignored", "no candidate wins if the disks of the voters are slower than the timeout", FITNESS,
     "has a winner if only the disk of the voter is slow",
     { CORE .. "election.c", "raft->earlier_votes = raft->votes;", "raft->earlier_votes = 0;" }),

@@ -106,12 +106,6 @@ describe("an unfit member", function()
     return unfit
   end
 
-  it("tells nothing to a cluster with a member that could not decode it", function()
-    local new <close> = cluster_with "is stopping"
-    local mixed <close> = cluster_with("is stopping", { [3] = { level = 5 } })
-    assert.same({ true, false }, { reports(new), reports(mixed) })
-  end)
-
   it("is fit again when it has caught up", function()
     local n <close> = cluster_with "is far behind in applying"
     assert.is_true(reports(n))

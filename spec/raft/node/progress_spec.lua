@@ -348,16 +348,3 @@ describe("no node is ready", function()
     assert.equal("no leader is known", n[2]:status().not_ready)
   end)
 end)
-
-describe("a leader that cannot complete writes", function()
-  it("does not tell members whose version could not decode this", function()
-    local n <close> = nodes.new(2, { level = 3 })
-    n:elect(1)
-    n.down[2] = true
-    n:run(1000)
-    n:advance(1, 50)
-    local heartbeat <const> = n:turn(1)[1]
-    assert.equal("append", heartbeat.type)
-    assert.is_nil(heartbeat.blocked)
-  end)
-end)

@@ -6,7 +6,6 @@ local sim_worlds = require "spec.support.sim_worlds"
 
 local PUT <const> = { op = "put", key = "k", value = "v" }
 local LISTEN_MS <const> = 600
-local CLAIMS_LEVEL <const> = 4 -- the first command level whose programs send claims
 
 local function role_of(n, number)
   local member <const> = n[n:leader() or 1]:members()["n" .. number]
@@ -96,7 +95,7 @@ describe("a node that would found a cluster alone", function()
     assert.is_false(n[1]:status().core.founded)
   end)
 
-  it("waits for the leader of a version that sends no claims", function()
+  it("waits for a leader whose claims are lost", function()
     local n <close> = grown(3)
     wipe_first(n)
     n:wait(function() return n[1]:get("k") end, is_claim)
@@ -197,25 +196,23 @@ describe("a node that is alone in its cluster, but has other nodes in --peers,",
   end)
 
   -- Returns three founders that have lost their quorum. n1 is restored and runs; the others are down.
-  local function restored_first(level)
-    local n <const> = nodes.new(3, { listen_ms = LISTEN_MS, level = level })
+  local function restored_first()
+    local n <const> = nodes.new(3, { listen_ms = LISTEN_MS })
     n:elect(1)
-    n.down, n.own[1] = { [2] = true, [3] = true }, { level = CLAIMS_LEVEL }
+    n.down = { [2] = true, [3] = true }
     n:restore(1)
     return n
   end
 
-  for name, level in pairs { this = CLAIMS_LEVEL, ["the previous"] = CLAIMS_LEVEL - 1 } do
-    for when, after_ms in pairs { ["while it listens"] = 0, later = 3000 } do
-      it(("keeps serving after a restore if an old node of %s version starts %s"):format(name, when), function()
-        local n <close> = restored_first(level)
-        n:run(after_ms)
-        n:restart(3)
-        n:run(10000, level < CLAIMS_LEVEL and is_claim or nil)
-        assert.is_false(n[1]:failed())
-        assert.equal(1, n:leader())
-      end)
-    end
+  for when, after_ms in pairs { ["while it listens"] = 0, later = 3000 } do
+    it("keeps serving after a restore if an old node starts " .. when, function()
+      local n <close> = restored_first()
+      n:run(after_ms)
+      n:restart(3)
+      n:run(10000)
+      assert.is_false(n[1]:failed())
+      assert.equal(1, n:leader())
+    end)
   end
 
   it("keeps serving while another restored node is refused and restarted again and again", function()

@@ -19,7 +19,6 @@ struct forward_call {
   const struct dialect *dialect;
   bool is_read, is_repeatable;
   uint64_t sent_ms;
-  uint64_t revision_min; /* of a read: lag_shown_revision when it was sent */
 };
 
 /* Returns until when a response that has just arrived may wait for its forward_outcome.due_index. */

@@ -1,6 +1,6 @@
 /* A deputy writes with the rights of a client, at any node, and even after this client has left. The services Lock and
  * Election need that, because a call of theirs can have several writes. A follower sends the leader ordinary calls of
- * etcd's API, which older versions understand, too. Only the loop thread may use this module.
+ * etcd's API. Only the loop thread may use this module.
  *
  * A deputy takes one step at a time. The function `then` of a step runs once, in a later callback of the loop. */
 #ifndef KV_HTTPAPI_ETCD_DEPUTY_H

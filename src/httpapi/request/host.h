@@ -12,13 +12,12 @@
 struct io_loop;
 
 /* A member adds this header when it forwards a client's request. The receiver must not forward the request again.
- * The value is the id of the member; older versions can send "1". */
+ * The value is the id of the member. */
 #define FORWARDED_HEADER "X-Forwarded-By-Member"
-/* A second FORWARDED_HEADER has this text and the name in the client's certificate. No version forwards a client's own
- * FORWARDED_HEADER, whereas an older member would pass on a header with a new name. */
+/* A second FORWARDED_HEADER has this text and the name in the client's certificate. A member never forwards a
+ * client's own FORWARDED_HEADER, so a client cannot forge it. */
 #define FORWARDED_NAME "certificate="
-/* Replaces FORWARDED_HEADER if the client has the certificate of a member, whose id is the value. An older version
- * takes such a request for one of the forwarding member itself, which has the same rights. */
+/* Replaces FORWARDED_HEADER if the client has the certificate of a member, whose id is the value. */
 #define FOR_MEMBER_HEADER "X-Forwarded-For-Member"
 /* The header with the client's address in a forwarded request. Only its first occurrence counts. The audit log and the
  * limits per client use this address. */
@@ -26,8 +25,7 @@ struct io_loop;
 /* The header with the id of the cluster. Every response has it. A request can use it to name the expected cluster. */
 #define CLUSTER_HEADER "X-Cluster"
 /* The header with the id of the member that responds to a forwarded request, so that the forwarding member notices an
- * outdated address. A leader leaves it out for writes, because a write that reaches it has found the right member.
- * Versions up to 0.10.0 lack it. */
+ * outdated address. A leader leaves it out for writes, because a write that reaches it has found the right member. */
 #define RESPONDER_HEADER "X-Responding-Member"
 
 /* The client whose share pays for a forwarded request. The functions http_exchange_* give these values. */

@@ -230,8 +230,8 @@ bool api_retry_after_handover(struct httpapi *api, struct http_exchange *exchang
   return http_exchange_has_request(exchange) && api_retry_later(api, exchange);
 }
 
-/* A forwarded request does not wait at its receiver, where it would delay the other clients of its connection. Members
- * of all versions know that a 307 means that nothing was done. */
+/* A forwarded request does not wait at its receiver, where it would delay the other clients of its connection. The
+ * 307 tells the forwarding member that nothing was done. */
 bool api_outwait_handover(struct httpapi *api, struct http_exchange *exchange, bool is_forwarded) {
   const bool hands_over = dkv_freshness(api->dkv).awaits_successor;
   if (!is_forwarded) return hands_over && api_retry_after_handover(api, exchange);

@@ -25,7 +25,8 @@ bool api_retry_later(struct httpapi *api, struct http_exchange *exchange);
 /* Like api_retry_later, for a request that a handover has refused. It can be called at any time. Also returns false if
  * the connection no longer has the request, or if the request has waited for longer than a handover may take. */
 bool api_retry_after_handover(struct httpapi *api, struct http_exchange *exchange);
-/* Tells a forwarding member that no handover has caused a refusal. Versions up to 0.9.0 never say so. */
+/* Tells a forwarding member that no handover has caused a refusal. Only 0.11.0 reads it, during a rolling upgrade:
+ * without it, that version would hold the request as if a handover were under way. */
 #define NO_HANDOVER_HEADER "X-No-Handover"
 /* Keeps a handover from failing a request that has had no effect: holds it, or lets the member that has forwarded it
  * try again. Returns false if there is no handover, or if the request cannot wait; the caller must then respond. */

@@ -113,7 +113,7 @@ bool capacity_lacks_reports(const struct capacity *capacity) {
 void capacity_fill(const struct capacity *capacity, struct raft_message *message) {
   if (message->type == RAFT_APPEND_REPLY && message->as.append_reply.success)
     message->as.append_reply.health.limits = capacity->own;
-  if (message->type != RAFT_APPEND || capacity->context->level < CROWDED_LEVEL) return;
+  if (message->type != RAFT_APPEND) return;
   int at = find_report(capacity, message->to);
   message->as.append.health.is_crowded =
       at >= 0 && capacity->reports[at].is_overfull && majority_bytes(capacity) > STORE_DISK_OVERFULL;

@@ -56,6 +56,5 @@ void fitness_note_closed(struct fitness *fitness, uint64_t until_ms) {
 }
 
 void fitness_fill(const struct raft_context *context, struct raft_message *message) {
-  if (message->type == RAFT_APPEND_REPLY && context->core.is_unfit)
-    message->as.append_reply.health.is_unfit = members_level(&context->members) >= UNFIT_LEVEL;
+  if (message->type == RAFT_APPEND_REPLY && context->core.is_unfit) message->as.append_reply.health.is_unfit = true;
 }

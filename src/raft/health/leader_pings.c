@@ -78,7 +78,7 @@ void leader_pings_fill(const struct leader_pings *pings, struct raft_message *me
   if (message->type != RAFT_APPEND_REPLY || message->to != pings->leader) return;
   const bool misses = pings->missed_ms != 0 && context->now_ms >= pings->missed_ms;
   const bool offers = message->term == pings->offer_term && context->now_ms < pings->offer_until_ms;
-  if ((!misses && !offers) || members_level(&context->members) < MISSES_LEVEL) return;
+  if (!misses && !offers) return;
   const bool could_replace = leader_pings_are_unanswered(pings) && pings->reaches_others;
   message->as.append_reply.health.misses_leader = misses;
   message->as.append_reply.health.could_replace = offers || could_replace;

@@ -33,8 +33,7 @@ extern const struct raft_unready raft_other_history;
 /* Handles an AppendEntries of the current leader. */
 void readiness_receive(struct readiness *readiness, const struct raft_message *message);
 /* Adds to an outgoing message what the followers must know. */
-void readiness_fill(const struct readiness *readiness, const struct raft_context *context,
-                    struct raft_message *message);
+void readiness_fill(const struct readiness *readiness, struct raft_message *message);
 /* Call this in each turn, after applying. `lacks_space` is the new value of that field. */
 void readiness_update(struct readiness *readiness, const struct raft_context *context, bool lacks_space);
 

@@ -179,7 +179,7 @@ bool copy_check_receive(struct copy_check *check, const struct discovery_message
       note_reached(check, message->is_from_pending_node);
   }
   if (message->checked_start == 0) {
-    /* A copy of an older version looks for its original with an ordinary hello. */
+    /* A request with this node's own number comes from a copy, so it is handled even during the check. */
     if (!check->is_pending || (is_request && is_own)) return true;
     if (is_request) discovery_note_sender(check->discovery, message); /* it may have moved, too */
     raft_context_reply(context, token, NULL);

@@ -1,8 +1,8 @@
 /* The messages with which nodes find out which data directory runs at which address. There are seven kinds, but the
- * wire has only two types, RAFT_HELLO for requests and RAFT_IDENTITY for replies, because older versions must be able
- * to decode them all. Only discovery_message.c knows how the kinds share the fields of these types.
+ * wire has only two types, RAFT_HELLO for requests and RAFT_IDENTITY for replies, because members of 0.11.0 must be
+ * able to decode them all. Only discovery_message.c knows how the kinds share the fields of these types.
  *
- * A hidden start (types/members.h) identifies a start without making the members accept it. Members of every version
+ * A hidden start (types/members.h) identifies a start without making the members accept it. They
  * take it for the start of an older copy: they store nothing, and repeat it in their reply. */
 #ifndef KV_RAFT_MEMBERS_DISCOVERY_MESSAGE_H
 #define KV_RAFT_MEMBERS_DISCOVERY_MESSAGE_H

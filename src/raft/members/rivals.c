@@ -122,12 +122,11 @@ static void stop_for_foreign_peer(struct rivals *rivals) {
  * not reach each other at that time, both stop when they have heard each other for a while.
  *
  * The rest of the cluster that a restore has replaced is no reason to stop. It reveals itself by a claim, which comes
- * after its reply. The previous version sends no claims, so its replies prove nothing. */
+ * after its reply. */
 static void meet_foreign_peer(struct rivals *rivals, const struct discovery_message *identity) {
   struct raft_context *context = rivals->context;
   uint64_t timeout_ms = context->options.election_max_ms;
   if (identity->cluster == rivals->claiming_cluster) return;
-  if (is_restored(context) && identity->program.level < CLAIMS_LEVEL) return;
   const struct discovery_message *last = &rivals->foreign;
   if (last->cluster == 0 || last->cluster == rivals->claiming_cluster ||
       context->now_ms - rivals->foreign_ms > timeout_ms)

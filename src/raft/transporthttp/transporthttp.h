@@ -57,8 +57,8 @@ struct transporthttp_events {
   const struct members *members;
   /* Called when a connection has ended on which `peer` has sent an AppendEntries; NULL: nobody wants to know. */
   void (*leader_left)(void *context, uint64_t peer);
-  /* A heartbeat and its reply can carry a report (server/reachability.h); 0 stands for none. It travels in a header,
-   * which older versions ignore. `report_for` returns the report for a heartbeat. `take_report` handles a report, and
+  /* A heartbeat and its reply can carry a report (server/reachability.h); 0 stands for none. It travels in a header.
+   * `report_for` returns the report for a heartbeat. `take_report` handles a report, and
    * returns the one for the reply. Both can be NULL. As an exception, `report_for` runs inside `send`. */
   uint8_t (*report_for)(void *context, uint64_t peer);
   uint8_t (*take_report)(void *context, uint64_t peer, uint8_t report);
