@@ -63,12 +63,12 @@ local function recover(loss, repair, voters)
   assert.same(voters, found)
 end
 
-describe("src/manual/reference/older-releases.md", function()
+describe("src/manual/changelog.md", function()
   it("has commands that make one cluster from a directory of format 1 #long", function()
     local lines <const> = {
       ("tar -xzf %s/spec/server/formats/1.tar.gz; mv killed kvdata-n1"):format(texts.shell_word(uv.cwd())),
     }
-    table.move(commands("src/manual/reference/older-releases.md", "From format 1"), 1, 9, 2, lines)
+    table.move(commands("src/manual/changelog.md", "From format 1"), 1, 9, 2, lines)
     lines[#lines + 1] = "echo; curl -sf --retry 30 --retry-delay 1 http://127.0.0.1:7003/kv/b/x"
     assert.equal("2", json.decode(run(lines):match "[^\n]*$").value)
   end)
