@@ -8,8 +8,8 @@
 -- too long, or memory or disk beyond the rules in "Sizing a cluster" (src/manual/sizing.md).
 local arguments = require "kvserver.base.arguments"
 local life = require "spec.soak.life"
-local options_table = require "kvserver.node.options"
 local steps = require "spec.soak.steps"
+local values = require "kvserver.base.values"
 
 local names <const> = {}
 for i, step in ipairs(steps.ALL) do names[i] = step.name end
@@ -17,16 +17,16 @@ for i, step in ipairs(steps.ALL) do names[i] = step.name end
 local function step_names(text)
   local chosen <const> = {}
   for name in (text .. ","):gmatch "(.-)," do
-    if not options_table.one_of(names)(name) then return nil, "some of " .. table.concat(names, ",") end
+    if not values.one_of(names)(name) then return nil, "some of " .. table.concat(names, ",") end
     chosen[name] = true
   end
   return chosen
 end
 
 local OPTIONS <const> = {
-  { flag = "--for", key = "seconds", argument = "DURATION", parse = options_table.seconds,
+  { flag = "--for", key = "seconds", argument = "DURATION", parse = values.seconds,
     help = "Repeat the steps for this time (default: 30m). Each step runs at least once" },
-  { flag = "--megabytes", argument = "N", parse = options_table.integer(1, 100000),
+  { flag = "--megabytes", argument = "N", parse = values.integer(1, 100000),
     help = "Size of the imported keys and values (default: 1000). The other workloads grow in proportion" },
   { flag = "--only", argument = "STEP,...", parse = step_names,
     help = "After the first import, run only these steps: " .. table.concat(names, ", ") },

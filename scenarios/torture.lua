@@ -14,21 +14,21 @@
 -- Then nodes are killed at random times, in several rounds. --rounds is the number of rounds for each combination of
 -- cluster size (--size) and kind of disk (--disk).
 local arguments = require "kvserver.base.arguments"
-local options_table = require "kvserver.node.options"
 local rounds = require "spec.torture.rounds"
 local sweep = require "spec.torture.sweep"
+local values = require "kvserver.base.values"
 
 local OPTIONS <const> = {
-  { flag = "--calls", argument = "N", parse = options_table.integer(0, 1000000),
+  { flag = "--calls", argument = "N", parse = values.integer(0, 1000000),
     help = "Kill a single node at each of its first N disk calls that change file names or sync a directory. Also kill "
       .. "it at N disk calls of any kind (default: 100)" },
-  { flag = "--rounds", argument = "N", parse = options_table.integer(0, 1000000),
+  { flag = "--rounds", argument = "N", parse = values.integer(0, 1000000),
     help = "Number of rounds for each combination of --size and --disk (default: 50)" },
-  { flag = "--size", argument = "1|3", parse = options_table.integer(1, 3),
+  { flag = "--size", argument = "1|3", parse = values.integer(1, 3),
     help = "Number of nodes (default: first 1, then 3)" },
   { flag = "--disk", argument = "KIND", choices = { "kept", "lossy" },
     help = "kept: a kill loses no written data; lossy: a kill loses all data that was not synced (default: both)" },
-  { flag = "--seed", argument = "N", parse = options_table.integer(0, math.maxinteger),
+  { flag = "--seed", argument = "N", parse = values.integer(0, math.maxinteger),
     help = "Seed of all random choices (default: random, and printed)" },
   { flag = "--folder", argument = "DIR", help = "Directory for the data of the nodes (default: a new one in TMPDIR)" },
 }

@@ -14,7 +14,6 @@ local choice = require "spec.mutants.choice"
 local directory = require "spec.support.directory"
 local edits = require "spec.mutants.edits"
 local files = require "kvserver.base.files"
-local options_table = require "kvserver.node.options"
 local process = require "kvserver.process"
 local recorded = require "spec.mutants.seeds"
 local search = require "spec.mutants.search"
@@ -22,6 +21,7 @@ local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local trials = require "spec.mutants.trials"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 
 local BUILD <const> = process.self():match "^(.*)/"
 local BUILD_TIMEOUT_MS <const> = 600000
@@ -33,9 +33,9 @@ local FORMAT <const> = "%-40s %-24s %-21s %5s %6s  %s"
 local OPTIONS <const> = {
   { flag = "--only", argument = "NAME,...",
     help = "Test only bugs whose name contains one of these texts. A text with a slash selects by the test's file" },
-  { flag = "--seeds", argument = "N", parse = options_table.integer(1, 1000000),
+  { flag = "--seeds", argument = "N", parse = values.integer(1, 1000000),
     help = "The number of seeds after which the search for a bug gives up (default: " .. SEEDS .. ")" },
-  { flag = "--jobs", argument = "N", parse = options_table.integer(1, 1000),
+  { flag = "--jobs", argument = "N", parse = values.integer(1, 1000),
     help = "The number of bugs that are tested at the same time (default: one more than the processors)" },
   { flag = "--record", help = "Write the seeds that find the bugs to " .. SEEDS_FILE },
   { flag = "--no-clean-run", help = "Skip the run on the unchanged source, which must pass all tests" },

@@ -8,11 +8,11 @@
 -- has no digest.
 local arguments = require "kvserver.base.arguments"
 local directory = require "spec.support.directory"
-local options_table = require "kvserver.node.options"
 local process = require "kvserver.process"
 local runner = require "kvserver.scenario.run.runner"
 local search = require "spec.mutants.search"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 
 local TIMEOUT_MS <const> = 900000
 local SCENARIOS <const> = [[
@@ -25,7 +25,7 @@ local OPTIONS <const> = {
   { flag = "--only", argument = "NAME,...", is_list = true,
     help = "Run these files of the base's scenarios/, named without .lua (default: 20 scenarios)" },
   { flag = "--seeds", argument = "A..B", parse = runner.range, help = "The seeds of each scenario (default: 1..10)" },
-  { flag = "--jobs", argument = "N", parse = options_table.integer(1, 1000),
+  { flag = "--jobs", argument = "N", parse = values.integer(1, 1000),
     help = "The number of parallel runs (default: one per processor)" },
   { flag = "--cache", argument = "DIR", help = "Keep the base's results here (default: build/traces/results)" },
 }
