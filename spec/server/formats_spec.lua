@@ -1,4 +1,5 @@
--- Opens data directories and a backup that released versions have written. formats/write.sh describes their content.
+-- Opens data directories, backups and exports that released versions have written.
+-- formats/write.sh describes their content.
 local child = require "spec.support.child"
 local closed_port = require "spec.support.closed_port"
 local cluster = require "kvserver.cluster"
@@ -8,11 +9,14 @@ local effort = require "spec.support.effort"
 local http = require "spec.support.http"
 local inspect = require "kvserver.tools.inspect"
 local json = require "kvserver.json"
+local kvctl = require "spec.support.kvctl"
 local kvsm = require "native.kvsm"
 local own_address = require "spec.support.own_address"
 local past = require "native.past"
 local process = require "kvserver.process"
+local server = require "kvserver.server"
 local texts = require "kvserver.base.texts"
+local types = require "kvserver.types"
 local wait_until = require "spec.support.wait_until"
 
 local TIMEOUT_MS <const> = 60000
@@ -32,6 +36,20 @@ end
 
 local function checksums(dir, name)
   return shell(dir, ("find %s -type f | sort | xargs cksum"):format(name)).stdout
+end
+
+local starts_count = 0
+
+-- Starts a node, and checks that its first write succeeds. That write has a fingerprint, and arrives while the data may
+-- still have its stored command level. The key is deleted again.
+local function start(options, headers)
+  local node <const> = http.node(options)
+  starts_count = starts_count + 1
+  local body <const> = json.encode { value = "1", client_id = "first-" .. starts_count, seq = 1 }
+  local written <const> = node:ask("PUT /kv/first", body, headers)
+  assert.equal(200, written.status, written.body)
+  assert.equal(1, json.decode(node:ask("DELETE /kv/first", nil, headers).body).deleted)
+  return node
 end
 
 -- Returns the entries of a listing, with only the given fields.
@@ -84,9 +102,8 @@ describe("a data directory of format 1", function()
     local before <const> = checksums(dir, "stopped")
     convert(dir, { "--data", dir.path .. "/stopped/", "--listen", closed_port.ADDRESS, "--enable-faults" })
     assert.equal(before, checksums(dir, "stopped"))
-    local node <close> = http.node { data = dir.path .. "/stopped-new" }
+    local node <close> = start { data = dir.path .. "/stopped-new" }
     assert_whole(node, dir:read "stopped.json", FIELDS)
-    assert.equal(200, node:ask("PUT /kv/new", '{"value":"1"}').status)
   end)
 
   it("of a killed member is converted by the printed command, which then tells the other members to join", function()
@@ -95,7 +112,7 @@ describe("a data directory of format 1", function()
     local printed <const> = convert(dir, { "--data", dir.path .. "/it's old", "--id", "n2", "--peers", PEERS,
       "--fixed-leader", "n1" })
     assert.matches(("kvserver %-%-id n3 %-%-listen @:7303 %-%-data [^\n]* %-%-join @:7301\n"):gsub("@", HOST), printed)
-    local node <close> = http.node { data = dir.path .. "/it's old-new", id = "n2" }
+    local node <close> = start { data = dir.path .. "/it's old-new", id = "n2" }
     assert_whole(node, dir:read "killed.json", FIELDS)
   end)
 
@@ -150,20 +167,36 @@ describe("the data of format 2", function()
   local FIELDS <const> = { "key", "value", "value_base64", "created", "modified", "lease" }
 
   -- A node with a new address asks at its stored one whether the original still runs.
-  setup(function() closed_port.hold(7301) end)
+  setup(function()
+    for port = 7301, 7303 do closed_port.hold(port) end
+  end)
+
+  local function authorization(dir, name, token)
+    return { "Authorization: Bearer " .. dir:read(("%s.%s.secret"):format(name, token)):match "%S+" }
+  end
 
   local function assert_opens(dir, data, name)
     do
-      local node <close> = http.node { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
+      local node <close> = start { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
       assert_whole(node, dir:read(name .. ".json"), FIELDS)
       local lease <const> = json.decode(node:ask("GET /kv/a/leased").body).lease
       assert.same({ "a/leased" }, json.decode(node:ask("GET /leases/" .. lease).body).keys)
     end
-    local node <close> = http.node { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data, tokens = true }
+    local options <const> = { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data, tokens = true }
+    local node <close> = start(options, authorization(dir, name, "a"))
     for _, token in ipairs { "a", "b" } do
-      local secret <const> = dir:read(("%s.%s.secret"):format(name, token)):match "%S+"
-      assert_whole(node, dir:read(name .. ".json"), FIELDS, { "Authorization: Bearer " .. secret })
+      assert_whole(node, dir:read(name .. ".json"), FIELDS, authorization(dir, name, token))
     end
+  end
+
+  -- Checks the keys and sessions of Consul's API, and that the lock of an ended session is still delayed.
+  local function assert_consul(node, dir, name)
+    assert.same(json.decode(dir:read(name .. ".consul.json")), json.decode(node:ask("GET /v1/kv/?recurse").body))
+    local sessions <const> = json.decode(dir:read(name .. ".sessions.json"))
+    assert.same(sessions, json.decode(node:ask("GET /v1/session/list").body))
+    assert.equal("false", node:ask("PUT /v1/kv/b/ended?acquire=" .. sessions[1].ID, "me").body)
+    assert.equal("true", node:ask("PUT /v1/kv/b/free?acquire=" .. sessions[1].ID, "me").body)
+    assert.equal("true", node:ask("DELETE /v1/kv/b/free").body)
   end
 
   for _, name in ipairs { "stopped", "killed" } do
@@ -218,7 +251,7 @@ describe("the data of format 2", function()
         assert(sm:restore(dir:read "upgraded"))
         return past.read(sm, { first = "a/x" }).first
       end
-      local node <close> = http.node { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
+      local node <close> = start { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
       wait_until(function() return back_up(node) and sm:stats().level >= 7 end)
       local old <const> = json.decode(node:ask("GET /kv/a/x").body)
       assert.is_true(old.modified > old.created)
@@ -239,12 +272,119 @@ describe("the data of format 2", function()
       local data <const> = source == "backup" and assert(restore(dir, source)) and "new" or source
       local name <const> = source == "backup" and "stopped" or source
       assert_opens(dir, data, name)
-      local node <close> = http.node { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
-      assert.same(json.decode(dir:read(name .. ".consul.json")), json.decode(node:ask("GET /v1/kv/?recurse").body))
-      local sessions <const> = json.decode(dir:read(name .. ".sessions.json"))
-      assert.same(sessions, json.decode(node:ask("GET /v1/session/list").body))
-      assert.equal("false", node:ask("PUT /v1/kv/b/ended?acquire=" .. sessions[1].ID, "me").body)
-      assert.equal("true", node:ask("PUT /v1/kv/b/free?acquire=" .. sessions[1].ID, "me").body)
+      local node <close> = start { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
+      assert_consul(node, dir, name)
+    end)
+  end
+
+  local function etcd(node, path, request)
+    local response <const> = node:ask("POST /v3/" .. path, json.encode(request))
+    assert.equal(200, response.status, response.body)
+    return json.decode(response.body)
+  end
+
+  -- Checks the revisions, versions and leases of all keys.
+  local function assert_etcd(node, dir, name)
+    local stored <const> = json.decode(dir:read(name .. ".etcd.json")).kvs
+    assert.same(stored, etcd(node, "kv/range", { key = "AA==", range_end = "AA==" }).kvs)
+    for _, entry in ipairs(stored) do
+      if entry.lease then
+        local lease <const> = etcd(node, "lease/timetolive", { ID = entry.lease, keys = true })
+        assert.same({ "86400", { entry.key } }, { lease.grantedTTL, lease.keys })
+      end
+    end
+  end
+
+  -- Checks that the node remembers the same clients as the release, and none that the release has forgotten.
+  local function assert_clients(node, dir, name)
+    local expected <const>, actual <const> = {}, {}
+    for _, client in ipairs(json.decode(dir:read(name .. ".clients.json"))) do
+      expected[client.client_id] = { client.last_index, client.reply }
+    end
+    for _, client in ipairs((node.server:clients())) do
+      if not client.client_id:find "^first%-" then actual[client.client_id] = { client.last_index, client.reply } end
+    end
+    assert.same(expected, actual)
+  end
+
+  local function assert_all_apis(node, dir, name)
+    assert_whole(node, dir:read(name .. ".json"), FIELDS)
+    assert_etcd(node, dir, name)
+    assert_clients(node, dir, name)
+    assert_consul(node, dir, name)
+  end
+
+  local function level_of(node)
+    return json.decode(node:ask("GET /status").body).command_level
+  end
+
+  for _, release in ipairs {
+    { level = 7, version = "0.2.0" }, { level = 8, version = "0.4.0" }, { level = 9, version = "0.5.0" },
+    { level = 10, version = "0.6.0" }, { level = 10, version = "0.11.0" },
+  } do
+    describe(("and command level %d, written by %s,"):format(release.level, release.version), function()
+      local archive <const> = ("2-level-%d-%s"):format(release.level, release.version)
+
+      for _, source in ipairs { "stopped", "killed", "backup" } do
+        it("opens whole: " .. source, function()
+          local dir <close> = unpacked(archive)
+          local data <const> = source == "backup" and assert(restore(dir, source)) and "new" or source
+          local name <const> = source == "backup" and "stopped" or source
+          local node <close> = start { listen = own_address.ANY_PORT, data = dir.path .. "/" .. data }
+          assert_all_apis(node, dir, name)
+        end)
+
+        it(("keeps its leases and tokens through a second start: %s #long"):format(source), function()
+          local dir <close> = unpacked(archive)
+          local data <const> = source == "backup" and assert(restore(dir, source)) and "new" or source
+          assert_opens(dir, data, source == "backup" and "stopped" or source)
+        end)
+      end
+
+      -- The leader cannot raise the level until it has heard from all members.
+      for missing = 1, 3 do
+        local title <const> = "n" .. missing .. effort.long_if(release.level > 7 or missing > 1)
+        it("opens whole at its level while one of three killed members is missing: " .. title, function()
+          local dir <close> = unpacked(archive)
+          local host <const> = cluster.own_host()
+          local peers <const> = { n1 = host .. ":7001", n2 = host .. ":7002", n3 = host .. ":7003" }
+          local function member(number)
+            local id <const> = "n" .. (number - 1) % 3 + 1
+            local data <const> = dir.path .. "/cluster/" .. id
+            return { id = id, listen = peers[id], peers = peers, data = data, forward_writes = true }
+          end
+          local _ <close> = assert(server.start(member(missing + 1)))
+          local node <close> = start(member(missing + 2))
+          assert_all_apis(node, dir, "cluster")
+          -- A later level has other commands for these two writes. The interval begins after all stored keys.
+          assert.is_string(etcd(node, "lease/grant", { TTL = 60 }).ID)
+          node:put("z", "1")
+          assert.equal("1", etcd(node, "kv/deleterange", { key = "eg==", range_end = "AA==" }).deleted)
+          assert.equal(release.level, level_of(node))
+
+          local late <close> = start(member(missing))
+          wait_until(function() return level_of(late) == types.command_level end)
+          assert_all_apis(late, dir, "cluster")
+        end)
+      end
+
+      for _, format in ipairs { "jsonl", "csv", "consul", "env" } do
+        it("in an export is imported whole: " .. format .. effort.long_if(format ~= "jsonl"), function()
+          local dir <close> = unpacked(archive)
+          local node <close> = http.node()
+          local result <const> = kvctl.run({ endpoints = node:url() }, "import", dir.path .. "/export." .. format)
+          assert.equal(0, result.code, result.stderr)
+          local listing <const> = node:ask("GET /kv?limit=1000").body
+          if format == "env" then -- has only the keys below a/env/
+            assert.equal(1, #json.decode(listing).entries)
+            assert.equal([[it's "$1"]] .. "\n ä", json.decode(node:ask("GET /kv/QUOTED").body).value)
+            return
+          end
+          local fields <const> = { "key", "value", "value_base64" }
+          assert.same(entries_of(dir:read "stopped.json", fields), entries_of(listing, fields))
+          assert.equal(format == "csv" and 0 or 42, json.decode(node:ask("GET /v1/kv/a/held").body)[1].Flags)
+        end)
+      end
     end)
   end
 end)
