@@ -64,7 +64,7 @@ static void write_again(const struct outcome *restored) {
   CHECK(kvsm_snapshot_write(snapshot, collect, &text) == STATUS_OK);
   kvsm_snapshot_release(restored->sm, snapshot);
   expect_same(restored, read_with(backup_file_check, buffer_view(&text), false));
-  size_t kept = hash128_of(buffer_view(&text), 0).low % (text.len - 1); /* only the last newline may be missing */
+  size_t kept = hash128_of(buffer_view(&text), 0).low % text.len;
   struct outcome cut = read_with(backup_file_check, bytes_make(text.data, kept), false);
   CHECK(cut.status == STATUS_CORRUPT);
   kvsm_destroy(cut.sm);

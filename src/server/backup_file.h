@@ -1,10 +1,5 @@
-/* Reads a backup as users keep it: in a file or from a pipe, plain or compressed with gzip, and possibly changed by an
- * editor or a transfer as text. A byte order mark, the kind of line ends, and a missing last newline or additional ones
- * make no difference. This is safe, because a snapshot has carriage returns only as escapes, and its last line has the
- * digest of the content.
- *
- * The snapshots in a data directory get no such tolerance (restore_read_snapshot), because a node accepts only the
- * exact bytes. Any thread may call these functions. They block. */
+/* Reads a backup from a file or a pipe, plain or compressed with gzip. Empty lines can follow its last line.
+ * Any thread may call these functions. They block. */
 #ifndef KV_SERVER_BACKUP_FILE_H
 #define KV_SERVER_BACKUP_FILE_H
 
