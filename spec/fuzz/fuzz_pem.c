@@ -167,13 +167,9 @@ size_t LLVMFuzzerCustomMutator(uint8_t *data, size_t size, size_t size_max, unsi
   } else if (choice < 12 && (find_block(text, draw(&random, size + 1), &lines) || find_block(text, 0, &lines))) {
     size_t start = (size_t)(lines.data - data), end = start + lines.len;
     change_block(lines, &random, &der);
-    if (choice == 2) { /* a file in DER format */
-      buffer_append_bytes(&out, buffer_view(&der));
-    } else {
-      buffer_append(&out, data, start);
-      append_lines(buffer_view(&der), &out);
-      buffer_append(&out, data + end, size - end);
-    }
+    buffer_append(&out, data, start);
+    append_lines(buffer_view(&der), &out);
+    buffer_append(&out, data + end, size - end);
   }
   bool fits = out.len > 0 && out.len <= size_max;
   if (fits) memcpy(data, out.data, out.len);

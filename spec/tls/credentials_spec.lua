@@ -140,32 +140,26 @@ describe("a company's certificates", function()
   end)
 
   for _, case in ipairs {
-    { "cert", "x509 -in n1.pem -outform DER", "certificate in DER format" },
-    { "key", "pkey -in n1.key -outform DER", "key in DER format" },
-    { "cert", "pkcs12 -export -in n1.pem -inkey n1.key -passout pass:secret", "PKCS#12" },
-    { "ca", "crl2pkcs7 -nocrl -certfile kv.pem", "PKCS#7" },
-    { "ca", "crl2pkcs7 -nocrl -certfile kv.pem -outform DER", "PKCS#7 (DER)" },
+    { "cert", "x509 -in n1.pem -outform DER", "not a PEM file" },
+    { "key", "pkey -in n1.key -outform DER", "not a PEM file" },
+    { "ca", "crl2pkcs7 -nocrl -certfile kv.pem", "expected a certificate, found BEGIN PKCS7" },
     { "key", "pkey -in n1.key -aes128 -passout pass:secret", "encrypted with a password" },
-    { "key", "pkcs8 -topk8 -in n1.key -outform DER -passout pass:secret", "encrypted key in DER format" },
   } do
-    it(("get a message with a command that converts the file: %s"):format(case[3]), function()
+    it(("are refused with their name if they come from openssl %s"):format(case[2]), function()
       local files <const> = { cert = pki:path "n1.pem", key = pki:path "n1.key", ca = pki:path "kv.pem" }
       pki:openssl(case[2] .. " -out other")
       files[case[1]] = pki:path "other"
       local why <const> = select(3, tls.trust(files))
       assert.matches(case[3], why, 1, true)
-      local command <const> = why:match "with: openssl (.*)$":gsub("FILE", "other")
-      pki:openssl(command .. (case[2]:find "secret" and " -passin pass:secret" or ""))
-      files[case[1]] = pki:path "NEW.pem"
-      assert(tls.trust(files))
+      assert.matches(pki:path "other", why, 1, true)
     end)
   end
 
   it("get a message that names the cause if the file is in UTF-16, cut off, empty or a key", function()
     local text <const> = pki.directory:read "kv.pem"
     for content, expected in pairs {
-      ["\xff\xfe" .. text:gsub(".", "%0\0")] = "iconv -f UTF-16 ", [text:gsub(".", "%0\0")] = "iconv -f UTF-16LE",
-      [text .. text:sub(1, 200)] = "incomplete or damaged", [""] = "empty", ["<html>"] = "expected PEM format",
+      ["\xff\xfe" .. text:gsub(".", "%0\0")] = "not UTF-8 text", [text:gsub(".", "%0\0")] = "not UTF-8 text",
+      [text .. text:sub(1, 200)] = "incomplete or damaged", [""] = "not a PEM file", ["<html>"] = "not a PEM file",
       [pki.directory:read "kv.key"] = "expected a certificate, found BEGIN PRIVATE KEY",
     } do
       assert.matches(expected, select(3, tls.tidy(content)), 1, true)

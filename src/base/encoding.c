@@ -134,3 +134,7 @@ size_t utf8_valid_prefix(struct bytes view) {
 bool utf8_valid(struct bytes view) {
   return utf8_valid_prefix(view) == view.len;
 }
+
+bool utf8_is_text(struct bytes view) {
+  return view.len == 0 || (utf8_valid(view) && memchr(view.data, 0, view.len) == NULL);
+}

@@ -16,5 +16,7 @@ enum status base64_decode_lenient(struct bytes text, struct buffer *out);
 /* Returns whether the bytes are valid UTF-8 (RFC 3629), without surrogates and overlong forms. NUL is valid. */
 bool utf8_valid(struct bytes view);
 size_t utf8_valid_prefix(struct bytes view);
+/* Returns whether the bytes are UTF-8 without a NUL. ASCII characters in UTF-16 are valid UTF-8, but have NULs. */
+bool utf8_is_text(struct bytes view);
 
 #endif

@@ -3,10 +3,10 @@
 #include <errno.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
-#include <openssl/pkcs12.h>
 #include <stdio.h>
 
 #include "base/check.h"
+#include "base/encoding.h"
 
 enum {
   TEXT_BYTES_MAX = 1 << 24, /* the public CAs of a system need about 200 KB */
@@ -34,50 +34,12 @@ enum status pem_read_file(const char *path, struct buffer *out, struct error *er
   return status;
 }
 
-/* ---- other formats ---- */
-
-#define CONVERT "; convert it to PEM with: "
+/* ---- blocks ---- */
 
 static bool has_at(struct bytes text, size_t at, const char *expected) {
   size_t len = strlen(expected);
   return at + len <= text.len && memcmp(text.data + at, expected, len) == 0;
 }
-
-static bool is_der(struct bytes text, const ASN1_ITEM *type) {
-  ASN1_VALUE *value = ASN1_item_d2i(NULL, &text.data, (long)text.len, type);
-  ASN1_item_free(value, type);
-  return value != NULL;
-}
-
-static EVP_PKEY *decode_key(struct bytes der) {
-  return d2i_AutoPrivateKey(NULL, &der.data, (long)der.len);
-}
-
-/* Returns the message for a text that has no PEM block. */
-static const char *describe_format(struct bytes text) {
-  if (text.len == 0) return "the file is empty";
-  if (is_der(text, ASN1_ITEM_rptr(X509)))
-    return "it is a certificate in DER format" CONVERT "openssl x509 -inform DER -in FILE -out NEW.pem";
-  if (is_der(text, ASN1_ITEM_rptr(PKCS12)))
-    return "it is in PKCS#12 (PFX) format" CONVERT "openssl pkcs12 -noenc -in FILE -out NEW.pem";
-  if (is_der(text, ASN1_ITEM_rptr(PKCS7)))
-    return "it is in PKCS#7 (DER) format" CONVERT "openssl pkcs7 -inform DER -print_certs -in FILE -out NEW.pem";
-  if (is_der(text, ASN1_ITEM_rptr(X509_SIG)))
-    return "it is an encrypted key in DER format" CONVERT "openssl pkcs8 -inform DER -in FILE -out NEW.pem";
-  EVP_PKEY *key = decode_key(text);
-  bool is_key = key != NULL;
-  EVP_PKEY_free(key);
-  if (is_key) return "it is a key in DER format" CONVERT "openssl pkey -inform DER -in FILE -out NEW.pem";
-  if (has_at(text, 0, "\xff\xfe") || has_at(text, 0, "\xfe\xff"))
-    return "it is in UTF-16; convert it with: iconv -f UTF-16 -t UTF-8 FILE >NEW.pem";
-  if (text.len >= 4 && text.data[0] != 0 && text.data[1] == 0 && text.data[2] != 0 && text.data[3] == 0)
-    return "it is in UTF-16; convert it with: iconv -f UTF-16LE -t UTF-8 FILE >NEW.pem";
-  if (text.len >= 4 && text.data[0] == 0 && text.data[1] != 0 && text.data[2] == 0 && text.data[3] != 0)
-    return "it is in UTF-16; convert it with: iconv -f UTF-16BE -t UTF-8 FILE >NEW.pem";
-  return "expected PEM format, with a line that begins with -----BEGIN and has nothing after the closing dashes";
-}
-
-/* ---- blocks ---- */
 
 /* Rewrites the lines of a text in the strict form that OpenSSL reads. A block that is commented out stays so. */
 static void tidy_lines(struct bytes text, struct buffer *out) {
@@ -139,10 +101,8 @@ static enum status read_blocks(struct bytes text, const char *wanted, block_read
     OPENSSL_clear_free(der, (size_t)len);
   }
   if (status == STATUS_NOT_FOUND && other[0] == '\0')
-    status = error_set(err, STATUS_INVALID, "%s", describe_format(text));
-  else if (status == STATUS_NOT_FOUND && strcmp(other, PEM_STRING_PKCS7) == 0)
-    status = error_set(err, STATUS_INVALID,
-                       "it is in PKCS#7 format; convert it with: openssl pkcs7 -print_certs -in FILE -out NEW.pem");
+    status = error_set(err, STATUS_INVALID, "not a PEM file: %s",
+                       utf8_is_text(text) ? "expected a line such as -----BEGIN CERTIFICATE-----" : "not UTF-8 text");
   else if (status == STATUS_NOT_FOUND)
     status = error_set(err, STATUS_INVALID, "expected %s, found BEGIN %s", wanted, other);
   ERR_clear_error();
@@ -188,7 +148,8 @@ static enum status read_key(const struct block *block, void *out, struct error *
   if (block->is_encrypted)
     return error_set(err, STATUS_INVALID,
                      "the key is encrypted with a password; decrypt it with: openssl pkey -in FILE -out NEW.pem");
-  *key = decode_key(block->der);
+  const uint8_t *der = block->der.data;
+  *key = d2i_AutoPrivateKey(NULL, &der, (long)block->der.len);
   if (*key != NULL) return STATUS_OK;
   return error_set(err, STATUS_INVALID, "the key after BEGIN %.*s is damaged, or OpenSSL does not support its format",
                    LABEL_BYTES_MAX, block->label);

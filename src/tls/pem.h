@@ -1,7 +1,7 @@
 /* Reads certificates and private keys from PEM texts (RFC 7468), as editors, mail and `cat` leave them. These make no
  * difference: byte order marks, CRLF, indentation, empty lines, a missing newline after a block, text around the
- * blocks, and blocks of other types. A file in another format gets an error that names the command that converts it.
- * Nothing asks for a password. Only src/tls/ includes this header. Any thread can call these functions.
+ * blocks, and blocks of other types. Nothing asks for a password. Only src/tls/ includes this header. Any thread can
+ * call these functions.
  *
  * On failure, the functions return STATUS_INVALID. `err` has the reason, but not the name of the file. */
 #ifndef KV_TLS_PEM_H
