@@ -331,10 +331,10 @@ describe("the input of a request", function()
       { "PUT /kv/k?raw", "x", "Content-Encoding", "Content-Encoding: gzip", 415 },
       { "PUT /kv/k?raw", "eA==", "Content-Transfer-Encoding", "Content-Transfer-Encoding: base64", 415 },
       { "PUT /kv/k?raw", "--b--", "multipart", "Content-Type: multipart/form-data; boundary=b", 415 },
-      { "PUT /kv/k", VALUE, "charset", "Content-Type: application/json; charset=utf-16", 415 },
+      { "PUT /kv/k", "\xff\xfe" .. utf16(VALUE), "charset", "Content-Type: application/json; charset=utf-16", 415 },
       { "PUT /kv/k", '{"value":"\xc3\xa4"}', "charset", "Content-Type: text/plain; charset=ISO-8859-1", 415 },
-      { "PUT /kv/k", "\xff\xfe" .. utf16(VALUE), "UTF-16" }, { "POST /txn", utf16 "{}", "UTF-16" },
-      { "POST /txn", "\xfe\xff\0{\0}", "UTF-16" },
+      { "PUT /kv/k", "\xff\xfe" .. utf16(VALUE), "not UTF-8 text" }, { "POST /txn", utf16 "{}", "not UTF-8 text" },
+      { "POST /txn", "\xfe\xff\0{\0}", "not UTF-8 text" }, { "PUT /kv/k", '{"value":"\xe4"}', "not UTF-8 text" },
     }
   end)
 

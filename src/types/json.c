@@ -93,6 +93,11 @@ static bool fail_at(struct json_reader *reader, size_t offset, const char *what)
   return false;
 }
 
+/* A text in UTF-16 has a byte order mark with 0xFE and 0xFF, or a NUL beside its first character. */
+static bool is_text_byte(uint8_t byte) {
+  return byte != 0 && byte < 0xFE;
+}
+
 static bool fail_expected(struct json_reader *reader) {
   static const char *const texts[] = {[VALUE] = "expected a value",
                                       [VALUE_OR_END] = "expected a value or ]",
@@ -103,6 +108,7 @@ static bool fail_expected(struct json_reader *reader) {
   const char *text = reader->expected != COMMA_OR_END ? texts[reader->expected]
                      : (reader->objects & 1) != 0     ? "expected a comma or }"
                                                       : "expected a comma or ]";
+  if (reader->at < reader->text.len && !is_text_byte(reader->text.data[reader->at])) text = "not UTF-8 text";
   char what[64];
   snprintf(what, sizeof what, "%s%s", text, reader->at == reader->text.len ? ", but the text ends" : "");
   return fail_at(reader, reader->at, what);
@@ -353,7 +359,7 @@ static bool read_string(struct json_reader *reader, size_t stop) {
   struct bytes run = bytes_make(reader->text.data + reader->at, 0);
   run.len = json_plain_bytes(bytes_make(run.data, stop - reader->at));
   size_t valid = utf8_valid_prefix(run);
-  if (valid < run.len) return fail_at(reader, reader->at + valid, "invalid UTF-8");
+  if (valid < run.len) return fail_at(reader, reader->at + valid, "not UTF-8 text");
   if (reader->is_unescaped) buffer_append_bytes(&reader->unescaped, run);
   reader->at += run.len;
   if (reader->at == stop) return true;

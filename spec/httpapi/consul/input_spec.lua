@@ -16,7 +16,7 @@ describe("Consul's API", function()
     assert.equal("200 0123456789", c:said "GET /v1/kv/a?raw")
   end)
 
-  it("skips a byte order mark before JSON, but not before a value, and names UTF-16", function()
+  it("skips a byte order mark before JSON, but not before a value, and refuses UTF-16", function()
     local c <close> = consul.cluster()
     local mark <const> = "\xEF\xBB\xBF"
     c:ask("PUT /v1/kv/a", mark)
@@ -24,7 +24,7 @@ describe("Consul's API", function()
     for path, body in pairs { ["session/create"] = '{"TTL":"10s"}', txn = '[{"KV":{"Verb":"get","Key":"a"}}]' } do
       assert.matches("^200 ", c:said("PUT /v1/" .. path, mark .. body .. "\r\n"))
       for _, wide in ipairs { "\xFF\xFE" .. body:gsub(".", "%0\0"), (body:gsub(".", "%0\0")) } do
-        assert.matches("^400 .*the text is UTF%-16", c:said("PUT /v1/" .. path, wide))
+        assert.matches("^400 .*not UTF%-8 text", c:said("PUT /v1/" .. path, wide))
       end
     end
   end)

@@ -194,8 +194,7 @@ static void read_step(void *context, const struct http_message *message) {
   if (progress != JSON_FAILED) {
     access_resume(request, execute);
   } else if (!reader->is_refused) {
-    request_refuse(request, ERR_BAD_REQUEST, "Failed to parse body: %s",
-                   message != NULL ? body_json_fault(message->body, &why) : why.text);
+    request_refuse(request, ERR_BAD_REQUEST, "Failed to parse body: %s", why.text);
   }
   struct buffer *buffers[] = {&reader->verb,    &reader->key, &reader->value,
                               &reader->session, &reader->ops, &reader->errors};

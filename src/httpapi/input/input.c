@@ -366,11 +366,7 @@ bool input_check_charset(const struct request *request) {
     struct stem name, stem;
     set_stem(&name, take_until(&value, '='));
     set_stem(&stem, value);
-    if (!has_stem("charset", &name) || has_stem("utf8", &stem)) continue;
-    struct bytes charset = bytes_make(stem.text, stem.len);
-    bool extends_ascii = begins_with(charset, "iso8859") || begins_with(charset, "latin") ||
-                         begins_with(charset, "windows125") || has_stem("us-ascii", &stem) || has_stem("ascii", &stem);
-    if (!extends_ascii || !is_ascii(request->http->body))
+    if (has_stem("charset", &name) && !has_stem("utf8", &stem) && !is_ascii(request->http->body))
       return refuse_media(request, "", "Content-Type: this charset is not supported; send JSON as UTF-8");
   }
   return true;

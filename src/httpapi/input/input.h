@@ -16,8 +16,6 @@ void body_decode(struct request *request, void (*then)(struct request *request))
 /* Returns the JSON text of a body: without a byte order mark (RFC 8259, section 8.1), and empty if the body has only a
  * line end. */
 struct bytes body_json_text(struct bytes sent);
-/* Returns the text of the JSON reader's error `why`, or a better explanation if the body is not UTF-8. */
-const char *body_json_fault(struct bytes sent, const struct error *why);
 /* Checks the fields `ttl_ms` and `lease`. If one is invalid, refuses the request and returns false. */
 bool body_check_expiry(const struct request *request);
 
