@@ -19,7 +19,6 @@ const PIECE_CHARACTERS = 65536; // a multiple of 4, so that each piece of the re
 const byId = (id) => document.getElementById(id);
 
 function decodeBase64(text) {
-  if (Uint8Array.fromBase64) return Uint8Array.fromBase64(text); // faster, but older browsers do not have it
   const characters = atob(text), bytes = new Uint8Array(characters.length);
   for (let i = 0; i < bytes.length; i++) bytes[i] = characters.charCodeAt(i);
   return bytes;
