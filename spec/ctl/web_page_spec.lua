@@ -20,17 +20,19 @@ local function expect_message(fake, status, line)
   local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, timeout = "2s", stdin = "a=1" },
     table.unpack(words))
   local output <const> = result.stdout .. result.stderr
-  assert.matches(('got a web page with the status %d ("Please sign in"); check'):format(status), output, 1, true)
+  local is_checked <const> = status == 200 and line == "backup -" -- the body is checked while it arrives
+  assert.matches(is_checked and "no valid backup" or ("the status %d with the content type text/html"):format(status),
+    output, 1, true)
   assert.not_matches("<html>", output)
   assert.not_equal(0, result.code)
 end
 
 describe("kvctl behind a proxy that sends a web page", function()
-  it("names the status and the title of the page in the table of health", function()
+  it("names the status and the content type of the page in the table of health", function()
     local fake <close> = proxy(502)
     local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port }, "health")
     assert.equal(3, result.code)
-    assert.matches('got a web page with the status 502 ("Please sign in"); check', result.stdout, 1, true)
+    assert.matches("the status 502 with the content type text/html", result.stdout, 1, true)
   end)
 
   for _, status in ipairs { 200, 404 } do

@@ -167,7 +167,7 @@ end
 -- Sends items in one request. If the request is too large for the node, sends each half.
 local function send_batch(items, first, last, send)
   local response <const> = send(table.concat(items, ",", first, last))
-  if response.status == 200 then return end
+  if response.status == 200 and response.body:find "^{" then return end -- a proxy can send 200 with a page
   if response.status ~= TOO_LARGE or first == last then error(link.failure(response)) end
   local middle <const> = (first + last) // 2
   send_batch(items, first, middle, send)

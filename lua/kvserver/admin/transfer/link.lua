@@ -6,6 +6,7 @@
 --     link.download(node, "/backup", file)
 --
 -- A link retries each request, so it is only for requests that are safe to repeat. It raises its errors.
+local calls = require "kvserver.client.call"
 local endpoint = require "kvserver.base.endpoint"
 local errors = require "kvserver.errors"
 local httpclient = require "kvserver.httpclient"
@@ -14,7 +15,6 @@ local progress = require "kvserver.base.progress"
 local retry = require "kvserver.client.retry"
 local targets = require "kvserver.client.targets"
 local texts = require "kvserver.base.texts"
-local web_page = require "kvserver.client.web_page"
 
 local M = {}
 
@@ -45,8 +45,6 @@ function M.open(node, file)
   if file then
     function options.open(to)
       function to.on_piece(piece)
-        local page <const> = self.bytes == 0 and web_page.problem { status = OK, headers = {}, body = piece }
-        if page then error(page, 0) end
         file:write(piece)
         self.bytes = self.bytes + #piece
       end
@@ -54,6 +52,11 @@ function M.open(node, file)
     end
   end
   return self
+end
+
+-- The API sends no HTML. A proxy does, and its 200 or 404 must not be taken for "done" or "no keys".
+local function is_page(response)
+  return (response.headers["content-type"] or ""):lower():find "^text/html" ~= nil
 end
 
 --- Returns the error of a response, with the message "CODE: MESSAGE". The errors of Consul's API are plain text, so
@@ -65,7 +68,8 @@ function M.failure(response)
   if type(body) == "table" and body.err_code then
     return errors.failure(body.err_code, ("%s: %s"):format(body.err_code, body.err_msg))
   end
-  return errors.failure(KINDS[response.status], web_page.problem(response) or ("status %d: %s"):format(response.status,
+  if is_page(response) then return errors.failure(KINDS[response.status], calls.unexpected(response)) end
+  return errors.failure(KINDS[response.status], ("status %d: %s"):format(response.status,
     texts.short(response.body:gsub("%s+$", ""), MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX)))
 end
 
@@ -108,8 +112,9 @@ function Link:send(method, path, request)
       { body = request and request.body, headers = request and request.headers, follow = false,
         timeout_ms = timeout_ms })
     if kind == "invalid" then error(text, 0) end
-    local page <const> = response and response.status == OK and web_page.problem(response)
-    if page then return nil, "bad_response", page end
+    if response and response.status == OK and is_page(response) then
+      return nil, "bad_response", calls.unexpected(response)
+    end
     return response and summary_of(response), kind, text
   end
   function transport.move_on(summary)
@@ -154,7 +159,7 @@ function M.download(node, path, file, headers)
     return ("downloaded %.1f MB"):format(self.bytes / 1e6)
   end)
   local response <const> = self:send("GET", path, { headers = headers })
-  if web_page.problem(response) then error(M.failure(response)) end
+  if is_page(response) then error(M.failure(response)) end
   return response
 end
 
