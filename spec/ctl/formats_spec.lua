@@ -47,7 +47,6 @@ describe("an import", function()
   local FORMS <const> = {
     function(text) return text end,
     function(text) return BOM .. text:gsub("\n", "\r\n") end,
-    function(text) return (text:gsub("\n", "\r")) end,
     function(text) return "\n" .. text:gsub("\n", "\n\n") end,
     function(text) return text:sub(1, -2) end,
   }
@@ -121,7 +120,7 @@ describe("an import", function()
       ['{"key":"a","value":"1","host":"h"}'] = "line 1: the object can be one key with its value, or a table of keys",
       ['{\n"a":"1",\n"b":null}'] = 'line 3: "b": expected a string, a number or a boolean, got null',
       ['{\n"a":"1"\n"b":"2"}'] = "line 3: invalid JSON: expected a comma or }",
-      ['Title\n{\n"a":"1"}'] = "line 1: expected JSON, as in line 2",
+      ['Title\n{\n"a":"1"}'] = "line 1: unknown format",
       ['[{"key":"a","value":"test"}]'] = "line 1: the values can be text or base64",
       ['[{"key":"a","flags":0,"value":"MQ=="},\n{"key":"b","flags":0,"value":"!"}]'] = "line 2: value: expected base64",
       ['[{"key":"a","flags":18446744073709551616,"value":""}]'] = "line 1: flags: expected an integer from 0",
@@ -146,7 +145,9 @@ describe("an import", function()
       ['A="1\nB="2"\n'] = "line 2: expected nothing after the closing quote of the value from line 1",
       ["A=1\nB=`ticket #12`\n"] = "line 2: the value begins with a backtick",
       ["A=1\u{a0}\n"] = "line 1: the value has an invisible character",
-      ["A=1\n# b\rB=2\n"] = "line 2: the line has a NUL, or another line end",
+      ["A=1\n# b\rB=2\n"] = "line 2: the line has a NUL, or a CR without LF",
+      ['# keys\r{"key":"a","value":"1"}\r'] = "line 1: the lines end with CR alone",
+      ["key,value,note\ra,1,x\r"] = "line 1: the lines end with CR alone",
       ["A=1\0\0\0"] = "line 1: the line has a NUL",
       ["A=$'\\u00fc'\n"] = 'line 1: "\\u": unknown escape',
       ["HTTP/1.1 200 OK\r\n\r\nA=1\n"] = "the file is an HTTP response",
@@ -252,13 +253,13 @@ describe("an import of a part of an export", function()
     assert.matches("the field value is missing", notes_of '[{"key":"a","flags":0}]')
   end)
 
-  it("refuses other output of etcdctl and consul, and says how to export the keys", function()
+  it("refuses other output of etcdctl and consul", function()
     for text, message in pairs {
       ['{"header":{},"count":3}'] = "run etcdctl get without --count-only",
       ['{"Header":{},"Events":[{"kv":{"key":"YQ=="}}]}'] = "etcdctl watch cannot be imported; export the keys with",
       [list(ETCD .. '{"key":"YQ==","mod_revision":6}\n')] = "like a deletion in etcdctl watch",
-      ['"ClusterID" : 1\n"Key" : "a"\n"Value" : "b=c"\n'] = "run etcdctl get with -w json",
-      ["CreateIndex      12\nKey              a\nValue            b=c\n"] = "run consul kv export",
+      ['"ClusterID" : 1\n"Key" : "a"\n"Value" : "b=c"\n'] = "unknown format",
+      ["CreateIndex      12\nKey              a\nValue            b=c\n"] = "unknown format",
     } do
       assert.matches(message, refusal(text), 1, true)
     end

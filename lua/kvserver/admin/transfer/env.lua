@@ -55,7 +55,7 @@ end
 
 local function check_line(input, line, text)
   if has_any(text, "\r\n") then
-    input:fail(line, "the line has a NUL, or another line end than the first line; save the file as plain text")
+    input:fail(line, "the line has a NUL, or a CR without LF; save the file as plain text")
   end
 end
 

@@ -45,20 +45,12 @@ function M.recognize(input, given)
   for text, line in input:lines() do
     if text:find "^%s*[^%s#]" then
       count, first = count + 1, first or line
-      if count == 1 and text:find '^"ClusterID" : %w+$' then
-        input:fail(line, "the output of etcdctl -w fields cannot be imported; run etcdctl get with -w json")
-      elseif count == 1 and text:find "^CreateIndex  +%d+$" then
-        input:fail(line, "the output of consul kv get cannot be imported; run consul kv export")
-      elseif env.assignment(text) then
+      if env.assignment(text) then
         -- A quoted value can contain any lines, also one that looks like a header.
         if text:find "['\"]" then return "env" end
         has_assignment = true -- or a line above the header of CSV, such as sep=;
       elseif csv.header(text) then
         return "csv"
-      elseif not has_assignment and text:find "^```" then
-        input:fail(line, "the text is in a Markdown code block; remove the lines with ```")
-      elseif not has_assignment and (text:find '^%s*[%[{]%s*["{]' or text:find "^%s*[%[{]%s*$") then
-        input:fail(first, "expected JSON, as in line %d; remove the text above it, or begin it with #", line)
       end
     end
     if count == LINES_SEEN_MAX then break end

@@ -47,7 +47,7 @@ function Stream:peek()
     if not found then
       if not refill(self) then return nil end
     else
-      if found == NEWLINE or found == CR and self.input.newline == "\r" then
+      if found == NEWLINE then
         self.line, in_comment = self.line + 1, false
       elseif not in_comment and found ~= SPACE and found ~= TAB and found ~= CR then
         if found == SLASH and self.at == #self.text then refill(self) end

@@ -33,7 +33,10 @@ function M.of(stream, name)
   self:rewind()
   self.head = self:block() or ""
   if self.head:sub(1, #BYTE_ORDER_MARK) == BYTE_ORDER_MARK then self.start = #BYTE_ORDER_MARK end
-  self.newline = self.head:find("\r", 1, true) and not self.head:find("\n", 1, true) and "\r" or "\n"
+  -- Such a file would be one line, and could pass as a comment or a header without any keys.
+  if self.head:find "\r." and not self.head:find("\n", 1, true) then
+    self:fail(1, "the lines end with CR alone; expected LF or CRLF")
+  end
   self:rewind()
   return self
 end
@@ -116,21 +119,21 @@ end
 -- @treturn function an iterator that returns the text of a line, its number, and its line end
 function Source:lines()
   self:rewind()
-  local buffer, at, number, newline <const> = "", 1, 0, self.newline
+  local buffer, at, number = "", 1, 0
   return function()
-    local stop = buffer:find(newline, at, true)
+    local stop = buffer:find("\n", at, true)
     while not stop do
       if #buffer - at > M.RECORD_BYTES_MAX then self:fail(number + 1, "the line is longer than 100 MiB") end
       local block <const> = self:block(#buffer - at)
       if not block and at > #buffer then return nil end
       if not block then self.open_line = number + 1 end
-      buffer, at = buffer:sub(at) .. (block or newline), 1
-      stop = buffer:find(newline, at, true)
+      buffer, at = buffer:sub(at) .. (block or "\n"), 1
+      stop = buffer:find("\n", at, true)
     end
     local first <const>, last = at, stop - 1
     while last >= first and buffer:byte(last) == CR do last = last - 1 end
     at, number = stop + 1, number + 1
-    return buffer:sub(first, last), number, last == stop - 1 and newline or buffer:sub(last + 1, stop)
+    return buffer:sub(first, last), number, last == stop - 1 and "\n" or buffer:sub(last + 1, stop)
   end
 end
 
