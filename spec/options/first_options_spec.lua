@@ -6,8 +6,6 @@ local console = require "spec.support.console"
 local ctl = require "kvserver.tools.ctl"
 local directory = require "spec.support.directory"
 local options = require "kvserver.node.options"
-local script_file = require "kvserver.base.script_file"
-local statement = require "kvserver.base.statement"
 local values = require "kvserver.base.values"
 
 local function flags_problem(...)
@@ -131,41 +129,20 @@ describe("the name that another program has for an option", function()
 end)
 
 describe("a typographic character", function()
-  local function point_in(message)
-    return message:match "%(this has [%a -]+, U%+(%x+); "
-  end
-
-  it("is named if it causes a syntax error in the console, a script or a configuration file", function()
-    for code, point in pairs {
-      ["x = f('\u{201c}',\u{a0}1)"] = "00A0", ["x = \u{201c}a\u{201d}"] = "201C", ["x = 'a\u{2019}"] = "2019",
-      ["x = 'a\u{2019}\ny = 1"] = "2019", ["x = '\u{2018}'\n\u{2014} remark"] = "2014", ["x\u{200b} = 1"] = "200B",
-    } do
-      local file <close> = child.file(code)
-      assert.equal(point, point_in(select(2, statement.compile(code, "=console", 3, {}))), code)
-      assert.equal(point, point_in(select(2, script_file.load(file.path))), code)
-      assert.equal(point, point_in(read_file(code)), code)
-    end
-    assert.equal("2212", point_in(select(2, statement.compile("1 + 1 \u{2212} 2", "=console", 1, {}))))
-  end)
-
-  it("is not blamed in a string or a comment", function()
-    assert.is_function(statement.compile("x = '\u{a0}' -- \u{2013}", "=console", 1, {}))
-    for _, code in ipairs { "x = = '\u{a0}'", "\u{20ac} = '\u{201c}'" } do
-      assert.is_nil(point_in(select(2, statement.compile(code, "=console", 1, {}))), code)
-    end
-  end)
-
-  it("is named in an option, in its value, and in the words of kvctl", function()
-    assert.equal("00A0", point_in(flags_problem "--id\u{a0}n1"))
-    assert.equal("201C", point_in(flags_problem("--log-level", "\u{201c}info\u{201d}")))
-    assert.equal("00A0", point_in(read_file "return { max_value_bytes = '4\u{a0}MiB' }"))
-    assert.equal("00A0", point_in(select(2, ctl.read { "put\u{a0}a", "b" })))
-    assert.equal("00A0", point_in(select(2, ctl.read { "put", "a\u{a0}b" })))
+  it("is refused in the name of an option or a command, and in a value that has a syntax", function()
+    assert.matches("--id\u{a0}n1: unknown option", flags_problem "--id\u{a0}n1", 1, true)
+    assert.matches('got "\u{201c}info\u{201d}"', flags_problem("--log-level", "\u{201c}info\u{201d}"), 1, true)
+    assert.matches('got "4\u{a0}MiB"', read_file "return { max_value_bytes = '4\u{a0}MiB' }", 1, true)
+    assert.matches("^1: unexpected symbol", read_file "return { id = \u{201c}a\u{201d} }")
+    assert.is_nil((ctl.read { "put\u{a0}a", "b" }))
+    assert.is_nil((ctl.read { "put", "a\u{a0}b" }))
   end)
 
   it("gets a warning if it turns an option into a word, or becomes the end of a value", function()
     assert.matches("^kvserver: \u{2013}id: taken as a word, not as an option", child.run { "\u{2013}id", "n1" }.stderr)
-    assert.equal("201C", point_in(child.run { "--print-config", "--data", "\u{201c}a\u{201d}" }.stderr))
+    for _, value in ipairs { "\u{201c}a\u{201d}", "a\u{a0}", "a\u{a0}--memory" } do
+      assert.matches("includes a typographic", child.run { "--print-config", "--data", value }.stderr, 1, true)
+    end
     assert.equal("", child.run { "--print-config", "--data", "Ann\u{2019}s \u{2013} data" }.stderr)
     assert.same({ "a", "\u{2013}5\u{a0}\u{b0}C" }, ctl.read { "put", "a", "\u{2013}5\u{a0}\u{b0}C" }.values)
   end)

@@ -24,7 +24,6 @@ local argparse = require "argparse"
 local diagnostics = require "kvserver.base.diagnostics"
 local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
-local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
 local synonyms = require "kvserver.base.synonyms"
 local types = require "kvserver.types"
@@ -50,6 +49,22 @@ local function key_of(row)
   return row.key or row.flag:gsub("^%-+", ""):gsub("-", "_")
 end
 
+-- A command that was copied from a web page can have typographic characters. A shell takes them for letters, so they
+-- would silently become a part of a file name, or turn an option into a key.
+local DASH <const>, MINUS <const> = "\xE2\x80[\x90-\x95]", "\u{2212}"
+local TYPOGRAPHIC <const> = {
+  "\xC2[\xA0\xAB\xAD\xBB]", -- the no-break space, angle quotes and the soft hyphen
+  "\xE2\x80[\x80-\x9F\xAF]", -- spaces, dashes and quotes from U+2000
+  MINUS, "\u{2060}", "\u{3000}", "\u{feff}",
+}
+
+local function has_stray_character(text)
+  for _, pattern in ipairs(TYPOGRAPHIC) do
+    if text:find("^" .. pattern) or text:find(pattern .. "$") or text:find(pattern .. "%-%-%a") then return true end
+  end
+  return false
+end
+
 local function parse_switch(text)
   if text == "" or types.boolean(text) == nil then return nil, "no value, true or false" end
   return types.boolean(text)
@@ -58,7 +73,7 @@ end
 local function check(row, text, place)
   local parse <const> = not row.argument and parse_switch or row.parse or row.choices and values.one_of(row.choices)
   local value <const>, why = values.check({ parse = parse or function(same) return same end }, text, place)
-  return value, why and why .. (lookalikes.is_explained(why) and "" or mistake.suggestion(text, row.choices or {}))
+  return value, why and why .. mistake.suggestion(text, row.choices or {})
 end
 
 --- Tells the user that a valid part of the command line has no effect.
@@ -119,8 +134,8 @@ local function store(given, texts, row, text)
     table.insert(given[key], { flag = row.flag, text = value })
     return nil
   end
-  if lookalikes.is_stray(text) then
-    M.warn(("%s: the value is %s%s"):format(row.flag, values.quote(text), lookalikes.hint(text)))
+  if has_stray_character(text) then
+    M.warn(("%s: the value %s includes a typographic quote, dash or space"):format(row.flag, values.quote(text)))
   end
   if texts[key] and texts[key] ~= text and not row.is_list then
     M.warn(("%s: %s replaces the earlier value %s"):format(row.flag, values.quote(text), values.quote(texts[key])))
@@ -147,9 +162,9 @@ function M.read(rows, list, is_over)
       if why then return nil, why end
       i = following
     else
-      local name <const> = lookalikes.option_name(list[i])
+      local name <const> = list[i]:gsub(DASH, "-"):gsub(MINUS, "-"):match "^%-%-?([%w-]+)"
       if name and (M.find(rows, "--" .. name) or M.find(rows, "-" .. name)) then
-        M.warn(("%s: taken as a word, not as an option%s"):format(list[i], lookalikes.hint(list[i])))
+        M.warn(("%s: taken as a word, not as an option, because of its typographic dash"):format(list[i]))
       end
       table.insert(given.words, list[i])
       i = i + 1
@@ -226,8 +241,7 @@ function M.read_script(rows, list, usage)
   elseif flag and M.find(M.process_rows, flag) then
     M.fail(flag .. ": this is a kvserver option, not a script option", M.help(rows, usage))
   elseif not given or given.words[1] then
-    M.fail(given and given.words[1] .. ": expected an option" .. lookalikes.hint(given.words[1]) or why,
-      M.help(rows, usage))
+    M.fail(given and given.words[1] .. ": expected an option" or why, M.help(rows, usage))
   end
   return given
 end

@@ -5,7 +5,6 @@
 --     local chunk <const>, why, is_own = script_file.load("rolling_restart.lua")
 local diagnostics = require "kvserver.base.diagnostics"
 local EXIT = require "kvserver.base.exit_codes"
-local lookalikes = require "kvserver.base.lookalikes"
 local program = require "kvserver.program"
 local mistake = require "kvserver.base.mistake"
 local uv = require "luv"
@@ -84,8 +83,8 @@ end
 local function load_file(path, mode, ...)
   local text <const>, why, step = M.read(path)
   if step == "kind" then return nil, why end
-  if not text then return nil, ("cannot %s %s%s"):format(step, why, lookalikes.hint(path)) end
-  return lookalikes.load(M.without_shebang(text), path and "@" .. path or "=stdin", mode or "bt", ...)
+  if not text then return nil, ("cannot %s %s"):format(step, why) end
+  return load(M.without_shebang(text), path and "@" .. path or "=stdin", mode or "bt", ...)
 end
 
 local function do_file(path)

@@ -2,7 +2,6 @@
 --
 --     statement.state "for i = 1, 3 do"                                 --> "incomplete"
 --     statement.run(statement.compile("1 + 1", "=console", 1, _G))      --> { n = 1, 2 }
-local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
 local tokens = require "kvserver.base.inspect_code.tokens"
 local types = require "kvserver.types"
@@ -124,7 +123,7 @@ end
 -- @treturn ?function a function that runs the code and returns the results; or nil and an error message
 function M.compile(code, name, line, environment, kept)
   local function load_chunk(text)
-    local chunk <const>, why = lookalikes.load(text, name, "t", environment)
+    local chunk <const>, why = load(text, name, "t", environment)
     if chunk and kept then return kept:load(text, name, environment) end
     return chunk, why
   end
@@ -140,11 +139,8 @@ function M.compile(code, name, line, environment, kept)
     if chunk then return function() return chunk(pass) end end
     return load_chunk("return " .. code)
   end
-  local chunk, why = load_chunk(code)
+  local chunk <const>, why = load_chunk(code)
   if chunk then return chunk end
-  -- As a statement, `1 + x` fails at once. Only as an expression does it reach a typographic character.
-  local why_expression <const> = select(2, lookalikes.load("return " .. code, name, "t"))
-  if not lookalikes.is_explained(why) and lookalikes.is_explained(why_expression) then why = why_expression end
   local head <const>, rest <const> = why:match "^(.-)( near .*)$" -- the rest quotes the code
   return nil, (head or why):gsub("%f[%w]line (%d+)", function(number) return ("line %d"):format(offset + number) end)
     .. (rest or "")

@@ -7,7 +7,6 @@
 -- Paths are relative to the working directory.
 local arguments = require "kvserver.base.arguments"
 local config = require "kvserver.node.config"
-local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
@@ -75,7 +74,7 @@ local function split_message(message)
 end
 
 local function run(code, mode)
-  local chunk <const>, why = lookalikes.load(code, "=" .. CHUNK, mode, environment())
+  local chunk <const>, why = load(code, "=" .. CHUNK, mode, environment())
   if not chunk then return nil, split_message(why) end
   local thread <const> = coroutine.create(chunk)
   debug.sethook(thread, function()

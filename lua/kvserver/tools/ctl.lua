@@ -8,7 +8,6 @@ local editline = require "kvserver.editline"
 local environment = require "kvserver.environment"
 local errors = require "kvserver.errors"
 local EXIT = require "kvserver.base.exit_codes"
-local lookalikes = require "kvserver.base.lookalikes"
 local mistake = require "kvserver.base.mistake"
 local phrases = require "kvserver.tools.console.phrases"
 local program = require "kvserver.program"
@@ -117,10 +116,7 @@ function M.read(list)
   if not verb then return nil, ("%s: expected one of %s"):format(name, table.concat(verbs.groups[name], ", ")), name end
   local call <const> = { verb = verb, given = given, words = given.words, plain = plain }
   local why <const> = verbs.complete(call)
-  if why then
-    local hint <const> = lookalikes.is_explained(why) and "" or lookalikes.hint(table.concat(call.words, " "))
-    return nil, ("%s: %s%s"):format(verb.name, why, hint), verb.name
-  end
+  if why then return nil, ("%s: %s"):format(verb.name, why), verb.name end
   return call
 end
 

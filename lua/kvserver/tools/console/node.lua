@@ -9,7 +9,6 @@ local endpoint = require "kvserver.base.endpoint"
 local environment = require "kvserver.environment"
 local EXIT = require "kvserver.base.exit_codes"
 local files = require "kvserver.base.files"
-local lookalikes = require "kvserver.base.lookalikes"
 local remote = require "kvserver.tools.console.remote"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
@@ -209,7 +208,7 @@ function M.resolve(target)
   elseif kind == "directory" and kind_of(path) ~= "socket" then
     return nil, ("%s: no node runs there (there is no %s)"):format(target, path), EXIT.NO_ANSWER
   elseif not kind then
-    return nil, target .. ": expected an existing data directory or socket" .. lookalikes.hint(target), EXIT.NO_ANSWER
+    return nil, target .. ": expected an existing data directory or socket", EXIT.NO_ANSWER
   elseif kind ~= "directory" and kind ~= "socket" then
     return nil, target .. ": not a socket; TARGET must be a data directory or an admin socket", EXIT.USAGE
   end

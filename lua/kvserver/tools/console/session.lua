@@ -232,7 +232,7 @@ function Session:evaluate(code, name, line)
     chunk, why = nil, ("%s:%d: %s: unknown name; the console runs Lua"):format(name:sub(2), line, code:match "[%w_]+")
   end
   if not chunk then
-    self:complain { kind = "syntax", message = why, hint = hints.for_syntax(self, why, code) }
+    self:complain { kind = "syntax", message = why, hint = hints.for_syntax(self, code) }
     return "failed"
   end
   local outcome <const> = run(self, code, chunk)
