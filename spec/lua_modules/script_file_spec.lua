@@ -28,19 +28,29 @@ local LOADERS <const> = {
 
 describe("a Lua file", function()
   for name, loader in pairs(LOADERS) do
-    it(("is the same with a byte order mark and other line ends (%s)"):format(name), function()
-      for _, text in ipairs { CODE, MARK .. CODE:gsub("\n", "\r\n"):sub(1, -3), (CODE:gsub("\n", "\r")) } do
+    it(("is the same with a byte order mark, CRLF and empty lines (%s)"):format(name), function()
+      for _, text in ipairs { CODE, MARK .. CODE:gsub("\n", "\r\n"):sub(1, -3), (CODE:gsub("comment", "%0\n\n")) } do
         local file <close> = child.file(text)
         assert.same({ data = "a\nb" }, (loader(file.path)))
       end
     end)
 
-    it(("is refused with the cause if it is not UTF-8 text (%s)"):format(name), function()
-      local causes <const> = { [utf_16(CODE)] = "in UTF-16", ["<html>404"] = "an HTML", ["\x1F\x8B"] = "compressed" }
-      for text, cause in pairs(causes) do
+    it(("can have a comment that is not UTF-8 (%s)"):format(name), function()
+      local file <close> = child.file((CODE:gsub("comment", "gr\xFCn")))
+      assert.same({ data = "a\nb" }, (loader(file.path)))
+    end)
+
+    it(("is not taken for one #! line if its lines end with CR (%s)"):format(name), function()
+      local file <close> = child.file((CODE:gsub("\n", "\r")))
+      assert.same({ data = "a\nb" }, (loader(file.path)))
+    end)
+
+    it(("is refused with its name if it is not UTF-8 text (%s)"):format(name), function()
+      for _, text in ipairs { utf_16(CODE), utf_16(CODE):sub(3), "\x1F\x8B\8\0", "gr\xFCn = 1" } do
         local file <close> = child.file(text)
         local _, why <const> = pcall(loader, file.path)
-        assert.matches(file.path .. ": expected Lua code in UTF-8, but the file is " .. cause, why, 1, true)
+        assert.matches(file.path .. ":", why, 1, true)
+        assert.matches("not UTF-8 text", why, 1, true)
       end
     end)
   end
@@ -59,7 +69,7 @@ describe("a Lua file", function()
     local file <close> = child.file(utf_16(CODE))
     local result <const> = child.run { "--lab", file.path }
     assert.equal(1, result.code)
-    assert.matches("the file is in UTF-16", result.stderr, 1, true)
+    assert.matches("not UTF-8 text", result.stderr, 1, true)
   end)
 end)
 
@@ -74,6 +84,6 @@ describe("the input of the console", function()
     assert.same(expected, console(MARK .. text:gsub("\n", "\r\n"):sub(1, -3)))
     local result <const> = console(utf_16(text))
     assert.equal(1, result.code)
-    assert.matches("^kvserver: stdin: expected Lua code in UTF%-8, but the file is in UTF%-16", result.stderr)
+    assert.matches("^kvserver: stdin: not UTF%-8 text", result.stderr)
   end)
 end)

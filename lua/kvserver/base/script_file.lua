@@ -1,12 +1,12 @@
---- Reads all Lua code that users write: configuration files, scripts, scenarios, their modules, and the input of the
--- console. A byte order mark and the kind of line ends make no difference. If a file is not UTF-8 text, the error says
--- what the file is. This module also loads the admin scripts that are part of the program (lua/admin).
+--- Reads the Lua files that users give to the program: configuration files, scripts, scenarios and their modules.
+-- Unlike `loadfile`, this module can limit their size, and provides their text, which is also searched and copied. It
+-- also loads the admin scripts that are part of the program (lua/admin).
 --
 --     local chunk <const>, why, is_own = script_file.load("rolling_restart.lua")
 local diagnostics = require "kvserver.base.diagnostics"
 local EXIT = require "kvserver.base.exit_codes"
-local program = require "kvserver.program"
 local mistake = require "kvserver.base.mistake"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
 local M = {}
@@ -18,14 +18,9 @@ local folders = {} -- the folders of the script, in which `require` searches bef
 local script -- the real path of the script
 local found_beside = {} -- the names of the modules that were found in `folders`
 
--- Returns the text without a byte order mark, and with "\n" as line end; or nil and a message.
-local function plain(name, text)
-  local kind <const> = program.file_kind(text)
-  if kind then return nil, ("%s: expected Lua code in UTF-8, but the file is %s"):format(name, kind) end
-  if text:find "^\xEF\xBB\xBF" then text = text:sub(4) end
-  local is_compiled <const> = text:find "^\27Lua" or text:find "^#[^\n]*\n\27Lua"
-  if is_compiled or not text:find("\r", 1, true) then return text end
-  return (text:gsub("\r\r\n", "\n"):gsub("\r\n?", "\n"))
+-- Lua also ends a line at a CR, so code that searches the text must see the same lines. CRCRLF would count twice.
+local function plain(text)
+  return (text:gsub("^\u{feff}", ""):gsub("\r\r\n", "\n"):gsub("\r\n?", "\n"))
 end
 
 --- Reads a Lua file, which can be a pipe.
@@ -46,9 +41,14 @@ function M.read(path, bytes_max)
   if bytes_max and #text > bytes_max then
     return nil, ("%s: expected a file of up to %d bytes"):format(name, bytes_max), "size"
   end
-  text, why = plain(name, text)
-  if not text then return nil, why, "kind" end
-  return text
+  local code <const> = M.without_shebang(text)
+  if code:find "^\27Lua" then return code end
+  text = plain(text)
+  if texts.is_text(text) then return text end
+  -- Lua allows any bytes in strings and comments, so only a file that does not compile is refused.
+  local chunk <const>, problem = load(M.without_shebang(text), "=")
+  if chunk then return text end
+  return nil, ("%s%s; the file is not UTF-8 text"):format(name, problem), "kind"
 end
 
 --- Empties a first line that begins with #, such as `#!/usr/bin/kvserver`. `load` would refuse this line.
@@ -70,12 +70,11 @@ function M.input_lines(next_line)
     line = line:gsub("%f[\r]\r+$", "")
     if not is_first then return line end
     is_first = false
-    local text <const>, why = plain("stdin", line)
-    if not text then
-      diagnostics.error("kvserver: " .. why)
+    if line:find("\0", 1, true) then
+      diagnostics.error "kvserver: stdin: not UTF-8 text"
       os.exit(EXIT.FAILED, true)
     end
-    return text:find "^#!" and "" or text -- `#list` is a statement of the console
+    return (plain(line):gsub("^#![^\n]*", "")) -- `#list` is a statement of the console
   end
 end
 
@@ -145,7 +144,8 @@ local function search_file(name)
   return chunk, path
 end
 
---- Makes `require`, `dofile` and `loadfile` read their files with this module.
+--- Makes `require`, `dofile` and `loadfile` read their files with this module. Lua's own reader silently skips a
+-- whole file that begins with #! and whose lines end with CR.
 function M.install()
   _G.loadfile, _G.dofile, package.searchers[LUA_FILE_SEARCHER] = load_file, do_file, search_file
 end
