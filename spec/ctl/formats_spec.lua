@@ -136,7 +136,7 @@ describe("an import", function()
       ["key,value\n#a,1\n"] = "line 2: the line can be a comment or a key",
       ["key,value\na ,1\n"] = 'line 2: the key "a " has spaces around it',
       ["key,value\na,1\nkey,value\n"] = "line 3: the header occurs again",
-      ["key,value\na,gr\xfcn\n"] = "line 2: the text is not UTF-8",
+      ["key,value\na,gr\xfcn\n"] = "line 2: not UTF-8 text",
       ["A=1\nB\n"] = "line 2: expected NAME=VALUE",
       ['A=1\nB="2\nC=3\n'] = "line 2: the value has no closing quote",
       ['A="1" 2\n'] = "line 1: expected nothing after the closing quote",
@@ -148,11 +148,13 @@ describe("an import", function()
       ["A=1\n# b\rB=2\n"] = "line 2: the line has a NUL, or a CR without LF",
       ['# keys\r{"key":"a","value":"1"}\r'] = "line 1: the lines end with CR alone",
       ["key,value,note\ra,1,x\r"] = "line 1: the lines end with CR alone",
-      ["A=1\0\0\0"] = "line 1: the line has a NUL",
+      ["A=1\nB=1\0\0\0"] = "line 2: the line has a NUL",
       ["A=$'\\u00fc'\n"] = 'line 1: "\\u": unknown escape',
-      ["HTTP/1.1 200 OK\r\n\r\nA=1\n"] = "the file is an HTTP response",
-      ["\xff\xfek\0e\0"] = "the file is in UTF-16",
-      ["\x1f\x8b\8\0"] = "the file is compressed with gzip",
+      ["HTTP/1.1 200 OK\r\n\r\nA=1\n"] = "line 1: expected NAME=VALUE",
+      ["\xff\xfek\0e\0"] = "file: line 1: not UTF-8 text", ["A\0=\0"] = "file: line 1: not UTF-8 text",
+      ["\xff\xfe\n\0A\0=\0"] = "file: line 1: not UTF-8 text", ["A=gr\xfcn"] = "file: line 1: not UTF-8 text",
+      ['{"a":"gr\xfcn"}'] = "not UTF-8 text",
+      ["\x1f\x8b\8\0"] = "file: line 1: not UTF-8 text",
     } do
       assert.matches(message, tostring(select(2, pcall(read, text))), 1, true)
     end

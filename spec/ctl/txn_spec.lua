@@ -90,7 +90,7 @@ describe("kvctl txn", function()
     local put <const> = '"then":[{"put":"a","value":"1"}]'
     for text, message in pairs {
       [""] = "stdin: expected a JSON object", ["[]"] = "expected a JSON object",
-      ["{" .. put] = "expected a JSON object", ["\255\254{\0}\0"] = "UTF-16",
+      ["{" .. put] = "expected a JSON object", ["\255\254{\0}\0"] = "stdin: not UTF-8 text",
       ['{"otherwise":[],' .. put .. "}"] = "otherwise: unknown",
       ['{"if":[],"if":[],' .. put .. "}"] = "duplicate field",
       ['{"then":[{"put":"a","value":"1","colour":"red"}]}'] = "colour: unknown",

@@ -5,7 +5,6 @@ local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
 local EXIT = require "kvserver.base.exit_codes"
 local json = require "kvserver.json"
-local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
 local signatures = require "kvserver.client.signatures"
 local texts = require "kvserver.base.texts"
@@ -38,11 +37,10 @@ local function remove_nulls(value)
 end
 
 local function decode(name, text)
+  if not texts.is_text(text) then error(name .. ": not UTF-8 text", 0) end
   local txn <const>, why = json.decode(text)
   if type(txn) ~= "table" or not text:find "^%s*{" then
-    local kind <const> = program.file_kind(text)
-    error(("%s: expected a JSON object with if, then and else%s")
-      :format(name, kind and ", got " .. kind or why and ": " .. why or ""), 0)
+    error(("%s: expected a JSON object with if, then and else%s"):format(name, why and ": " .. why or ""), 0)
   end
   remove_nulls(txn)
   local problem <const> = signature.problem({ signature.required(name, BODY) }, txn)

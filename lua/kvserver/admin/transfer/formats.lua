@@ -16,7 +16,6 @@
 local csv = require "kvserver.admin.transfer.csv"
 local env = require "kvserver.admin.transfer.env"
 local json_formats = require "kvserver.admin.transfer.json_formats"
-local program = require "kvserver.program"
 
 local M = {}
 
@@ -34,17 +33,18 @@ M.by_name = {
 -- @tparam[opt] string given the format that the user has named
 -- @treturn string the name of the format
 function M.recognize(input, given)
-  -- The first key of a .env file can look like another kind of file (HTTP/port), or like a comment in JSON (//a).
+  -- Only the first line is tested, because the binary keys in a CSV export have NULs.
+  if input.head:find "^[^\n\0]*\0" then input:fail(1, "not UTF-8 text") end
+  -- The first key of a .env file can look like a comment in JSON (//a).
   local begins_as_env <const> = env.assignment(input.head:match "^[^%s=]*=?") ~= nil
-  local kind <const> = not begins_as_env and program.file_kind(input.head)
-  if kind then error(("%s: expected text in UTF-8, but the file is %s"):format(input.name, kind), 0) end
   input.is_format_guessed = not given
   local name <const> = given or not begins_as_env and json_formats.recognize(input)
   if name then return name end
-  local count, first, has_assignment = 0, nil, false
+  local count, first, first_text, has_assignment = 0, nil, "", false
   for text, line in input:lines() do
     if text:find "^%s*[^%s#]" then
-      count, first = count + 1, first or line
+      count = count + 1
+      if not first then first, first_text = line, text end
       if env.assignment(text) then
         -- A quoted value can contain any lines, also one that looks like a header.
         if text:find "['\"]" then return "env" end
@@ -56,6 +56,7 @@ function M.recognize(input, given)
     if count == LINES_SEEN_MAX then break end
   end
   if has_assignment then return "env" end
+  input:check_utf8(first, first_text)
   input:fail(first or 1, "unknown format; expected JSON, NAME=VALUE, or CSV with the header key,value")
 end
 

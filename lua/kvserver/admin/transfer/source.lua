@@ -111,8 +111,7 @@ end
 -- @tparam integer line
 -- @tparam string text
 function Source:check_utf8(line, text)
-  if types.utf8_valid(text) then return end
-  self:fail(line, "the text is not UTF-8; save the file as UTF-8, or convert it with iconv -f WINDOWS-1252 -t UTF-8")
+  if not types.utf8_valid(text) then self:fail(line, "not UTF-8 text") end
 end
 
 --- Reads the file from its beginning, line by line. If the last line has no end, the field `open_line` gets its number.
