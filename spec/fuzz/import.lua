@@ -22,7 +22,7 @@ local function read(text, name, block_bytes)
   spool.BLOCK_BYTES = block_bytes or BLOCK_BYTES
   local ok <const>, entries <const>, found <const> = pcall(import_files.read, text, name)
   if ok then return entries, found end
-  assert(entries:find "^file: line %d+: " or entries:find "^file: expected text", entries)
+  assert(entries:find "^file: line %d+: ", entries)
   return nil
 end
 
@@ -55,7 +55,7 @@ return function(data)
   read(data, READ[#data % #READ + 1])
   local entries <const>, name <const> = read(data)
   if entries then
-    -- The first block decides between LF and CR, and shows the kind of the file.
+    -- The checks for a CR alone and for a NUL need the first line in the first block.
     local first_bytes <const> = math.max(data:find("\n", 1, true) or #data, 3)
     check_same(entries, read(data, name, first_bytes), true, "the size of the blocks changes the keys")
   else
