@@ -43,6 +43,20 @@ describe("kvctl behind a proxy that sends a web page", function()
   end
 end)
 
+describe("kvctl behind a proxy that sends a page without a content type", function()
+  it("does not take the status 200 for a successful import", function()
+    local fake <close> = fake_server.start(function(connection, input)
+      local method <const>, path <const> = input:match ".*%f[%u](%u+) (/%S*) HTTP/1.1"
+      local body <const> = method == "POST" and PAGE or path:find "^/v1/kv" and "[]"
+        or '{"ok":true,"leader_id":"n1","leases":0}'
+      connection:write(("HTTP/1.1 200 OK\r\nX-Consul-Index: 1\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body))
+    end)
+    local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, stdin = "a=1" }, "import", "-")
+    assert.matches("status 200: ", result.stderr, 1, true)
+    assert.not_equal(0, result.code)
+  end)
+end)
+
 describe("kvctl behind a proxy that hides the end of a connection", function()
   it("does not take a part of Consul's listing for the whole #long", function()
     for _, list in ipairs { '[{"LockIndex":0,"Key":"a","Value":"YW', '[{"LockIndex":0,"Key":"a}]' } do
