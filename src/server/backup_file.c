@@ -48,7 +48,7 @@ static enum status feed_piece(struct kvsm_restore *restore, struct bytes piece, 
                               struct error *err) {
   while (piece.len > 0) {
     const uint8_t *newline = memchr(piece.data, '\n', piece.len);
-    struct bytes line;
+    struct bytes line = {0};
     bytes_take(&piece, newline != NULL ? (size_t)(newline - piece.data) + 1 : piece.len, &line);
     if (line.data == newline && kvsm_restore_complete(restore)) continue;
     progress->bytes += line.len;
