@@ -1,11 +1,10 @@
 /**
- * Like Client.request, with the settings of the environment. Later writes cancel only an aborted write. One that has
- * timed out can still be applied after them if calls overlap; a Client prevents this, too.
+ * Calls `request` on a shared Client. The first call creates it, with the settings of the environment.
  * @param {string} method
  * @param {string} path
  * @param {unknown} [body]
  * @param {RequestOptions} [options]
- * @param {[]} extra ignored, but a condition among them throws
+ * @param {[]} extra further arguments throw
  * @returns {Promise<any>}
  */
 export function kv(method: string, path: string, body?: unknown, options?: RequestOptions): Promise<any>;
@@ -161,7 +160,7 @@ export class Client {
      * @param {string} path not percent-encoded, and without URL parameters
      * @param {unknown} [body] sent as JSON, except for text or bytes with `raw: true`
      * @param {RequestOptions} [options] all but `headers`, `timeout`, `retryFor` and `signal` are URL parameters
-     * @param {[]} extra ignored, but a condition among them throws
+     * @param {[]} extra further arguments throw
      * @returns {Promise<any>} the JSON response, plus `raft_index` and `etag`. Its `ok` is false for a missing key or
      *   lease, a false condition, a sum out of range, a compacted index, and 304. Other errors throw
      */

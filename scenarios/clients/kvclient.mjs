@@ -362,12 +362,13 @@ export class Client {
    * @param {string} path not percent-encoded, and without URL parameters
    * @param {unknown} [body] sent as JSON, except for text or bytes with `raw: true`
    * @param {RequestOptions} [options] all but `headers`, `timeout`, `retryFor` and `signal` are URL parameters
-   * @param {[]} extra ignored, but a condition among them throws
+   * @param {[]} extra further arguments throw
    * @returns {Promise<any>} the JSON response, plus `raft_index` and `etag`. Its `ok` is false for a missing key or
    *   lease, a false condition, a sum out of range, a compacted index, and 304. Other errors throw
    */
   async request(method, path, body, options = {}, ...extra) {
-    return this.#transport.call(method, path, body, checkRequest(method, path, body, options, extra));
+    rejectExtra(extra);
+    return this.#transport.call(method, path, body, checkRequest(method, path, body, options));
   }
 
   /** @param {string} key @param {Abortable} options @param {"call" | "callNow"} send the method of the transport */
@@ -561,12 +562,17 @@ function isPlainObject(value) {
 
 /** @param {unknown} options @param {string[]} names @param {unknown[]} extra the arguments after the options */
 function checkOptions(options = {}, names, extra = []) {
-  if (extra.some(each => each !== undefined)) throw new TypeError("too many arguments; pass all options in one object");
+  rejectExtra(extra);
   if (!isPlainObject(options)) throw wrongType("options", "an object", options);
   for (const name in options) {
     if (!names.includes(name)) throw new TypeError(`${name}: unknown option; expected ${names.join(", ")}`);
   }
   rejectInherited(options, names);
+}
+
+/** @param {unknown[]} extra the arguments after the options */
+function rejectExtra(extra) {
+  if (extra.some(each => each !== undefined)) throw new TypeError("too many arguments; pass all options in one object");
 }
 
 /** Rejects the properties that a copy of an object would lack. @param {object} object @param {string[]} names */
@@ -589,13 +595,12 @@ function seconds(name, value, least) {
   return value;
 }
 
-function defaultEndpoints() {
-  return (env.KVSERVER_ENDPOINTS || "127.0.0.1:7000").split(/[,\s]+/).filter(Boolean);
-}
-
 /** @param {unknown} endpoints */
-function parseEndpoints(endpoints = defaultEndpoints()) {
+function parseEndpoints(endpoints = env.KVSERVER_ENDPOINTS || "127.0.0.1:7000") {
   const nodes = [endpoints].flat().flatMap(each => text("endpoints", each).split(/[,\s]+/)).filter(Boolean);
+  if (nodes.some(node => node.includes("@"))) { // the message below would show the password
+    throw new TypeError("endpoints: cannot contain a user or password; use a token, or an Authorization header");
+  }
   for (const node of nodes.length > 0 ? nodes : [""]) {
     if (!/^(https?:\/\/)?([\w.-]+|\[.+\])(:\d{1,5})?\/?$/.test(node)) {
       throw new TypeError(`endpoints: expected HOST:PORT or http(s)://HOST:PORT, got "${node}"`);
@@ -729,10 +734,9 @@ function isRaw(headers, parameters) {
 /**
  * Reports the mistakes in a user's request that would go unnoticed at the node.
  * @param {string} method @param {string} path @param {unknown} body @param {RequestOptions} options
- * @param {unknown[]} extra the arguments after the options, such as the array that `map` passes to its callback
  * @returns the options, with normalized headers
  */
-function checkRequest(method, path, body, options, extra) {
+function checkRequest(method, path, body, options) {
   if (/\?(raw$|raw&|(ttl|ttl_ms|lease|at|read|mode|forward|min_index)=)/.test(path)) {
     throw new TypeError(`${path}: the parameters would become part of the key; pass them as options`);
   }
@@ -746,10 +750,6 @@ function checkRequest(method, path, body, options, extra) {
 
   const fields = isRaw(headers, others) ? {} : body ?? {};
   const places = [{ ...others, options }, { ...fields, fields }, headers];
-  for (const ignored of extra) {
-    if (isPlainObject(ignored)) places.push({ ...ignored, ignored });
-    else if (/Map|Headers/.test(Object.prototype.toString.call(ignored))) places.push({ ignored });
-  }
   for (const [name, value] of places.flatMap(Object.entries)) {
     if (/^ifUnchanged$/i.test(name) || hasCondition(value)) {
       throw new TypeError(`${method} ${path}: a condition would be ignored; pass { headers } as the fourth argument`);
@@ -1083,8 +1083,6 @@ class Queue {
 
 /** Sends requests, and retries them on other nodes. */
 class Transport {
-  reportsUntrusted = true; // certificates that cannot be verified end a call before its deadline
-  cancelsAfterError = true; // later writes cancel a write that has thrown, and not only an aborted one
   cluster = ""; // the id of the first cluster that answered; versions and leases are valid only there
   /**
    * Client ids with their last sequence numbers; each serves one call at a time.
@@ -1178,7 +1176,7 @@ class Transport {
       if (result.ok) this.abandoned.delete(id); // a higher seq cancels the earlier writes of the same id
       return result;
     } catch (error) {
-      if (this.cancelsAfterError) abandon();
+      abandon();
       throw error;
     } finally {
       call.signal?.removeEventListener("abort", abandon);
@@ -1276,7 +1274,7 @@ class Transport {
 
       const problem = attempt.describe(onBehalfOf);
       hasResponse ||= attempt.status !== 0;
-      if (attempt.isUntrusted && this.reportsUntrusted) untrusted.set(node, problem);
+      if (attempt.isUntrusted) untrusted.set(node, problem);
       // Attempts can repeat an address before the probes have ended.
       const hasTriedAll = untried.length === 0 &&
         this.nodes.every(each => attempts >= (2 * each.addresses.length - 1) * this.nodes.length);
@@ -1301,9 +1299,9 @@ class Transport {
     const expected = route.detour && route.node.cluster;
     const headers = expected ? { "X-Cluster": expected, ...call.headers } : call.headers;
     const { node } = route, attempt = new Attempt(node.url), due = now() + wait + SUSPECT_AFTER;
-    const { protocol, hostname, port, auth } = node.options;
+    const { protocol, hostname, port } = node.options;
     const request = (protocol === "https:" ? https : http).request({
-      protocol, hostname, port, auth, method, path: target, headers, timeout: milliseconds(timeout + wait),
+      protocol, hostname, port, method, path: target, headers, timeout: milliseconds(timeout + wait),
       ...route.detour ? { lookup: route.lookup } : {}, ...this.tls,
     });
     let isMisrouted = false, isDialingDetour = false, dialTimer;
@@ -1415,22 +1413,19 @@ class Transport {
 
 // ---- kv() ----
 
-const moduleTransport = new Transport(defaultEndpoints(), readTlsFiles({}), {
-  token: () => env.KVSERVER_TOKEN, timeout: 7, retryFor: 240,
-});
-moduleTransport.reportsUntrusted = false; // both as in version 0.9.0
-moduleTransport.cancelsAfterError = false;
+/** @type {Client | undefined} */
+let shared;
 
 /**
- * Like Client.request, with the settings of the environment. Later writes cancel only an aborted write. One that has
- * timed out can still be applied after them if calls overlap; a Client prevents this, too.
+ * Calls `request` on a shared Client. The first call creates it, with the settings of the environment.
  * @param {string} method
  * @param {string} path
  * @param {unknown} [body]
  * @param {RequestOptions} [options]
- * @param {[]} extra ignored, but a condition among them throws
+ * @param {[]} extra further arguments throw
  * @returns {Promise<any>}
  */
 export async function kv(method, path, body, options = {}, ...extra) {
-  return moduleTransport.call(method, path, body, checkRequest(method, path, body, options, extra));
+  shared ??= new Client();
+  return shared.request(method, path, body, options, ...extra);
 }

@@ -36,10 +36,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Optional, TypeVar, Union
 from urllib.parse import quote, urlencode, urlsplit
 
-# `from kvclient import *` also gives the names that it gave in version 0.9.0. It leaves out Lock, which could replace
-# the one of threading.
-__all__ = ["Client", "Entry", "Error", "kv", "connect", "NODES", "CA", "TOKEN", "OUTCOMES", "cluster", "idle", "Any",
-           "Optional", "http", "json", "logging", "os", "quote", "re", "ssl", "time", "urlencode", "urlsplit", "uuid"]
+# Lock is left out, because it could replace the one of threading.
+__all__ = ["Client", "Entry", "Error", "kv"]
 
 _Json = dict[str, Any]
 _WriteId = tuple[str, int]  # a client id and a seq
@@ -143,11 +141,11 @@ class Client:
     @property
     def token(self) -> Optional[str]:
         """The secret of the access token. Assign the new one after a rotation; locks and watches then use it, too."""
-        return self._settings.TOKEN
+        return self._settings.token
 
     @token.setter
     def token(self, secret: Optional[str]) -> None:
-        self._settings.TOKEN = None if secret is None else _text("token", secret).strip()
+        self._settings.token = None if secret is None else _text("token", secret).strip()
 
     def get(self, key: str) -> Entry:
         """Reads a key. A missing key has an entry, too, whose `value` is None."""
@@ -498,16 +496,14 @@ def _setting(given: Union[str, Literal[False], None], variable: str) -> Optional
     return (os.getenv("KVSERVER_" + variable) if given is _OMITTED else given) or None
 
 
-def _default_endpoints() -> list[str]:
-    return (os.getenv("KVSERVER_ENDPOINTS") or "127.0.0.1:7000").replace(",", " ").split()
-
-
 def _parse_endpoints(endpoints: Union[str, Iterable[str]]) -> list[str]:
     if endpoints is _OMITTED:
-        endpoints = _default_endpoints()
+        endpoints = os.getenv("KVSERVER_ENDPOINTS") or "127.0.0.1:7000"
     if not isinstance(endpoints, Iterable):
         raise _wrong_type("endpoints", "a string or a list", endpoints)
     nodes = (endpoints if isinstance(endpoints, str) else ",".join(endpoints)).replace(",", " ").split()
+    if any("@" in node for node in nodes):  # the message below would show the password
+        raise ValueError("endpoints: cannot contain a user or password; use a token, or an Authorization header")
     for node in nodes or [""]:
         if not re.fullmatch(r"(https?://)?([\w.-]+|\[.+\])(:\d{1,5})?/?", node):
             raise ValueError(f"endpoints: expected HOST:PORT or http(s)://HOST:PORT, got {node!r}")
@@ -733,12 +729,11 @@ _inherited: list[_Session] = []
 
 
 class _Settings:
-    """What a transport reads at each call. The names are those of the module variables that configure kv()."""
+    """What a transport reads at each call."""
 
     def __init__(self, nodes: list[str], ca: Optional[str], cert: Optional[str], key: Optional[str]) -> None:
-        self.NODES = nodes
-        self.TOKEN: Optional[str] = None
-        self.OUTCOMES = _OUTCOMES
+        self.nodes = nodes
+        self.token: Optional[str] = None
         self.cluster = ""  # the id of the first cluster that answered; versions and leases are valid only there
         self.idle: list[_Session] = []
         self._tls_files = [path and os.path.abspath(path) for path in (ca, cert, key)]
@@ -746,18 +741,14 @@ class _Settings:
             os.stat(path)  # unlike the ssl module, this names a missing file
 
     def connect(self, node: str, timeout: float) -> http.client.HTTPConnection:
-        return _connect(node, timeout, *self._tls_files)
-
-
-def _connect(node: str, timeout: float, ca: Optional[str], cert: Optional[str],
-             key: Optional[str]) -> http.client.HTTPConnection:
-    url = urlsplit(node if "://" in node else "//" + node)
-    if not ca and url.scheme != "https":
-        return http.client.HTTPConnection(url.netloc, timeout=timeout)
-    tls = ssl.create_default_context(cafile=ca)
-    if cert:
-        tls.load_cert_chain(cert, key)
-    return http.client.HTTPSConnection(url.netloc, timeout=timeout, context=tls)
+        ca, cert, key = self._tls_files
+        url = urlsplit(node if "://" in node else "//" + node)
+        if not ca and url.scheme != "https":
+            return http.client.HTTPConnection(url.netloc, timeout=timeout)
+        tls = ssl.create_default_context(cafile=ca)
+        if cert:
+            tls.load_cert_chain(cert, key)
+        return http.client.HTTPSConnection(url.netloc, timeout=timeout, context=tls)
 
 
 def _host(socket_address: Any) -> str:
@@ -928,9 +919,6 @@ def _pipeline(connection: http.client.HTTPConnection,
 class _Transport:
     """Sends requests, and retries them on other nodes. It has no mutex, because a fork could leave one locked."""
 
-    reports_untrusted = True  # certificates that cannot be verified end a call before its deadline
-    uncancelled_errors: tuple[type[Error], ...] = ()  # later writes do not cancel a write that has raised these
-
     def __init__(self, settings: _Settings) -> None:
         self._settings = settings
         self._failed_at: dict[str, float] = {}  # by node; calls prefer the node whose last failure is the oldest
@@ -943,7 +931,7 @@ class _Transport:
         session.failed_address = ""
         try:
             session.seq += 1
-            headers = {"X-Client-Id": session.id, "X-Seq": str(session.seq), "X-Token": self._settings.TOKEN,
+            headers = {"X-Client-Id": session.id, "X-Seq": str(session.seq), "X-Token": self._settings.token,
                        "X-Cluster": self._settings.cluster, **request.headers}
             request.headers = {name: value for name, value in headers.items() if value}  # the same for all attempts
             for name in "X-Token", "Authorization":  # the error of http.client would show the secret
@@ -972,8 +960,6 @@ class _Transport:
         previous = (session.id, session.abandoned_seq)  # a higher seq of the same id cancels this one
         try:
             result = self._result(request, self._retry(session, request))
-        except self.uncancelled_errors:
-            raise
         except BaseException:
             if request.open_attempts:
                 session.abandoned_seq = session.seq
@@ -1012,8 +998,6 @@ class _Transport:
         Returns whether another pipeline is worth trying; True does not mean that all writes were cancelled. It is False
         after an overdue response, because a proxy that cannot pipeline would cost a timeout each time.
         """
-        if type(session.connection) not in (http.client.HTTPConnection, http.client.HTTPSConnection):
-            return False  # a replaced connect() can return an object that cannot be copied
         node, end = session.node, request.deadline + request.timeout
         unclaimed = (write for write in writes if write in self._abandoned and write not in self._pipelined)
         while session.connection and session.connection.sock and time.monotonic() < end:
@@ -1053,7 +1037,7 @@ class _Transport:
         attempt = 0
         while True:
             attempt += 1
-            untried = untried or list(self._settings.NODES)
+            untried = untried or list(self._settings.nodes)
             node = min(untried, key=lambda each: self._failed_at.get(each, 0))
             # One call that fails everywhere must not send the others away from the node that answers them.
             if node in self._failed_at and session.connection and session.node in untried:
@@ -1086,13 +1070,13 @@ class _Transport:
 
             problem = response.describe(on_behalf_of or request)
             has_response = has_response or response.status != 0
-            if response.is_untrusted and self.reports_untrusted:
+            if response.is_untrusted:
                 untrusted[node] = problem
             rounds = max((len(each.found) for each in self._addresses.copy().values()), default=1)
-            has_tried_all = not untried and attempt >= rounds * len(self._settings.NODES)
+            has_tried_all = not untried and attempt >= rounds * len(self._settings.nodes)
             if untrusted and has_tried_all and not has_response and attempt >= 3:
                 # If the settings have worked before, a node that is down now may come back with a valid certificate.
-                if not self._settings.cluster or untrusted.keys() == set(self._settings.NODES):
+                if not self._settings.cluster or untrusted.keys() == set(self._settings.nodes):
                     raise Error("; ".join(untrusted.values()), "untrusted")
             if time.monotonic() >= request.deadline:
                 raise _Timeout(problem, "timeout")
@@ -1118,9 +1102,7 @@ class _Transport:
             addresses = self._addresses.setdefault(node, _Addresses())
             session.dialer = _Dialer(addresses, session.failed_address if addresses is session.dialer.addresses else "")
             session.connection = self._settings.connect(node, timeout)
-            # A program that replaces connect() can have its own way to open the socket.
-            if getattr(session.connection, "_create_connection", None) is socket.create_connection:
-                setattr(session.connection, "_create_connection", session.dialer)
+            setattr(session.connection, "_create_connection", session.dialer)
         return session.connection
 
     def _with_cluster(self, dialer: _Dialer, connection: http.client.HTTPConnection, request: _Request) -> _Request:
@@ -1194,7 +1176,7 @@ class _Transport:
         code = response.body.get("err_code")
         is_ok = response.status == 200 and bool(response.body)
         is_missing = code == "not_found" and request.path.startswith("/kv/")
-        if not (is_ok or is_missing or response.status == 304 or code in self._settings.OUTCOMES):
+        if not (is_ok or is_missing or response.status == 304 or code in _OUTCOMES):
             raise Error(response.describe(request), code or "bad_response")
         index = int(response.headers["X-Raft-Index"] or response.body.get("index", 0))
         if index and not self._settings.cluster:
@@ -1202,36 +1184,15 @@ class _Transport:
         return {"ok": is_ok, "raft_index": index, "etag": response.headers["ETag"], **response.body}
 
 
-# ---- kv(), and the variables that configure it ----
+# ---- kv() ----
 
-NODES = _default_endpoints()
-CA, TOKEN = os.getenv("KVSERVER_CA") or None, os.getenv("KVSERVER_TOKEN")
-OUTCOMES = set(_OUTCOMES)
-cluster = ""
-idle: list[_Session] = []
+_shared: list[Client] = []  # if several threads create a client at once, they all use the first
 
 
-def connect(node: str, timeout: float) -> http.client.HTTPConnection:
-    """Creates a connection for kv()."""
-    return _connect(node, timeout, CA, os.getenv("KVSERVER_CLIENT_CERT"), os.getenv("KVSERVER_CLIENT_KEY"))
-
-
-_module_settings = _Settings.__new__(_Settings)
-_module_settings.__dict__ = globals()  # a program can assign to the variables above at any time
-_module_transport = _Transport(_module_settings)
-_module_transport.reports_untrusted = False  # both as in version 0.9.0
-_module_transport.uncancelled_errors = (Error,)
-
-
-def kv(method: str, path: str, body: Any = None, headers: Optional[Mapping[str, Any]] = None, *,
-       timeout: float = 7, retry_for: float = 240, **query: Any) -> _Json:
-    """Like Client.request, with the settings of the environment. After `retry_for`, it raises a plain TimeoutError.
-
-    Later writes cancel only an interrupted write. One that has timed out can still be applied after them if several
-    threads call kv(); a Client prevents this, too.
-    """
-    _check_request(method, path, body, headers or {}, query)
-    try:
-        return _module_transport.call(_encode_request(method, path, body, headers or {}, query, timeout, retry_for))
-    except _Timeout as error:
-        raise TimeoutError(*error.args) from None
+def kv(method: str, path: str, body: Any = None, headers: Optional[Mapping[str, Any]] = None, **options: Any) -> _Json:
+    """Calls `request` on a shared Client. The first call creates it, with the settings of the environment."""
+    for name in globals().keys() & {"NODES", "CA", "TOKEN", "OUTCOMES", "cluster", "connect"}:
+        raise ValueError(f"kvclient.{name} would be ignored; create a Client with your settings, and call its request")
+    if not _shared:
+        _shared.append(Client())
+    return _shared[0].request(method, path, body, headers, **options)

@@ -133,9 +133,10 @@ return {
       await fails("max", () => client.txn([], [Object.assign(limit, { add: "a" })]));
     }
     for (const send of [kv, client.request.bind(client)]) {
-      for (const rest of [[{}, { headers }], [{}, new Headers(headers)], [{}, guard], [{ headers: { headers } }]]) {
-        await fails("would be ignored", () => send("PUT", "/kv/a", { value: "x" }, ...rest));
+      for (const extra of [{ headers }, new Headers(headers), guard]) {
+        await fails("too many", () => send("PUT", "/kv/a", { value: "x" }, {}, extra));
       }
+      await fails("would be ignored", () => send("PUT", "/kv/a", { value: "x" }, { headers: { headers } }));
     }
     same(await value("a"), null);
   ]=] },
@@ -747,8 +748,6 @@ return {
   { "gives up after its retry time", python = [=[
     ask("hang")
     fails("timeout _Timeout", Client(RELAY, timeout=0.1, retry_for=0.3).get, "a")
-    kvclient.NODES = [RELAY]
-    fails(" TimeoutError(", kv, "GET", "/kv/a", timeout=0.1, retry_for=0)
   ]=], javascript = [=[
     await ask("hang");
     await fails("timeout Error", () => new Client(RELAY, { timeout: 0.1, retryFor: 0.3 }).get("a"));
@@ -816,8 +815,8 @@ return {
     with client.lock("lock", ttl=3600):
         secret = [ask("rotate_token") for _ in range(2)][1]  # the second rotation revokes the first secret
         fails("unauthorized", client.add, "n")
-        client.token, kvclient.TOKEN = secret + "\n", secret
-    assert client.add("n") == 1 and not kv("GET", "/kv/lock")["ok"]
+        client.token = secret + "\n"
+    assert client.add("n") == 1 and not client.get("lock")
     down = NODE.replace(":7001", ":7009")
     fails("untrusted", Client([NODE, down], ca=ask("wrong_ca"), retry_for=3600).get, "n")
   ]=], javascript = [=[
@@ -825,9 +824,9 @@ return {
       await ask("rotate_token");
       const secret = await ask("rotate_token"); // the second rotation revokes the first secret
       await fails("unauthorized", () => client.add("n"));
-      [client.token, process.env.KVSERVER_TOKEN] = [secret + "\n", secret];
+      client.token = secret + "\n";
     });
-    same([await client.add("n"), (await kv("GET", "/kv/lock")).ok], [1, false]);
+    same([await client.add("n"), await value("lock")], [1, null]);
     const ca = await ask("wrong_ca"), down = NODE.replace(":7001", ":7009");
     await fails("untrusted", () => new Client([NODE, down], { ca, retryFor: 3600 }).get("n"));
   ]=] },
@@ -1177,11 +1176,12 @@ return {
     host, port = ask("closed_address").split(":")
     class Member(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            head = f"HTTP/1.0 403 \r\nContent-Type: application/json\r\nX-Cluster: {kvclient.cluster}\r\n\r\n"
+            head = f"HTTP/1.0 403 \r\nContent-Type: application/json\r\nX-Cluster: {cluster}\r\n\r\n"
             requests.append(self.path), self.wfile.write(head.encode() + b'{"ok":false,"err_code":"foreign_site"}')
     requests, server = [], http.server.ThreadingHTTPServer((host, int(port)), Member)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    kv("PUT", "/kv/a", {"value": "1"})
+    client.put("a", "1")
+    cluster = client.get("a")._cluster
     named = Client(resolve(NODE, f"{host}:{port}"))
     fails("timeout", named.request, "GET", "/kv/a", read="stale", min_index=10**6, timeout=0.2, retry_for=0)
     assert [named.get("a").value for _ in range(3)] == ["1"] * 3 and len(requests) == 1
@@ -1213,10 +1213,11 @@ return {
     class Leaderless(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             requests.append(self.path)
-            self.wfile.write(f"HTTP/1.0 503 \r\nX-Cluster: {kvclient.cluster}\r\n\r\n".encode())
+            self.wfile.write(f"HTTP/1.0 503 \r\nX-Cluster: {cluster}\r\n\r\n".encode())
     requests, server = [], http.server.ThreadingHTTPServer((host, int(port)), Leaderless)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    kv("PUT", "/kv/a", {"value": "1"})
+    client.put("a", "1")
+    cluster = client.get("a")._cluster
     named = Client(resolve(NODE, f"{host}:{port}"), retry_for=30)
     named.put("a", "1")
     while not requests:
@@ -1464,88 +1465,62 @@ return {
     await fails("max", () => kv("POST", "/txn", { then: [{ add: "n", max: { toJSON: () => NaN } }] }));
   ]=] },
 
-  { "accepts harmless extra arguments and inherited time limits in a request", javascript = [=[
-    await Promise.all([{ key: "n" }, { key: "n" }].map(kv.bind(null, "POST", "/kv/add")));
-    same((await kv("POST", "/kv/add", { key: "n" }, {}, { headers: { Accept: "*/*" } }, "note", null)).value, "3");
+  { "rejects extra arguments of a request", python = [=[
+    for request in kv, client.request: fails("positional arguments", request, "POST", "/kv/add", {"key": "n"}, {}, 1)
+    assert not client.get("n")
+  ]=], javascript = [=[
+    for (const request of [kv, client.request.bind(client)]) {
+      await fails("too many arguments", () => request("POST", "/kv/add", { key: "n" }, {}, { timeout: 1 }));
+      await fails("too many arguments", () => request("GET", "/kv", null, {}, { prefix: "a" }));
+    }
+    same(await value("n"), null);
+  ]=] },
+
+  { "accepts inherited time limits in a request", javascript = [=[
     await ask("hang");
     const options = Object.assign(Object.create({ timeout: 0.1, retryFor: 0 }), { signal: AbortSignal.timeout(5000) });
     await fails("timed out", () => new Client(RELAY).request("GET", "/kv/n", null, options));
   ]=] },
 
-  { "gives an import of all names the Client and the names of version 0.9.0, but no Lock", python = [=[
+  { "gives an import of all names the Client, but no Lock", python = [=[
     names = {}
     exec("from kvclient import *", names)
-    assert set(names) == set("""__builtins__ Any CA NODES OUTCOMES Optional TOKEN cluster connect http idle json kv
-        logging os quote re ssl time urlencode urlsplit uuid Client Entry Error""".split())
+    assert set(names) == {"__builtins__", "Client", "Entry", "Error", "kv"}
   ]=] },
 
-  { "sends the next write of kv() at once after many have timed out", python = [=[
-    ask("hang")
-    kvclient.NODES, barrier = [RELAY], threading.Barrier(5)
-    def put(**limits): return kv("PUT", "/kv/a", {"value": ""}, **limits)
-    together(5, lambda _: (barrier.wait(), fails("timed out", put, timeout=1, retry_for=0)))
-    ask("resume")
-    before = int(ask("count_requests"))
-    assert put()["ok"] and int(ask("count_requests")) == before + 1
+  { "reads the environment at the first call of kv(), and not at the import", python = [=[
+    import importlib
+    os.environ["KVSERVER_ENDPOINTS"], os.environ["KVSERVER_CLIENT_CERT"] = "a/b", "missing.pem"
+    fails("endpoints: expected", importlib.reload(kvclient).kv, "GET", "/kv/a")
+    os.environ["KVSERVER_ENDPOINTS"], os.environ["KVSERVER_CLIENT_CERT"] = NODE, ""
+    assert kvclient.kv("PUT", "/kv/a", {"value": "1"})["ok"]
+    os.environ["KVSERVER_ENDPOINTS"] = "a/b"
+    assert kvclient.kv("GET", "/kv/a")["value"] == "1"
   ]=], javascript = [=[
-    await ask("hang");
-    process.env.KVSERVER_ENDPOINTS = RELAY;
-    const relayed = await import("./kvclient.mjs?relay");
-    const put = options => relayed.kv("PUT", "/kv/a", { value: "" }, options);
-    await together(5, () => fails("timed out", () => put({ timeout: 1, retryFor: 0 })));
-    await ask("resume");
-    const before = Number(await ask("count_requests"));
-    same([(await put()).ok, await ask("count_requests") - before], [true, 1]);
+    Object.assign(process.env, { KVSERVER_ENDPOINTS: "a/b", KVSERVER_CLIENT_CERT: "missing.pem" });
+    const again = await import("./kvclient.mjs?again");
+    await fails("endpoints: expected", () => again.kv("GET", "/kv/a"));
+    Object.assign(process.env, { KVSERVER_ENDPOINTS: NODE, KVSERVER_CLIENT_CERT: "" });
+    assert((await again.kv("PUT", "/kv/a", { value: "1" })).ok);
+    process.env.KVSERVER_ENDPOINTS = "a/b";
+    same((await again.kv("GET", "/kv/a")).value, "1");
   ]=] },
 
-  { "keeps retrying a call of kv() while the certificate cannot be verified", tls = true, python = [=[
-    connect, nodes = kvclient.connect, [resolve(NODE, name="other")] * 5
-    kvclient.connect = lambda node, timeout: connect(nodes.pop() if nodes else node, timeout)
-    assert kv("PUT", "/kv/a", {"value": "1"})["ok"] and not nodes
+  { "rejects a password in an endpoint, and does not show it", tls = false, python = [=[
+    try: Client(f"http://user:secret,secret@{NODE}")
+    except ValueError as error: assert "user or password" in str(error) and "secret" not in str(error), error
+    else: raise AssertionError("expected an error")
   ]=], javascript = [=[
-    process.env.KVSERVER_ENDPOINTS = resolve([NODE], "other");
-    const misnamed = await import("./kvclient.mjs?misnamed"), stop = new AbortController();
-    console.warn = warning => stop.abort(new Error(warning));
-    await assert.rejects(misnamed.kv("GET", "/kv/a", null, { signal: stop.signal }), /still retrying.*certificate/);
+    assert.throws(() => new Client(`http://user:secret,secret@${NODE}`),
+      ({ message }) => message.includes("user or password") && !message.includes("secret"));
   ]=] },
 
-  { "sends the user and the password of an endpoint with kv()", tls = false, javascript = [=[
-    const server = (await import("node:http")).createServer((request, response) => {
-      response.writeHead(200, { "Content-Type": "application/json" }).end(JSON.stringify(request.headers));
-    });
-    await once(server.listen(0, "127.0.0.1"), "listening");
-    process.env.KVSERVER_ENDPOINTS = `http://user:p%40ss@127.0.0.1:${server.address().port}`;
-    const proxied = await import("./kvclient.mjs?proxy");
-    same((await proxied.kv("GET", "/kv/a")).authorization, `Basic ${btoa("user:p@ss")}`);
-    server.close(), server.closeAllConnections();
-  ]=] },
-
-  { "cancels interrupted writes of kv() on a connection that the program has wrapped", python = [=[
-    class Interruption(Exception): pass
-    class Wrapper:
-        def __init__(self, inner): self.inner = inner
-        def __getattr__(self, name):
-            if name == "getresponse" and barrier:
-                barrier.wait()
-                raise Interruption
-            return getattr(self.inner, name)
-    connect, barrier = kvclient.connect, threading.Barrier(5)
-    kvclient.connect = lambda *given: Wrapper(connect(*given))
-    together(5, lambda _: fails("Interruption", kv, "PUT", "/kv/a", {"value": "late"}))
-    barrier = None
-    assert kv("PUT", "/kv/a", {"value": "later"})["ok"] and client.get("a").value == "later"
-  ]=] },
-
-  { "reads the module variables at each call of kv()", python = [=[
-    kv("PUT", "/kv/a", {"value": "x"})
-    kvclient.OUTCOMES = {"not_a_number"}
-    assert not kv("POST", "/kv/add", {"key": "a"})["ok"]
-    kvclient.NODES = [ask("other_cluster")]
-    fails("other_cluster", kv, "GET", "/kv/a")
-    kvclient.cluster = ""
-    assert not kv("GET", "/kv/a")["ok"] and kvclient.cluster
-    kvclient.idle.clear()
-    kvclient.CA = "missing.pem"
-    fails("FileNotFoundError", kv, "GET", "/kv/a")
+  { "refuses a call of kv() if the program has assigned settings to the module", tls = false, python = [=[
+    assert kv("PUT", "/kv/a", {"value": "1"})["ok"]
+    for name in "NODES", "CA", "TOKEN", "OUTCOMES", "cluster", "connect":
+        setattr(kvclient, name, None)
+        fails(f"kvclient.{name} would be ignored", kv, "PUT", "/kv/a", {"value": "2"})
+        delattr(kvclient, name)
+    assert client.get("a").value == "1"
   ]=] },
 }
