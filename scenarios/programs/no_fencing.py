@@ -10,7 +10,7 @@ import kv
 
 def deposit(name: str) -> None:
     while True:
-        lock = kv.call("PUT", "/kv/lock", {"value": name, "ttl_ms": 5000}, {"If-None-Match": "*"})
+        lock = kv.call("PUT", "/kv/lock", {"value": name, "ttl": "5s"}, {"If-None-Match": "*"})
         if not lock["ok"]:
             time.sleep(0.05)
             continue

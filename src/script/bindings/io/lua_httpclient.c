@@ -2,7 +2,7 @@
  *
  *   local httpclient = require "kvserver.httpclient"
  *   local c <close> = httpclient.open { host = "127.0.0.1", port = 7000 }
- *   local response, err, text = c:request { method = "GET", target = "/healthz", timeout_ms = 1000 }
+ *   local response, err, text = c:request { method = "GET", target = "/livez", timeout_ms = 1000 }
  *   local call = c:start { target = "/status" }   -- does not wait, so that several requests can be in flight
  *   local status = call:wait().status
  *   httpclient.percent_encode("a/b") -> "a%2Fb"
