@@ -65,7 +65,7 @@ jobs:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make npm
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # test-releases builds earlier commits
+          fetch-depth: 0 # test-releases builds the commit of the last release
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -16,7 +16,6 @@ local DEPLOYING <const> = examples.open "src/manual/deploying.md"
 local RECOVERY <const> = examples.open "src/manual/recovery.md"
 local BACKUPS <const> = examples.open "src/manual/backups.md"
 local PAST <const> = examples.open "src/manual/past.md"
-local OLDER_RELEASES <const> = examples.open "src/manual/reference/older-releases.md"
 
 local SAVED_LOG <const> = "/var/backups/kvserver-log"
 local CHECK <const> = "systemctl start kvserver-follow-check"
@@ -183,14 +182,6 @@ describe("a deployment on separate machines", function()
     follow(DEPLOYING, "Add a node")
     assert_cluster { 1, 2, 3, 4 }
     follow(DEPLOYING, "Replace a machine")
-    assert_cluster { 1, 2, 4 }
-
-    for _, host in ipairs { 1, 2, 4 } do -- the configuration that the manual of 0.8.0 left behind
-      run(host, ([[sed -i 's/0\.0\.0\.0/%s/; s/n[0-9]=//g; s/peers =/join =/' /etc/kvserver.lua]])
-        :format(site:ip(host)))
-    end
-    run(2, "systemctl restart kvserver")
-    follow(OLDER_RELEASES, "Go back from join to peers")
     assert_cluster { 1, 2, 4 }
 
     download "KVSERVER_SPEC_PACKAGE"

@@ -4,15 +4,14 @@ local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
-local releases = require "spec.releases.releases"
+local release = require "spec.releases.release"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 local own_host = require("kvserver.cluster").own_host
 
-local OLD <const> = uv.cwd() .. "/build/releases/9b8e07f6/build/kvserver"
 local PATIENT <const> = { timeout_ms = 60000, retry_ms = 60000 }
 
-describe("a cluster of 9b8e07f6 that has grown from one node", function()
+describe(("a cluster of %s that has grown from one node"):format(release.VERSION), function()
   for _, flag in ipairs { "--listen", "--peers" } do
     it("is upgraded by rolling_restart.lua only with the printed --join, if its first node has " .. flag, function()
       local dir <close> = directory.new()
@@ -22,7 +21,7 @@ describe("a cluster of 9b8e07f6 that has grown from one node", function()
       local host <const>, link <const> = own_host(), dir.path .. "/kvserver"
       local function at(i) return ("%s:%d"):format(host, 7000 + i) end
       local function start(i, ...)
-        nodes[i] = process.spawn { timeout_ms = releases.TIMEOUT_MS, args = {
+        nodes[i] = process.spawn { timeout_ms = release.TIMEOUT_MS, args = {
           link, "--id", "n" .. i, "--data", dir.path .. "/n" .. i, ...,
         } }
         local http <close> = client.connect(at(i))
@@ -39,14 +38,14 @@ describe("a cluster of 9b8e07f6 that has grown from one node", function()
       end
 
       local own <const> = flag == "--peers" and "n1=" .. at(1) or at(1)
-      assert(uv.fs_symlink(OLD, link))
+      assert(uv.fs_symlink(release.KVSERVER, link))
       start(1, flag, own)
       for i = 2, 3 do start(i, "--listen", at(i), "--join", at(1)) end
       local http <close> = client.connect(at(2), PATIENT)
       assert(http:put("k", "v").ok)
       assert(os.remove(link) and uv.fs_symlink(process.self(), link))
 
-      local old <const>, new <const> = uv.fs_realpath(OLD), uv.fs_realpath(process.self())
+      local old <const>, new <const> = uv.fs_realpath(release.KVSERVER), uv.fs_realpath(process.self())
       local refused <const> = restart_all()
       assert.equal(1, refused.code)
       assert.same({ old, old, old }, programs())

@@ -1,4 +1,4 @@
--- Runs the examples in the manual of each release against this version.
+-- Runs the examples in the manual of the last release against this version.
 local child = require "spec.support.child"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
@@ -6,64 +6,21 @@ local examples = require "spec.support.examples"
 local json = require "kvserver.json"
 local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
-local releases = require "spec.releases.releases"
+local release = require "spec.releases.release"
 local uv = require "luv"
 
--- `http` and `kvctl` are pages whose commands need only a new node. The other examples need more preparation, which the
--- release's own `specs` have: file -> a pattern for the titles of those that run examples. `index_shift` is
--- the number of log entries that a new node now writes in addition.
-local MANUALS <const> = {
-  ["9aadc17"] = { http = "README.md", index_shift = 1, specs = { ["console/readme"] = "admin script" } },
-  c98920ce = {
-    http = "src/httpapi/README.md",
-    specs = {
-      ["console/readme"] = ".", ["lua/readme"] = "example script", ["server/readme"] = "cluster example",
-      ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
-    },
-  },
-  ["5b8ac32b"] = {
-    http = "src/httpapi/README.md", kvctl = "lua/KVCTL.md",
-    specs = {
-      ["console/readme"] = ".", ["lua/readme"] = "example script", ["server/readme"] = "cluster example",
-      ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
-    },
-  },
-  e426a17d = {
-    http = "src/manual/http-api.md", kvctl = "src/manual/kvctl.md",
-    specs = {
-      ["manual/console"] = ".", ["manual/configuration"] = ".", ["manual/cluster"] = ".", ["ctl/watch"] = "watch.md",
-      ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
-      ["workshop/transcripts"] = "past.md",
-    },
-  },
-  ["27483207"] = {
-    http = "src/manual/http-api.md", kvctl = "src/manual/kvctl.md",
-    specs = {
-      ["manual/console"] = ".", ["manual/configuration"] = ".", ["manual/cluster"] = ".", ["ctl/watch"] = "kvctl.md",
-      ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
-      ["workshop/transcripts"] = "past.md",
-    },
-  },
-  bf8b7234 = {
-    http = "src/manual/http-api.md", kvctl = "src/manual/kvctl.md",
-    specs = {
-      ["manual/console"] = ".", ["manual/configuration"] = ".", ["manual/cluster"] = ".", ["ctl/watch"] = "kvctl.md",
-      ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
-      ["manual/transcripts"] = "past.md",
-    },
-  },
-  d9835891 = {
-    http = "src/manual/http-api.md", kvctl = "src/manual/kvctl.md",
-    aside = "Keys that expire", -- the later sections show the indices of a node that has skipped this one
-    specs = {
-      ["manual/console"] = ".", ["manual/configuration"] = ".", ["manual/cluster"] = ".", ["ctl/watch"] = "recipes.md",
-      ["httpapi/recipes"] = ".", ["server/security"] = ".", ["server/recovery"] = ".",
-      ["manual/transcripts"] = "past.md",
-    },
-  },
+-- The commands of these pages need only a new node.
+local HTTP_PAGE <const>, KVCTL_PAGE <const> = "src/manual/http-api.md", "src/manual/kvctl.md"
+local HTTP_REFERENCE <const> = "src/manual/reference/http.md"
+
+-- The other examples need more preparation, which the release's own specs have. Each row has a spec, and a pattern for
+-- the titles of its tests that run examples.
+local SPECS <const> = {
+  { "manual/console", "." }, { "manual/configuration", "." }, { "manual/cluster", "." }, { "ctl/watch", "recipes.md" },
+  { "httpapi/recipes", "." }, { "server/security", "." }, { "server/recovery", "." },
+  { "hooks/hooks", "example" }, { "manual/past", "." }, { "manual/readme", "." }, { "manual/tour", "." },
+  { "manual/transcripts", "." },
 }
-for _, commit in ipairs { "bbd9bfc3", "34f608cb", "068a9846" } do MANUALS[commit] = MANUALS.bf8b7234 end
-for _, commit in ipairs { "70da479a", "a7da2170", "9b8e07f6" } do MANUALS[commit] = MANUALS.d9835891 end
 
 -- ---- comparing an output ----
 
@@ -97,26 +54,19 @@ local function parse(output)
   return parts
 end
 
-local function shift_indices(output, shift)
-  for _, before in ipairs { "X%-Raft%-Index: ", '"commit_index":', '"last_index":', '"last_applied":' } do
-    output = output:gsub("(" .. before .. ")(%d+)", function(name, index) return name .. index + shift end)
-  end
-  return output
-end
-
 -- Runs the commands of a page at a new node. An output may have more fields and headers than the page shows.
 -- `text` can replace the content of the page.
-local function follow(release, path, program, text)
+local function follow(path, program, text)
   local node <close> = child.node { "--memory" }
   local dir <close> = directory.new()
   local address <const>, failures <const>, start = "127.0.0.1:" .. node.port, {}, nil
   dir:write("kvctl", ('#!/bin/sh\nexec "%s" --timeout 1m --endpoints %s "$@"\n'):format(program, address))
   assert(uv.fs_chmod(dir.path .. "/kvctl", tonumber("700", 8)))
   dir:write(".curlrc", "silent\n")
-  local page <const> = examples.open(release.root .. "/" .. path)
+  local page <const> = examples.open(release.ROOT .. "/" .. path)
   page.text = text or page.text
   local steps <const> = page:commands()
-  assert(#steps > 20)
+  assert(#steps > 10)
   for _, step in ipairs(steps) do
     local command <const> = step.command:gsub("127%.0%.0%.1:7000", address):gsub("n1%-" .. RANDOM_ID, start or "%0")
       :gsub("10%.0%.0%.%d+", cluster.own_host()) -- the node must not contact the machines of an example
@@ -129,45 +79,53 @@ local function follow(release, path, program, text)
     local output <const> = is_watch and shell:wait_line("^" .. step.output:gsub("[^\n]+", "[^\n]*") .. "\n")
       or assert(shell:wait()).stdout:gsub(address:gsub("%.", "%%."), "127.0.0.1:7000")
     start = output:match("n1%-" .. RANDOM_ID) or start
-    local name <const> = ("%s:%d%s"):format(path, step.line, program == release.kvctl and " with its own kvctl" or "")
-    local ok <const>, why <const> = pcall(releases.check, release, name, function()
-      local shown <const> = shift_indices(step.output, MANUALS[release.commit].index_shift or 0)
-      if includes(parse(output), parse(shown)) then return end
-      error(("$ %s\n%s\nbut this version prints:\n%s"):format(step.command, shown, output), 0)
+    local name <const> = ("%s:%d%s"):format(path, step.line, program == release.KVCTL and " with its own kvctl" or "")
+    local ok <const>, why <const> = pcall(release.check, name, function()
+      if includes(parse(output), parse(step.output)) then return end
+      error(("$ %s\n%s\nbut this version prints:\n%s"):format(step.command, step.output, output), 0)
     end)
     if not ok then failures[#failures + 1] = tostring(why) end
   end
   assert(not failures[1], table.concat(failures, "\n"))
 end
 
-for _, release in ipairs(releases.list) do
-  describe("the manual of " .. release.commit, function()
-    local manual <const> = MANUALS[release.commit]
-
-    it("shows the responses of this version", function()
-      if not manual.aside then return follow(release, manual.http, kvctl.PATH) end
-      local page <const> = examples.open(release.root .. "/" .. manual.http)
-      local text <const>, aside <const> = page.text, page:section(manual.aside)
-      local first <const>, last <const> = text:find(aside, 1, true)
-      follow(release, manual.http, kvctl.PATH, text:sub(1, last))
-      follow(release, manual.http, kvctl.PATH, text:sub(1, first - 1) .. aside:gsub("[^\n]", "") .. text:sub(last + 1))
-    end)
-    if manual.kvctl then
-      it("shows the output of its own kvctl", function() follow(release, manual.kvctl, release.kvctl) end)
-      it("shows the output of this kvctl", function() follow(release, manual.kvctl, kvctl.PATH) end)
-    end
-
-    for name, titles in pairs(manual.specs) do
-      local path <const> = ("spec/%s_spec.lua"):format(name)
-      it("has examples that pass its " .. path, function()
-        releases.check(release, path, function()
-          assert.matches("[1-9]%d* success%a* / 0 failures / 0 errors / 0 pending", releases.run {
-            process.self(), arg[0], "--ignore-lua", "--output=plainTerminal", "--filter=" .. titles,
-            "--helper=" .. uv.cwd() .. "/spec/releases/adapter.lua", path,
-            cwd = release.root, env = { KVSERVER_SPEC_CPATH = process.self():match "^.*/" .. "spec/?.so" },
-          })
-        end)
+-- Runs tests of a spec of the release with this program, and checks the outcome of each.
+local function run_spec(path, titles)
+  local dir <close> = directory.new()
+  local result <const> = process.run {
+    args = { process.self(), arg[0], "--ignore-lua", "--output=json", "--filter=" .. titles, path },
+    cwd = release.ROOT, timeout_ms = release.TIMEOUT_MS,
+    env = { KVSERVER_SPEC_CPATH = process.self():match "^.*/" .. "spec/?.so", TMPDIR = dir.path },
+  }
+  local report <const> = assert(json.decode(result.stdout:match "[^\n]*\n?$"), result.stdout .. result.stderr)
+  local failures <const> = {}
+  for _, outcome in ipairs { "successes", "failures", "errors", "pendings" } do
+    for _, test in ipairs(report[outcome]) do
+      local ok <const>, why <const> = pcall(release.check, test.name, function()
+        if outcome ~= "successes" then error(test.message, 0) end
       end)
+      if not ok then failures[#failures + 1] = tostring(why) end
     end
-  end)
+  end
+  assert(not failures[1], table.concat(failures, "\n"))
+  assert.is_true(#report.successes > 0)
 end
+
+describe("the manual of " .. release.VERSION, function()
+  -- The sections after "Keys that expire" show the indices of a node that has skipped this section.
+  it("shows the responses of this version", function()
+    local page <const> = examples.open(release.ROOT .. "/" .. HTTP_PAGE)
+    local text <const>, aside <const> = page.text, page:section "Keys that expire"
+    local first <const>, last <const> = text:find(aside, 1, true)
+    follow(HTTP_PAGE, kvctl.PATH, text:sub(1, last))
+    follow(HTTP_PAGE, kvctl.PATH, text:sub(1, first - 1) .. aside:gsub("[^\n]", "") .. text:sub(last + 1))
+  end)
+  it("shows the responses of this version in its reference", function() follow(HTTP_REFERENCE, kvctl.PATH) end)
+  it("shows the output of its own kvctl", function() follow(KVCTL_PAGE, release.KVCTL) end)
+  it("shows the output of this kvctl", function() follow(KVCTL_PAGE, kvctl.PATH) end)
+
+  for _, row in ipairs(SPECS) do
+    local path <const> = ("spec/%s_spec.lua"):format(row[1])
+    it("has examples that pass its " .. path, function() run_spec(path, row[2]) end)
+  end
+end)

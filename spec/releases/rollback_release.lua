@@ -4,26 +4,22 @@ local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
-local releases = require "spec.releases.releases"
+local release = require "spec.releases.release"
 local task = require "kvserver.task"
-local uv = require "luv"
 local version = require "kvserver.version"
 local wait_until = require "spec.support.wait_until"
 
-local RELEASES <const> = {
-  { commit = "70da479a", version = "0.9.0" }, { commit = "a7da2170", version = "0.10.0" },
-  { commit = "9b8e07f6", version = "0.11.0" },
-}
+local OLD <const> = { program = release.KVSERVER, version = release.VERSION }
 local NEW <const> = { program = process.self(), version = version }
 local PATIENCE_MS <const> = 60000
 local WRITERS <const> = 6
 local SNAPSHOT_THRESHOLD <const> = 50
 
-local function upgrade_and_roll_back(old)
+local function upgrade_and_roll_back()
   local dir <close> = directory.new()
   local host <const> = cluster.own_host()
   local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
-  local installed <const> = { n1 = old, n2 = old, n3 = old }
+  local installed <const> = { n1 = OLD, n2 = OLD, n3 = OLD }
   local access <const> = { ca = pki:path "ca.pem" }
   local c <close> = cluster.start {
     host = host, data = dir.path, logs = dir.path, access = access,
@@ -41,8 +37,8 @@ local function upgrade_and_roll_back(old)
     wait_until(function() return (member:readyz() or {}).ok end, 50)
   end
   for _, id in ipairs(c.ids) do await_ready(id) end
-  access.token = releases.run {
-    old.program, "--console", dir.path .. "/n1", "--rw", "-e", "token.create('ops', { admin = true }).secret",
+  access.token = release.run {
+    OLD.program, "--console", dir.path .. "/n1", "--rw", "-e", "token.create('ops', { admin = true }).secret",
   }:match "%S+"
   local function connect(first)
     local urls <const> = {}
@@ -87,34 +83,34 @@ local function upgrade_and_roll_back(old)
   end
 
   -- The member stays down until it needs a snapshot, so the versions also exchange snapshots.
-  local function restart_with(release, id)
+  local function restart_with(target, id)
     assert.equal(0, c:stop(id).code)
     local before <const> = installed_snapshots(id)
     await_writes(SNAPSHOT_THRESHOLD)
     for _, other in ipairs(c.ids) do
       if other ~= id then await_compaction(other) end
     end
-    installed[id] = release
+    installed[id] = target
     c:restart(id)
     await_ready(id)
     wait_until(function() return installed_snapshots(id) > before end, 50)
     await_writes(SNAPSHOT_THRESHOLD)
   end
-  local function assert_members_show(release)
+  local function assert_members_show(target)
     wait_until(function()
       for _, member in ipairs(assert(reader:cluster()).members) do
-        if member.version ~= release.version then return false end
+        if member.version ~= target.version then return false end
       end
       return true
     end, 50)
   end
-  local function roll_out(release)
+  local function roll_out(target)
     local leader <const> = c:wait_leader()
     for _, id in ipairs(c.ids) do
-      if id ~= leader then restart_with(release, id) end
+      if id ~= leader then restart_with(target, id) end
     end
-    restart_with(release, leader)
-    assert_members_show(release)
+    restart_with(target, leader)
+    assert_members_show(target)
   end
 
   -- A clean stop seldom makes the writers retry an applied write, so each version also gets this explicit retry.
@@ -123,11 +119,11 @@ local function upgrade_and_roll_back(old)
     assert.equal(1, math.tointeger(result.value))
   end
 
-  assert_members_show(old)
+  assert_members_show(OLD)
   add_once()
   roll_out(NEW)
   add_once()
-  roll_out(old)
+  roll_out(OLD)
   add_once()
   is_done = true
   for _, each in ipairs(writers) do each:join() end
@@ -146,11 +142,14 @@ local function upgrade_and_roll_back(old)
   end, 50)
 end
 
-for _, release in ipairs(RELEASES) do
-  describe(("a cluster of %s with TLS and tokens"):format(release.commit), function()
-    it("is upgraded and rolled back under load, without losing or repeating a write", function()
-      local program <const> = ("%s/build/releases/%s/build/kvserver"):format(uv.cwd(), release.commit)
-      upgrade_and_roll_back { program = program, version = release.version }
-    end)
+describe("a cluster of " .. release.VERSION, function()
+  it("with TLS and tokens is upgraded and rolled back under load, without losing or repeating a write",
+    upgrade_and_roll_back)
+
+  it("passes scenarios/upgrade.lua", function()
+    assert.matches("\n1 passed, 0 failed", release.run {
+      process.self(), "--script", "scenarios/upgrade.lua", release.KVSERVER, "--world", "child", "--seed", "1",
+      "--slack", "20s",
+    })
   end)
-end
+end)

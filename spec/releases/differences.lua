@@ -1,0 +1,27 @@
+--- What worked with the last release, and fails with this version: the name of a check -> a table with these fields:
+--
+--     entry   the heading in src/manual/changelog.md that tells users what to do
+--     error   a part of the message with which the check must fail
+
+local RESTORED_WITHOUT_JOIN <const> = {
+  entry = "Before you upgrade: each member needs `--join` or `--peers`",
+  error = "the options of n1 name no other member",
+}
+
+return {
+  ["a cluster recovers from the loss of the quorum #long"] = RESTORED_WITHOUT_JOIN,
+  ["src/manual/reference/older-releases.md has commands that make one cluster from a directory of format 1 #long"] =
+    RESTORED_WITHOUT_JOIN,
+  ["src/manual/reference/http.md:159"] = { entry = "Unknown names are rejected", error = "pretty=1&colour=red" },
+  ["the transcripts of src/manual/scenarios.md show the actual output #long"] = {
+    entry = "Reports have no duplicate fields", error = '{"attempts":[{"at":',
+  },
+  -- The scenario passes, but its seed gives another run.
+  ["src/manual/tour.md shows the actual output of its scenario #long"] = {
+    entry = "Copies of shipped scenarios", error = "PASS: failover keeps every acknowledged write",
+  },
+  ["scenarios/hooks.lua"] = { entry = "Copies of shipped scenarios", error = "kept:look" },
+  ["scenarios/milestones/m0_single_node.lua"] = {
+    entry = "A used `seq` is an error", error = "this client_id has used a higher one",
+  },
+}
