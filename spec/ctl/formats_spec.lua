@@ -154,10 +154,21 @@ describe("an import", function()
       ["\xff\xfek\0e\0"] = "file: line 1: not UTF-8 text", ["A\0=\0"] = "file: line 1: not UTF-8 text",
       ["\xff\xfe\n\0A\0=\0"] = "file: line 1: not UTF-8 text", ["A=gr\xfcn"] = "file: line 1: not UTF-8 text",
       ['{"a":"gr\xfcn"}'] = "not UTF-8 text",
-      ["\x1f\x8b\8\0"] = "file: line 1: not UTF-8 text",
+      ["\x1f\x8b\8\0"] = "file: line 1: not UTF-8 text", ["\n\0k\0e\0y\0"] = "file: line 1: not UTF-8 text",
+      ['{"ok":false,"err_code":"unauthorized","err_msg":"no"}'] = "line 1: expected keys, but this is an error",
+      [BOM .. '{\n  "ok": false,\n  "err_code": "timeout"\n}\n'] = "line 1: expected keys, but this is an error",
+      ["<html><pre>\nkey,value\na,1</pre></html>\n"] = "line 1: expected keys, but this is an error response or a web",
     } do
       assert.matches(message, tostring(select(2, pcall(read, text))), 1, true)
     end
+  end)
+end)
+
+describe("a file that resembles one that an import refuses", function()
+  it("is read", function()
+    assert.same({ A = "1" }, (read "A=1\r"))
+    assert.same({ ok = "false", err_code = "7" }, (read '{"ok":"false","err_code":"7"}'))
+    assert.same({ ["<a>"] = "1" }, (read "key,value\n<a>,1\n"))
   end)
 end)
 

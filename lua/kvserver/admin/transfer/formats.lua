@@ -20,6 +20,7 @@ local json_formats = require "kvserver.admin.transfer.json_formats"
 local M = {}
 
 local LINES_SEEN_MAX <const> = 100 -- not counting comments and empty lines
+local NODE_ERROR <const>, PAGE <const> = '^%s*{%s*"ok":%s*false,%s*"err_code":', "^%s*<[%a!?]"
 
 --- Maps the name of each format to the format.
 M.by_name = {
@@ -33,10 +34,14 @@ M.by_name = {
 -- @tparam[opt] string given the format that the user has named
 -- @treturn string the name of the format
 function M.recognize(input, given)
-  -- Only the first line is tested, because the binary keys in a CSV export have NULs.
-  if input.head:find "^[^\n\0]*\0" then input:fail(1, "not UTF-8 text") end
+  -- Only the first line with text is tested, because the binary keys in a CSV export have NULs.
+  if (input.head:match "[^\r\n][^\n]*" or ""):find("\0", 1, true) then input:fail(1, "not UTF-8 text") end
   -- The first key of a .env file can look like a comment in JSON (//a).
   local begins_as_env <const> = env.assignment(input.head:match "^[^%s=]*=?") ~= nil
+  -- A failed download must not pass as a table of keys, or as CSV with a title.
+  if not begins_as_env and (input.head:find(NODE_ERROR, input.start + 1) or input.head:find(PAGE, input.start + 1)) then
+    input:fail(1, "expected keys, but this is an error response or a web page; download the file again")
+  end
   input.is_format_guessed = not given
   local name <const> = given or not begins_as_env and json_formats.recognize(input)
   if name then return name end
