@@ -168,7 +168,7 @@ describe("a backup", function()
   end
 
   it("of a newer version is kept and rotated, with a warning that says what is not verified #long", function()
-    for field, novelty in pairs { level = "command level 70", version = "format 20" } do
+    for field, novelty in pairs { level = "command level 100", version = "format 20" } do
       local body <const> = newer(field)
       local server <close> = serve(function(socket) socket:write(HEAD:format(#body) .. body) end)
       local result <const> = shell("./kvctl backup newer --keep 1", server.address)

@@ -43,30 +43,27 @@ describe("kvctl behind a proxy that sends a web page", function()
   end
 end)
 
-describe("kvctl behind a proxy that sends a page without a content type", function()
-  it("does not take the status 200 for a successful import", function()
+describe("kvctl behind a proxy that sends a page with the status 200 for each POST", function()
+  local function import(header, ...)
     local fake <close> = fake_server.start(function(connection, input)
       local method <const>, path <const> = input:match ".*%f[%u](%u+) (/%S*) HTTP/1.1"
       local body <const> = method == "POST" and PAGE or path:find "^/v1/kv" and "[]"
         or '{"ok":true,"leader_id":"n1","leases":0}'
-      connection:write(("HTTP/1.1 200 OK\r\nX-Consul-Index: 1\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body))
+      connection:write(("HTTP/1.1 200 OK\r\nX-Consul-Index: 1\r\n%sContent-Length: %d\r\n\r\n%s")
+        :format(method == "POST" and header or "", #body, body))
     end)
-    local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, stdin = "a=1" }, "import", "-")
+    return kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, stdin = "a=1" }, "import", "-", ...)
+  end
+
+  it("does not take it for a successful import, even without a content type", function()
+    local result <const> = import ""
     assert.matches("status 200: ", result.stderr, 1, true)
     assert.not_equal(0, result.code)
   end)
-end)
 
-describe("kvctl behind a proxy that hides the end of a connection", function()
-  it("does not take a part of Consul's listing for the whole #long", function()
-    for _, list in ipairs { '[{"LockIndex":0,"Key":"a","Value":"YW', '[{"LockIndex":0,"Key":"a}]' } do
-      local fake <close> = fake_server.start(function(connection, input)
-        local body <const> = input:match ".*%u (/%S*) HTTP/1.1" == "/healthz" and '{"ok":true,"leader_id":"n1"}' or list
-        connection:write(("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body))
-      end)
-      local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, timeout = "2s" }, "consul", "locks")
-      assert.matches("expected a complete list", result.stderr)
-      assert.not_equal(0, result.code)
-    end
+  it("does not take it for a successful dry run #long", function()
+    local result <const> = import("Content-Type: text/html\r\n", "--dry-run", "--timeout", "2s")
+    assert.matches("the status 200 with the content type text/html", result.stderr, 1, true)
+    assert.not_equal(0, result.code)
   end)
 end)

@@ -29,7 +29,8 @@ local LOADERS <const> = {
 describe("a Lua file", function()
   for name, loader in pairs(LOADERS) do
     it(("is the same with a byte order mark, CRLF and empty lines (%s)"):format(name), function()
-      for _, text in ipairs { CODE, MARK .. CODE:gsub("\n", "\r\n"):sub(1, -3), (CODE:gsub("comment", "%0\n\n")) } do
+      local converted <const>, twice <const> = MARK .. CODE:gsub("\n", "\r\n"):sub(1, -3), CODE:gsub("\n", "\r\r\n")
+      for _, text in ipairs { CODE, converted, twice, (CODE:gsub("comment", "%0\n\n")) } do
         local file <close> = child.file(text)
         assert.same({ data = "a\nb" }, (loader(file.path)))
       end
@@ -82,8 +83,10 @@ describe("the input of the console", function()
     local expected <const> = console(text)
     assert.same({ 0, "3" }, { expected.code, expected.stdout:match "^%d+" })
     assert.same(expected, console(MARK .. text:gsub("\n", "\r\n"):sub(1, -3)))
-    local result <const> = console(utf_16(text))
-    assert.equal(1, result.code)
-    assert.matches("^kvserver: stdin: not UTF%-8 text", result.stderr)
+    for _, input in ipairs { utf_16(text), utf_16("\n" .. text) } do
+      local result <const> = console(input)
+      assert.equal(1, result.code)
+      assert.matches("^kvserver: stdin: not UTF%-8 text", result.stderr)
+    end
   end)
 end)

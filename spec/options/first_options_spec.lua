@@ -139,7 +139,9 @@ describe("a typographic character", function()
   end)
 
   it("gets a warning if it turns an option into a word, or becomes the end of a value", function()
-    assert.matches("^kvserver: \u{2013}id: taken as a word, not as an option", child.run { "\u{2013}id", "n1" }.stderr)
+    for _, word in ipairs { "\u{2013}id", "\u{2212}id" } do
+      assert.matches("^kvserver: " .. word .. ": taken as a word, not as an option", child.run { word, "n1" }.stderr)
+    end
     for _, value in ipairs { "\u{201c}a\u{201d}", "a\u{a0}", "a\u{a0}--memory" } do
       assert.matches("includes a typographic", child.run { "--print-config", "--data", value }.stderr, 1, true)
     end

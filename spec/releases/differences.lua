@@ -16,9 +16,8 @@ return {
   ["the transcripts of src/manual/scenarios.md show the actual output #long"] = {
     entry = "Reports have no duplicate fields", error = '{"attempts":[{"at":',
   },
-  -- The scenario passes, but its seed gives another run.
   ["src/manual/tour.md shows the actual output of its scenario #long"] = {
-    entry = "Copies of shipped scenarios", error = "PASS: failover keeps every acknowledged write",
+    entry = "A seed can give another run", error = "PASS: failover keeps every acknowledged write",
   },
   ["scenarios/hooks.lua"] = { entry = "Copies of shipped scenarios", error = "kept:look" },
   ["scenarios/milestones/m0_single_node.lua"] = {

@@ -71,6 +71,7 @@ describe("a backup file", function()
     assert.matches("digest: does not match", look((whole:gsub('"1"', '"2"'))).reason, 1, true)
     assert.matches("unexpected text after the last line", look(whole .. "\n" .. whole).reason, 1, true)
     assert.matches("^line 2: ", look((whole:gsub("\n", "\n\n"))).reason)
+    assert.not_matches("not a backup", look((whole:gsub('"1"', '"2"'))).reason, 1, true)
     assert.matches("the gzip data is damaged", look(packed:sub(1, -9) .. ("\0"):rep(8)).reason, 1, true)
     assert.matches("the gzip data is truncated", look(packed:sub(1, -2)).reason, 1, true)
   end)
@@ -82,7 +83,7 @@ describe("a backup file", function()
     } do
       local report <const> = look(text)
       assert.is_false(report.ok)
-      assert.matches("^line 1: .*the file is not a backup", report.reason)
+      assert.matches("^line 1: .*the file is not a backup.* byte order mark$", report.reason)
     end
   end)
 

@@ -97,8 +97,9 @@ static enum status read_file(const char *path, bool only_checks, struct kvsm *sm
   *bytes = status != STATUS_OK && has_size ? (uint64_t)about.st_size : progress.bytes;
   if (status == STATUS_OK) return status;
   bool is_other_file = status == STATUS_CORRUPT && !progress.has_header;
-  return error_set(err, status, "%s%s", why.text,
-                   is_other_file ? "; the file is not a backup as a node writes it" : "");
+  static const char not_a_backup[] =
+      "; the file is not a backup as a node writes it, which is UTF-8 text without CRLF or a byte order mark";
+  return error_set(err, status, "%s%s", why.text, is_other_file ? not_a_backup : "");
 }
 
 enum status backup_file_read(const char *path, struct kvsm *sm, uint64_t *bytes, struct error *err) {
