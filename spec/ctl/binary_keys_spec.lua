@@ -82,6 +82,13 @@ describe("an export with keys of any bytes", function()
     assert.same({}, w:import(w:export(), { dry_run = true }).added)
     assert.same(keys, (stored(w.node:http())))
   end)
+
+  it("writes nothing to a cluster whose command level is too low", function()
+    local w <close> = transfer_world.open { command_level = 8, enable_faults = true }
+    local _, why <const> = pcall(w.import, w, '{"key":"a","value":"1","flags":1}\n{"key":"\\u0000%FF","value":"1"}')
+    assert.matches("upgrade them", tostring(why))
+    assert.same({}, (stored(w.node:http())))
+  end)
 end)
 
 describe("keys of any bytes", function()

@@ -71,6 +71,7 @@ local function collector(plan, input)
       input:fail(line, "forbidden: the token may not write the key %s", spelling.quote(name))
     elseif name ~= key then
       if flags then input:fail(line, "%s: a binary key cannot have flags", spelling.quote(name)) end
+      plan.first_binary = plan.first_binary or plan.count + 1
     end
     local item <const> = item_of(input, line, name, value, flags, ttl_ms)
     plan.items:write(item)
@@ -185,7 +186,8 @@ local function next_batch(next_item, items_max)
   return items[1] and items
 end
 
-local function kind_of(item)
+local function kind_of(plan, item, position)
+  if position == plan.first_binary then return "first binary" end
   return item:find '^{"KV"' and "flagged" or "other"
 end
 
@@ -196,7 +198,7 @@ local function items_of(plan, kind, needed)
   return function()
     for item in next_line do
       position = position + 1
-      if (not needed or needed[position]) and kind_of(item) == kind then return item end
+      if (not needed or needed[position]) and kind_of(plan, item, position) == kind then return item end
     end
   end
 end
@@ -254,6 +256,11 @@ local function write(plan, to, line, needed, result)
     line:show("wrote %d of %d keys", sent, total)
   end
   local ok <const>, why = pcall(function()
+    -- A cluster with old data refuses binary keys or flags while a missing member keeps its command level low. Then the
+    -- import must fail before it writes other keys.
+    if plan.first_binary then
+      send_native(to, "/kv/mput", "entries", items_of(plan, "first binary", needed), on_sent)
+    end
     if plan.has_flags then send_flagged(to, items_of(plan, "flagged", needed), on_sent) end
     send_native(to, "/kv/mput", "entries", items_of(plan, "other", needed), on_sent)
     send_native(to, "/kv/mdelete", "keys", removals_of(result.removed or {}), on_sent)
