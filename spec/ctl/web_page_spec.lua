@@ -67,3 +67,18 @@ describe("kvctl behind a proxy that sends a page with the status 200 for each PO
     assert.not_equal(0, result.code)
   end)
 end)
+
+describe("kvctl behind a proxy that sends a plain 404 for the paths of Consul's API", function()
+  it("does not take it for a prefix without keys", function()
+    local fake <close> = fake_server.start(function(connection, input)
+      local head, body = "200 OK", '{"ok":true,"leader_id":"n1","leases":0}'
+      if input:match(".*%u (/%S*) HTTP/1.1"):find "^/v1/" then head, body = "404 Not Found", "no such route" end
+      connection:write(("HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n%s"):format(head, #body, body))
+    end)
+    for _, words in ipairs { { "export" }, { "get", "--prefix", "a" } } do
+      local result <const> = kvctl.run({ endpoints = "127.0.0.1:" .. fake.port }, table.unpack(words))
+      assert.matches("status 404: no such route", result.stderr, 1, true)
+      assert.equal(1, result.code)
+    end
+  end)
+end)
