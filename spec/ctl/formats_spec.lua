@@ -157,6 +157,7 @@ describe("an import", function()
       ["\x1f\x8b\8\0"] = "file: line 1: not UTF-8 text", ["\n\0k\0e\0y\0"] = "file: line 1: not UTF-8 text",
       ['{"ok":false,"err_code":"unauthorized","err_msg":"no"}'] = "line 1: expected keys, but this is an error",
       [BOM .. '{\n  "ok": false,\n  "err_code": "timeout"\n}\n'] = "line 1: expected keys, but this is an error",
+      [BOM .. "<!DOCTYPE html>\nkey,value\na,1\n"] = "line 1: expected keys, but this is an error response or a web",
       ["<html><pre>\nkey,value\na,1</pre></html>\n"] = "line 1: expected keys, but this is an error response or a web",
     } do
       assert.matches(message, tostring(select(2, pcall(read, text))), 1, true)

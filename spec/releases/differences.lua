@@ -2,6 +2,7 @@
 --
 --     entry   the heading in src/manual/changelog.md that tells users what to do
 --     error   a part of the message with which the check must fail
+local directory = require "spec.support.directory"
 
 local RESTORED_WITHOUT_JOIN <const> = {
   entry = "Before you upgrade: each member needs `--join` or `--peers`",
@@ -17,7 +18,8 @@ return {
     entry = "Reports have no duplicate fields", error = '{"attempts":[{"at":',
   },
   ["src/manual/tour.md shows the actual output of its scenario #long"] = {
-    entry = "A seed can give another run", error = "PASS: failover keeps every acknowledged write",
+    entry = "A seed can give another run",
+    error = assert(directory.read_file("src/manual/tour.md"):match "PASS: failover [^\n]* of scenario time"),
   },
   ["scenarios/hooks.lua"] = { entry = "Copies of shipped scenarios", error = "kept:look" },
   ["scenarios/milestones/m0_single_node.lua"] = {

@@ -89,19 +89,20 @@ local function follow(path, program, text)
   assert(not failures[1], table.concat(failures, "\n"))
 end
 
--- Runs tests of a spec of the release with this program, and checks the outcome of each.
-local function run_spec(path, titles)
+-- Runs tests of a spec of the release with this program, and checks the outcome of each. In a `corrected` copy of
+-- the release's tree, no difference is expected.
+local function run_spec(path, titles, corrected)
   local dir <close> = directory.new()
   local result <const> = process.run {
     args = { process.self(), arg[0], "--ignore-lua", "--output=json", "--filter=" .. titles, path },
-    cwd = release.ROOT, timeout_ms = release.TIMEOUT_MS,
+    cwd = corrected or release.ROOT, timeout_ms = release.TIMEOUT_MS,
     env = { KVSERVER_SPEC_CPATH = process.self():match "^.*/" .. "spec/?.so", TMPDIR = dir.path },
   }
   local report <const> = assert(json.decode(result.stdout:match "[^\n]*\n?$"), result.stdout .. result.stderr)
   local failures <const> = {}
   for _, outcome in ipairs { "successes", "failures", "errors", "pendings" } do
     for _, test in ipairs(report[outcome]) do
-      local ok <const>, why <const> = pcall(release.check, test.name, function()
+      local ok <const>, why <const> = pcall(release.check, test.name .. (corrected and ", corrected" or ""), function()
         if outcome ~= "successes" then error(test.message, 0) end
       end)
       if not ok then failures[#failures + 1] = tostring(why) end
@@ -128,4 +129,13 @@ describe("the manual of " .. release.VERSION, function()
     local path <const> = ("spec/%s_spec.lua"):format(row[1])
     it("has examples that pass its " .. path, function() run_spec(path, row[2]) end)
   end
+
+  -- The transcripts of a page stop at their first difference.
+  it("has transcripts of scenarios that differ only in the field `answer`", function()
+    local dir <close>, page <const> = directory.new(), "src/manual/scenarios.md"
+    release.run { "cp", "--archive", "--symbolic-link", release.ROOT, dir.path .. "/tree" }
+    assert(os.remove(dir.path .. "/tree/" .. page))
+    dir:write("tree/" .. page, (directory.read_file(release.ROOT .. "/" .. page):gsub('"answer":"%w+",', "")))
+    run_spec("spec/manual/transcripts_spec.lua", page, dir.path .. "/tree")
+  end)
 end)

@@ -70,7 +70,7 @@ function M.input_lines(next_line)
     line = line:gsub("%f[\r]\r+$", "")
     if not is_first then return line end
     is_first = false
-    if line:find "[\0\xFE\xFF]" then -- UTF-16 has one of these bytes even in an empty line
+    if line:find("\0", 1, true) or line == "\xFF\xFE" then -- the latter is an empty line in UTF-16
       diagnostics.error "kvserver: stdin: not UTF-8 text"
       os.exit(EXIT.FAILED, true)
     end
