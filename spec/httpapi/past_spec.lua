@@ -98,6 +98,24 @@ describe("a read with `at`", function()
     assert.same(expected, read(node, "GET /kv/a?at=" .. index))
   end)
 
+  it("lists the time that each lease has left now, with `remaining`", function()
+    local node <close> = http.node()
+    local lease <const> = write(node, "POST /leases", { ttl = "1h" })
+    write(node, "PUT /kv/changed", { value = "1", lease = lease })
+    write(node, "PUT /kv/ended?ttl=1h", { value = "1" })
+    put(node, "permanent", "1")
+    local index <const> = write(node, "PUT /kv/same", { value = "1", lease = lease })
+    put(node, "changed", "2")
+    write(node, "DELETE /kv/ended")
+    for _, query in ipairs { "", "&keys_only=true" } do
+      local has_time <const> = {}
+      for _, entry in ipairs(read(node, "GET /kv?remaining=true&at=" .. index .. query).entries) do
+        has_time[entry.key] = entry.expires_in_ms and entry.expires_in_ms > 0
+      end
+      assert.same({ changed = true, ended = false, same = true }, has_time)
+    end
+  end)
+
   it("gets 410 outside of the history, with the first index that it has", function()
     local node <close> = http.node { watch_history_bytes = 4096 }
     local api <const>, first <const> = openapi.load(node), put(node, "a", "1")

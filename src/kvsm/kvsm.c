@@ -192,6 +192,12 @@ uint64_t kvsm_view_sessions_index(const struct kvsm_view *view) {
   return kvsm_view_has_change_indices(view) ? view->sessions.changed : view->index;
 }
 
+uint64_t kvsm_view_lease_rest_ms(const struct kvsm_view *view, uint64_t lease) {
+  struct lease found;
+  if (!leases_snapshot_find(&view->leases, lease, &found)) return 0;
+  return lease_rest_ms(view->leases.time_ms, found.deadline_ms);
+}
+
 uint64_t kvsm_view_time_ms(const struct kvsm_view *view) {
   return view->leases.time_ms;
 }

@@ -34,6 +34,7 @@ struct read_call {
   struct bytes known;    /* the ETags of If-None-Match */
   bool is_raw;           /* the body is the value itself, without JSON */
   struct page page;      /* GET /kv */
+  bool wants_remaining;  /* GET /kv: entries of the past have expires_in_ms, too */
 };
 
 /* A response that is built in pieces. */
@@ -89,7 +90,7 @@ static bool find_value(const struct pieces *pieces, struct bytes key, struct byt
   return true;
 }
 
-void entry_append_end(const struct key_versions *versions, bool is_past, struct buffer *out) {
+void entry_append_end(const struct key_versions *versions, bool omits_expiry, struct buffer *out) {
   buffer_append_text(out, ",\"created\":");
   buffer_append_u64_decimal(out, versions->created);
   buffer_append_text(out, ",\"modified\":");
@@ -98,11 +99,16 @@ void entry_append_end(const struct key_versions *versions, bool is_past, struct 
     buffer_append_text(out, ",\"lease\":");
     buffer_append_u64_decimal(out, versions->lease);
   }
-  if (versions->lease > 0 && !is_past) {
+  if (versions->lease > 0 && !omits_expiry) {
     buffer_append_text(out, ",\"expires_in_ms\":");
     buffer_append_u64_decimal(out, versions->expires_in_ms);
   }
   buffer_append_byte(out, '}');
+}
+
+static void end_entry(struct pieces *pieces, struct buffer *out) {
+  const struct read_call *read = &pieces->read;
+  entry_append_end(&pieces->versions, read->is_past && !read->wants_remaining, out);
 }
 
 static void begin_value(struct pieces *pieces, struct bytes value, bool is_text) {
@@ -131,7 +137,7 @@ static void write_value(struct pieces *pieces, size_t piece_bytes, struct buffer
   pieces->in_value = false;
   if (pieces->read.is_raw) return;
   buffer_append_byte(out, '"');
-  if (pieces->versions.created > 0) entry_append_end(&pieces->versions, pieces->read.is_past, out);
+  if (pieces->versions.created > 0) end_entry(pieces, out);
 }
 
 /* ---- pieces ---- */
@@ -416,9 +422,11 @@ static enum http_next next_entry(struct pieces *pieces, struct buffer *out) {
   buffer_append_text(out, pieces->written++ == 0 ? "{\"key\":" : ",{\"key\":");
   json_write_key(out, entry.key);
   pieces->versions = entry.versions;
+  if (pieces->read.wants_remaining && entry.versions.lease > 0 && entry.versions.expires_in_ms == 0)
+    pieces->versions.expires_in_ms = kvsm_view_lease_rest_ms(pieces->held.view, entry.versions.lease); /* rewound */
   if (pieces->read.page.keys_only) {
     pieces->work_bytes += KEY_WORK_BYTES;
-    entry_append_end(&pieces->versions, pieces->read.is_past, out);
+    end_entry(pieces, out);
   } else {
     buffer_append_byte(out, ',');
     begin_value_field(pieces, entry.value, out);
@@ -453,6 +461,7 @@ void route_kv_scan(struct request *request) {
   struct key_range range = key_walk_range(params->key, params->after, params->before, &call->kept);
   *CALL_DATA(call, struct read_call) = (struct read_call){
       .range = range,
+      .wants_remaining = params->remaining,
       .page = {.limit = (size_t)params->limit, .keys_only = params->keys_only, .is_descending = params->reverse}};
   read_keys(call, request);
 }
