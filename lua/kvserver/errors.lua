@@ -33,8 +33,8 @@ M.CODES = {
   internal = "unknown", timeout = "unknown",
 }
 
--- The classes of failures without a valid response. All other kinds, such as "timeout" and "closed", are "unknown".
-local KINDS <const> = { connect = "temporary", overloaded = "temporary", seq_used = "refused" }
+-- The classes of failures without a response. A kind that is neither here nor in CODES, such as "closed", is "unknown".
+local KINDS <const> = { connect = "temporary" }
 
 -- Returns the class of an error that is not in CODES, for example from a newer node or from a proxy. A status from 500
 -- on does not prove that nothing was done.
@@ -49,7 +49,7 @@ end
 -- @tparam[opt] string kind the kind of the failure, if there is no response
 -- @treturn string "done", "temporary", "refused" or "unknown"
 function M.class(response, kind)
-  if not response then return KINDS[kind] or "unknown" end
+  if not response then return KINDS[kind] or M.CODES[kind] or "unknown" end
   local code <const>, status <const> = response.err_code, response.status
   if not code and (status == 200 or math.type(status) ~= "integer" or status <= 304) then return "done" end
   return M.CODES[code] or class_of_status(status)

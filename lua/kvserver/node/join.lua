@@ -73,7 +73,6 @@ local function check_default_address(http, member, config)
   end
   local reply <const>, failure, detail = http:cluster()
   if not reply then return nil, ("%s: %s"):format(failure, detail) end
-  if errors.can_retry(reply) then return nil, reply.err_msg or ("HTTP status %d"):format(reply.status) end
   if reply.members and not reply.members[1] then return nil, NO_CLUSTER end
   local others <const>, alias = {}, nil
   for _, listed in ipairs(reply.members or {}) do

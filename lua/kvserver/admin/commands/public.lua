@@ -36,8 +36,7 @@ function M.cluster(node)
   local function send(timeout_ms)
     local target <const> = http.targets[http.at]
     local reply <const>, kind, text = http:cluster { timeout_ms = timeout_ms, retry_ms = 0 } -- moves on if it fails
-    local is_leaderless <const> = reply and reply.err_code == "no_leader"
-    return is_leaderless and list_members(node.access, target, timeout_ms) or reply, kind, text
+    return kind == "no_leader" and list_members(node.access, target, timeout_ms) or reply, kind, text
   end
   local last <const> = retry.run(http.clock, { send = send, move_on = function() return "other" end }, {
     effect = "read", retry_ms = http.retry_ms, timeout_ms = http.timeout_ms, is_bounded = http.is_bounded,
