@@ -47,6 +47,21 @@ describe("the Lua client", function()
     end
   end)
 
+  it("takes `ttl` in a transaction and in mput, as in put", function()
+    local node <close> = start()
+    local c <close> = connect(node)
+    local hold <const> = { put = "then", value = "1", ttl = "5m" }
+    assert.is_true(c:txn({ ["then"] = { hold, { add = "add", ttl = "5m" } } }).ok)
+    assert.is_true(c:txn({
+      ["if"] = { { key = "then", exists = false } }, ["else"] = { { put = "else", value = "1", ttl = "5m" } },
+    }).ok)
+    assert.is_true(c:mput({ { key = "mput", value = "1", ttl = "5m" } }).ok)
+    for _, key in ipairs { "then", "add", "else", "mput" } do assert.equal(300000, c:lease(c:get(key).lease).ttl_ms) end
+    assert.same({ put = "then", value = "1", ttl = "5m" }, hold)
+    hold.ttl_ms = 1000
+    assert.error_matches(function() c:txn { ["then"] = { hold } } end, "only one of them")
+  end)
+
   it("sends asynchronous writes, and gets their results later", function()
     local node <close> = start()
     local c <close> = connect(node, { client_id = "me" })

@@ -33,6 +33,20 @@ describe("a value of a megabyte", function()
   end)
 end)
 
+describe("the option ttl", function()
+  it("makes the keys of a transaction and of mput expire", function()
+    in_cluster(function(c)
+      assert.is_true(c:client():txn({ ["then"] = { { put = "a", value = "1", ttl = "2s" } } }).ok)
+      assert.is_true(c:client():mput({ { key = "b", value = "1", ttl = "2s" } }).ok)
+      assert.is_true(c.kv.txn({}, { { put = "c", value = "1", ttl = "2s" } }))
+      c.kv.mput { { key = "d", value = "1", ttl = "2s" } }
+      assert.equal(4, #c.kv.scan())
+      c.world:sleep(3000)
+      assert.equal(0, #c.kv.scan())
+    end)
+  end)
+end)
+
 local function attempts_of(response)
   local steps = {}
   for i, attempt in ipairs(response.attempts) do steps[i] = attempt.node .. " " .. attempt.response end

@@ -26,12 +26,13 @@ M.IF = { items = { needs = { "key" }, fields = {
   created = "integer",
 } } }
 M.THEN = { items = { fields = {
-  put = "string", delete = "string", get = "string", value = "string", value_base64 = "string", ttl_ms = "integer",
-  lease = "integer", add = "string", by = "integer", min = "integer", max = "integer",
+  put = "string", delete = "string", get = "string", value = "string", value_base64 = "string", ttl = "duration",
+  ttl_ms = "integer", lease = "integer", add = "string", by = "integer", min = "integer", max = "integer",
 } } }
 M.TXN = { fields = { ["if"] = M.IF, ["then"] = M.THEN, ["else"] = M.THEN } }
 M.ENTRIES = { items = {
-  needs = { "key", "value" }, fields = { key = "string", value = "string", ttl_ms = "integer", lease = "integer" },
+  needs = { "key", "value" },
+  fields = { key = "string", value = "string", ttl = "duration", ttl_ms = "integer", lease = "integer" },
 } }
 
 --- The options of client:http.

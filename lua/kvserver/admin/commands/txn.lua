@@ -15,15 +15,15 @@ local RESPONSE <const> = { columns = { "succeeded", "index", "condition", "modif
 local RESULT <const> = { columns = { "op", "key", "value", "modified", "deleted" } }
 local OPERATIONS <const> = { "put", "add", "delete", "get" }
 
--- Returns the kind of a list whose items have the fields of `kind` and `more`, with any values.
-local function with_any_values(kind, more)
-  local fields <const> = more or {}
+-- Returns the kind of a list whose items have the fields of `kind`, with any values.
+local function with_any_values(kind)
+  local fields <const> = {}
   for name in pairs(kind.items.fields) do fields[name] = "any" end
   return { items = { fields = fields } }
 end
 
 -- The node checks the values.
-local BRANCH <const> = with_any_values(signatures.THEN, { ttl = "any" })
+local BRANCH <const> = with_any_values(signatures.THEN)
 local BODY <const> = { fields = {
   ["if"] = with_any_values(signatures.IF), ["then"] = BRANCH, ["else"] = BRANCH, client_id = "string", seq = "number",
 } }
