@@ -26,8 +26,51 @@ describe("the command backup", function()
     return c:run(("backup(%q, %s)"):format(dir.path .. below, options or "nil"))
   end
 
-  it("replaces a file with a valid backup that only its owner can read", function()
+  it("replaces a backup of the same cluster, also through a link", function()
+    local first <const> = backup "/kv"
+    assert(uv.fs_symlink("kv", dir.path .. "/link"))
+    c:run "kv.put('a', ('y'):rep(900000))"
+    assert.is_true(backup("/link").index > first.index)
+    assert.matches("yyy", dir:read "kv", 1, true)
+  end)
+
+  for message, text in pairs {
+    ["is not a backup of this cluster"] = "notes",
+    ["is a backup of another cluster (00000000000000a1, not "] =
+      '{"format":"kvserver-snapshot","version":2,"last_index":1,"level":1,"cluster":"00000000000000a1"}\n',
+  } do
+    it("keeps a file that " .. message:match "^[%a ]*%a", function()
+      dir:write("kv", text)
+      assert.matches(message, select(2, pcall(backup, "/kv")), 1, true)
+      assert.same({ text, { "kv" } }, { dir:read "kv", dir:names() })
+    end)
+  end
+
+  it("keeps a link whose target is missing", function()
+    assert(uv.fs_symlink("unmounted/kv", dir.path .. "/kv"))
+    assert.matches("does not lead to a regular file", select(2, pcall(backup, "/kv")), 1, true)
+    assert.equal("unmounted/kv", uv.fs_readlink(dir.path .. "/kv"))
+  end)
+
+  it("does not take an I/O error for a missing or an empty file", function()
+    local path <const>, lstat <const>, open <const> = dir.path .. "/kv", uv.fs_lstat, io.open
+    local function restore() uv.fs_lstat, io.open = lstat, open end -- luacheck: ignore 122
+    finally(restore)
     dir:write("kv", "old")
+    function uv.fs_lstat(name)
+      if name == path then return nil, "EIO: i/o error: " .. name, "EIO" end
+      return lstat(name)
+    end
+    assert.matches("cannot be examined (i/o error)", select(2, pcall(backup, "/kv")), 1, true)
+    restore()
+    function io.open(name, mode) return open(name == path and dir.path or name, mode) end -- luacheck: ignore 122
+    assert.matches("cannot be read (Is a directory)", select(2, pcall(backup, "/kv")), 1, true)
+    restore()
+    assert.equal("old", dir:read "kv")
+  end)
+
+  it("replaces an empty file with a valid backup that only its owner can read", function()
+    dir:write("kv", "")
     local result <const> = backup "/kv"
     local report <const> = backups.look(result.path)
     assert.same({ true, 1, result.bytes }, { report.ok, report.keys, uv.fs_stat(result.path).size })

@@ -22,6 +22,7 @@ local M = {}
 
 local INVALID <const> = "the download is no valid backup: "
 local HEAD_BYTES <const> = 4096 -- enough to recognize the header of a newer version
+local CLUSTER <const> = '^{"format":"kvserver%-snapshot",[^\n]-"cluster":"(%x+)"'
 
 -- Stands between a link and a file or a stream of kvserver.admin.transfer.spool, and checks all that passes.
 local Verifier = {}
@@ -65,6 +66,26 @@ local function download(node, out)
   return found
 end
 
+-- Raises an error unless the path is missing, an empty file, or a backup of this cluster. A node that has lost its disk
+-- can start as a new, empty cluster, whose backup must not replace the only copy of the data.
+local function check_replaceable(path, cluster)
+  local function refuse(what)
+    error(("%s: %s, so it is not replaced; move it away, or name another file or a directory"):format(path, what), 0)
+  end
+  local about <const>, why <const>, code <const> = uv.fs_lstat(path)
+  if code == "ENOENT" then return end
+  if not about then refuse(("cannot be examined (%s)"):format(files.reason(why))) end
+  if about.type ~= "file" then refuse "does not lead to a regular file" end
+  local file <close>, problem = io.open(path, "rb")
+  local head
+  if file then head, problem = file:read(HEAD_BYTES) end
+  if problem then refuse(("cannot be read (%s)"):format(problem:match "[^:]*$":gsub("^ ", ""))) end
+  if not head then return end
+  local owner <const> = head:match(CLUSTER)
+  if not owner then refuse "is not a backup of this cluster" end
+  if owner ~= cluster then refuse(("is a backup of another cluster (%s, not %s)"):format(owner, cluster)) end
+end
+
 -- Returns the path with a slash at its end if it means a directory, and creates this directory if it is missing.
 local function directory_of(path, keep)
   local about <const> = path ~= "-" and uv.fs_stat(path)
@@ -82,7 +103,8 @@ end
 --- Writes a backup. Raises an error if it fails; then a stream can have a part of the backup, but no file has
 -- changed, except that old backups can have made way for a node on the same disk.
 -- @param connection the connection of a console (see kvserver.tools.console.node)
--- @tparam string path a file, a directory, a pipe, or "-" for standard output
+-- @tparam string path a file, a directory, a pipe, or "-" for standard output. An existing file must be empty, or a
+-- backup of the same cluster
 -- @tparam[opt] table options `keep`: the highest number of backups that stay in the directory
 -- @treturn table `path`, `bytes`, `index`, `keys`; with `keep` also `deleted`, a list of paths; for a backup of a
 -- newer version also `unverified`, the text of the warning
@@ -108,6 +130,7 @@ function M.write(connection, path, options)
     path = directory .. rotation.new_name(directory, found.cluster or "0")
     out.target, out.directory = path, directory
   end
+  if not out.is_stream then check_replaceable(out.target, found.cluster) end
   out:publish()
   if found.unverified and not (spool.is_stdout(target) and spool.is_stderr_merged()) then
     arguments.warn(found.unverified) -- never into the backup itself
@@ -132,7 +155,8 @@ end
 -- @tparam string path a directory; if it is missing, nothing is deleted
 -- @treturn table `deleted`, a list of paths
 function M.prune(node, path)
-  local about <const> = uv.fs_stat(path)
+  local about <const>, why <const>, code <const> = uv.fs_stat(path)
+  if not about and code ~= "ENOENT" then error(("%s: %s"):format(path, files.reason(why)), 0) end
   if about and about.type ~= "directory" then error(path .. ": expected a directory", 0) end
   return { deleted = json.array(about and rotation.prune(path:gsub("/+$", "") .. "/", space.new(node)) or {}) }
 end
