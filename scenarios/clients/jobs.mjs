@@ -19,8 +19,11 @@ export async function submit(value) {
  */
 export async function work(handle, ttl = "30s") {
   const claims = new Set(), free = [];
-  for await (const entry of client.scan("claims/queue/")) claims.add(entry.key);
-  for await (const job of client.scan("queue/")) if (!claims.has("claims/" + job.key) && free.push(job) === 50) break;
+  const lazily = { snapshot: false }; // the transaction checks each job, and a snapshot would fetch the whole queue
+  for await (const entry of client.scan("claims/queue/", lazily)) claims.add(entry.key);
+  for await (const job of client.scan("queue/", lazily)) {
+    if (!claims.has("claims/" + job.key) && free.push(job) === 50) break;
+  }
   for (let tried = 0; tried < free.length; tried++) {
     const job = free[tried === 0 ? 0 : randomInt(free.length)]; // after a conflict, the workers spread out
     const claim = "claims/" + job.key, isFree = { key: claim, exists: false };

@@ -31,6 +31,8 @@ export class Entry {
     readonly modified: number;
     /** @readonly */
     readonly index: number;
+    /** The milliseconds that the key had left when it was fetched, or null if it does not expire. */
+    get expires_in_ms(): number | null;
 }
 /** A lock from Client.lock. As a condition, it requires that the lock is still held. */
 export class Lock {
@@ -121,12 +123,19 @@ export class Client {
      */
     txn(conditions: readonly (Entry | Lock | Condition)[], writes: readonly Write[], options?: Abortable): Promise<boolean>;
     /**
-     * Yields the entries whose keys have a prefix, in byte order. They are read in pages, not as one snapshot.
+     * Yields the entries whose keys have a prefix, in byte order. All are of one state, and have its `index`.
+     *
+     * The first page has up to 100 entries. When the caller wants more, all the rest is fetched at once, into a temporary
+     * file if it is large. If no node has the first page's state in its history by then, this throws an Error with the
+     * code "compacted".
      * @param {string} prefix
-     * @param {Abortable} [options]
+     * @param {Abortable & {snapshot?: boolean}} [options] with `snapshot: false`, each page is read when the caller
+     *   reaches it, and shows the state of that moment
      * @returns {AsyncGenerator<Entry, void, void>}
      */
-    scan(prefix: string, options?: Abortable): AsyncGenerator<Entry, void, void>;
+    scan(prefix: string, options?: Abortable & {
+        snapshot?: boolean;
+    }): AsyncGenerator<Entry, void, void>;
     /**
      * Yields a key's current entry, and then the latest one after each change, including a deletion. Versions can be
      * skipped. Like every call, a watch throws if the cluster is unavailable for `retryFor`.
@@ -215,7 +224,8 @@ export type RequestOptions = Abortable & {
 };
 export type ClientOptions = {
     /**
-     * the secret of an access token (default: KVSERVER_TOKEN)
+     * the secret of an access token (default: KVSERVER_TOKEN). Without `ca`, it requires
+     * that each endpoint is on loopback, or begins with http:// or https://
      */
     token?: string | null | undefined;
     /**
@@ -259,7 +269,8 @@ export type ClientOptions = {
  */
 /**
  * @typedef {object} ClientOptions
- * @property {string | null} [token] the secret of an access token (default: KVSERVER_TOKEN)
+ * @property {string | null} [token] the secret of an access token (default: KVSERVER_TOKEN). Without `ca`, it requires
+ *   that each endpoint is on loopback, or begins with http:// or https://
  * @property {string | false | null} [ca] turns TLS on: the path of the CA's certificate (default: KVSERVER_CA). Only
  *   false ignores that variable
  * @property {string | null} [cert] the path of a client certificate (default: KVSERVER_CLIENT_CERT)
@@ -274,6 +285,8 @@ export type ClientOptions = {
  * - "timeout": no node has served the request within `retryFor`.
  * - "untrusted": no endpoint has a certificate that the client can verify.
  * - "lock_lost": a lock was lost before its callback ended.
+ * - "temporary_file": a large scan could not use its temporary file.
+ * - "expiry_unknown": the node has not reported the `expires_in_ms` of an entry.
  * - "bad_response": the response does not come from kvserver.
  */
 declare class ClientError extends Error {

@@ -25,13 +25,14 @@
 import { randomUUID } from "node:crypto";
 import dns from "node:dns";
 import { setMaxListeners } from "node:events";
-import { readFileSync } from "node:fs";
+import { closeSync, openSync, readFileSync, readSync, unlinkSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
 import net from "node:net";
-import { hostname } from "node:os";
+import { hostname, tmpdir, uptime } from "node:os";
+import { join } from "node:path";
 import { env } from "node:process";
-import { setTimeout as delay } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as delay } from "node:timers/promises";
 import { urlToHttpOptions } from "node:url";
 import { types } from "node:util";
 
@@ -48,6 +49,10 @@ const IDLE_MAX = 60; // a node closes a connection that has been idle for this l
 const PROBE_TIME = 1; // the connect timeout for the other addresses of a name, and the pause between their probes
 const CALLS_MAX = 128; // in flight; each needs a connection, and thousands of TLS handshakes at once would time out
 const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory accepts a body of this size
+const PAGE_KEYS_MAX = 10000; // the most that a node lists in one response
+const SCAN_MEMORY_BYTES = 8 * 2 ** 20; // the pages of a scan beyond this size wait in a temporary file
+const ENTRIES_PER_TURN = 100; // a scan then lets the event loop run, so that locks are renewed and signals can abort
+const CLOCK_JUMP = 0.05; // if the wall clock jumps by more than this, the machine may have been suspended
 
 /** @typedef {string | Uint8Array} Value */
 /** @typedef {{signal?: AbortSignal}} Abortable When `signal` aborts, the call throws the signal's reason. */
@@ -67,7 +72,8 @@ const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory a
  */
 /**
  * @typedef {object} ClientOptions
- * @property {string | null} [token] the secret of an access token (default: KVSERVER_TOKEN)
+ * @property {string | null} [token] the secret of an access token (default: KVSERVER_TOKEN). Without `ca`, it requires
+ *   that each endpoint is on loopback, or begins with http:// or https://
  * @property {string | false | null} [ca] turns TLS on: the path of the CA's certificate (default: KVSERVER_CA). Only
  *   false ignores that variable
  * @property {string | null} [cert] the path of a client certificate (default: KVSERVER_CLIENT_CERT)
@@ -83,6 +89,8 @@ const SAFE_BODY_BYTES = 1500000; // by default, even a node with little memory a
  * - "timeout": no node has served the request within `retryFor`.
  * - "untrusted": no endpoint has a certificate that the client can verify.
  * - "lock_lost": a lock was lost before its callback ended.
+ * - "temporary_file": a large scan could not use its temporary file.
+ * - "expiry_unknown": the node has not reported the `expires_in_ms` of an entry.
  * - "bad_response": the response does not come from kvserver.
  */
 class ClientError extends Error {
@@ -96,8 +104,10 @@ export { ClientError as Error };
 
 /** @type {WeakMap<Entry | Lock, string>} the cluster in which each entry and lock is valid */
 const origins = new WeakMap();
-/** @type {WeakMap<Entry, number>} the lease of each entry whose key expires */
+/** @type {WeakMap<Entry, {id: number, expiresInMs?: number}>} the lease of each entry whose key expires */
 const leases = new WeakMap();
+/** An option of a call: a successful response is not decoded, and the result has it in `text`. */
+const KEEPS_TEXT = Symbol("keepsText");
 
 /** A key as it was at the log index `index`. As a condition, it requires that the key still has this version. */
 export class Entry {
@@ -122,6 +132,15 @@ export class Entry {
       const get = () => { throw new TypeError(`${key}: expected a text, but the value is not UTF-8; use data`); };
       Object.defineProperty(this, "value", { get, enumerable: false });
     }
+  }
+
+  /** The milliseconds that the key had left when it was fetched, or null if it does not expire. */
+  get expires_in_ms() {
+    const lease = leases.get(this);
+    if (!lease) return null;
+    if (lease.expiresInMs !== undefined) return lease.expiresInMs;
+    throw new ClientError(`${this.key} expires, but the node has not said when; upgrade the nodes, or read the key ` +
+      "with scan(prefix, { snapshot: false })", "expiry_unknown");
   }
 }
 
@@ -166,6 +185,7 @@ export class Client {
       timeout: seconds("timeout", timeout, 0.001),
       retryFor: seconds("retryFor", retryFor, 0),
     });
+    if (this.#transport.settings.token()) this.#transport.checkTokenIsSafe();
   }
 
   /**
@@ -218,7 +238,7 @@ export class Client {
     for (let pause = 0.005; ; pause = Math.min(2 * pause, 0.5)) {
       const entry = await this.get(key, options);
       const value = await change(entry.value);
-      const lease = leases.has(entry) ? { lease: leases.get(entry) } : {};
+      const lease = leases.has(entry) ? { lease: leases.get(entry)?.id } : {};
       if (await this.txn([entry], [{ put: key, value, ...lease }], options)) return value;
       await sleep(Math.random() * pause, options.signal);
     }
@@ -277,23 +297,28 @@ export class Client {
   }
 
   /**
-   * Yields the entries whose keys have a prefix, in byte order. They are read in pages, not as one snapshot.
+   * Yields the entries whose keys have a prefix, in byte order. All are of one state, and have its `index`.
+   *
+   * The first page has up to 100 entries. When the caller wants more, all the rest is fetched at once, into a temporary
+   * file if it is large. If no node has the first page's state in its history by then, this throws an Error with the
+   * code "compacted".
    * @param {string} prefix
-   * @param {Abortable} [options]
+   * @param {Abortable & {snapshot?: boolean}} [options] with `snapshot: false`, each page is read when the caller
+   *   reaches it, and shows the state of that moment
    * @returns {AsyncGenerator<Entry, void, void>}
    */
   async* scan(prefix, options = {}) {
-    checkOptions(options, ["signal"]);
-    text("prefix", prefix);
-    let after;
-    do {
-      const page = await this.#transport.call("GET", "/kv", null, { ...options, prefix, after });
-      for (const fields of page.entries) {
-        options.signal?.throwIfAborted();
-        yield this.#entry(fields.key, fields, page.raft_index);
+    checkOptions(options, ["snapshot", "signal"]);
+    const { snapshot = true, signal } = options;
+    if (typeof snapshot !== "boolean") throw wrongType("snapshot", "true or false", snapshot);
+    let count = 0;
+    for await (const { entries, raft_index: index } of this.#pages(text("prefix", prefix), snapshot, signal)) {
+      for (const fields of entries) {
+        if (++count % ENTRIES_PER_TURN === 0) await nextTurn();
+        signal?.throwIfAborted();
+        yield this.#entry(fields.key, fields, index);
       }
-      after = /** @type {string} */ (page.next);
-    } while (after);
+    }
   }
 
   /**
@@ -385,11 +410,51 @@ export class Client {
     return this.#entry(key, reply.results[0], reply.raft_index);
   }
 
-  /** @param {string} key @param {{value?: string, lease?: number}} fields @param {number} index */
+  /** Yields the pages of a scan. @param {string} prefix @param {boolean} snapshot @param {AbortSignal} [signal] */
+  async* #pages(prefix, snapshot, signal) {
+    let after, index;
+    do {
+      const page = await this.#transport.call("GET", "/kv", null, { prefix, after, signal });
+      [after, index] = /** @type {[string, number]} */ ([page.next, page.raft_index]);
+      yield page;
+    } while (after && !snapshot);
+    const spool = new Spool();
+    try {
+      while (after) {
+        const json = await this.#pastPage(prefix, after, index, signal);
+        spool.add(json);
+        after = String(JSON.parse("{" + json.slice(json.lastIndexOf('"next":'))).next); // it follows the entries
+      }
+      for (const json of spool) yield { ...JSON.parse(json), raft_index: index };
+    } finally {
+      spool.close();
+    }
+  }
+
+  /**
+   * Returns the JSON text of a page of the state at the index `at`.
+   * @param {string} prefix @param {string} after @param {number} at @param {AbortSignal} [signal]
+   * @returns {Promise<string>}
+   */
+  async #pastPage(prefix, after, at, signal) {
+    const options = { prefix, after, limit: PAGE_KEYS_MAX, at, remaining: true, signal, [KEEPS_TEXT]: true };
+    let reply;
+    for (let i = 0; i < this.#transport.nodes.length; i++) { // after "compacted", the transport prefers another node
+      reply = await this.#transport.call("GET", "/kv", null, options);
+      if (reply.ok) return reply.text;
+    }
+    throw new ClientError(`the scan of "${prefix}" cannot continue in the state of its first page ` +
+      `(${reply.err_msg}); collect the entries before you work on them, raise the nodes' --watch-history-bytes, ` +
+      "or pass { snapshot: false }", reply.err_code);
+  }
+
+  /**
+   * @param {string} key @param {{value?: string, lease?: number, expires_in_ms?: number}} fields @param {number} index
+   */
   #entry(key, fields, index) {
     const entry = new Entry(key, fields, index);
     origins.set(entry, this.#transport.cluster);
-    if (fields.lease) leases.set(entry, fields.lease);
+    if (fields.lease) leases.set(entry, { id: fields.lease, expiresInMs: fields.expires_in_ms });
     return entry;
   }
 
@@ -531,10 +596,81 @@ class Holder {
   }
 }
 
+/** The pages that a scan has fetched ahead of its caller. */
+class Spool {
+  /** Closes the file of a scan that its caller has dropped without ending it. */
+  static #dropped = new FinalizationRegistry(closeSync);
+
+  /** @type {(Buffer | {position: number, length: number})[]} a page, or its place in the file */
+  #pages = [];
+  #size = 0;
+  #fileSize = 0;
+  #file = -1;
+
+  /** @param {string} json */
+  add(json) {
+    const data = Buffer.from(json);
+    this.#size += data.length;
+    if (this.#size <= SCAN_MEMORY_BYTES) {
+      this.#pages.push(data);
+      return;
+    }
+    try {
+      if (this.#file < 0) {
+        const path = join(tmpdir(), `kvclient-${randomUUID()}`);
+        this.#file = openSync(path, "wx+", 0o600);
+        Spool.#dropped.register(this, this.#file, this);
+        unlinkSync(path);
+      }
+      writeFileSync(this.#file, data);
+    } catch (error) {
+      throw Spool.#explain(error);
+    }
+    this.#pages.push({ position: this.#fileSize, length: data.length });
+    this.#fileSize += data.length;
+  }
+
+  * [Symbol.iterator]() {
+    for (const page of this.#pages) yield String(Buffer.isBuffer(page) ? page : this.#read(page));
+  }
+
+  close() {
+    if (Spool.#dropped.unregister(this)) closeSync(this.#file);
+  }
+
+  /** @param {{position: number, length: number}} place */
+  #read({ position, length }) {
+    const data = Buffer.allocUnsafe(length);
+    try {
+      return data.subarray(0, readSync(this.#file, data, 0, length, position));
+    } catch (error) {
+      throw Spool.#explain(error);
+    }
+  }
+
+  /** @param {unknown} error */
+  static #explain(error) {
+    return new ClientError(`a large scan needs a temporary file (${error}); set TMPDIR to a writable directory with ` +
+      "free space, or pass { snapshot: false }", "temporary_file");
+  }
+}
+
 // ---- time ----
 
+const uptimeAtStart = uptime() - performance.now() / 1000;
+let suspendedFor = 0, wallClockLead = (Date.now() - performance.now()) / 1000;
+
+/**
+ * Returns the seconds since the start. On Linux, performance.now stops while the machine is suspended, but leases and
+ * the retry window do not. The uptime includes a suspension; it is slow and coarse, so it is read only after a jump.
+ */
 function now() {
-  return performance.now() / 1000;
+  const running = performance.now() / 1000, lead = Date.now() / 1000 - running;
+  if (Math.abs(lead - wallClockLead) > CLOCK_JUMP) {
+    wallClockLead = lead;
+    suspendedFor = Math.max(suspendedFor, uptime() - uptimeAtStart - performance.now() / 1000);
+  }
+  return running + suspendedFor;
 }
 
 /** Converts seconds for a timer, which would fire at once if it were set to more than 24 days. @param {number} time */
@@ -609,6 +745,11 @@ function parseEndpoints(endpoints = env.KVSERVER_ENDPOINTS || "127.0.0.1:7000") 
   return nodes;
 }
 
+/** @param {URL} url has the canonical form of its host */
+function isLoopback({ hostname }) {
+  return ["localhost", "[::1]"].includes(hostname) || (net.isIPv4(hostname) && hostname.startsWith("127."));
+}
+
 /** @param {ClientOptions} options */
 function readTlsFiles({ ca = env.KVSERVER_CA, cert = env.KVSERVER_CLIENT_CERT, key = env.KVSERVER_CLIENT_KEY }) {
   if (!ca && ca !== false && env.KVSERVER_CA) {
@@ -616,7 +757,8 @@ function readTlsFiles({ ca = env.KVSERVER_CA, cert = env.KVSERVER_CLIENT_CERT, k
       "pass ca: false to turn TLS off");
   }
   const read = (/** @type {ClientOptions["ca"]} */ path) => path ? readFileSync(path) : undefined;
-  return { ca: read(ca), cert: read(cert), key: read(key) };
+  // The CA can be an intermediate one.
+  return { ca: read(ca), cert: read(cert), key: read(key), allowPartialTrustChain: Boolean(ca) };
 }
 
 /** @param {string} key */
@@ -725,6 +867,11 @@ function hasCondition(value) {
   return names.some(name => /^if-(none-)?match$/i.test(name));
 }
 
+/** @param {Record<string, unknown>} headers */
+function hasToken(headers) {
+  return Boolean(headers["X-Token"] || headers["X-Consul-Token"]) || /bearer /i.test(String(headers.Authorization));
+}
+
 /** @param {Record<string, unknown>} headers @param {Record<string, unknown>} parameters */
 function isRaw(headers, parameters) {
   if (/^(true|1|)$/i.test(String(parameters.raw))) return true;
@@ -827,6 +974,7 @@ class Call {
     this.deadline = 0;
     this.signal = signal ?? undefined;
     this.writtenKey = writtenKey(this.method, path, body, query);
+    this.keepsText = KEEPS_TEXT in parameters;
     this.openAttempts = 0; // the attempts that the cluster may have applied, or may yet apply
     /** @type {Route | undefined} where the last attempt of this client id was answered */
     this.answeredBy = undefined;
@@ -864,6 +1012,16 @@ class Attempt {
 }
 
 // ---- connections and retries ----
+
+/**
+ * Returns whether an error shows a wrong certificate, or a server without TLS. OpenSSL's versions have different names
+ * for the latter, so every failed handshake counts, except for a closed connection and an alert from the server.
+ * @param {any} error @param {import("node:tls").TLSSocket | null} socket
+ */
+function showsUntrusted(error, socket) {
+  if (socket?.authorizationError) return socket.authorizationError === (error.code || error.message);
+  return socket?.authorized === false && /^(EPROTO|ERR_SSL_)/.test(error.code) && !/alert|eof/i.test(error.message);
+}
 
 /** Where an attempt goes. */
 class Route {
@@ -1105,8 +1263,16 @@ class Transport {
       const scheme = tls.ca || endpoint.startsWith("https://") ? "https://" : "http://";
       return new Endpoint(new URL(scheme + endpoint.split("://").pop()));
     });
+    this.exposed = endpoints.find((each, i) => !tls.ca && !each.includes("://") && !isLoopback(this.nodes[i].url));
     this.tls = tls;
     this.settings = settings;
+  }
+
+  /** Throws if a token would cross a network in plain text, and the endpoint does not ask for that. */
+  checkTokenIsSafe() {
+    if (!this.exposed) return;
+    throw new TypeError(`the token would be sent to ${this.exposed} without TLS; set KVSERVER_CA or the option ca, ` +
+      `or write the endpoint as http://${this.exposed} to allow this`);
   }
 
   /**
@@ -1147,6 +1313,7 @@ class Transport {
     options.signal?.throwIfAborted();
     if (options.signal instanceof EventTarget) setMaxListeners(Infinity, options.signal); // many calls can share it
     const headers = { "X-Token": this.settings.token(), ...options.headers };
+    if (hasToken(headers)) this.checkTokenIsSafe();
     return new Call(method, path, body, { ...options, headers, timeout, retryFor });
   }
 
@@ -1262,7 +1429,9 @@ class Transport {
       if (!TEMPORARY_STATUSES.includes(attempt.status) && attempt.body?.err_code !== "removed") {
         if (attempts > 1) node.failedAt = 0;
         node.failures.delete(route.address);
-        call.answeredBy = route;
+        // Another node may have a longer history.
+        if (call.path === "/kv" && attempt.body?.err_code === "compacted") node.failedAt = now();
+        else call.answeredBy = route;
         return attempt;
       }
       call.signal?.throwIfAborted();
@@ -1300,9 +1469,12 @@ class Transport {
     const headers = expected ? { "X-Cluster": expected, ...call.headers } : call.headers;
     const { node } = route, attempt = new Attempt(node.url), due = now() + wait + SUSPECT_AFTER;
     const { protocol, hostname, port } = node.options;
+    const dialMs = Math.ceil(milliseconds(Math.min(timeout / 2 || Infinity, PROBE_TIME)));
+    // Node.js gives up each address but the last one after this time. Its default is too short for a distant node.
+    const autoSelectFamilyAttemptTimeout = Math.max(dialMs, net.getDefaultAutoSelectFamilyAttemptTimeout?.() ?? 0);
     const request = (protocol === "https:" ? https : http).request({
       protocol, hostname, port, method, path: target, headers, timeout: milliseconds(timeout + wait),
-      ...route.detour ? { lookup: route.lookup } : {}, ...this.tls,
+      ...route.detour ? { lookup: route.lookup } : {}, ...{ autoSelectFamilyAttemptTimeout }, ...this.tls,
     });
     let isMisrouted = false, isDialingDetour = false, dialTimer;
     /** Follows the address of a connection. @param {net.Socket} socket */
@@ -1319,7 +1491,7 @@ class Transport {
         isDialingDetour = route.detour !== "" && address === route.detour;
         if (!isDialingDetour) return;
         const giveUp = () => isDialingDetour && request.destroy(new Error("timed out"));
-        dialTimer = setTimeout(giveUp, milliseconds(Math.min(timeout / 2 || Infinity, PROBE_TIME)));
+        dialTimer = setTimeout(giveUp, dialMs);
       });
       socket.once("connect", () => {
         [route.address, isDialingDetour] = [addressOf(), false];
@@ -1382,17 +1554,20 @@ class Transport {
         return this.send(Object.assign(route, { address: "" }), call);
       }
       const socket = /** @type {import("node:tls").TLSSocket | null} */ (request.socket);
-      let isUntrusted = Boolean(socket?.authorizationError) || String(error).includes("wrong version number");
+      let isUntrusted = showsUntrusted(error, socket);
       const isRefused = isUntrusted || ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"].includes(Object(error).code);
       const isStale = request.reusedSocket && ["ECONNRESET", "EPIPE"].includes(Object(error).code);
       // The certificate at the end of a detour says nothing about the usual address of the name.
       if (isUntrusted && route.isOnDetour()) [route.hasMetStranger, isUntrusted] = [true, false];
-      return Object.assign(new Attempt(node.url), { text: String(error), isUntrusted, isRefused, isStale });
+      const causes = Object(error).errors ?? [error]; // an AggregateError has one for each address, and no message
+      return Object.assign(new Attempt(node.url), { text: causes.join(", "), isUntrusted, isRefused, isStale });
     } finally {
       clearTimeout(dialTimer);
       signal?.removeEventListener("abort", abort);
     }
-    if (attempt.text && attempt.headers["content-type"] === "application/json") attempt.body = JSON.parse(attempt.text);
+    if (attempt.text && attempt.headers["content-type"] === "application/json") {
+      attempt.body = call.keepsText && attempt.status === 200 ? { text: attempt.text } : JSON.parse(attempt.text);
+    }
     attempt.isRefused = Boolean(attempt.body?.err_code) && ![500, 504].includes(attempt.status);
     return attempt;
   }

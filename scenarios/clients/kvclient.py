@@ -19,6 +19,7 @@ import copy
 import errno
 import http.client
 import io
+import ipaddress
 import itertools
 import json
 import logging
@@ -28,13 +29,15 @@ import random
 import re
 import socket
 import ssl
+import tempfile
 import threading
 import time
 import uuid
+from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal, Optional, TypeVar, Union
-from urllib.parse import quote, urlencode, urlsplit
+from typing import IO, Any, Literal, Optional, TypeVar, Union
+from urllib.parse import SplitResult, quote, urlencode, urlsplit
 
 # Lock is left out, because it could replace the one of threading.
 __all__ = ["Client", "Entry", "Error", "kv"]
@@ -56,6 +59,9 @@ _RECHECK_AFTER = 10  # how long an address that has not accepted a connection is
 _PIPELINE_MAX = 64  # a node handles this many requests of a connection at once
 _SAFE_BODY_BYTES = 1500000  # by default, even a node with little memory accepts a body of this size
 _UPLOAD_STEP_BYTES = 65536
+_PAGE_KEYS_MAX = 10000  # the most that a node lists in one response
+_SCAN_MEMORY_BYTES = 8 * 2**20  # the pages of a scan beyond this size wait in a temporary file
+_PARTIAL_CHAIN = 0x80000  # ssl.VERIFY_X509_PARTIAL_CHAIN, which Python 3.9 lacks
 
 _log = logging.getLogger(__name__)
 _random = random.SystemRandom()  # forked workers must not draw the same numbers
@@ -78,6 +84,8 @@ class Error(RuntimeError):
     - "untrusted": no endpoint has a certificate that the client can verify.
     - "lock_taken": another holder still had a lock after `wait`.
     - "lock_lost": a lock was lost before its block ended.
+    - "temporary_file": a large scan could not use its temporary file.
+    - "expiry_unknown": the node has not reported the `expires_in_ms` of an entry.
     - "bad_response": the response does not come from kvserver.
     """
 
@@ -104,6 +112,15 @@ class Entry:
     index: int = field(compare=False)
     _lease: int = field(default=0, repr=False)
     _cluster: str = field(default="", repr=False)
+    _expires_in_ms: Optional[int] = field(default=None, repr=False, compare=False)
+
+    @property
+    def expires_in_ms(self) -> Optional[int]:
+        """The milliseconds that the key had left when it was fetched, or None if it does not expire."""
+        if self._lease and self._expires_in_ms is None:
+            raise Error(f"{self.key!r} expires, but the node has not said when; upgrade the nodes, or read the key "
+                        "with scan(prefix, snapshot=False)", "expiry_unknown")
+        return self._expires_in_ms
 
     @property
     def value(self) -> Optional[str]:
@@ -118,7 +135,8 @@ class Client:
     """A client of one cluster. If that cluster is restored or replaced, calls fail with the code "other_cluster".
 
     endpoints  the address of each node, as a list or as "HOST:PORT,HOST:PORT" (default: KVSERVER_ENDPOINTS)
-    token      the secret of an access token, or None (default: KVSERVER_TOKEN)
+    token      the secret of an access token, or None (default: KVSERVER_TOKEN). Without `ca`, it requires that each
+               endpoint is on loopback, or begins with http:// or https://
     ca         turns TLS on: the path of the CA's certificate (default: KVSERVER_CA). Only False ignores that variable
     cert, key  the paths of a client certificate and its key (default: KVSERVER_CLIENT_CERT, KVSERVER_CLIENT_KEY)
     timeout    how long a node may be silent before the client tries the next one
@@ -145,7 +163,10 @@ class Client:
 
     @token.setter
     def token(self, secret: Optional[str]) -> None:
-        self._settings.token = None if secret is None else _text("token", secret).strip()
+        token = None if secret is None else _text("token", secret).strip()
+        if token:
+            self._settings.check_token_is_safe()
+        self._settings.token = token
 
     def get(self, key: str) -> Entry:
         """Reads a key. A missing key has an entry, too, whose `value` is None."""
@@ -217,14 +238,33 @@ class Client:
             raise Error(f"{reply['err_code']}: {reply['err_msg']}", reply["err_code"])
         return bool(reply["succeeded"])
 
-    def scan(self, prefix: str) -> Generator[Entry, None, None]:
-        """Yields the entries whose keys have a prefix, in byte order. They are read in pages, not as one snapshot."""
+    def scan(self, prefix: str, *, snapshot: bool = True) -> Generator[Entry, None, None]:
+        """Yields the entries whose keys have a prefix, in byte order. All are of one state, and have its `index`.
+
+        The first page has up to 100 entries. When the caller wants more, all the rest is fetched at once, into a
+        temporary file if it is large. If no node has the first page's state in its history by then, this raises Error
+        with the code "compacted".
+
+        With snapshot=False, each page is read when the caller reaches it, and shows the state of that moment.
+        """
+        if not isinstance(snapshot, bool):
+            raise _wrong_type("snapshot", "True or False", snapshot)
         after = None
         while after != "":
             page = self._call("GET", "/kv", prefix=_text("prefix", prefix), after=after)
+            index, after = page["raft_index"], page["next"]
             for fields in page["entries"]:
-                yield self._entry(fields["key"], fields, page["raft_index"])
-            after = page["next"]
+                yield self._entry(fields["key"], fields, index)
+            if snapshot:
+                break
+        with contextlib.closing(_Spool()) as spool:
+            while after:
+                text = self._past_page(prefix, after, index)
+                spool.add(text)
+                after = json.loads("{" + text[text.rindex('"next":'):])["next"]  # it follows the entries
+            while spool.pages:
+                for fields in json.loads(spool.take())["entries"]:
+                    yield self._entry(fields["key"], fields, index)
 
     def watch(self, key: str, heartbeat: bool = False) -> Generator[Entry, None, None]:
         """Yields a key's current entry, and then the latest one after each change, including a deletion.
@@ -278,13 +318,26 @@ class Client:
         retry_for = self._retry_for if retry_for is None else retry_for
         return self._transport.call(_encode_request(method, path, body, headers or {}, query, timeout, retry_for))
 
+    def _past_page(self, prefix: str, after: str, index: int) -> str:
+        """Returns the JSON text of a page of the state at `index`."""
+        query = {"prefix": prefix, "after": after, "limit": _PAGE_KEYS_MAX, "at": index, "remaining": True}
+        for _ in self._settings.nodes:  # after "compacted", the transport prefers another node
+            request = _encode_request("GET", "/kv", None, {}, query, self._timeout, self._retry_for)
+            reply = self._transport.call(replace(request, keeps_text=True))
+            if reply["ok"]:
+                return str(reply["text"])
+        raise Error(f"the scan of {prefix!r} cannot continue in the state of its first page ({reply['err_msg']}); call "
+                    "list() on the scan before you work on its entries, raise the nodes' --watch-history-bytes, or "
+                    "pass snapshot=False", reply["err_code"])
+
     def _entry(self, key: str, fields: _Json, index: int) -> Entry:
         data = None
         if fields.get("value") is not None:
             data = fields["value"].encode()
         elif "value_base64" in fields:
             data = base64.b64decode(fields["value_base64"])
-        return Entry(key, data, fields.get("modified", 0), index, fields.get("lease", 0), self._settings.cluster)
+        return Entry(key, data, fields.get("modified", 0), index, fields.get("lease", 0), self._settings.cluster,
+                     fields.get("expires_in_ms"))
 
     def _condition(self, condition: Union[Entry, "Lock", Mapping[str, Any]]) -> _Json:
         if isinstance(condition, Entry):
@@ -323,25 +376,25 @@ class Client:
 
     def _acquire(self, name: str, ttl: float, wait: float) -> "Lock":
         _seconds("ttl", ttl, 0.5)
-        deadline = time.monotonic() + _seconds("wait", wait, 0)
+        deadline = _now() + _seconds("wait", wait, 0)
         pause, has_warned = 0.0, False
         while True:
             for holder in self._watch(name, True, deadline):
                 if not holder:
                     break
-                if time.monotonic() >= deadline:
+                if _now() >= deadline:
                     raise Error(f"the lock {name!r} is taken", "lock_taken")
                 if not holder._lease and not has_warned:
                     _log.warning("the key of the lock %r never expires; waiting until somebody deletes it", name)
                     has_warned = True
-            start = time.monotonic()
+            start = _now()
             lock = Lock(self, name, ttl)
             failure = lock._take()
             if not failure:
                 return lock
-            if time.monotonic() >= deadline:
+            if _now() >= deadline:
                 raise failure
-            pause = min(2 * pause + time.monotonic() - start, 2)  # the losers of a race spread out
+            pause = min(2 * pause + _now() - start, 2)  # the losers of a race spread out
             time.sleep(min(_random.uniform(0, pause), _time_until(deadline)))
 
 
@@ -358,7 +411,7 @@ class Lock:
         self._cluster: str = client._settings.cluster
         self._lease = 0
         self._ttl = ttl
-        self._renewed_at = time.monotonic()  # a lease counts from no earlier than its request
+        self._renewed_at = _now()  # a lease counts from no earlier than its request
         self._latency = 0.0  # of the last grant or renewal
         self._loss = ""  # why the lock was lost
         self._renewal_error = "this process was paused or busy"
@@ -382,7 +435,7 @@ class Lock:
         return self._process == _process() and not self.is_held()
 
     def _time_left(self) -> float:
-        return self._renewed_at + self._ttl - time.monotonic()
+        return self._renewed_at + self._ttl - _now()
 
     def _timeout(self) -> float:
         """Returns a timeout that leaves time for other nodes, but is long enough for a slow cluster."""
@@ -394,14 +447,14 @@ class Lock:
         The lease comes first, so that an interrupted attempt can be undone.
         """
         self._lease = self._client._call("POST", "/leases", _expiry(self._ttl))["lease"]
-        self._latency = time.monotonic() - self._renewed_at
+        self._latency = _now() - self._renewed_at
         try:
             body = {"value": socket.gethostname(), "lease": self._lease}
             reply = self._client._call("PUT", _key_path(self.name), body, {"If-None-Match": "*"})
             if reply["ok"]:
                 self.token = int(reply["etag"].strip('W/"'))
                 if self._time_left() < self._ttl * 3 / 4:  # after a late response, the lease may even have ended
-                    self._renew(time.monotonic() + self._ttl)
+                    self._renew(_now() + self._ttl)
                 if self.is_held():
                     return None
         except BaseException:
@@ -423,7 +476,7 @@ class Lock:
     def _renew(self, deadline: float) -> None:
         """Retries every error until the deadline, because the lease is valid until then whatever a node responds."""
         timeout = self._timeout()
-        while (start := time.monotonic()) < deadline and not self._released.is_set():
+        while (start := _now()) < deadline and not self._released.is_set():
             try:
                 reply = self._client._call("POST", f"/leases/{self._lease}/renew", timeout=timeout, retry_for=timeout)
             except (Error, OSError) as error:
@@ -435,7 +488,7 @@ class Lock:
                 self._released.wait(min(self._ttl / 100, 1))
                 continue
             if reply["ok"]:
-                self._renewed_at, self._latency = start, time.monotonic() - start
+                self._renewed_at, self._latency = start, _now() - start
             else:
                 self._loss = "its lease has ended"
             return
@@ -468,6 +521,65 @@ class Lock:
         return loss
 
 
+class _Spool:
+    """The pages that a scan has fetched ahead of its caller. All calls of `add` come before the first `take`."""
+
+    def __init__(self) -> None:
+        self.pages: deque[Union[bytes, tuple[int, int]]] = deque()  # a page, or its offset and size in the file
+        self._size = 0
+        self._file: Optional[IO[bytes]] = None
+
+    def add(self, text: str) -> None:
+        data = text.encode()
+        self._size += len(data)
+        if self._size <= _SCAN_MEMORY_BYTES:
+            self.pages.append(data)
+            return
+        with self._explain_errors():
+            # A forked child that closes a buffered file would move the parent's position.
+            self._file = self._file or tempfile.TemporaryFile(buffering=0)
+            self.pages.append((self._file.tell(), len(data)))
+            while data:
+                data = data[self._file.write(data):]
+
+    def take(self) -> bytes:
+        page = self.pages.popleft()
+        if isinstance(page, bytes):
+            return page
+        assert self._file
+        with self._explain_errors():
+            self._file.seek(page[0])
+            return self._file.read(page[1])
+
+    def close(self) -> None:
+        if self._file:
+            self._file.close()
+
+    @contextlib.contextmanager
+    def _explain_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            if _is_interruption(error, _now(), math.inf):
+                raise
+            raise Error(f"a large scan needs a temporary file ({error}); set TMPDIR to a writable directory with free "
+                        "space, or pass snapshot=False", "temporary_file") from error
+
+
+# ---- time ----
+
+# On Linux and macOS, time.monotonic stops while the machine is suspended, but leases and the retry window do not.
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))  # None on Windows
+
+
+def _now() -> float:
+    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
+
+
+def _time_until(deadline: float) -> float:
+    return max(0, deadline - _now())
+
+
 # ---- arguments ----
 
 def _wrong_type(name: str, expected: str, value: object) -> TypeError:
@@ -488,10 +600,6 @@ def _seconds(name: str, value: object, least: float) -> float:
     return value
 
 
-def _time_until(deadline: float) -> float:
-    return max(0, deadline - time.monotonic())
-
-
 def _setting(given: Union[str, Literal[False], None], variable: str) -> Optional[str]:
     return (os.getenv("KVSERVER_" + variable) if given is _OMITTED else given) or None
 
@@ -505,9 +613,23 @@ def _parse_endpoints(endpoints: Union[str, Iterable[str]]) -> list[str]:
     if any("@" in node for node in nodes):  # the message below would show the password
         raise ValueError("endpoints: cannot contain a user or password; use a token, or an Authorization header")
     for node in nodes or [""]:
-        if not re.fullmatch(r"(https?://)?([\w.-]+|\[.+\])(:\d{1,5})?/?", node):
+        match = re.fullmatch(r"(https?://)?([\w.-]+|\[.+\])(:(?P<port>\d{1,5}))?/?", node)
+        if not match or int(match["port"] or 0) > 65535:  # getaddrinfo would use the lowest 16 bits
             raise ValueError(f"endpoints: expected HOST:PORT or http(s)://HOST:PORT, got {node!r}")
     return nodes
+
+
+def _split(node: str) -> SplitResult:
+    return urlsplit(node if "://" in node else "//" + node)
+
+
+def _is_loopback(node: str) -> bool:
+    host = _split(node).hostname or ""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost"
+    return address in ipaddress.ip_network("127.0.0.0/8") or address == ipaddress.ip_address("::1")
 
 
 def _key_path(key: str) -> str:
@@ -587,6 +709,7 @@ class _Request:
     deadline: float
     written_key: Optional[str]  # None unless the request writes keys
     open_attempts: int = 0  # the attempts that the cluster may have applied, or may yet apply
+    keeps_text: bool = False  # a successful response is not decoded; the result has it in "text"
 
     @property
     def target(self) -> str:
@@ -610,6 +733,11 @@ class _Response:
 
 def _normalize_headers(headers: Mapping[str, Any]) -> _Json:
     return {name.title(): value for name, value in headers.items()}
+
+
+def _has_token(headers: _Json) -> bool:
+    is_bearer = "bearer " in str(headers.get("Authorization")).lower()
+    return is_bearer or "X-Token" in headers or "X-Consul-Token" in headers
 
 
 def _is_raw(headers: _Json, query: _Json) -> bool:
@@ -665,7 +793,7 @@ def _encode_request(method: str, path: str, body: Any, headers: Mapping[str, Any
         data = body.encode()
     else:
         data = None if body is None else json.dumps(body).encode()
-    deadline = time.monotonic() + wait + retry_for
+    deadline = _now() + wait + retry_for
     return _Request(method, path, urlencode(parameters), data, headers, wait, timeout, deadline,
                     _written_key(method, path, body, query))
 
@@ -680,7 +808,7 @@ def _cancellation(write: _WriteId, request: _Request) -> _Request:
                if not name.startswith(("If-", "Content-", "Idempotency-"))}
     headers.update({"X-Client-Id": write[0], "X-Seq": str(write[1])})
     return _encode_request("POST", "/txn", {"else": [{"delete": request.written_key}]}, headers, {}, request.timeout,
-                           request.deadline - time.monotonic())
+                           request.deadline - _now())
 
 
 def _has_cancelled(response: Union[_Response, http.client.HTTPResponse]) -> bool:
@@ -739,13 +867,23 @@ class _Settings:
         self._tls_files = [path and os.path.abspath(path) for path in (ca, cert, key)]
         for path in filter(None, self._tls_files):
             os.stat(path)  # unlike the ssl module, this names a missing file
+        self._exposed = [node for node in nodes if not ca and "://" not in node and not _is_loopback(node)]
+
+    def check_token_is_safe(self) -> None:
+        """Raises an error if a token would cross a network in plain text, and the endpoint does not ask for that."""
+        if self._exposed:
+            node = self._exposed[0]
+            raise ValueError(f"the token would be sent to {node} without TLS; set KVSERVER_CA or the option ca, or "
+                             f"write the endpoint as http://{node} to allow this")
 
     def connect(self, node: str, timeout: float) -> http.client.HTTPConnection:
         ca, cert, key = self._tls_files
-        url = urlsplit(node if "://" in node else "//" + node)
+        url = _split(node)
         if not ca and url.scheme != "https":
             return http.client.HTTPConnection(url.netloc, timeout=timeout)
         tls = ssl.create_default_context(cafile=ca)
+        if ca:
+            tls.verify_flags |= _PARTIAL_CHAIN  # the CA can be an intermediate one
         if cert:
             tls.load_cert_chain(cert, key)
         return http.client.HTTPSConnection(url.netloc, timeout=timeout, context=tls)
@@ -775,7 +913,7 @@ class _Addresses:
         ranks = {address: math.inf if address == avoided else self.failed_at.get(address, 0) for address in found}
         failed = {address for address in found if ranks[address]}
         return [(address, found[address]) for address in sorted(found, key=ranks.__getitem__)
-                if failed - {address} and time.monotonic() > self.skipped_until.get(address, 0)]
+                if failed - {address} and _now() > self.skipped_until.get(address, 0)]
 
     def has_better(self, address: str) -> bool:
         """Returns whether an address has failed, and a new connection has reached one that has not."""
@@ -786,19 +924,19 @@ class _Addresses:
             self.found = {_host(each[4]): int(each[4][1])
                           for each in socket.getaddrinfo(host, port, 0, socket.SOCK_STREAM)}
         except OSError as error:
-            if _is_interruption(error, time.monotonic(), math.inf):
+            if _is_interruption(error, _now(), math.inf):
                 raise
             self.found = {}
         for times in self.failed_at, self.skipped_until:
             for address, moment in times.copy().items():
                 # An address that has left the name can still have idle connections.
-                if address not in self.found and time.monotonic() - moment > _IDLE_MAX:
+                if address not in self.found and _now() - moment > _IDLE_MAX:
                     times.pop(address, None)
 
 
 def _dial_in_turn(targets: list[tuple[str, int]], timeout: float, *arguments: Any) -> socket.socket:
     for target in targets[:-1]:
-        start = time.monotonic()
+        start = _now()
         try:
             return socket.create_connection(target, timeout, *arguments)
         except OSError as error:
@@ -831,11 +969,11 @@ class _Dialer:
     def _dial_detour(self, target: tuple[str, int], avoided: str, timeout: float,
                      *arguments: Any) -> Optional[socket.socket]:
         for detour in self.addresses.detours(target, avoided):
-            start, short_timeout = time.monotonic(), min((timeout or math.inf) / 4, _DETOUR_TIMEOUT)
+            start, short_timeout = _now(), min((timeout or math.inf) / 4, _DETOUR_TIMEOUT)
             try:
                 sock = socket.create_connection(detour, short_timeout, *arguments)
             except BaseException as error:
-                self.addresses.skipped_until[detour[0]] = time.monotonic() + _RECHECK_AFTER
+                self.addresses.skipped_until[detour[0]] = _now() + _RECHECK_AFTER
                 if not isinstance(error, OSError) or _is_interruption(error, start, short_timeout):
                     raise
             else:
@@ -862,9 +1000,20 @@ class _Dialer:
 def _is_interruption(error: Exception, start: float, timeout: float) -> bool:
     """Distinguishes the program's own time limit, such as a TimeoutError from a SIGALRM handler, from a socket's."""
     if isinstance(error, TimeoutError) and error.errno != errno.ETIMEDOUT:
-        is_overdue = time.monotonic() - start > 0.9 * timeout - 0.01
+        is_overdue = _now() - start > 0.9 * timeout - 0.01
         return not (is_overdue and type(error) is TimeoutError and str(error).endswith("timed out"))
     return isinstance(error, InterruptedError)
+
+
+def _is_untrusted(error: Exception) -> bool:
+    """Returns whether the error of a handshake shows a wrong certificate, or a server without TLS.
+
+    OpenSSL's versions have different names for the latter, so this excludes what can be temporary instead: a closed
+    connection, and an alert from the server.
+    """
+    if not isinstance(error, ssl.SSLError) or error.errno != ssl.SSL_ERROR_SSL:
+        return False
+    return not re.search("ALERT|EOF", getattr(error, "reason", None) or "")
 
 
 def _upload(connection: http.client.HTTPConnection, request: _Request,
@@ -872,7 +1021,8 @@ def _upload(connection: http.client.HTTPConnection, request: _Request,
     """Sends a request with a large body. If a final response arrives meanwhile, it stops, and returns that response.
 
     A node refuses a body that is too large at once, and soon closes the connection. A client that kept sending would
-    see only the broken connection, and retry.
+    see only the broken connection, and retry. Each step also has its own timeout, whereas that of one sendall() would
+    limit the whole upload.
     """
     connection.request(request.method, request.target, None, {"Content-Length": str(len(data)), **request.headers})
     with contextlib.ExitStack() as cleanup:
@@ -938,6 +1088,8 @@ class _Transport:
                 value = request.headers.get(name)
                 if isinstance(value, str) and _INVALID_IN_HEADER.search(value):
                     raise ValueError(f"{name}: contains a line break or another character that HTTP does not allow")
+            if _has_token(request.headers):
+                self._settings.check_token_is_safe()
             if request.written_key:
                 return self._write(session, request)
             return self._result(request, self._retry(session, request))
@@ -988,7 +1140,7 @@ class _Transport:
             self._abandoned.discard(write)
             if may_pipeline:
                 may_pipeline = self._cancel_in_pipeline(session, writes, request)
-            if time.monotonic() >= request.deadline + request.timeout:
+            if _now() >= request.deadline + request.timeout:
                 raise _Timeout(f"{request.method} {request.path}: not sent, because the client was still cancelling "
                                "earlier writes that had failed", "timeout")
 
@@ -1000,11 +1152,11 @@ class _Transport:
         """
         node, end = session.node, request.deadline + request.timeout
         unclaimed = (write for write in writes if write in self._abandoned and write not in self._pipelined)
-        while session.connection and session.connection.sock and time.monotonic() < end:
+        while session.connection and session.connection.sock and _now() < end:
             batch = list(itertools.islice(unclaimed, _PIPELINE_MAX))
             if not batch:
                 break
-            start, session.node = time.monotonic(), ""  # the connection cannot be reused before the last response
+            start, session.node = _now(), ""  # the connection cannot be reused before the last response
             responses = _pipeline(session.connection, [_cancellation(write, request) for write in batch])
             try:
                 self._pipelined.update(batch)
@@ -1012,9 +1164,9 @@ class _Transport:
                     if session.process != _process() or not _has_cancelled(response):
                         return True
                     self._abandoned.discard(write)
-                    if time.monotonic() >= end:
+                    if _now() >= end:
                         return True
-                session.node, session.used_at = node, time.monotonic()
+                session.node, session.used_at = node, _now()
             except (OSError, http.client.HTTPException) as error:
                 if _is_interruption(error, start, request.timeout):
                     raise
@@ -1043,14 +1195,14 @@ class _Transport:
             if node in self._failed_at and session.connection and session.node in untried:
                 node = session.node
             untried.remove(node)
-            due = time.monotonic() + request.wait + _SUSPECT_AFTER
+            due = _now() + request.wait + _SUSPECT_AFTER
             request.open_attempts += 1
             try:
                 response = self._send(session, node, request)
             except BaseException:
                 session.disconnect()
-                if time.monotonic() > due:  # with a time limit below the timeout, no call would leave a hung node
-                    self._failed_at[node] = time.monotonic()
+                if _now() > due:  # with a time limit below the timeout, no call would leave a hung node
+                    self._failed_at[node] = _now()
                 raise
             response.node = node
             if response.is_refused:
@@ -1059,11 +1211,14 @@ class _Transport:
                 if attempt > 1:
                     self._failed_at.pop(node, None)
                 session.dialer.addresses.failed_at.pop(session.dialer.address, None)
+                if request.path == "/kv" and response.body.get("err_code") == "compacted":
+                    self._failed_at[node] = _now()  # another node may have a longer history
+                    session.disconnect()
                 return response
             session.disconnect()
             if response.status != 0:
                 session.dialer.end_detours()
-            if response.is_stale and time.monotonic() < request.deadline:  # without a retry, the node may be down
+            if response.is_stale and _now() < request.deadline:  # without a retry, the node may be down
                 untried.insert(0, node)
             else:
                 self._note_failure(session, node)
@@ -1078,23 +1233,23 @@ class _Transport:
                 # If the settings have worked before, a node that is down now may come back with a valid certificate.
                 if not self._settings.cluster or untrusted.keys() == set(self._settings.nodes):
                     raise Error("; ".join(untrusted.values()), "untrusted")
-            if time.monotonic() >= request.deadline:
+            if _now() >= request.deadline:
                 raise _Timeout(problem, "timeout")
             if attempt % 10 == 0:
                 _log.warning("still retrying %s", problem)
             time.sleep(min(0.02 * attempt, 1))
-            if time.monotonic() >= request.deadline + 30:  # after a long pause, the retry window may have passed
+            if _now() >= request.deadline + 30:  # after a long pause, the retry window may have passed
                 raise _Timeout(problem, "timeout")
 
     def _note_failure(self, session: _Session, node: str) -> None:
-        self._failed_at[node] = time.monotonic()
+        self._failed_at[node] = _now()
         session.failed_address = session.dialer.address
         if session.dialer.address:
-            session.dialer.addresses.failed_at[session.dialer.address] = time.monotonic()
+            session.dialer.addresses.failed_at[session.dialer.address] = _now()
 
     def _connection(self, session: _Session, node: str, timeout: float) -> http.client.HTTPConnection:
         """Returns the connection of a session if it suits the next attempt, and otherwise a new one."""
-        is_usable = session.node == node and time.monotonic() - session.used_at <= _IDLE_MAX
+        is_usable = session.node == node and _now() - session.used_at <= _IDLE_MAX
         if not is_usable or session.dialer.addresses.has_better(session.dialer.address):
             session.disconnect()
         session.node = ""  # until the whole response has been read, the connection cannot be reused
@@ -1105,13 +1260,9 @@ class _Transport:
             setattr(session.connection, "_create_connection", session.dialer)
         return session.connection
 
-    def _with_cluster(self, dialer: _Dialer, connection: http.client.HTTPConnection, request: _Request) -> _Request:
+    def _with_cluster(self, dialer: _Dialer, request: _Request) -> _Request:
         """Before the client's first result, names the expected cluster on a detour, so that no other one applies it."""
-        if "X-Cluster" in request.headers or not dialer.addresses.cluster:
-            return request
-        if not connection.sock:
-            connection.connect()  # only this shows whether the connection is a detour
-        if not dialer.is_detour:
+        if "X-Cluster" in request.headers or not dialer.addresses.cluster or not dialer.is_detour:
             return request
         return replace(request, headers={**request.headers, "X-Cluster": dialer.addresses.cluster})
 
@@ -1126,17 +1277,21 @@ class _Transport:
 
     def _send(self, session: _Session, node: str, request: _Request) -> _Response:
         """Makes one attempt."""
-        start, process = time.monotonic(), _process()
+        start, process = _now(), _process()
         previous = session.connection
         connection = self._connection(session, node, request.timeout)
         is_reused = connection is previous and bool(connection.sock)
         timeout = connection.timeout = request.timeout
+        is_connected = False
         try:
             if connection.sock:
                 connection.sock.settimeout(timeout)
+            else:
+                connection.connect()
+            is_connected = True
             early_response = None
-            request = self._with_cluster(session.dialer, connection, request)
-            if request.data and len(request.data) > _SAFE_BODY_BYTES:
+            request = self._with_cluster(session.dialer, request)
+            if request.data and len(request.data) > _UPLOAD_STEP_BYTES:
                 early_response = _upload(connection, request, request.data)
             else:
                 connection.request(request.method, request.target, request.data, request.headers)
@@ -1150,7 +1305,7 @@ class _Transport:
         except (OSError, http.client.HTTPException) as error:
             if _is_interruption(error, start, timeout):
                 raise
-            is_untrusted = getattr(error, "reason", "") in ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER")
+            is_untrusted = not is_connected and _is_untrusted(error)
             is_refused = is_untrusted or isinstance(error, (ConnectionRefusedError, socket.gaierror))
             is_stale = is_reused and isinstance(error, (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError))
             if is_untrusted and session.dialer.is_detour:  # this says nothing about the usual address of the name
@@ -1166,9 +1321,11 @@ class _Transport:
         if session.dialer.is_detour and response.status == 403 and '"foreign_site"' in text:
             session.dialer.end_detours()  # this member does not accept the name
             return _Response(0, text, is_refused=True)
-        session.node, session.used_at = node, time.monotonic()
+        session.node, session.used_at = node, _now()
         is_json = text and response.headers["Content-Type"] == "application/json"
-        body = json.loads(text) if is_json else {}
+        body: _Json = {}
+        if is_json:
+            body = {"text": text} if request.keeps_text and response.status == 200 else json.loads(text)
         is_refused = "err_code" in body and response.status not in (500, 504)
         return _Response(response.status, text, body, response.headers, is_refused=is_refused)
 

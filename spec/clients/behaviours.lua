@@ -849,6 +849,217 @@ return {
     await new Client({ ca: false }).get("a");
   ]=] },
 
+  { "sends no token over a network in plain text, unless the endpoint says so", tls = false, python = [=[
+    near = resolve(NODE)
+    for far in near, "10.0.0.1:1", "[fe80::1]:1", "127.0.0.1.example:1", "localhost.example:1":
+        fails(f"KVSERVER_CA or the option ca, or write the endpoint as http://{far}", Client, [NODE, far], token="t")
+    for safe in "LocalHost:1", "127.9.9.9:1", "[::1]:1", "[0:0::1]:1", "https://" + near: Client(safe, token="t")
+    assert Client("http://" + near, token="t").put("a", "1")
+    late = Client(near)
+    fails("without TLS", setattr, late, "token", "t")
+    for headers in {"x-token": "t"}, {"Authorization": "Bearer t"}:
+        fails("without TLS", late.request, "DELETE", "/kv/a", None, headers)
+    os.environ.update(KVSERVER_TOKEN="t", KVSERVER_ENDPOINTS=near)
+    fails("without TLS", kv, "DELETE", "/kv/a")
+    assert Client(token=None).get("a").value == "1"
+  ]=], javascript = [=[
+    const near = resolve([NODE]), token = "t";
+    for (const far of [near, "10.0.0.1:1", "[fe80::1]:1", "127.0.0.1.example:1", "localhost.example:1"]) {
+      const advice = `KVSERVER_CA or the option ca, or write the endpoint as http://${far}`;
+      await fails(advice, () => new Client([NODE, far], { token }));
+    }
+    new Client(["LocalHost:1", "127.9.9.9:1", "[::1]:1", "[0:0::1]:1", "https://" + near], { token });
+    assert(await new Client("http://" + near, { token }).put("a", "1"));
+    const late = new Client(near);
+    for (const headers of [{ "x-token": token }, { Authorization: "Bearer t" }]) {
+      await fails("without TLS", () => late.request("DELETE", "/kv/a", null, { headers }));
+    }
+    late.token = token;
+    for (const call of [() => late.delete("a"), () => late.watch("a").next(), () => late.lock("b", {}, () => {})]) {
+      await fails("without TLS", call);
+    }
+    Object.assign(process.env, { KVSERVER_TOKEN: token, KVSERVER_ENDPOINTS: near });
+    await fails("without TLS", () => kv("DELETE", "/kv/a"));
+    same((await new Client({ token: null }).get("a")).value, "1");
+  ]=] },
+
+  -- ---- scans ----
+
+  { "scans one state, and fetches the rest only when the caller leaves the first page", python = [=[
+    keys = [f's/{i:03}"next":' for i in range(300)]
+    assert client.txn([], [{"put": key, "value": "x" * 30000, "ttl": "1h"} for key in keys[:50]])
+    for key in keys[50:]: assert client.put(key, "x" * 60000, **({} if key == keys[-1] else {"ttl": 3600}))
+    scan = Client(RELAY).scan("s/")
+    entries = [next(scan) for _ in range(10)]
+    assert ask("count_requests") == "1" and client.txn([], [{"delete": keys[-1]}, {"put": "s/new", "value": ""}])
+    entries += [next(scan) for _ in range(91)]
+    ask("hang")
+    entries += scan
+    assert [entry.key for entry in entries] == keys and {entry.index for entry in entries} == {entries[0].index}
+    assert all(0 < entry.expires_in_ms <= 3600000 for entry in entries[:-1]) and entries[-1].expires_in_ms is None
+  ]=], javascript = [=[
+    const keys = await together(300, i => `s/${100 + i}"next":`), last = keys.at(-1), entries = [];
+    for (const key of keys) assert(await client.put(key, "x".repeat(60000), key === last ? {} : { ttl: 3600 }));
+    for await (const entry of new Client(RELAY).scan("s/")) {
+      if (entries.push(entry) === 10) {
+        same(await ask("count_requests"), "1");
+        assert(await client.txn([], [{ delete: last }, { put: "s/new", value: "" }]));
+      }
+      if (entries.length === 101) await ask("hang");
+    }
+    same([entries.map(entry => entry.key), new Set(entries.map(entry => entry.index)).size], [keys, 1]);
+    same(entries.pop().expires_in_ms, null);
+    assert(entries.every(entry => entry.expires_in_ms > 0 && entry.expires_in_ms <= 3600000));
+  ]=] },
+
+  { "asks each node before a scan fails with compacted, and needs no history without a snapshot",
+    option = "--watch-history-bytes=1048576", python = [=[
+    assert client.txn([], [{"put": f"s/{i:03}", "value": "old"} for i in range(150)])
+    scan, lazy = Client([NODE, RELAY]).scan("s/"), client.scan("s/", snapshot=False)
+    assert next(scan) == next(lazy)
+    for _ in range(40): assert client.put("s/149", "x" * 100000)
+    assert client.put("s/149", "new") and list(lazy)[-1].value == "new"
+    fails("compacted", list, scan)
+    assert ask("count_requests") == "1"
+    fails("snapshot", list, client.scan("s/", snapshot=None))
+  ]=], javascript = [=[
+    assert(await client.txn([], await together(150, i => ({ put: `s/${100 + i}`, value: "old" }))));
+    const scan = new Client([NODE, RELAY]).scan("s/"), lazy = client.scan("s/", { snapshot: false });
+    same((await scan.next()).value.key, (await lazy.next()).value.key);
+    for (let i = 0; i < 40; i++) assert(await client.put("s/249", "x".repeat(100000)));
+    same([await client.put("s/249", "new"), (await list(lazy)).at(-1).value], [true, "new"]);
+    await fails("compacted", () => list(scan));
+    same(await ask("count_requests"), "1");
+    await fails("snapshot", () => list(client.scan("s/", { snapshot: null })));
+  ]=] },
+
+  { "needs a temporary file only for a large scan, and leaves none behind", python = [=[
+    import tempfile
+    for i in range(200): assert client.put(f"s/{i:03}", "x" * 100000)
+    def open_files(): return len(os.listdir("/proc/self/fd"))
+    tempfile.tempdir, before, scan = tempfile.mkdtemp(dir="."), open_files(), client.scan("s/")
+    assert [next(scan) for _ in range(150)] and (open_files(), os.listdir(tempfile.tempdir)) == (before + 1, [])
+    del scan
+    assert open_files() == before
+    os.rmdir(tempfile.tempdir)
+    fails("set TMPDIR to a writable directory with free space, or pass snapshot=False", list, client.scan("s/"))
+    assert len(list(client.scan("s/0"))) == 100 and len(list(client.scan("s/", snapshot=False))) == 200
+  ]=], javascript = [=[
+    const fs = await import("node:fs"), directory = process.env.TMPDIR = fs.mkdtempSync("scan");
+    const link = fd => fs.existsSync(`/proc/self/fd/${fd}`) ? fs.readlinkSync(`/proc/self/fd/${fd}`) : "";
+    const openFiles = () => fs.readdirSync("/proc/self/fd").filter(fd => link(fd).includes(directory)).length;
+    for (let i = 0; i < 200; i++) assert(await client.put(`s/${100 + i}`, "x".repeat(100000)));
+    for (const aborts of [false, true]) {
+      const stop = new AbortController(), scan = client.scan("s/", { signal: stop.signal });
+      for (let i = 0; i < 150; i++) await scan.next();
+      same([openFiles(), fs.readdirSync(directory).length], [1, 0]);
+      stop.abort();
+      await (aborts ? fails("AbortError", () => scan.next()) : scan.return());
+      same(openFiles(), 0);
+    }
+    fs.rmdirSync(directory);
+    await fails("set TMPDIR to a writable directory with free space", () => list(client.scan("s/")));
+    same((await list(client.scan("s/1"))).length, 100);
+    same((await list(client.scan("s/", { snapshot: false }))).length, 200);
+  ]=] },
+
+  { "does not call a key permanent if an old node omits its remaining time", python = [=[
+    assert client.txn([], [{"put": f"s/{i:03}", "value": "", "ttl": "1h"} for i in range(101)])
+    encode = kvclient.urlencode
+    kvclient.urlencode = lambda query: encode(query).replace("&remaining=True", "")
+    fails("snapshot=False", getattr, list(client.scan("s/"))[100], "expires_in_ms")
+    assert list(client.scan("s/", snapshot=False))[100].expires_in_ms > 0
+  ]=], javascript = [=[
+    assert(await client.txn([], await together(101, i => ({ put: `s/${100 + i}`, value: "", ttl: "1h" }))));
+    const { set } = URLSearchParams.prototype;
+    URLSearchParams.prototype.set = function (name, value) { if (name !== "remaining") set.call(this, name, value); };
+    await fails("snapshot: false", async () => (await list(client.scan("s/")))[100].expires_in_ms);
+    assert((await list(client.scan("s/", { snapshot: false })))[100].expires_in_ms > 0);
+  ]=] },
+
+  { "lets the event loop run while it yields entries that it has fetched ahead", javascript = [=[
+    assert(await client.txn([], await together(250, i => ({ put: `s/${100 + i}`, value: "" }))));
+    let hasRun = false;
+    for await (const { key } of client.scan("s/")) if (key === "s/210") setImmediate(() => hasRun = true);
+    assert(hasRun);
+  ]=] },
+
+  -- ---- the runtimes ----
+
+  { "trusts an intermediate CA without its root", tls = true, python = [=[
+    address, ca = ask("node_with_intermediate_ca").split(" ", 1)
+    assert Client(address, ca=ca).put("a", "1")
+  ]=], javascript = [=[
+    const [address, ca] = (await ask("node_with_intermediate_ca")).split(" ");
+    const put = () => new Client(address, { ca }).put("a", "1");
+    if (process.versions.node.startsWith("18.")) await fails("untrusted", put);
+    else assert(await put());
+  ]=] },
+
+  { "gives up at once at a node without TLS, but not if a handshake is cut off", tls = false, python = [=[
+    fails("untrusted", Client("https://" + NODE, retry_for=3600).get, "a")
+    server, attempts = socket.create_server(("127.0.0.1", 0)), []
+    def cut_off():
+        while len(attempts) < 6:
+            with server.accept()[0] as connection:  # unread data causes a reset
+                attempts.append(connection.recv(65536 if len(attempts) % 2 else 1))
+        socket.getaddrinfo = lambda *_: sys.exit(0)
+    threading.Thread(target=cut_off, daemon=True).start()
+    Client("https://127.0.0.1:%d" % server.getsockname()[1], timeout=1).get("a")
+  ]=], javascript = [=[
+    await fails("untrusted", () => new Client("https://" + NODE, { retryFor: 3600 }).get("a"));
+    let attempts = 0;
+    const server = net.createServer(socket => socket.once("data", () => {
+      if (++attempts === 6) process.exit(0);
+      return attempts % 2 ? socket.end() : socket.resetAndDestroy();
+    }));
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    await new Client(`https://127.0.0.1:${server.address().port}`).get("a");
+  ]=] },
+
+  { "counts a suspension of the machine against a lock, but no step of the wall clock", python = [=[
+    def hold():
+        with client.lock("lock", ttl=600) as lock:
+            wall, read = time.time, time.clock_gettime
+            time.time = lambda: wall() + 600
+            assert lock.is_held()
+            time.clock_gettime = lambda clock: read(clock) + (600 if clock == time.CLOCK_BOOTTIME else 0)
+    fails("lock_lost", hold)
+  ]=], javascript = [=[
+    const { default: os } = await import("node:os"), { syncBuiltinESMExports } = await import("node:module");
+    await fails("lock_lost", () => client.lock("lock", { ttl: 600 }, lock => {
+      const { now } = Date, { uptime } = os;
+      Date.now = () => now() + 600000;
+      assert(lock.isHeld());
+      [Date.now, os.uptime] = [() => now() + 1200000, () => uptime() + 600];
+      syncBuiltinESMExports();
+    }));
+  ]=] },
+
+  { "gives each part of an upload its own timeout", tls = false, python = [=[
+    sizes, send = [], socket.socket.sendall
+    socket.socket.sendall = lambda self, data: sizes.append(len(data)) or send(self, data)
+    assert client.put("a", "x" * 1000000) and sum(sizes) > 1000000 and max(sizes) <= 65536
+  ]=] },
+
+  { "gives each address of a name a second to connect, and names each failure", tls = false, javascript = [=[
+    const { default: http } = await import("node:http"), times = [];
+    http.globalAgent = new class extends http.Agent {
+      createConnection(options) {
+        return times.push(options.autoSelectFamilyAttemptTimeout), super.createConnection(options);
+      }
+    }();
+    const closed = [await ask("closed_address"), await ask("closed_address")];
+    await fails(`ECONNREFUSED ${closed[0]}`, () => new Client(resolve(closed), { retryFor: 0 }).get("a"));
+    same(times.join(), "1000");
+  ]=] },
+
+  { "rejects a port beyond 65535", python = [=[
+    fails("endpoints: expected", Client, "127.0.0.1:72536")
+  ]=], javascript = [=[
+    await fails("Invalid URL", () => new Client("127.0.0.1:72536"));
+  ]=] },
+
   -- ---- bursts ----
 
   { "applies a burst of writes over few connections, and keeps its lock", tls = true, javascript = [=[

@@ -260,6 +260,15 @@ local ACTIONS <const> = {
     start_node(run, run.host)
   end,
   rotate_token = function(run) return assert(run.site.client:rotate_token(run.site.token_id).secret) end,
+  -- Returns the address of a new node whose certificate comes from an intermediate CA, and the file of that CA.
+  node_with_intermediate_ca = function(run)
+    local pki <const> = run.pki
+    pki:make("root", { extensions = certificates.AUTHORITY })
+    pki:make("ca", { issuer = "root", extensions = certificates.AUTHORITY })
+    local usage <const> = "\nextendedKeyUsage=serverAuth,clientAuth"
+    pki:make("n1", { issuer = "ca", extensions = "subjectAltName=IP:" .. run.other_host .. usage })
+    return start_node(run, run.other_host) .. " " .. pki:path "ca.pem"
+  end,
   wrong_ca = function(run) return run.site.home.path .. "/certs/client-ca.pem" end,
 }
 
