@@ -54,7 +54,7 @@ describe("kvctl watch --for", function()
     local nodes <close> = cluster.start { size = 2, data = dir.path .. "/data" }
     local c <close> = nodes:client("n1", { timeout_ms = TIMEOUT_MS })
     nodes:kill "n2"
-    wait_until(function() return c:changes({ key = "k", wait_ms = 0 }).err_code == "no_leader" end)
+    wait_until(function() return select(2, c:changes { key = "k", wait_ms = 0 }) == "no_leader" end)
     local shell <close> = start_shell("kvctl watch k --after 1000 --for 2s", dir, c.host .. ":" .. c.port, "1m")
     assert.equal(3, assert(shell:wait()).code, shell.stdout)
   end)

@@ -154,7 +154,7 @@ describe("the members of a cluster", function()
     stream:expect "event: no_leader\n"
     stream:expect "\r\n0\r\n\r\n"
     local http <const> = c:client(followers[1])
-    assert.equal("no_leader", http:changes({ key = "k", after = http:status().last_applied }).err_code)
+    assert.equal("no_leader", (select(2, http:changes { key = "k", after = http:status().last_applied })))
   end)
 
   it("can be made the leader by a request", function()
