@@ -4,6 +4,7 @@
 --     local mixed <const> = endpoints.compare(node) --> "the endpoints belong to different clusters: ..."
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
+local errors = require "kvserver.errors"
 local targets = require "kvserver.client.targets"
 local task = require "kvserver.task"
 
@@ -97,24 +98,33 @@ local function members_at(node, target)
   return reply and is_from_leader(reply.members) and reply.members
 end
 
--- Takes the list of a node without a leader. Returns that of an endpoint with one; or else `old`, with a warning.
-local function replace_old(node, old)
+-- Returns the list of an endpoint that has a leader, or nil.
+local function find_current(node)
   local list <const>, asked <const>, current = targets.all(node:http()), {}, nil
   for i, one in ipairs(#list > 1 and list or {}) do asked[i] = task.spawn(members_at, node, one) end
   for _, one in ipairs(asked) do
     if current then one:cancel() else current = one:join() end
   end
-  if not current then arguments.warn(OLD_LIST) end
-  return current or old
+  return current
+end
+
+local function with_warning(old)
+  arguments.warn(OLD_LIST)
+  return old
 end
 
 --- Returns the members as GET /cluster lists them. Asks the other endpoints if the node has no leader, and warns if
--- none has one. Raises an error if the node does not answer.
+-- none has one. Raises an error if the node does not answer, or has been removed.
 -- @param node the connection of a console
 -- @treturn {table,...}
 function M.members(node)
   local members <const> = common.expect(node:http():cluster()).members
-  return is_from_leader(members) and members or replace_old(node, members)
+  local current <const> = is_from_leader(members) and members or find_current(node)
+  if current then return current end
+  if (node:http():readyz { retry_ms = 0 } or {}).reason == "removed" then
+    errors.raise("removed", "this node is no longer a member, so its list of members is old; name a current member")
+  end
+  return with_warning(members)
 end
 
 --- Like M.members, but needs neither a leader nor the check of a token. A member may have only `id` and `address`.
@@ -125,7 +135,7 @@ function M.peers(node)
   for _, peer in ipairs(peers) do
     if peer.role == "leader" then return peers end
   end
-  return replace_old(node, peers)
+  return find_current(node) or with_warning(peers)
 end
 
 --- Returns a connection to one cluster, for a command that copies its data. If the endpoints differ, warns and keeps
