@@ -8,7 +8,7 @@ describe("src/manual/scripts.md", function()
     local example = examples.open("src/manual/scripts.md").text:match "\n```lua\n(.-)```"
     local result = child.run_script(example)
     assert.equal("", result.stderr)
-    assert.equal('200\n{"ok":true,"value":"1","created":3,"modified":3}\n', result.stdout)
+    assert.equal("1\tmissing\n", result.stdout)
     assert.equal(0, result.code)
   end)
 end)
