@@ -111,7 +111,7 @@ describe("an environment variable", function()
     for value, expected in pairs { [" a b\r\n"] = "a b", [""] = false, ["\n"] = false } do
       uv.os_setenv("KVSERVER_TOKEN", value)
       assert.equal(expected or nil, environment.get "KVSERVER_TOKEN")
-      assert.equal(expected or nil, client.connect("h:1").token)
+      assert.equal(expected or nil, client.connect("http://h:1").token)
     end
   end)
 
@@ -172,6 +172,9 @@ describe("the console", function()
       assert.same({ 2, "" }, { result.code, result.stdout })
       assert.matches("put a: no statement or script uses these words", result.stderr, 1, true)
     end
+    local piped <const> = child.run({ "--console", w.path, "put", "a" }, "1\n")
+    assert.equal(2, piped.code)
+    assert.matches("put a: no statement or script uses these words", piped.stderr, 1, true)
   end)
 end)
 

@@ -3,6 +3,7 @@ local certificates = require "spec.support.certificates"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local closed_port = require "spec.support.closed_port"
+local console_node = require "kvserver.tools.console.node"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
@@ -46,6 +47,24 @@ describe("the console with a URL", function()
     end
     local transfer <const> = ("raft.transfer('%s').leader_id"):format(others[2])
     assert.equal(others[2], evaluate("https://" .. c.peers[others[1]], transfer, options))
+  end)
+
+  it("takes a list of endpoints, and goes on at another if one is down", function()
+    local c <close> = nodes.cluster()
+    local leader <const>, others <const> = c:wait_leader()
+    local list <const> = table.concat({ closed_port.ADDRESS, c.peers[others[1]], c.peers[leader] }, ",")
+    local node <close> = assert(console_node.attach(assert(console_node.resolve(list))))
+    assert.equal(others[1], node.about.id)
+    c:crash(others[1])
+    assert.equal(leader, node:call("status").id)
+    assert.is_true(node:http():put("k", "v").ok)
+  end)
+
+  it("names each endpoint of a list if none responds, and refuses a wrong one", function()
+    local nowhere <const> = console(closed_port.ADDRESS .. ",http://" .. closed_port.ADDRESS, "1", {})
+    assert.equal(3, nowhere.code)
+    assert.matches("at %S+: connect: .*; at %S+: connect: ", nowhere.stderr)
+    assert.equal(2, console(closed_port.ADDRESS .. ",n2", "1", {}).code)
   end)
 
   it("offers only the commands that need no access to the node's machine", function()

@@ -6,7 +6,7 @@ local M = {}
 
 local DEFAULT_PORTS <const> = { http = "80", https = "443" }
 local HOST_BYTES_MAX <const> = 255
-local PORT_MAX <const> = 65535
+local PORT_MAX <const>, OCTET_MAX <const> = 65535, 255
 local EXPECTED <const> = "HOST:PORT or a URL such as http://HOST:PORT"
 
 --- Splits a URL, or HOST:PORT with a path. An IPv6 address must be in brackets.
@@ -48,6 +48,19 @@ function M.parse_list(text)
   end
   if #list == 0 then return nil, EXPECTED end
   return list
+end
+
+--- Returns whether only this machine can be reached at a host. Names such as kv.localhost do not count, because
+-- /etc/hosts can give them any address, as it does in a container.
+-- @tparam string host a name, or an IP address without brackets
+-- @treturn boolean
+function M.is_loopback(host)
+  if host:lower() == "localhost" or host:find "^[0:]*:0*1$" then return true end
+  local parts <const> = { host:match "^127%.(%d+)%.(%d+)%.(%d+)$" }
+  for _, part in ipairs(parts) do
+    if tonumber(part) > OCTET_MAX then return false end -- a resolver would look it up as a name
+  end
+  return #parts > 0
 end
 
 return M

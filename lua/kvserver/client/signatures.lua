@@ -41,7 +41,7 @@ M.HTTP = options { headers = "table", body = "word", timeout_ms = "number", foll
 local CONNECT <const> = {
   client_id = { any_of = { "string", "boolean" } }, timeout_ms = "number", retry_ms = "number", max_body = "count",
   follow = "boolean", token = "string", ca = "string", cert = "string", key = "string", members = { values = "string" },
-  user = "string", is_bounded = "boolean",
+  user = "string", is_bounded = "boolean", insecure = "boolean",
 }
 
 --- The options of kvserver.client.connect, and those of c:connect in a scenario.

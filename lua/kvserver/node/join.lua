@@ -5,6 +5,7 @@
 -- A node that is alone in a cluster of its own asks, too. If the listed members belong to another cluster, they refuse
 -- it, and it stops. Otherwise they are its future members, and it serves while it waits for them.
 local addresses = require "kvserver.node.addresses"
+local client = require "kvserver.client"
 local endpoint = require "kvserver.base.endpoint"
 local errors = require "kvserver.errors"
 local log = require "kvserver.log"
@@ -60,7 +61,21 @@ end
 local function connect(member, config, timeout_ms)
   return targets.connect({ member }, {
     timeout_ms = timeout_ms, ca = config.tls_ca, cert = config.tls_cert, key = config.tls_key,
+    insecure = true, -- see check_token
   })
+end
+
+-- Returns why the node must not send its token, or nil. A node without TLS that other machines reach is meant to use
+-- plain text. Any other node that asks another machine may only lack its options for TLS.
+local function check_token(config)
+  local options <const> = { ca = config.tls_ca, insecure = config.insecure or config.advertise ~= nil }
+  for _, member in ipairs(members_of(config)) do
+    if client.exposed_endpoint({ member }, options) and not addresses.is_local(member.address) then
+      return ("--join: KVSERVER_TOKEN would go to %s without TLS; add --tls-ca, --tls-cert and --tls-key, or "
+        .. "--insecure if the cluster uses http://"):format(member.address)
+    end
+  end
+  return nil
 end
 
 -- Asks a member whether its cluster can reach the default address of the node. Returns true; or nil, a message, and
@@ -91,6 +106,8 @@ end
 -- @treturn ?string why the node must not start
 function M.check_address(config)
   if not addresses.joins_with_default(config) then return nil end
+  local exposed <const> = check_token(config)
+  if exposed then return exposed end
   for _, member in ipairs(targets.resolve(members_of(config))) do
     local http <close> = connect(member, config, FIRST_CHECK_MS)
     local is_reachable <const>, why, kind = check_default_address(http, member, config)
@@ -176,6 +193,8 @@ end
 -- @tparam table config the result of kvserver.node.config.complete
 -- @treturn ?boolean true; or nil, a message, and "refused" (by the cluster) or "usage" (the options are wrong)
 function M.run(node, config)
+  local exposed <const> = standing_of(node) ~= "member" and check_token(config)
+  if exposed then return nil, exposed, "usage" end
   local members <const> = {}
   for _, member in ipairs(members_of(config)) do
     -- All nodes can have the same list. A restored node would accept itself, and then not ask the others.

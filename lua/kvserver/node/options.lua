@@ -114,13 +114,11 @@ function M.is_wildcard(address)
   return host:match "^[0.:]+$" ~= nil
 end
 
---- Returns whether only this machine can connect to a HOST:PORT. Names such as kv.localhost do not count, because
--- /etc/hosts can give them any address, as it does in a container.
+--- Returns whether only this machine can connect to a HOST:PORT.
 -- @tparam string address
 -- @treturn boolean
 function M.is_loopback(address)
-  local host <const> = address:match("^(.+):%d+$"):lower()
-  return host:match "^127%.[%d.]+$" ~= nil or host == "[::1]" or host == "localhost"
+  return endpoint.is_loopback(address:match "^%[?(.-)%]?:%d+$")
 end
 
 -- Parses the endpoint to which other nodes connect. kvserver.node.config converts a URL to HOST:PORT.

@@ -83,13 +83,12 @@ local function run_batch(session, given)
     if not goes_on(outcome) or session.over then return worst end
   end
   if #given.programs == 0 then
-    local has_run, are_used = false, #given.words == 0
+    local are_used = #given.words == 0
     each_statement(session, function(text, line)
-      has_run, are_used = true, are_used or reads_words { text = text }
+      are_used = are_used or reads_words { text = text }
       return goes_on(backslash.run(session, text, "=stdin", line)) and not session.over
     end)
-    if not are_used and not has_run then fail(unused_words(given.words), EXIT.USAGE, given.format) end
-    if not are_used then arguments.warn(unused_words(given.words)) end
+    if not are_used and worst == EXIT.DONE then fail(unused_words(given.words), EXIT.USAGE, given.format) end
   end
   return worst
 end

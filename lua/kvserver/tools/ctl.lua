@@ -162,8 +162,8 @@ end
 -- @treturn string
 function Shell:render(value)
   local text <const>, left_out = text_of(value, self.style)
-  if left_out > 0 then arguments.warn(("%d more items were left out; send the output to a pipe"):format(left_out)) end
-  return text
+  if left_out == 0 then return text end
+  return (text_of(value, { format = self.style.format })) -- only the console has a pager, so all is printed
 end
 
 function Shell:show(value)
@@ -269,7 +269,7 @@ local function connect(given, timeout_ms)
   if (has "cert" or has "cert_key") and not (has "cert" and has "cert_key" and has "ca") then
     return nil, "a client certificate needs all of --cert, --key and --ca"
   end
-  local node <const>, problem = remote.new(given.endpoints or verbs.ENDPOINTS, {
+  local node <const>, problem = remote.new(given.node or given.endpoints or verbs.ENDPOINTS, {
     ca = given.ca, client_id = true, timeout_ms = math.min(timeout_ms, ATTEMPT_MS), retry_ms = timeout_ms,
     is_bounded = true, cert = given.cert, key = given.cert_key,
   })

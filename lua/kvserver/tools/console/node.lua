@@ -56,22 +56,39 @@ function Node:connect(timeout_ms)
   self.access = about.access or {}
   self.access.token = client.default_token() or not self.access.ca and self.access.token
   self.access.user, self.access.max_body = user_name(), remote.RESPONSE_BYTES_MAX
+  self.access.insecure = not self.access.ca -- the node itself reaches the other members without TLS
   if about.uncertified then self.access.token = self.access.token or about.uncertified.token end
   learn(self, about)
   return true
 end
 
+-- Returns whether the connection `origin` has no TLS, and lists these endpoints as members.
+local function are_plain_members(origin, endpoints)
+  if not origin or not origin.access.insecure then return false end
+  local listed <const> = {}
+  for _, peer in ipairs(origin:call "raft.peers" or {}) do listed[peer.address] = true end
+  for _, one in ipairs(endpoints) do
+    if not listed[one.address] then return false end
+  end
+  return true
+end
+
 --- Connects to a node.
--- @tparam string path the path of the admin socket, or the endpoint of the node (kvserver.base.endpoint)
+-- @tparam string path the path of the admin socket, or endpoints with commas between them (kvserver.base.endpoint)
 -- @tparam[opt=5000] number timeout_ms
 -- @tparam[opt] string ca the file with the certificate authorities for https (see kvserver.tools.console.remote)
+-- @param[opt] origin the connection of the calling script. The addresses of its members count like its own
 -- @return the node; or nil and an error message. The node is a `<close>` value with these fields:
 --   - `about`: `id`, `role`, `term`, `leader_id`, `address`, ...
 --   - `commands`: rows of kvserver.admin.commands. If the caller sets `user_rows`, each new connection adds these
 --   - `path`: the argument `path`
 --   - `access`: options for kvserver.client that grant full access
-function M.attach(path, timeout_ms, ca)
-  if not uv.fs_stat(path) and endpoint.parse(path) then return remote.attach(path, timeout_ms, ca) end
+function M.attach(path, timeout_ms, ca, origin)
+  local endpoints <const> = not uv.fs_stat(path) and endpoint.parse_list(path)
+  if endpoints then
+    local insecure <const> = client.exposed_endpoint(endpoints, { ca = ca }) and are_plain_members(origin, endpoints)
+    return remote.attach(path, timeout_ms, ca, insecure)
+  end
   local self <const> = setmetatable({ path = path }, Node)
   local ok <const>, why = self:connect(timeout_ms)
   if ok then return self end
@@ -190,16 +207,18 @@ local function find_node()
   return nil, table.concat(lines, "\n"), EXIT.USAGE
 end
 
---- Returns the path of the admin socket for the command-line argument TARGET. An endpoint is returned unchanged.
--- @tparam ?string target a data directory, the path of a socket, or an endpoint. Default: the node that uses
+--- Returns the path of the admin socket for the command-line argument TARGET. Endpoints are returned unchanged.
+-- @tparam ?string target a data directory, the path of a socket, or endpoints. Default: the node that uses
 -- ./kvdata, or the only node on this machine
 -- @treturn ?string the path; or nil, an error message, and the exit code
 function M.resolve(target)
   if not target then return find_node() end
   local kind <const> = kind_of(target)
-  if not kind and endpoint.parse(target) then return target end
+  if not kind and endpoint.parse_list(target) then return target end
   if not kind and target:find "://" then
     return nil, target .. ": expected a URL such as https://HOST:PORT, without a path", EXIT.USAGE
+  elseif not kind and target:find ":%d+," then
+    return nil, target .. ": expected HOST:PORT or a URL for each endpoint", EXIT.USAGE
   end
   local path <const> = kind == "directory" and target:gsub("/+$", "") .. "/admin.sock" or target
   if #path > PATH_BYTES_MAX then

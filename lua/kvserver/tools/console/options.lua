@@ -50,7 +50,8 @@ end
 function M.help()
   return arguments.help(M.rows, "kvserver --console [TARGET] [OPTIONS] [--] [WORD...]",
     "Opens a console on a running node. TARGET is the data directory or the admin socket of the node, HOST:PORT, or a "
-    .. "URL such as https://10.0.0.1:7000. The default is the node that uses ./kvdata, or the only running node. You "
+    .. "URL such as https://10.0.0.1:7000. With several endpoints, separated by commas, the console goes on at another "
+    .. "if one is down. The default is the node that uses ./kvdata, or the only running node. You "
     .. "type Lua statements, in which the commands of the node are functions. With a URL, set the environment variable "
     .. "KVSERVER_TOKEN if the cluster needs an access token.",
     "Without -e and -f, statements come from standard input. On a terminal, the console shows a prompt. The global "

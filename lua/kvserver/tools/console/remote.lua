@@ -6,6 +6,7 @@
 --     print(node.about.id, node:call("status").role, node:http():get("a").value)
 local admin_commands = require "kvserver.admin.commands"
 local client = require "kvserver.client"
+local errors = require "kvserver.errors"
 local mistake = require "kvserver.base.mistake"
 local texts = require "kvserver.base.texts"
 
@@ -30,11 +31,26 @@ function Remote:http()
   return self.http_client
 end
 
---- Connects to the node, or reconnects after the connection was lost.
--- @treturn boolean whether the node responds
+-- Asks each endpoint at most once, so that the prompt does not wait for retries. The client moves on after a failure.
+local function ping_in_turn(self)
+  local http <const>, problems <const> = self:http(), {}
+  local retry_ms <const> = http.retry_ms
+  local _ <close> = setmetatable({}, { __close = function() http.retry_ms = retry_ms end })
+  http.retry_ms = 0
+  for i = 1, #http.targets do
+    local address <const> = http.targets[http.at].address
+    local about <const>, why, failure = self:call "ping"
+    if about or #http.targets == 1 or not errors.is_outage(failure.kind) then return about, why end
+    problems[i] = ("at %s: %s"):format(address, why)
+  end
+  return nil, table.concat(problems, "; ")
+end
+
+--- Connects to a node, or reconnects after the connection was lost.
+-- @treturn boolean whether a node responds
 -- @treturn ?string the error message
 function Remote:connect()
-  local about <const>, why = self:call "ping"
+  local about <const>, why = ping_in_turn(self)
   if not about then
     self.lost = why
     return false, why
@@ -74,17 +90,24 @@ function M.new(endpoints, access)
   }, Remote)
   local is_valid <const>, problem = pcall(self.http, self)
   if not is_valid then return nil, ("%s: %s"):format(endpoints, mistake.text_of(problem) or tostring(problem)) end
+  access.insecure = not access.ca -- the addresses of the members count like these endpoints, which the client has taken
   return self
 end
 
 --- Connects to a node.
--- @tparam string url a URL, or HOST:PORT; with `ca`, the connection uses TLS
+-- @tparam string url URLs or HOST:PORT, with commas between them; with `ca`, the connection uses TLS
 -- @tparam[opt=5000] number timeout_ms the timeout of each request
 -- @tparam[opt] string ca the path of a PEM file with the certificate authorities that the console trusts for https
+-- @tparam[opt] boolean insecure as in kvserver.client.connect
 -- @return the node, a `<close>` value (see `attach` in kvserver.tools.console.node); or nil and an error message
-function M.attach(url, timeout_ms, ca)
-  local self <const>, problem = M.new(url, { timeout_ms = timeout_ms, ca = ca })
+function M.attach(url, timeout_ms, ca, insecure)
+  local self <const>, problem = M.new(url, { timeout_ms = timeout_ms, ca = ca, insecure = insecure })
   if not self then return nil, problem end
+  local http <const> = self:http()
+  if #http.targets > 1 then -- a request has the time to try each endpoint, and to wait for an election
+    http.retry_ms = #http.targets * http.timeout_ms
+    self.access.retry_ms = http.retry_ms
+  end
   local ok <const>, why = self:connect()
   if ok then return self end
   self:close()
