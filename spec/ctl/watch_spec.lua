@@ -210,15 +210,53 @@ describe("kvctl watch", function()
     assert.not_equal(running.pid, tonumber(parent))
   end)
 
-  it("continues after a command that fails, but not if the command cannot be executed", function()
+  it("handles the received changes after a failure, and names the --after that repeats the failed one", function()
+    for _, key in ipairs { "k1", "k2", "k3" } do c:put(key, "v") end
+    local command <const> = '[ $KVSERVER_KEY != k2 ] || [ -e repaired ] && echo $KVSERVER_KEY'
+    local result <const> = assert(start("--prefix", "k", "--after", 0, "--", "sh", "-c", command):wait())
+    assert.same({ 1, "k1\nk3\n" }, { result.code, result.stdout })
+    local after <const> = assert(result.stderr:match "key k2 is not handled; resume with %-%-after (%d+)\n$")
+    running:destroy()
+    dir:write("repaired", "")
+    assert.equal("k2\nk3\n",
+      output_of(start("--prefix", "k", "--after", after, "--count", 2, "--", "sh", "-c", command)))
+  end)
+
+  it("handles all keys of --now after a failure, and names the oldest failed change", function()
+    local oldest <const> = c:put("k2", "exit 1").modified
+    c:mput { k1 = "exit 1", k3 = "echo handled" }
+    local result <const> = assert(start("--prefix", "k", "--now", "--", "sh"):wait())
+    assert.same({ 1, "handled\n" }, { result.code, result.stdout })
+    assert.matches(("key k2 is not handled; resume with --now, or with --after %d "):format(oldest - 1), result.stderr,
+      1, true)
+  end)
+
+  it("exits with 1 if the command for a burst fails", function()
+    local index <const> = c:put("k", "exit 1").modified
+    local result <const> = assert(start("k", "--after", 0, "--settle", "1ms", "--", "sh"):wait())
+    assert.same({ 1, index - 1 }, { result.code, tonumber(result.stderr:match "%-%-after (%d+)") })
+  end)
+
+  for name, output in pairs { KVSERVER_VALUE = "ran 2\n", KVSERVER_PREVIOUS = "ran 1\n" } do
+    it("does not run a command that names " .. name .. " if the value does not fit", function()
+      c:put("k", ("x"):rep(65537))
+      c:put("k", "small")
+      local command <const> = (': "$%s"; [ $(wc -c) = 5 ] && echo ran 2 || echo ran 1'):format(name)
+      local result <const> = assert(start("k", "--after", 0, "--previous", "--", "sh", "-c", command):wait())
+      assert.same({ 1, output }, { result.code, result.stdout })
+      assert.matches(name .. " cannot hold", result.stderr, 1, true)
+    end)
+  end
+
+  it("reports each command that fails, and ends at once if the command cannot be executed", function()
     c:mput { k1 = "exit 127", k2 = "kill -KILL $$" }
     local result = assert(start("--prefix", "k", "--after", 0, "--count", 2, "--", "sh"):wait())
-    assert.equal(0, result.code)
+    assert.equal(1, result.code)
     assert.matches("exit code 127, for the key k1\n.*ended by signal 9, for the key k2\n", result.stderr)
     running:destroy()
     result = assert(start("k1", "--now", "--", "./missing"):wait())
     assert.equal(1, result.code)
-    assert.matches("./missing: No such file", result.stderr, 1, true)
+    assert.matches("./missing: No such file.*resume with %-%-now\n$", result.stderr)
   end)
 
   it("refuses options that contradict each other or have no effect", function()

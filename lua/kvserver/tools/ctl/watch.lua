@@ -26,25 +26,31 @@ local WITH_PREVIOUS <const> = { columns = { "index", "op", "key", "value", "reas
 
 -- ---- the command ----
 
--- Removes the variable if there is no value, or if a variable cannot hold it.
-local function set_variable(name, value)
+-- Removes the variable if there is no value, or if a variable cannot hold it. In the second case, returns a message if
+-- the command names the variable, because it would take the value for empty.
+local function set_variable(name, value, command, remedy)
   local fits <const> = value and #value <= VARIABLE_BYTES_MAX and not value:find("\0", 1, true)
   if fits then uv.os_setenv(name, value) else uv.os_unsetenv(name) end
+  if fits or not value or not table.concat(command, " "):find(name, 1, true) then return nil end
+  return ("not run, because %s cannot hold a NUL or more than 64 KiB (%s)"):format(name, remedy)
 end
 
 -- Runs the command for a change, and waits for its end. The change is never part of the command line.
 -- The supervisor (src/process/supervisor.h) ends the command if this process is killed.
+-- Returns nil, or why the change is not handled; and true if the command cannot run at all.
 local function run_for(change, command)
+  local misfit <const> = set_variable("KVSERVER_VALUE", change.value, command, "read the value from standard input")
+    or set_variable("KVSERVER_PREVIOUS", change.previous and change.previous.value, command,
+      ("read the value with kvctl get --at %d"):format(change.index - 1))
+  if misfit then return misfit end
   local input <close> = spool.open()
   input:write(change.value or "")
   input:rewind()
   uv.os_setenv("KVSERVER_KEY", spelling.to_word(change.key))
   uv.os_setenv("KVSERVER_OP", change.op)
   uv.os_setenv("KVSERVER_INDEX", tostring(change.index))
-  set_variable("KVSERVER_VALUE", change.value)
-  set_variable("KVSERVER_PREVIOUS", change.previous and change.previous.value)
   local supervisor <const>, why = program.supervise(command, math.huge, KILL_AFTER_MS, math.huge, input.fd)
-  if not supervisor then error(why, 0) end
+  if not supervisor then return why, true end
   local ending
   local _ <close> = setmetatable({}, { __close = function()
     if not ending then -- a signal has cancelled the task
@@ -54,21 +60,45 @@ local function run_for(change, command)
     supervisor:close(ending ~= nil) -- a command that has ended by itself may have started a daemon
   end })
   ending = lock.await(supervisor, "has_ended")
-  if ending.never_ran then error(command[1] .. ": the command cannot run, so the watch ends", 0) end
-  if ending.exit_code == 0 then return end
-  local how <const> = ending.was_signalled and "ended by signal " .. ending.exit_code - EXIT.SIGNALS
-    or "exit code " .. ending.exit_code
-  arguments.warn(("%s: %s, for the key %s"):format(command[1], how, texts.terminal(spelling.to_word(change.key))))
+  if ending.never_ran then return "the command cannot run", true end
+  if ending.exit_code == 0 then return nil end
+  if ending.was_signalled then return "ended by signal " .. ending.exit_code - EXIT.SIGNALS end
+  return "exit code " .. ending.exit_code
 end
 
 -- ---- the output ----
 
 -- Prints changes, or runs the command for them. With --settle, `add` collects a burst, and `flush` passes it on.
+-- `failed` is the change with the lowest index whose command has failed. `is_listing` is true during the keys of --now.
 local Output = {}
 Output.__index = Output
 
+-- Ends the watch if a command has failed, and says how to resume it.
+function Output:check()
+  if not self.failed then return end
+  local resume = ("--after %d"):format(self.failed.index - 1)
+  if self.is_listing then
+    resume = "--now" -- the keys that remain can have any index
+  elseif self.failed.is_current then
+    resume = ("--now, or with %s instead while the history reaches back so far"):format(resume)
+  end
+  local key <const> = spelling.to_word(self.failed.key)
+  error(("the change of the key %s is not handled; resume with %s"):format(key, resume), 0)
+end
+
+function Output:run(change)
+  local why <const>, is_final <const> = run_for(change, self.command)
+  if not why then return end
+  arguments.report_error(texts.terminal(("%s: %s, for the key %s"):format(self.command[1], why,
+    spelling.to_word(change.key))))
+  if not self.failed or change.index < self.failed.index then
+    self.failed = { key = change.key, index = change.index, is_current = self.is_listing }
+  end
+  if is_final then self:check() end
+end
+
 function Output:emit(change)
-  if self.command then return run_for(change, self.command) end
+  if self.command then return self:run(change) end
   setmetatable(change, self.has_previous and WITH_PREVIOUS or CHANGE)
   self.shell:write(common.change_line(self.shell, change, tostring(change.index), not self.has_header))
   self.has_header = true
@@ -106,6 +136,7 @@ end
 -- Passes on the values that the keys had when the first page was read. A later page can have newer values; they are
 -- left to the watch, which would repeat them otherwise.
 local function add_current(output, http, what, page)
+  output.is_listing = true
   while page do
     for _, entry in ipairs(page.entries) do
       local change <const> = { op = "put", key = entry.key, value = entry.value }
@@ -115,6 +146,8 @@ local function add_current(output, http, what, page)
     page = page.next ~= "" and read_page(http, what, page.next)
   end
   output:flush()
+  output.is_listing = false
+  output:check()
 end
 
 local function run(shell, call)
@@ -136,12 +169,14 @@ local function run(shell, call)
   local left = given.count or math.maxinteger
   while left > 0 do
     local settled_ms <const> = next(output.burst) and http.clock:now() + output.settle_ms or math.huge
-    local event <const>, why = changes:next_before(math.min(end_ms, settled_ms))
+    -- After a failure, only the received changes are handled. So one bad key does not hold back the others.
+    local event <const>, why = changes:next_before(output.failed and -math.huge or math.min(end_ms, settled_ms))
     if event then
       for i = 1, math.min(#event.changes, left) do output:add(event.changes[i], event.index) end
       left = left - #event.changes
     else
       output:flush()
+      output:check()
       if why ~= "timeout" then error(changes.failure, 0) end
       if end_ms <= settled_ms then
         if changes.last_error then errors.raise(changes.last_error, "the time is over, and changes may be missing") end
@@ -150,6 +185,7 @@ local function run(shell, call)
     end
   end
   output:flush()
+  output:check()
 end
 
 return {
@@ -171,7 +207,7 @@ return {
   help = "The command prints a line for each change, until Ctrl-C. If a node fails, it continues at another one. "
     .. "With COMMAND, it runs this command for each change instead, one at a time. COMMAND gets the value on "
     .. "standard input, and the variables KVSERVER_KEY, KVSERVER_VALUE, KVSERVER_OP (put or delete) and "
-    .. "KVSERVER_INDEX.",
+    .. "KVSERVER_INDEX. If COMMAND fails, kvctl handles the changes that it has received, and exits with 1.",
   check = function(call)
     if call.given.now and call.options.after then return "--now and --after: expected only one of them" end
     return common.check_key_or_prefix(call)
