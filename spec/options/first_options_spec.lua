@@ -138,14 +138,31 @@ describe("a typographic character", function()
     assert.is_nil((ctl.read { "put", "a\u{a0}b" }))
   end)
 
-  it("gets a warning if it turns an option into a word, or becomes the end of a value", function()
-    for _, word in ipairs { "\u{2013}id", "\u{2212}id" } do
-      assert.matches("^kvserver: " .. word .. ": taken as a word, not as an option", child.run { word, "n1" }.stderr)
+  it("is refused if it turns an option into a word, unless the word follows --", function()
+    for _, word in ipairs { "\u{2013}ttl", "\u{2212}ttl", "\u{2014}ttl=5s", "\u{2013}\u{2013}ttl\u{a0}5s" } do
+      assert.matches(word .. ": has a typographic dash", select(2, ctl.read { "put", "a", word }), 1, true)
+      assert.same({ "a", word }, ctl.read { "put", "--", "a", word }.values)
     end
-    for _, value in ipairs { "\u{201c}a\u{201d}", "a\u{a0}", "a\u{a0}--memory" } do
-      assert.matches("includes a typographic", child.run { "--print-config", "--data", value }.stderr, 1, true)
+  end)
+
+  it("is refused at the edge of an option's value, unless KVSERVER_VERBATIM is set", function()
+    for _, value in ipairs { "\u{201c}a\u{201d}", "\u{2018}a", "a\u{a0}", "a\u{a0}--memory", "\u{2013}memory" } do
+      assert.matches("includes a typographic", flags_problem("--data", value), 1, true)
+      assert.matches("includes a typographic", flags_problem("--data=" .. value), 1, true)
     end
-    assert.equal("", child.run { "--print-config", "--data", "Ann\u{2019}s \u{2013} data" }.stderr)
-    assert.same({ "a", "\u{2013}5\u{a0}\u{b0}C" }, ctl.read { "put", "a", "\u{2013}5\u{a0}\u{b0}C" }.values)
+    local result <const> = child.run({ "--print-config", "--data", "\u{201c}a" }, nil, { KVSERVER_VERBATIM = "1" })
+    assert.same({ 0, "" }, { result.code, result.stderr })
+    assert.matches("\u{201c}a", result.stdout, 1, true)
+  end)
+
+  it("is accepted in keys, values and ordinary text", function()
+    for _, text in ipairs {
+      "Ann\u{2019}s \u{2013} data", "\u{2014}", "\u{2013}5\u{a0}\u{b0}C", "say \u{201c}a\u{201d}",
+    } do
+      assert.equal(text, ctl.read { "get", "a", "--default", text }.given.default)
+    end
+    for _, text in ipairs { "\u{201c}a\u{201d}", "\u{2013}5\u{a0}\u{b0}C", "\u{2014}help me", "a\u{a0}" } do
+      assert.same({ text, text }, ctl.read { "put", text, text }.values)
+    end
   end)
 end)

@@ -52,17 +52,35 @@ end
 -- A command that was copied from a web page can have typographic characters. A shell takes them for letters, so they
 -- would silently become a part of a file name, or turn an option into a key.
 local DASH <const>, MINUS <const> = "\xE2\x80[\x90-\x95]", "\u{2212}"
-local TYPOGRAPHIC <const> = {
-  "\xC2[\xA0\xAB\xAD\xBB]", -- the no-break space, angle quotes and the soft hyphen
-  "\xE2\x80[\x80-\x9F\xAF]", -- spaces, dashes and quotes from U+2000
-  MINUS, "\u{2060}", "\u{3000}", "\u{feff}",
-}
+local QUOTES <const> = { "\xC2[\xAB\xBB]", "\xE2\x80[\x98-\x9F]" }
+-- Spaces, and invisible characters.
+local SPACES <const> = { "\xC2[\xA0\xAD]", "\xE2\x80[\x80-\x8F\xAF]", "\u{2060}", "\u{3000}", "\u{feff}" }
+local VERBATIM <const> = "KVSERVER_VERBATIM"
 
-local function has_stray_character(text)
-  for _, pattern in ipairs(TYPOGRAPHIC) do
-    if text:find("^" .. pattern) or text:find(pattern .. "$") or text:find(pattern .. "%-%-%a") then return true end
+local function with_plain_dashes(text)
+  return (text:gsub(DASH, "-"):gsub(MINUS, "-"))
+end
+
+-- Returns whether a word would be one of the options if its dashes were plain.
+local function is_disguised_option(rows, word)
+  if word:find "^%-" then return false end
+  local text = with_plain_dashes(word)
+  for _, space in ipairs(SPACES) do text = text:gsub(space, "=") end -- it joins an option and its value, too
+  local name <const> = text:match "^%-%-?([%w-]+)$" or text:match "^%-%-?([%w-]+)="
+  if not name then return false end
+  return (M.find(rows, "--" .. name) or M.find(rows, "-" .. name)) ~= nil
+end
+
+-- Returns whether a value has a typographic character at a place where a shell would have acted on the plain one.
+local function has_stray_character(rows, text)
+  for _, quote in ipairs(QUOTES) do
+    if text:find("^" .. quote) then return true end
   end
-  return false
+  local dashed <const> = with_plain_dashes(text)
+  for _, space in ipairs(SPACES) do
+    if dashed:find("^" .. space) or dashed:find(space .. "$") or dashed:find(space .. "%-%-?%a") then return true end
+  end
+  return is_disguised_option(rows, text)
 end
 
 local function parse_switch(text)
@@ -124,20 +142,25 @@ end
 
 -- Stores the value of an option in `given`. `texts` has the texts of the earlier options. Returns a message if the
 -- value is invalid.
-local function store(given, texts, row, text)
-  local key <const> = key_of(row)
+local function store(rows, given, texts, row, text)
+  local key <const>, is_stray <const> = key_of(row), has_stray_character(rows, text)
   if row.is_list and texts[key] and texts[key] ~= text then text = texts[key] .. "," .. text end
   local value <const>, why = check(row, text, row.flag)
   if value == nil then return why end
+  if is_stray and not types.boolean(environment.get(VERBATIM) or "false") then
+    return ("%s: the value %s includes a typographic quote, dash or space; type it again with plain ones, or set %s=1 "
+      .. "to use it as it is"):format(row.flag, values.quote(text), VERBATIM)
+  end
   if row.repeatable then
     given[key] = given[key] or {}
     table.insert(given[key], { flag = row.flag, text = value })
     return nil
   end
-  if has_stray_character(text) then
-    M.warn(("%s: the value %s includes a typographic quote, dash or space"):format(row.flag, values.quote(text)))
-  end
-  if texts[key] and texts[key] ~= text and not row.is_list then
+  if texts[key] and texts[key] ~= text and given[key] ~= value and not row.is_list then
+    if rows.refuses_repeats then
+      return ("%s: expected only one value, got %s and %s"):format(row.flag, values.quote(texts[key]),
+        values.quote(text))
+    end
     M.warn(("%s: %s replaces the earlier value %s"):format(row.flag, values.quote(text), values.quote(texts[key])))
   end
   given[key], texts[key] = value, text
@@ -145,7 +168,8 @@ local function store(given, texts, row, text)
 end
 
 --- Reads all arguments. Collects the positional arguments in the list `words`. After `--`, all arguments are
--- positional. So are negative numbers, if `rows.takes_numbers` is true.
+-- positional. So are negative numbers, if `rows.takes_numbers` is true. If an option has several values, the last one
+-- counts; with `rows.refuses_repeats`, this is an error.
 -- @tparam table rows
 -- @tparam {string,...} list
 -- @tparam[opt] function is_over called with the result so far after each argument. If it returns true, all further
@@ -158,14 +182,13 @@ function M.read(rows, list, is_over)
     if list[i]:find(rows.takes_numbers and "^%-[^%d]" or "^%-.") then
       local row <const>, text, following = read_option(rows, list, i)
       if not row then return nil, text, following end
-      local why <const> = store(given, texts, row, text)
+      local why <const> = store(rows, given, texts, row, text)
       if why then return nil, why end
       i = following
+    elseif is_disguised_option(rows, list[i]) then
+      return nil, list[i] .. ": has a typographic dash; type the option with plain dashes, or write -- before a word "
+        .. "that is no option"
     else
-      local name <const> = list[i]:gsub(DASH, "-"):gsub(MINUS, "-"):match "^%-%-?([%w-]+)"
-      if name and (M.find(rows, "--" .. name) or M.find(rows, "-" .. name)) then
-        M.warn(("%s: taken as a word, not as an option, because of its typographic dash"):format(list[i]))
-      end
       table.insert(given.words, list[i])
       i = i + 1
     end
