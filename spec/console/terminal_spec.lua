@@ -255,6 +255,18 @@ describe("the console at a terminal", function()
     t:expect "\nshort\n"
   end)
 
+  it("gives the terminal to a program that it starts, in its normal modes, also after Ctrl-C", function()
+    local t <close> = at_prompt()
+    for _, before in ipairs { "", "1 +" .. CTRL_C } do
+      t:press(before .. [[os.execute "echo ready$((1)); read line; echo got $line"]] .. "\r")
+      t:expect "ready1\n"
+      assert.is_true(t:is_as_found())
+      t:press "text\r"
+      t:expect "text\ngot text\n"
+      t:expect "n1 leader> "
+    end
+  end)
+
   it("restores the terminal settings when it ends, even when it is ended by a signal", function()
     local ends <const> = {
       function(t) t:press(CTRL_D) end, function(t) t:press "\\q\r" end,

@@ -3,6 +3,7 @@
 --     local input <const> = lines.open(pipe, 65536)
 --     for line in input.next, input do print(line) end
 --     if input.too_long then print "a line had more than 65536 bytes" end
+local program = require "kvserver.program"
 local script_file = require "kvserver.base.script_file"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -55,9 +56,16 @@ function M.open(stream, bytes_max)
   return setmetatable({ stream = stream, bytes_max = bytes_max, text = "", ended = false }, Lines)
 end
 
+--- Opens the terminal on standard input. libuv makes its descriptor non-blocking and closes it in programs that this
+-- process starts, so it gets a copy.
+-- @return a luv handle
+function M.open_terminal()
+  return assert(uv.new_tty(assert(program.duplicate(STDIN)), true))
+end
+
 local function stdin_reader()
   local kind <const> = uv.guess_handle(STDIN)
-  if kind == "tty" then return M.open(uv.new_tty(STDIN, true)) end
+  if kind == "tty" then return M.open(M.open_terminal()) end
   if kind == "pipe" then
     local pipe <const> = uv.new_pipe(false)
     assert(pipe:open(STDIN))

@@ -133,7 +133,7 @@ local function open_editor(self)
     hint = function(text) return complete.hint(self.session.node.commands, text) end,
   }
   if not editor then return nil end
-  self.stdin, self.resized = assert(uv.new_tty(STDIN, true)), uv.new_signal()
+  self.stdin, self.resized = lines.open_terminal(), uv.new_signal()
   self.resized:start("sigwinch", function() editor:resize() end)
   return editor
 end
