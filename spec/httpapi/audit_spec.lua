@@ -204,13 +204,36 @@ describe("the audit log", function()
     local console <const> = child.run({ "--console", data, "--rw", "-e", code }, nil, { SUDO_USER = "ann" })
     assert.equal(0, console.code, console.stderr)
     local lines <const> = decode(node:wait(20000).stderr)
-    assert.same(line_of("admin", "POST /tokens", 200, { target = "app", user = "ann" }), lines[1])
+    assert.same(line_of("admin", "POST /tokens", 200, { target = "app", user = "ann" }), table.remove(lines, 2))
     local commands <const> = {}
-    for i = 2, #lines do
-      assert.same({ "ann", uv.getuid() }, { lines[i].user, lines[i].uid })
-      commands[i - 1] = lines[i].event .. " " .. lines[i]["do"]
+    for i, line in ipairs(lines) do
+      assert.same({ "ann", uv.getuid() }, { line.user, line.uid })
+      commands[i] = line.event .. " " .. line["do"]
     end
-    assert.same({ "command log.level", "command_failed log.level", "command node.stop" }, commands)
+    assert.same({ "command token.create", "command log.level", "command_failed log.level", "command node.stop" },
+      commands)
+  end)
+
+  it("records the console's writes of keys with the Unix user, and without values or long keys", function()
+    local dir <close> = directory.new()
+    local data <const> = dir.path .. "/data"
+    local node <close> = child.node { "--data", data, "--tokens", "--log-level", "error" }
+    local console <const> = child.run({ "--console", data, "--rw", "-e", [[
+      kv.put('a"\n', "hidden") kv.get "a" kv.put("sessions/hidden-hidden", "1") kv.mput { b = "hidden" }
+      kv.delete { prefix = "sessions/", dry_run = true } kv.delete { prefix = "sessions/" } kv.delete { all = true }
+      node.stop()]],
+    }, nil, { SUDO_USER = "ann", USER = "somebody" })
+    assert.equal(0, console.code, console.stderr)
+    local log <const>, commands <const> = node:wait(20000).stderr, {}
+    assert.not_matches("hidden", log)
+    for i, line in ipairs(decode(log)) do
+      assert.same({ "ann", uv.os_get_passwd().username }, { line.user, line.unix_user })
+      commands[i] = { line["do"], line.target }
+    end
+    assert.same({
+      { "kv.put", 'a"\n' }, { "kv.put", "sessions/*" }, { "kv.mput" }, { "kv.delete", "sessions/*" },
+      { "kv.delete", "*" }, { "node.stop" },
+    }, commands)
   end)
 
   it("has a line for each expired token that a creation drops, or may have dropped #long", function()

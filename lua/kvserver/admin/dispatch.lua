@@ -4,6 +4,8 @@
 --     local entries <const> = dispatch.run(context, "raft.log", { 1, 10 })
 --
 -- The request `attach` has no row. A console sends it first, and gets the description of the commands.
+-- Neither has `audit`. With it, a console announces a command that writes over HTTP, where the node cannot see the
+-- Unix user.
 local commands = require "kvserver.admin.commands"
 local json = require "kvserver.json"
 local log = require "kvserver.log"
@@ -13,6 +15,8 @@ local uv = require "luv"
 local values = require "kvserver.base.values"
 
 local M = {}
+
+local ROOT_UID <const> = 0
 
 -- ---- consoles ----
 
@@ -38,6 +42,9 @@ local function attach(context, user, pid)
   for i, row in ipairs(commands.rows) do
     rows[i] = {}
     for _, name in ipairs(commands.DESCRIPTION) do rows[i][name] = row[name] end
+    if context.config.tokens and context.connection.is_external and row.writes and not row.on_node then
+      rows[i].is_audited = true
+    end
   end
   about.commands = rows
   about.access = access_of(context)
@@ -61,6 +68,33 @@ local function log_command(context, fields)
   if not fields.why then log.write("warn", "admin", "command", fields) end
 end
 
+local own_user -- the name of the node's user; it is looked up only once, because that can block
+
+-- Returns the fields of a line of the log that say who has sent a command. The mode of the socket admits only root and
+-- the node's own user.
+local function fields_of(connection, row)
+  local fields <const> = {
+    ["do"] = row.name, user = connection.console and connection.console.user, uid = connection.uid,
+    pid = connection.pid,
+  }
+  if connection.uid == ROOT_UID then
+    fields.unix_user = "root"
+  elseif connection.uid == uv.getuid() then
+    own_user = own_user or (uv.os_get_passwd() or {}).username or tostring(connection.uid)
+    fields.unix_user = own_user
+  end
+  return fields
+end
+
+local function audit(context, name, target)
+  local row <const> = commands.by_name[name]
+  if not (row and row.writes) then error("audit: expected the name of a command that writes", 0) end
+  local fields <const> = fields_of(context.connection, row)
+  fields.target = type(target) == "string" and target or nil
+  log_command(context, fields)
+  return true
+end
+
 -- In JSON, null means that an argument or an option is absent.
 local function without_nulls(value)
   if value == json.null then return nil end
@@ -81,6 +115,7 @@ function M.run(context, name, list)
   if list == json.null then list = nil end
   if list ~= nil and (type(list) ~= "table" or #list == 0 and next(list)) then error("args: expected an array", 0) end
   if name == "attach" then return attach(context, table.unpack(list or {})) end
+  if name == "audit" then return audit(context, table.unpack(list or {})) end
   if type(name) ~= "string" then error("do: expected the name of a command", 0) end
   local row <const> = commands.by_name[name]
   if not row then
@@ -96,11 +131,8 @@ function M.run(context, name, list)
   if problem then error(problem, 0) end
   if not row.writes then return row.on_node(context, table.unpack(arguments, 1, arguments.n)) end
   -- The command is logged before it runs, because it may end the process.
-  local connection <const> = context.connection
-  local fields <const> = {
-    ["do"] = row.name, args = json.encode(json.array(list or {})),
-    user = connection.console and connection.console.user, uid = connection.uid, pid = connection.pid,
-  }
+  local fields <const> = fields_of(context.connection, row)
+  fields.args = json.encode(json.array(list or {}))
   log_command(context, fields)
   local ok <const>, result = pcall(row.on_node, context, table.unpack(arguments, 1, arguments.n))
   if ok then return result end

@@ -86,10 +86,13 @@ Connection.__close = Connection.close
 local Socket = {}
 Socket.__index = Socket
 
---- Serves a connection that did not come through the socket's file.
+--- Serves a connection, which need not have come through the socket's file.
 -- @param pipe a luv handle of a connected Unix socket; the admin socket closes it
-function Socket:adopt(pipe)
-  local connection <const> = setmetatable({ socket = self, pipe = pipe, start_ms = task.now_ms() }, Connection)
+-- @tparam[opt=false] boolean is_external the connection is not from a part of the node, such as its hooks
+function Socket:adopt(pipe, is_external)
+  local connection <const> = setmetatable({
+    socket = self, pipe = pipe, start_ms = task.now_ms(), is_external = is_external,
+  }, Connection)
   connection.uid, connection.pid = unixsocket.peer(pipe:fileno())
   self.connections[connection], self.count = true, self.count + 1
   connection.task = task.spawn(connection.serve, connection)
@@ -97,7 +100,7 @@ end
 
 local function accept(self)
   local pipe <const> = uv.new_pipe(false)
-  if self.listener:accept(pipe) then self:adopt(pipe) else pipe:close() end
+  if self.listener:accept(pipe) then self:adopt(pipe, true) else pipe:close() end
 end
 
 local function identity(path)
