@@ -6,12 +6,16 @@ local public = require "kvserver.admin.commands.public"
 local signature = require "kvserver.base.signature"
 local spelling = require "kvserver.base.spelling"
 local task = require "kvserver.task"
+local values = require "kvserver.base.values"
 
 local checked <const>, expect <const> = common.checked, common.expect
 local optional <const> = signature.optional
 local ID <const> = common.ID
 
 local LAST_ENTRIES <const>, LOG_ENTRIES_MAX <const> = 20, 1000
+local ENTRY_BYTES_MAX <const> = 8 << 20 -- JSON can need six times as much, and kvserver.admin_client accepts 64 MiB
+local FIELD_BYTES <const> = 8 -- for the name and the punctuation of a field
+local SHORT_BYTES_MAX <const> = 4096
 local SNAPSHOT_MS <const>, TRANSFER_MS <const>, POLL_MS <const> = 30000, 5000, 20
 
 local NO_SNAPSHOT <const> = {
@@ -55,6 +59,23 @@ local function spell_keys(command)
       command[name] = spelling.of(value)
     end
   end
+end
+
+local function bytes_of(value)
+  if type(value) == "string" then return FIELD_BYTES + #value end
+  local bytes = FIELD_BYTES
+  for _, field in pairs(type(value) == "table" and value or {}) do bytes = bytes + bytes_of(field) end
+  return bytes
+end
+
+-- Removes the long fields of an entry that is too large for a response, and names them in the field `omitted`.
+local function shorten(entry)
+  if bytes_of(entry) <= ENTRY_BYTES_MAX then return end
+  local names <const> = {}
+  for _, name in ipairs(values.sorted_keys(entry)) do
+    if bytes_of(entry[name]) > SHORT_BYTES_MAX then names[#names + 1], entry[name] = name, nil end
+  end
+  entry.omitted = table.concat(names, ",")
 end
 
 local PEER_COLUMNS_OVER_HTTP <const> = {
@@ -105,17 +126,19 @@ return {
     takes = { optional("from", "index"), optional("to", "index") },
     summary = "Shows entries of this node's log",
     help = "Without from, the command shows the last 20 entries. The node removes old entries from its log after a "
-      .. "snapshot.",
+      .. "snapshot. An entry of more than 8 MiB lacks its long fields; omitted names them.",
     returns = "a list of at most 1000 records",
     example = "raft.log(1, 10)",
     columns = {
       "index", "term", "op", "key", "value", "expected", "entries", "keys", "cluster", "members", "client_id", "seq",
+      "omitted",
     },
     on_node = function(context, from, to)
       local last <const> = context.node:status().last_index
       local entries <const>, why = context.node:raft_log(from or math.max(1, (to or last) - LAST_ENTRIES + 1), to)
       if not entries then error(why, 0) end
       for _, entry in ipairs(entries) do
+        shorten(entry)
         if entry.binary_keys then spell_keys(entry) end
         entry.seq = unsigned(entry.seq)
         for _, op in ipairs(entry.ops or {}) do op.flags, op.index = unsigned(op.flags), unsigned(op.index) end
