@@ -52,12 +52,13 @@ describe("kvctl txn", function()
     end
   end)
 
-  it("warns if a replayed response has no results", function()
+  it("exits with 3 if a replayed response lacks the values that the transaction has read", function()
     local node <close> = http.node { watch_history_bytes = 4096 }
     txn(node:url(), '{"client_id":"c","seq":1,"then":[{"add":"n"}]}')
     for _ = 1, 9 do node:put("n", ("1"):rep(2000)) end -- the history drops the transaction
-    assert.matches("results are not available",
-      txn(node:url(), '{"client_id":"c","seq":1,"then":[{"add":"n"}]}').stderr)
+    local result <const> = txn(node:url(), '{"client_id":"c","seq":1,"then":[{"add":"n"}]}')
+    assert.same({ 3, true }, { result.code, json.decode(result.stdout).succeeded })
+    assert.matches("results are not available; do not repeat it", result.stderr, 1, true)
   end)
 
   it("reads again if the response to a transaction without writes is lost", function()

@@ -157,6 +157,16 @@ describe("kvctl history", function()
     assert.same({ first, last - first + 1 }, { tonumber(text:match "^%d+"), select(2, text:gsub("\n", "")) })
   end)
 
+  it("fails if the node lacks changes after --since", function()
+    local node <close> = http.node { watch_history_bytes = 65536 }
+    local last
+    for i = 1, 20 do last = node:put("a", i .. ("x"):rep(10000)) end
+    local result <const> = run(node:url(), "history a --since 3")
+    assert.same({ 1, "" }, { result.code, result.stdout })
+    assert.matches("no longer has the changes at the indices 3 to %d+; .*%-%-from", result.stderr)
+    assert.matches("^" .. last .. " put a", (output(node:url(), "history a --since " .. last)))
+  end)
+
   it("lists a deletion whose JSON has more than 64 MiB #long", function()
     local node <close> = http.node()
     for i = 1, 12 do node:put("big/" .. i, ("\1"):rep(1000000)) end

@@ -2,6 +2,7 @@
 -- from a saved log (kvserver.admin.saved_log.changes).
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
+local errors = require "kvserver.errors"
 local saved = require "kvserver.admin.commands.saved"
 local signature = require "kvserver.base.signature"
 local times = require "kvserver.base.times"
@@ -37,10 +38,12 @@ local function list_of_node(node, what, on_page)
   local after, is_first = math.max(what.since and what.since.index - 1 or 0, 0), true
   while after < last do
     local news <const>, start <const> = read_kept(node:http(), what, after, last)
+    if start > after and (what.since or not is_first) then
+      errors.raise("compacted", ("the node no longer has the changes at the indices %d to %d; begin at a later index, "
+        .. "or read a saved log (--from)"):format(after + 1, start))
+    end
     if is_first then
       arguments.warn(("the list begins at index %d%s"):format(start + 1, start > after and OLDER or ""))
-    elseif start > after then
-      arguments.warn(("gap: the node no longer has the changes at the indices %d to %d"):format(after + 1, start))
     end
     local page <const> = {}
     for _, event in ipairs(news.events) do
@@ -111,8 +114,8 @@ return {
           help = 'Leave out the changes before this log index. With --from, also before a time, such as "2h ago"' },
       },
       help = "The command prints a line for each change, oldest first, with the value that it has replaced. Without "
-        .. "--from, it lists what the node still has in memory. With --from, each line also has the time and the name "
-        .. "of the token, and standard error names each gap.",
+        .. "--from, it lists what the node still has in memory, and fails if that lacks changes after --since. With "
+        .. "--from, each line also has the time and the name of the token, and standard error names each gap.",
       check = function(call)
         return common.check_key_or_prefix(call) or saved.check_point(call.options, "since", "--")
       end,

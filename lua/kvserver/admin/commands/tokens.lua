@@ -17,12 +17,14 @@ local function secret_of(reply, kind, text)
 end
 
 -- A rotation does not extend the life of a token, so the new secret can even be invalid from the start.
-local function warn_of_kept_expiry(expires_at_ms)
+local function check_kept_expiry(expires_at_ms)
   local seconds <const> = expires_at_ms // 1000
   local option <const> = arguments.program == "kvctl" and "--expires-in-ms" or "expires_in_ms"
-  arguments.warn(("the new secret keeps the token's expiry, and %s on %s; a rotation with %s changes the expiry")
-    :format(seconds <= os.time() and "has already expired" or "expires", os.date("!%Y-%m-%d %H:%M UTC", seconds),
-      option))
+  local has_expired <const> = seconds <= os.time()
+  local text <const> = ("the new secret keeps the token's expiry, and %s on %s; a rotation with %s changes the expiry")
+    :format(has_expired and "has already expired" or "expires", os.date("!%Y-%m-%d %H:%M UTC", seconds), option)
+  if has_expired then error(text, 0) end
+  arguments.warn(text)
 end
 
 local function parse_grant(text)
@@ -86,7 +88,7 @@ return {
     columns = { "id", "secret" },
     in_console = function(node, id, what)
       local reply <const> = expect(node:http():rotate_token(id, what))
-      if reply.expires_at_ms and not (what or {}).expires_in_ms then warn_of_kept_expiry(reply.expires_at_ms) end
+      if reply.expires_at_ms and not (what or {}).expires_in_ms then check_kept_expiry(reply.expires_at_ms) end
       return secret_of(reply)
     end,
     kvctl = { brief = "secret", prints_secret = true, options = { expires_in_ms = EXPIRES_FLAG } },

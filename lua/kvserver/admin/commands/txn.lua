@@ -14,6 +14,8 @@ local expect <const>, optional <const> = common.expect, signature.optional
 local RESPONSE <const> = { columns = { "succeeded", "index", "condition", "modified", "results" } }
 local RESULT <const> = { columns = { "op", "key", "value", "modified", "deleted" } }
 local OPERATIONS <const> = { "put", "add", "delete", "get" }
+local NO_RESULTS <const> = "an earlier attempt has applied the transaction, but its results are not available; do not "
+  .. "repeat it"
 
 -- Returns the kind of a list whose items have the fields of `kind`, with any values.
 local function with_any_values(kind)
@@ -88,6 +90,15 @@ local function rows_of(operations, results)
   return setmetatable(results, RESULT)
 end
 
+-- Returns whether a retry has found the transaction applied, and the values that it has read are no longer known.
+local function has_lost_values(txn, reply)
+  if reply.results ~= json.null then return false end
+  for _, operation in ipairs(txn[reply.succeeded and "then" or "else"] or {}) do
+    if operation.get or operation.add then return true end
+  end
+  return false
+end
+
 local function run(shell, call)
   local path <const> = call.values[1]
   local text <const> = common.read_input(path):gsub("^\u{feff}", "")
@@ -103,9 +114,11 @@ local function run(shell, call)
   elseif results and results[1] then
     shell:print(shell:text(rows_of(txn[reply.succeeded and "then" or "else"] or {}, results)))
   end
-  if reply.results == json.null then
-    arguments.warn "txn: an earlier attempt has applied the transaction; its results are not available"
+  if has_lost_values(txn, reply) then
+    arguments.report_error("txn: " .. NO_RESULTS)
+    return EXIT.NO_ANSWER -- a script would take 1 for a false condition
   end
+  if reply.results == json.null then arguments.warn("txn: " .. NO_RESULTS) end
   if reply.succeeded then return nil end
   local failed <const> = reply.condition and (txn["if"] or {})[reply.condition + 1]
   arguments.warn(failed and ("txn: the condition %s is false"):format(texts.terminal(json.encode(failed)))
@@ -130,6 +143,7 @@ return {
       local reply <const>, kind, text = node:http():txn(txn, common.SYNC)
       if reply and reply.err_code == "condition_failed" then return false end
       expect(reply, kind, text)
+      if has_lost_values(txn, reply) then error(NO_RESULTS, 0) end
       return reply.succeeded, reply.results
     end,
     kvctl = {
