@@ -113,7 +113,7 @@ end
 -- @tparam {string,...} command the program and its arguments
 -- @tparam table given the values of M.FLAGS, and `timeout_s` (the value of --timeout)
 -- @treturn ?integer the exit code of the command, or 128 + the number of the signal that ended it. If the lock was
--- lost, 0 becomes 1, or 3 if the cluster did not answer
+-- lost or its release was refused, 0 becomes 1, or 3 if the cluster did not answer
 -- @treturn ?string if the command did not run: "held", "command", or the kind of an error of the client
 function M.run(c, name, command, given)
   local ttl_ms <const>, grace_ms <const> = texts.ms(given.ttl, TTL), texts.ms(given.kill_after, KILL_AFTER)
@@ -179,9 +179,10 @@ function M.run(c, name, command, given)
   end
   running.supervisor = nil
   supervisor:close(not running.must_end)
-  local unnoticed <const> = lock:release()
+  local unnoticed <const>, refusal <const> = lock:release()
   if unnoticed and not running.loss then say("%s: the lock was lost (%s) while the command ran", name, unnoticed) end
-  local loss <const> = running.loss or unnoticed
+  if refusal then say("%s: the command has ended, but the lock stays until its TTL ends: %s", name, refusal) end
+  local loss <const> = running.loss or unnoticed or refusal
   if not loss or ending.exit_code ~= 0 then return ending.exit_code end
   return errors.is_outage(loss) and EXIT.NO_ANSWER or EXIT.FAILED
 end
