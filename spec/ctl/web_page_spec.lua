@@ -44,7 +44,7 @@ describe("kvctl behind a proxy that sends a web page", function()
 end)
 
 describe("kvctl behind a proxy that sends a page with the status 200 for each POST", function()
-  local function import(header, ...)
+  local function import(header, timeout, ...)
     local fake <close> = fake_server.start(function(connection, input)
       local method <const>, path <const> = input:match ".*%f[%u](%u+) (/%S*) HTTP/1.1"
       local body <const> = method == "POST" and PAGE or path:find "^/v1/kv" and "[]"
@@ -52,7 +52,7 @@ describe("kvctl behind a proxy that sends a page with the status 200 for each PO
       connection:write(("HTTP/1.1 200 OK\r\nX-Consul-Index: 1\r\n%sContent-Length: %d\r\n\r\n%s")
         :format(method == "POST" and header or "", #body, body))
     end)
-    return kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, stdin = "a=1" }, "import", "-", ...)
+    return kvctl.run({ endpoints = "127.0.0.1:" .. fake.port, stdin = "a=1", timeout = timeout }, "import", "-", ...)
   end
 
   it("does not take it for a successful import, even without a content type", function()
@@ -62,7 +62,7 @@ describe("kvctl behind a proxy that sends a page with the status 200 for each PO
   end)
 
   it("does not take it for a successful dry run #long", function()
-    local result <const> = import("Content-Type: text/html\r\n", "--dry-run", "--timeout", "2s")
+    local result <const> = import("Content-Type: text/html\r\n", "2s", "--dry-run")
     assert.matches("the status 200 with the content type text/html", result.stderr, 1, true)
     assert.not_equal(0, result.code)
   end)
