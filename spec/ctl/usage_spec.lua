@@ -1,6 +1,7 @@
 -- Tests kvctl du and kvctl clients, and kvctl status for a cluster with tokens and without a leader.
 local admin_commands = require "kvserver.admin.commands"
 local arguments = require "kvserver.base.arguments"
+local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
@@ -8,6 +9,7 @@ local kvctl = require "spec.support.kvctl"
 local nodes = require "spec.support.nodes"
 local remote = require "kvserver.tools.console.remote"
 local task = require "kvserver.task"
+local terminal = require "spec.support.terminal"
 local wait_until = require "spec.support.wait_until"
 
 -- Runs an admin command as kvctl does, but in this process, which has the virtual time of the cluster.
@@ -87,6 +89,17 @@ describe("the commands that list the members", function()
     run(gone, nil, "status", "all")
     assert.equal(1, #warnings)
     assert.matches("can be old", warnings[1])
+  end)
+end)
+
+describe("kvctl on a terminal", function()
+  it("prints a result whole that the console would shorten #long", function()
+    local node <close>, entries <const> = http.node(), {}
+    for i = 1, 5000 do entries[("f%04d/k"):format(i)] = "" end
+    local c <close> = client.connect(node:url(), { timeout_ms = 60000 })
+    assert.is_true(c:mput(entries).ok)
+    local t <close> = terminal.start { kvctl.PATH, "--endpoints", node:url(), "--timeout", "1m", "du", "--limit=5000" }
+    t:expect "f5000/"
   end)
 end)
 

@@ -2,6 +2,7 @@
 local addresses = require "kvserver.node.addresses"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
+local console_node = require "kvserver.tools.console.node"
 local fake_server = require "spec.io.fake_server"
 local join = require "kvserver.node.join"
 local kvctl = require "spec.support.kvctl"
@@ -61,6 +62,18 @@ describe("a token without a CA", function()
     local c <close> = client.connect(url, { token = token })
     local _ <close> = assert(c:lock "lock")
     local _ <close> = assert(c:watch "a")
+  end)
+
+  it("goes from a script to the members of a cluster without TLS, and to no other address", function()
+    local started <const>, token <const> = start_with_token()
+    local node <close>, default_token <const> = started, client.default_token
+    finally(function() client.default_token = default_token end)
+    function client.default_token() return token end
+    local address <const>, members <const> = "0.0.0.0:" .. node:port(), {}
+    local origin <const> = { access = { insecure = true }, call = function() return members end }
+    assert.matches(REFUSAL, (select(2, console_node.attach(address, nil, nil, origin))))
+    members[1] = { address = address }
+    local _ <close> = assert(console_node.attach(address, 60000, nil, origin))
   end)
 
   it("stops a node that would join another machine without being set up for plain text", function()
