@@ -16,7 +16,8 @@ local function write_keys(path, count, step)
   local file <close> = assert(io.open(path, "w"))
   for i = 0, count - 1 do
     local number <const> = i * step % count
-    assert(file:write(('{"key":"%s","value":"%s"}\n'):format(fill.key(number), fill.value(number, 100))))
+    local variable <const> = fill.key(number):gsub("%-", "_") -- the format env has no other keys
+    assert(file:write(('{"key":"%s","value":"%s"}\n'):format(variable, fill.value(number, 100))))
   end
 end
 

@@ -36,7 +36,7 @@ describe("an export with keys of any bytes", function()
     local w <close>, keys <const> = transfer_world.open(), binary_keys.draw(random, 300)
     assert.same(listed(keys), w:import(etcd_export(keys), { dry_run = true }).added)
     w:import(etcd_export(keys))
-    assert.error_matches(function() w:export { format = "env" } end, "no way to write this key")
+    assert.error_matches(function() w:export { format = "env" } end, "the name of a variable")
     for _, format in ipairs { "jsonl", "csv", "consul" } do
       local text <const>, at <const> = w:export { format = format }, w:last_index()
       assert.same({ keys = #keys, format = format, added = {}, changed = {}, removed = {} },

@@ -1,5 +1,4 @@
 -- Tests how the formats of imports read files as people save them, and that they read back what exports write.
-local directory = require "spec.support.directory"
 local import_files = require "spec.support.import_files"
 local process = require "kvserver.process"
 local spool = require "kvserver.admin.transfer.spool"
@@ -13,6 +12,8 @@ local function read(text, format)
   for _, entry in ipairs(entries) do keys[entry[1]] = entry[2] .. (entry[3] and "|" .. entry[3] or "") end
   return keys, name, notes
 end
+
+local function refusal(text, format) return tostring(select(2, pcall(read, text, format))) end
 
 describe("an import", function()
   local KEYS <const> = { a = "grün, ja", b = "2" }
@@ -37,7 +38,7 @@ describe("an import", function()
     },
     csv = {
       'key,value\na,"grün, ja"\nb,2\n', 'sep=;\nKey;Value;\na;grün, ja;\n;;\nb;2;\n', "VALUE\tKEY\ngrün, ja\ta\n2\tb\n",
-      'Settings, as of today\n,\n# note\n"key","value"\n"a","grün, ja"\n# a, b\n"",""\n"b","2"\n',
+      'Settings, as of today\n,\n# note\n"key","value"\n"a","grün, ja"\n# a, b, c\n"",""\n"b","2"\n',
       "name | value\na | grün, ja\nb    | 2\n", 'id,key,value\n1,a,"grün, ja"\n2,b,2\n',
     },
     env = {
@@ -70,18 +71,18 @@ describe("an import", function()
     assert.same({ a = "1.50", b = "12345678901234567890", c = "true" },
       (read '{"a":1.50,"b":12345678901234567890,"c":true}'))
     assert.same({ a = "|18446744073709551615" }, (read '[{"key":"a","flags":18446744073709551615,"value":null}]'))
-    assert.same({ a = "" }, (read '{"header":{},"kvs":[{"key":"YQ=="}]}'))
+    assert.same({ a = "" }, (read '{"header":{},"kvs":[{"key":"YQ==","value":""}]}'))
     assert.same({}, (read '{"header":{"revision":1}}'))
   end)
 
   it("reads the quotes and escapes of .env files, and expands nothing", function()
     assert.same({ A = 'x\n"\\q', B = "1\nkey,value\n$HOME", C = "#fff", D = "", E = "a=b" },
-      (read 'A="x\\n\\"\\q"\r\nB=\'1\r\nkey,value\r\n$HOME\'\r\nC=#fff\r\nD= # none\r\nE=a=b'))
+      (read('A="x\\n\\"\\q"\r\nB=\'1\r\nkey,value\r\n$HOME\'\r\nC=#fff\r\nD= # none\r\nE=a=b', "env")))
   end)
 
-  it("reads a line of a .env file without a word only if the common parsers agree on it", function()
+  it("reads a line of a .env file only if the common parsers agree on it, or the format is named", function()
     for text, value in pairs {
-      ["a b  # c"] = "a b", ["C:\\temp"] = "C:\\temp", ['{"a":"b"}'] = '{"a":"b"}', ["a`b`"] = "a`b`", ["5$"] = "5$",
+      ["a b  # c"] = "a b", ["a -b=c"] = "a -b=c", ['{"a":"b"}'] = '{"a":"b"}', ["a`b`"] = "a`b`", ["5$"] = "5$",
       ['"a#b"#c'] = "a#b", ['"a\\nb\\d"'] = "a\nb\\d", ["'$a\\n'"] = "$a\\n", ["'`a`'"] = "`a`",
       -- Only a shell reads the following forms, and only tools for a shell write them.
       [ [['it'\''s']] ] = "it's", [ [['it'"'"'s']] ] = "it's", [ [[$'\E\001\xa\'']] ] = "\27\1\n'",
@@ -90,23 +91,68 @@ describe("an import", function()
     end
     for text, expected in pairs {
       ["A=a#b"] = { "a#b", "parsers differ on a # without a space" },
-      ['A="C:\\temp"'] = { "C:\temp", "parsers differ on \\t in double quotes; it is read as a tab" },
+      ['A="C:\\temp"'] = { "C:\temp", "parsers differ on \\t in double quotes" },
+      ["A=C:\\temp"] = { "C:\\temp", "parsers differ on a backslash" },
+      ["export A=1 C=2"] = { "1 C=2", "a shell reads a second assignment" },
       ['A="a\\\\b"'] = { "a\\b", "parsers differ on \\\\ in" }, ['A="\\b"'] = { "\\b", "parsers differ on \\b in" },
       ['A="a\\\nb"'] = { "a\\\nb", "parsers differ on \\ at the end of a line" },
       ["A=$HOME/x"] = { "$HOME/x", "variables such as" }, ['A="$(id)"'] = { "$(id)", "variables such as" },
       ["A=$'a'"] = { "a", "parsers differ on $'...'" }, ["\u{a0}A=1"] = { nil, "the name has an invisible character" },
     } do
-      local keys <const>, _, notes = read("B=1\n" .. text .. "\n")
-      assert.equal(expected[1], keys.A)
-      assert.matches("file: line 2: " .. expected[2], notes[1], 1, true)
+      local file <const> = "B=1\n" .. text .. "\n"
+      for _, format in ipairs { false, "sh" } do
+        assert.matches("file: line 2: " .. expected[2], refusal(file, format), 1, true)
+        assert.matches("or pass --format env to ", refusal(file, format), 1, true)
+      end
+      local keys <const>, _, notes = read(file, "env")
+      assert.same({ expected[1], {} }, { keys.A, notes })
     end
   end)
 
-  it("names the parts of a file that it skips", function()
+  it("names the title and the columns that it skips", function()
     assert.same({ 'file: line 1: skipped above the header: "Title"', 'file: line 2: the column "note" is ignored' },
       (select(3, read "Title\nkey,value,note\na,1,x\n")))
-    assert.same({ 'file: line 1: the field "flag" is ignored (did you mean flags?)' },
-      (select(3, read(('{"key":"a","value":"1","flag":1}\n'):rep(2)))))
+  end)
+
+  it("ignores an unknown field, and a comment with empty cells, only if the format is named", function()
+    local text <const> = ('{"key":"a","value":"1","flag":1}\n'):rep(2)
+    assert.matches('line 1: unknown field "flag" (did you mean flags?); remove it, or pass --format jsonl',
+      refusal(text), 1, true)
+    assert.same({ a = "1" }, (read(text, "jsonl")))
+    assert.matches("or pass --format csv", refusal "key,value\n# colours,\na,1\n", 1, true)
+    assert.same({ a = "1" }, (read("key,value\n# colours,\na,1\n", "csv")))
+    assert.matches("can be a comment or a key", refusal("key,value\n# of tries,3\n", "csv"))
+  end)
+
+  it("stores the leaves of a tree under their paths, and other values as JSON text", function()
+    local text <const> = '{ /* the\nshop */ "header": {"title": "Shop", "size": {"x": 1.50}},\n'
+      .. '"list": [1, "\\u00fc", // more\n {"a": [null]},], "none": null, "empty": {}}'
+    assert.matches('line 2: "header": expected a string.* pass %-%-format tree', refusal(text))
+    assert.same({ ["header/title"] = "Shop", ["header/size/x"] = "1.50", list = '[1,"\\u00fc",{"a":[null]}]',
+      none = "null", empty = "{}" }, (read(text, "tree")))
+    for _, nested in ipairs { '{"key":"k","db":{"a":1}}', '{"value":[1]}', '{"key":"k","value":{"a":1}}' } do
+      assert.matches("--format tree", refusal(nested), 1, true)
+    end
+    assert.matches('the section "a" occurs twice', refusal('{"a":{"b":1},"a":{"c":1}}', "tree"))
+    assert.matches("levels of nesting", refusal('{"a":' .. ("["):rep(1000), "tree"))
+    assert.matches("one page of GET /kv", refusal('{"ok":true,"entries":[],"next":""}', "tree"))
+  end)
+
+  it("refuses a huge value before it has built it #long", function()
+    local list <const> = "[" .. ("{},"):rep(1 << 20) .. "0]"
+    for text, message in pairs {
+      ['{"items":' .. list .. "}"] = "got a list", ["[" .. list .. "]"] = "got a list",
+      ['{"key":"a","value":"1"}\n{"key":"b","value":' .. list .. "}"] = "larger than any key with its value",
+      ["key,value\n" .. (",x"):rep(1 << 20)] = "at most 16384 cells",
+    } do
+      collectgarbage()
+      collectgarbage "stop"
+      local before <const>, why <const> = collectgarbage "count", refusal(text)
+      local kilobytes <const> = collectgarbage "count" - before
+      collectgarbage "restart"
+      assert.matches(message, why, 1, true)
+      assert.is_true(kilobytes < 30000, message)
+    end
   end)
 
   it("refuses a broken or ambiguous file with its line and the cause", function()
@@ -157,6 +203,8 @@ describe("an import", function()
       ["\x1f\x8b\8\0"] = "file: line 1: not UTF-8 text", ["\n\0k\0e\0y\0"] = "file: line 1: not UTF-8 text",
       ['{"ok":false,"err_code":"unauthorized","err_msg":"no"}'] = "line 1: expected keys, but this is an error",
       [BOM .. '{\n  "ok": false,\n  "err_code": "timeout"\n}\n'] = "line 1: expected keys, but this is an error",
+      ['{"error":"no token","message":"no token","code":16}'] = "line 1: expected keys, but this is an error",
+      ['{"code":3, "message":"key is not provided"}\n'] = "line 1: expected keys, but this is an error",
       [BOM .. "<!DOCTYPE html>\nkey,value\na,1\n"] = "line 1: expected keys, but this is an error response or a web",
       ["<html><pre>\nkey,value\na,1</pre></html>\n"] = "line 1: expected keys, but this is an error response or a web",
     } do
@@ -169,6 +217,9 @@ describe("a file that resembles one that an import refuses", function()
   it("is read", function()
     assert.same({ A = "1" }, (read "A=1\r"))
     assert.same({ ok = "false", err_code = "7" }, (read '{"ok":"false","err_code":"7"}'))
+    assert.same({ error = "a", message = "b", code = "c" }, (read '{"error":"a","message":"b","code":"c"}'))
+    assert.same({ a = "1" }, (read "key,value,lease\na,1,two years\n"))
+    assert.same({ a = "" }, (read '[{"Key":"a","Flags":0,"Value":null,"Session":""}]'))
     assert.same({ ["<a>"] = "1" }, (read "key,value\n<a>,1\n"))
   end)
 end)
@@ -184,20 +235,20 @@ describe("an import of a part of an export", function()
 
   local function list(records) return "[" .. records:gsub("\n{", ",{") .. "]\n" end
   local function indented(records) return (records:gsub('([{,])"', '%1\n  "')) end
-  local function refusal(text, format) return tostring(select(2, pcall(read, text, format))) end
   local function notes_of(text, format) return table.concat(select(3, read(text, format)), "\n") end
 
   it("refuses the records of Consul and etcd, and names the format that decodes them", function()
     for text, keys in pairs {
       [CONSUL] = KEYS, [indented(CONSUL)] = KEYS, [ETCD] = KEYS, [indented(ETCD)] = KEYS,
-      [indented(EMPTY_ETCD)] = { a = "" }, ['{"Key":"a","Value":null,"ModifyIndex":5}'] = { a = "" },
-      ['{"Key":"a","Value":"//4A","Session":"s","ModifyIndex":5}'] = { a = "\xff\xfe\0" },
-      ['{"lease":7,"key":"YQ==","mod_revision":2,"value":"MQ=="}'] = { a = "1" },
+      [indented(EMPTY_ETCD .. ETCD)] = { a = "", ["db/host"] = "db1", ["db/port"] = "5432" },
+      ['{"Key":"a","Value":null,"ModifyIndex":5}'] = { a = "" },
+      ['{"Key":"a","Value":"//4A","ModifyIndex":5}'] = { a = "\xff\xfe\0" },
+      ['{"lease":0,"key":"YQ==","mod_revision":2,"value":"MQ=="}'] = { a = "1" },
       ['{"key":"a","mod_revision":2,"value":"MQ=="}'] = { a = "1" },
       ['{"key":"none","mod_revision":2}\n{"key":"a","mod_revision":3,"value":"MQ=="}'] = { none = "", a = "1" },
       ['[{"Key":"a","Value":null,"ModifyIndex":5}]'] = { a = "" }, ["[]\n" .. list(ETCD)] = KEYS,
     } do
-      local format <const> = refusal(text):match "^file: line %d+: .* the format (%a+)"
+      local format <const> = refusal(text):match "^file: line %d+: .- %-%-format (%a+)"
       assert.is_string(format, text)
       assert.same(keys, (read(text, format)), text)
     end
@@ -209,38 +260,33 @@ describe("an import of a part of an export", function()
       { read(list(EMPTY_ETCD) .. list(ETCD)) })
   end)
 
-  it("offers the format etcd for records that have only a key and a value", function()
-    for _, text in ipairs { '[{"key":"YQ==","value":""}]', '{"key":"YQ==","value":null}' } do
-      assert.matches("give the format .*etcd", refusal(text))
-      assert.same({ a = "" }, (read(text, "etcd")))
-    end
+  it("offers the format etcd for a list of records that have only a key and a value", function()
+    local text <const> = '[{"key":"YQ==","value":""}]'
+    assert.matches("--format etcd", refusal(text), 1, true)
+    assert.same({ a = "" }, (read(text, "etcd")))
   end)
 
-  it("warns about base64 that can be meant as text, and stores the text", function()
+  it("refuses records with fields that an export never has if they can be base64, until a format is named", function()
     for text, keys in pairs {
       [EXPORT] = { ["db/host"] = "ZGIx", ["db/port"] = "NTQzMg==" },
       ['{"key":"a","flags":7,"value":"MQ=="}'] = { a = "MQ==|7" }, ['{"Key":"a","Value":"MQ=="}'] = { a = "MQ==" },
-      [indented '{"key":"a","value":"MQ=="}'] = { a = "MQ==" }, ['{"a":"MQ=="}'] = { a = "MQ==" },
       ['{"Key":"a","Value":"5432","ModifyIndex":5}'] = { a = "5432" },
-      ['{"Key":"a","Value":"db01","ModifyIndex":5}'] = { a = "db01" },
-      ['{"Key":"a","Value":"/var/log","ModifyIndex":5}'] = { a = "/var/log" },
-      ['{"Key":"a","Value":"Prod","ModifyIndex":5}'] = { a = "Prod" },
       ['{"key":"a","value":"INFO","mod_revision":5}'] = { a = "INFO" },
       ['{"key":"YQ==","mod_revision":2,"value":"a b"}'] = { ["YQ=="] = "a b" },
       ['{"key":"a","value":"1"}\n{"Key":"b","Value":"MQ==","ModifyIndex":5}'] = { a = "1", b = "MQ==" },
     } do
-      assert.same(keys, (read(text)))
-      assert.matches("^file: line %d: the .* look like base64, but are stored as text; ", notes_of(text))
+      assert.matches("fields of Consul or etcd; .* or pass %-%-format jsonl", refusal(text))
+      assert.same({ keys, "jsonl", {} }, { read(text, "jsonl") })
     end
-    assert.matches("give the format consul", notes_of(EXPORT))
     assert.same({ KEYS, "consul", {} }, { read(EXPORT, "consul") })
   end)
 
-  it("stores text without a warning if it is decoded, comes from kvctl, or has a named format", function()
+  it("stores text that is decoded, merely looks like base64, or has a named format", function()
     for _, text in ipairs {
       '{"Key":"a","Value":"MQ==","ModifyIndex":5}\n{"Key":"b","Value":"a b","ModifyIndex":6}',
       '{"key":"a","value":"MQ==","flags":0}\n{"key":"b","value":"a b","flags":0}',
       '{"key":"a","value_base64":"TVE9PQ==","ModifyIndex":5}', '[{"key":"a","value":"MQ==","modified":3}]',
+      indented '{"key":"a","value":"MQ=="}', '{"a":"MQ=="}',
       '{"a":"MQ==","key":"k","mod_revision":"2"}', (write("jsonl", { { "a", "MQ==" }, { "YQ==", "MQ==", "7" } })),
     } do
       assert.same({ "MQ==", "" }, { read(text).a, notes_of(text) }, text)
@@ -252,19 +298,20 @@ describe("an import of a part of an export", function()
 
   it("names the format json for a list of Consul whose values are already decoded", function()
     local text <const> = '[{"key":"a","flags":0,"value":"5432"}]'
-    assert.matches("give the format json", notes_of(text))
-    assert.matches("give the format json", refusal '[{"key":"a","flags":0,"value":"a b"}]')
+    assert.matches("--format json", refusal(text), 1, true)
+    assert.matches("--format json", refusal '[{"key":"a","flags":0,"value":"a b"}]', 1, true)
     assert.same({ { a = "5432" }, "json", {} }, { read(text, "json") })
     assert.equal("", notes_of(text, "consul") .. notes_of((write("consul", { { "a", "\xe7\x8d\xf6" } }))))
   end)
 
-  it("warns if the values are left out", function()
+  it("refuses a listing without values, also if the format is named", function()
     local full <const>, keys_only <const> = '{"kvs":' .. list(EMPTY_ETCD .. ETCD) .. "}", '{"kvs":[{"key":"Yg=="}]}'
     assert.equal("", notes_of(full) .. notes_of '[{"Key":"a","Flags":0,"Value":null}]')
     for _, text in ipairs { keys_only, full .. keys_only, list(EMPTY_ETCD) } do
-      assert.matches("--keys-only", notes_of(text), 1, true)
+      assert.matches("--keys-only", refusal(text), 1, true)
+      assert.matches("--keys-only", refusal(text, "etcd"), 1, true)
     end
-    assert.matches("the field value is missing", notes_of '[{"key":"a","flags":0}]')
+    assert.matches("the field value is missing", refusal('[{"key":"a","flags":0}]', "consul"))
   end)
 
   it("refuses other output of etcdctl and consul", function()
@@ -295,12 +342,12 @@ describe("an export", function()
   }
   local BYTES <const> = { "\0", "\xff\xfe", "\xfb\xef\xbe" } -- the base64 of the last one begins with a plus sign
 
-  for _, name in ipairs { "jsonl", "csv", "env", "consul" } do
+  for _, name in ipairs { "jsonl", "csv", "consul" } do
     it(("as %s is read back byte for byte"):format(name), function()
       for _, values in ipairs { TEXTS, table.move(BYTES, 1, #BYTES, #TEXTS + 1, { table.unpack(TEXTS) }) } do
         local entries <const>, expected <const> = {}, {}
         for i, value in ipairs(values) do
-          entries[i] = { name ~= "env" and i > 1 and TEXTS[i] or "app/k" .. i, value }
+          entries[i] = { i > 1 and TEXTS[i] or "app/k" .. i, value }
           expected[entries[i][1]] = value
         end
         assert.same({ expected, name, {} }, { read((write(name, entries))) })
@@ -314,6 +361,7 @@ describe("an export", function()
       ["A='x,key,value,y'\n"] = { A = "x,key,value,y" }, ["key,value,x=1\n"] = { ["key,value,x"] = "1" },
       ["HTTP/port=80\n"] = { ["HTTP/port"] = "80" }, ["//a=1\n"] = { ["//a"] = "1" },
       ["//a='\n{}'\n"] = { ["//a"] = "\n{}" }, ["A='it'\\''s'\n"] = { A = "it's" },
+      ["export \u{a0}a-b='\\\\x'\nB=$'\\x00'\n"] = { ["\u{a0}a-b"] = "\\\\x", B = "\0" },
       ["key,value\n\v,\n"] = { ["\v"] = "" },
     } do
       assert.same(keys, (read(text)))
@@ -325,36 +373,32 @@ describe("an export", function()
       (write("csv", { { "=a", "@b" }, { "+c", "\t=d" }, { "n", "-5" } })))
   end)
 
-  it("as .env gives a shell the exact values", function()
+  it("as sh gives a shell the exact values, and is read back", function()
     local entries <const>, script <const> = {}, {}
     for i, value in ipairs(TEXTS) do
       entries[i], script[i] = { "V" .. i, value }, ('printf "%%s\\0" "$V%d"'):format(i)
     end
-    local result <const> = process.run {
-      args = { "bash", "--norc" }, stdin = write("env", entries) .. table.concat(script, "\n"),
-    }
+    local text <const> = write("sh", entries)
+    local result <const> = process.run { args = { "bash", "--norc" }, stdin = text .. table.concat(script, "\n") }
     assert.same({ table.concat(TEXTS, "\0") .. "\0", "" }, { result.stdout, result.stderr })
-    assert.error_matches(function() write("env", { { "a;b", "1" } }) end, "the format env has no way to write this key")
+    assert.same(entries, (import_files.read(text)))
   end)
 
-  it("as .env makes a shell run nothing, and warns about each key that the shell does not get", function()
-    local dir <close> = directory.new()
-    local entries <const> = { { "UID", "x" }, { "NUL", "a\0b" }, { "CR", "a\rb" }, { "OPTIND", "1" }, { "A", "it's" } }
-    for _, key in ipairs { "max-conn", "pool.size", "./a", "1a", "ü", "-p", BOM .. "a" } do
-      entries[#entries + 1] = { key, "$(: >ran)" }
+  it("as .env has only the forms that bash and the dotenv libraries read alike", function()
+    assert.equal([[A=x=1]] .. "\n" .. [[B='C:\a $5 "b"']] .. "\n" .. [[C="it's!"]] .. "\nD='1\n2'\n",
+      (write("env", { { "A", "x=1" }, { "B", [[C:\a $5 "b"]] }, { "C", "it's!" }, { "D", "1\n2" } })))
+    for _, value in ipairs { [[\\files]], [[C:\]], "it's $5", "${HOME}", "a\rb", "\xff" } do
+      assert.error_matches(function() write("env", { { "A", value } }) end, '^"A": .*use %-%-format sh')
     end
-    local text <const>, warnings <const> = write("env", entries)
-    for _, entry in ipairs(entries) do
-      assert.equal(entry[1] ~= "OPTIND" and entry[1] ~= "A", warnings[entry[1]] ~= nil, entry[1])
-      assert.equal(entry[2], read(text)[entry[1]])
-    end
-    dir:write("keys.env", text)
-    local result <const> = process.run { args = { "bash", "--norc", "-c", '. ./keys.env; echo "$A"' }, cwd = dir.path,
-      env = { LC_ALL = "C" } }
-    assert.same({ "it's\n", { "keys.env" } }, { result.stdout, dir:names() })
-    assert.equal("", (result.stderr:gsub("[^\n]*export: [^\n]*\n", ""):gsub("[^\n]*readonly variable\n", "")))
-    for _, key in ipairs { "OPTIND", "OPTIND+", "RANDOM", "PS4", "PROMPT_COMMAND" } do
-      assert.error_matches(function() write("env", { { key, "a[$(: >ran)]" } }) end, '"' .. key .. '": ', 1, true)
+  end)
+
+  it("as .env or sh refuses each variable that a shell would not get, or would evaluate", function()
+    for _, name in ipairs { "env", "sh" } do
+      for _, key in ipairs { "max-conn", "a;b", "1a", "ü", "UID", "OPTIND", "OPTIND+", "PS4", "PROMPT_COMMAND" } do
+        assert.error_matches(function() write(name, { { key, "a[$(: >ran)]" } }) end, '"' .. key .. '": ', 1, true)
+      end
+      assert.error_matches(function() write(name, { { "A", "a\0b" } }) end, "cannot hold a NUL")
+      assert.equal("OPTIND=1\n", (write(name, { { "OPTIND", "1" } })))
     end
   end)
 end)

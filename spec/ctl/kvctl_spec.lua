@@ -63,7 +63,8 @@ describe("the command line of kvctl", function()
       del = "either KEY or --prefix", ["del a --prefix b"] = "either KEY or --prefix",
       ["del --prefix a --if-match 3"] = "a condition needs a single key", ["lock a"] = "expected NAME -- COMMAND",
       ["import f --prune"] = "--prune: expected --prefix",
-      ["export -o csv"] = "with --format", ["export --format xml"] = "expected one of jsonl, csv, env, consul",
+      ["import f --prefix p --prune --keep-existing"] = "expected either --prune or --keep-existing",
+      ["export -o csv"] = "with --format", ["export --format xml"] = "expected one of jsonl, csv, env, sh, consul",
       ["ls --endpoints h"] = "--endpoints: expected HOST:PORT", ["backup d --keep 0"] = "--keep: expected an integer",
     } do
       local list <const> = {}

@@ -44,21 +44,28 @@ describe("kvctl", function()
     end
   end)
 
-  it("exports several pages of the past, and warns of the TTLs that the keys had #long", function()
+  it("exports several pages of the past, with the shortest TTL for a lease that has ended #long", function()
     local entries <const> = { { key = "ttl", value = "", ttl_ms = 3600000 } }
     for i = 2, 10001 do entries[i] = { key = "k" .. i, value = "" } end
     local index <const>, before <const> = c:mput(entries).index, output "export"
     assert(c:delete_prefix("k").ok and c:delete("ttl").ok)
     local result <const> = run("export --at " .. index)
-    assert.equal(before, result.stdout)
-    assert.matches("have a TTL", result.stderr)
+    assert.is_true(before:gsub('"ttl_ms":%d+', '"ttl_ms":500') == result.stdout)
   end)
 
-  it("warns that an export of the past lacks Consul's flags", function()
+  it("exports the flags of the past if the key is unchanged, and otherwise fails", function()
     assert.equal(200, c:http("PUT", "/v1/kv/a?flags=7", { body = "1" }).status)
-    local result <const> = run("export --at " .. c:get("a").modified)
-    assert.same({ 0, '{"key":"a","value":"1"}\n' }, { result.code, result.stdout })
-    assert.matches("omits Consul's flags", result.stderr)
+    local line <const> = "export --at " .. c:get("a").modified
+    local result <const> = run(line)
+    assert.same({ 0, '{"key":"a","value":"1","flags":7}\n', "" }, { result.code, result.stdout, result.stderr })
+    assert.equal(200, c:http("PUT", "/v1/kv/a?flags=8", { body = "2" }).status)
+    assert.matches("or pass --no-flags", run(line).stderr, 1, true)
+    assert.equal('{"key":"a","value":"1"}\n', output(line .. " --no-flags"))
+  end)
+
+  it("fails if the prefix of an export has no keys, and looks like a file", function()
+    assert.same({ 1, 0, 0 }, { run("export keys.jsonl").code, run("export --prefix keys.jsonl").code,
+      run("export none/").code })
   end)
 
   it("passes on the replaced values with watch --previous", function()

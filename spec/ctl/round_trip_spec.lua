@@ -1,17 +1,21 @@
 -- Tests with random keys and values that files come back as they went out, and that the work is linear in their size.
 local effort = require "spec.support.effort"
+local formats = require "kvserver.admin.transfer.formats"
+local httpclient = require "kvserver.httpclient"
 local import_files = require "spec.support.import_files"
 local seeded = require "spec.support.seeded"
 local sorter = require "kvserver.admin.transfer.sorter"
 local task = require "kvserver.task"
 local transfer_world = require "spec.support.transfer_world"
 
-local FORMATS <const> = { "jsonl", "csv", "env", "consul" }
+local FORMATS <const> = { "jsonl", "csv", "env", "sh", "consul" }
+local PAUSE_MS <const> = 100
 -- Pieces that mean something in one of the formats, or at the beginning of another kind of file.
 local NAME_PIECES <const> = {
   "a", "B", "_", "1", "key", "value", "name", "sep", "export", "format", "kvs", "header", "OPTIND", "HTTP/", "/", "//",
   ".", "..", ",", ":", "-", "+", "@", "%", "%2F", "ü", "\u{feff}", "\u{a0}", "\u{2028}", "“",
 }
+local VARIABLE_PIECES <const> = { "a", "B", "_x", "key", "value", "name", "sep", "export", "format" }
 local KEY_PIECES <const> = {
   " ", "\t", "\n", "\r", "\r\n", "\v", "\f", "\1", "\127", "=", "#", "?", ";", "|", "'", '"', "`", "```", "\\", "\\n",
   "$", "${a}", "$'", "!", "{", "}", "[", "]", "<a", "&", "-5", "id,name,value", "\nkey,value\n", '{"key":"a"}', "MQ==",
@@ -25,73 +29,104 @@ local function text_of(random, pieces, count_min)
   return table.concat(parts)
 end
 
--- Returns a sorted list of entries with different keys. In half of the lists, .env can write nearly all keys.
+-- Returns a sorted list of entries with different keys. Each list has its own kinds of keys, values and marks, so that
+-- each format can express many of the lists.
 local function entries_of(random, count)
-  local key_pieces <const> = random.pick { NAME_PIECES, KEY_PIECES }
+  local key_pieces <const> = random.pick { VARIABLE_PIECES, VARIABLE_PIECES, NAME_PIECES, KEY_PIECES }
   local value_pieces <const> = random.pick { NAME_PIECES, KEY_PIECES, VALUE_PIECES }
+  local has_flags <const>, has_ttls <const> = random.chance(25), random.chance(25)
   local entries <const>, seen <const> = {}, {}
   while #entries < count do
-    local key <const> = text_of(random, key_pieces, 1)
-    local value <const> = random.chance(3) and random.bytes(random.int(1, 300)) or text_of(random, value_pieces, 0)
-    entries[#entries + 1], seen[key] = not seen[key] and { key, value } or nil, true
+    local entry <const> = { text_of(random, key_pieces, 1), text_of(random, value_pieces, 0) }
+    if value_pieces == VALUE_PIECES and random.chance(10) then entry[2] = random.bytes(random.int(1, 300)) end
+    if has_flags and random.chance(40) then
+      entry[3] = random.pick { "1", "42", "18446744073709551615" }
+    elseif has_ttls and random.chance(60) then
+      entry[4] = tostring(random.int(600000, 315360000000))
+    end
+    entries[#entries + 1], seen[entry[1]] = not seen[entry[1]] and entry or nil, true
   end
   table.sort(entries, function(a, b) return a[1] < b[1] end)
   return entries
 end
 
--- Asserts that an error is the refusal of .env, and names a key that it refuses on its own.
-local function assert_names_key(name, entries, why)
-  assert.equal("env", name, why)
-  for _, entry in ipairs(entries) do
-    local ok <const>, refusal <const> = pcall(import_files.write, name, { entry })
-    if not ok then
-      assert.matches(entry[1]:match "^[%w_]*", refusal, 1, true)
-      return assert.equal(refusal, why)
-    end
+-- The table "What a format cannot express" of reference/file-formats.md.
+local function can_express(name, key, value, flags, ttl_ms)
+  if name == "jsonl" or name == "csv" then return true end
+  if name == "consul" then return not ttl_ms end
+  if flags or ttl_ms or not key:find "^[%a_][%w_]*$" or value:find "\0" then return false end
+  if key == "_" or key == "OPTIND" and value:find "%D" then return false end
+  if name == "sh" then return true end
+  if not utf8.len(value) or value:find "\r" or value:find "%${" or value:find "\\\\" or value:find "\\$" then
+    return false
   end
-  error("no key is refused: " .. why)
+  return not (value:find "'" and value:find '["$`\\]')
+end
+
+local function can_express_all(name, entries)
+  for _, entry in ipairs(entries) do
+    if not can_express(name, table.unpack(entry, 1, 4)) then return false end
+  end
+  return true
 end
 
 describe("random keys and values", function()
   for _, name in ipairs(FORMATS) do
     it(("come back from a file in the format %s, which is recognized"):format(name), seeded.run(function(random)
-      local rounds <const>, accepted = effort.choose(400, 2000), 0
+      local format <const>, rounds <const>, accepted = formats.by_name[name], effort.choose(400, 2000), 0
       for _ = 1, rounds do
         local entries <const> = entries_of(random, random.int(1, 3))
+        for _, entry in ipairs(entries) do
+          entry[3], entry[4] = format.has_flags and entry[3] or nil, format.has_ttl and entry[4] or nil
+        end
         local ok <const>, text <const> = pcall(import_files.write, name, entries)
+        assert.equal(can_express_all(name, entries), ok, text)
         if ok then
           accepted = accepted + 1
-          assert.same({ entries, name }, { table.unpack({ import_files.read(text) }, 1, 2) }, text)
-        else
-          assert_names_key(name, entries, text)
+          assert.same({ entries, name == "sh" and "env" or name }, { table.unpack({ import_files.read(text) }, 1, 2) },
+            text)
         end
       end
-      assert.is_true(accepted > 0.4 * rounds)
+      assert.is_true(accepted > 0.3 * rounds)
     end))
   end
 
-  it("survive an export from a cluster and an import in each format #long", seeded.run(function(random)
-    local w <close> = transfer_world.open()
-    sorter.RUN_BYTES = 1000
-    for round = 1, 12 do
-      local entries <const> = entries_of(random, 20)
-      local from <const> = ("%s(%d)"):format(text_of(random, KEY_PIECES, 0), round)
-      local stored <const> = {}
-      for _, entry in ipairs(entries) do stored[from .. entry[1]] = entry[2] end
-      assert.is_true(w.node:http():mput(stored).ok)
-      for _, name in ipairs(FORMATS) do
-        local ok <const>, text <const> = pcall(w.export, w, { prefix = from, strip_prefix = true, format = name })
-        if ok then
-          w:import("stale=1\n", { prefix = "to/", prune = true })
-          local result <const> = w:import(text, { prefix = "to/", prune = true })
-          assert.same({ name, #entries, { "to/stale" } }, { result.format, #result.added, result.removed })
-          for _, entry in ipairs(entries) do assert.equal(entry[2], w.node:http():get("to/" .. entry[1]).value) end
-        else
-          assert_names_key(name, entries, text)
+  -- Asserts that exactly these entries are stored below a prefix. Since `start_ms`, their TTLs have been running.
+  local function assert_stored(w, prefix, entries, start_ms)
+    local c <const> = w.node:http()
+    assert.equal(#entries, #c:scan({ prefix = prefix }).entries)
+    for _, entry in ipairs(entries) do
+      local found <const> = c:get(prefix .. entry[1])
+      local in_consul <const> = c:http("GET", "/v1/kv/" .. httpclient.percent_encode(prefix .. entry[1]))
+      assert.same({ entry[2], entry[3] or "0", entry[4] ~= nil },
+        { found.value, in_consul.body:match ',"Flags":(%d+),', found.lease ~= nil })
+      local lost_ms <const> = entry[4] and tonumber(entry[4]) - found.expires_in_ms or PAUSE_MS
+      assert.is_true(lost_ms >= PAUSE_MS and lost_ms <= task.now_ms() - start_ms + 1, lost_ms)
+    end
+  end
+
+  it("with flags and TTLs survive an export and an import, unless the format cannot express them #long",
+    seeded.run(function(random)
+      local w <close>, accepted <const> = transfer_world.open(), {}
+      sorter.RUN_BYTES = 1000
+      for round = 1, 60 do
+        local entries <const> = entries_of(random, random.pick { 1, 2, 3, 20 })
+        local from <const>, start_ms <const> = ("%s(%d)"):format(text_of(random, KEY_PIECES, 0), round), task.now_ms()
+        w:import(import_files.write("jsonl", entries), { prefix = from })
+        task.sleep(PAUSE_MS)
+        for _, name in ipairs(FORMATS) do
+          local ok <const>, text <const> = pcall(w.export, w, { prefix = from, strip_prefix = true, format = name })
+          assert.equal(can_express_all(name, entries), ok, text)
+          if ok then
+            accepted[name] = true
+            w:import("stale=1\n", { prefix = "to/", prune = true })
+            assert.same({ "to/stale" }, w:import(text, { prefix = "to/", prune = true }).removed)
+            assert_stored(w, "to/", entries, start_ms)
+          end
         end
       end
-    end
-  end))
+      assert.same({ jsonl = true, csv = true, env = true, sh = true, consul = true }, accepted)
+    end))
 end)
 
 describe("the sorter", function()
@@ -132,7 +167,7 @@ describe("the work of the readers and writers", function()
     local yield <const> = task.yield
     finally(function() task.yield = yield end)
     function task.yield() end
-    for _, name in ipairs(FORMATS) do
+    for _, name in ipairs { "jsonl", "csv", "sh", "consul" } do
       for _, piece in ipairs { "'$", '"', "\n", "\r\n", "\\", "\1", "\xff", " ", ",", "#", false } do
         local function round_trip(count)
           local entries <const> = { { "a", (piece or ""):rep(count) } }

@@ -1,5 +1,6 @@
 -- Tests the admin commands `import` and `export` on clusters in this process, in virtual time.
 local link = require "kvserver.admin.transfer.link"
+local listing = require "kvserver.admin.transfer.listing"
 local sorter = require "kvserver.admin.transfer.sorter"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
@@ -28,14 +29,38 @@ describe("import and export", function()
     assert.same({}, w.warnings)
   end)
 
-  it("warn about flags and TTLs that an export lacks", function()
+  it("keep flags and TTLs, or fail unless the user gives them up", function()
     local w <close> = world()
-    w:import "key,value,flags,ttl_ms\na,1,7,\nb,2,,600000\n"
+    w:import "key,value,flags,ttl_ms\na,1,7,\nb,2,,600000\nc,3,,900\n"
     assert.equal(600000, w.node:http():lease(w.node:http():get("b").lease).ttl_ms)
-    w:export { prefix = "a" }
-    assert.same({}, w.warnings)
-    assert.equal("key,value\na,1\nb,2\n", w:export { format = "csv" })
-    assert.matches("^the format csv has no flags.*\nsome of the keys have a TTL", table.concat(w.warnings, "\n"))
+    task.sleep(500)
+    assert.matches("^key,value,flags,ttl_ms\na,1,7,\nb,2,,599%d%d%d\nc,3,,500\n$", w:export { format = "csv" })
+    assert.equal('{"key":"b","value":"2","ttl_ms":600000}\n', w:export { prefix = "b", at = w:last_index() })
+    assert.error_matches(function() w:export { format = "consul" } end, '^"b": the key expires.* %-%-no%-ttl')
+    assert.error_matches(function() w:export { format = "env", no_ttl = true } end, '^"a": .* %-%-no%-flags')
+    assert.equal("a=1\nb=2\nc=3\n", w:export { format = "env", no_ttl = true, no_flags = true })
+    w:import(w:export { prefix = "b" }, { no_ttl = true })
+    assert.same({ '{"key":"b","value":"2"}\n', {} }, { w:export { prefix = "b" }, w.warnings })
+  end)
+
+  it("keep a key expiring whose lease ends while the export runs", function()
+    local w <close> = world()
+    w:import "key,value,ttl_ms\na,1,600000\nb,2,600000\n"
+    local download <const> = listing.download
+    finally(function() listing.download = download end)
+    function listing.download(...)
+      local index <const>, moment <const> = download(...)
+      assert(w.node:http():delete("a").ok and w.node:http():put("b", "3").ok)
+      return index, moment
+    end
+    assert.equal("key,value,ttl_ms\na,1,500\nb,2,500\n", w:export { format = "csv" })
+  end)
+
+  it("leave out the empty key that marks the stripped folder", function()
+    local w <close> = world()
+    w:import '{"app/":"","app/A":"1","db/":"x"}'
+    assert.equal("A=1\n", w:export { prefix = "app/", strip_prefix = true, format = "env" })
+    assert.error_matches(function() w:export { prefix = "db/", strip_prefix = true } end, "this key has a value")
   end)
 
   it("survive the crash of the leader between two batches", function()
@@ -83,6 +108,44 @@ describe("an import", function()
       'line 51: the key "k00007" already has another value in line 7')
     assert.equal(50, w:import(good .. good, { dry_run = true }).keys)
     assert.equal("", w:export())
+  end)
+
+  it("refuses keys with leases in any format, unless they may become permanent", function()
+    local w <close> = world()
+    for text, format in pairs {
+      ['{"key":"a","value":"1","lease":7}'] = "jsonl", ["key,value,expires_in_ms\na,1,900\n"] = "csv",
+      ['{"kvs":[{"key":"YQ==","value":"MQ==","lease":7}]}'] = "etcd",
+      ['[{"Key":"a","Flags":0,"Value":"MQ==","Session":"s"}]'] = "consul",
+    } do
+      w:assert_refused(text, "pass --no-ttl", { format = format })
+      assert.equal(1, w:import(text, { no_ttl = true }).keys)
+    end
+  end)
+
+  it("refuses two paths of a tree with one name, even if their values are equal", function()
+    local w <close> = world()
+    w:assert_refused('{"a":{"b":1},\n"a/b":1}', 'line 2: another path in line 1 also has the name "a/b"',
+      { format = "tree" })
+  end)
+
+  it("that keeps existing keys writes only missing ones, also if another client creates them meanwhile", function()
+    local w <close> = world()
+    w:import "a=old\n"
+    local text <const> = "key,value,flags,ttl_ms\na,1,,\nb,2,,\nc,3,,600000\nd,4,7,\ne,5,7,\nf,6,,\nf,6,,\n"
+    assert.same({ "b", "c", "d", "e", "f" }, w:import(text, { keep_existing = true, dry_run = true }).added)
+    w:assert_refused(text, "expected either prune or keep_existing",
+      { keep_existing = true, prune = true, prefix = "p" })
+    local download <const> = listing.download
+    finally(function() listing.download = download end)
+    function listing.download(node, prefix, file)
+      local index <const>, moment <const> = download(node, prefix, file)
+      if prefix == "f" then assert(w.node:http():mput({ b = "other", d = "other" }).ok) end
+      return index, moment
+    end
+    assert.same({ keys = 6, format = "csv", added = { "c", "e", "f" }, changed = {}, removed = {} },
+      w:import(text, { keep_existing = true }))
+    assert.matches("^key,value,flags,ttl_ms\na,old,,\nb,other,,\nc,3,,%d+\nd,other,,\ne,5,7,\nf,6,,\n$",
+      w:export { format = "csv" })
   end)
 
   it("writes nothing if the token may not write one of the keys", function()
@@ -209,8 +272,8 @@ describe("pruning", function()
     end
     w:assert_refused('{"key":"a","value":"1"}\n{"key":"b","val', "line 2: invalid JSON", PRUNE)
     w:assert_refused(w:export(), 'the keys already begin with "p/"', PRUNE)
-    w:import("a=1", { prefix = "p/", prune = true, dry_run = true })
-    assert.matches("line 1: the last line has no end", w.warnings[1], 1, true)
+    w:assert_refused("a=1\nb=", "line 2: the last line has no end", { prefix = "p/", prune = true, format = "env" })
+    assert.same({ "p/b" }, w:import('{"a":"1"}', PRUNE).removed)
   end)
 
   it("refuses a prefix whose / was forgotten, but accepts other prefixes without a /", function()
@@ -249,18 +312,11 @@ describe("an export", function()
     assert.equal(assert(text:match "^a=(%d+)\n"), text:match "\nz=(%d+)\n$")
   end)
 
-  it("as .env names the keys that a shell cannot read", function()
-    local w <close> = world()
-    w:import "HOST=a\nmax-conn=1\npool.size=2\n"
-    assert.equal("HOST=a\nexport max-conn=1\nexport pool.size=2\n", w:export { format = "env" })
-    assert.matches('^"max%-conn" and 1 more: a shell cannot read this export[^\n]*$', table.concat(w.warnings, "\n"))
-  end)
-
   it("leaves the old file if a key does not fit the format", function()
     local w <close> = world()
     w:import '{"a":"1","b c":"2"}'
     w.dir:write("out", "old")
-    assert.error_matches(function() w:export { format = "env" } end, '"b c": the format env has no way')
+    assert.error_matches(function() w:export { format = "env" } end, '"b c": .* name of a variable')
     assert.same({ "old", { "in", "out" } }, { w.dir:read "out", w.dir:names() })
   end)
 end)

@@ -3,7 +3,7 @@
 -- - Each reader, and the recognition of the format, accepts the input or refuses it with a message about the file.
 -- - The result does not depend on where the blocks of the file end.
 -- - What a reader has accepted, and the input itself as keys and values, comes back from an export in each format.
---   The format is recognized. Only .env may refuse a key.
+--   The format is recognized. Only env and sh may refuse a key.
 
 -- The fuzzer has no event loop, and the readers need one only to let other tasks run.
 package.loaded["kvserver.task"], package.loaded.luv = { yield = function() end }, {}
@@ -14,8 +14,8 @@ local spool = require "kvserver.admin.transfer.spool"
 local types = require "kvserver.types"
 
 local BLOCK_BYTES <const> = spool.BLOCK_BYTES
-local READ <const>, WRITTEN <const> = { "jsonl", "json", "consul", "etcd", "csv", "env" },
-  { "jsonl", "consul", "csv", "env" }
+local READ <const>, WRITTEN <const> = { "jsonl", "json", "tree", "consul", "etcd", "csv", "env" },
+  { "jsonl", "consul", "csv", "env", "sh" }
 
 -- Returns the entries and the format; nil if the file is refused.
 local function read(text, name, block_bytes)
@@ -44,9 +44,10 @@ local function check_exports(entries)
     local ok <const>, text <const> = pcall(import_files.write, name, valid)
     if ok then
       local again <const>, found <const> = read(text)
-      check_same(valid, found == name and again, formats.by_name[name].has_flags, "an export changes: " .. text)
+      check_same(valid, found == (name == "sh" and "env" or name) and again,
+        formats.by_name[name].has_flags, "an export changes: " .. text)
     else
-      assert(name == "env" and text:find "use the format jsonl$", text)
+      assert((name == "env" or name == "sh") and text:find "%-%-format jsonl$", text)
     end
   end
 end

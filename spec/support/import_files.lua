@@ -3,7 +3,7 @@
 --     local entries, name, notes = import_files.read "A=1\n"   --> { { "A", "1" } }, "env", {}
 --     import_files.write("csv", entries)                        --> "key,value\nA,1\n"
 --
--- An entry is a list of a key, its value, and optionally its flags.
+-- An entry is a list of a key, its value, and optionally its flags and its TTL, both as digits.
 local arguments = require "kvserver.base.arguments"
 local formats = require "kvserver.admin.transfer.formats"
 local source = require "kvserver.admin.transfer.source"
@@ -37,15 +37,15 @@ function M.read(text, name)
   function arguments.warn(note) notes[#notes + 1] = note end
   local input <const> = source.of(stream_of(text), "file")
   name = formats.recognize(input, name)
-  formats.by_name[name].read(input, function(_, key, value, flags) entries[#entries + 1] = { key, value, flags } end)
+  formats.by_name[name].read(input, function(_, ...) entries[#entries + 1] = { ... } end)
   return entries, name, notes
 end
 
 local function write(format, entries)
   local parts <const>, warnings <const> = {}, {}
   for i, entry in ipairs(entries) do
-    parts[i], warnings[entry[1]] = format.entry(entry[1], entry[2], entry[3], i)
-    if not parts[i] then return write(format.fallback, entries) end
+    parts[i], warnings[entry[1]] = format.entry(entry[1], entry[2], entry[3], entry[4], i)
+    if not parts[i] then return write(warnings[entry[1]], entries) end
   end
   return (format.first or "") .. table.concat(parts) .. (format.last and format.last(#entries) or ""), warnings
 end

@@ -10,8 +10,9 @@ local texts = require "kvserver.base.texts"
 local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
 
 local PATH <const> = required("path", "string")
-local EXPORTED <const> = { choices = { "jsonl", "csv", "env", "consul" } }
-local IMPORTED <const> = { choices = { "jsonl", "csv", "env", "consul", "etcd", "json" } }
+local EXPORTED <const> = { choices = { "jsonl", "csv", "env", "sh", "consul" } }
+local IMPORTED <const> = { choices = { "jsonl", "csv", "env", "sh", "consul", "etcd", "json", "tree" } }
+local FILE_ENDINGS <const> = { jsonl = true, ndjson = true, json = true, csv = true, env = true, sh = true }
 local BACKUP <const> = { columns = { "path", "bytes", "index", "keys", "deleted" } }
 
 -- The lists in the result of an import, with the words for a key in the real run and in a dry run.
@@ -44,11 +45,13 @@ return {
     name = "export", output = "part",
     takes = { PATH, with {
       prefix = "string", strip_prefix = "boolean", format = EXPORTED, at = saved.POINT, from = "string",
+      no_ttl = "boolean", no_flags = "boolean",
     } },
     summary = "Writes keys and values to a file, as they are at one moment",
-    help = "format: jsonl (default), csv, env or consul. The file appears only when it is complete. It has no TTLs. "
-      .. "at: the log index of the moment; such an export lacks Consul's flags. from: read a backup, or the "
-      .. "directory of kvctl backup --follow, instead of the cluster; at can then be a time, and the flags stay.",
+    help = "format: jsonl (default), csv, env, sh or consul. The file appears only when it is complete. The export "
+      .. "fails if the format cannot express a TTL or Consul's flags; no_ttl and no_flags leave them out. at: the log "
+      .. "index of the moment. from: read a backup, or the directory of kvctl backup --follow, instead of the "
+      .. "cluster; at can then be a time.",
     returns = "a record with the number of keys, and the log index of the moment",
     example = "export('/var/backups/keys.jsonl', { prefix = 'greet' })",
     columns = { "keys", "format", "index" },
@@ -60,13 +63,14 @@ return {
     kvctl = {
       parameters = { optional("prefix", "string") }, is_bulk = true,
       options = {
-        format = "The format: jsonl (default), csv, env or consul", prefix = "The same as PREFIX",
+        format = "The format: jsonl (default), csv, env, sh or consul", prefix = "The same as PREFIX",
         strip_prefix = "Write the keys without PREFIX", at = false, from = false,
+        no_ttl = "Write keys that expire as permanent keys", no_flags = "Leave out Consul's flags",
       },
       more_flags = { saved.AT, saved.FROM },
       summary = "Prints keys and values, as they are at one moment",
-      help = "kvctl import gives back the same bytes. An export has no TTLs; only jsonl and consul have Consul's "
-        .. "flags, and with --at only together with --from.",
+      help = "kvctl import gives back the same bytes. The export fails if its format cannot express a key, a value, a "
+        .. "TTL or Consul's flags; jsonl expresses everything.",
       check = function(call)
         if call.given.format then return "-o: choose the format of an export with --format" end
         return common.check_prefix(call) or saved.check(call)
@@ -74,19 +78,28 @@ return {
       run = function(shell, call)
         local prefix <const> = call.options.prefix or ""
         if shell:call("export", "-", call.options).keys > 0 or prefix == "" then return end
-        arguments.warn(("export: no key begins with %s; to write a file, use kvctl export [PREFIX] >FILE")
-          :format(spelling.quote(prefix)))
+        local text <const> = ("no key begins with %s; to write a file, use kvctl export [PREFIX] >FILE"):format(
+          spelling.quote(prefix))
+        if call.values[1] and FILE_ENDINGS[prefix:match "%.(%l+)$"] then
+          error(text .. "; if this is the prefix, pass it with --prefix", 0)
+        end
+        arguments.warn("export: " .. text)
       end,
     },
   },
   {
     name = "import", writes = true,
-    takes = { PATH, with { prefix = "string", format = IMPORTED, dry_run = "boolean", prune = "boolean" } },
+    takes = { PATH, with {
+      prefix = "string", format = IMPORTED, dry_run = "boolean", prune = "boolean", keep_existing = "boolean",
+      no_ttl = "boolean",
+    } },
     summary = "Sets the keys that a file lists",
     help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and Consul and etcd exports. It checks "
       .. "the whole file before it writes. prefix is put before each key. With dry_run, nothing is written. With "
-      .. "prune, the keys below prefix that the file lacks are removed, and unchanged keys are not written.",
-    returns = "a record with the number of keys and the format; with dry_run or prune, also the keys that differ",
+      .. "prune, the keys below prefix that the file lacks are removed, and unchanged keys are not written. With "
+      .. "keep_existing, only missing keys are written. With no_ttl, all keys become permanent. Nested JSON needs "
+      .. "format = 'tree'.",
+    returns = "a record with the number of keys and the format; with dry_run, prune or keep_existing, also the changes",
     example = "import('/var/backups/keys.jsonl', { prefix = 'copy/' })",
     columns = { "keys", "format", "added", "changed", "removed" },
     in_console = function(...) return require("kvserver.admin.transfer.import").run(...) end,
@@ -96,11 +109,16 @@ return {
         prefix = "Put this text before each key",
         dry_run = "Check the file, and list the keys that would be added, changed and removed; write nothing",
         prune = "Remove the keys below --prefix that the file lacks, and write only the keys that differ",
-        format = "The format, if the command cannot recognize it: jsonl, csv, env, consul, etcd or json",
+        keep_existing = "Write only the keys that do not exist",
+        no_ttl = "Make all keys permanent, also those with a TTL, a lease or a session in the file",
+        format = "How to read the file: jsonl, csv, env, sh, consul, etcd, json, or tree for nested JSON",
       },
       help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and the output of `consul kv export` and "
         .. "`etcdctl get -w json`. It checks the whole file before it writes. An interrupted import can be repeated.",
       check = function(call)
+        if call.options.prune and call.options.keep_existing then
+          return "expected either --prune or --keep-existing"
+        end
         if call.options.prune and (call.options.prefix or "") == "" then
           return "--prune: expected --prefix with a text that is not empty; all other keys below it are removed"
         end
@@ -115,8 +133,9 @@ return {
             shell:print(("%s %s"):format(word, texts.terminal(spelling.to_word(key))))
           end
         end
-        shell:print(("%s %s (%s)"):format(call.options.dry_run and "would import" or "imported", keys_text(result.keys),
-          result.format))
+        local kept <const> = call.options.keep_existing and result.keys - #result.added or 0
+        shell:print(("%s %s (%s)%s"):format(call.options.dry_run and "would import" or "imported",
+          keys_text(result.keys - kept), result.format, kept > 0 and ("; %d already existed"):format(kept) or ""))
       end,
     },
   },

@@ -138,9 +138,10 @@ function State:get(key)
   return entry and entry.key == key and entry or { err_code = "not_found" }
 end
 
---- Iterates over the keys with a prefix. Sets the field `has_leases` if one of them has a TTL or a lease.
+--- Iterates over the keys with a prefix.
 -- @tparam string prefix
--- @treturn function returns a key, its value, and its flags as digits (nil if they are 0)
+-- @treturn function returns a key, its value, its flags as digits (nil if they are 0), and the whole TTL of its
+--   lease in milliseconds (nil without a lease)
 function State:entries(prefix)
   local page, at = page_of(self, { prefix = prefix }), 0
   return function()
@@ -149,8 +150,9 @@ function State:entries(prefix)
     end
     local entry <const> = page.entries[at + 1]
     if not entry then return nil end
-    at, self.has_leases = at + 1, self.has_leases or entry.lease ~= nil
-    return entry.key, entry.value, entry.flags and ("%u"):format(entry.flags)
+    at = at + 1
+    local ttl_ms <const> = entry.lease and (self.replica:lease_ttl_ms(entry.lease) or 0)
+    return entry.key, entry.value, entry.flags and ("%u"):format(entry.flags), ttl_ms
   end
 end
 

@@ -25,9 +25,10 @@ local Comparison = {}
 Comparison.__index = Comparison
 
 --- Begins a comparison.
+-- @tparam[opt] boolean has_unique_keys true: the file must not repeat a key, even with the same value
 -- @return the comparison, a `<close>` value
-function M.open()
-  return setmetatable({ records = sorter.open() }, Comparison)
+function M.open(has_unique_keys)
+  return setmetatable({ records = sorter.open(), has_unique_keys = has_unique_keys }, Comparison)
 end
 
 function Comparison:__close()
@@ -99,7 +100,10 @@ function Comparison:each(input)
     while true do
       following, origin, line, hash, position = next_fields()
       if following ~= key then return key, change, first_position end
-      if origin == IN_FILE and hash ~= first_hash then
+      if origin == IN_FILE and self.has_unique_keys then
+        input:fail(line, "another path in line %d also has the name %s; rename one of them", first_line,
+          spelling.quote(spelling.of(key)))
+      elseif origin == IN_FILE and hash ~= first_hash then
         input:fail(line, "the key %s already has another value in line %d; remove one of them",
           spelling.quote(spelling.of(key)), first_line)
       elseif origin ~= IN_FILE and change ~= "removed" then

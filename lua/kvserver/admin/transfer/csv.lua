@@ -5,8 +5,9 @@
 --     sum,'=1+1
 --
 -- The header names the columns, in any order and letter case, and shows the separator. An apostrophe keeps a formula
--- text; an import removes it. Values that are not text are in a third column, value_base64.
+-- text; an import removes it. An export has the columns value_base64, flags and ttl_ms only if a key needs them.
 local json_formats = require "kvserver.admin.transfer.json_formats"
+local source = require "kvserver.admin.transfer.source"
 local spelling = require "kvserver.base.spelling"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
@@ -20,10 +21,12 @@ local SPECIAL_STARTS <const> = {} -- the first bytes of formulas and comments
 for _, first in ipairs { byte("=+-@'# \v\f", 1, -1) } do SPECIAL_STARTS[first] = true end
 local SEPARATORS <const> = { ",", ";", "\t", "|" }
 local TITLE_LINES_MAX <const> = 100
-local CELL_BYTES_MAX <const> = 33 << 20 -- fits the largest value, even if it has only quotes
+local HEADER_BYTES_MAX <const>, CELLS_MAX <const> = 1 << 20, 16384 -- a spreadsheet has no more columns
+local CELL_BYTES_MAX <const> = 22 << 20 -- fits the largest value in base64
 local NAMES <const> = {
   key = "key", keys = "key", name = "name", variable = "name", value = "value", values = "value",
   value_base64 = "value_base64", flags = "flags", ttl_ms = "ttl_ms", created = "history", modified = "history",
+  lease = "lease", expires_in_ms = "expires_in_ms",
 }
 
 -- ---- formulas ----
@@ -58,20 +61,25 @@ end
 -- Reads a quoted cell, which can have several lines. `at` is the position after the opening quote. Returns the cell,
 -- the line in which it ends, the position after the closing quote, and that line's end; nil if the cell has no end.
 local function read_quoted(text, at, ending, next_line)
-  local parts <const>, bytes = {}, 0
+  local quote = find(text, '"', at, true)
+  if quote and byte(text, quote + 1) ~= QUOTE then return text:sub(at, quote - 1), text, quote + 1, ending end
+  local add <const>, collected <const> = source.collector()
   while true do
-    local quote <const> = find(text, '"', at, true)
     if not quote then
-      parts[#parts + 1], bytes = text:sub(at) .. ending, bytes + #text + #ending
-      local following <const>, _, its_ending = next_line()
-      if not following or bytes > CELL_BYTES_MAX then return nil end
+      local following, _, its_ending
+      if #text - at < CELL_BYTES_MAX and add(text:sub(at) .. ending) <= CELL_BYTES_MAX then
+        following, _, its_ending = next_line()
+      end
+      if not following then return nil end
       text, at, ending = following, 1, its_ending
     elseif byte(text, quote + 1) == QUOTE then
-      parts[#parts + 1], at = text:sub(at, quote), quote + 2
+      if add(text:sub(at, quote)) > CELL_BYTES_MAX then return nil end
+      at = quote + 2
     else
-      parts[#parts + 1] = text:sub(at, quote - 1)
-      return table.concat(parts), text, quote + 1, ending
+      add(text:sub(at, quote - 1))
+      return collected(), text, quote + 1, ending
     end
+    quote = find(text, '"', at, true)
   end
 end
 
@@ -98,6 +106,7 @@ local function split(text, ending, layout, next_line)
     end
     cells[#cells + 1] = cell
     if not stop then return cells, quoted end
+    if #cells == CELLS_MAX then return nil, ("expected at most %d cells in a row"):format(CELLS_MAX) end
     at = stop + 1
   end
 end
@@ -108,6 +117,7 @@ local function no_more_lines() end
 -- @tparam string text the line
 -- @treturn ?table `separator`, `cells`, and the position of each column, such as `key`
 function M.header(text)
+  if #text > HEADER_BYTES_MAX then return nil end
   for _, separator in ipairs(SEPARATORS) do
     local layout <const> = { separator = separator, is_padded = true }
     layout.cells = split(text, "", layout, no_more_lines) or {}
@@ -149,7 +159,8 @@ local function read_header(input, next_line)
     end
     if #titles > TITLE_LINES_MAX then break end
   end
-  input:fail(titles[1] and titles[1][1] or 1, "expected a header that names the columns; add the line key,value")
+  input:fail(titles[1] and titles[1][1] or 1, "expected a header with the columns key and value; rename these "
+    .. "columns, or if the file has no header, begin it with key,value")
 end
 
 local function emit_row(input, line, layout, cells, quoted, emit)
@@ -178,8 +189,27 @@ local function emit_row(input, line, layout, cells, quoted, emit)
     input:check_utf8(line, value)
   end
   local flags <const>, ttl_ms <const> = cells[layout.flags], cells[layout.ttl_ms]
+  if not ttl_ms or ttl_ms == "" then
+    -- A table of another subject can have a column with one of these names, too.
+    local lease <const> = cells[layout.lease or layout.expires_in_ms]
+    input:check_lease(line, lease and lease:match "^%d+$")
+  end
   emit(line, from_text(key), value, flags ~= "" and json_formats.flags(input, line, flags) or nil,
     ttl_ms ~= "" and ttl_ms or nil)
+end
+
+-- A spreadsheet does not quote a first cell that begins with #, so such a line is a comment only if it is no valid row.
+local function check_comment(input, line, layout, text)
+  if not find(text, layout.separator, 1, true) then return end
+  local cells <const> = split(text, "", layout, no_more_lines)
+  local doubt <const> = ("the line can be a comment or a key; put the first cell in double quotes, or remove each %s "
+    .. "from the comment"):format(values.quote(layout.separator))
+  if not cells or find(text, "^#[^%s#]") then input:fail(line, "%s", doubt) end
+  if table.concat(cells, "", 2) == "" then return input:doubt(line, "csv", doubt, "to skip the line") end
+  local has_value <const> = cells[layout.value] or cells[layout.value_base64]
+  if cells[layout.key] and has_value and table.concat(cells, "", #layout.cells + 1) == "" then
+    input:fail(line, "%s", doubt)
+  end
 end
 
 function M.read(input, emit)
@@ -188,9 +218,7 @@ function M.read(input, emit)
   local content <const> = ("[^ \t%s]"):format(layout.separator)
   for text, line, ending in next_line do
     if byte(text) == HASH then
-      if find(text, "^#[^%s#]") and find(text, layout.separator, 1, true) then
-        input:fail(line, "the line can be a comment or a key; put a space after #, or the key in double quotes")
-      end
+      check_comment(input, line, layout, text)
     elseif text == header then
       input:fail(line, "the header occurs again; remove this line")
     elseif find(text, content) then
@@ -225,19 +253,25 @@ local function key_cell(key)
   return '"' .. M.as_text(key):gsub('"', '""') .. '"', HAS_NUL
 end
 
-M.first = "key,value\n"
-
-function M.entry(key, value)
-  local cell <const>, name <const>, warning <const> = cell_text(value), key_cell(key)
-  return cell and name .. "," .. cell .. "\n", warning
+-- Returns the format that has these further columns.
+local function writer(has_base64, has_flags, has_ttl)
+  local format <const> = { has_flags = true, has_ttl = true }
+  format.first = "key,value" .. (has_base64 and ",value_base64" or "") .. (has_flags and ",flags" or "")
+    .. (has_ttl and ",ttl_ms" or "") .. "\n"
+  function format.entry(key, value, flags, ttl_ms)
+    local cell = cell_text(value)
+    if not (cell or has_base64) or flags and not has_flags or ttl_ms and not has_ttl then
+      return nil, writer(has_base64 or not cell, has_flags or flags ~= nil, has_ttl or ttl_ms ~= nil)
+    end
+    if has_base64 then cell = cell and cell .. "," or "," .. cell_text(types.base64_encode(value)) end
+    if has_flags then cell = cell .. "," .. (flags or "") end
+    if has_ttl then cell = cell .. "," .. (ttl_ms or "") end
+    local name <const>, warning <const> = key_cell(key)
+    return name .. "," .. cell .. "\n", warning
+  end
+  return format
 end
 
---- The format that replaces this one if `entry` refuses a value.
-M.fallback = { first = "key,value,value_base64\n" }
-
-function M.fallback.entry(key, value)
-  local cell <const>, name <const>, warning <const> = cell_text(value), key_cell(key)
-  return name .. (cell and "," .. cell .. ",\n" or ",," .. cell_text(types.base64_encode(value)) .. "\n"), warning
-end
+for name, field in pairs(writer()) do M[name] = field end
 
 return M

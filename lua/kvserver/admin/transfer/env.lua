@@ -6,19 +6,23 @@
 --     PRICE='$5'
 --
 -- The format has no standard. An import reads a line as npm's dotenv, python-dotenv and bash do. If they differ, it
--- refuses the line, or says which reading it has chosen. The exception is what only an export writes: the quotes of
--- bash. An import never expands variables or commands, and a shell that reads an export runs no command.
+-- refuses the line, unless the user has chosen a reading by naming the format env. The exception is what only an export
+-- writes: the quotes of bash. An import never expands variables or commands.
+--
+-- The format env writes only what those three programs read alike; the format sh writes the quotes of a shell. A shell
+-- that reads an export runs no command.
+local source = require "kvserver.admin.transfer.source"
 local spelling = require "kvserver.base.spelling"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
 
-local M = {}
+local M = { dotenv = {}, sh = {} }
 
 local find <const>, match <const>, has_any <const> = string.find, string.match, types.has_any
 local NAME <const> = "[%w_./:@+,%%\x80-\xff-]+"
 local ASSIGNMENT <const> = "^%s*(" .. NAME .. ")%s*=()"
 local EXPORTED <const> = "^%s*[Ee][Xx][Pp][Oo][Rr][Tt]%s+(" .. NAME .. ")%s*=()"
-local VALUE_BYTES_MAX <const> = 65 << 20 -- fits the largest value, even if it has only apostrophes
+local USE_QUOTES <const> = "; write the value in single quotes without escapes"
 
 -- ---- reading ----
 
@@ -66,8 +70,9 @@ local function double_quoted_escape(input, line, text, at)
   if letter == "n" or letter == "r" then return BASH_ESCAPES[letter], 2 end
   local meaning <const> = DISPUTED_ESCAPES[letter]
   if not meaning then return "\\", 1 end
-  input:note(line, ("parsers differ on \\%s in double quotes; it is read as %s. In single quotes, a backslash is text")
-    :format(letter == "" and " at the end of a line" or letter, meaning == "\t" and "a tab" or meaning))
+  local escape <const> = letter == "" and "\\ at the end of a line" or "\\" .. letter
+  input:doubt(line, "env", ("parsers differ on %s in double quotes"):format(escape) .. USE_QUOTES,
+    "to read it as " .. (meaning == "\t" and "a tab" or meaning))
   return meaning, 1 + #letter
 end
 
@@ -88,32 +93,35 @@ local QUOTES <const> = {
 
 -- Reads a quoted value, which can have several lines. `at` is the position after the opening quote.
 local function read_quoted(input, line, text, at, opening, next_line)
-  local quotes <const>, parts <const>, bytes, current = QUOTES[opening], {}, 0, line
+  local quotes <const>, current = QUOTES[opening], line
+  local add <const>, collected <const> = source.collector()
   while true do
     local stop <const> = find(text, quotes.stop, at)
+    input:check_size(line, (stop or #text) - at)
     if not stop then
-      parts[#parts + 1], bytes = text:sub(at) .. "\n", bytes + #text + 1
+      local bytes <const> = add(text:sub(at) .. "\n")
       text, current = next_line()
-      if not text or bytes > VALUE_BYTES_MAX then input:fail(line, "the value has no closing quote") end
+      if not text or bytes > source.VALUE_BYTES_MAX then input:fail(line, "the value has no closing quote") end
       check_line(input, current, text)
       input:check_utf8(current, text)
       at = 1
     elseif text:sub(stop, stop) == "\\" then
       local meaning <const>, length = quotes.escape(input, current, text, stop)
-      parts[#parts + 1], at = text:sub(at, stop - 1) .. meaning, stop + length
+      input:check_size(line, add(text:sub(at, stop - 1) .. meaning))
+      at = stop + length
     else
-      parts[#parts + 1] = text:sub(at, stop - 1)
+      add(text:sub(at, stop - 1))
       -- A shell has two ways to write an apostrophe in single quotes.
       at = opening == "'" and (match(text, [[^'\''()]], stop) or match(text, [[^'"'"'()]], stop))
       if at then
-        parts[#parts + 1] = "'"
+        input:check_size(line, add "'")
       elseif opening == "'" and text:sub(stop - 1, stop) == "\\'" and find(text, "'", stop + 1, true) then
         input:fail(current, "parsers differ on whether \\' ends the value; put the value in double quotes")
       elseif find(text, "^%s*[^%s#]", stop + 1) then
         input:fail(current, "expected nothing after the closing quote%s, got %s",
           current > line and " of the value from line " .. line or "", values.quote(text:sub(stop + 1)))
       else
-        return table.concat(parts)
+        return collected()
       end
     end
   end
@@ -121,6 +129,7 @@ end
 
 local function read_plain(input, line, text, at)
   local comment <const> = find(text, "#", at, true) and find(text, "%s#", at)
+  input:check_size(line, (comment or #text) - at)
   local value <const> = match(text:sub(find(text, "%S", at) or at, comment), "^.*%S") or ""
   if find(value, "^`") then
     input:fail(line, "the value begins with a backtick, which can be a quote, a command or text; put the value in "
@@ -131,29 +140,36 @@ local function read_plain(input, line, text, at)
     input:fail(line, "the value has an invisible character around it, such as a no-break space; remove the character, "
       .. "or put the value in quotes")
   elseif find(value, "#", 1, true) then
-    input:note(line, "parsers differ on a # without a space before it; it is read as a part of the value. Put the "
-      .. "value in quotes, or a space before a comment")
+    input:doubt(line, "env", "parsers differ on a # without a space before it; put the value in quotes, or a space "
+      .. "before a comment", "to keep the # in the value")
+  elseif find(value, "\\", 1, true) then
+    input:doubt(line, "env", "parsers differ on a backslash outside quotes" .. USE_QUOTES, "to keep each backslash")
+  elseif find(value, "=", 1, true) and find(value, "%s[%a_][%w_]*=") then
+    input:doubt(line, "env", "a shell reads a second assignment in this line; give it its own line, put the value "
+      .. "in quotes", "to read one value")
   end
   return value
 end
 
-function M.read(input, emit)
+local function read(input, emit)
   local next_line <const> = input:lines()
   for text, line in next_line do
     check_line(input, line, text)
     local name <const>, at = M.assignment(text)
     if name then
       input:check_utf8(line, text)
-      if has_wide_space_around(name) then
-        input:note(line, "the name has an invisible character around it, which becomes a part of the key")
+      -- Exports of 0.11.0 have such names after `export`.
+      if has_wide_space_around(name) and not find(text, "^export ") then
+        input:doubt(line, "env", "the name has an invisible character around it; remove it", "to keep it in the key")
       end
       local opening <const>, inside = match(text, "^%s*(%$?['\"])()", at)
       local value <const> = QUOTES[opening] and read_quoted(input, line, text, inside, opening, next_line)
         or read_plain(input, line, text, at)
       if opening == "$'" and not find(text, "\\x", at, true) then -- in an export, these quotes always have \x
-        input:note(line, "parsers differ on $'...'; it is read as the quotes of bash")
+        input:doubt(line, "env", "parsers differ on $'...'" .. USE_QUOTES, "to read the quotes as bash does")
       elseif opening ~= "'" and opening ~= "$'" and find(value, "$", 1, true) and find(value, "%$[%a_{(]") then
-        input:note(line, "variables such as ${NAME} are not expanded")
+        input:doubt(line, "env", "variables such as ${NAME} are not expanded; write out the value, put it in single "
+          .. "quotes", "to store the text as it is")
       end
       emit(line, name, value)
     elseif find(text, "^%s*[^%s#]") then
@@ -161,6 +177,8 @@ function M.read(input, emit)
     end
   end
 end
+
+M.dotenv.read, M.sh.read = read, read
 
 -- ---- writing ----
 
@@ -175,7 +193,7 @@ local function bytes_of(pattern)
   return table.concat(list)
 end
 
-local NOT_IN_NAMES <const>, NOT_IN_VARIABLES <const> = bytes_of("[^" .. NAME:sub(2, -2)), bytes_of "[^%w_]"
+local NOT_IN_VARIABLES <const> = bytes_of "[^%w_]"
 local NEED_QUOTES <const>, NEED_ESCAPES <const> = bytes_of "[^%w_./:,=@+-]", bytes_of "[^%C\n\t]"
 
 -- bash evaluates the values of these variables, which can run commands. The patterns match the harmless values.
@@ -192,45 +210,58 @@ for name in ([[_ BASHOPTS BASHPID BASH_ARGC BASH_ARGV BASH_COMMAND BASH_LINENO B
   RESERVED[name] = true
 end
 
-local NO_VARIABLE <const> = "a shell cannot read this export, because the name of a variable has only letters, digits "
-  .. "and _, and no digit first"
-local NOT_SETTABLE <const> = "bash cannot read this export, because it sets a variable of this name itself"
-local HAS_NUL <const> = "a shell cannot read this export, because a variable cannot hold a NUL"
-local NEEDS_BASH <const> = "sh and dotenv cannot read this export, because a value that is not plain text needs the "
-  .. "quotes of bash"
+local NEEDS_BASH <const> = "the export needs bash, because a value that is not plain text has the quotes $'...'"
 
--- Returns a value as a word of a shell, and a warning.
-local function word_of(value)
+local function refuse(key, why, remedy)
+  error(("%s: %s; %s"):format(spelling.quote(key), why, remedy or "use --format jsonl"), 0)
+end
+
+-- Raises an error unless a shell can safely set this variable to this value.
+local function check_variable(key, value)
+  if has_any(key, NOT_IN_VARIABLES) or find(key, "^%d") then
+    refuse(key, "--format env and --format sh need the name of a variable, which has only letters, digits and _, and "
+      .. "no digit first", "remove the prefix with --strip-prefix, or use --format jsonl")
+  elseif RESERVED[key] then
+    refuse(key, "bash sets this variable itself, so neither --format env nor --format sh can")
+  elseif EVALUATED[key] and not find(value, EVALUATED[key]) then
+    refuse(key, "bash would evaluate this variable, which can run commands, so --format env and --format sh refuse it")
+  elseif find(value, "\0", 1, true) then
+    refuse(key, "a variable cannot hold a NUL, in --format env or in --format sh")
+  end
+end
+
+function M.sh.entry(key, value)
+  check_variable(key, value)
   if not has_any(value, NEED_QUOTES) then
-    return value
+    return key .. "=" .. value .. "\n"
   elseif has_any(value, NEED_ESCAPES) or not types.utf8_valid(value) then
-    return "$'" .. value:gsub("[%c'\\\x80-\xff]", hex_escape) .. "'", has_any(value, "") and HAS_NUL or NEEDS_BASH
-  elseif not has_any(value, "'") then
-    return "'" .. value .. "'"
-  elseif not has_any(value, '"$`\\!') then
-    return '"' .. value .. '"' -- unlike the next form, dotenv reads this one
+    return key .. "=$'" .. value:gsub("[%c'\\\x80-\xff]", hex_escape) .. "'\n", NEEDS_BASH
+  elseif has_any(value, "'") and not has_any(value, '"$`\\!') then
+    return key .. '="' .. value .. '"\n'
   end
-  return "'" .. value:gsub("'", [['\'']]) .. "'"
+  return key .. "='" .. value:gsub("'", [['\'']]) .. "'\n"
 end
 
-local function refuse(key, why)
-  error(("%s: %s; use the format jsonl"):format(spelling.quote(key), why), 0)
+-- Returns the part of a value that bash and the dotenv libraries read differently in any quotes; nil if there is none.
+local function disputed_part(value)
+  if not types.utf8_valid(value) then return "bytes that are not UTF-8" end
+  if has_any(value, "\r") then return "a CR" end
+  if find(value, "${", 1, true) then return "${" end -- python-dotenv expands variables in single quotes, too
+  if has_any(value, "'") then return has_any(value, '"$`\\') and "' together with \", $, ` or \\" or nil end
+  if find(value, "\\\\", 1, true) or value:sub(-1) == "\\" then return "two backslashes, or one at the end" end
+  return nil
 end
 
-function M.entry(key, value)
-  local word <const>, warning <const> = word_of(value)
-  if not has_any(key, NOT_IN_VARIABLES) and not find(key, "^%d") then
-    if EVALUATED[key] and not find(value, EVALUATED[key]) then
-      refuse(key, "bash would evaluate the value of this variable, which can run commands")
-    end
-    return key .. "=" .. word .. "\n", RESERVED[key] and NOT_SETTABLE or warning
+function M.dotenv.entry(key, value)
+  check_variable(key, value)
+  if not has_any(value, NEED_QUOTES) then return key .. "=" .. value .. "\n" end
+  local disputed <const> = disputed_part(value)
+  if disputed then
+    refuse(key, "bash and the dotenv libraries differ on a value with " .. disputed,
+      "use --format sh for a shell, or --format jsonl")
   end
-  -- NAME+=VALUE would append to another variable.
-  if has_any(key, NOT_IN_NAMES) or key:sub(-1) == "+" and find(key, "^[%a_][%w_]*%+$") then
-    refuse(key, "the format env has no way to write this key")
-  end
-  -- Without `export`, a shell would run the line as a command.
-  return "export " .. key .. "=" .. word .. "\n", NO_VARIABLE
+  local quote <const> = has_any(value, "'") and '"' or "'"
+  return key .. "=" .. quote .. value .. quote .. "\n"
 end
 
 return M

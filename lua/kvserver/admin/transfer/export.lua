@@ -7,7 +7,6 @@
 local arguments = require "kvserver.base.arguments"
 local endpoints = require "kvserver.admin.endpoints"
 local formats = require "kvserver.admin.transfer.formats"
-local link = require "kvserver.admin.transfer.link"
 local listing = require "kvserver.admin.transfer.listing"
 local progress = require "kvserver.base.progress"
 local saved_state = require "kvserver.admin.saved_log.state"
@@ -19,59 +18,64 @@ local values = require "kvserver.base.values"
 
 local M = {}
 
-local EXPIRING <const> = "some of the keys have a TTL or a lease; an import makes them permanent, but a backup "
-  .. "keeps both"
+local TTL_MS_MIN <const> = 500 -- as in the HTTP API
 
--- Converts the keys. `entries` gets a function for the progress, and returns an iterator like that of listing.entries.
--- Returns `count`, `flagged` (the number of keys with flags) and `warnings` (text -> the `first` key and the `count` of
--- keys); nil if the format refuses a key.
-local function convert(entries, format, skipped_bytes, out)
+-- Converts the keys. `entries` gets a function for the progress, and returns an iterator over keys with their values,
+-- flags and TTLs. Returns `count` and `warnings` (text -> the `first` key and the `count` of keys); or nil and the
+-- format in which the conversion must start again.
+local function convert(entries, format, options, out)
   local line <close> = progress.open()
-  local text_of <const>, warnings <const>, count, flagged, parts, bytes = format.entry, {}, 0, 0, {}, 0
+  local skipped_bytes <const> = options.strip_prefix and #spelling.bytes(options.prefix or "") or 0
+  local text_of <const>, warnings <const>, count, parts, bytes = format.entry, {}, 0, {}, 0
   out:write(format.first or "")
   local function on_block(share) line:show("converted %.0f%%", 100 * share) end
-  for stored_key, value, flags in entries(on_block) do
+  for stored_key, value, stored_flags, stored_ttl_ms in entries(on_block) do
     local key <const> = skipped_bytes > 0 and spelling.of(spelling.bytes(stored_key):sub(skipped_bytes + 1))
       or stored_key
+    local flags <const> = stored_flags and not options.no_flags and stored_flags or nil
+    local ttl_ms <const> = stored_ttl_ms and not options.no_ttl and math.max(stored_ttl_ms, TTL_MS_MIN) or nil
     if key == "" then
-      error(texts.terminal(spelling.to_word(stored_key)) .. ": this key would be empty without the prefix", 0)
-    end
-    count, flagged = count + 1, flags and flagged + 1 or flagged
-    local text <const>, warning <const> = text_of(key, value, flags, count)
-    if not text then return nil end
-    if warning then
-      warnings[warning] = warnings[warning] or { first = key, count = 0 }
-      warnings[warning].count = warnings[warning].count + 1
-    end
-    parts[#parts + 1], bytes = text, bytes + #text
-    if bytes >= spool.BLOCK_BYTES then
-      out:write(table.concat(parts))
-      parts, bytes = {}, 0
+      -- Without a value, the key only marks a folder, as in Consul.
+      if value ~= "" then
+        error(texts.terminal(spelling.to_word(stored_key)) .. ": this key has a value, but would be empty without the "
+          .. "prefix; choose a shorter or longer prefix, or keep it", 0)
+      end
+    elseif ttl_ms and not format.has_ttl then
+      error(("%s: the key expires, but the format %s has no TTLs; use --format jsonl or csv, or pass --no-ttl"):format(
+        spelling.quote(stored_key), options.format), 0)
+    elseif flags and not format.has_flags then
+      error(("%s: the key has Consul's flags, but the format %s has none; use --format jsonl, csv or consul, or pass "
+        .. "--no-flags"):format(spelling.quote(stored_key), options.format), 0)
+    else
+      count = count + 1
+      local text <const>, more <const> = text_of(key, value, flags, ttl_ms, count)
+      if not text then return nil, more end
+      if more then
+        warnings[more] = warnings[more] or { first = key, count = 0 }
+        warnings[more].count = warnings[more].count + 1
+      end
+      parts[#parts + 1], bytes = text, bytes + #text
+      if bytes >= spool.BLOCK_BYTES then
+        out:write(table.concat(parts))
+        parts, bytes = {}, 0
+      end
     end
   end
   out:write(table.concat(parts), format.last and format.last(count) or "")
-  return { count = count, flagged = flagged, warnings = warnings }
+  return { count = count, warnings = warnings }
 end
 
--- Writes the keys in the chosen format, and warns of what it cannot express. Returns the number of keys.
+-- Writes the keys in the chosen format. Returns their number.
 local function write_keys(entries, out, options)
-  local name <const> = options.format or "jsonl"
-  local format <const> = formats.by_name[name]
-  local skipped_bytes <const> = options.strip_prefix and #spelling.bytes(options.prefix or "") or 0
-  local done = convert(entries, format, skipped_bytes, out)
-  if not done then
+  local done, wider = convert(entries, formats.by_name[options.format or "jsonl"], options, out)
+  while not done do
     out:clear()
-    done = convert(entries, format.fallback, skipped_bytes, out)
+    done, wider = convert(entries, wider, options, out)
   end
-
   for _, text in ipairs(values.sorted_keys(done.warnings)) do
     local keys <const> = done.warnings[text]
     arguments.warn(texts.terminal(("%s%s: %s"):format(spelling.quote(keys.first),
       keys.count > 1 and (" and %d more"):format(keys.count - 1) or "", text)))
-  end
-  if done.flagged > 0 and not format.has_flags then
-    arguments.warn(("the format %s has no flags, so %d keys lose theirs; jsonl and consul keep them"):format(name,
-      done.flagged))
   end
   return done.count
 end
@@ -82,17 +86,22 @@ local function export_cluster(connection, path, options)
   local room <const> = space.new(node)
   local out <close> = spool.destination(path)
   local file <close> = spool.open()
+  local ttls <close> = spool.open()
   room:guard(out)
   room:guard(file)
-  local had_leases <const> = options.at and listing.download_past(node, prefix, file, options.at)
-  local index <const> = options.at or listing.download(node, prefix, file)
-  local count <const> = write_keys(function(on_block) return listing.entries(file, on_block) end, out, options)
-  if options.at and count > 0 then
-    arguments.warn "an export with --at omits Consul's flags, because the history does not store them"
+  room:guard(ttls)
+  local index, moment, changed, can_expire = options.at, options.at, 0, true
+  if options.at then
+    changed, can_expire = listing.download_past(node, prefix, file, options.at, not options.no_flags)
+  else
+    index, moment = listing.download(node, prefix, file)
   end
-  local to <close> = link.open(node)
-  if had_leases or not options.at and count > 0 and listing.expiring_keys(to, prefix)() then
-    arguments.warn(EXPIRING)
+  if can_expire and not options.no_ttl then listing.download_ttls(node, prefix, ttls, moment, options.at ~= nil) end
+  local function entries(on_block) return listing.entries_with_ttls(file, ttls, on_block) end
+  local count <const> = write_keys(entries, out, options)
+  if changed > 0 then
+    arguments.warn(("the history does not store Consul's flags, so they are unknown for the keys that have changed "
+      .. "since this index (%d)"):format(changed))
   end
   out:publish(room)
   return count, index
@@ -104,7 +113,6 @@ local function export_saved(path, options)
   local state <close> = saved_state.open(options.from, options.at)
   room:guard(out)
   local count <const> = write_keys(function() return state:entries(options.prefix or "") end, out, options)
-  if state.has_leases then arguments.warn(EXPIRING) end
   out:publish(room)
   return count, state.index
 end
@@ -112,7 +120,7 @@ end
 --- Writes an export. Raises an error if it fails; then the file is unchanged.
 -- @param connection the connection of a console (see kvserver.tools.console.node)
 -- @tparam string path a file, or "-" for standard output
--- @tparam[opt] table options `prefix`, `strip_prefix`, `format`, `at`, `from`
+-- @tparam[opt] table options `prefix`, `strip_prefix`, `format`, `at`, `from`, `no_ttl`, `no_flags`
 -- @treturn table `keys`, `format`, `index`
 function M.run(connection, path, options)
   options = options or {}

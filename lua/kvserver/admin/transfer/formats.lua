@@ -9,41 +9,57 @@
 --                value, flags, ttl_ms) for each key. The last two are strings, or nil. Raises an error that names the
 --                line
 --     first      the text at the beginning of an export
---     entry      function(key, value, flags, count) -> the text of one key; `count` includes this key. If the result is
---                nil, the export starts again in the format `fallback`. A second result is a warning about the key
+--     entry      function(key, value, flags, ttl_ms, count) -> the text of one key; `count` includes this key. A second
+--                result is a warning about other programs that read the file. Raises an error if the format cannot
+--                express the key or the value. If the key needs a further column, the results are nil and the format
+--                with this column, in which the export starts again
 --     last       function(count) -> the text at the end
---     has_flags  true: an export contains Consul's flags
+--     has_flags, has_ttl   true: an export contains Consul's flags; the TTLs
+--     has_unique_keys      true: a repeated key is an error, even with the same value
 local csv = require "kvserver.admin.transfer.csv"
 local env = require "kvserver.admin.transfer.env"
+local json = require "kvserver.json"
 local json_formats = require "kvserver.admin.transfer.json_formats"
+local source = require "kvserver.admin.transfer.source"
 
 local M = {}
 
 local LINES_SEEN_MAX <const> = 100 -- not counting comments and empty lines
 local NODE_ERROR <const>, PAGE <const> = '^%s*{%s*"ok":%s*false,%s*"err_code":', "^%s*<[%a!?]"
+local NODE_LISTING <const> = '^%s*{%s*"ok":%s*true,%s*"entries":%s*%['
+local ETCD_ERROR_FIELDS <const> = { error = true, message = true, code = true, details = true }
+local ERROR_BYTES_MAX <const> = 4096
 
 --- Maps the name of each format to the format.
 M.by_name = {
-  jsonl = json_formats.jsonl, json = json_formats.json, consul = json_formats.consul, etcd = json_formats.etcd,
-  csv = csv, env = env,
+  jsonl = json_formats.jsonl, json = json_formats.json, tree = json_formats.tree, consul = json_formats.consul,
+  etcd = json_formats.etcd, csv = csv, env = env.dotenv, sh = env.sh,
 }
 
---- Recognizes the format from the content of a file. Raises an error if that fails, or if the file is not text.
--- Sets the field `is_format_guessed` of the source, so that the reader can check the guess against the whole file.
--- @param input a source of kvserver.admin.transfer.source
--- @tparam[opt] string given the format that the user has named
--- @treturn string the name of the format
-function M.recognize(input, given)
-  -- Only the first line with text is tested, because the binary keys in a CSV export have NULs.
-  if (input.head:match "[^\r\n][^\n]*" or ""):find("\0", 1, true) then input:fail(1, "not UTF-8 text") end
-  -- The first key of a .env file can look like a comment in JSON (//a).
-  local begins_as_env <const> = env.assignment(input.head:match "^[^%s=]*=?") ~= nil
-  -- A failed download must not pass as a table of keys, or as CSV with a title.
-  if not begins_as_env and (input.head:find(NODE_ERROR, input.start + 1) or input.head:find(PAGE, input.start + 1)) then
-    input:fail(1, "expected keys, but this is an error response or a web page; download the file again")
+local function is_etcd_error(input)
+  local body <const> = input.bytes <= ERROR_BYTES_MAX and json.decode(input.head:sub(input.start + 1))
+  if type(body) ~= "table" or not math.type(body.code) or type(body.message or body.error) ~= "string" then
+    return false
   end
-  input.is_format_guessed = not given
-  local name <const> = given or not begins_as_env and json_formats.recognize(input)
+  for name in pairs(body) do
+    if not ETCD_ERROR_FIELDS[name] then return false end
+  end
+  return true
+end
+
+-- A saved response must not pass as a table of keys, as a tree, or as CSV with a title.
+local function refuse_responses(input)
+  local head <const>, start <const> = input.head, input.start + 1
+  if head:find(NODE_ERROR, start) or head:find(PAGE, start) or is_etcd_error(input) then
+    input:fail(1, "expected keys, but this is an error response or a web page; download the file again")
+  elseif head:find(NODE_LISTING, start) then
+    input:fail(1, "this is one page of GET /kv, which can lack keys; use kvctl export, or import the output of "
+      .. "jq .entries")
+  end
+end
+
+local function guess(input, begins_as_env)
+  local name <const> = not begins_as_env and json_formats.recognize(input)
   if name then return name end
   local count, first, first_text, has_assignment = 0, nil, "", false
   for text, line in input:lines() do
@@ -62,7 +78,23 @@ function M.recognize(input, given)
   end
   if has_assignment then return "env" end
   input:check_utf8(first, first_text)
-  input:fail(first or 1, "unknown format; expected JSON, NAME=VALUE, or CSV with the header key,value")
+  input:fail(first or 1, "unknown format; expected JSON, NAME=VALUE, or CSV whose header names the columns key and "
+    .. "value")
+end
+
+--- Recognizes the format from the content of a file. Raises an error if that fails, or if the file is not text.
+-- Sets the fields `format` and `named_format` of the source, so that the reader can check a guess against all the file.
+-- @param input a source of kvserver.admin.transfer.source
+-- @tparam[opt] string given the format that the user has named
+-- @treturn string the name of the format
+function M.recognize(input, given)
+  -- Only the first line with text is tested, because the binary keys in a CSV export have NULs.
+  if (input.head:match "[^\r\n][^\n]*" or ""):find("\0", 1, true) then input:fail(1, "%s", source.NOT_TEXT) end
+  -- The first key of a .env file can look like a comment in JSON (//a).
+  local begins_as_env <const> = env.assignment(input.head:match "^[^%s=]*=?") ~= nil
+  if not begins_as_env then refuse_responses(input) end
+  input.named_format, input.format = given, given or guess(input, begins_as_env)
+  return input.format
 end
 
 return M

@@ -6,8 +6,8 @@
 --
 -- 1. It reads the whole file, and converts the keys to the items of requests, in temporary files. It checks the syntax,
 --    the rights of the token and the limits of the node. So a bad file changes nothing.
--- 2. It looks for duplicates. With `dry_run` or `prune`, it compares the keys with those of the cluster. Only the names
---    of the keys that differ stay in memory.
+-- 2. It looks for duplicates. With `dry_run`, `prune` or `keep_existing`, it compares the keys with those of the
+--    cluster. Only the names of the keys that differ stay in memory.
 -- 3. It sends the items in batches. Other clients can see the batches one by one. Each key has only one value, so the
 --    order of the batches does not matter, and an interrupted import can be repeated. Keys are removed last.
 local arguments = require "kvserver.base.arguments"
@@ -31,15 +31,17 @@ local M = {}
 
 local TTL_MS_MIN <const>, TTL_MS_MAX <const> = 500, 315360000000 -- as in the HTTP API
 local KEY_BYTES_MAX <const> = 65535 -- no node accepts more
-local TOO_LARGE <const> = 413
+local CONFLICT <const>, TOO_LARGE <const> = 409, 413
 local BATCH_ITEMS_MAX <const> = 10000 -- a larger command would delay the writes of other clients
 local TXN_ITEMS_MAX <const> = 64 -- the limit of PUT /v1/txn
 local TXN_TASKS <const> = 16 -- transactions are small, so several must share each write to the disk
 
 -- ---- phase 1 ----
 
--- Returns a key as an item of a request. An item is one line.
-local function item_of(input, line, key, value, flags, ttl_ms)
+-- Returns a key as an item of a request. An item is one line. With `is_conditional`, it writes only a missing key; a
+-- native item then has a condition of a transaction, a tab, and the operation.
+local function item_of(input, line, key, value, flags, ttl_ms, is_conditional)
+  local ending = "}\n"
   if ttl_ms then
     local ms <const> = ttl_ms:find "^%d+$" and tonumber(ttl_ms) or 0
     if ms < TTL_MS_MIN or ms > TTL_MS_MAX then
@@ -47,12 +49,14 @@ local function item_of(input, line, key, value, flags, ttl_ms)
         values.quote(ttl_ms))
     end
     if flags then input:fail(line, "a key cannot have both flags and ttl_ms") end
-    return ('{%s,"ttl_ms":%d}\n'):format(json_formats.key_and_value(key, value, true), ms)
+    ending = (',"ttl_ms":%d}\n'):format(ms)
   elseif flags then
-    return ('{"KV":{"Verb":"set","Key":%s,"Flags":%s,"Value":"%s"}}\n'):format(types.json_string(key), flags,
-      types.base64_encode(value))
+    return ('{"KV":{"Verb":%s,"Key":%s,"Flags":%s,"Value":"%s"}}\n'):format(
+      is_conditional and '"cas","Index":0' or '"set"', types.json_string(key), flags, types.base64_encode(value))
   end
-  return "{" .. json_formats.key_and_value(key, value, true) .. "}\n"
+  local fields <const> = json_formats.key_and_value(key, value, true)
+  if not is_conditional then return "{" .. fields .. ending end
+  return '{"key":' .. types.json_string(key) .. ',"exists":false}\t{"put"' .. fields:sub(#'"key"' + 1) .. ending
 end
 
 -- Returns the function that takes each key of the file. `name` is the spelling of `key`.
@@ -60,6 +64,8 @@ local function collector(plan, input)
   local largest <const>, prefix <const>, previous = plan.largest, plan.prefix, ""
   return function(line, name, value, flags, ttl_ms)
     if name == "" then input:fail(line, "the key is empty") end
+    if #value > largest.value.bytes then input:check_size(line, #value) end
+    if input.ignores_ttl then ttl_ms = nil end
     local key, why = types.unspell_key(name)
     if not key then input:fail(line, "the key %s: %s", values.quote(name), why) end
     plan.repeats_prefix = plan.repeats_prefix and key:sub(1, #prefix) == prefix
@@ -69,11 +75,14 @@ local function collector(plan, input)
       input:fail(line, "%s: expected a key of up to %d bytes", spelling.quote(name), KEY_BYTES_MAX)
     elseif not plan.may_write(key) then
       input:fail(line, "forbidden: the token may not write the key %s", spelling.quote(name))
+    elseif plan.keeps and not plan.may_read(key) then
+      input:fail(line, "forbidden: the token may not read the key %s, so it cannot check whether the key exists",
+        spelling.quote(name))
     elseif name ~= key then
       if flags then input:fail(line, "%s: a binary key cannot have flags", spelling.quote(name)) end
       plan.first_binary = plan.first_binary or plan.count + 1
     end
-    local item <const> = item_of(input, line, name, value, flags, ttl_ms)
+    local item <const> = item_of(input, line, name, value, flags, ttl_ms, plan.keeps)
     plan.items:write(item)
     plan.count, plan.has_flags = plan.count + 1, plan.has_flags or flags ~= nil
     plan.keys:add_from_file(key, value, flags, ttl_ms, line, plan.count)
@@ -94,7 +103,8 @@ local function check_limits(plan, input, to)
     local is_item <const> = name == "value" and entry.value == plan.largest.item.value -- it is sent only once
     local body <const> = entry.line and not is_item
       and ('{"entries":[{%s},0]}'):format(json_formats.key_and_value(entry.key, entry.value, true))
-    local padding <const> = name == "item" and body and entry.bytes + #'{"entries":[]}' - #body or 0
+    local envelope <const> = plan.keeps and '{"if":[],"then":[]}' or '{"entries":[]}'
+    local padding <const> = name == "item" and body and entry.bytes + #envelope - #body or 0
     local response <const> = body and to:send("POST", "/kv/mput", { body = body .. (" "):rep(padding) })
     if response and response.status == TOO_LARGE then
       input:fail(entry.line, "%s: %s", spelling.quote(entry.key),
@@ -121,9 +131,9 @@ local function find_changes(plan, input, prunes, result)
     local change = found
     if change == "added" and not plan.may_read(key) then change, unreadable = "changed", unreadable + 1 end
     if change ~= "removed" then result.keys = result.keys + 1 end
-    if change == "added" or change == "changed" then
+    if change == "added" or change == "changed" and not plan.keeps then
       table.insert(result[change], spelling.of(key))
-      needed[position] = prunes
+      needed[position] = prunes or plan.keeps
     elseif change == "removed" and prunes then
       if not plan.may_write(key) then
         errors.raise("forbidden", "the token may not remove the key " .. spelling.quote(spelling.of(key)))
@@ -158,21 +168,35 @@ local function check_removal(plan, input, result)
   elseif stray then
     error(("the prefix %s does not end with /, so pruning would replace keys such as %s by keys such as %s; add the /")
       :format(prefix, spelling.quote(stray), spelling.quote(result.added[1])), 0)
-  elseif input.open_line then
-    input:note(input.open_line, "the last line has no end; if the file is cut, pruning removes the keys that it lost")
   end
 end
 
 -- ---- phase 3 ----
 
--- Sends items in one request. If the request is too large for the node, sends each half.
-local function send_batch(items, first, last, send)
-  local response <const> = send(table.concat(items, ",", first, last))
+-- Returns whether a conditional request was refused because one of its keys exists.
+local function has_existing_key(response)
+  if response.status ~= CONFLICT then return false end
+  local body <const> = json.decode(response.body)
+  if type(body) ~= "table" then return false end
+  local consul_error <const> = type(body.Errors) == "table" and body.Errors[1]
+  return body.err_code == "condition_failed" or consul_error and consul_error.What:find "index is stale" ~= nil
+end
+
+-- Sends items in one request. If the request is too large for the node, or one of its conditions is false, sends each
+-- half. Adds the keys that another client has created meanwhile to the set `plan.existing`.
+local function send_batch(plan, items, first, last, send)
+  local response <const> = send(items, first, last)
   if response.status == 200 and response.body:find "^{" then return end -- a proxy can send 200 with a page
-  if response.status ~= TOO_LARGE or first == last then error(link.failure(response)) end
+  local exists <const> = plan.keeps and has_existing_key(response)
+  if exists and first == last then
+    local item <const> = json.decode(items[first]:match "^[^\t]*")
+    plan.existing[item.key or item.KV.Key] = true
+    return
+  end
+  if not exists and response.status ~= TOO_LARGE or first == last then error(link.failure(response)) end
   local middle <const> = (first + last) // 2
-  send_batch(items, first, middle, send)
-  send_batch(items, middle + 1, last, send)
+  send_batch(plan, items, first, middle, send)
+  send_batch(plan, items, middle + 1, last, send)
 end
 
 -- Takes the next items from an iterator. Returns nil if there are none.
@@ -211,32 +235,48 @@ local function removals_of(keys)
   end
 end
 
+-- Each of the next three functions returns the path and the body of the request for some items.
+
+local function put_request(items, first, last)
+  return "/kv/mput", '{"entries":[' .. table.concat(items, ",", first, last) .. "]}"
+end
+
+local function create_request(items, first, last)
+  local conditions <const>, operations <const> = {}, {}
+  for i = first, last do conditions[#conditions + 1], operations[#operations + 1] = items[i]:match "^([^\t]*)\t(.*)" end
+  return "/txn", '{"if":[' .. table.concat(conditions, ",") .. '],"then":[' .. table.concat(operations, ",") .. "]}"
+end
+
+local function delete_request(items, first, last)
+  return "/kv/mdelete", '{"keys":[' .. table.concat(items, ",", first, last) .. "]}"
+end
+
 -- With a client id, the cluster applies a retried batch only once, so a late copy cannot overwrite a newer value.
-local function send_native(to, path, field, next_item, on_sent)
+local function send_native(plan, to, request_of, next_item, on_sent)
   local id <const>, seq = ("import-%016x"):format(string.unpack("I8", uv.random(8))), 0
-  local function send(text)
+  local function send(...)
+    local path <const>, body <const> = request_of(...)
     seq = seq + 1
-    return to:send("POST", path .. "?mode=sync",
-      { body = ('{"%s":['):format(field) .. text .. "]}", headers = { ["X-Client-Id"] = id, ["X-Seq"] = seq } })
+    return to:send("POST", path .. "?mode=sync", { body = body, headers = { ["X-Client-Id"] = id, ["X-Seq"] = seq } })
   end
   for items in function() return next_batch(next_item, BATCH_ITEMS_MAX) end do
-    send_batch(items, 1, #items, send)
+    send_batch(plan, items, 1, #items, send)
     on_sent(#items)
   end
 end
 
 -- Only Consul's API can set flags.
-local function send_flagged(to, next_item, on_sent)
+local function send_flagged(plan, to, next_item, on_sent)
   local workers <const>, failure = {}, nil
-  local function send(text)
-    return to:send("PUT", "/v1/txn", { body = "[" .. text .. "]" })
+  local function send(items, first, last)
+    return to:send("PUT", "/v1/txn", { body = "[" .. table.concat(items, ",", first, last) .. "]" })
   end
   local function work()
     while not failure do
       -- The workers share the iterator, which can skip many items. In a coroutine, it is not preempted.
       local items <const> = coroutine.wrap(next_batch)(next_item, TXN_ITEMS_MAX)
       if not items then return end
-      local ok <const>, why = pcall(send_batch, items, 1, #items, send)
+      local ok <const>, why = pcall(send_batch, plan, items, 1, #items, send)
       if ok then on_sent(#items) else failure = failure or why end
     end
   end
@@ -258,12 +298,11 @@ local function write(plan, to, line, needed, result)
   local ok <const>, why = pcall(function()
     -- A cluster with old data refuses binary keys or flags while a missing member keeps its command level low. Then the
     -- import must fail before it writes other keys.
-    if plan.first_binary then
-      send_native(to, "/kv/mput", "entries", items_of(plan, "first binary", needed), on_sent)
-    end
-    if plan.has_flags then send_flagged(to, items_of(plan, "flagged", needed), on_sent) end
-    send_native(to, "/kv/mput", "entries", items_of(plan, "other", needed), on_sent)
-    send_native(to, "/kv/mdelete", "keys", removals_of(result.removed or {}), on_sent)
+    local request_of <const> = plan.keeps and create_request or put_request
+    if plan.first_binary then send_native(plan, to, request_of, items_of(plan, "first binary", needed), on_sent) end
+    if plan.has_flags then send_flagged(plan, to, items_of(plan, "flagged", needed), on_sent) end
+    send_native(plan, to, request_of, items_of(plan, "other", needed), on_sent)
+    send_native(plan, to, delete_request, removals_of(result.removed or {}), on_sent)
   end)
   if ok then return end
   error(errors.failure(errors.kind_of(why),
@@ -273,33 +312,41 @@ end
 --- Imports a file. Raises an error if that fails.
 -- @param node the connection of a console (see kvserver.tools.console.node)
 -- @tparam string path a file or a pipe; "-" is standard input
--- @tparam[opt] table options `prefix`, `format`, `dry_run`, `prune`
--- @treturn table `keys` (the number of different keys) and `format`. With `dry_run` or `prune`, also the lists of keys
---   `added`, `changed` and `removed`
+-- @tparam[opt] table options `prefix`, `format`, `dry_run`, `prune`, `keep_existing`, `no_ttl`
+-- @treturn table `keys` (the number of different keys in the file) and `format`. With `dry_run`, `prune` or
+--   `keep_existing`, also the lists of keys `added`, `changed` and `removed`
 function M.run(node, path, options)
   options = options or {}
   local prunes <const>, prefix <const>, why <const> = options.prune or nil, types.unspell_key(options.prefix or "")
   if not prefix then error("prefix: " .. why, 0) end
   if prunes and prefix == "" then error("prune: expected a prefix that is not empty", 0) end
+  if prunes and options.keep_existing then error("expected either prune or keep_existing", 0) end
   local input <close> = source.open(path)
+  input.ignores_ttl = options.no_ttl
   local result <const> = { format = formats.recognize(input, options.format) }
   local to <close> = link.open(node)
   local line <close> = progress.open()
   local items <close> = spool.open()
-  local keys <close> = comparison.open()
+  local format <const> = formats.by_name[result.format]
+  local keys <close> = comparison.open(format.has_unique_keys)
   local plan <const> = {
     prefix = prefix, items = items, keys = keys, count = 0, has_flags = false, is_sorted = true, repeats_prefix = true,
     largest = { key = { bytes = 0 }, value = { bytes = 0 }, item = { bytes = 0 } },
+    keeps = options.keep_existing or nil, existing = {},
   }
   plan.may_write, plan.may_read = rights.of(node)
   local covering
-  if options.dry_run and not prunes then plan.cover, covering = comparison.covering_prefixes() end
+  if (options.dry_run or plan.keeps) and not prunes then plan.cover, covering = comparison.covering_prefixes() end
   function input.on_block(share) line:show("checked %.0f%%, %d keys", 100 * share, plan.count) end
-  formats.by_name[result.format].read(input, collector(plan, input))
+  format.read(input, collector(plan, input))
+  if prunes and input.open_line and plan.count > 0 then
+    input:fail(input.open_line, "the last line has no end, so the file may be cut, and pruning would remove the keys "
+      .. "that it has lost; if it is complete, add a line end")
+  end
   check_limits(plan, input, to)
 
   local needed
-  if prunes or options.dry_run then
+  if prunes or options.dry_run or plan.keeps then
     for _, compared in ipairs(prunes and { prefix } or covering()) do keys:add_from_cluster(node, to, compared) end
     needed = find_changes(plan, input, prunes, result)
     if result.removed[1] then check_removal(plan, input, result) end
@@ -308,6 +355,11 @@ function M.run(node, path, options)
   end
   if result.keys == 0 then arguments.warn(input.name .. ": the file has no keys") end
   if not options.dry_run then write(plan, to, line, needed, result) end
+  if next(plan.existing) then
+    local added <const> = json.array {}
+    for _, key in ipairs(result.added) do added[#added + 1] = not plan.existing[key] and key or nil end
+    result.added = added
+  end
   return result
 end
 

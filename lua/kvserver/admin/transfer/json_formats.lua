@@ -2,6 +2,7 @@
 --
 --     jsonl    {"key":"a","value":"1"}                         one object per line
 --     json     {"a":"1","b":2}                                 or a list of objects as in jsonl
+--     tree     {"db":{"host":"db1","ports":[1,2]}}             the keys db/host and db/ports
 --     consul   [{"key":"a","flags":0,"value":"MQ=="}]          consul kv export, and GET /v1/kv?recurse
 --     etcd     {"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}]}    etcdctl get -w json
 --
@@ -12,15 +13,20 @@
 local json = require "kvserver.json"
 local json_stream = require "kvserver.admin.transfer.json_stream"
 local mistake = require "kvserver.base.mistake"
+local source = require "kvserver.admin.transfer.source"
 local spelling = require "kvserver.base.spelling"
 local types = require "kvserver.types"
 local values = require "kvserver.base.values"
 
-local M = { jsonl = {}, json = {}, consul = {}, etcd = {} }
+local M = { jsonl = {}, json = {}, tree = {}, consul = {}, etcd = {} }
 
 local base64_decode <const>, json_string <const>, null <const> = types.base64_decode, types.json_string, json.null
 local FLAGS_MAX <const> = "18446744073709551615"
 local FIELDS_SEEN_MAX <const> = 16 -- an object with more fields is no record
+local DEPTH_MAX <const> = 32 -- as in the HTTP API
+local ARRAY <const>, OBJECT <const> = json_stream.ARRAY, json_stream.OBJECT
+local NESTED <const> = { [ARRAY] = "a list", [OBJECT] = "an object" }
+local USE_TREE <const> = "if the file has nested settings, pass --format tree"
 
 -- ---- records: objects with a key and a value ----
 
@@ -32,6 +38,7 @@ local HISTORY <const> = {
   created = true, modified = true, createindex = true, modifyindex = true, lockindex = true, create_revision = true,
   mod_revision = true, version = true,
 }
+local LEASES <const> = { lease = true, expires_in_ms = true, session = true }
 
 -- Returns the program that has written a record with these field names: "consul", "etcd" or "kvserver"; nil if no field
 -- shows it. `names` has the names in lower case as its keys, and can be nil.
@@ -45,7 +52,7 @@ end
 
 -- Returns whether a record of kvserver, Consul or etcd can have a field with this name in lower case.
 local function is_record_field(name)
-  return IS_USED[name] or HISTORY[name] or name == "lease" or name == "session"
+  return IS_USED[name] or HISTORY[name] or LEASES[name]
 end
 
 local function kind_of(value)
@@ -55,35 +62,46 @@ end
 
 -- Returns a record with names in lower case, and with only the fields in USED; then the set of all its names.
 local function tidy(input, line, record)
-  local clean <const>, names <const> = {}, {}
+  local clean <const>, names <const>, leases <const>, unknown = {}, {}, {}, nil
   for name, value in pairs(record) do
     local lower = name:lower()
     names[lower] = true
     if clean[lower] then input:fail(line, "the field %s occurs twice", lower) end
     if type(value) == "table" and IS_USED[lower] then
       value = lower == "value" and value.base64 and next(value, next(value)) == nil and value.base64 -- from -o json
-        or input:fail(line, "%s: expected a string, got %s; write it as a string", name, kind_of(value))
+        or input:fail(line, "%s: expected a string, got %s; write it as a string, or %s", name, kind_of(value),
+          USE_TREE)
       lower = "value_base64"
     end
     if IS_USED[lower] then
       clean[lower] = value ~= null and value or nil
-    elseif lower == "lease" or lower == "expires_in_ms" or lower == "session" then
-      input:note(line, "leases and sessions are not imported, so their keys become permanent")
+    elseif LEASES[lower] then
+      leases[#leases + 1] = value ~= null and value or nil
     elseif lower == "ttl" or lower == "tll" or lower == "ttlms" then
       input:fail(line, "%s", mistake.unknown("field", lower, USED))
-    elseif not HISTORY[lower] then
-      input:note(line, ("the field %s is ignored%s"):format(values.quote(name), mistake.suggestion(lower, USED)))
+    elseif not HISTORY[lower] and (not unknown or name < unknown) then
+      unknown = name
     end
+  end
+  if not clean.key then input:fail(line, "expected the field key") end
+  if not clean.ttl_ms then
+    for _, lease in ipairs(leases) do input:check_lease(line, lease) end
+  end
+  if unknown then
+    input:doubt(line, input.format, ("unknown field %s%s; remove it"):format(values.quote(unknown),
+      mistake.suggestion(unknown:lower(), USED)), "to ignore such fields")
   end
   return clean, names
 end
 
 -- Returns the results of `tidy`; only the record if it is tidy already.
 local function read_record(input, stream)
-  local line <const>, record <const> = stream.line, stream:value()
-  if type(record) ~= "table" or record[0] then
-    input:fail(line, "expected an object with the fields key and value, got %s", kind_of(record))
+  local line <const>, start <const> = stream.line, stream:peek()
+  if start ~= OBJECT then
+    input:fail(line, "expected an object with the fields key and value, got %s",
+      NESTED[start] or kind_of(stream:value()))
   end
+  local record <const> = stream:value()
   for name, value in next, record do
     if not IS_USED[name] or type(value) ~= "string" then return tidy(input, line, record) end
   end
@@ -91,7 +109,10 @@ local function read_record(input, stream)
 end
 
 local function decode(input, line, name, text)
-  return base64_decode(text) or input:fail(line, "%s: expected base64, got %s", name, values.quote(text))
+  local bytes <const> = base64_decode(text)
+  if bytes then return bytes end
+  input:fail(line, "%s: expected base64, got %s%s", name, values.quote(text),
+    name == "value" and input.format == "consul" and "; if the list has only text, pass --format json" or "")
 end
 
 --- Checks the flags of a key in an imported file.
@@ -117,7 +138,8 @@ local function emit_record(input, line, record, emit, is_encoded)
   elseif is_encoded then
     value = decode(input, line, "value", value or "")
   elseif not value then
-    input:fail(line, "%s: expected the field value or value_base64", spelling.quote(record.key))
+    input:fail(line, "%s: expected the field value or value_base64; list the keys with their values",
+      spelling.quote(record.key))
   end
   emit(line, record.key, value, M.flags(input, line, record.flags), record.ttl_ms)
 end
@@ -126,212 +148,207 @@ local function expect_end(input, stream)
   if stream:peek() then input:fail(stream.line, "expected nothing after the end of the JSON value") end
 end
 
--- ---- base64 in a file that is read as text ----
+-- Returns whether a value is the base64 of a text.
+local function is_encoded_text(value)
+  local bytes <const> = type(value) == "string" and base64_decode(value)
+  return bytes and types.utf8_valid(bytes) and not bytes:find "[\0-\8\14-\31]" or false
+end
+
+-- ---- reading text ----
+
+-- Returns whether the record that the stream has just read shows that Consul or etcd has written it.
+local function is_foreign(stream, record, names)
+  if record.value_base64 or origin_of(names) == "kvserver" then return false end
+  if names or record.flags == "0" then return true end
+  return record.flags and stream:value_text():find '"flags"%s*:%s*%d+%s*,%s*"value"' -- the order of consul kv export
+end
+
+-- Reads records whose values are text. The iterator `next_record` moves the stream to each record.
 --
--- The records that jq selects from an export of Consul or etcd look like jsonl, but they are still in base64, unless jq
--- has also decoded them. One value cannot decide this, because "5432" and "true" are valid base64, too. So a survey
--- looks at all records while they are read, and refuses the file or warns at its end, before anything is written.
-
--- How strongly a text suggests that it is base64, in ascending order.
-local NOT_BASE64 <const> = 0
-local EMPTY <const> = 1
-local WORD <const> = 2 -- valid base64, but more likely a number, a word or a path
-local ENCODED_BYTES <const> = 3
-local ENCODED_TEXT <const> = 4
-
-local EITHER_FORMAT <const> = "give the format consul if the records come from Consul, or etcd if they come from etcd"
-
-local function rank_of(text)
-  local bytes <const> = text and base64_decode(text)
-  if not bytes then return NOT_BASE64 end
-  if bytes == "" then return EMPTY end
-  if types.utf8_valid(bytes) and not bytes:find "[\0-\8\14-\31]" then return ENCODED_TEXT end
-  -- Encoded bytes nearly always mix upper and lower case.
-  if text:find "^%u?[%l%d/]+$" or text:find "^[%u%d]+$" then return WORD end
-  return ENCODED_BYTES
-end
-
--- A group of texts has the `line` of its first text, and the highest `rank` of its texts. One text that is not base64
--- decides for the whole group.
-local function new_group()
-  return { rank = EMPTY }
-end
-
-local function add_text(group, line, text)
-  if group.rank == NOT_BASE64 then return end
-  local rank <const> = rank_of(text)
-  group.line = group.line or line
-  if rank == NOT_BASE64 or rank > group.rank then group.rank = rank end
-end
-
--- `format` is the format that reads the file as text. Returns nil if the user has named this format.
-local function new_survey(input, format)
-  if not input.is_format_guessed then return nil end
-  return {
-    input = input, format = format,
-    values = new_group(),
-    foreign_values = new_group(), -- of the records with fields that only Consul or etcd write
-    etcd_keys = new_group(),
-    -- Our own exports can contain any text, so only records that differ from them cause a warning.
-    has_other_flags = false, has_other_layout = false,
-    is_table = false, -- the file is one object of keys, which no format decodes
-    without_value = nil, -- the `line` and the `key` of the first record that has no value
-  }
-end
-
--- Returns the name of the program that has written the foreign records, and the advice for decoding them.
-local function decoding_advice(survey)
-  if not survey.etcd_keys.line then return "Consul", "give the format consul to decode the values" end
-  if survey.etcd_keys.rank == NOT_BASE64 then return "etcd", "give the format consul to decode only the values" end
-  return "etcd", "give the format etcd to decode the keys and values"
-end
-
--- Adds the record that the stream has just read.
-local function add_record(survey, stream, line, record, names)
-  local origin <const>, text = origin_of(names), record.value or ""
-  if record.value_base64 or origin == "kvserver" then text = nil end
-  add_text(survey.values, line, text)
-  if origin == "consul" or origin == "etcd" then add_text(survey.foreign_values, line, text) end
-  if origin == "etcd" then add_text(survey.etcd_keys, line, record.key) end
-  if survey.values.rank == NOT_BASE64 then return end
-  if names or stream.line > line then survey.has_other_layout = true end
-  if record.flags == "0" or record.flags and not stream:value_ends_with(',"flags":' .. record.flags .. "}") then
-    survey.has_other_flags = true
+-- The records that jq selects from an export of Consul or etcd look the same, but they are still in base64. So unless
+-- the user has named the format, records with fields that `export` never writes are refused. The only exception is a
+-- file in which one of their values cannot be base64.
+local function read_text_records(input, stream, next_record, emit)
+  local needs_check, foreign_line, has_encoded_keys = not input.named_format, nil, false
+  local function advice()
+    return ("pass --format %s to decode the base64"):format(has_encoded_keys and "etcd" or "consul")
   end
-end
-
-local function conclude(survey)
-  local input <const>, all <const> = survey.input, survey.values
-  local foreign <const>, keys <const> = survey.foreign_values, survey.etcd_keys
-  local origin <const>, advice <const> = decoding_advice(survey)
-  local function warn(line, part, how)
-    input:note(line, ("the %s look like base64, but are stored as text; %s; the format %s confirms the text")
-      :format(part, how, survey.format))
-  end
-  local missing <const>, can_be_base64 <const> = survey.without_value, all.rank ~= NOT_BASE64
-  if missing and can_be_base64 and foreign.line then
-    input:fail(foreign.line, "the records come from %s, which uses base64; %s", origin, advice)
-  elseif missing then
-    input:fail(missing.line, "%s: expected the field value or value_base64%s", spelling.quote(missing.key),
-      can_be_base64 and "; " .. EITHER_FORMAT or "")
-  elseif can_be_base64 and (foreign.rank >= ENCODED_BYTES or keys.rank == ENCODED_TEXT) then
-    input:fail(foreign.line, "the records come from %s, which uses base64; %s, or %s if they are already decoded",
-      origin, advice, survey.format)
-  elseif foreign.rank >= WORD then
-    warn(foreign.line, "values of " .. origin, all.rank == NOT_BASE64 and "import these records separately" or advice)
-  elseif keys.rank >= ENCODED_BYTES then
-    warn(keys.line, "keys of etcd", "import the unchanged export")
-  elseif survey.has_other_flags and all.rank >= WORD then
-    warn(all.line, "values", advice)
-  elseif survey.has_other_layout and all.rank == ENCODED_TEXT then
-    warn(all.line, "values", EITHER_FORMAT)
-  elseif survey.is_table and all.rank == ENCODED_TEXT then
-    warn(all.line, "values", "decode them with jq 'map_values(@base64d)'")
-  end
-end
-
--- ---- reading ----
-
-local function read_text_record(input, stream, emit, survey)
-  local line <const>, record <const>, names <const> = stream.line, read_record(input, stream)
-  if survey then add_record(survey, stream, line, record, names) end
-  if survey and record.key and not (record.value or record.value_base64) then
-    -- This error waits for the end of the file, because the later records show which format would accept the record.
-    survey.without_value = survey.without_value or { line = line, key = record.key }
-  else
+  for line in next_record do
+    local record <const>, names <const> = read_record(input, stream)
+    if needs_check and (names or record.flags) and is_foreign(stream, record, names) then
+      needs_check, foreign_line = base64_decode(record.value or "") ~= nil, foreign_line or line
+      has_encoded_keys = has_encoded_keys or origin_of(names) == "etcd" and is_encoded_text(record.key)
+    end
+    if foreign_line and not (record.value or record.value_base64) then -- an empty value in Consul and etcd
+      input:fail(line, "%s: expected the field value or value_base64; list the keys with their values, or %s",
+        spelling.quote(record.key), advice())
+    end
     emit_record(input, line, record, emit, false)
+  end
+  if has_encoded_keys or foreign_line and needs_check then
+    input:doubt(foreign_line, input.format, "the records have the fields of Consul or etcd; " .. advice(),
+      "to store the text as it is")
   end
 end
 
 function M.jsonl.read(input, emit)
-  local stream <const>, survey <const> = json_stream.open(input), new_survey(input, "jsonl")
-  while stream:peek() do
-    read_text_record(input, stream, emit, survey)
-    stream:skip_comma()
+  local stream <const>, is_first = json_stream.open(input), true
+  local function next_record()
+    if not is_first then stream:skip_comma() end
+    is_first = false
+    return stream:peek() and stream.line
   end
-  if survey then conclude(survey) end
+  read_text_records(input, stream, next_record, emit)
 end
 
 function M.json.read(input, emit)
-  local stream <const>, survey <const> = json_stream.open(input), new_survey(input, "json")
-  if stream:peek() == json_stream.ARRAY then
-    for _ in stream:items() do read_text_record(input, stream, emit, survey) end
+  local stream <const> = json_stream.open(input)
+  if stream:peek() == ARRAY then
+    read_text_records(input, stream, stream:items(), emit)
   else
-    if survey then survey.is_table = true end
     for key, line in stream:fields() do
-      local value <const> = stream:value()
-      if type(value) ~= "string" then
-        input:fail(line, "%s: expected a string, a number or a boolean, got %s; write the value as a string",
-          spelling.quote(key), kind_of(value))
+      local nested <const> = NESTED[stream:peek()]
+      local value <const> = not nested and stream:value()
+      if nested or value == null then
+        input:fail(line, "%s: expected a string, a number or a boolean, got %s; pass --format tree to store each leaf "
+          .. "under its path, and a list or null as JSON text", spelling.quote(key), nested or "null")
       end
-      if survey then add_text(survey.values, line, value) end
       emit(line, key, value)
     end
   end
-  if survey then conclude(survey) end
   expect_end(input, stream)
 end
 
+-- ---- reading trees ----
+
+local function check_depth(input, stream, depth)
+  if depth > DEPTH_MAX then input:fail(stream.line, "expected at most %d levels of nesting", DEPTH_MAX) end
+end
+
+-- Passes the JSON text of the next value to `add`, without white space and comments.
+local function copy_value(input, stream, depth, add)
+  check_depth(input, stream, depth)
+  local start <const>, separator = stream:peek(), ""
+  if start == ARRAY then
+    add "["
+    for _ in stream:items() do
+      add(separator)
+      copy_value(input, stream, depth + 1, add)
+      separator = ","
+    end
+    add "]"
+  elseif start == OBJECT then
+    add "{"
+    for name in stream:fields() do
+      add(separator .. json_string(name) .. ":")
+      copy_value(input, stream, depth + 1, add)
+      separator = ","
+    end
+    add "}"
+  else
+    stream:value()
+    add(stream:value_text())
+  end
+end
+
+-- Emits the leaves of the next object, with `prefix` before their names. Returns whether the object has fields.
+local function read_section(input, stream, depth, prefix, emit)
+  check_depth(input, stream, depth)
+  local sections <const>, has_fields = {}, false
+  for name, line in stream:fields() do
+    local start <const>, path <const> = stream:peek(), prefix .. name
+    has_fields = true
+    if start == OBJECT then
+      if sections[name] then input:fail(line, "the section %s occurs twice; merge them", spelling.quote(path)) end
+      sections[name] = true
+      if not read_section(input, stream, depth + 1, path .. "/", emit) then emit(line, path, "{}") end
+    elseif start == ARRAY then
+      local add <const>, collected <const> = source.collector()
+      copy_value(input, stream, depth + 1, function(piece) input:check_size(line, add(piece)) end)
+      emit(line, path, collected())
+    else
+      local value <const> = stream:value()
+      emit(line, path, value == null and "null" or value)
+    end
+  end
+  return has_fields
+end
+
+M.tree.has_unique_keys = true
+
+function M.tree.read(input, emit)
+  local stream <const> = json_stream.open(input)
+  read_section(input, stream, 1, "", emit)
+  expect_end(input, stream)
+end
+
+-- ---- reading the exports of Consul and etcd ----
+
+-- A batch is the keys of one response of etcd, or all keys outside of responses. It has the `line` of its first key,
+-- and `has_value`. etcd omits empty values, so they cannot be distinguished from the result of --keys-only.
+local function check_batch(input, batch)
+  if not batch.line or batch.has_value then return end
+  input:fail(batch.line, 'no key has a value; run etcdctl get without --keys-only, or if all values are empty, add '
+    .. '"value":"" to a key')
+end
+
+local function add_to_batch(batch, line, record, names)
+  batch.line = batch.line or line
+  batch.has_value = batch.has_value or record.value or record.value_base64 or names and names.value
+end
+
+-- Returns whether valid base64 is more likely a number, a word or a path. Encoded bytes mix upper and lower case.
+local function is_word(value)
+  return (value:find "^%u?[%l%d/]+$" or value:find "^[%u%d]+$") and not is_encoded_text(value)
+end
+
 function M.consul.read(input, emit)
-  local stream <const>, etcd_keys <const>, guessed_values <const> = json_stream.open(input), new_group(), new_group()
+  local stream <const>, etcd_batch <const>, word_line, is_base64 = json_stream.open(input), {}, nil, input.named_format
   local function read_key()
     local line <const>, record <const>, names <const> = stream.line, read_record(input, stream)
-    local origin <const> = origin_of(names)
-    if origin == "etcd" then add_text(etcd_keys, line, record.key) end
-    -- jq can have decoded the values, which is unlikely if the record still has the layout of an export.
-    if input.is_format_guessed and record.value and not stream:value_ends_with '"\n\t}' then
-      if not base64_decode(record.value) then
-        input:fail(line, "value: expected base64, got %s; if all values are text, give the format json",
-          values.quote(record.value))
-      end
-      if guessed_values.rank <= WORD then add_text(guessed_values, line, record.value) end
+    local value <const> = record.value
+    if origin_of(names) == "etcd" then
+      input:doubt(line, "consul", "the record comes from etcd; import it separately with --format etcd",
+        "to decode only the values")
+      add_to_batch(etcd_batch, line, record, names)
+    elseif not (value or record.value_base64 or names and names.value) then -- Consul writes it for an empty value, too
+      input:fail(line, 'the field value is missing; export the keys with their values, or add "value":""')
+    end
+    -- jq can have decoded the values, unless the record still has the layout of an export.
+    if not is_base64 and value and value ~= "" then
+      is_base64 = not is_word(value) or stream:value_text():find '"\r?\n\t}$'
+      word_line = word_line or line
     end
     emit_record(input, line, record, emit, true)
-    -- Consul writes this field also for an empty value.
-    if origin ~= "etcd" and not (record.value or record.value_base64) and not (names and names.value) then
-      input:note(line, "the field value is missing, so an empty value is stored")
-    end
   end
   repeat
     -- Unless the user has named the format, an object after a list can be jsonl, whose value must not be decoded.
-    if stream:peek() == json_stream.OBJECT and not input.is_format_guessed then
+    if stream:peek() == OBJECT and input.named_format then
       read_key()
       stream:skip_comma()
     else
       for _ in stream:items() do read_key() end
     end
   until not stream:peek()
-  if guessed_values.rank == WORD then
-    input:note(guessed_values.line, "the values look like text, but are decoded as base64; give the format json for "
-      .. "text, or consul to confirm base64")
+  check_batch(input, etcd_batch)
+  if word_line and not is_base64 then
+    input:doubt(word_line, "consul", "the values can be text or base64; pass --format json for text", "for base64")
   end
-  if etcd_keys.rank ~= ENCODED_TEXT then return end
-  local text <const> = "the keys of etcd are in base64, too; import its records separately, with the format etcd"
-  if input.is_format_guessed then input:fail(etcd_keys.line, "%s", text) end
-  input:note(etcd_keys.line, text)
 end
 
--- A batch is the keys of one response of etcd, or all keys outside of responses. It has the `line` of its first key,
--- and `has_value`.
-local function emit_etcd_record(input, line, record, emit, batch)
+local function emit_etcd_record(input, line, emit, batch, record, names)
   if not record.key then input:fail(line, "expected the field key") end
   local key <const>, value <const> = decode(input, line, "key", record.key), record.value or record.value_base64
-  batch.line, batch.has_value = batch.line or line, batch.has_value or value ~= nil
-  emit(line, types.spell_key(key), decode(input, line, "value", value or ""))
-end
-
--- etcd omits empty values, so they cannot be distinguished from the result of --keys-only.
-local function check_batch(input, batch)
-  if not batch.line or batch.has_value then return end
-  input:note(batch.line, "no key has a value, so empty values are stored; if etcdctl get ran with --keys-only, run it "
-    .. "without this option, and import again")
+  add_to_batch(batch, line, record, names)
+  emit(line, types.spell_key(key), decode(input, line, "value", value or ""), M.flags(input, line, record.flags),
+    record.ttl_ms)
 end
 
 -- Checks a record outside of a response, which can have another source than etcdctl get.
 local function check_loose_record(input, line, record, names)
   local origin <const> = origin_of(names)
   if origin ~= "etcd" then
-    if origin or record.flags or record.ttl_ms or input.is_format_guessed then
+    if origin or record.flags or record.ttl_ms or not input.named_format then
       input:fail(line, "expected a record of etcd; import other records separately")
     end
   elseif not (names.value or names.create_revision or names.version) then
@@ -340,19 +357,19 @@ local function check_loose_record(input, line, record, names)
   end
 end
 
--- Reads a response. Returns whether it has keys, and the line of its count if it has this count instead of the keys.
--- `first` is the name of the field that the caller has taken from the iterator `next_field`.
+-- Reads a response. `first` is the name of the field that the caller has taken from the iterator `next_field`.
 local function read_etcd_response(input, stream, emit, next_field, first, first_line)
   local batch <const>, name, line, has_list, count_line = {}, first, first_line, false, nil
   while name do
     name = name:lower()
-    if name == "kvs" and stream:peek() == json_stream.ARRAY then
+    if name == "kvs" and stream:peek() == ARRAY then
       has_list = true
-      for key_line in stream:items() do emit_etcd_record(input, key_line, read_record(input, stream), emit, batch) end
+      for key_line in stream:items() do emit_etcd_record(input, key_line, emit, batch, read_record(input, stream)) end
     elseif name == "events" then
       input:fail(line, "the output of etcdctl watch cannot be imported; export the keys with etcdctl get -w json")
     elseif name ~= "header" and name ~= "count" and name ~= "more" then
-      input:fail(line, "%s: expected header, kvs, more or count, as etcdctl get -w json writes", values.quote(name))
+      input:fail(line, "%s: expected header, kvs, more or count, as in a response of etcd; %s", values.quote(name),
+        USE_TREE)
     else
       local value <const> = stream:value()
       if name == "more" and value == "true" then
@@ -363,17 +380,19 @@ local function read_etcd_response(input, stream, emit, next_field, first, first_
     name, line = next_field()
   end
   check_batch(input, batch)
-  return batch.line ~= nil, not has_list and count_line or nil
+  if count_line and not has_list then
+    input:fail(count_line, "the response has only the number of keys; run etcdctl get without --count-only")
+  end
 end
 
 function M.etcd.read(input, emit)
-  local stream <const>, loose <const>, has_keys, count_line = json_stream.open(input), {}, false, nil
+  local stream <const>, loose <const> = json_stream.open(input), {}
   local function emit_loose(line, record, names)
     check_loose_record(input, line, record, names)
-    emit_etcd_record(input, line, record, emit, loose)
+    emit_etcd_record(input, line, emit, loose, record, names)
   end
   repeat
-    if stream:peek() == json_stream.ARRAY then
+    if stream:peek() == ARRAY then
       for line in stream:items() do emit_loose(line, read_record(input, stream)) end
     else
       -- A response can be too large for the memory, so its first field must show what the object is.
@@ -388,60 +407,57 @@ function M.etcd.read(input, emit)
         emit_loose(line, tidy(input, line, record))
         stream:skip_comma()
       else
-        local has_own_keys <const>, own_count_line <const> =
-          read_etcd_response(input, stream, emit, next_field, name, name_line)
-        has_keys, count_line = has_keys or has_own_keys, count_line or own_count_line
+        read_etcd_response(input, stream, emit, next_field, name, name_line)
       end
     end
   until not stream:peek()
   check_batch(input, loose)
-  if not count_line then return end
-  local text <const> = "the response has only the number of keys; run etcdctl get without --count-only"
-  if not has_keys and not loose.line then input:fail(count_line, "%s", text) end
-  input:note(count_line, text)
 end
 
 -- ---- recognizing ----
 
 local function recognize_list(input, stream)
   local line <const> = stream:items()()
-  local first <const> = line and stream:value()
-  if type(first) ~= "table" or first[0] then return "consul" end
+  if not line or stream:peek() ~= OBJECT then return "consul" end
   local fields <const> = {}
-  for name, value in pairs(first) do fields[name:lower()] = value end
+  for name, value in pairs(stream:value()) do fields[name:lower()] = value end
   if fields.flags then return "consul" end
   if fields.modified or fields.value_base64 then return "json" end
-  local key_rank <const> = rank_of(type(fields.key) == "string" and fields.key)
-  local value_rank <const> = rank_of(type(fields.value) == "string" and fields.value)
-  if origin_of(fields) == "etcd" and key_rank == ENCODED_TEXT then
-    if not fields.value or value_rank == ENCODED_TEXT then return "etcd" end
-  end
-  if value_rank == NOT_BASE64 or origin_of(fields) then return "json" end
-  input:fail(line, "the values can be text or base64; give the format json for text, or consul for base64%s",
-    key_rank == NOT_BASE64 and "" or "; if the keys are in base64, too, give the format etcd")
+  local origin <const>, value <const> = origin_of(fields), fields.value
+  if origin == "etcd" and is_encoded_text(fields.key) and (not value or is_encoded_text(value)) then return "etcd" end
+  if origin or not fields.key or type(value) ~= "string" or not base64_decode(value) then return "json" end
+  input:fail(line, "the values can be text or base64; pass --format json for text, or --format consul for base64%s",
+    is_encoded_text(fields.key) and "; if the keys are in base64, too, pass --format etcd" or "")
 end
 
+local ETCD_HEADER <const> = { cluster_id = true, member_id = true, revision = true, raft_term = true }
+
 local function recognize_object(input, stream)
-  local first_line <const>, seen <const>, count, has_others, is_record = stream.line, {}, 0, false, true
+  local first_line <const>, seen <const>, count, is_record = stream.line, {}, 0, true
   for name in stream:fields() do
     local lower <const>, start <const> = name:lower(), stream:peek()
-    if lower == "kvs" and start == json_stream.ARRAY or lower == "header" and start == json_stream.OBJECT then
-      return "etcd"
+    if lower == "kvs" and start == ARRAY then return "etcd" end
+    if lower == "header" and start == OBJECT then
+      local first <const> = stream:fields()()
+      return (not first or ETCD_HEADER[first]) and "etcd" or "json"
+    end
+    -- Only a record from `-o json` has a nested value, {"base64":...}. Any other one can be as large as the file.
+    if start == ARRAY or start == OBJECT and lower ~= "value" then
+      return seen.key and (seen.value or lower == "value") and "jsonl" or "json"
     end
     if stream:value() == "kvserver-snapshot" and name == "format" then
       input:fail(first_line, "this file is a backup; make a new cluster from it with kvserver --restore")
     end
-    seen[lower], count, has_others = true, count + 1, has_others or not IS_USED[lower] and not HISTORY[lower]
-    is_record = is_record and is_record_field(lower)
+    seen[lower], count, is_record = true, count + 1, is_record and is_record_field(lower)
     if count > FIELDS_SEEN_MAX then return "json" end
   end
   local has_value <const>, is_one_line <const> = seen.value or seen.value_base64, stream.line == first_line
   local origin <const> = seen.key and origin_of(seen)
   if (origin == "consul" or origin == "etcd") and (has_value or is_record) then return "jsonl" end
-  if stream:peek() and (is_one_line or seen.key) or seen.key and has_value and not has_others then return "jsonl" end
+  if stream:peek() and (is_one_line or seen.key) or seen.key and has_value and is_record then return "jsonl" end
   if seen.key and (has_value or is_one_line and count <= 2) then
-    input:fail(first_line, "the object can be one key with its value, or a table of keys; give the format jsonl for "
-      .. "one key, or json for a table")
+    input:fail(first_line, "the object can be one key with its value, or a table of keys; pass --format jsonl for "
+      .. "one key, or --format json for a table")
   end
   return "json"
 end
@@ -453,8 +469,8 @@ function M.recognize(input)
   local stream <const> = json_stream.open(input)
   local start <const> = stream:peek()
   if not start then return "jsonl" end
-  if start == json_stream.ARRAY then return recognize_list(input, stream) end
-  return start == json_stream.OBJECT and recognize_object(input, stream) or nil
+  if start == ARRAY then return recognize_list(input, stream) end
+  return start == OBJECT and recognize_object(input, stream) or nil
 end
 
 -- ---- writing ----
@@ -471,10 +487,11 @@ function M.key_and_value(key, value, is_short)
   return '"key":' .. json_string(key) .. ',"value_base64":"' .. types.base64_encode(value) .. '"'
 end
 
-M.jsonl.has_flags, M.consul.has_flags = true, true
+M.jsonl.has_flags, M.jsonl.has_ttl, M.consul.has_flags = true, true, true
 
-function M.jsonl.entry(key, value, flags)
-  return "{" .. M.key_and_value(key, value) .. (flags and ',"flags":' .. flags .. "}\n" or "}\n")
+function M.jsonl.entry(key, value, flags, ttl_ms)
+  return "{" .. M.key_and_value(key, value) .. (flags and ',"flags":' .. flags or "")
+    .. (ttl_ms and ',"ttl_ms":' .. ttl_ms .. "}\n" or "}\n")
 end
 
 -- The characters that Go escapes in JSON. With them, an export has the same bytes as that of `consul kv export`.
@@ -484,7 +501,7 @@ local GO_ESCAPES <const> = {
 
 M.consul.first = "["
 
-function M.consul.entry(key, value, flags, count)
+function M.consul.entry(key, value, flags, _, count)
   local name = json_string(key)
   if name:find "[<>&\xe2]" then name = name:gsub(utf8.charpattern, GO_ESCAPES) end
   return (count == 1 and '\n\t{\n\t\t"key": ' or ',\n\t{\n\t\t"key": ') .. name .. ',\n\t\t"flags": ' .. (flags or "0")

@@ -4,10 +4,9 @@
 --     local stream <const> = json_stream.open(input)
 --     for line in stream:items() do print(line, stream:value().key) end
 --
--- Between these values, the file can have comments (# or //), and a comma before the closing bracket.
+-- Between these values, the file can have comments (#, // or /* */), and a comma before the closing bracket.
 local json = require "kvserver.json"
 local jsonreader = require "kvserver.jsonreader"
-local source = require "kvserver.admin.transfer.source"
 local types = require "kvserver.types"
 
 local M = {}
@@ -15,7 +14,9 @@ local M = {}
 local byte <const>, read <const>, read_entry <const> = string.byte, jsonreader.read, jsonreader.read_entry
 local NEWLINE <const>, CR <const>, SPACE <const>, HASH <const>, SLASH <const> = byte("\n\r #/", 1, -1)
 local COMMA <const>, COLON <const>, QUOTE <const> = byte(',:"', 1, -1)
-local TAB <const> = byte "\t"
+local TAB <const>, STAR <const> = byte("\t*", 1, -1)
+local TEXT_BYTES_MAX <const> = 97 << 20 -- fits the largest value, even if JSON escapes each byte
+local STEP_BYTES_MAX <const> = 4 << 20
 
 --- The first bytes of an array and of an object, as `peek` returns them.
 M.ARRAY, M.OBJECT = byte("[{", 1, -1)
@@ -33,9 +34,26 @@ end
 
 -- Reads more of the file. Returns false at its end.
 local function refill(self)
-  local block <const> = self.input:block(#self.text - self.at)
-  if block then self.text, self.at = self.text:sub(self.at) .. block, 1 end
-  return block ~= nil
+  local pending <const> = #self.text - self.at
+  if pending > STEP_BYTES_MAX then collectgarbage() end -- the previous copy of the text
+  local block <const> = self.input:block(math.min(pending, STEP_BYTES_MAX))
+  if not block then return false end
+  self.text, self.at = (self.at == 1 and self.text or self.text:sub(self.at)) .. block, 1
+  return true
+end
+
+-- Skips the comment that begins with /* at the current position.
+local function skip_block_comment(self)
+  local line <const>, previous = self.line, nil
+  self.at = self.at + 2
+  while self.at <= #self.text or refill(self) do
+    local found <const> = byte(self.text, self.at)
+    self.at = self.at + 1
+    if found == NEWLINE then self.line = self.line + 1 end
+    if previous == STAR and found == SLASH then return end
+    previous = found
+  end
+  self.input:fail(line, "invalid JSON: the comment that begins here does not end")
 end
 
 --- Skips white space and comments.
@@ -51,7 +69,12 @@ function Stream:peek()
         self.line, in_comment = self.line + 1, false
       elseif not in_comment and found ~= SPACE and found ~= TAB and found ~= CR then
         if found == SLASH and self.at == #self.text then refill(self) end
-        in_comment = found == HASH or found == SLASH and byte(self.text, self.at + 1) == SLASH
+        local second <const> = found == SLASH and byte(self.text, self.at + 1)
+        if second == STAR then
+          skip_block_comment(self)
+          return self:peek()
+        end
+        in_comment = found == HASH or second == SLASH
         if not in_comment then return found end
       end
       self.at = self.at + 1
@@ -63,26 +86,28 @@ end
 -- @return the value
 function Stream:value()
   local value, after, line_ends = read(self.text, self.at)
-  while not value and not after do
-    local is_last <const> = #self.text - self.at > source.RECORD_BYTES_MAX or not refill(self)
+  while value == nil and not after and #self.text - self.at <= TEXT_BYTES_MAX do
+    local is_last <const> = not refill(self)
     value, after, line_ends = read(self.text, self.at, is_last)
   end
   if not value then
+    if not after then
+      self.input:fail(self.line, "the JSON value that begins here is larger than any key with its value")
+    end
     local line <const>, what = after:match "^line (%d+), column %d+: (.*)$"
     if what:find "but the text ends$" then
       self.input:fail(self.line, "invalid JSON: the value that begins here does not end (%s)", what)
     end
     self.input:fail(self.line + tonumber(line) - 1, "invalid JSON: %s", what)
   end
-  self.at, self.line = after, self.line + line_ends
+  self.start, self.at, self.line = self.at, after, self.line + line_ends
   return value
 end
 
---- Returns whether the value that `value` has just read ends with a text.
--- @tparam string text
--- @treturn boolean
-function Stream:value_ends_with(text)
-  return self.at > #text and self.text:sub(self.at - #text, self.at - 1) == text
+--- Returns the text of the value that `value` has just read, as it is written.
+-- @treturn string
+function Stream:value_text()
+  return self.text:sub(self.start, self.at - 1)
 end
 
 local function fail_expected(self, what)

@@ -8,11 +8,14 @@
 -- and that has Consul's flags. The response goes to a temporary file first, so a slow reader does not make the node
 -- keep old values, and a retry after a failure can begin again.
 local common = require "kvserver.admin.commands.common"
+local errors = require "kvserver.errors"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local json_stream = require "kvserver.admin.transfer.json_stream"
 local link = require "kvserver.admin.transfer.link"
 local source = require "kvserver.admin.transfer.source"
+local spelling = require "kvserver.base.spelling"
+local spool = require "kvserver.admin.transfer.spool"
 local types = require "kvserver.types"
 
 local M = {}
@@ -23,6 +26,7 @@ local PAGE_KEYS <const> = 10000
 -- @param node the connection of a console (see kvserver.tools.console.node)
 -- @tparam string prefix
 -- @param file a file of kvserver.admin.transfer.spool; its old content is removed
+-- @treturn integer the log index of the last change of these keys
 -- @treturn integer the log index of the moment
 function M.download(node, prefix, file)
   local response <const> = link.download(node, "/v1/kv/" .. httpclient.percent_encode(prefix) .. "?recurse", file)
@@ -32,31 +36,56 @@ function M.download(node, prefix, file)
   elseif response.status ~= 200 then
     error(link.failure(response))
   end
-  return index
+  return index, math.tointeger(tonumber(response.headers["x-raft-index"]))
 end
 
---- Like `download`, for the keys at a log index. They come from pages of GET /kv, and have no flags.
+-- Returns the keys with a prefix that have flags now (key -> `flags` and `modified`), and the number of keys that have
+-- not changed since an index.
+local function present_flags(node, prefix, at)
+  local file <close> = spool.open()
+  M.download(node, prefix, file)
+  local flagged <const>, unchanged = {}, 0
+  local input <const> = source.of(file:rewind(), "the response of the node")
+  for key, _, flags, _, modified in json_stream.open(input):entries() do
+    if flags ~= "0" then flagged[key] = { flags = flags, modified = tonumber(modified) } end
+    if tonumber(modified) <= at then unchanged = unchanged + 1 end
+  end
+  return flagged, unchanged
+end
+
+--- Like `download`, for the keys at a log index. They come from pages of GET /kv. The history has no flags, so these
+-- come from the present keys. Raises an error if a key has flags, but has changed since.
 -- @param node the connection of a console
 -- @tparam string prefix
 -- @param file an empty file of kvserver.admin.transfer.spool
 -- @tparam integer at
+-- @tparam boolean wants_flags false: no key gets flags
+-- @treturn integer the number of keys whose flags are wanted but unknown, because the keys have changed
 -- @treturn boolean whether one of the keys had a TTL or a lease
-function M.download_past(node, prefix, file, at)
-  local after, has_leases, separator = nil, false, ""
+function M.download_past(node, prefix, file, at, wants_flags)
+  local flagged, unchanged = {}, 0
+  if wants_flags then flagged, unchanged = present_flags(node, prefix, at) end
+  local after, count, has_leases, separator = nil, 0, false, ""
   file:write "["
   repeat
     local page <const> = common.expect(node:http():scan { prefix = prefix, after = after, limit = PAGE_KEYS, at = at })
     local items <const> = {}
     for i, entry in ipairs(page.entries) do
-      items[i] = ('%s{"LockIndex":0,"Key":%s,"Flags":0,"Value":"%s","CreateIndex":%d,"ModifyIndex":%d}'):format(
-        separator, json.encode(entry.key), types.base64_encode(entry.value), entry.created, entry.modified)
+      local now <const> = flagged[entry.key]
+      if now and now.modified > at then
+        error(("%s: the key has flags, and the history does not store its earlier ones; read a saved log with --from, "
+          .. "or pass --no-flags"):format(spelling.quote(entry.key)), 0)
+      end
+      items[i] = ('%s{"LockIndex":0,"Key":%s,"Flags":%s,"Value":"%s","CreateIndex":%d,"ModifyIndex":%d}'):format(
+        separator, json.encode(entry.key), now and now.flags or "0", types.base64_encode(entry.value), entry.created,
+        entry.modified)
       separator, has_leases = ",", has_leases or entry.lease ~= nil
     end
     file:write(table.concat(items))
-    after = page.next
+    after, count = page.next, count + #items
   until after == ""
   file:write "]"
-  return has_leases
+  return wants_flags and count - unchanged or 0, has_leases
 end
 
 --- Reads a download from its beginning.
@@ -73,28 +102,100 @@ function M.entries(file, on_block)
   end
 end
 
+local function get(to, path)
+  local response <const> = to:send("GET", path)
+  if response.status ~= 200 then error(link.failure(response)) end
+  return response.body
+end
+
 --- Finds the keys with a prefix that have a TTL or a lease. Consul's listing does not show this.
 -- @param to a link of kvserver.admin.transfer.link
 -- @tparam string prefix
--- @treturn function an iterator that returns the keys
-function M.expiring_keys(to, prefix)
-  local after = (json.decode(to:send("GET", "/status").body) or {}).leases ~= 0 and "" or nil
-  local entries, at = {}, 0
+-- @tparam[opt] integer at a log index; the default is the present
+-- @treturn function an iterator that returns a key, its lease, and the milliseconds that this lease has left now. Nodes
+--   of 0.11.0 do not tell that time together with `at`
+function M.expiring_keys(to, prefix, at)
+  local status <const> = json.decode(to:send("GET", "/status").body) or {}
+  local has_none <const> = status.leases == 0 and (not at or status.last_applied == at)
+  local path <const> = ("/kv?keys_only=true&read=readindex&limit=%d&prefix=%s%s&after="):format(PAGE_KEYS,
+    httpclient.percent_encode(prefix), at and "&remaining=true&at=" .. at or "")
+  local entries, position, after = {}, 0, not has_none and "" or nil
   return function()
-    while entries[at + 1] or after do
-      at = at + 1
-      if not entries[at] then
-        local page <const> = to:send("GET", ("/kv?keys_only=true&read=readindex&limit=%d&prefix=%s&after=%s"):format(
-          PAGE_KEYS, httpclient.percent_encode(prefix), httpclient.percent_encode(after)))
-        if page.status ~= 200 then error(link.failure(page)) end
+    while entries[position + 1] or after do
+      position = position + 1
+      local entry <const> = entries[position]
+      if not entry then
+        local page <const> = get(to, path .. httpclient.percent_encode(after))
         -- To decode all pages would take as long as an export. In a JSON string, a quote has a backslash before it.
-        local body <const> = json.decode(page.body:find(',"lease":', 1, true) and page.body
-          or "{" .. page.body:sub(page.body:find('],"next":', 1, true) + 2))
-        entries, at, after = body.entries or {}, 0, body.next ~= "" and body.next or nil
-      elseif entries[at].lease then
-        return entries[at].key
+        local body <const> = json.decode(page:find(',"lease":', 1, true) and page
+          or "{" .. page:sub(page:find('],"next":', 1, true) + 2))
+        entries, position, after = body.entries or {}, 0, body.next ~= "" and body.next or nil
+      elseif entry.lease then
+        return entry.key, entry.lease, entry.expires_in_ms
       end
     end
+  end
+end
+
+-- Returns lease -> a field of this lease, for all leases that the token may use.
+local function lease_times(to, field)
+  local times <const>, after = {}, nil
+  repeat
+    local page <const> = json.decode(get(to, "/leases" .. (after and "?after=" .. after or "")))
+    for _, lease in ipairs(page.leases) do times[lease.lease] = lease[field] end
+    after = page.next
+  until after == ""
+  return times
+end
+
+--- Downloads the TTLs that the keys with a prefix had at a log index.
+-- @param node the connection of a console
+-- @tparam string prefix
+-- @param file an empty file of kvserver.admin.transfer.spool
+-- @tparam integer at
+-- @tparam boolean is_past true: the whole TTL of each lease; false: the time that it has left
+function M.download_ttls(node, prefix, file, at, is_past)
+  local to <close> = link.open(node)
+  local ok <const>, why <const> = pcall(function()
+    local times
+    for key, lease, ttl_ms in M.expiring_keys(to, prefix, at) do
+      local ms = ttl_ms
+      if is_past or not ms then
+        times = times or lease_times(to, is_past and "ttl_ms" or "expires_in_ms")
+        ms = times[lease] or 0
+      end
+      file:write(("%d %s\n"):format(ms, types.base64_encode(key)))
+    end
+  end)
+  if ok then return end
+  if is_past or errors.kind_of(why) ~= "compacted" then error(why, 0) end
+  errors.raise("compacted", "the node's history was too short to find the keys that expire; try again, raise "
+    .. "--watch-history-bytes, or pass --no-ttl")
+end
+
+--- Like `entries`, but the iterator also returns the TTL of each key that expires, in milliseconds; 0 if it is unknown.
+-- @param file the file of `download` or `download_past`
+-- @param ttls the file of `download_ttls` for the same keys and index; an empty file means that no key expires
+-- @tparam[opt] function on_block
+-- @treturn function
+function M.entries_with_ttls(file, ttls, on_block)
+  local next_entry <const>, stream <const> = M.entries(file, on_block), ttls:rewind()
+  local function next_ttl()
+    local line <const>, why <const> = stream:read "l"
+    if why then error(("%s: %s"):format(ttls.name, why), 0) end
+    if not line then return nil end
+    local ms <const>, key <const> = line:match "^(%d+) (.*)$"
+    return types.base64_decode(key), math.tointeger(tonumber(ms))
+  end
+  local expiring, ttl_ms = next_ttl()
+  if not expiring then return next_entry end
+  return function()
+    local key <const>, value <const>, flags <const> = next_entry()
+    assert(key or not expiring, "the node has listed different keys at one index")
+    if not key or key ~= expiring then return key, value, flags end
+    local ms <const> = ttl_ms
+    expiring, ttl_ms = next_ttl()
+    return key, value, flags, ms
   end
 end
 

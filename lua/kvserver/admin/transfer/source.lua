@@ -14,9 +14,14 @@ local uv = require "luv"
 
 local M = {}
 
---- The maximum size of a line or a record. It fits the largest value, even if JSON escapes each byte.
-M.RECORD_BYTES_MAX = 100 << 20
+--- The largest value that a node can be configured to accept.
+M.VALUE_BYTES_MAX = 16 << 20
 
+--- The message for a file in another encoding, or a binary file.
+M.NOT_TEXT = "not UTF-8 text; save the file as plain text in UTF-8, and a spreadsheet as CSV"
+
+local LINE_BYTES_MAX <const> = 65 << 20 -- fits the largest value in a .env file, even if each byte is escaped
+local PIECES_MAX <const> = 4096
 local BYTE_ORDER_MARK <const> = "\xEF\xBB\xBF"
 local CR <const> = 13
 
@@ -26,7 +31,8 @@ Source.__index = Source
 --- Reads from an open Lua file. The caller closes this file.
 -- @param stream
 -- @tparam string name the name for messages
--- @return the source. Its field `head` has the first block
+-- @return the source. Its field `head` has the first block. The caller can set `named_format`, the format that the user
+--   has named, and `ignores_ttl`, which accepts keys with leases
 function M.of(stream, name)
   local self <const> = setmetatable({ stream = stream, name = name, start = 0, noted = {} }, Source)
   self.bytes = stream:seek "end"
@@ -98,7 +104,52 @@ function Source:fail(line, format, ...)
   error(("%s: line %d: %s"):format(self.name, line, format:format(...)), 0)
 end
 
---- Tells the user about a part of the file that has no effect. The same text is printed only for its first line.
+--- Raises an error about a text that has several readings, unless the user has chosen one by naming this format.
+-- @tparam integer line
+-- @tparam string format the name of the format
+-- @tparam string text the doubt, and how to remove it from the file
+-- @tparam string reading what the format does, such as "to keep the backslash"
+function Source:doubt(line, format, text, reading)
+  if self.named_format ~= format then self:fail(line, "%s, or pass --format %s %s", text, format, reading) end
+end
+
+--- Raises an error about a key that has a lease or a session, unless the user wants permanent keys.
+-- @tparam integer line
+-- @tparam ?string lease the value of the field or cell that names the lease or its remaining time
+function Source:check_lease(line, lease)
+  if self.ignores_ttl or not lease or lease == "" or lease == "0" then return end
+  self:fail(line, "the key has a lease or a session, which an import cannot restore; remove the key, give it a ttl_ms, "
+    .. "or pass --no-ttl to make it permanent")
+end
+
+--- Raises an error if no node accepts a value of this size.
+-- @tparam integer line
+-- @tparam integer bytes
+function Source:check_size(line, bytes)
+  if bytes > M.VALUE_BYTES_MAX then self:fail(line, "the value is larger than 16 MiB, which no node accepts") end
+end
+
+--- Collects a value from many pieces. Its memory depends only on the size of the value.
+-- @treturn function adds a piece, and returns the size of the value so far
+-- @treturn function returns the value
+function M.collector()
+  local joined, pieces, count, bytes = nil, {}, 0, 0
+  local function add(piece)
+    count, bytes = count + 1, bytes + #piece
+    pieces[count] = piece
+    if count == PIECES_MAX then
+      joined = joined or {}
+      joined[#joined + 1], pieces, count = table.concat(pieces), {}, 0
+    end
+    return bytes
+  end
+  return add, function()
+    if not joined then return table.concat(pieces) end
+    return table.concat(table.move(pieces, 1, count, #joined + 1, joined))
+  end
+end
+
+--- Tells the user about a part of the file that is no key and no value. Prints each text only once.
 -- @tparam integer line
 -- @tparam string text
 function Source:note(line, text)
@@ -111,7 +162,28 @@ end
 -- @tparam integer line
 -- @tparam string text
 function Source:check_utf8(line, text)
-  if not types.utf8_valid(text) then self:fail(line, "not UTF-8 text") end
+  if not types.utf8_valid(text) then self:fail(line, "%s", M.NOT_TEXT) end
+end
+
+-- Reads a line that has begun `bytes` before the position of the file, and is longer than a block. Finds its end first,
+-- so that a file without line ends never fills the memory. Returns the line without its LF.
+local function read_long_line(self, number, bytes)
+  local start <const>, stop = self.stream:seek() - bytes, nil
+  while not stop do
+    local block <const> = self:block()
+    if not block then
+      self.open_line = number
+      break
+    end
+    stop = block:find("\n", 1, true)
+    bytes = bytes + (stop and stop - 1 or #block)
+    if bytes > LINE_BYTES_MAX then self:fail(number, "the line is longer than any key with its value") end
+  end
+  collectgarbage() -- the previous line can be as long
+  self.stream:seek("set", start)
+  local text <const> = self:block(bytes)
+  self.stream:seek("set", start + bytes + 1)
+  return text
 end
 
 --- Reads the file from its beginning, line by line. If the last line has no end, the field `open_line` gets its number.
@@ -121,13 +193,20 @@ function Source:lines()
   local buffer, at, number = "", 1, 0
   return function()
     local stop = buffer:find("\n", at, true)
-    while not stop do
-      if #buffer - at > M.RECORD_BYTES_MAX then self:fail(number + 1, "the line is longer than 100 MiB") end
-      local block <const> = self:block(#buffer - at)
+    while not stop and #buffer - at < spool.BLOCK_BYTES do
+      local block <const> = self:block()
       if not block and at > #buffer then return nil end
       if not block then self.open_line = number + 1 end
       buffer, at = buffer:sub(at) .. (block or "\n"), 1
       stop = buffer:find("\n", at, true)
+    end
+    if not stop then
+      local text <const> = read_long_line(self, number + 1, #buffer - at + 1)
+      local last = #text
+      while text:byte(last) == CR and last > 0 do last = last - 1 end
+      buffer, at, number = "", 1, number + 1
+      if last == #text then return text, number, "\n" end
+      return text:sub(1, last), number, text:sub(last + 1) .. "\n"
     end
     local first <const>, last = at, stop - 1
     while last >= first and buffer:byte(last) == CR do last = last - 1 end

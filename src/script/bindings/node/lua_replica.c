@@ -9,9 +9,10 @@
  *     `entries` follow the index `after`. Applies those that the state lacks, up to the index `last`. `changes` has the
  *     changes from the index `since` on, each packed as replica.CHANGE: the index, the kind (0: put, 1: delete,
  *     2: expire), the token's name, the key, the value, and the previous created (0: none), modified, lease and value
- *   r:hold()                                          keeps the present state for the next two functions
+ *   r:hold()                                          keeps the present state for `scan` and `write`
  *   r:scan(prefix, after, before, reverse, limit, bytes_max) -> {{key =, value =, created =, modified =, lease =,
  *                                                                flags =}, ...}, more
+ *   r:lease_ttl_ms(lease) -> the whole TTL of a lease; nil if it has ended
  *   r:write(file) -> true | nil, message              writes a backup to a Lua file
  *
  *   replica.measure(entries, count) -> the number of entries, and the fingerprints of the last `count`; nil if the last
@@ -274,6 +275,13 @@ static int replica_scan(lua_State *L) {
   return 2;
 }
 
+static int replica_lease_ttl_ms(lua_State *L) {
+  struct kvsm_lease lease;
+  if (!kvsm_lease(check_replica(L)->sm, lua_check_natural(L, 2), &lease)) return 0;
+  lua_pushinteger(L, (lua_Integer)lease.ttl_ms);
+  return 1;
+}
+
 static enum status write_chunk(void *file, struct bytes chunk) {
   return fwrite(chunk.data, 1, chunk.len, file) == chunk.len ? STATUS_OK : STATUS_IO;
 }
@@ -288,6 +296,7 @@ static int replica_write(lua_State *L) {
 int luaopen_kvserver_replica(lua_State *L) {
   static const luaL_Reg methods[] = {{"load", replica_load},
                                      {"state", replica_state},
+                                     {"lease_ttl_ms", replica_lease_ttl_ms},
                                      {"raise_level", replica_raise_level},
                                      {"apply", replica_apply},
                                      {"hold", replica_hold},
