@@ -351,6 +351,7 @@ function Client:txn(txn, options) end
 ---@field min_index? string|number
 ---@field prefix? string|number
 ---@field read? string
+---@field remaining? boolean
 ---@field retry_ms? number
 ---@field reverse? boolean
 ---@field timeout_ms? number
@@ -359,8 +360,8 @@ function Client:txn(txn, options) end
 
 --- Lists keys and values in byte order: `entries` = {{key=, value=, created=, modified=}, ...}. If `next` is not "",
 --- there are more keys: call the function again with `after` = `next` (with `reverse`, `before` = `next`).
---- * `options`: prefix, after, before, reverse (true: descending), limit, keys_only (true: without the values), and the
---- options of every read
+--- * `options`: prefix, after, before, reverse (true: descending), limit, keys_only (true: without the values),
+--- remaining (true: with `at`, `expires_in_ms` is the time that a lease has left now), and the options of every read
 ---@param options? kvserver.Client.scan.options
 ---@return kvserver.Reply?, string?, string?
 function Client:scan(options) end

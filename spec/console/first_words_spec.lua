@@ -44,9 +44,9 @@ describe("a command of kvctl, etcdctl or redis-cli", function()
   local STATEMENTS <const> = {
     { "set a 1", 'kv.put("a", "1")' }, { "SET b 'x y'", 'kv.put("b", "x y")' }, { "get a", 'kv.get("a")' },
     { 'get "a"', 'kv.get("a")' }, { "get /a", 'kv.get("/a")' }, { "kv.get a", 'kv.get("a")' },
-    { "etcdctl get --prefix a", 'kv.scan({ all = true, prefix = "a" })' },
-    { "get --prefix a", 'kv.scan({ all = true, prefix = "a" })' }, { "keys *", "kv.scan({ all = true })" },
-    { "keys user:*", 'kv.scan({ all = true, prefix = "user:" })' }, { "ls", "kv.scan({ all = true })" },
+    { "etcdctl get --prefix a", 'kv.scan("a")' },
+    { "get --prefix a", 'kv.scan("a")' }, { "keys *", "kv.scan()" },
+    { "keys user:*", 'kv.scan("user:")' }, { "ls", "kv.scan()" },
     { "scan 0", "kv.scan()" },
     { "scan 0 match a*", 'kv.scan("a")' }, { "mget a b", 'kv.mget({ "a", "b" })' },
     { "mset a 1 end 2", 'kv.mput({ ["end"] = "2", a = "1" })' }, { "incrby n 5", 'kv.add("n", 5)' },

@@ -1,19 +1,14 @@
--- Tests kv.scan { all = true }, and the note about a listing that the default limit has cut.
-local child = require "spec.support.child"
+-- Tests kv.scan, which lists all keys of one state.
 local client = require "kvserver.client"
 local console = require "spec.support.console"
-local directory = require "spec.support.directory"
 local expect = require("spec.support.verdicts").expect
-local kv = require "kvserver.scenario"
 local process = require "kvserver.process"
+local queue = require "kvserver.admin.transfer.queue"
 local scan = require "kvserver.admin.commands.scan"
-local task = require "kvserver.task"
-local uv = require "luv"
+local terminal = require "spec.support.terminal"
 
 local PATIENT <const> = { timeout_ms = 60000, retry_ms = 60000 }
 local FILL <const> = 'local t = {} for i = 1, 150 do t[("a/%03d"):format(i)] = "v" end kv.mput(t) '
-
-local function count(text, pattern) return select(2, text:gsub(pattern, "")) end
 
 local function url_of(w) return "http://127.0.0.1:" .. w.node:port() end
 
@@ -21,8 +16,8 @@ describe("a listing of all keys", function()
   -- Lists in pages of two keys, and calls `between` after the first page.
   local function list(http, between, options)
     local pages = 0
-    return scan.all(options or { prefix = "k" }, function(request)
-      request.limit, pages = 2, pages + 1
+    return scan.all(options or { prefix = "k", needs_expiry = true }, function(request)
+      request.limit, pages = math.min(request.limit, 2), pages + 1
       if pages == 2 then between() end
       return http:scan(request)
     end)
@@ -45,6 +40,23 @@ describe("a listing of all keys", function()
     assert.equal("k2=2 k3=3 k4=4 k5=5", values_of(list(http, os.time, { prefix = "k", after = "k1", at = at })))
   end)
 
+  it("shows each page at its own moment with `snapshot = false`", function()
+    local w <close> = console.world()
+    local http <close> = client.connect(url_of(w), PATIENT)
+    http:mput { k1 = "1", k2 = "2", k3 = "3" }
+    local function change() http:mput { k1 = "new", k3 = "new" } end
+    assert.equal("k1=1 k2=2 k3=new", values_of(list(http, change, { snapshot = false })))
+  end)
+
+  it("counts the keys of all pages for `limit`", function()
+    local w <close> = console.world()
+    local http <close> = client.connect(url_of(w), PATIENT)
+    http:mput { k1 = "1", k2 = "2", k3 = "3", k4 = "4" }
+    local listing <const> = list(http, function() http:put("k3", "new") end, { limit = 3 })
+    assert.same({ "k1=1 k2=2 k3=3", "k3" }, { values_of(listing), listing.next })
+    assert.equal("", list(http, os.time, { limit = 4 }).next)
+  end)
+
   it("descends between its bounds with `reverse`", function()
     local w <close> = console.world()
     local http <close> = client.connect(url_of(w), PATIENT)
@@ -64,6 +76,13 @@ describe("a listing of all keys", function()
     assert.same({ [5] = 0 }, { [3] = entries[3].expires_in_ms, [5] = entries[5].expires_in_ms })
   end)
 
+  it("fails at a node that omits the remaining time, because the keys would seem permanent", function()
+    local pages <const> = { { entries = {}, next = "k1", index = 5 }, { entries = { { lease = 3 } }, next = "" } }
+    local listing <const>, why = scan.all({ needs_expiry = true }, function() return table.remove(pages, 1) end)
+    assert.is_nil(listing)
+    assert.matches("^unsupported: .*%-%-no%-snapshot", why.message)
+  end)
+
   it("fails if the history no longer has its first moment", function()
     local w <close> = console.world { watch_history_bytes = 65536 }
     local http <close> = client.connect(url_of(w), PATIENT)
@@ -77,8 +96,10 @@ describe("a listing of all keys", function()
     local w <close> = console.world()
     local c <close> = w:console { rw = true }
     c:run(FILL .. 'for i = 1, 6 do kv.put("b/" .. i, ("x"):rep(900000)) end')
-    assert.same({ 100, 150, 156 },
-      { c:run '#kv.scan "a/", #kv.scan { prefix = "a/", all = true }, #kv.scan { all = true }' })
+    assert.same({ 150, 150, 156 },
+      { c:run '#kv.scan "a/", #kv.scan { prefix = "a/", all = true }, #kv.scan()' })
+    assert.equal(5, c:run '#kv.scan { prefix = "b/", limit = 5 }')
+    assert.matches("kv.scan: limit: expected 1 or more", c:fail "kv.scan { limit = 0 }")
     assert.equal(1, c:run 'select("#", kv.scan { prefix = "b/", all = true, min_index = 1, read = "stale" })')
     assert.matches("kv.scan: compacted: at", c:fail "kv.scan { all = true, at = 1000000 }")
     assert.matches("kv.scan: all and limit: expected only one of them", c:fail "kv.scan { all = true, limit = 5 }")
@@ -93,89 +114,72 @@ describe("kv.scan", function()
       assert.error_matches(function() c.kv.scan { all = true } end, "gave up")
     end, { nodes = 3, config = { read_policy = "stale" } })
   end)
-end)
 
-describe("the note about a cut listing", function()
-  for code, is_noted in pairs {
-    ['kv.scan "a/"'] = true,
-    ['kv.scan "a/" kv.scan "b/"'] = true,
-    ['kv.scan "a/" kv.scan { prefix = "a/", limit = 1 }'] = true,
-    ['kv.scan "a/" kv.delete { prefix = "a/" } kv.scan "a/"'] = true,
-    ['kv.scan { prefix = "a/", limit = 100 }'] = false,
-    ['kv.scan { prefix = "a/", all = true }'] = false,
-    ['local _, after = kv.scan "a/" kv.scan { prefix = "a/", after = after, limit = 1 }'] = false,
-    ['repeat local l = kv.scan "a/" for _, e in ipairs(l) do kv.delete(e.key) end until #l == 0'] = false,
-  } do
-    it((is_noted and "follows " or "does not follow ") .. code, function()
-      local result <const> = expect("pass", "listed", function(c)
-        assert(load("local kv = ... " .. FILL .. code))(c.kv)
-        kv.mark "listed"
-      end, { nodes = 1 })
-      assert.equal(is_noted, table.concat(result.warnings):find "all = true" ~= nil)
-    end)
-  end
-
-  local BODY <const> = "local kv = c.kv " .. FILL .. '\nkv.scan "a/" kv.scan "a"\n'
-  local SCENARIO <const> = 'require("kvserver.scenario").scenario("s", { nodes = 1 }, function(c) ' .. BODY .. "end)"
-  local CLUSTER <const> = 'local c = require("kvserver.scenario").cluster { nodes = 1 } ' .. BODY
-
-  for name, case in pairs {
-    ["a quiet run"] = { SCENARIO, "--script", "my_spec.lua", "--quiet", "--strict" },
-    ["a run of several seeds"] = { SCENARIO, "--script", "my_spec.lua", "--seeds", "1..3", "--strict" },
-    ["a script with kv.cluster"] = { CLUSTER, "--script", "my_spec.lua" },
-    ["a scenario under busted"] = { SCENARIO, arg[0], "--ignore-lua", "my_spec.lua" },
-    ["a test with kv.cluster"] = { 'it("t", function() ' .. CLUSTER .. "end)", arg[0], "--ignore-lua", "my_spec.lua" },
-  } do
-    it("is on stderr once, with its line, in " .. name, function()
-      local dir <close> = directory.new()
-      dir:write("my_spec.lua", case[1])
-      local done <const> = process.run {
-        args = { uv.fs_realpath(process.self()), table.unpack(case, 2) }, cwd = dir.path, timeout_ms = 120000,
-        env = { LUA_CPATH = ";;", TMPDIR = dir.path },
-      }
-      assert.same({ 0, 0, 1 }, { done.code, count(done.stdout, "all = true"), count(done.stderr, "all = true") })
-      assert.matches("note: my_spec.lua:2: c.kv.scan: the list is cut after 100 keys", done.stderr, 1, true)
-    end)
-  end
-
-  it("stays in the console after the keys were deleted", function()
-    local w <close> = console.world()
-    local done <const> = child.run {
-      "--console", w.path, "--rw", "-e", FILL .. 'kv.scan "a/" kv.delete { prefix = "a/" } return #kv.scan "a/"',
-    }
-    assert.same({ 0, "0\n", 1 }, { done.code, done.stdout, count(done.stderr, "all = true") })
+  it("gives a scenario all keys", function()
+    expect("pass", nil, function(c)
+      assert(load("local kv = ... " .. FILL))(c.kv)
+      assert.equal(150, #c.kv.scan "a/")
+    end, { nodes = 1 })
   end)
 
-  it("is in the log once for each hook, but not for one that waits between its pages", function()
-    local dir <close> = directory.new()
-    dir:write("hooks.lua", ([[
-      local task, calls = require "kvserver.task", 0
-      %s
-      every("10ms", function()
-        kv.scan "a/"
-        calls = calls + 1
-      end)
-      on("change", "go", function()
-        local _, after = kv.scan "a"
-        local goal = calls + 3
-        repeat task.sleep(1) until calls >= goal
-        kv.scan { prefix = "a", after = after }
-      end)
-      on("change", "go", function()
-        local goal = calls + 6
-        repeat task.sleep(1) until calls >= goal
-        print "finished"
-      end)
-    ]]):format(FILL))
-    local node <close> = child.node({ "--hooks", "hooks.lua", "--memory" }, { cwd = dir.path })
-    local http <close> = client.connect("127.0.0.1:" .. node.port, PATIENT)
-    local function wait_log(text)
-      assert(task.wait_until(function() return node.stderr:find(text, 1, true) end, 60000), node.stderr)
-    end
-    wait_log "every 10ms: note: kv.scan: the list is cut after 100 keys; use all = true"
-    http:put("go", "")
-    wait_log "finished"
-    assert.equal(1, count(node.stderr, "all = true"))
-    assert.not_matches('prefix = \\"a\\",', node.stderr, 1, true)
+  it("calls `each` with the entries of a list, and returns their number", function()
+    local w <close> = console.world()
+    local c <close> = w:console { rw = true }
+    c:run 'kv.put("a\\0%FF", "\\xff") kv.put("b_base64", "", { ttl = "1h" }) kv.put("c", "3") seen = {}'
+    assert.same({ 2, "b_base64" }, { c:run "kv.scan { limit = 2, each = function(e) seen[#seen + 1] = e end }" })
+    local listed <const>, seen <const> = c:run "kv.scan { limit = 2 }", c:run "seen"
+    assert.is_true(seen[2].expires_in_ms > 0)
+    listed[2].expires_in_ms = seen[2].expires_in_ms
+    assert.same(listed, seen)
+    assert.matches("mine", c:fail 'kv.scan { each = function() error "mine" end }')
+  end)
+
+  it("lets `each` write more than the history holds #long", function()
+    local w <close> = console.world { watch_history_bytes = 65536 }
+    local c <close> = w:console { rw = true }
+    c:run 'for i = 10, 24 do kv.put("k" .. i, ("x"):rep(900000)) end'
+    assert.equal(15, c:run "kv.scan { each = function(e) kv.put(e.key, e.value:upper()) end }")
+    assert.equal(("X"):rep(900000), c:run 'kv.get "k24"')
+  end)
+
+  it("shows 100 keys at the prompt, and with `all` gives the pager every key #long", function()
+    local w <close> = console.world()
+    local t <close> = terminal.start({ process.self(), "--console", w.path, "--rw" },
+      { HOME = w.dir.path, PAGER = "grep -c k/ | sed s/^/paged:/" })
+    t:expect "leader# "
+    t:press "t = {} for i = 1, 5000 do t['k/' .. i] = 'v' end kv.mput(t)\r"
+    t:expect "leader# "
+    t:press "kv.scan 'k/'\r"
+    t:expect "paged:100\n(the first 100 of 5000 keys;"
+    t:press "show(_)\r"
+    t:expect "paged:5000\n"
+    t:press "kv.scan { all = true }\r"
+    t:expect "paged:5000\n"
+  end)
+end)
+
+describe("the queue of a listing", function()
+  it("returns its texts in order, also those that do not fit into memory", function()
+    local held <close>, got <const> = queue.new(), {}
+    local texts <const> = { "a", "", ("b"):rep(8 << 20), "", "c" }
+    for _, text in ipairs(texts) do held:push(text) end
+    for text in held:texts() do got[#got + 1] = text end
+    assert.is_true(table.concat(texts, ",") == table.concat(got, ","))
+    assert.same({ "a", "" }, held.in_memory)
+  end)
+end)
+
+describe("lease.list and lease.get", function()
+  it("return all leases and all keys", function()
+    local w <close> = console.world()
+    local c <close> = w:console { rw = true }
+    c:run [[shared, t = lease.grant("1h").lease, {}
+      for i = 1, 1001 do
+        t[#t + 1] = { key = "a" .. i, value = "", lease = shared }
+        t[#t + 1] = { key = "b" .. i, value = "", ttl_ms = 3600000 }
+      end
+      kv.mput(t)]]
+    assert.same({ 1002, 1001, 1001 },
+      { c:run "#lease.list(), #lease.list { after = shared }, #lease.get(shared).keys" })
   end)
 end)

@@ -27,7 +27,7 @@ local ROW <const> = { signature.required("row", {
     writes = "boolean", faults = "boolean", prints = "boolean", shows = "boolean",
     output = { choices = { "whole", "part" } },
     on_node = "function", in_console = "function", cut = "function", over_http = "function", no_http = "string",
-    only_reads = "function",
+    only_reads = "function", is_brief = "function",
     kvctl = VERB, no_kvctl = "string",
   },
 }) }

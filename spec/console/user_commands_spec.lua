@@ -85,8 +85,8 @@ describe("the commands of KVSERVER_COMMANDS", function()
     assert_fails(1, "use --yes", run("setsid", "--wait", kvctl.PATH, "--endpoints", url_of(w), "--timeout", "1m", "my",
       "run", "confirm 'Sure?'"))
     assert.same({ 0, "z,b\nstring x,nil\n", "" }, ctl("my", "run", "-o", "csv", "return my.echo 'x'"))
-    local fill <const> = "for i = 1, 101 do kv.put('k' .. i, '') end return #kv.scan 'k'"
-    assert.matches("^kvctl: kv.scan: the list is cut after 100 keys; use all = true", ctl("my", "run", fill)[3])
+    local fill <const> = "for i = 1, 101 do kv.put('k' .. i, '') end return #kv.scan { limit = 100 }"
+    assert.matches("^kvctl: kv.scan: the list is cut after 100 keys; raise limit", ctl("my", "run", fill)[3])
   end)
 
   it("are in the help", function()

@@ -198,6 +198,52 @@ describe("kvctl del --prefix", function()
   end)
 end)
 
+describe("kvctl ls", function()
+  -- Lists the keys a and b in two pages. Returns the requests and the output, in their order.
+  local function steps_of(given)
+    local steps <const> = {}
+    local function scan(_, request)
+      local key <const> = request.after and "b" or "a"
+      steps[#steps + 1] = ("read %s at %s"):format(key, request.at)
+      return { entries = { { key = key } }, next = request.after and "" or key, index = 7 }
+    end
+    listing.ls({
+      node = { http = function() return { scan = scan } end }, write = function(_, text) steps[#steps + 1] = text end,
+    }, { given = given, options = {} })
+    return steps
+  end
+
+  it("reads all pages at one index before its reader can delay it", function()
+    assert.same({ "read a at nil", "read b at 7", "a\n", "b\n" }, steps_of {})
+  end)
+
+  it("prints each page at once, from its own moment, with --no-snapshot", function()
+    assert.same({ "read a at nil", "a\n", "read b at nil", "b\n" }, steps_of { no_snapshot = true })
+    local w <close> = world { a = "1" }
+    assert.equal("a\n", w:output("ls", "--no-snapshot"))
+    assert.equal(2, w:run("ls", "--no-snapshot", "--at", "2").code)
+  end)
+
+  it("has the remaining time on every page #long", function()
+    local entries <const> = {}
+    for i = 1, 10001 do entries[i] = { key = ("%05d"):format(i), value = "" } end
+    entries[10001].ttl_ms = 3600000
+    local w <close> = world(entries)
+    assert.is_true(json.decode(w:output("ls", "-o", "json"))[10001].expires_in_ms > 0)
+  end)
+end)
+
+describe("kvctl put", function()
+  it("takes a value that begins with @ only after --, and never as a file", function()
+    local w <close> = world {}
+    local refused <const> = w:run("put", "a", "@README.md")
+    assert.equal(2, refused.code)
+    assert.matches("write - <FILE, and to store this text, write -- before it", refused.stderr, 1, true)
+    w:output("put", "b", "--", "@README.md")
+    assert.equal("b = @README.md\n", w:output("get", "--prefix", ""))
+  end)
+end)
+
 describe("kvctl lease ls", function()
   it("lists the leases of all pages, also those without keys", function()
     local w <close> = world {}

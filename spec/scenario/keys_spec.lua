@@ -1,9 +1,11 @@
--- Tests c.kv, with the console as its judge.
+-- Tests c.kv and kvserver.keys, with the console as their judge.
 local check = require "kvserver.check"
+local client = require "kvserver.client"
 local console = require "spec.support.console"
 local effort = require "spec.support.effort"
 local expect = require("spec.support.verdicts").expect
 local json = require "kvserver.json"
+local keys = require "kvserver.keys"
 local kv = require "kvserver.scenario"
 local statement = require "kvserver.base.statement"
 
@@ -74,6 +76,16 @@ local function run_all(commands)
   return texts
 end
 
+describe("kvserver.keys", function()
+  it("has the results and errors of the console", function()
+    local first <close> = console.world()
+    local second <close> = console.world()
+    local session <close> = first:console { rw = true }
+    local own <close> = client.connect("127.0.0.1:" .. second.node:port(), { timeout_ms = 60000 })
+    assert.same(run_all(session.environment.kv), run_all(keys.of(own)))
+  end)
+end)
+
 describe("c.kv", function()
   for _, world in ipairs { "sim", "inproc", "child" } do
     it("has the results and errors of the console, and a history that passes the checks, in " .. world
@@ -114,13 +126,6 @@ describe("c.kv", function()
       assert.error_matches(function() c.kv.get "a" end, "kv.get: no_leader.*gave up")
       c:stop()
       c.kv.get "a"
-    end)
-  end)
-
-  it("says that a list is cut", function()
-    expect("pass", "c.kv.scan: the list is cut", function(c)
-      c.kv.mput { a = "1", b = "2" }
-      assert.equal(1, #c.kv.scan { limit = 1 })
     end)
   end)
 

@@ -1,6 +1,7 @@
 --- Runs a function as a scenario, for specs about verdicts.
 --
 --     verdicts.expect("undecided", "no read", function(c) check.linearizable(c.history) end)
+local assert = require "luassert"
 local execution = require "kvserver.scenario.run.execution"
 
 local M = {}

@@ -28,10 +28,9 @@
 --     on_node     function(context, ...) -> result; runs in the node, for the admin socket (kvserver.admin.context)
 --     in_console  function(node, ...) -> results; runs in the console, in kvctl and in hooks. node:http() is a
 --                 kvserver.client, and node:call(name, ...) reaches `on_node` of a command. The default is node:call
---     cut         function(results, ...) -> the name of a listing and, if it is incomplete, a note for the user. The
---                 next page of a listing has the same name, and so replaces the note (kvserver.admin.cuts). If a
---                 default limit has caused the cut, a third result is a function(results, ...) that tells whether a
---                 later listing of this name is the next page
+--     cut         function(results, ...) -> the name of a listing and, if a limit has left something out, a note for
+--                 the user. The next page of a listing has the same name, and so replaces the note
+--     is_brief    function(...) -> true if the prompt shows only the first rows of the result for these arguments
 --
 -- kvctl and a console with a URL have no admin socket. So a row with `on_node` also has one of these:
 --

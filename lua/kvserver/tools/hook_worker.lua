@@ -90,26 +90,12 @@ end
 
 -- ---- calling hooks ----
 
--- Tells once for each hook that the default limit has cut one of its listings. Other hooks may be waiting between two
--- pages, so their cuts stay.
-local function note_cuts(hook)
-  for name, cut in pairs(session.cuts) do
-    if cut.thread == coroutine.running() or coroutine.status(cut.thread) == "dead" then
-      session.cuts[name] = nil
-      if cut.is_continued_by and not hook.has_noted_cut then
-        hook.has_noted_cut = true
-        io.stderr:write(texts.terminal(("%s: note: %s"):format(hook.name, cut.note)), "\n")
-      end
-    end
-  end
-end
-
 -- Calls a hook, and reports its error. After a lack of memory, the process ends, because variables can keep the memory.
 local function call(hook, ...)
   running[hook] = task.now_ms() + hook.timeout_ms
   local _, failure <const> = statement.run(hook.f, ...)
   running[hook] = nil
-  if next(session.cuts) then note_cuts(hook) end
+  if next(session.cuts) then session.cuts = {} end -- these notes are for a person at a console
   if not failure then return end
   local why <const> = type(failure) == "table" and failure.message or tostring(failure)
   if hook.is_load or why:find "not enough memory$" then give_up(hook.name, why) end

@@ -88,12 +88,11 @@ end
 
 --- Returns the content of a file for one request. Raises an error if it cannot be read, or is too large.
 -- @tparam string path "-" is standard input
--- @tparam[opt] string advice is appended to the message if the file cannot be opened
 -- @treturn string
-function M.read_input(path, advice)
+function M.read_input(path)
   local opened, why = nil, nil
   if path ~= "-" then opened, why = io.open(path, "rb") end
-  if why then error(why .. (advice or ""), 0) end
+  if why then error(why, 0) end
   local file <close> = opened
   local content <const>, problem = (file or io.stdin):read(INPUT_BYTES_MAX + 1)
   task.yield() -- updates the clock of the loop, from which the timeout of the request counts

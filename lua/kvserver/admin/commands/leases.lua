@@ -1,5 +1,6 @@
 --- The admin commands for leases (see kvserver.admin.commands).
 local common = require "kvserver.admin.commands.common"
+local json = require "kvserver.json"
 local listing = require "kvserver.admin.commands.listing"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
@@ -9,8 +10,18 @@ local required <const> = signature.required
 local LINEARIZABLE <const>, SYNC <const> = common.LINEARIZABLE, common.SYNC
 
 local LEASE <const> = required("lease", "count")
-local PAGE_LEASES <const> = 1000
+local PAGE <const> = 1000
 local LIST_COLUMNS <const> = { "lease", "ttl_ms", "expires_in_ms", "keys_count" }
+
+-- Returns an iterator over the pages of leases whose numbers are greater than `after`.
+local function pages(node, after)
+  return function()
+    if after == "" then return nil end
+    local reply <const> = expect(node:http():leases { after = after, limit = PAGE, read = LINEARIZABLE.read })
+    after = reply.next
+    return reply.leases
+  end
+end
 
 return {
   {
@@ -31,23 +42,24 @@ return {
     name = "lease.get",
     takes = { LEASE },
     summary = "Shows a lease",
-    help = "keys: the first 100 keys of the lease. keys_count: the total number of its keys.",
+    help = "keys_count is the number of its keys. Beyond 1000 keys, the list is read in pages, each at its own moment.",
     returns = "a record; nil if the lease does not exist",
     example = "lease.get(1)",
     columns = { "lease", "ttl_ms", "expires_in_ms", "keys_count", "keys" },
     in_console = function(node, lease)
-      local reply <const>, kind, text = node:http():lease(lease, LINEARIZABLE)
-      if reply and reply.err_code == "lease_not_found" then return nil end
-      expect(reply, kind, text)
+      local found, after = nil, nil
+      repeat
+        local options <const> = { after = after, limit = PAGE, read = LINEARIZABLE.read }
+        local reply <const>, kind, text = node:http():lease(lease, options)
+        if reply and reply.err_code == "lease_not_found" then return nil end
+        expect(reply, kind, text)
+        if found then table.move(reply.keys, 1, #reply.keys, #found.keys + 1, found.keys) end
+        found, after = found or reply, reply.next
+      until after == ""
       return {
-        lease = reply.lease, ttl_ms = reply.ttl_ms, expires_in_ms = reply.expires_in_ms, keys_count = reply.keys_count,
-        keys = reply.keys,
+        lease = found.lease, ttl_ms = found.ttl_ms, expires_in_ms = found.expires_in_ms, keys_count = #found.keys,
+        keys = found.keys,
       }
-    end,
-    cut = function(results, number)
-      local lease <const> = results[1]
-      return number, lease and lease.keys_count > #lease.keys
-        and ("the list has only the first %d of %d keys"):format(#lease.keys, lease.keys_count)
     end,
   },
   {
@@ -56,24 +68,18 @@ return {
     summary = "Lists the leases",
     help = "The list is sorted by number, and has only the leases that the token may use. Each key with a TTL has a "
       .. "lease of its own.",
-    returns = "a list of at most 1000 records. If there are more leases, also the value for after= in the next call",
+    returns = "a list of records",
     example = "lease.list()",
     columns = LIST_COLUMNS,
     in_console = function(node, options)
-      local reply <const>, kind, text = node:http():leases {
-        after = options and options.after or nil, limit = PAGE_LEASES, read = LINEARIZABLE.read,
-      }
-      expect(reply, kind, text)
-      if reply.next == "" then return reply.leases end
-      return reply.leases, tonumber(reply.next)
-    end,
-    cut = function(results)
-      return "", results[2] and ("the list is cut; continue with lease.list { after = %d }"):format(results[2])
+      local all <const> = json.array {}
+      for page in pages(node, options and options.after or nil) do table.move(page, 1, #page, #all + 1, all) end
+      return all
     end,
     kvctl = {
       name = "lease ls", options = { after = false }, is_bulk = true,
       run = function(shell)
-        listing.print(shell, { columns = LIST_COLUMNS }, listing.pages(shell, "lease.list", {}))
+        listing.print(shell, { columns = LIST_COLUMNS }, pages(shell.node))
       end,
     },
   },

@@ -1,110 +1,149 @@
---- The parts of the admin command kv.scan that deal with pages.
+--- Reads any number of keys as they were at one log index, for the admin command kv.scan and for kvctl's listings.
 --
 --     local listing <const>, why = scan.all({ prefix = "a/" }, function(page) return http:scan(page) end)
+--
+-- The first page sets the index, and the others are read with `at`. That works only while the node's history reaches
+-- back to this index. So all pages are read before code of the user sees one, because that code can be slow, or can
+-- fill the history with its own writes.
 local common = require "kvserver.admin.commands.common"
 local errors = require "kvserver.errors"
-local spelling = require "kvserver.base.spelling"
+local json = require "kvserver.json"
+local queue = require "kvserver.admin.transfer.queue"
 local texts = require "kvserver.base.texts"
 
 local M = {}
 
 local PAGE_KEYS <const> = 10000
+local WITHOUT_SNAPSHOT <const> = "read each page at its own moment (kvctl ls --no-snapshot; in Lua, snapshot = false)"
 local TOO_SHORT <const> = "compacted: the node's history no longer reaches back to the first page of the list, so the "
-  .. "keys cannot be listed at one log index; try again, or raise --watch-history-bytes"
+  .. "keys cannot be listed at one log index; try again, raise --watch-history-bytes, or " .. WITHOUT_SNAPSHOT
+local NO_REMAINING <const> = "unsupported: this node cannot give the remaining time of keys in a long list of one "
+  .. "state; upgrade it, or " .. WITHOUT_SNAPSHOT
 
---- Returns the option that continues a listing.
--- @tparam table options
--- @treturn string "after" or "before"
-function M.cursor_of(options)
+-- Returns the option that continues a listing.
+local function cursor_of(options)
   return options.reverse and "before" or "after"
 end
 
---- Returns a function that reads the next page of a listing. The last page has an empty `next`.
--- @tparam table options those of `scan` in kvserver.client, without `limit`
+local function lacks_remaining_time(page)
+  for _, entry in ipairs(page.entries) do
+    if entry.lease then return not entry.expires_in_ms end
+  end
+  return false
+end
+
+--- Returns a function that reads the next page of a listing.
+-- @tparam table options those of `scan` in kvserver.client, and two more: `snapshot` (false: each page is read at its
+-- own moment) and `needs_expiry` (true: entries with a lease have `expires_in_ms` on every page, unless there is `at`).
+-- `limit` counts the keys of all pages
 -- @tparam function read_page gets the options of one page, and returns the results of that method
--- @tparam boolean is_one_moment true: the later pages are read at the index of the first one
--- @treturn function returns the page; or nil and the error, as for `checked` in kvserver.admin.commands.common
-function M.pager(options, read_page, is_one_moment)
-  local request <const> = common.merged(options, { limit = PAGE_KEYS })
+-- @treturn function returns a page; nil after the last one; or nil and the error, as for `checked` in
+-- kvserver.admin.commands.common
+function M.pager(options, read_page)
+  local request <const>, wanted = common.merged(options), tonumber(options.limit) or math.maxinteger
+  request.snapshot, request.needs_expiry = nil, nil
   return function()
+    if wanted <= 0 then return nil end
+    request.limit = math.min(wanted, PAGE_KEYS)
     local page <const>, why = common.checked(read_page(request))
     if not options.at and errors.kind_of(why) == "compacted" then return nil, errors.failure("compacted", TOO_SHORT) end
     if not page then return nil, why end
-    request[M.cursor_of(options)] = page.next
-    if is_one_moment then request.at = request.at or page.index end
+    if request.remaining and lacks_remaining_time(page) then return nil, errors.failure("unsupported", NO_REMAINING) end
+    request[cursor_of(options)], wanted = page.next, page.next == "" and 0 or wanted - #page.entries
+    if not request.at and options.snapshot ~= false then
+      request.at, request.remaining = page.index, options.needs_expiry
+    end
     return page
   end
 end
 
--- Reads all pages, and joins their entries.
-local function read_pages(options, read_page, is_one_moment)
-  local next_page <const>, listing = M.pager(options, read_page, is_one_moment), nil
-  repeat
-    local page <const>, why = next_page()
-    if not page then return nil, why end
-    if listing then table.move(page.entries, 1, #page.entries, #listing.entries + 1, listing.entries) end
-    listing = listing or page
-  until page.next == ""
-  return listing
-end
-
--- A read at an index has no `expires_in_ms`, so this function takes it from the present keys. An entry that has been
--- replaced since gets 0, unless another key still has its lease.
-local function add_expiries(listing, options, read_page)
-  local lacking <const> = {}
-  for _, entry in ipairs(listing.entries) do
-    if entry.lease and not entry.expires_in_ms then lacking[#lacking + 1] = entry end
-  end
-  if not lacking[1] then return listing end
-  local present <const>, why = read_pages(common.merged(options, { keys_only = true }), read_page, false)
-  if not present then return nil, why end
-  local remaining_ms <const> = {}
-  for _, entry in ipairs(present.entries) do
-    if entry.lease then remaining_ms[entry.lease] = entry.expires_in_ms or false end -- false: it never expires
-  end
-  for _, entry in ipairs(lacking) do
-    if remaining_ms[entry.lease] ~= false then entry.expires_in_ms = remaining_ms[entry.lease] or 0 end
-  end
-  return listing
-end
-
---- Lists any number of keys as they were at one log index.
--- @tparam table options those of `scan` in kvserver.client, without `limit`
--- @tparam function read_page gets the options of one page, and returns the results of that method
--- @treturn ?table `entries` and `index`
+--- Reads all pages, and joins their entries.
+-- @tparam table options see M.pager
+-- @tparam function read_page see M.pager
+-- @treturn ?table `entries`, `index`, and `next`, which is "" unless `limit` has left out keys
 -- @return the error, as for `checked` in kvserver.admin.commands.common
 function M.all(options, read_page)
-  local listing <const>, why = read_pages(options, read_page, true)
-  if options.at or not listing then return listing, why end
-  return add_expiries(listing, options, read_page)
+  local next_page <const>, listing = M.pager(options, read_page), nil
+  while true do
+    local page <const>, why = next_page()
+    if why then return nil, why end
+    if not page then return listing end
+    if listing then table.move(page.entries, 1, #page.entries, #listing.entries + 1, listing.entries) end
+    listing = listing or page
+    listing.next = page.next
+  end
+end
+
+--- Returns the argument `read_page` for a node. Its reads are linearizable unless their options say otherwise.
+-- @param node the connection of a console
+-- @treturn function
+function M.reader(node)
+  return function(request) return node:http():scan(common.merged(common.LINEARIZABLE, request)) end
+end
+
+--- Like M.pager, but returns an iterator that raises the errors.
+-- @tparam table options see M.pager
+-- @tparam function read_page see M.pager
+-- @treturn function
+function M.pages(options, read_page)
+  local next_page <const> = M.pager(options, read_page)
+  return function()
+    local page <const>, why = next_page()
+    if why then error(why, 0) end
+    return page
+  end
 end
 
 local function options_of(what)
   return type(what) == "table" and what or { prefix = what }
 end
 
+-- Returns the number of entries, and the `next` of the last page.
+local function visit(pages, each)
+  local held <close>, count, last = queue.new(), 0, nil
+  for page in pages do
+    held:push(json.encode(page.entries))
+    count, last = count + #page.entries, page.next
+  end
+  for text in held:texts() do
+    for _, entry in ipairs(json.restore_bytes(json.decode(text))) do each(entry) end
+  end
+  return count, last
+end
+
 --- The function `in_console` of kv.scan.
 -- @param node the connection of a console
 -- @tparam ?string|table what a prefix, or the options
--- @treturn table the entries
--- @treturn ?string the last key, if more keys follow
+-- @treturn table|integer the entries; with `each`, their number
+-- @treturn ?string the last key, if `limit` has left out keys
 function M.run(node, what)
-  local options <const> = common.merged(common.LINEARIZABLE, options_of(what))
-  if not options.all then
-    local page <const> = common.expect(node:http():scan(options))
-    if page.next == "" then return page.entries end
-    return page.entries, page.next
+  local given <const> = options_of(what)
+  if given.all and given.limit then error("all and limit: expected only one of them", 0) end
+  if tonumber(given.limit) == 0 then error("limit: expected 1 or more, got 0; for all keys, leave it out", 0) end
+  local options <const> = common.merged(given, { needs_expiry = true })
+  options.all, options.each, options.snapshot = nil, nil, given.snapshot
+  local result, last
+  if given.each then
+    result, last = visit(M.pages(options, M.reader(node)), given.each)
+  else
+    local listing <const> = common.expect(M.all(options, M.reader(node)))
+    result, last = listing.entries, listing.next
   end
-  if options.limit then error("all and limit: expected only one of them", 0) end
-  options.all = nil
-  local listing <const>, why = M.all(options, function(page) return node:http():scan(page) end)
-  if not listing then error(why, 0) end
-  return listing.entries
+  if last == "" then return result end
+  return result, last
+end
+
+--- The function `is_brief` of kv.scan.
+-- @tparam ?string|table what its argument
+-- @treturn boolean
+function M.is_brief(what)
+  local options <const> = options_of(what)
+  return not options.all and not options.limit
 end
 
 -- Returns the statement that lists the keys which follow `last`.
 local function next_call(options, last)
-  local rest <const> = common.merged(options, { prefix = options.prefix or "", [M.cursor_of(options)] = last })
+  local rest <const> = common.merged(options, { prefix = options.prefix or "", [cursor_of(options)] = last })
   local fields <const> = {}
   for _, name in ipairs { "prefix", "after", "before" } do
     if rest[name] then fields[#fields + 1] = name .. " = " .. texts.lua_string(tostring(rest[name])) end
@@ -120,20 +159,8 @@ end
 -- @return see kvserver.admin.commands
 function M.cut(results, what)
   local options <const>, last <const> = options_of(what), results[2]
-  local prefix <const> = tostring(options.prefix or "")
-  if not last then return prefix end
-  local advice = "use all = true for all keys"
-  if options.limit then advice = #results[1] == PAGE_KEYS and "replace limit with all = true" or "raise limit" end
-  local note <const> = ("the list is cut after %d keys; %s, or continue with %s")
-    :format(#results[1], advice, next_call(options, last))
-  if options.limit then return prefix, note end
-  -- A loop that deletes the keys of each page needs no `after`: its next page begins behind this one.
-  return prefix, note, function(later_results, later_what)
-    local later <const>, first <const> = options_of(later_what), later_results[1][1]
-    if M.cursor_of(later) ~= M.cursor_of(options) then return false end
-    if options.reverse then return later.before or first and spelling.is_before(first.key, last) end
-    return later.after or first and spelling.is_before(last, first.key)
-  end
+  return tostring(options.prefix or ""), last and ("the list is cut after %s keys; raise limit, or continue with %s")
+    :format(options.limit, next_call(options, last))
 end
 
 return M

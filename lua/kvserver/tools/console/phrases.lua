@@ -29,12 +29,7 @@ local function as_prefix(words) -- of the patterns of Redis, only PREFIX* has an
 end
 
 local function with_prefix(words)
-  return not words[2] and { { prefix = words[1], all = true } } or nil
-end
-
-local function as_all_keys(words)
-  local prefix <const> = as_prefix(words)
-  return prefix and with_prefix(prefix)
+  return not words[2] and { words[1] } or nil
 end
 
 local function without_cursor(words) -- `scan 0` begins a scan of Redis
@@ -80,7 +75,7 @@ local ROWS <const> = {
   { "kv.mdelete", "mdelete, mdel", as_list },
   { "kv.add", "incr, incrby, increment" },
   { "kv.add", "decr, decrby, decrement", negated },
-  { "kv.scan", "keys, range", as_all_keys },
+  { "kv.scan", "keys, range", as_prefix },
   { "kv.scan", "ls, list", with_prefix },
   { "kv.scan", "scan", without_cursor },
   { "kv.count", "dbsize" },

@@ -34,6 +34,7 @@ local uv = require "luv"
 local M = {}
 
 local EPIPE <const> = 32
+local BRIEF_ROWS <const> = 100
 -- Machine-readable formats. With these formats, `print` writes to standard error.
 local FOR_PROGRAMS <const> = { json = true, lua = true, yaml = true, csv = true, markdown = true }
 local RED <const>, NORMAL <const> = "\27[31m", "\27[0m"
@@ -146,6 +147,15 @@ local function explain_nil(self, code, values)
   end
 end
 
+-- Shows the results of a statement. At the prompt, a listing that was asked for without a size shows its first rows.
+local function show_results(self, values)
+  local list <const> = values.n == 1 and self.style.terminal and self.brief_results[values[1]] and values[1]
+  if type(list) ~= "table" or #list <= BRIEF_ROWS then return show_all(self, values) end
+  self:show(setmetatable(table.move(list, 1, BRIEF_ROWS, 1, {}), getmetatable(list)))
+  self:complain { message = ("(the first %d of %d keys; to see all, add all = true, or type show(_))")
+    :format(BRIEF_ROWS, #list) }
+end
+
 local function perform(self, code, chunk, ...)
   local start_ns <const> = uv.hrtime()
   local values <const>, failure = statement.run(chunk, ...)
@@ -153,7 +163,7 @@ local function perform(self, code, chunk, ...)
   local took_ms <const> = (uv.hrtime() - start_ns) / 1e6
   if values then
     if values.n > 0 and values[1] ~= nil then self.environment._ = values[1] end
-    show_all(self, values)
+    show_results(self, values)
     if code ~= "" then explain_nil(self, code, values) end
   end
   for _, name in ipairs(sorted_keys(self.cuts)) do self:complain { message = self.cuts[name].note } end
@@ -340,7 +350,7 @@ function M.new(node, settings)
   local self <const> = setmetatable({
     node = node, timeout_s = settings.timeout_s, rw = settings.rw or false, yes = settings.yes or false,
     stderr_terminal = settings.stderr_terminal or false, timing = false, prompting = false, waited_ms = 0,
-    cuts = {}, ca = settings.ca,
+    cuts = {}, brief_results = setmetatable({}, { __mode = "k" }), ca = settings.ca,
     groups = {}, -- name -> table, such as `kv`
     assigned = {}, -- the names of the user's variables -> true
     style = {

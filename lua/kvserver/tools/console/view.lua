@@ -15,7 +15,8 @@ local types = require "kvserver.types"
 
 local M = {}
 
--- Limits for a value that is printed on a terminal. Other output has no limits.
+-- Limits for a value that is printed on a terminal. Other output has no limits. ITEMS_MAX applies to each item of the
+-- outermost table, so a list keeps all its rows.
 M.ITEMS_MAX = 10000
 M.STRING_BYTES_MAX = 65536
 
@@ -55,8 +56,9 @@ end
 
 local view_of
 
-local function add_items(state, keys, add)
+local function add_items(state, keys, is_outermost, add)
   for i, key in ipairs(keys) do
+    if is_outermost then state.items = 0 end
     if state.items >= state.items_max then
       state.left_out = state.left_out + #keys - i + 1
       return
@@ -67,14 +69,15 @@ local function add_items(state, keys, add)
 end
 
 local function view_of_table(state, value)
+  local is_outermost <const> = rawequal(value, state.outermost)
   state.path[value] = true
   local view
   if is_list(value) then
     view = { kind = "list", columns = columns_of(value) }
-    add_items(state, value, function(i, item) view[i] = view_of(state, item) end)
+    add_items(state, value, is_outermost, function(i, item) view[i] = view_of(state, item) end)
   else
     view = { kind = "record", keys = {}, values = {} }
-    add_items(state, keys_of(value), function(i, key)
+    add_items(state, keys_of(value), is_outermost, function(i, key)
       view.keys[i], view.values[i] = view_of(state, key), view_of(state, rawget(value, key))
     end)
   end
@@ -104,7 +107,7 @@ end
 -- @treturn integer the number of items that the view leaves out because of the limits
 function M.of(value, terminal)
   local state <const> = {
-    path = {}, items = 0, left_out = 0, items_max = terminal and M.ITEMS_MAX or math.huge,
+    outermost = value, path = {}, items = 0, left_out = 0, items_max = terminal and M.ITEMS_MAX or math.huge,
     string_bytes_max = terminal and M.STRING_BYTES_MAX or math.huge,
   }
   return view_of(state, value), state.left_out

@@ -67,8 +67,8 @@ local ROWS <const> = {
   { "c.kv", "kv store db", "c: kv." },
   { "n.disk", "disk storage", "c: n:" },
   { "c.history", "history get_history ops", "c: kv. load: client: check." },
-  { "c.kv.scan { prefix = prefix, all = true }", "scan list ls keys range", "c.kv. client: kv. c:" },
-  { "#c.kv.scan { prefix = prefix, all = true }", "count size dbsize", "c.kv. client:" },
+  { "c.kv.scan(prefix)", "scan list ls keys range", "c.kv. client: kv. c:" },
+  { "#c.kv.scan(prefix)", "count size dbsize", "c.kv. client:" },
   { "client:watch(prefix), with a client of c:client()", "watch subscribe", "c: c.kv. kv." },
   { "client:lock(name), with a client of c:client()", "lock", "c: c.kv. kv." },
   { 'c.kv.put(key, value, { ttl = "2s" })', "expire ttl setex put_ttl", "c.kv." },
@@ -105,8 +105,8 @@ local ROWS <const> = {
 local MESSAGES <const> = {
   { ': expected a duration [^\n]*, got (%d[%d.]*)$', 'did you mean "%1s" or "%1ms"?' },
   { "value: expected a string, got (%-?%d[%d.]*)$", 'did you mean "%1"? tostring converts a number' },
-  { "client:scan: options: expected a table[^\n;]*$", "list a prefix with c.kv.scan { prefix = prefix, all = true }" },
-  { "kv%.scan: argument 2: [^\n;]*$", "write the prefix into the table: c.kv.scan { prefix = prefix, all = true }" },
+  { "client:scan: options: expected a table[^\n;]*$", "list a prefix with c.kv.scan(prefix)" },
+  { "kv%.scan: argument 2: [^\n;]*$", "write the prefix into the table: c.kv.scan { prefix = prefix, limit = 10 }" },
   { "c:stop: argument 1: expected no arguments, got [^\n;]*$", "c:stop() stops all nodes, and n:stop() one" },
   { "c:start: clock: unknown option; [%a ,]*$", "c:start() starts all nodes, and n:start() one" },
   { "c%.net:partition: groups[^\n;]*$", "it takes a list of lists: c.net:partition { { n }, c:others(n) }" },
@@ -127,7 +127,7 @@ local function verbs_of(owner)
   local verbs <const>, module <const> = {}, owner:match "^(%l+)%.$"
   if module == "client" then return require("kvserver.client.signatures").functions end
   if MODULES[module] then return require("kvserver.scenario.verbs.signatures")[module] end
-  for _, name in ipairs(owner == "c.kv." and require("kvserver.scenario.verbs.keys").NAMES or {}) do
+  for _, name in ipairs(owner == "c.kv." and require("kvserver.keys").NAMES or {}) do
     verbs[name] = require("kvserver.admin.commands").by_name["kv." .. name].takes
   end
   for name, parameters in next, signature.declared do
