@@ -7,6 +7,7 @@ local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
 local kvctl = require "spec.support.kvctl"
 local process = require "kvserver.process"
+local program = require "kvserver.program"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -187,6 +188,14 @@ describe("kvctl lock", function()
     assert.matches("s: the lock is lost", done.stderr, 1, true)
   end)
 
+  it("uses a lock that counts a suspension of the machine against its TTL", function()
+    local lock <close>, suspended_ms <const> = assert(c:lock("asleep", { ttl = "1h" })), program.suspended_ms
+    local _ <close> = setmetatable({}, { __close = function() program.suspended_ms = suspended_ms end })
+    assert.is_true(lock:is_held())
+    function program.suspended_ms() return suspended_ms() + 3600000 end
+    assert.is_false(lock:is_held())
+  end)
+
   it("ignores SIGHUP under nohup, and so does the command", function()
     local done <const> = process.run { timeout_ms = SOON_MS, detached = true, args = {
       "nohup", table.unpack(arguments(address, "h", "--", "sh", "-c", "kill -HUP 0; echo done")),
@@ -262,6 +271,42 @@ describe("kvctl lock", function()
     local nobody <const> = run(closed_port.ADDRESS, "a", "--", "true")
     assert.equal(3, nobody.code)
     assert.matches("^kvctl: a: connect", nobody.stderr)
+  end)
+end)
+
+describe("kvctl lock with a token", function()
+  -- Runs a command under the lock locks/a, and calls `meanwhile` with an admin's client. Returns the result of kvctl,
+  -- and the keys that remain.
+  local function hold(meanwhile)
+    local node <close> = assert(server.start { listen = "127.0.0.1:0", tokens = true })
+    local at <const>, dir <close> = "127.0.0.1:" .. node:port(), directory.new()
+    local admin <close> = client.connect(at,
+      { token = node:console_secret(), timeout_ms = SOON_MS, retry_ms = SOON_MS })
+    local secret <const> = admin:create_token({ id = "app", grants = { ["locks/"] = "rw" } }).secret
+    local holder <close> = process.spawn {
+      args = arguments(at, "--ttl", "1h", "locks/a", "--", "sh", "-c",
+        "echo held; until [ -e go ]; do sleep 0.01; done"),
+      env = { KVSERVER_TOKEN = secret }, cwd = dir.path, timeout_ms = SOON_MS,
+    }
+    holder:wait_line "held"
+    meanwhile(admin)
+    dir:write("go", "")
+    local result <const>, keys <const> = assert(holder:wait()), {}
+    for i, entry in ipairs(admin:scan({ prefix = "" }).entries) do keys[i] = entry.key end
+    return result, keys
+  end
+
+  it("releases its lock although another's key is on its lease #long", function()
+    local result <const>, keys <const> = hold(function(admin)
+      assert.is_true(admin:put("other", "1", { lease = admin:get("locks/a").lease }).ok)
+    end)
+    assert.same({ 0, "", { "other" } }, { result.code, result.stderr, keys })
+  end)
+
+  it("exits with 1 if the release is refused #long", function()
+    local result <const>, keys <const> = hold(function(admin) assert.is_true(admin:remove_token("app").ok) end)
+    assert.same({ 1, { "locks/a" } }, { result.code, keys })
+    assert.matches("unauthorized", result.stderr)
   end)
 end)
 

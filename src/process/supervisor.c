@@ -14,6 +14,7 @@
 #include <sys/prctl.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
+#include <sys/timerfd.h>
 #include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
@@ -31,10 +32,23 @@ enum {
 
 static const int forwarded_signals[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 
-static uint64_t now_ms(void) {
+static int64_t clock_ns(clockid_t clock) {
   struct timespec now;
-  CHECK(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
-  return (uint64_t)now.tv_sec * MS_PER_SECOND + (uint64_t)now.tv_nsec / NS_PER_MS;
+  CHECK(clock_gettime(clock, &now) == 0);
+  return (int64_t)now.tv_sec * NS_PER_SECOND + now.tv_nsec;
+}
+
+static uint64_t now_ms(void) {
+  return (uint64_t)clock_ns(CLOCK_BOOTTIME) / NS_PER_MS;
+}
+
+int64_t supervisor_suspended_ms(void) {
+  /* A delay between the two readings makes the difference too small, so the largest one so far is the best. */
+  static int64_t largest_ms = INT64_MIN;
+  int64_t boot_ns = clock_ns(CLOCK_BOOTTIME);
+  int64_t difference_ms = (boot_ns - clock_ns(CLOCK_MONOTONIC)) / NS_PER_MS;
+  if (difference_ms > largest_ms) largest_ms = difference_ms;
+  return largest_ms;
 }
 
 /* ---- finding descendants ---- */
@@ -161,12 +175,12 @@ struct supervision {
 };
 
 /* Closes the copies of the caller's descriptors, so that its connections and pipes end when it ends. */
-static void close_others(int kept, int also_kept) {
+static void close_others(int socket, int signals, int timer) {
   DIR *directory = opendir("/proc/self/fd");
   if (directory == NULL) return;
   for (const struct dirent *entry; (entry = readdir(directory)) != NULL;) {
     int fd = (int)strtol(entry->d_name, NULL, 10);
-    if (entry->d_name[0] != '.' && fd != kept && fd != also_kept && fd != dirfd(directory)) close(fd);
+    if (entry->d_name[0] != '.' && fd != socket && fd != signals && fd != timer && fd != dirfd(directory)) close(fd);
   }
   closedir(directory);
 }
@@ -203,24 +217,24 @@ static bool reap(struct supervision *self) {
   }
 }
 
-/* Sends the signals that are due. Returns the time until the next call. */
+/* Sends the signals that are due. Returns the time of the next call. */
 static uint64_t enforce_limits(struct supervision *self) {
   const struct processes none = {0};
   uint64_t now = now_ms();
   if (!self->is_terminating) {
-    if (now < self->limits.term_at_ms) return self->limits.term_at_ms - now;
+    if (now < self->limits.term_at_ms) return self->limits.term_at_ms;
     self->is_terminating = true;
     self->grace_end_ms = now + self->limits.grace_ms;
     signal_descendants(&none, self->command, SIGTERM);
-    return 0;
+    return now;
   }
   uint64_t kill_at_ms = self->grace_end_ms < self->limits.kill_at_ms ? self->grace_end_ms : self->limits.kill_at_ms;
   if (self->give_up_ms == 0) {
-    if (now < kill_at_ms) return kill_at_ms - now;
+    if (now < kill_at_ms) return kill_at_ms;
     self->give_up_ms = now + KILL_WAIT_MS;
   }
   signal_descendants(&none, self->command, SIGKILL);
-  return KILL_REPEAT_MS;
+  return now_ms() + KILL_REPEAT_MS;
 }
 
 /* The main function of the supervisor. All signals are blocked, so none of the caller's handlers runs here. */
@@ -234,8 +248,9 @@ static _Noreturn void supervise(int socket, char *const arguments[], int input,
     sigaddset(&wanted, forwarded_signals[i]);
   signal(SIGCHLD, SIG_DFL); /* with an inherited SIG_IGN, the exit code of the command would be lost */
   int signals = signalfd(-1, &wanted, SFD_NONBLOCK | SFD_CLOEXEC);
+  int timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC); /* the timeout of poll would stop during a suspension */
   pid_t own = getpid();
-  self.command = signals >= 0 && prctl(PR_SET_CHILD_SUBREAPER, 1) == 0 ? fork() : -1;
+  self.command = signals >= 0 && timer >= 0 && prctl(PR_SET_CHILD_SUBREAPER, 1) == 0 ? fork() : -1;
   if (self.command == 0) execute(arguments, input, own, socket);
   if (self.command < 0) {
     dprintf(STDERR_FILENO, "kvserver: cannot start %s: %s\n", arguments[0], strerror(errno));
@@ -243,13 +258,17 @@ static _Noreturn void supervise(int socket, char *const arguments[], int input,
   }
   setsid();
   prctl(PR_SET_NAME, "kv-supervisor");
-  close_others(socket, signals);
+  close_others(socket, signals, timer);
 
   while (reap(&self) && (self.give_up_ms == 0 || now_ms() < self.give_up_ms)) {
     receive_limits(&self);
-    uint64_t wait_ms = enforce_limits(&self);
-    struct pollfd inputs[] = {{.fd = signals, .events = POLLIN}, {.fd = self.socket, .events = POLLIN}};
-    poll(inputs, sizeof inputs / sizeof inputs[0], wait_ms < INT_MAX ? (int)wait_ms : INT_MAX);
+    uint64_t due_ms = enforce_limits(&self);
+    struct itimerspec due = {.it_value = {.tv_sec = (time_t)(due_ms / MS_PER_SECOND),
+                                          .tv_nsec = (long)(due_ms % MS_PER_SECOND * NS_PER_MS)}};
+    CHECK(timerfd_settime(timer, TFD_TIMER_ABSTIME, &due, NULL) == 0);
+    struct pollfd inputs[] = {
+        {.fd = signals, .events = POLLIN}, {.fd = self.socket, .events = POLLIN}, {.fd = timer, .events = POLLIN}};
+    poll(inputs, sizeof inputs / sizeof inputs[0], -1);
     for (struct signalfd_siginfo info; read(signals, &info, sizeof info) == sizeof info;)
       if (info.ssi_signo != SIGCHLD && self.command != 0) kill(self.command, (int)info.ssi_signo);
   }

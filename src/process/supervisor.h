@@ -8,8 +8,8 @@
  *
  * The command stays in the caller's process group, and so under the job control of the shell. The supervisor has a
  * session of its own, so that signals to this group do not reach it. Descendants are found in /proc. Without /proc,
- * only the command gets signals. Times are milliseconds of CLOCK_MONOTONIC. Only the loop thread may call these
- * functions. */
+ * only the command gets signals. Times are milliseconds of CLOCK_BOOTTIME, because a lease also runs out while this
+ * machine is suspended. Only the loop thread may call these functions. */
 #ifndef KV_PROCESS_SUPERVISOR_H
 #define KV_PROCESS_SUPERVISOR_H
 
@@ -51,6 +51,10 @@ int supervisor_descriptor(const struct supervisor *supervisor);
 struct supervisor_state supervisor_state(struct supervisor *supervisor);
 /* Ends the supervisor. Kills the descendants that still run and waits for them, unless `spares_descendants` is set. */
 void supervisor_close(struct supervisor *supervisor, bool spares_descendants);
+
+/* Returns how long the machine has been suspended, which is how far CLOCK_BOOTTIME is ahead of CLOCK_MONOTONIC. The
+ * result never decreases. */
+int64_t supervisor_suspended_ms(void);
 
 /* Stores the descendants of any process in `pids`, parents first. Returns how many it has stored. */
 size_t supervisor_descendants(int root, int pids[], size_t capacity);

@@ -42,7 +42,7 @@ end
 -- ---- the command line ----
 
 local function rows_of(verb)
-  local rows <const> = { takes_numbers = true, table.unpack(verb and verb.flags or {}) }
+  local rows <const> = { takes_numbers = true, refuses_repeats = true, table.unpack(verb and verb.flags or {}) }
   return table.move(verbs.COMMON, 1, #verbs.COMMON, #rows + 1, rows)
 end
 

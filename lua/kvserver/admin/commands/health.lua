@@ -141,8 +141,7 @@ end
 -- Runs kvctl health. Half of the time is for finding the members, so that the rest is enough to ask them.
 local function run(shell, call)
   local access <const>, timeout_ms <const> = shell.node.access, shell.node.access.retry_ms
-  local endpoints <const> = endpoint.parse_list(call.given.node or shell.node.path)
-  if (call.given.node or ""):lower():find "^https:" and not access.ca then error("--node: https needs --ca", 0) end
+  local endpoints <const> = endpoint.parse_list(shell.node.path) -- --node takes the place of --endpoints
   local comparing <const> = not call.given.node and task.spawn(compare_clusters, shell.node)
   local given <const> = call.given.node and endpoints or targets.all(shell.node:http())
   local deadline_ms <const> = task.now_ms() + timeout_ms

@@ -296,7 +296,7 @@ local function connect(self, name)
   local ca <const> = self.ca or self.node.access.ca
   local path, why = console_node.resolve(name)
   local node
-  if path then node, why = console_node.attach(path, nil, ca) end
+  if path then node, why = console_node.attach(path, nil, ca, self.node) end
   if not node then mistake.raise("connect: " .. why) end
   local functions <const> = commands.of(node, self)
   groups.guard(self, functions)

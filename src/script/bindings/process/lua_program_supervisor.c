@@ -4,6 +4,7 @@
  *                                  runs a command under a supervisor (process/supervisor.h). Returns a handle; or nil
  *                                  and a message. The handle has the methods set_limits(term_at_ms, grace_ms,
  *                                  kill_at_ms), signal(number), descriptor(), state() and close(spares_descendants)
+ *   suspended_ms()                 -> how far the supervisor's clock is ahead of uv.hrtime
  *   descendants(pid)               -> the pids of the descendants of a process, parents first */
 #include "process/supervisor.h"
 #include "script/bindings/lua_values.h"
@@ -91,6 +92,11 @@ static int supervise(lua_State *L) {
   return 2;
 }
 
+static int suspended_ms(lua_State *L) {
+  lua_pushinteger(L, supervisor_suspended_ms());
+  return 1;
+}
+
 static int descendants(lua_State *L) {
   enum { PIDS_MAX = 4096 };
   int pids[PIDS_MAX];
@@ -106,6 +112,7 @@ static int descendants(lua_State *L) {
 }
 
 void lua_program_add_supervisor(lua_State *L) {
-  static const luaL_Reg functions[] = {{"supervise", supervise}, {"descendants", descendants}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {
+      {"supervise", supervise}, {"suspended_ms", suspended_ms}, {"descendants", descendants}, {NULL, NULL}};
   luaL_setfuncs(L, functions, 0);
 }
