@@ -13,7 +13,7 @@ local Client = {}
 ---@field [string] kvserver.unknown_option
 
 ---@class kvserver.client.connect.options
---- for https://: the path of a PEM file with the certificate authorities that the client trusts
+--- for TLS: the path of a PEM file with the certificate authorities that the client trusts
 ---@field ca? string
 --- with `ca`: PEM files with the certificate and the key of a member, or of a client (--tls-client-ca)
 ---@field cert? string
@@ -23,6 +23,8 @@ local Client = {}
 ---@field clock? table
 --- false: the client does not follow a redirect, but returns the error "not_leader" with `leader_hint`
 ---@field follow? boolean
+--- true: each endpoint counts as written with http://
+---@field insecure? boolean
 --- true: the timeouts of the attempts double, but end with `retry_ms`. If the last attempt gets no response, the client
 --- returns the last error that a node has sent
 ---@field is_bounded? boolean
@@ -37,7 +39,8 @@ local Client = {}
 ---@field retry_ms? number
 --- the timeout of each attempt (default: 5000)
 ---@field timeout_ms? number
---- the secret of an access token (default: the environment variable KVSERVER_TOKEN)
+--- the secret of an access token (default: the environment variable KVSERVER_TOKEN). With a token and without `ca`,
+--- each endpoint must be a loopback address, or be written with http://
 ---@field token? string
 --- the user of the console, for the audit log
 ---@field user? string
@@ -185,7 +188,8 @@ function Client:cas(key, expected, value, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Adds a number to a counter. A missing key counts as 0. `value` is the sum, as a string like every value. If the key
---- is left unchanged, `err_code` is "out_of_range" or "not_a_number". c:add("visits") c:add("stock", -3, { min = 0 })
+--- is left unchanged, `err_code` is "out_of_range" or "not_a_number". local added = assert(c:add("stock", -3, { min = 0
+--- })) assert(added.ok, added.err_msg)
 --- * `options`: min and max (bounds for the sum), ttl or ttl_ms (only for a key that this call creates), and the
 --- options of every write
 ---@param key string|number
@@ -203,7 +207,8 @@ function Client:add(key, by, options) end
 
 --- Replaces a value with `change(value)`, and begins again after a conflict. The key keeps its lease. `value` is the
 --- new value. An update is applied at most once, even without a client_id, and tasks can share a client for updates.
---- c:update("cart", function(items) return (items or "") .. "apple," end)
+--- local updated = assert(c:update("cart", function(items) return (items or "") .. "apple," end)) assert(updated.ok,
+--- updated.err_msg)
 --- * `change`: gets a string, or nil for a missing key; must return a string, and not write this key
 --- * `options`: the options of every request; their time limits apply to each read and write
 ---@param key string|number
@@ -231,6 +236,7 @@ function Client:mget(keys, options) end
 ---@class kvserver.Client.mput.entries
 ---@field key string
 ---@field lease? integer
+---@field ttl? kvserver.duration
 ---@field ttl_ms? integer
 ---@field value string
 ---@field [string] kvserver.unknown_option
@@ -246,8 +252,8 @@ function Client:mget(keys, options) end
 ---@field [string] kvserver.unknown_option
 
 --- Sets several keys. Either all of them are set, or none.
---- * `entries`: a list {{key=, value=, ttl_ms=, lease=}, ...}, which is written in list order; or a table {key = value,
---- ...}, which is written in byte order of the keys
+--- * `entries`: a list {{key=, value=, ttl=, ttl_ms=, lease=}, ...}, which is written in list order; or a table {key =
+--- value, ...}, which is written in byte order of the keys
 ---@param entries kvserver.Client.mput.entries[]|table<string, string>
 ---@param options? kvserver.Client.mput.options
 ---@return kvserver.Reply?, string?, string?
@@ -299,6 +305,7 @@ function Client:mdelete(keys, options) end
 ---@field max? integer
 ---@field min? integer
 ---@field put? string
+---@field ttl? kvserver.duration
 ---@field ttl_ms? integer
 ---@field value? string
 ---@field value_base64? string
@@ -331,10 +338,11 @@ function Client:mdelete(keys, options) end
 
 --- Executes operations on several keys as one atomic step if all conditions are true. `results` has a table for each
 --- operation. If a `get` finds no key, its table has no `value`. A retry of an applied transaction may lack `results`.
---- c:txn { ["if"] = { { key = "a", modified = 17 }, { key = "b", exists = false } }, ["then"] = { { put = "b", value =
---- "1" }, { get = "a" }, { delete = "c" }, { add = "n", by = 2 } }, ["else"] = { { get = "a" } } } If a condition is
---- false, the operations of "else" are executed, and `succeeded` is false. Without "else", `err_code` is
---- "condition_failed", and `condition` is the position of the false condition, counted from 0.
+--- local done = assert(c:txn { ["if"] = { { key = "a", modified = 17 }, { key = "b", exists = false } }, ["then"] = { {
+--- put = "b", value = "1", ttl = "5m" }, { get = "a" }, { delete = "c" }, { add = "n", by = 2 } }, ["else"] = { { get =
+--- "a" } } }) assert(done.ok, done.err_msg) If a condition is false, the operations of "else" are executed, and
+--- `succeeded` is false. Without "else", `err_code` is "condition_failed", and `condition` is the position of the false
+--- condition, counted from 0.
 --- * `txn`: if, then, else; a condition has a key and one of the fields modified, created, exists and value
 ---@param txn kvserver.Client.txn.txn
 ---@param options? kvserver.Client.txn.options
@@ -396,10 +404,11 @@ function Client:changes(options) end
 ---@field [string] kvserver.unknown_option
 
 --- Reports the changes of keys, without gaps or duplicates, even when nodes fail: while true do local page = c:scan {
---- prefix = "config/", limit = 10000 } local changes <close> = page and page.ok and c:watch { prefix = "config/", after
---- = page.index } if changes then assert(page.next == "", "too many keys for one page") replace(page.entries) for event
---- in changes do update(event.changes) end end task.sleep(1000) -- the cluster is unavailable or was replaced, or
---- changes are missing: read all keys again end
+--- prefix = "config/", limit = 10000 } local entries = page and page.entries -- raises an error that a retry would not
+--- cure, such as "forbidden" local changes <close> = entries and c:watch { prefix = "config/", after = page.index } if
+--- changes then assert(page.next == "", "too many keys for one page") replace(entries) for event in changes do
+--- update(event.changes) end end task.sleep(1000) -- the cluster is unavailable or was replaced, or changes are
+--- missing: read all keys again end
 --- * `what`: a prefix; or a table with `key` or `prefix`, `after` (default: from now on), and `previous`
 --- * returns the watch (see kvserver.watch); or nil, an error kind and a message
 ---@param what string|kvserver.Client.watch.what

@@ -230,6 +230,7 @@ function kv.mget(keys, options) end
 ---@class kvserver.kv.mput.entries
 ---@field key string
 ---@field lease? integer
+---@field ttl? kvserver.duration
 ---@field ttl_ms? integer
 ---@field value string
 ---@field [string] kvserver.unknown_option
@@ -337,6 +338,7 @@ function kv.count(prefix) end
 ---@field max? integer
 ---@field min? integer
 ---@field put? string
+---@field ttl? kvserver.duration
 ---@field ttl_ms? integer
 ---@field value? string
 ---@field value_base64? string
@@ -410,16 +412,18 @@ function kv.history(key, options) end
 
 ---@class kvserver.export.options
 ---@field at? integer|string|string
----@field format? "jsonl"|"csv"|"env"|"consul"
+---@field format? "jsonl"|"csv"|"env"|"sh"|"consul"
 ---@field from? string
+---@field no_flags? boolean
+---@field no_ttl? boolean
 ---@field prefix? string
 ---@field strip_prefix? boolean
 ---@field [string] kvserver.unknown_option
 
---- Writes keys and values to a file, as they are at one moment. format: jsonl (default), csv, env or consul. The file
---- appears only when it is complete. It has no TTLs. at: the log index of the moment; such an export lacks Consul's
---- flags. from: read a backup, or the directory of kvctl backup --follow, instead of the cluster; at can then be a
---- time, and the flags stay.
+--- Writes keys and values to a file, as they are at one moment. format: jsonl (default), csv, env, sh or consul. The
+--- file appears only when it is complete. The export fails if the format cannot express a TTL or Consul's flags; no_ttl
+--- and no_flags leave them out. at: the log index of the moment. from: read a backup, or the directory of kvctl backup
+--- --follow, instead of the cluster; at can then be a time.
 --- * returns a record with the number of keys, and the log index of the moment
 --- * `export('/var/backups/keys.jsonl', { prefix = 'greet' })`
 ---@param path string
@@ -437,15 +441,19 @@ function export(path, options) end
 
 ---@class kvserver.import.options
 ---@field dry_run? boolean
----@field format? "jsonl"|"csv"|"env"|"consul"|"etcd"|"json"
+---@field format? "jsonl"|"csv"|"env"|"sh"|"consul"|"etcd"|"json"|"tree"
+---@field keep_existing? boolean
+---@field no_ttl? boolean
 ---@field prefix? string
 ---@field prune? boolean
 ---@field [string] kvserver.unknown_option
 
 --- Sets the keys that a file lists. The command recognizes JSON Lines, CSV, .env, a JSON object, and Consul and etcd
 --- exports. It checks the whole file before it writes. prefix is put before each key. With dry_run, nothing is written.
---- With prune, the keys below prefix that the file lacks are removed, and unchanged keys are not written.
---- * returns a record with the number of keys and the format; with dry_run or prune, also the keys that differ
+--- With prune, the keys below prefix that the file lacks are removed, and unchanged keys are not written. With
+--- keep_existing, only missing keys are written. With no_ttl, all keys become permanent. Nested JSON needs format =
+--- 'tree'.
+--- * returns a record with the number of keys and the format; with dry_run, prune or keep_existing, also the changes
 --- * `import('/var/backups/keys.jsonl', { prefix = 'copy/' })`
 ---@param path string
 ---@param options? kvserver.import.options
@@ -852,11 +860,12 @@ function raft.peers() end
 ---@field members any
 ---@field client_id any
 ---@field seq any
+---@field omitted any
 ---@field [string] any
 
 --- Shows entries of this node's log. Without from, the command shows the last 20 entries. The node removes old entries
---- from its log after a snapshot.
---- * returns a list of at most 1000 records
+--- from its log after a snapshot. An entry of more than 8 MiB lacks its long fields; omitted names them.
+--- * returns a list of records
 --- * `raft.log(1, 10)`
 ---@param from? integer|string
 ---@param to? integer|string

@@ -12,7 +12,7 @@ local checked <const>, expect <const> = common.checked, common.expect
 local optional <const> = signature.optional
 local ID <const> = common.ID
 
-local LAST_ENTRIES <const>, LOG_ENTRIES_MAX <const> = 20, 1000
+local LAST_ENTRIES <const> = 20
 local ENTRY_BYTES_MAX <const> = 8 << 20 -- JSON can need six times as much, and kvserver.admin_client accepts 64 MiB
 local FIELD_BYTES <const> = 8 -- for the name and the punctuation of a field
 local SHORT_BYTES_MAX <const> = 4096
@@ -127,7 +127,7 @@ return {
     summary = "Shows entries of this node's log",
     help = "Without from, the command shows the last 20 entries. The node removes old entries from its log after a "
       .. "snapshot. An entry of more than 8 MiB lacks its long fields; omitted names them.",
-    returns = "a list of at most 1000 records",
+    returns = "a list of records",
     example = "raft.log(1, 10)",
     columns = {
       "index", "term", "op", "key", "value", "expected", "entries", "keys", "cluster", "members", "client_id", "seq",
@@ -148,17 +148,13 @@ return {
     -- Returns entries of the log. A response is limited to 256 KiB, so the function may need several requests.
     in_console = function(node, from, to)
       local entries <const> = expect(node:call("raft.log", from, to))
-      while #entries > 0 and #entries < LOG_ENTRIES_MAX do
+      to = entries[1] and (to or expect(node:call "status").last_index) -- the log of a busy node has no end
+      while to and entries[#entries].index < tonumber(to) do
         local page <const> = expect(node:call("raft.log", entries[#entries].index + 1, to))
         if #page == 0 then break end
-        table.move(page, 1, math.min(#page, LOG_ENTRIES_MAX - #entries), #entries + 1, entries)
+        table.move(page, 1, #page, #entries + 1, entries)
       end
       return entries
-    end,
-    cut = function(results, _, to)
-      local last <const> = results[1][LOG_ENTRIES_MAX]
-      return "", last and last.index ~= tonumber(to)
-        and ("the list is cut after %d entries; continue with raft.log(%d)"):format(LOG_ENTRIES_MAX, last.index + 1)
     end,
     no_http = "no route reads the log",
   },
