@@ -9,7 +9,7 @@ local task = require "kvserver.task"
 local transfer_world = require "spec.support.transfer_world"
 
 local FORMATS <const> = { "jsonl", "csv", "env", "sh", "consul" }
-local PAUSE_MS <const> = 100
+local PAUSE_MS <const>, CLOCK_STEP_MS <const> = 1000, 500 -- the clock of leases advances in steps
 -- Pieces that mean something in one of the formats, or at the beginning of another kind of file.
 local NAME_PIECES <const> = {
   "a", "B", "_", "1", "key", "value", "name", "sep", "export", "format", "kvs", "header", "OPTIND", "HTTP/", "/", "//",
@@ -101,7 +101,8 @@ describe("random keys and values", function()
       assert.same({ entry[2], entry[3] or "0", entry[4] ~= nil },
         { found.value, in_consul.body:match ',"Flags":(%d+),', found.lease ~= nil })
       local lost_ms <const> = entry[4] and tonumber(entry[4]) - found.expires_in_ms or PAUSE_MS
-      assert.is_true(lost_ms >= PAUSE_MS and lost_ms <= task.now_ms() - start_ms + 1, lost_ms)
+      assert.is_true(lost_ms >= PAUSE_MS - CLOCK_STEP_MS and lost_ms <= task.now_ms() - start_ms + CLOCK_STEP_MS,
+        lost_ms)
     end
   end
 

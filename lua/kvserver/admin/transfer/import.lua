@@ -32,6 +32,7 @@ local M = {}
 local TTL_MS_MIN <const>, TTL_MS_MAX <const> = 500, 315360000000 -- as in the HTTP API
 local KEY_BYTES_MAX <const> = 65535 -- no node accepts more
 local CONFLICT <const>, TOO_LARGE <const> = 409, 413
+local LARGE_BYTES <const> = 4 << 20 -- the garbage from copies of a larger value would dominate the memory
 local BATCH_ITEMS_MAX <const> = 10000 -- a larger command would delay the writes of other clients
 local TXN_ITEMS_MAX <const> = 64 -- the limit of PUT /v1/txn
 local TXN_TASKS <const> = 16 -- transactions are small, so several must share each write to the disk
@@ -82,6 +83,7 @@ local function collector(plan, input)
       if flags then input:fail(line, "%s: a binary key cannot have flags", spelling.quote(name)) end
       plan.first_binary = plan.first_binary or plan.count + 1
     end
+    if #value > LARGE_BYTES then collectgarbage() end
     local item <const> = item_of(input, line, name, value, flags, ttl_ms, plan.keeps)
     plan.items:write(item)
     plan.count, plan.has_flags = plan.count + 1, plan.has_flags or flags ~= nil
@@ -100,6 +102,7 @@ end
 local function check_limits(plan, input, to)
   for _, name in ipairs { "key", "value", "item" } do
     local entry <const> = plan.largest[name]
+    if entry.bytes > LARGE_BYTES then collectgarbage() end
     local is_item <const> = name == "value" and entry.value == plan.largest.item.value -- it is sent only once
     local body <const> = entry.line and not is_item
       and ('{"entries":[{%s},0]}'):format(json_formats.key_and_value(entry.key, entry.value, true))
