@@ -1,6 +1,5 @@
 --- The admin commands for leases (see kvserver.admin.commands).
 local common = require "kvserver.admin.commands.common"
-local json = require "kvserver.json"
 local listing = require "kvserver.admin.commands.listing"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
@@ -72,8 +71,9 @@ return {
     example = "lease.list()",
     columns = LIST_COLUMNS,
     in_console = function(node, options)
-      local all <const> = json.array {}
-      for page in pages(node, options and options.after or nil) do table.move(page, 1, #page, #all + 1, all) end
+      local next_page <const> = pages(node, options and options.after or nil)
+      local all <const> = next_page()
+      for page in next_page do table.move(page, 1, #page, #all + 1, all) end
       return all
     end,
     kvctl = {
