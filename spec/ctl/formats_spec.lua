@@ -141,7 +141,7 @@ describe("an import", function()
   it("refuses a huge value before it has built it #long", function()
     local list <const> = "[" .. ("{},"):rep(1 << 20) .. "0]"
     for text, message in pairs {
-      ['{"items":' .. list .. "}"] = "got a list", ["[" .. list .. "]"] = "got a list",
+      ['{"items":' .. list .. "}"] = "got a list", ["[" .. list .. "]"] = "larger than any key with its value",
       ['{"key":"a","value":"1"}\n{"key":"b","value":' .. list .. "}"] = "larger than any key with its value",
       ["key,value\n" .. (",x"):rep(1 << 20)] = "at most 16384 cells",
     } do

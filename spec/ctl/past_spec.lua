@@ -2,6 +2,7 @@
 local client = require "kvserver.client"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
+local directory = require "spec.support.directory"
 local kvctl = require "spec.support.kvctl"
 
 describe("kvctl", function()
@@ -61,6 +62,13 @@ describe("kvctl", function()
     assert.equal(200, c:http("PUT", "/v1/kv/a?flags=8", { body = "2" }).status)
     assert.matches("or pass --no-flags", run(line).stderr, 1, true)
     assert.equal('{"key":"a","value":"1"}\n', output(line .. " --no-flags"))
+  end)
+
+  it("exports a key of a backup with the whole TTL of its lease #long", function()
+    local dir <close> = directory.new()
+    assert(c:put("a", "1", { ttl_ms = 3600000 }).ok)
+    output("backup " .. dir.path .. "/saved")
+    assert.equal('{"key":"a","value":"1","ttl_ms":3600000}\n', output("export a --from " .. dir.path .. "/saved"))
   end)
 
   it("fails if the prefix of an export has no keys, and looks like a file", function()

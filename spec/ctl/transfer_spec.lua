@@ -154,6 +154,10 @@ describe("an import", function()
     w:assert_refused(lines(3, "app/") .. lines(1, "z"), 'line 4: forbidden: the token may not write the key "z00001"')
     w:import(lines(3, "app/"))
     assert.equal(lines(3, "app/"), w:export { prefix = "app/" })
+    local binary <const> = '{"key":"app/\\u0000%FF","value":"1"}'
+    assert.same({ "app/\0%FF" }, w:import(lines(3, "app/") .. binary, { keep_existing = true }).added)
+    w:use_token("writer", { ["app/"] = "w" })
+    w:assert_refused(binary, "cannot check whether the key exists", { keep_existing = true })
   end)
 
   it("makes its requests smaller for a node with a low limit", function()

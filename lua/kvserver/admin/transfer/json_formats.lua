@@ -96,12 +96,10 @@ end
 
 -- Returns the results of `tidy`; only the record if it is tidy already.
 local function read_record(input, stream)
-  local line <const>, start <const> = stream.line, stream:peek()
-  if start ~= OBJECT then
-    input:fail(line, "expected an object with the fields key and value, got %s",
-      NESTED[start] or kind_of(stream:value()))
+  local line <const>, record <const> = stream.line, stream:value()
+  if type(record) ~= "table" or record[0] then
+    input:fail(line, "expected an object with the fields key and value, got %s", kind_of(record))
   end
-  local record <const> = stream:value()
   for name, value in next, record do
     if not IS_USED[name] or type(value) ~= "string" then return tidy(input, line, record) end
   end
