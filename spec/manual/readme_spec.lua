@@ -100,7 +100,7 @@ describe("README.md", function()
     local config <const>, script <const> = section:match "```lua\n(.-)```.-```lua\n(.-)```"
     local file <close> = child.file(config)
     assert.matches('data = "kvdata"', child.run { "--config", file.path, "--print-config" }.stdout)
-    assert.equal("true\n", child.run_script(script).stdout)
+    assert.equal("1\n", child.run_script(script).stdout)
   end)
 
   it("shows the actual output of its scenario, and the actual finding of --test", function()
