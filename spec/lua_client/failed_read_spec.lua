@@ -1,4 +1,5 @@
 local client = require "kvserver.client"
+local closed_port = require "spec.support.closed_port"
 local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 
@@ -23,7 +24,7 @@ local READS <const> = {
 local function answered_with(status, body, headers)
   local response <const> = { status = status, headers = headers or {}, body = json.encode(body) }
   local connection <const> = { request = function() return response end, close = function() end }
-  return client.connect("127.0.0.1:1", { token = false, open = function() return connection end })
+  return client.connect(closed_port.ADDRESS, { token = false, open = function() return connection end })
 end
 
 local function failing_with(status, code, headers)
