@@ -76,6 +76,16 @@ describe("a listing of all keys", function()
     assert.same({ [5] = 0 }, { [3] = entries[3].expires_in_ms, [5] = entries[5].expires_in_ms })
   end)
 
+  it("keeps binary keys and values when it reads ahead", function()
+    local entries <const> = { { key = "k\0%FF", value = "\xff", modified = math.maxinteger } }
+    local pages <const> = { { entries = {}, next = "k" }, { entries = entries, next = "" } }
+    local held <close> = queue.new()
+    local next_page <const> = scan.read_ahead(function() return table.remove(pages, 1) end, held)
+    assert.same({}, pages)
+    assert.same({ { entries = {}, next = "k" }, { entries = entries, next = "" } },
+      { next_page(), next_page(), next_page() })
+  end)
+
   it("fails at a node that omits the remaining time, because the keys would seem permanent", function()
     local pages <const> = { { entries = {}, next = "k1", index = 5 }, { entries = { { lease = 3 } }, next = "" } }
     local listing <const>, why = scan.all({ needs_expiry = true }, function() return table.remove(pages, 1) end)
@@ -151,6 +161,10 @@ describe("kv.scan", function()
     t:expect "leader# "
     t:press "kv.scan 'k/'\r"
     t:expect "paged:100\n(the first 100 of 5000 keys;"
+    t:press "kv.scan { limit = 200 }\r"
+    t:expect "paged:200\n"
+    t:press "kv.scan 'k/'\r"
+    t:expect "paged:100\n"
     t:press "show(_)\r"
     t:expect "paged:5000\n"
     t:press "kv.scan { all = true }\r"

@@ -14,7 +14,7 @@ local texts = require "kvserver.base.texts"
 local M = {}
 
 local PAGE_KEYS <const> = 10000
-local WITHOUT_SNAPSHOT <const> = "read each page at its own moment (kvctl ls --no-snapshot; in Lua, snapshot = false)"
+local WITHOUT_SNAPSHOT <const> = "read each page at its own moment (kvctl ls --no-snapshot, or snapshot = false in kv.scan)"
 local TOO_SHORT <const> = "compacted: the node's history no longer reaches back to the first page of the list, so the "
   .. "keys cannot be listed at one log index; try again, raise --watch-history-bytes, or " .. WITHOUT_SNAPSHOT
 local NO_REMAINING <const> = "unsupported: this node cannot give the remaining time of keys in a long list of one "
@@ -94,6 +94,25 @@ function M.pages(options, read_page)
   end
 end
 
+--- Reads all pages at once.
+-- @tparam function pages the result of M.pages
+-- @param held an empty queue of kvserver.admin.transfer.queue; it keeps the pages after the first
+-- @treturn function an iterator over the same pages, with their `entries` and `next`
+function M.read_ahead(pages, held)
+  local first = pages()
+  for page in pages do held:push(json.encode { entries = page.entries, next = page.next }) end
+  local next_text <const> = held:texts()
+  return function()
+    local page = first
+    first = nil
+    if page then return page end
+    local text <const> = next_text()
+    if not text then return nil end
+    page = json.decode(text)
+    return text:find('_base64"', 1, true) and json.restore_bytes(page) or page
+  end
+end
+
 local function options_of(what)
   return type(what) == "table" and what or { prefix = what }
 end
@@ -101,12 +120,9 @@ end
 -- Returns the number of entries, and the `next` of the last page.
 local function visit(pages, each)
   local held <close>, count, last = queue.new(), 0, nil
-  for page in pages do
-    held:push(json.encode(page.entries))
+  for page in M.read_ahead(pages, held) do
+    for _, entry in ipairs(page.entries) do each(entry) end
     count, last = count + #page.entries, page.next
-  end
-  for text in held:texts() do
-    for _, entry in ipairs(json.restore_bytes(json.decode(text))) do each(entry) end
   end
   return count, last
 end
